@@ -28,7 +28,7 @@ func results(t *testing.T, args ...string) map[string]string {
 	_, stdout, stderr := runHere(t, append([]string{"check", "url", "--format", "json"}, args...)...)
 	var report struct {
 		Outcome, Reason string
-		Results         []struct{ Code, Severity, Came string }
+		Results         []struct{ Code, Severity, Observed string }
 	}
 
 	if err := json.Unmarshal([]byte(stdout), &report); err != nil {
@@ -43,7 +43,7 @@ func results(t *testing.T, args ...string) map[string]string {
 	for _, r := range report.Results {
 		if r.Severity != "" {
 			found[r.Code] = r.Severity
-			t.Logf("%s %s: %s", r.Severity, r.Code, r.Came)
+			t.Logf("%s %s: %s", r.Severity, r.Code, r.Observed)
 		}
 	}
 

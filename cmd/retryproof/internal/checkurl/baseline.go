@@ -1,6 +1,7 @@
 package checkurl
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -62,12 +63,23 @@ func (p *prober) baseline(ctx context.Context) error {
 		}
 	}
 
+	// Two retries, because a field may equal one small ID by chance.
+	var replays []response
+	for _, s := range taken[1:] {
+		got, err := p.retry(ctx, s.request, p.shortWait())
+		if err != nil {
+			return err
+		}
+		replays = append(replays, got)
+	}
+
 	if err := p.learnID(taken); err != nil {
 		return err
 	}
+	p.learnReplays(taken[1:], replays)
+	p.learned = true
 	p.interpret(&p.sample.response)
-
-	return p.learnDuplicates(ctx, taken[samples-1])
+	return nil
 }
 
 func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
@@ -138,6 +150,8 @@ func untrusted(got response) bool {
 	return errors.As(got.cause, &invalid)
 }
 
+const keyHint = "if the request contains its idempotency key, replace that with {key}"
+
 // hint returns advice for the user on what to check after an ordinary request failed with got.
 func (p *prober) hint(got response) string {
 	switch {
@@ -145,7 +159,7 @@ func (p *prober) hint(got response) string {
 		return "pass the certificate authority with --cacert"
 	case got.status == 0:
 		return "check the URL and that the server is running"
-	case got.unauthenticated() || got.status == http.StatusForbidden:
+	case got.status == http.StatusUnauthorized || got.status == http.StatusForbidden:
 		return "check that the credentials in the request headers (-H) are correct and have not expired"
 	case got.status == http.StatusTooManyRequests:
 		return "raise the server's rate limit for this run"
@@ -154,9 +168,9 @@ func (p *prober) hint(got response) string {
 	case got.status >= 500:
 		return "check the server's log"
 	case p.latency > 0 && !p.contains(uniqueMark):
-		return "if a request field must differ between orders, put the {unique} placeholder in it"
+		return "if a request field must differ between orders, put the {unique} placeholder in it; " + keyHint
 	case p.latency > 0 && got.status >= 400:
-		return "earlier requests succeeded, so check whether they used up the stock, funds or quota that this request needs"
+		return "earlier requests succeeded, so check whether they used up the stock, funds or quota that this request needs; " + keyHint
 	}
 	return "correct the request, or pass --success if this response means success"
 }
@@ -206,95 +220,80 @@ func (p *prober) checkSample(first, s sample) error {
 	}
 
 	sameRecord := s.got.mentions(first.request.unique) && !s.got.mentions(s.request.unique) ||
-		slices.Equal(first.got.body, s.got.body) && slices.ContainsFunc(s.got.fields, field.identifier)
+		!p.contains(uniqueMark) && slices.Equal(first.got.body, s.got.body)
 	if s.step == 0 && sameRecord {
 		return violation(notExecuted,
-			"a request with a new key returned the previous request's record and had no side effect: %s", s.got)
+			"a request with a new key returned the previous request's record and had no side effect: %s (%s)", s.got, keyHint)
 	}
 
 	return fatalf("the number of records changed by %g for one valid request but by %g for another: %s",
 		first.step, s.step, counterHint)
 }
 
-// learnID finds the response field or Location header that holds the ID of the created record. The
-// value must differ between the sampled responses and must not be an echo of the request. If
-// --id is set, learnID only verifies that the values it selects differ.
+// learnID finds the response fields that differ between all samples and do not echo the request. If
+// --id is set, it only verifies that this field differs.
 func (p *prober) learnID(taken []sample) error {
-	distinct := func() bool {
-		seen := map[string]bool{"": true}
+	for _, f := range taken[0].got.fields {
+		seen := map[string]bool{}
 		for _, s := range taken {
-			id := p.recordID(s.got)
-			echo := strings.Contains(id, s.request.unique) || strings.Contains(id, s.request.key)
-			if seen[id] || echo && p.idPath == nil {
+			value, ok := valueAt(s.got.fields, f.path)
+			lower := strings.ToLower(value)
+			if echo := strings.Contains(lower, s.request.unique) || strings.Contains(lower, s.request.key); ok && (!echo || p.ID != "") {
+				seen[value] = true
+			}
+		}
+		if len(seen) == samples && (p.ID == "" && !p.ignores(f) || f.path == plainPath(p.ID)) {
+			p.idFields = append(p.idFields, f.path)
+		}
+	}
+
+	switch {
+	case len(p.idFields) > 0:
+	case p.ID != "":
+		return fatalf("--id %s does not have a different value for each new record; the first response was %s", p.ID, taken[0].got)
+	case p.counter.kind == noCounter:
+		return fatalf("side effects cannot be observed, because the responses have no distinct IDs (%s): "+
+			"set --count, --count-command or --id", taken[0].got)
+	}
+	return nil
+}
+
+// learnReplays learns from the retries of two samples how the server responds to a duplicate. Fields
+// that change in a retry do not identify the record, if others remain that do.
+func (p *prober) learnReplays(taken []sample, replays []response) {
+	p.location = cmp.Or(taken[0].got.location(), replays[0].location())
+	p.locationPrefix = p.location
+	for _, other := range []string{taken[1].got.location(), replays[0].location(), replays[1].location()} {
+		for other != "" && !strings.HasPrefix(other, p.locationPrefix) {
+			p.locationPrefix = p.locationPrefix[:strings.LastIndexAny(p.locationPrefix[:len(p.locationPrefix)-1], "/=")+1]
+		}
+	}
+
+	// kept reports whether the field at path in each retry refers to the ID at idField.
+	kept := func(path, idField string) bool {
+		for i, replay := range replays {
+			id, _ := valueAt(taken[i].got.fields, idField)
+			if value, ok := valueAt(replay.fields, path); !ok || !refersTo(value, id) {
 				return false
 			}
-			seen[id] = true
 		}
 		return true
 	}
 
-	if p.idPath != nil {
-		if distinct() {
-			return nil
-		}
-		return fatalf("--id %s does not select a different value for each new record; the first response was %s",
-			p.ID, taken[0].got)
+	stable := slices.DeleteFunc(slices.Clone(p.idFields), func(path string) bool { return !kept(path, path) })
+	if len(stable) > 0 {
+		p.idFields = stable
+	}
+	if first := replays[0]; first.ok() && len(stable) > 0 || first.status >= 500 || p.success.match(first) {
+		return
 	}
 
-	candidates := slices.DeleteFunc(slices.Clone(taken[0].got.fields), func(f field) bool {
-		return !f.identifier() || p.ignores(f)
-	})
-	slices.SortStableFunc(candidates, func(a, b field) int { return idRank(a) - idRank(b) })
-	for _, f := range candidates {
-		if p.idField = f.path; distinct() {
-			return nil
+	for _, f := range replays[0].fields {
+		if i := slices.IndexFunc(p.idFields, func(id string) bool { return kept(f.path, id) }); i >= 0 {
+			p.duplicate.status, p.duplicate.field, p.duplicate.idField = replays[0].status, f.path, p.idFields[i]
+			return
 		}
 	}
-
-	if p.idField, p.idInLocation = "", true; distinct() {
-		return nil
-	}
-
-	p.idInLocation = false
-	if p.counter.kind == noCounter {
-		return fatalf("side effects cannot be observed, because the responses have no distinct IDs (%s): "+
-			"set --count, --count-command or --id", taken[0].got)
-	}
-
-	return nil
-}
-
-// idRank ranks how likely the response field f is to hold the created record's ID; lower is more
-// likely. It prefers the least nested fields, and among those the one named id.
-func idRank(f field) int {
-	rank := 2 * strings.Count(f.path, ".")
-	if snakeCase(f.name) != "id" {
-		rank++
-	}
-	return rank
-}
-
-// learnDuplicates retries a finished request to learn how the server responds to duplicates. If the
-// response is not a success but identifies the original record, such as a 409 with its ID, later
-// responses of that form count as replays.
-func (p *prober) learnDuplicates(ctx context.Context, s sample) error {
-	p.interpret(&s.got)
-	got, err := p.retry(ctx, s.request, p.shortWait())
-	if err != nil || got.ok() || got.status == 0 || got.status >= 500 || s.got.id == "" {
-		return err
-	}
-
-	for _, f := range got.fields {
-		if f.value == s.got.id && (f.identifier() || len(f.value) > 8) {
-			p.duplicateStatus, p.duplicateField = got.status, f.path
-			return nil
-		}
-	}
-	if locates(got, s.got) {
-		p.duplicateStatus = got.status
-	}
-
-	return nil
 }
 
 // summary returns the report's "baseline" line: the status and latency of an ordinary request,
@@ -302,16 +301,7 @@ func (p *prober) learnDuplicates(ctx context.Context, s sample) error {
 // the checker detected these correctly.
 func (p *prober) summary() string {
 	parts := []string{fmt.Sprintf("%d in %v", p.sample.status, round(p.latency))}
-	switch {
-	case p.idPath != nil:
-		parts = append(parts, "record ID in "+p.ID)
-	case p.idField != "":
-		parts = append(parts, "record ID in $."+p.idField)
-	case p.idInLocation:
-		parts = append(parts, "record ID in the Location header")
-	default:
-		parts = append(parts, "no ID")
-	}
+	parts = append(parts, "records identified by "+cmp.Or(strings.Join(p.idFields, " and "), "no field"))
 
 	if p.counter.kind != noCounter {
 		parts = append(parts, fmt.Sprintf("record count changes by %+g per request", p.counter.step))

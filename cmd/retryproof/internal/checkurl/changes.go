@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"github.com/retryproof/retryproof/patterns/check"
 )
 
 // This file has the experiments that send different requests with one key, or one request with
@@ -45,7 +47,7 @@ func (r *recipe) variants() []variant {
 	path, _, _ := strings.Cut(r.URL, "?")
 	for i, f := range slices.Concat(body, queryFields(r.URL)) {
 		v := variant{name: f.path, field: f, query: i >= len(body), unique: strings.Contains(f.value, uniqueMark)}
-		if r.ignores(f) || f.literal && f.value == "null" || strings.Contains(f.value, keyMark) ||
+		if r.ignores(f) || f.null() || strings.Contains(f.value, keyMark) ||
 			v.unique && strings.Contains(path, uniqueMark) {
 			continue
 		}
@@ -97,7 +99,7 @@ func otherBody(ctx context.Context, t *trial) error {
 		return err
 	}
 
-	var ignored, invalid []string
+	var ignored, shapes, invalid []string
 	var detected []variant
 	var example response
 	for i, v := range variants {
@@ -106,7 +108,9 @@ func otherBody(ctx context.Context, t *trial) error {
 		case err != nil:
 			return err
 		case unnoticed:
-			ignored, example = append(ignored, v.name), got
+			if ignored, example = append(ignored, v.name), got; v.field.shape != "" && !slices.Contains(shapes, v.field.shape) {
+				shapes = append(shapes, v.field.shape)
+			}
 		case !got.accepted() && valid[i]:
 			detected = append(detected, v)
 		case !got.accepted():
@@ -120,10 +124,11 @@ func otherBody(ctx context.Context, t *trial) error {
 		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
 	}
 	if len(ignored) > 0 {
-		return violation(notExecuted, "a request with a reused key and a changed %s returned the first request's "+
-			"success: %s (if a field has no effect, use --ignore-field)", strings.Join(ignored, " or "), example)
+		observed := fmt.Sprintf("a request with a reused key and a changed %s returned the first request's success: %s",
+			strings.Join(ignored, " or "), example)
+		return &finding{severity: check.Error, observed: observed, flag: ignoreFlag(shapes)}
 	}
-	if len(detected) == 0 {
+	if len(detected) == 0 || !t.overlaps() {
 		return nil
 	}
 
@@ -133,7 +138,7 @@ func otherBody(ctx context.Context, t *trial) error {
 // reuseKey sends a request, then sends it again with the change v and the same idempotency key, and
 // returns the second response. If the server rejects the changed request, a retry of the original
 // must still return its result. unnoticed is true if the server reported success without executing
-// the changed request, although the change matters.
+// the changed request.
 func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
 	when := "a request with a reused key and a changed " + v.name
 	r := t.request()
@@ -164,8 +169,10 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 	switch {
 	case err != nil:
 		return got, false, err
+	case !executed && t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
+		t.note("a PUT with a reused key and changed content updates the record")
 	case !executed:
-		return got, t.significant(v, first, got), nil
+		return got, true, nil
 	case v.query:
 		t.note("a request with a reused key is executed again if its query parameter %s differs", v.name)
 	case v.unique && ignoresKey(ctx, t, r, first):
@@ -183,29 +190,8 @@ func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed
 // the request field that holds the {unique} placeholder, such as an order number.
 func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
 	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), "the same body with a new key")
-	same, known := t.sameRecord(ctx, first, got)
+	same, known := sameRecord(first, got)
 	return err == nil && got.ok() && (same || !known)
-}
-
-// significant reports whether v, a change to a retried request, matters enough that the server was
-// wrong to ignore it and replay the first result. For changes that may be harmless, such as a new
-// timestamp, it adds a note to the report and returns false.
-func (t *trial) significant(v variant, first, got response) bool {
-	echoed := slices.ContainsFunc(first.fields, func(f field) bool { return f.echoes(v.field) })
-	switch {
-	case v.field.perAttempt() && !v.unique:
-		t.note("the server accepts a retry with a changed %s field; "+
-			"its name suggests that it may vary between attempts",
-			v.name)
-	case t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
-		t.note("a PUT with a reused key and changed content updates the record")
-	case v.query && !echoed && presentationParameter.MatchString(snakeCase(v.field.name)):
-		t.note("the server ignores a change to the query parameter %s in a retry; "+
-			"its name suggests that it does not affect the result", v.name)
-	default:
-		return true
-	}
-	return false
 }
 
 // reuseKeyConcurrently sends two different requests with one idempotency key at the same time. It
@@ -235,7 +221,7 @@ func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
 func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
 	when := what + ", sent while the first request was running"
 
-	for range 2 { // a busy server may not overlap them every time
+	for i := 0; i < 2 && t.overlaps(); i++ { // a busy server may not overlap them every time
 		if err := t.reset(ctx); err != nil {
 			return err
 		}
@@ -250,7 +236,7 @@ func overlap(ctx context.Context, t *trial, change func(request) request, counte
 		if !a.accepted() || !b.accepted() {
 			continue
 		}
-		if same, _ := t.sameRecord(ctx, a, b); same {
+		if same, _ := sameRecord(a, b); same {
 			return violation("", "%s, returned the same record as the first request: %s", when, b)
 		}
 
@@ -280,7 +266,7 @@ func newKey(ctx context.Context, t *trial) error {
 	if err != nil {
 		return err
 	}
-	if same, _ := t.sameRecord(ctx, first, got); got.accepted() && !same {
+	if same, _ := sameRecord(first, got); got.accepted() && !same {
 		t.expect(r)
 
 		// A response that is stored under the body would now be the second request's.
@@ -318,7 +304,7 @@ func newKey(ctx context.Context, t *trial) error {
 // a new idempotency key but the same value in that field as r.
 func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
 	for _, v := range t.variants() {
-		if v.unique || v.field.perAttempt() || !t.contains(uniqueMark) {
+		if v.unique || !t.contains(uniqueMark) {
 			continue
 		}
 
@@ -344,7 +330,7 @@ func (p *prober) invalidBodies() []string {
 	}
 
 	for _, f := range bodyFields(p.Body, p.Headers["Content-Type"]) {
-		if decimal.MatchString(f.value) && !f.perAttempt() {
+		if decimal.MatchString(f.value) {
 			return append(bodies, f.set(p.Body, "-1"))
 		}
 	}
@@ -377,7 +363,7 @@ func corrected(ctx context.Context, t *trial) error {
 		if err != nil {
 			return err
 		}
-		if got.accepted() {
+		if got.accepted() || got.status < 300 && first.status >= 400 {
 			return violation(notExecuted, "the retry of an invalid request returned %s, but its first attempt returned %s", got, first)
 		}
 

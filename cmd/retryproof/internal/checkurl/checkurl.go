@@ -9,6 +9,7 @@
 package checkurl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
@@ -25,42 +25,17 @@ import (
 // Command sends duplicate, concurrent and interrupted requests and counts their side effects. The
 // request flags match curl's, so a curl command can be pasted after "check url".
 type Command struct {
-	URL     string   `arg:"" optional:"" help:"Endpoint to test, or a whole curl command, unquoted."`
-	Method  string   `group:"Request:" name:"request" short:"X" placeholder:"METHOD" help:"HTTP method (default: POST)."`
-	Headers []string `group:"Request:" name:"header" short:"H" sep:"none" help:"Header as 'Name: value'; repeatable."`
-	Body    []string `group:"Request:" name:"data" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Body or @FILE; {unique} and {key} are filled in. {unique} is new for each distinct request, and {key} is its idempotency key. Both also work in the URL and headers."`
-	Form    []string `group:"Request:" short:"F" sep:"none" help:"Multipart field as name=value or name=@FILE; repeatable."`
-	Recipe  string   `placeholder:"FILE" help:"YAML file of settings, or a preset: retryproof, stripe, plain. Flags override it."`
+	Data   []string `group:"Request:" short:"d" sep:"none" aliases:"body,data-raw,data-binary,json" help:"Body or @FILE; {unique} and {key} are filled in. {unique} is new for each distinct request, and {key} is its idempotency key. Both also work in the URL and headers."`
+	Recipe string   `placeholder:"FILE" help:"YAML file of settings, or a preset: retryproof, stripe, plain. Flags override it."`
 
-	Count   string `group:"Counting side effects:" placeholder:"URL" help:"Path or URL that lists or counts the created records. Without this or --count-command, only responses are compared, which can miss duplicates."`
-	Select  string `group:"Counting side effects:" placeholder:"JSONPATH" help:"What to count at that URL, such as $.orders[*] or $.total."`
-	CountBy string `group:"Counting side effects:" name:"count-command" placeholder:"COMMAND" help:"Shell command that prints the number of created records."`
+	settings
 
-	KeyHeader    string        `group:"Request:" placeholder:"NAME" help:"Idempotency key header (default: Idempotency-Key). There is no default if the request has {key}, or a header, field or parameter named like idempotency_key."`
-	ID           string        `group:"Responses:" advanced:"" name:"id" placeholder:"JSONPATH" help:"Location of the created record's ID, such as $.order.id. Default: detected."`
-	Success      []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean success, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses are not a success. Repeatable."`
-	InProgress   []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"More responses that mean 'retry later'. The defaults include 409, 423, 425 and 429. Repeatable."`
-	Rejected     []string      `group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean a final rejection, besides most 4xx and 2xx with a JSON error. Repeatable."`
-	IgnoreFields []string      `group:"Responses:" advanced:"" name:"ignore-field" placeholder:"NAME" help:"Request or response field that may differ in a retry, such as a timestamp. Repeatable."`
-	Wait         time.Duration `group:"Responses:" advanced:"" help:"How long to retry a request in progress and wait for its record. Default: 5s to 30s, or 2m after --restart or --outage."`
-
-	OtherBody   string        `group:"More tests:" advanced:"" placeholder:"BODY" help:"Body of a different valid request, to send with a used key."`
-	OtherURL    string        `group:"More tests:" advanced:"" name:"other-url" placeholder:"PATH" help:"Path of another resource that accepts the same body, to test that a key reused there does not replay the first response."`
-	OtherCaller []string      `group:"More tests:" sep:"none" placeholder:"HEADER" help:"Header of a second user, to test that keys are per user."`
-	SameCaller  []string      `group:"More tests:" advanced:"" sep:"none" placeholder:"HEADER" help:"Header with another credential of the same user, to test that a retry with it is deduplicated."`
-	Outage      string        `group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that makes the server return 5xx, to test retries after errors. Requires --repair."`
-	Repair      string        `group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that ends the --outage."`
-	Restart     string        `group:"More tests:" placeholder:"COMMAND" help:"Shell command that kills and restarts the server. It runs several times, and must leave the server in the background."`
-	Lifetime    time.Duration `group:"More tests:" advanced:"" help:"How long the server stores responses. The check waits that long, then tests a late retry."`
-
-	Only        []string `group:"Running:" placeholder:"NAME" help:"Tests to run; see --list."`
-	Skip        []string `group:"Running:" placeholder:"NAME" help:"Tests to skip; see --list."`
-	Strict      bool     `group:"Running:" help:"Exit 1 on warnings too."`
-	List        bool     `group:"Running:" help:"List the tests and exit."`
-	DryRun      bool     `group:"Running:" help:"Print the request and the tests without sending anything."`
-	IOwnThis    string   `group:"Running:" name:"i-own-this" placeholder:"URL" help:"Origin of a remote target, to confirm that you own it. Required for any host but loopback, because the requests have real side effects."`
-	MaxRequests int      `group:"Running:" advanced:"" default:"1000" help:"Limit on test requests, not including those to --count."`
-	Format      string   `group:"Running:" enum:"text,json,junit" default:"text" help:"Output format: text, json or junit."`
+	Strict      bool   `group:"Running:" help:"Exit 1 on warnings too."`
+	List        bool   `group:"Running:" help:"List the tests and exit."`
+	DryRun      bool   `group:"Running:" help:"Print the request and the tests without sending anything."`
+	IOwnThis    string `group:"Running:" name:"i-own-this" placeholder:"URL" help:"Origin of a remote target, to confirm that you own it. Required for any host but loopback, because the requests have real side effects."`
+	MaxRequests int    `group:"Running:" advanced:"" default:"1000" help:"Limit on test requests, not including those to --count."`
+	Format      string `group:"Running:" enum:"text,json,junit" default:"text" help:"Output format: text, json or junit."`
 
 	curlFlags
 }
@@ -136,21 +111,17 @@ func origin(u *url.URL) string { return u.Scheme + "://" + u.Host }
 // experiments and returns the report.
 func (p *prober) run(ctx context.Context) *report {
 	r := &report{URL: p.displayURL(), CountedBy: p.countedBy(), NotTested: []gap{}}
-	p.reportedParts = map[string]bool{}
 
 	stopped := p.baseline(ctx)
-	var collapsed *finding
-	if errors.As(stopped, &collapsed) {
-		stopped = errors.New("the server treats requests with new idempotency keys as duplicates: " +
-			"put the {unique} placeholder in the body so that each request differs")
-	}
+	collapsed, _ := errors.AsType[*finding](stopped)
+	var blocked *gap // set once every further experiment would fail for the same cause
 
 	for _, e := range experiments {
-		switch {
+		switch why := cmp.Or(p.missing(e), blocked); {
 		case collapsed != nil && e.Code == codeNewKey && !slices.Contains(p.Skip, codeNewKey):
 			r.add(newResult(e, &trial{}, collapsed))
-		case p.missing(e) != nil:
-			r.skip(e, *p.missing(e), p.selects(e))
+		case why != nil:
+			r.skip(e, *why, p.selects(e))
 		case stopped != nil:
 			r.add(newResult(e, &trial{}, errNotRun))
 
@@ -159,11 +130,16 @@ func (p *prober) run(ctx context.Context) *report {
 			if ctx.Err() != nil {
 				err = fatalf("interrupted")
 			}
-			if errors.As(err, new(fatalError)) {
+
+			switch _, failed := errors.AsType[*finding](err); {
+			case errors.As(err, new(fatalError)):
 				stopped = err
-			}
-			for _, w := range t.warnings {
-				p.reportedParts[w.altered] = true
+			case !failed:
+				p.reported = append(p.reported, t.altered...)
+			case e.Code == codeSameKey || e.Code == codeNewKey:
+				blocked = &gap{What: "fix " + e.Code + " first"}
+			case e.Code == codeConcurrent:
+				p.racy = true
 			}
 			r.add(newResult(e, t, err))
 		}
@@ -199,7 +175,7 @@ func (p *prober) printPlan() {
 	fmt.Fprintln(w, p.Method, p.displayURL())
 	for _, name := range slices.Sorted(maps.Keys(p.Headers)) {
 		value := p.Headers[name]
-		if isCredential(name, value) {
+		if _, secret := p.callerHeaders()[name]; secret {
 			value = "…"
 		}
 		fmt.Fprintf(w, "%s: %s\n", name, value)

@@ -140,7 +140,7 @@ func TestCommand_RunsRepairAfterInterrupt(t *testing.T) {
 
 func TestReport_Formats(t *testing.T) {
 	t.Parallel()
-	r := server{change: ignoreKey}.check(t, "--other-caller", "Authorization: Bearer eve",
+	r := server{change: replayWith(order{"total": 1})}.check(t, "--other-caller", "Authorization: Bearer eve",
 		"--only", "same-key,other-caller,retry-horizon,key-doubled")
 	render := func(format string) []byte {
 		var b strings.Builder
@@ -158,12 +158,12 @@ func TestReport_Formats(t *testing.T) {
 	if err := json.Unmarshal(render("json"), &decoded); err != nil || decoded.Outcome != outcomeFail {
 		t.Fatalf("JSON: got %q, %v, want a failure", decoded.Outcome, err)
 	}
-	for _, name := range strings.Fields("code sent harm mend source page severity came outcome") {
+	for _, name := range strings.Fields("code sent impact fix source page severity observed outcome") {
 		if decoded.Results[0][name] == nil {
 			t.Errorf("JSON: %s is missing from %v", name, decoded.Results[0])
 		}
 	}
-	for _, flag := range []string{"--lifetime", "--only concurrent", "--count or --count-command"} {
+	for _, flag := range []string{"--lifetime", "--only new-key", "--count or --count-command"} {
 		if !slices.ContainsFunc(decoded.NotTested, func(g gap) bool { return g.Flag == flag }) ||
 			!strings.Contains(text(r), "use "+flag) {
 			t.Errorf("not tested: got %v, want %s among them", decoded.NotTested, flag)

@@ -12,8 +12,10 @@ import (
 	"github.com/google/uuid"
 )
 
+func ignore(fields string) []string { return []string{"--ignore-field", fields} }
+
 // correctServers follow different conventions. They get no flag that describes a convention,
-// unless HTTP gives a client no way to recognize it.
+// unless only the name of a field could reveal it.
 var correctServers = []server{
 	{name: "follows the IETF draft", args: []string{"--lifetime", "2m"}},
 	{name: "has no counter", counter: []string{}},
@@ -27,7 +29,7 @@ var correctServers = []server{
 	{name: "redirects a retry", change: replayAs(func(e *entry) reply {
 		return reply{status: 303, location: e.order.url()}
 	})},
-	{name: "replays the current state with 200", change: func(s *shop) {
+	{name: "replays the current state with 200", args: ignore("status,created"), change: func(s *shop) {
 		s.render = func(o order) reply {
 			return reply{status: 201, body: o.with(order{"status": "pending", "created": true})}
 		}
@@ -36,7 +38,7 @@ var correctServers = []server{
 			c.send(reply{status: 200, body: current})
 		}
 	}},
-	{name: "wraps each response in an envelope", change: func(s *shop) {
+	{name: "wraps each response in an envelope", args: ignore("meta"), change: func(s *shop) {
 		s.render = func(o order) reply {
 			meta := order{"requestId": uuid.NewString(), "timestamp": now()}
 			return reply{status: 200, body: order{"meta": meta, "data": order{"order": o}}}
@@ -45,22 +47,22 @@ var correctServers = []server{
 	}},
 	{name: "replays the order lines in another order",
 		change: replayWith(order{"ship": order{"city": "Oslo", "lines": []string{"b2", "a1"}}})},
-	{name: "does not repeat the card token in a replay", finding: "same-key",
+	{name: "does not repeat the card token in a replay", args: ignore("card_token"),
 		body: `{"item":"{unique}","quantity":2,"card_token":"t1"}`, change: replayWith(order{"card_token": nil})},
-	{name: "embeds the current stock", finding: "same-key",
+	{name: "embeds the current stock", args: ignore("product.quantity"),
 		change: renderAndReplay(order{"product": order{"quantity": 90}}, order{"product": order{"quantity": 88}})},
-	{name: "returns a new consistency token",
+	{name: "returns a new consistency token", args: ignore("consistency_token"),
 		change: renderAndReplay(order{"consistency_token": "1"}, order{"consistency_token": "2"})},
 	{name: "starts its JSON with a byte order mark", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 201, body: "\ufeff" + canonical(o)} }
 	}, counter: []string{}},
-	{name: "numbers its responses", args: []string{"--only", "same-key"}, change: func(s *shop) {
+	{name: "numbers its responses", args: ignore("response_id"), change: func(s *shop) {
 		s.render = func(o order) reply {
 			return reply{status: 200, body: order{"response_id": uuid.NewString(), "order": o}}
 		}
 		s.replay = func(c *call, e *entry) { c.send(s.render(e.order)) }
 	}},
-	{name: "fills in empty fields later", finding: "same-key", args: []string{"--only", "same-key"},
+	{name: "fills in empty fields later", args: ignore("payment_id,paid_amount"),
 		change: func(s *shop) {
 			s.render = func(o order) reply {
 				return reply{status: 201, body: o.with(order{"payment_id": "", "paid_amount": 0})}
@@ -141,8 +143,6 @@ var correctServers = []server{
 
 	{name: "takes the key in the body", body: `{"token":"{key}","item":"{unique}","quantity":2}`,
 		change: keyInBody("token")},
-	{name: "takes a pasted key in the body", body: `{"item":"{unique}","quantity":2,"idempotencyKey":"k1"}`,
-		change: keyInBody("idempotencyKey")},
 	{name: "takes the key in the path", path: "/orders/{key}",
 		args: []string{"-X", "PUT", "--skip", "other-url"},
 		change: func(s *shop) {
@@ -151,7 +151,7 @@ var correctServers = []server{
 				return key, key != ""
 			}
 		}},
-	{name: "takes the key in the query", path: "/orders?dry=false&idempotency_key=1",
+	{name: "takes the key in the query", path: "/orders?dry=false&idempotency_key={key}",
 		args: []string{"--skip", "other-url"},
 		change: func(s *shop) {
 			s.key = func(c *call) (string, bool) {
@@ -200,7 +200,7 @@ var correctServers = []server{
 	{
 		name: "leaves client metadata out of the fingerprint",
 		body: `{"item":"{unique}","quantity":2,"sentAt":"2026-01-01T10:00:00Z","app":{"build":7}}`,
-		args: []string{"--ignore-field", "app"},
+		args: ignore("app,sentAt"),
 		change: fingerprintOf(func(c *call) string {
 			return canonical(order(c.body).with(order{"sentAt": nil, "app": nil}))
 		}),
@@ -209,9 +209,35 @@ var correctServers = []server{
 	{
 		name:   "leaves presentation and tracking parameters out of the fingerprint",
 		path:   "/orders?expand=customer&locale=en&utm_source=mail&apiVersion=2&fields%5Borders%5D=item&timeout=30",
+		args:   ignore("expand,locale,utm_source,apiVersion,fields[orders],timeout"),
 		change: ignoreQuery,
 	},
 
+	{name: "identifies users by X-User", args: []string{"-H", "X-User: Bearer ann", "--other-caller", "X-User: Bearer bob"},
+		change: func(s *shop) {
+			s.handle = func(c *call) {
+				c.user = users[c.Header.Get("X-User")]
+				s.deduplicate(c)
+			}
+		}},
+	{name: "redirects anonymous users to its login page", body: "item={unique}&quantity=2", change: func(s *shop) {
+		s.render = func(o order) reply { return reply{status: 302, location: o.url()} }
+		s.handle = func(c *call) {
+			if c.user == "" {
+				c.send(reply{status: 302, location: "/session?next=1"})
+				return
+			}
+			s.deduplicate(c)
+		}
+	}},
+	{name: "redirects a retry, and has no Location otherwise", change: func(s *shop) {
+		s.render = func(o order) reply { return reply{status: 201, body: o} }
+		s.replay = func(c *call, e *entry) { c.send(reply{status: 303, location: e.order.url()}) }
+	}},
+	{name: "returns only a flag", change: func(s *shop) {
+		s.render = func(order) reply { return reply{status: 200, body: order{"ok": true}} }
+		s.mismatch = func(c *call, _ *entry) { c.send(reply{status: 200, body: order{"ok": false}}) }
+	}},
 	{name: "reports errors with 200", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 200, body: order{"data": o}} }
 		s.running = s.waitAndRetry
@@ -232,16 +258,6 @@ var correctServers = []server{
 	{name: "declares 409 as a success", change: conflictWithOriginal,
 		args: []string{"--success", "409 $.existing_id"}},
 
-	{name: "pages its list with links", counter: counters[2], change: func(s *shop) {
-		s.list = func(c *call, all []order) {
-			from, _ := strconv.Atoi(c.URL.Query().Get("from"))
-			page := order{"orders": all[from:min(from+40, len(all))]}
-			if from+40 < len(all) {
-				page["next"] = fmt.Sprint("http://internal/orders?from=", from+40)
-			}
-			c.send(reply{status: 200, body: page})
-		}
-	}},
 	{name: "lists only the latest orders", counter: counters[2]},
 	{name: "lists only the caller's orders", counter: counters[2], change: listOnly(func(c *call, all []order) []order {
 		return slices.DeleteFunc(all, func(o order) bool { return o["user"] != c.user })
@@ -370,7 +386,7 @@ var undecidableServers = []server{
 	{name: "runs out of stock", finding: "stock", change: afterOrders(12, 422)},
 	{name: "exhausts a quota", finding: "rate limit", change: afterOrders(4, 429)},
 	{name: "goes down", finding: "server's log", change: afterOrders(6, 503)},
-	{name: "redirects to its login page", finding: "credentials", change: func(s *shop) {
+	{name: "redirects to its login page", finding: "302 to /login", change: func(s *shop) {
 		s.handle = func(c *call) { c.send(reply{status: 302, location: "/login?next=1"}) }
 	}},
 	{name: "does not know the second caller", finding: "--other-caller",

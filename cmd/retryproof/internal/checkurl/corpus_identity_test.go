@@ -34,6 +34,13 @@ var replayBugs = []server{
 	{name: "replays another ID", finding: "same-key", change: replayWith(order{"id": 9999})},
 	{name: "replays another total", finding: "same-key", change: replayWith(order{"total": 1300})},
 	{name: "replays another quantity", finding: "same-key", change: replayWith(order{"quantity": 0})},
+	{name: "replays fewer fields", finding: "same-key", change: replayWith(order{"total": nil})},
+	{name: "replays another charge", finding: "same-key", change: renderAndReplay(order{"charged": 1}, order{"charged": 2})},
+	{name: "replays the state before the commit", finding: "same-key",
+		change: renderAndReplay(order{"state": "paid"}, order{"state": "pending"})},
+	{name: "returns 400 while running", finding: "concurrent", change: badRequestWhileRunning},
+	{name: "declines a concurrent duplicate", finding: "concurrent",
+		change: whileRunning(reply{status: 200, body: order{"status": "declined"}})},
 	{name: "replays an empty body", finding: "same-key", change: replayAs(func(*entry) reply {
 		return reply{status: 201}
 	})},
@@ -134,7 +141,8 @@ var identityBugs = []server{
 	{name: "leaves the query out of the fingerprint", finding: "other-body", path: "/orders?account=1",
 		change: ignoreQuery},
 	omitsFromFingerprint("payment_method_nonce"),
-	omitsFromFingerprint("payment_request_id"),
+	omitsFromFingerprint("attempts"),
+	omitsFromFingerprint("timestamp"),
 	{name: "executes a changed request", finding: "other-body", change: scopeOf(func(c *call) string {
 		return c.user + c.URL.Path + c.key + canonical(c.body)
 	})},
@@ -291,7 +299,9 @@ func mergeRunning(group func(*call) string) func(*shop) {
 		var running sync.Map
 		s.execute = func(c *call, e *entry) {
 			if leader, found := running.LoadOrStore(group(c), e); found {
-				<-leader.(*entry).finished
+				for !leader.(*entry).done() {
+					c.pause(1)
+				}
 				e.finish(leader.(*entry).reply)
 				c.send(e.reply)
 				return
@@ -311,16 +321,10 @@ func deduplicateByBody(s *shop) {
 
 // inconvenientServers never repeat or lose an order for a client that follows their rules.
 var inconvenientServers = []server{
-	{name: "replays fewer fields", finding: "same-key", change: replayWith(order{"total": nil})},
-	{name: "replays the state before the commit", finding: "same-key", change: func(s *shop) {
-		s.render = func(o order) reply { return reply{status: 201, body: o.with(order{"state": "paid"})} }
-		replayWith(order{"state": "pending"})(s)
-	}},
 	{name: "replays no Location", finding: "same-key", change: replayAs(func(e *entry) reply {
 		return reply{status: 201, body: e.order}
 	})},
 	{name: "returns 409 with the original", finding: "same-key", change: conflictWithOriginal},
-	{name: "returns 400 while running", finding: "concurrent", change: badRequestWhileRunning},
 	{name: "fingerprints bytes", finding: "reordered", change: fingerprintOf(func(c *call) string {
 		return string(c.raw)
 	})},

@@ -52,22 +52,7 @@ var retryBugs = []server{
 		}
 	}},
 
-	{name: "checks before inserting", finding: "concurrent", change: func(s *shop) {
-		s.handle = func(c *call) {
-			if !s.admit(c) {
-				return
-			}
-			if s.lookUp(c) != nil {
-				s.dispatch(c)
-				return
-			}
-
-			c.pause(1)
-			e := s.newEntry(c)
-			s.store(c, e)
-			s.execute(c, e)
-		}
-	}},
+	{name: "checks before inserting", finding: "concurrent", change: checkBeforeInsert},
 	{name: "has a lock that expires before the handler ends", finding: "concurrent", change: func(s *shop) {
 		s.running = func(c *call, e *entry) {
 			if since(e.created) < 40*time.Millisecond {
@@ -231,15 +216,7 @@ var retryBugs = []server{
 	{name: "keeps keys in memory", finding: "server-killed", change: func(s *shop) {
 		s.restart = func() { s.forget(func(*entry) bool { return true }) }
 	}},
-	{name: "commits the order and the key separately", finding: "server-killed", change: func(s *shop) {
-		s.execute = func(c *call, e *entry) {
-			c.pause(85)
-			o := s.insert(c)
-			c.pause(15)
-			s.complete(e, o)
-			c.send(e.reply)
-		}
-	}},
+	{name: "commits the order and the key separately", finding: "server-killed", change: commitSeparately},
 	{name: "stays locked after a crash", finding: "server-killed", change: func(s *shop) {
 		s.restart = func() {}
 	}},
@@ -283,5 +260,32 @@ func expireAfter(s *shop, lifetime time.Duration) {
 	s.handle = func(c *call) {
 		s.forget(func(e *entry) bool { return since(e.created) > lifetime })
 		s.deduplicate(c)
+	}
+}
+
+func checkBeforeInsert(s *shop) {
+	s.handle = func(c *call) {
+		if !s.admit(c) {
+			return
+		}
+		if s.lookUp(c) != nil {
+			s.dispatch(c)
+			return
+		}
+
+		c.pause(1)
+		e := s.newEntry(c)
+		s.store(c, e)
+		s.execute(c, e)
+	}
+}
+
+func commitSeparately(s *shop) {
+	s.execute = func(c *call, e *entry) {
+		c.pause(85)
+		o := s.insert(c)
+		c.pause(15)
+		s.complete(e, o)
+		c.send(e.reply)
 	}
 }

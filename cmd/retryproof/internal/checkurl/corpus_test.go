@@ -33,6 +33,7 @@ type server struct {
 	path    string   // default: /orders
 	body    string
 	counter []string // replaces counters
+	names   *renaming
 }
 
 const orderBody = `{"item":"{unique}","quantity":2,"gift":false,"ship":{"city":"Oslo","lines":["a1","b2"]}}`
@@ -80,8 +81,7 @@ func (s server) check(t *testing.T, args ...string) (r *report) {
 		target = target[:1]
 	}
 
-	p, err := parse(t, slices.Concat(target, allFlags, s.args, args)...).
-		prober(discard)
+	p, err := parse(t, s.names.args(slices.Concat(target, allFlags, s.args, args))...).prober(discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func (s server) check(t *testing.T, args ...string) (r *report) {
 			listener, p.transport.dial = pipes, pipes.dial
 		}
 
-		web := &http.Server{Handler: shop}
+		web := &http.Server{Handler: s.names.handler(shop)}
 		go func() { _ = web.Serve(listener) }()
 
 		p.shell = shop.shell
@@ -118,7 +118,8 @@ func (s server) check(t *testing.T, args ...string) (r *report) {
 	return r
 }
 
-// each runs test for each server in parallel. The servers take turns among the counters, unless
+// each runs test for each server in parallel, and again with every field renamed.
+// The servers take turns among the counters, unless
 // -corpus.all is set.
 func each(t *testing.T, servers []server, test func(t *testing.T, s server, counter []string)) {
 	for i, s := range servers {
@@ -133,6 +134,12 @@ func each(t *testing.T, servers []server, test func(t *testing.T, s server, coun
 			t.Run(s.name, func(t *testing.T) {
 				t.Parallel()
 				test(t, s, counter)
+			})
+			t.Run(s.name+", renamed", func(t *testing.T) {
+				t.Parallel()
+				renamed := s
+				renamed.names = newRenaming(t)
+				test(t, renamed, counter)
 			})
 		}
 	}
@@ -211,35 +218,69 @@ func TestCorpus_PeriodicTrafficNeverFailsCorrectServer(t *testing.T) {
 	}
 }
 
-// Most experiments replay a request, so each of them sees the same difference.
-func TestReport_AlteredReplayWarnsOnceWithItsOwnFix(t *testing.T) {
+func TestReport_HasOneFindingPerCause(t *testing.T) {
 	t.Parallel()
-	s := server{change: func(s *shop) {
-		replayWith(order{"total": nil})(s)
-		s.mismatch = func(c *call, _ *entry) { c.fail(500, "mismatch") }
-	}}
-
-	r := s.check(t, counters[0]...)
-	fixes := map[string]string{}
-	for _, res := range r.Results {
-		if res.Outcome == outcomeWarn {
-			fixes[res.Code] = res.Fix
+	for name, change := range map[string]func(*shop){
+		"same-key":   func(s *shop) { s.handle = func(c *call) { c.send(s.render(s.insert(c))) } },
+		"new-key":    deduplicateByBody,
+		"concurrent": checkBeforeInsert,
+	} {
+		r := server{change: change}.check(t, counters[0]...)
+		if got := append(r.codes(outcomeFail), r.codes(outcomeWarn)...); !slices.Equal(got, []string{name}) || r.Results[0].Flag != "" {
+			t.Errorf("got the findings %q, want only %s, and no flag that would hide it\n%s", got, name, text(r))
 		}
-	}
-
-	if len(fixes) != 2 || fixes["same-key"] != replayUnchanged ||
-		!strings.Contains(fixes["other-body"], "422") {
-		t.Errorf("got the fixes %q, want one for the replay and one for the 500\n%s", fixes, text(r))
 	}
 }
 
-func TestReport_NamesEveryAlteredField(t *testing.T) {
+func TestReport_PrintsTheFlagsThatAcceptEveryDifference(t *testing.T) {
 	t.Parallel()
-	s := server{change: renderAndReplay(order{"avatar": "a", "coupon": "c"}, order{"avatar": "b"})}
+	s := server{change: func(s *shop) {
+		renderAndReplay(order{"avatar": "a", "coupons": []order{{"code": "c"}}}, order{"avatar": "b"})(s)
+		s.fingerprint = func(c *call) string { return canonical(order(c.body).with(order{"ship": nil})) }
+	}}
 
-	got := s.check(t, "--only", "same-key").Results[0]
-	if !strings.Contains(got.Observed, "field avatar") || !strings.Contains(strings.Join(got.Notes, " "), "coupon") {
-		t.Errorf("got %q with the notes %q, want both fields", got.Observed, got.Notes)
+	r, flags := s.check(t, counters[0]...), slices.Clone(counters[0])
+	for _, res := range r.Results {
+		flags = append(flags, strings.Fields(strings.ReplaceAll(res.Flag, "'", ""))...)
+	}
+	if got := r.codes(outcomeFail); !slices.Equal(got, []string{"same-key", "other-body"}) || r.Results[0].Fix != replayUnchanged {
+		t.Errorf("got the findings %q, want one for the replay and one for the fingerprint\n%s", got, text(r))
+	}
+	if r = s.check(t, flags...); r.Outcome != outcomePass {
+		t.Errorf("%q: got %s, want a pass\n%s", flags, r.Outcome, text(r))
+	}
+}
+
+func TestServerKilled_FindsDuplicateWhateverTheKillsDelay(t *testing.T) {
+	t.Parallel()
+	for delay := time.Duration(0); delay < 5*time.Second; delay = delay*3/2 + 7*time.Millisecond {
+		s := server{change: func(s *shop) {
+			commitSeparately(s)
+			s.killDelay = delay
+		}}
+		if r := s.check(t, "--count", "/total", "--only", "server-killed"); r.Outcome != outcomeFail {
+			t.Errorf("%v: got %s, want a failure\n%s", delay, r.Outcome, text(r))
+		}
+	}
+}
+
+func TestServerKilled_IsNotTestedUnlessKillFollowsEffect(t *testing.T) {
+	t.Parallel()
+	for _, afterCommit := range []int{0, 40} {
+		s := server{change: func(s *shop) {
+			s.execute = func(c *call, e *entry) {
+				c.pause(60)
+				if s.commit(c, e); afterCommit > 0 {
+					c.pause(afterCommit)
+				}
+				c.send(e.reply)
+			}
+		}}
+
+		r := s.check(t, "--count", "/total", "--only", "server-killed")
+		if listed := slices.ContainsFunc(r.NotTested, func(g gap) bool { return g.Code == "server-killed" }); listed != (afterCommit == 0) {
+			t.Errorf("%d ms after the commit: listed as not tested: %t\n%s", afterCommit, listed, text(r))
+		}
 	}
 }
 

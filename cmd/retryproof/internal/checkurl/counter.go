@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -108,7 +106,7 @@ func (p *prober) read(ctx context.Context, unique string) (reading, error) {
 func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
 	fill := strings.NewReplacer(uniqueMark, unique).Replace
 	if p.CountBy == "" {
-		return p.readPages(ctx, fill(p.Count), fill(p.Select))
+		return p.readURL(ctx, fill(p.Count), fill(p.Select))
 	}
 
 	var stdout bytes.Buffer
@@ -127,52 +125,22 @@ func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
 	return reading{total: total}, nil
 }
 
-// maxPages is the maximum number of pages fetched from a paginated --count URL for one count.
-const maxPages = 100
-
-func (p *prober) readPages(ctx context.Context, rawURL, selector string) (reading, error) {
+func (p *prober) readURL(ctx context.Context, rawURL, selector string) (reading, error) {
 	at, err := p.target.Parse(rawURL)
 	if err != nil {
 		return reading{}, fmt.Errorf("--count: %w", err)
 	}
 
-	var all reading
-	visited, listed := map[string]bool{}, map[string]bool{}
-	for at != nil && len(visited) < maxPages && !visited[at.String()] {
-		visited[at.String()] = true
-		got := p.get(ctx, at)
-		if got.status == 0 || got.status >= 500 || got.status == http.StatusTooManyRequests {
-			return all, fmt.Errorf("%w: --count returned %s", errUnavailable, got)
-		}
-		if got.status == http.StatusNotFound && strings.Contains(p.Count, uniqueMark) {
-			return all, nil
-		}
-
-		var body any
-		if got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil {
-			return all, fmt.Errorf("the --count URL returned %s; expected 200 with a JSON body", got)
-		}
-
-		page, err := selectRecords(body, selector)
-		if err != nil || page.records == nil && len(visited) == 1 {
-			return page, err
-		}
-
-		// A record moves to the next page when another is inserted between two reads.
-		for _, record := range page.records {
-			if !listed[record] || !strings.Contains(record, `"id":`) {
-				all.records = append(all.records, record)
-			}
-		}
-		for _, record := range page.records {
-			listed[record] = true
-		}
-
-		all.total = float64(len(all.records))
-		at = nextPage(at, got)
+	var body any
+	switch got := p.get(ctx, at); {
+	case got.status == 0 || got.status >= 500 || got.status == http.StatusTooManyRequests:
+		return reading{}, fmt.Errorf("%w: --count returned %s", errUnavailable, got)
+	case got.status == http.StatusNotFound && strings.Contains(p.Count, uniqueMark):
+		return reading{}, nil
+	case got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil:
+		return reading{}, fmt.Errorf("the --count URL returned %s; expected 200 with a JSON body", got)
 	}
-
-	return all, nil
+	return selectRecords(body, selector)
 }
 
 // selectRecords applies the --select JSONPath to the decoded --count response. If it selects a
@@ -180,11 +148,12 @@ func (p *prober) readPages(ctx context.Context, rawURL, selector string) (readin
 // records.
 func selectRecords(body any, selector string) (reading, error) {
 	if object, ok := body.(map[string]any); ok && selector == "" {
-		if body, ok = countable(object); !ok {
+		if len(object) != 1 {
 			return reading{}, fmt.Errorf("the --count URL returned a JSON object with the members %s: "+
 				"use --select to choose the one to count",
 				strings.Join(slices.Sorted(maps.Keys(object)), ", "))
 		}
+		body = slices.Collect(maps.Values(object))[0]
 	}
 
 	path, err := jsonpath.Parse(cmp.Or(selector, "$"))
@@ -215,59 +184,6 @@ func selectRecords(body any, selector string) (reading, error) {
 	}
 
 	return r, nil
-}
-
-// countable picks what to count in the JSON object that the --count URL returned, if --select is
-// not set: a numeric member such as "total", or else the object's only array or only member. It
-// returns false if there is none.
-func countable(object map[string]any) (any, bool) {
-	for _, name := range []string{"total", "total_count", "totalCount", "count"} {
-		if total, ok := object[name].(float64); ok {
-			return total, true
-		}
-	}
-
-	var candidates []any
-	for _, value := range object { // order: independent
-		if _, isArray := value.([]any); isArray || len(object) == 1 {
-			candidates = append(candidates, value)
-		}
-	}
-	if len(candidates) != 1 {
-		return nil, false
-	}
-
-	return candidates[0], true
-}
-
-var (
-	nextLink  = regexp.MustCompile(`<([^>]*)>[^,<]*\brel="?next\b`)
-	nextField = regexp.MustCompile(`(^|_)next(_page)?(_url|_uri|_link|_href)?$`)
-	linkValue = regexp.MustCompile(`^(https?://|/|\?)`)
-)
-
-// nextPage returns the next page's URL from a Link header (RFC 8288) or the body, or nil.
-func nextPage(at *url.URL, got response) *url.URL {
-	var link string
-	if m := nextLink.FindStringSubmatch(strings.Join(got.header.Values("Link"), ",")); m != nil {
-		link = m[1]
-	} else if got.mentions("next") || got.mentions("Next") {
-		for _, f := range jsonFields(string(got.body)) {
-			inRecord := strings.Contains(f.path, "[")
-			if !inRecord && linkValue.MatchString(f.value) && nextField.MatchString(snakeCase(f.path)) {
-				link = f.value
-			}
-		}
-	}
-
-	next, err := at.Parse(link)
-	if link == "" || err != nil {
-		return nil
-	}
-
-	// A server behind a proxy may not know its public origin.
-	next.Scheme, next.Host, next.User = at.Scheme, at.Host, at.User
-	return next
 }
 
 // settled reads the side effect counter repeatedly until two consecutive totals are equal, and

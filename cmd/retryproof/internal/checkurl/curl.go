@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"mime"
 	"net/url"
 	"os"
@@ -58,20 +59,16 @@ func WithoutCurl(args []string) []string {
 }
 
 // headers returns the headers that curl derives from these flags.
-func (f curlFlags) headers() []string {
-	var out []string
-	add := func(prefix, value string) {
-		if value != "" {
-			out = append(out, prefix+value)
-		}
+func (f curlFlags) headers() headers {
+	h := headers{"Cookie": f.Cookie, "User-Agent": f.Agent, "Referer": f.Referer}
+	if f.Bearer != "" {
+		h["Authorization"] = "Bearer " + f.Bearer
+	} else if f.User != "" {
+		h["Authorization"] = "Basic " + base64.StdEncoding.EncodeToString([]byte(f.User))
 	}
 
-	add("Cookie: ", f.Cookie)
-	add("User-Agent: ", f.Agent)
-	add("Referer: ", f.Referer)
-	add("Authorization: Bearer ", f.Bearer)
-	add("Authorization: Basic ", base64.StdEncoding.EncodeToString([]byte(f.User)))
-	return out
+	maps.DeleteFunc(h, func(_, value string) bool { return value == "" })
+	return h
 }
 
 func (f curlFlags) tlsConfig() (*tls.Config, error) {
@@ -101,7 +98,7 @@ func (f curlFlags) tlsConfig() (*tls.Config, error) {
 // does.
 func (c *Command) body() (string, error) {
 	var parts []string
-	for _, part := range c.Body {
+	for _, part := range c.Data {
 		text, err := fileOr(part, "")
 		if err != nil {
 			return "", fmt.Errorf("--data: %w", err)

@@ -102,7 +102,7 @@ func (t *trial) confirm(ctx context.Context, err error) error {
 
 	if made, more, err := t.excess(ctx); err == nil && more {
 		f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
-		if f.impact != "" {
+		if f.flag = ""; f.impact != "" {
 			f.impact = paidTwice
 		}
 	}

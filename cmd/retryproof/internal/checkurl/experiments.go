@@ -15,8 +15,8 @@ type experiment struct {
 	Sent string `json:"sent"`
 	// Impact describes how customers are harmed if the API fails this test, Fix is how to correct the
 	// server, and Source is the URL of the specification or article that requires the behaviour.
-	Impact string `json:"harm"`
-	Fix    string `json:"mend"`
+	Impact string `json:"impact"`
+	Fix    string `json:"fix"`
 	Source string `json:"source"`
 
 	run func(context.Context, *trial) error
@@ -30,12 +30,15 @@ const (
 	stripeDoc      = "https://docs.stripe.com/api/idempotent_requests"
 	insertKeyFirst = "insert the idempotency key under a unique (caller, key) constraint before any side effect, " +
 		"and replay the stored response"
-	codeNewKey = "new-key"
+
+	codeSameKey    = "same-key"
+	codeNewKey     = "new-key"
+	codeConcurrent = "concurrent"
 )
 
 var experiments = []experiment{
 	{
-		Code:   "same-key",
+		Code:   codeSameKey,
 		Sent:   "a request and four retries, whose responses are compared with the first response",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst,
@@ -43,7 +46,16 @@ var experiments = []experiment{
 		run:    sameKey,
 	},
 	{
-		Code:   "concurrent",
+		Code:   codeNewKey,
+		Sent:   "a request, then the same body with a new idempotency key",
+		Impact: "a customer who orders the same thing twice sees two successes and gets one order",
+		Fix:    "identify retries by their idempotency key, not by their content",
+		Source: draft + "#section-2.6",
+		run:    newKey,
+		needs:  needsCreation,
+	},
+	{
+		Code:   codeConcurrent,
 		Sent:   "simultaneous and staggered copies of a request",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst + "; checking before inserting is a race",
@@ -66,15 +78,6 @@ var experiments = []experiment{
 		Source: draft + "#section-2.7",
 		run:    otherBody,
 		needs:  needsFields,
-	},
-	{
-		Code:   codeNewKey,
-		Sent:   "a request, then the same body with a new idempotency key",
-		Impact: "a customer who orders the same thing twice sees two successes and gets one order",
-		Fix:    "identify retries by their idempotency key, not by their content",
-		Source: draft + "#section-2.6",
-		run:    newKey,
-		needs:  needsCreation,
 	},
 	{
 		Code:   "reordered",
@@ -200,7 +203,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "server-killed",
-		Sent:   "requests interrupted by the --restart command at various points before the response, then retries",
+		Sent:   "requests interrupted by the --restart command at various points, then retries",
 		Impact: paidTwice,
 		Fix:    insertKeyFirst + ", committing the key in the same transaction as the side effect",
 		Source: "https://brandur.org/idempotency-keys",
@@ -250,7 +253,7 @@ func needsKeyHeader(r *recipe) *gap {
 }
 
 func needsCredentials(r *recipe) *gap {
-	return unless(len(r.credentials()) > 0, "the request has no credentials", "--header")
+	return unless(len(r.credentials()) > 0, "the request has no Authorization or Cookie header", "--other-caller, which names the header that identifies the user")
 }
 
 func needsOtherURL(r *recipe) *gap {

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // This file has the experiments that break the server with the user's commands.
@@ -69,9 +70,11 @@ func serverError(ctx context.Context, t *trial) error {
 
 	// Simultaneous retries catch a race in taking over the failed attempt's key.
 	t.expect(r)
-	after, err := t.together(ctx, slices.Repeat([]request{r}, 5))
-	if err != nil {
-		return err
+	var after []response
+	if t.overlaps() {
+		if after, err = t.together(ctx, slices.Repeat([]request{r}, 5)); err != nil {
+			return err
+		}
 	}
 
 	last, err := t.retry(ctx, r, t.wait())
@@ -110,95 +113,119 @@ func isExcess(err error) bool {
 	return errors.As(err, &m) && m.excess()
 }
 
+const (
+	// killBatch is the number of requests that are spread around each kill.
+	killBatch = 8
+
+	// The server is killed at least minKills times, and until a kill has landed after a side effect.
+	minKills, maxKills = 3, 8
+)
+
+// serverKilled aims at the moment between a request's side effect and its response. It does not know
+// how long the --restart command takes to act, so each round narrows that down for the next.
 func serverKilled(ctx context.Context, t *trial) error {
-	interrupted := false
-	for _, m := range t.moments(0.2, 0.5, 0.8) {
-		r := t.request()
-		t.expect(r)
+	// These are the times of the first and the last request, relative to the start of the command.
+	from, to := -t.fraction(1.25), time.Duration(0)
 
-		var inFlight sync.WaitGroup
-		var first response
-		var sendErr error
-		waiting, responded := context.WithCancel(ctx)
-		inFlight.Go(func() {
-			defer responded()
-			first, sendErr = t.send(ctx, r, delivery{})
-		})
+	landed := false
+	for kills := 0; kills < minKills || kills < maxKills && !landed && t.counter.kind != noCounter; kills++ {
+		step := (to - from) / killBatch
+		from += step * time.Duration(kills%minKills) / minKills
 
-		m.reached(waiting)
-		err := t.command(ctx, "--restart", t.Restart)
-		inFlight.Wait()
-		if err := cmp.Or(err, sendErr); err != nil {
-			return err
-		}
-
-		interrupted = interrupted || !first.ok()
-		if err := retryAfterRestart(ctx, t, r, first, "a restart "+m.name); err != nil {
-			return err
-		}
-	}
-
-	// The command may take longer to kill the server than a request takes to finish.
-	for round := 0; round < 2 && !interrupted; round++ {
-		r, last, err := restartUnderLoad(ctx, t)
+		requests, responses, took, err := restartAmid(ctx, t, from, step)
 		if err != nil {
 			return err
 		}
-
-		interrupted = !last.ok()
-		if err := retryAfterRestart(ctx, t, r, last, "a restart during a series of requests"); err != nil {
+		interrupted, err := retryAfterRestart(ctx, t, requests, responses)
+		if err != nil {
 			return err
+		}
+		landed = landed || interrupted
+
+		switch lost := slices.IndexFunc(responses, func(got response) bool { return !got.ok() }); {
+		case lost < 0 && to < took/2:
+			from, to = to-step, took
+		case lost < 0: // the server was down only briefly, or dies as the command ends
+			from, to = took-max(2*step, t.latency), took+step/2
+		case lost == 0:
+			from, to = 2*from-to, from+t.latency
+		default:
+			from, to = from+step*time.Duration(lost-1), from+step*time.Duration(lost)+t.latency
 		}
 	}
 
-	if !interrupted {
-		t.gaps = append(t.gaps, gap{What: "the --restart command never interrupted a running request",
-			Flag: "a --restart command that stops the server with kill -9"})
+	if !landed {
+		t.gaps = append(t.gaps, gap{
+			What: "no kill was seen to land between a request's side effect and its response",
+			Flag: "--count, a --restart command that uses kill -9, and a slower database or provider",
+		})
 	}
-
 	return nil
 }
 
-// restartUnderLoad sends new requests one after another while the --restart command runs, until one
-// fails. It returns the last request and its response.
-func restartUnderLoad(ctx context.Context, t *trial) (r request, last response, err error) {
-	const maxSeries = 100
+// restartAmid runs the --restart command, and sends new requests at from, from+step and so on,
+// relative to its start. took is how long the command ran.
+func restartAmid(ctx context.Context, t *trial, from, step time.Duration) (_ []request, _ []response, took time.Duration, _ error) {
+	requests, responses := make([]request, killBatch), make([]response, killBatch)
+	lead := max(-from, 0)
 
-	restarted := make(chan error, 1)
-	go func() { restarted <- t.command(ctx, "--restart", t.Restart) }()
-
-	for sent := 1; ; sent++ {
-		r = t.request()
-		last, err = t.send(ctx, r, delivery{})
-		if err != nil || !last.ok() || len(restarted) > 0 || sent == maxSeries {
-			t.expect(r)
-			return r, last, cmp.Or(<-restarted, err)
-		}
-
-		if t.counter.kind == byTotal { // other counters see only the requests that are watched
-			t.want++
-		}
+	var all errgroup.Group
+	for i := range requests {
+		requests[i] = t.request()
+		all.Go(func() (err error) {
+			if err = sleep(ctx, lead+from+step*time.Duration(i)); err == nil {
+				responses[i], err = t.send(ctx, requests[i], delivery{})
+			}
+			return err
+		})
 	}
+
+	_ = sleep(ctx, lead) // the command reports a cancellation
+	began := now()
+	err := t.command(ctx, "--restart", t.Restart)
+	took = since(began)
+	return requests, responses, took, cmp.Or(all.Wait(), err)
 }
 
-// retryAfterRestart retries r after a server restart and verifies that it succeeds and takes effect
-// exactly once, whatever its first attempt returned.
-func retryAfterRestart(ctx context.Context, t *trial, r request, first response, when string) error {
-	patience := cmp.Or(t.Wait, defaultCrashWait)
-	got, err := t.retry(ctx, r, patience)
-	switch {
-	case err != nil:
-		return err
-	case got.outcome == failed && !first.ok():
-		return fmt.Errorf("%v after %s, the retry still returned %s: "+
-			"if the server needs longer to recover, raise --wait; "+
-			"if only an operator can recover the request, use --skip server-killed",
-			patience, when, got)
-	case !got.ok():
-		return violation(neverLearns, "after %s, the retry returned %s "+
-			"(if the server keeps an idempotency key locked for longer than %v, raise --wait)",
-			when, got, patience)
+// retryAfterRestart verifies that each request succeeds and takes effect once, whatever its first
+// attempt returned. It reports whether any had taken effect without returning a success.
+func retryAfterRestart(ctx context.Context, t *trial, requests []request, responses []response) (interrupted bool, _ error) {
+	const when = "a restart"
+
+	acknowledged := t.want
+	for i, r := range requests {
+		if t.expect(r); responses[i].ok() {
+			acknowledged++
+		}
+	}
+	made, err := t.made(ctx)
+	if err != nil {
+		return false, err
 	}
 
-	return t.agree(ctx, r, []response{first, got}, when, t.wait())
+	patience := cmp.Or(t.Wait, defaultCrashWait)
+	for i, r := range requests {
+		got, err := t.retry(ctx, r, patience)
+		switch {
+		case err != nil:
+		case got.outcome == failed && !responses[i].ok():
+			err = fmt.Errorf("%v after %s, the retry still returned %s: "+
+				"if the server needs longer to recover, raise --wait; "+
+				"if only an operator can recover the request, use --skip server-killed",
+				patience, when, got)
+		case !got.ok():
+			err = violation(neverLearns, "after %s, the retry returned %s "+
+				"(if the server keeps an idempotency key locked for longer than %v, raise --wait)",
+				when, got, patience)
+		case responses[i].ok():
+			err = t.compare(responses[i], got, "the retry after "+when)
+		default:
+			_, err = t.made(ctx) // before a duplicate pushes the first record off the page
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+
+	return t.counter.kind != noCounter && made > float64(acknowledged)+tolerance, t.verify(ctx, when)
 }

@@ -1,6 +1,7 @@
 package checkurl
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"mime"
@@ -13,13 +14,18 @@ import (
 // field is a scalar value in a body or a query string, and its position in that text.
 type field struct {
 	path       string // where the value is in the document, such as items[0].sku
-	name       string // the last JSON member name in path, such as sku
+	shape      string // the same without JSON array indexes, such as items.sku
 	value      string // the value with JSON or URL escaping removed
-	literal    bool   // the value is a JSON number, boolean or null, not a string
 	start, end int
 	// encode escapes a replacement value for JSON or a form. It is nil if no escaping is needed.
 	encode func(string) string
 }
+
+// wholeBody is the name of the only field of a body that has no structure.
+const wholeBody = "body"
+
+// null reports whether the field has no value.
+func (f field) null() bool { return f.value == "null" && f.encode == nil }
 
 // set returns text with the field's value replaced.
 func (f field) set(text, value string) string {
@@ -45,7 +51,7 @@ func bodyFields(body, contentType string) []field {
 	case mediaType == "application/x-www-form-urlencoded" && strings.Contains(body, "="):
 		return formFields(body, 0)
 	}
-	return []field{{path: "body", name: "body", value: body, end: len(body)}}
+	return []field{{path: wholeBody, shape: wholeBody, value: body, end: len(body)}}
 }
 
 // jsonFields returns the scalars of a JSON text at any depth, or nil if it is not valid.
@@ -58,18 +64,18 @@ func jsonFields(text string) []field {
 	d.UseNumber() // IDs may exceed float64 precision
 
 	var fields []field
-	var walk func(path, name string)
-	walk = func(path, name string) {
+	var walk func(path, shape string)
+	walk = func(path, shape string) {
 		from := int(d.InputOffset())
 		token, _ := d.Token() // the text is valid
 		if open, ok := token.(json.Delim); ok {
 			for i := 0; d.More(); i++ {
 				if open == '[' {
-					walk(fmt.Sprintf("%s[%d]", path, i), name)
+					walk(fmt.Sprintf("%s[%d]", path, i), shape)
 					continue
 				}
 				key, _ := d.Token()
-				walk(strings.TrimPrefix(fmt.Sprint(path, ".", key), "."), fmt.Sprint(key))
+				walk(fmt.Sprint(path, ".", key), fmt.Sprint(shape, ".", key))
 			}
 			_, _ = d.Token()
 			return
@@ -77,9 +83,10 @@ func jsonFields(text string) []field {
 
 		end := int(d.InputOffset())
 		raw := strings.TrimLeft(text[from:end], ":, \t\r\n")
-		f := field{path: path, name: name, value: raw, literal: true, start: end - len(raw), end: end}
+		f := field{path: strings.TrimPrefix(path, "."), shape: strings.TrimPrefix(shape, "."), value: raw, start: end - len(raw), end: end}
+		f.path, f.shape = cmp.Or(f.path, wholeBody), cmp.Or(f.shape, wholeBody)
 		if s, ok := token.(string); ok {
-			f.value, f.literal, f.encode = s, false, quoteJSON
+			f.value, f.encode = s, quoteJSON
 		}
 		fields = append(fields, f)
 	}
@@ -104,7 +111,7 @@ func formFields(text string, offset int) []field {
 		if ok && nameErr == nil && valueErr == nil {
 			fields = append(fields, field{
 				path:   name,
-				name:   name,
+				shape:  name,
 				value:  value,
 				start:  offset + len(rawName) + 1,
 				end:    offset + len(pair),
@@ -132,7 +139,7 @@ func multipartFields(body, boundary string) []field {
 		if m := partHeader.FindStringSubmatch(part); m != nil {
 			fields = append(fields, field{
 				path:  m[1],
-				name:  m[1],
+				shape: m[1],
 				value: part[len(m[0]):],
 				start: offset + len(m[0]),
 				end:   offset + len(part),
@@ -150,7 +157,7 @@ func xmlFields(body string) []field {
 	for _, at := range xmlElement.FindAllStringSubmatchIndex(body, -1) {
 		name, value := body[at[2]:at[3]], body[at[4]:at[5]]
 		if strings.TrimSpace(value) != "" {
-			fields = append(fields, field{path: name, name: name, value: value, start: at[4], end: at[5]})
+			fields = append(fields, field{path: name, shape: name, value: value, start: at[4], end: at[5]})
 		}
 	}
 	return fields
@@ -194,86 +201,29 @@ func (f field) changed() string {
 	return string(b)
 }
 
-var (
-	wordBoundary = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-	nonWord      = regexp.MustCompile(`[^a-z0-9]+`)
-)
-
-// snakeCase normalizes requestId, Request-ID and request.id to request_id.
-func snakeCase(name string) string {
-	name = strings.ToLower(wordBoundary.ReplaceAllString(name, "${1}_$2"))
-	return strings.Trim(nonWord.ReplaceAllString(name, "_"), "_")
-}
-
-// Patterns that classify request and response fields by their conventional names. The checker needs
-// them because a server's behaviour cannot show whether a field, such as a timestamp, may differ
-// between attempts of one request. Users can name more such fields with --ignore-field.
-var (
-	// perAttempt matches the names of fields, such as request_id or timestamp, that may differ
-	// between a request and its retry, or between their responses.
-	perAttempt = regexp.MustCompile(`(^|_)(` +
-		`(request|req|response|trace|span|correlation|debug|log)_?id|trace(parent)?|` +
-		`(sent|requested|served|generated|responded|replayed|retrieved|updated|modified)_at|` +
-		`(client|server|request|response)_(time|ts|version)|timestamp|ts|now|` +
-		`attempts?|retry|retries|retry_count|nonce|signature|csrf\w*|authenticity_token|user_agent|` +
-		`took|elapsed|latency|duration_ms|served_by|replay\w*|cached` +
-		`)(_ms)?$`)
-
-	// paymentData matches names that look like those of perAttempt but select what is paid, or with
-	// which card, such as Braintree's payment_method_nonce.
-	paymentData = regexp.MustCompile(`(^|_)(payment|method|card|invoice|refund|payout|transfer)_(nonce|request_?id)$`)
-
-	// presentationParameter matches query parameters that only affect the response's format, such
-	// as expand, or track where a visitor came from, such as utm_source.
-	presentationParameter = regexp.MustCompile(`^(` +
-		`(expand|include|embed|fields|select)(_.*)?|format|alt|pretty\w*|verbose|debug|callback|timeout|wait|` +
-		`locale|lang(uage)?|hl|tz|time_?zone|v|(api.)?version|utm_\w+|gclid|fbclid|_?` +
-		`)$`)
-
-	// identifier matches the names of fields that can identify a record, such as order_id.
-	identifier = regexp.MustCompile(`(^|_)(id|uuid|guid|pk|number|no|ref|reference)$`)
-)
-
-func (f field) perAttempt() bool {
-	path := snakeCase(f.path)
-	return perAttempt.MatchString(path) && !paymentData.MatchString(path)
-}
-
-func (f field) identifier() bool { return identifier.MatchString(snakeCase(f.name)) && !f.perAttempt() }
-
-// ignores reports whether --ignore-field names the field, or an object or array that contains it.
+// ignores reports whether --ignore-field names the field, or an object or array that contains it, by
+// its name or its path.
 func (r *recipe) ignores(f field) bool {
 	return slices.ContainsFunc(r.IgnoreFields, func(name string) bool {
-		name = strings.TrimPrefix(name, "$.")
-		return name == f.name || name == f.path ||
-			strings.HasPrefix(f.path, name+".") || strings.HasPrefix(f.path, name+"[")
+		return strings.Contains("."+f.shape+".", "."+plainPath(name)+".") || plainPath(name) == f.path
 	})
 }
 
-// fieldAt returns the field whose path equals path, or false if there is none.
-func fieldAt(fields []field, path string) (field, bool) {
+// plainPath removes the root from a JSONPath such as $.order.id.
+func plainPath(path string) string { return strings.TrimLeft(path, "$.") }
+
+// ignoreFlag returns the flag that makes the checker accept differences in the given fields.
+func ignoreFlag(shapes []string) string {
+	if len(shapes) == 0 {
+		return ""
+	}
+	return "--ignore-field '" + strings.Join(shapes, ",") + "'"
+}
+
+// valueAt returns the value of the field with the given path, or false if there is none or it is null.
+func valueAt(fields []field, path string) (string, bool) {
 	if i := slices.IndexFunc(fields, func(f field) bool { return f.path == path }); i >= 0 {
-		return fields[i], true
+		return fields[i].value, !fields[i].null()
 	}
-	return field{}, false
-}
-
-// echoes reports whether the response field f repeats the request field sent. The value must match
-// as well as the name: the quantity of a product in stock is not the quantity that was ordered.
-func (f field) echoes(sent field) bool {
-	generated := strings.Contains(sent.value, uniqueMark) || strings.Contains(sent.value, keyMark)
-	return f.name == sent.name && (generated || equalValues(f, sent) || strings.EqualFold(f.value, sent.value))
-}
-
-var arrayIndex = regexp.MustCompile(`\[\d+\]`)
-
-// countIn returns how many of fields have the value and path of f, ignoring array indexes.
-func (f field) countIn(fields []field) (n int) {
-	path := arrayIndex.ReplaceAllString(f.path, "[]")
-	for _, other := range fields {
-		if other.name == f.name && equalValues(f, other) && arrayIndex.ReplaceAllString(other.path, "[]") == path {
-			n++
-		}
-	}
-	return n
+	return "", false
 }

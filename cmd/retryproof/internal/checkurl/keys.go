@@ -56,7 +56,7 @@ func collide(
 		return true, "", fmt.Errorf("%s returned %s", when, got)
 	}
 
-	same, _ := t.sameRecord(ctx, first, got)
+	same, _ := sameRecord(first, got)
 	if !got.accepted() || same || t.checkOwner(b, got, when) != nil {
 		return true, fmt.Sprintf("the second of %s returned %s", when, got), nil //nolint:nilerr // a finding
 	}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -40,9 +39,10 @@ type prober struct {
 	conventions
 	counter counter
 
-	// reportedParts holds the parts of a response, such as a header or a JSON field, that an
-	// earlier experiment warned about because they differed in a retry. Each is reported only once.
-	reportedParts map[string]bool
+	// A cause is reported by the first experiment that finds it. reported holds the response fields
+	// that differed in a retry. racy is set once duplicates that overlap have caused a failure.
+	reported []string
+	racy     bool
 }
 
 // fatalError is an error that stops the whole check, because no further experiment could be
@@ -113,12 +113,6 @@ func (r request) build(ctx context.Context, method string) (*http.Request, error
 
 	built.Host = cmp.Or(built.Header.Get("Host"), built.Host)
 	return built, nil
-}
-
-var credentialName = regexp.MustCompile(`(?i)^(authorization|cookie)$|api-?key|(auth|access)-token`)
-
-func isCredential(name, value string) bool {
-	return credentialName.MatchString(name) && !strings.Contains(value, keyMark)
 }
 
 // send sends r once, without retries. If no response arrives, the result has status 0. An error,
@@ -205,16 +199,10 @@ func (p *prober) quiet() time.Duration {
 func (p *prober) get(ctx context.Context, at *url.URL) response {
 	var got response
 	for range 5 {
-		r := request{url: at.String(), header: http.Header{}}
+		r := request{url: at.String(), header: http.Header{"Cache-Control": {"no-cache"}}}
 		if origin(at) == origin(p.target) {
-			for name, value := range p.Headers { // order: independent
-				perRequest := strings.Contains(value, keyMark) || strings.Contains(value, uniqueMark)
-				if !perRequest && name != "Content-Type" {
-					r.header.Set(name, value)
-				}
-			}
+			r = r.withHeaders(p.callerHeaders())
 		}
-		r.header.Set("Cache-Control", "no-cache")
 
 		built, err := r.build(ctx, http.MethodGet)
 		if err != nil {

@@ -9,12 +9,13 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/theory/jsonpath"
+	"github.com/alecthomas/kong"
 
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 	"github.com/retryproof/retryproof/internal/spelling"
@@ -27,49 +28,81 @@ const (
 	keyMark    = "{key}"
 )
 
-// recipe describes the request, how to interpret responses, how to count side effects and how to
-// inject faults. docs/reference/recipes.md documents each field.
+// settings can be given as flags or in a recipe file. docs/reference/recipes.md documents each.
+type settings struct {
+	URL     string   `yaml:"url" arg:"" optional:"" help:"Endpoint to test, or a whole curl command, unquoted."`
+	Method  string   `yaml:"method" name:"request" group:"Request:" short:"X" placeholder:"METHOD" help:"HTTP method (default: POST)."`
+	Headers headers  `yaml:"headers" name:"header" group:"Request:" short:"H" placeholder:"HEADER" help:"Header as 'Name: value'; repeatable."`
+	Body    string   `yaml:"body" name:"data" kong:"-"`
+	Form    []string `yaml:"form" group:"Request:" short:"F" sep:"none" help:"Multipart field as name=value or name=@FILE; repeatable."`
+
+	// After validation, KeyHeader is empty if the key is sent in the URL or body.
+	KeyHeader string `yaml:"key_header" group:"Request:" placeholder:"NAME" help:"Idempotency key header (default: Idempotency-Key, unless the request has {key})."`
+
+	Count   string `yaml:"count" group:"Counting side effects:" placeholder:"URL" help:"Path or URL that lists or counts the created records. Without this or --count-command, only responses are compared, which can miss duplicates."`
+	Select  string `yaml:"select" group:"Counting side effects:" placeholder:"JSONPATH" help:"What to count at that URL, such as $.orders[*] or $.total."`
+	CountBy string `yaml:"count_command" name:"count-command" group:"Counting side effects:" placeholder:"COMMAND" help:"Shell command that prints the number of created records."`
+
+	ID           string        `yaml:"id" group:"Responses:" advanced:"" placeholder:"PATH" help:"Field with the created record's ID, such as $.order.id. Default: detected."`
+	Success      []string      `yaml:"success" group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean success, such as '200,201' or '200 $.ok == true'. If a rule covers a 2xx status, other 2xx responses are not a success. Repeatable."`
+	InProgress   []string      `yaml:"in_progress" group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"More responses that mean 'retry later'. The defaults include 409, 423, 425 and 429. Repeatable."`
+	Rejected     []string      `yaml:"rejected" group:"Responses:" advanced:"" sep:"none" placeholder:"RULE" help:"Responses that mean a final rejection, besides most 4xx and 2xx without a record. Repeatable."`
+	IgnoreFields []string      `yaml:"ignore_fields" name:"ignore-field" group:"Responses:" placeholder:"NAME" help:"Request or response field that may differ in a retry, such as a timestamp. Repeatable."`
+	Wait         time.Duration `yaml:"wait" group:"Responses:" advanced:"" help:"How long to retry a request in progress and wait for its record. Default: 5s to 30s, or 2m after --restart or --outage."`
+
+	OtherBody   string        `yaml:"other_body" group:"More tests:" advanced:"" placeholder:"BODY" help:"Body of a different valid request, to send with a used key."`
+	OtherURL    string        `yaml:"other_url" group:"More tests:" advanced:"" placeholder:"PATH" help:"Path of another resource that accepts the same body, to test that a key reused there does not replay the first response."`
+	OtherCaller headers       `yaml:"other_caller" group:"More tests:" placeholder:"HEADER" help:"Header of a second user, to test that keys are per user."`
+	SameCaller  headers       `yaml:"same_caller" group:"More tests:" advanced:"" placeholder:"HEADER" help:"Header with another credential of the same user, to test that a retry with it is deduplicated."`
+	Outage      string        `yaml:"outage" group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that makes the server return 5xx, to test retries after errors. Requires --repair."`
+	Repair      string        `yaml:"repair" group:"More tests:" advanced:"" placeholder:"COMMAND" help:"Shell command that ends the --outage."`
+	Restart     string        `yaml:"restart" group:"More tests:" placeholder:"COMMAND" help:"Shell command that kills and restarts the server. It runs several times, and must leave the server in the background."`
+	Lifetime    time.Duration `yaml:"lifetime" group:"More tests:" advanced:"" help:"How long the server stores responses. The check waits that long, then tests a late retry."`
+
+	Only []string `yaml:"only" group:"Running:" placeholder:"NAME" help:"Tests to run; see --list."`
+	Skip []string `yaml:"skip" group:"Running:" placeholder:"NAME" help:"Tests to skip; see --list."`
+}
+
+// headers maps the names of HTTP headers to their values.
+type headers map[string]string
+
+// Decode adds the header that a flag gives as "Name: value".
+func (h *headers) Decode(c *kong.DecodeContext) error {
+	var line string
+	if err := c.Scan.PopValueInto("header", &line); err != nil {
+		return err
+	}
+
+	name, value, ok := strings.Cut(line, ":")
+	if !ok {
+		return errors.New("expected a header in the form 'Name: value'")
+	}
+	*h = h.with(headers{strings.TrimSpace(name): strings.TrimSpace(value)})
+	return nil
+}
+
+// with returns the headers of h and then of others, by canonical name.
+func (h headers) with(others headers) headers {
+	merged := headers{}
+	for _, from := range []headers{h, others} {
+		for _, name := range slices.Sorted(maps.Keys(from)) {
+			merged[http.CanonicalHeaderKey(name)] = from[name]
+		}
+	}
+	return merged
+}
+
+// recipe is the validated settings: the request, how to interpret responses, how to count side
+// effects and how to inject faults.
 type recipe struct {
-	URL     string            `yaml:"url"`
-	Method  string            `yaml:"method"`
-	Body    string            `yaml:"body"`
-	Headers map[string]string `yaml:"headers"`
-	Form    []string          `yaml:"form"`
-	// KeyHeader is the name of the request header that carries the idempotency key. After
-	// validation, it is empty if the key is sent in the URL or body, and the tests that alter the
-	// key header are then skipped.
-	KeyHeader string `yaml:"key_header"`
-
-	Count   string `yaml:"count"`
-	Select  string `yaml:"select"`
-	CountBy string `yaml:"count_command"`
-
-	ID           string        `yaml:"id"`
-	Success      []string      `yaml:"success"`
-	InProgress   []string      `yaml:"in_progress"`
-	Rejected     []string      `yaml:"rejected"`
-	IgnoreFields []string      `yaml:"ignore_fields"`
-	Wait         time.Duration `yaml:"wait"`
-
-	OtherBody   string            `yaml:"other_body"`
-	OtherURL    string            `yaml:"other_url"`
-	OtherCaller map[string]string `yaml:"other_caller"`
-	SameCaller  map[string]string `yaml:"same_caller"`
-	Outage      string            `yaml:"outage"`
-	Repair      string            `yaml:"repair"`
-	Restart     string            `yaml:"restart"`
-	Lifetime    time.Duration     `yaml:"lifetime"`
-	Only        []string          `yaml:"only"`
-	Skip        []string          `yaml:"skip"`
+	settings
 
 	// source records whether each setting came from a flag or from the recipe file, which is in dir.
 	source *yamlfile.File
 	dir    string
 
-	// target and the fields below it are the parsed forms of the settings URL, ID, Success,
-	// InProgress and Rejected. They are set by validate.
+	// These are the parsed forms of URL, Success, InProgress and Rejected.
 	target                        *url.URL
-	idPath                        *jsonpath.Path
 	success, inProgress, rejected rules
 }
 
@@ -96,30 +129,7 @@ func (r *recipe) load(name string) error {
 			return fmt.Errorf("--recipe: %w (built-in recipes: retryproof, stripe, plain)", err)
 		}
 	}
-	return r.parse(text)
-}
-
-func (r *recipe) parse(text []byte) error {
-	if err := r.source.Decode(text, r); err != nil {
-		return err
-	}
-
-	r.Headers = r.canonical("headers", r.Headers)
-	r.OtherCaller = r.canonical("other_caller", r.OtherCaller)
-	r.SameCaller = r.canonical("same_caller", r.SameCaller)
-	return r.source.Err()
-}
-
-// canonical validates the headers in a field of the recipe file, and returns them by canonical name.
-func (r *recipe) canonical(field string, headers map[string]string) map[string]string {
-	result := map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(headers)) {
-		r.source.Check(field+"."+name, checkHeader(name, headers[name]))
-		result[http.CanonicalHeaderKey(name)] = headers[name]
-	}
-
-	r.source.Require(len(result) == len(headers), field, "a header is set twice")
-	return result
+	return r.source.Decode(text, &r.settings)
 }
 
 // read loads the settings from --recipe, if given, overrides them with the other flags and
@@ -146,14 +156,15 @@ func (c *Command) read() (*recipe, error) {
 }
 
 // override replaces the recipe's settings with those given as flags. Headers are merged.
-func (c *Command) override(r *recipe) error {
-	body, err := c.body()
-	if err != nil {
+func (c *Command) override(r *recipe) (err error) {
+	flags := c.settings
+	flags.URL, flags.Headers = cmp.Or(c.URL, c.Target), c.headers().with(c.Headers)
+	if flags.Body, err = c.body(); err != nil {
 		return err
 	}
 
 	// A flag also replaces the recipe's alternative to it.
-	if body != "" || len(c.Form)+len(c.FormString) > 0 {
+	if flags.Body != "" || len(c.Form)+len(c.FormString) > 0 {
 		r.Body, r.Form = "", nil
 	}
 	if c.CountBy != "" {
@@ -163,80 +174,21 @@ func (c *Command) override(r *recipe) error {
 		r.CountBy = ""
 	}
 
-	for _, f := range []struct {
-		field, flag   string
-		target, value any
-	}{
-		{"url", "URL", &r.URL, cmp.Or(c.URL, c.Target)},
-		{"method", "--request", &r.Method, c.Method},
-		{"headers", "--header", &r.Headers, append(c.headers(), c.Headers...)},
-		{"body", "--data", &r.Body, body},
-		{"form", "--form", &r.Form, c.Form},
-		{"key_header", "--key-header", &r.KeyHeader, c.KeyHeader},
-		{"count", "--count", &r.Count, c.Count},
-		{"select", "--select", &r.Select, c.Select},
-		{"count_command", "--count-command", &r.CountBy, c.CountBy},
-		{"id", "--id", &r.ID, c.ID},
-		{"success", "--success", &r.Success, c.Success},
-		{"in_progress", "--in-progress", &r.InProgress, c.InProgress},
-		{"rejected", "--rejected", &r.Rejected, c.Rejected},
-		{"ignore_fields", "--ignore-field", &r.IgnoreFields, c.IgnoreFields},
-		{"wait", "--wait", &r.Wait, c.Wait},
-		{"other_body", "--other-body", &r.OtherBody, c.OtherBody},
-		{"other_url", "--other-url", &r.OtherURL, c.OtherURL},
-		{"other_caller", "--other-caller", &r.OtherCaller, c.OtherCaller},
-		{"same_caller", "--same-caller", &r.SameCaller, c.SameCaller},
-		{"outage", "--outage", &r.Outage, c.Outage},
-		{"repair", "--repair", &r.Repair, c.Repair},
-		{"restart", "--restart", &r.Restart, c.Restart},
-		{"lifetime", "--lifetime", &r.Lifetime, c.Lifetime},
-		{"only", "--only", &r.Only, c.Only},
-		{"skip", "--skip", &r.Skip, c.Skip},
-	} {
-		given, err := assign(f.target, f.value)
-		if err != nil {
-			return fmt.Errorf("%s: %w", f.flag, err)
+	for field, value := range reflect.ValueOf(flags).Fields() {
+		name, given := field.Tag.Get("yaml"), !value.IsZero()
+		target := reflect.ValueOf(&r.settings).Elem().FieldByIndex(field.Index)
+		if h, ok := reflect.TypeAssert[headers](target); ok {
+			given = value.Len() > 0
+			target.Set(reflect.ValueOf(h.with(value.Interface().(headers))))
+		} else if given {
+			target.Set(value)
 		}
-		if given || !r.source.Has(f.field) {
-			r.source.SetFlag(f.field, f.flag)
+
+		if given || !r.source.Has(name) {
+			r.source.SetFlag(name, "--"+cmp.Or(field.Tag.Get("name"), strings.ReplaceAll(name, "_", "-")))
 		}
 	}
-
 	return nil
-}
-
-// assign stores value, which comes from a command-line flag, in the setting that target points to.
-// If the flag was not given, it keeps the setting and returns false.
-func assign(target, value any) (given bool, err error) {
-	switch target := target.(type) {
-	case *string:
-		given, *target = value != "", cmp.Or(value.(string), *target)
-	case *time.Duration:
-		given, *target = value != time.Duration(0), cmp.Or(value.(time.Duration), *target)
-	case *[]string:
-		if given = len(value.([]string)) > 0; given {
-			*target = value.([]string)
-		}
-
-	case *map[string]string:
-		if *target == nil {
-			*target = map[string]string{}
-		}
-		for _, line := range value.([]string) {
-			name, text, ok := strings.Cut(line, ":")
-			if !ok {
-				return false, errors.New("expected a header in the form 'Name: value'")
-			}
-
-			name, text = strings.TrimSpace(name), strings.TrimSpace(text)
-			if err := checkHeader(name, text); err != nil {
-				return false, err
-			}
-			given, (*target)[http.CanonicalHeaderKey(name)] = true, text
-		}
-	}
-
-	return given, nil
 }
 
 // httpToken matches a method or a header name (RFC 9110, section 5.6.2).

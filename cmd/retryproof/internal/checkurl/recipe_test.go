@@ -38,7 +38,6 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 		{"body: a=1\nform: [b=2]", "3:1: form: cannot be combined"},
 		{"form: [b]", `2:1: form: multipart field "b"`},
 		{"method: PO ST", "2:1: method: "},
-		{"headers: {a: b, A: c}", "2:1: headers: a header is set twice"},
 		{"headers: [a]", "2:1: headers: expected"},
 		{"headers:\n  A: b\n  Bad Name: c", `4:3: headers.Bad Name: "Bad Name" is not a valid header name`},
 		{"headers:\n  X-Key: {key}", "3:3: headers.X-Key: expected a single value"},
@@ -49,7 +48,7 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 		{"count: /orders?item={unique}", "2:1: count: uses {unique}, but the request does not"},
 		{"count: /orders?key={key}", "2:1: count: filtering by {key} can hide duplicates"},
 		{"count: /orders\ncount_command: wc -l", "3:1: count_command: cannot be combined"},
-		{"id: id", "2:1: id: "},
+		{"headers: {X-User: ann}\nother_caller: {Authorization: bob}", "3:1: other_caller: replaces none"},
 		{"success:\n  - 201\n  - 2000", `4:5: success[1]: invalid rule "2000"`},
 		{"in_progress: 409 $.code = 1", "2:14: in_progress[0]: invalid rule"},
 		{"success: 409\nrejected: [422, 409]", `3:17: rejected[1]: "409" is also listed under success`},
@@ -74,7 +73,7 @@ func TestRecipe_FlagErrorNamesTheFlag(t *testing.T) {
 	for _, args := range [][]string{
 		{"--select", "$["},
 		{"--success", "ok"},
-		{"--header", "no colon"},
+		{"--header", "no token: x"},
 		{"--cacert", writeFile(t, "ca.pem", "text")},
 		{"--key", "k1"},
 		{"--recipe", "nothing.yaml"},
@@ -93,7 +92,7 @@ func TestRecipe_ReferenceIsCompleteAndValid(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for field := range reflect.TypeFor[recipe]().Fields() {
+	for field := range reflect.TypeFor[settings]().Fields() {
 		if name := field.Tag.Get("yaml"); name != "" && !strings.Contains(string(page), "| `"+name+"` |") {
 			t.Errorf("the field %s is not documented", name)
 		}
@@ -116,7 +115,7 @@ func FuzzRecipe(f *testing.F) {
 	f.Add("- a")
 	f.Fuzz(func(t *testing.T, text string) {
 		r := &recipe{source: yamlfile.New("r.yaml")}
-		if err := r.parse([]byte(text)); err != nil && !strings.HasPrefix(err.Error(), "r.yaml:") {
+		if err := r.source.Decode([]byte(text), &r.settings); err != nil && !strings.HasPrefix(err.Error(), "r.yaml:") {
 			t.Errorf("got %v, want a position", err)
 		}
 		_ = r.validateResponses()

@@ -58,7 +58,9 @@ type result struct {
 	// empty if there was none.
 	Severity check.Severity `json:"severity,omitempty"`
 	// Observed describes what the server did wrong in this experiment.
-	Observed string `json:"came,omitempty"`
+	Observed string `json:"observed,omitempty"`
+	// Flag is the flag that makes the checker accept the observed difference, if that is intended.
+	Flag string `json:"flag,omitempty"`
 	// Skipped is the reason the experiment did not run.
 	Skipped string `json:"skipped,omitempty"`
 	// Inconclusive is the reason the experiment neither passed nor failed.
@@ -69,29 +71,32 @@ type result struct {
 	gaps []gap
 }
 
+// replayUnchanged is the fix for a retry that returns the right record in a different response.
+const replayUnchanged = "store the status, body and Location of the first response, and replay them unchanged"
+
 func newResult(e experiment, t *trial, err error) result {
 	r := result{experiment: e, Outcome: outcomePass, Page: check.Page(e.Code), Notes: t.notes, gaps: t.gaps}
 
-	var f *finding
-	switch {
-	case errors.As(err, &f):
-		r.Outcome = outcomeFail
-	case err != nil:
+	f, _ := errors.AsType[*finding](err)
+	if f == nil && err != nil {
 		r.Outcome, r.Inconclusive = outcomeInconclusive, err.Error()
-	case len(t.warnings) > 0:
-		r.Outcome, f = outcomeWarn, t.warnings[0]
+	}
+	if f == nil && t.alteration != nil {
+		f, r.Fix = t.alteration, replayUnchanged
+		f.observed, f.flag = "a retry changed "+strings.Join(t.altered, ", ")+": "+f.observed, ignoreFlag(t.altered)
+	}
+	if f == nil && err == nil && len(t.warnings) > 0 {
+		f = t.warnings[0]
 	}
 
 	if f != nil {
-		r.Severity, r.Observed, r.Impact = f.severity, f.observed, cmp.Or(f.impact, e.Impact)
-		if f.altered != "" && f.impact == wrongResult { // unless it was executed twice as well
-			r.Fix = replayUnchanged
-		}
-		if parts := t.otherAlteredParts(f); len(parts) > 0 {
-			r.Notes = append(r.Notes, "a retry's response also differs from the first one in "+strings.Join(parts, ", "))
+		r.Severity, r.Observed, r.Impact, r.Flag = f.severity, f.observed, cmp.Or(f.impact, e.Impact), f.flag
+		if f.severity == check.Error {
+			r.Outcome = outcomeFail
+		} else if err == nil {
+			r.Outcome = outcomeWarn
 		}
 	}
-
 	return r
 }
 
@@ -243,6 +248,9 @@ func (r *report) printNew(w io.Writer) {
 			detail("fix:", res.Fix)
 			detail("details:", res.Page)
 			detail("source:", res.Source)
+		}
+		if res.Flag != "" {
+			detail("or:", "if the difference is intended, pass "+res.Flag)
 		}
 		if res.Inconclusive != "" {
 			detail("reason:", res.Inconclusive)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -36,8 +35,8 @@ type response struct {
 	latency time.Duration
 
 	outcome  outcome
-	fields   []field // the scalar values in the body, if it is JSON
-	id       string  // the ID of the created record, if the response has one
+	fields   []field           // the scalar values of the body, and the Location header
+	id       map[string]string // the values that identify the created record, by path
 	attempts int
 	// duplicate marks a response that has the form this server uses for duplicates, such as a 409
 	// with the original record's ID. It counts as a success for a retry, because it identifies that
@@ -67,124 +66,86 @@ func (r response) accepted() bool { return r.ok() && (!r.duplicate || r.status <
 
 func (r response) mentions(text string) bool { return bytes.Contains(r.body, []byte(text)) }
 
-func (r response) redirect() bool {
-	return (r.status == http.StatusFound || r.status == http.StatusSeeOther) && r.location() != ""
-}
-
-func (r response) html() bool { return strings.HasPrefix(r.header.Get("Content-Type"), "text/html") }
-
-// loginPage matches a redirect URL that leads to a login page. It matches "authorize" only together
-// with OAuth's client_id, because payment URLs use that word too.
-var loginPage = regexp.MustCompile(`(?i)\b(log[-_]?in|sign[-_]?in|sso|oauth2?|authorize\b.*\bclient_id)\b`)
-
-func (r response) unauthenticated() bool {
-	return r.status == http.StatusUnauthorized || r.redirect() && loginPage.MatchString(r.location())
-}
-
-// reportsError reports whether the JSON body signals an error, as GraphQL and JSON-RPC do with a
-// 2xx status.
-func (r response) reportsError() bool {
-	return slices.ContainsFunc(r.fields, func(f field) bool {
-		top := f.path[:strings.IndexAny(f.path+".", ".[")]
-		if top == "error" || top == "errors" {
-			return !slices.Contains([]string{"", "null", "false", "0"}, f.value)
-		}
-		return (f.path == "ok" || f.path == "success") && f.value == "false"
-	})
-}
-
 // conventions describes how the server under test normally responds, as learned from the ordinary
-// requests that precede the experiments.
+// requests that precede the experiments. Nothing in it depends on what a field is called.
 type conventions struct {
-	// sample is the first ordinary request sent before the experiments, with its response and its
-	// time. Later responses are compared with that response.
+	// sample is the first ordinary request, with its response and its time.
 	sample struct {
 		request
 		response
 		at time.Time
 	}
 	latency time.Duration // the shortest response time of an ordinary request
+	learned bool          // the fields below are set
 
-	// idField is the path of the response field detected to hold the created record's ID, and
-	// idInLocation is set if the ID is in the Location header instead. Both are zero if the user gave
-	// the path with --id, or if no ID was found.
-	idField      string
-	idInLocation bool
+	// idFields are the paths of the response fields that tell one record from another.
+	idFields []string
 
-	// duplicateStatus is the status, such as 409, that this server returns together with the
-	// record's ID when a finished request is retried; it is zero if the server does not do that.
-	// The ID is in the body at duplicateField, or in the Location header if duplicateField is
-	// empty.
-	duplicateStatus int
-	duplicateField  string
+	// location is a Location header of a success, and locationPrefix what those have in common.
+	location, locationPrefix string
+
+	// duplicate describes the response to a retry, if that is not a replay but refers to the record,
+	// such as a 409 or a redirect. Its field has the value of the record's idField.
+	duplicate struct {
+		status         int
+		field, idField string
+	}
 }
 
-// identifiable reports whether the server's responses contain the ID of the created record, at a
-// place given by --id or detected.
-func (p *prober) identifiable() bool { return p.idPath != nil || p.idField != "" || p.idInLocation }
+// locationField is the name under which the Location header is compared with the fields of the body.
+const locationField = "Location"
 
-// interpret parses got's JSON fields and record ID, and classifies its outcome by the user's rules
+// interpret parses got's fields and record ID, and classifies its outcome by the user's rules
 // (--success, --in-progress, --rejected) or else by the defaults.
 func (p *prober) interpret(got *response) {
 	if got.status == 0 {
 		return
 	}
 
+	redirect := got.status/100 == 3
 	got.fields = jsonFields(string(got.body))
-	got.id = p.recordID(*got)
+	if text := strings.TrimSpace(string(got.body)); text != "" && !redirect && !json.Valid(got.body) {
+		got.fields = []field{{path: wholeBody, shape: wholeBody, value: text}}
+	}
+	if at := got.location(); at != "" && (!redirect || p.leadsToRecord(at)) {
+		got.fields = append(got.fields, field{path: locationField, shape: locationField, value: at})
+	}
 
-	switch {
+	got.id = map[string]string{}
+	for _, path := range p.idFields {
+		if value, ok := valueAt(got.fields, path); ok {
+			got.id[path] = value
+		}
+	}
+
+	switch original, refers := valueAt(got.fields, p.duplicate.field); {
 	case p.inProgress.match(*got):
 		got.outcome = inProgress
 	case p.rejected.match(*got):
 		got.outcome = rejected
 	case p.success.match(*got):
 		got.outcome = succeeded
-	case p.isDuplicate(*got):
-		f, _ := fieldAt(got.fields, p.duplicateField)
-		got.outcome, got.duplicate, got.id = succeeded, true, f.value
-
+	case refers && got.status == p.duplicate.status:
+		got.outcome, got.duplicate, got.id = succeeded, true, map[string]string{p.duplicate.idField: original}
 	default:
 		got.outcome = p.defaultOutcome(*got)
-		if got.ok() && got.status < 300 && p.success.cover2xx() {
-			got.outcome = rejected
-			if got.status == http.StatusAccepted {
-				got.outcome = inProgress
-			}
-		}
 	}
 }
 
-func (p *prober) isDuplicate(got response) bool {
-	if got.status != p.duplicateStatus {
-		return false
-	}
-	if p.duplicateField == "" {
-		return got.location() != ""
-	}
-
-	f, ok := fieldAt(got.fields, p.duplicateField)
-	return ok && f.value != "null"
+// leadsToRecord reports whether a redirect resembles those of successes, unlike one to a login page or
+// back to the form.
+func (p *prober) leadsToRecord(at string) bool {
+	rest, ok := strings.CutPrefix(at, p.locationPrefix)
+	return ok && (hasDigit(rest) || !hasDigit(p.location[len(p.locationPrefix):]) || len(at) == len(p.location))
 }
+
+func hasDigit(s string) bool { return strings.ContainsAny(s, "0123456789") }
 
 func (p *prober) defaultOutcome(got response) outcome {
+	positive := got.status < 300 && !p.success.cover2xx() || got.status == http.StatusFound || got.status == http.StatusSeeOther
+	accepted, asynchronous := got.status == http.StatusAccepted, p.sample.status == http.StatusAccepted
+
 	switch got.status {
-	case http.StatusAccepted:
-		// It is final only for a server that accepts every request this way.
-		final := p.sample.status == 0 || p.sample.status == got.status && (got.id != "" || !p.identifiable())
-		if final {
-			return succeeded
-		}
-		return inProgress
-
-	case http.StatusFound, http.StatusSeeOther:
-		// A redirect to a page without an ID, where others have one, returns to the form.
-		backToForm := p.idInLocation && hasDigit(p.sample.id) && !hasDigit(got.id)
-		if !got.redirect() || got.unauthenticated() || backToForm {
-			return rejected
-		}
-		return succeeded
-
 	case http.StatusConflict, http.StatusLocked, http.StatusTooEarly, http.StatusTooManyRequests:
 		return inProgress
 	case http.StatusRequestTimeout:
@@ -194,41 +155,24 @@ func (p *prober) defaultOutcome(got response) outcome {
 	switch {
 	case got.status >= 500:
 		return failed
-	case got.status == http.StatusOK && p.sample.redirect() && got.html():
-		return rejected // the form again, with its errors
-	case got.status < 300 && !got.reportsError():
+	case positive && !p.learned,
+		positive && asynchronous && !accepted && got.status < 300, // the result of a job
+		positive && asynchronous == accepted && p.resemblesSuccess(got):
 		return succeeded
-	case got.retryAfter() > 0:
+	case accepted || got.retryAfter() > 0:
 		return inProgress
 	}
-
 	return rejected
 }
 
-func hasDigit(s string) bool { return strings.ContainsAny(s, "0123456789") }
-
-func (p *prober) recordID(got response) string {
-	switch {
-	case p.idPath != nil:
-		var body any
-		d := json.NewDecoder(bytes.NewReader(got.body))
-		d.UseNumber() // IDs may exceed float64 precision
-		if d.Decode(&body) == nil {
-			if nodes := p.idPath.Select(body); len(nodes) > 0 && nodes[0] != nil {
-				return fmt.Sprint(nodes[0])
-			}
-		}
-
-	case p.idField != "":
-		if f, ok := fieldAt(got.fields, p.idField); ok && f.value != "null" {
-			return f.value
-		}
-
-	case p.idInLocation:
-		if at, err := p.target.Parse(got.location()); err == nil && got.location() != "" {
-			return at.Path
-		}
+// resemblesSuccess reports whether got identifies a record or, if successes do not, whether it has
+// anything in common with them. GraphQL, JSON-RPC and HTML forms report errors with status 200.
+func (p *prober) resemblesSuccess(got response) bool {
+	if len(p.idFields) > 0 {
+		return len(got.id) > 0
 	}
-
-	return ""
+	return len(p.sample.fields) == 0 || slices.ContainsFunc(p.sample.fields, func(f field) bool {
+		value, ok := valueAt(got.fields, f.path)
+		return ok && (value == f.value || p.ignores(f) || strings.Contains(f.value, p.sample.unique))
+	})
 }

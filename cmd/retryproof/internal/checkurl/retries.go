@@ -32,11 +32,11 @@ func sameKey(ctx context.Context, t *trial) error {
 		}
 	}
 
-	if t.duplicateStatus >= 400 {
+	if t.duplicate.status >= 400 {
 		t.warn("a standard HTTP client reports a failure although the order was created",
 			"a retry returns %d with the original record's ID "+
 				"(if clients treat that status as success, pass it to --success)",
-			t.duplicateStatus)
+			t.duplicate.status)
 	}
 
 	return t.verify(ctx, "one request and four retries")
@@ -113,45 +113,16 @@ func (t *trial) agree(
 	})
 
 	// The original is the response that looks most like an ordinary one.
-	original := slices.MaxFunc(successes, func(a, b response) int { return t.likeness(a) - t.likeness(b) })
+	original := slices.MinFunc(successes, func(a, b response) int {
+		return len(t.differences(t.sample.response, a)) - len(t.differences(t.sample.response, b))
+	})
 	for _, got := range successes {
-		if err := t.compare(ctx, original, got, "one of the attempts after "+when); err != nil {
+		if err := t.compare(original, got, "one of the attempts after "+when); err != nil {
 			return err
 		}
 	}
 
-	if t.identifiable() && original.id == "" && original.status < 300 &&
-		original.status != http.StatusAccepted && original.location() == "" {
-		return violation(wrongResult, "the retry after %s returned a success without a record ID: %s",
-			when, original)
-	}
-
 	return t.verify(ctx, when)
-}
-
-// likeness scores how closely got resembles the server's response to an ordinary first request. The
-// highest score picks the original among the responses to a request and its duplicates.
-func (p *prober) likeness(got response) (score int) {
-	for _, f := range p.sample.fields {
-		if same, ok := fieldAt(got.fields, f.path); ok {
-			score++
-			if same.value == f.value {
-				score++
-			}
-		}
-	}
-
-	if got.status == p.sample.status {
-		score++
-	}
-	if len(got.body) > 0 {
-		score++
-	}
-	if got.id != "" {
-		score += 1000
-	}
-
-	return score
 }
 
 func concurrent(ctx context.Context, t *trial) error {
@@ -185,7 +156,7 @@ func concurrent(ctx context.Context, t *trial) error {
 
 		for _, got := range responses {
 			if got.outcome == rejected {
-				t.warnTemporary(got, "a concurrent copy")
+				return prematureRejection(got, "one of the "+when)
 			} else if got.status == http.StatusInternalServerError && got.outcome == failed {
 				t.note("a concurrent duplicate request can get a 500; retrying it was safe")
 			}
@@ -277,6 +248,9 @@ func lostResponse(ctx context.Context, t *trial) error {
 	for i, m := range t.moments(0, 0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 0.95) {
 		// An immediate retry overlaps the abandoned handler, and a later one sees what it left behind.
 		for j, later := range []bool{false, true} {
+			if !later && !t.overlaps() {
+				continue
+			}
 			how := delivery{disconnect: m.reached, reset: (i+j)%2 == 1}
 			if err := interrupt(ctx, t, how, "a disconnect "+m.name, later); err != nil {
 				return err
@@ -327,8 +301,8 @@ func equivalent(ctx context.Context, t *trial, change func(request) request, whe
 	case err != nil:
 		return err
 	case got.ok():
-		if same, known := t.sameRecord(ctx, first, got); known && !same {
-			return violation(wrongResult, "%s returned a different record: %s; the first response was %s", when, got, first)
+		if err := checkRecord(first, got, when); err != nil {
+			return err
 		}
 	case severe:
 		return violation(neverLearns, "%s returned %s although the request had succeeded", when, got)
@@ -428,13 +402,15 @@ func (t *trial) retryLater(ctx context.Context, r request, first response, when 
 		return err
 	}
 
-	switch same, known := t.sameRecord(ctx, first, got); {
-	case got.unauthenticated():
+	switch {
+	case got.status == http.StatusUnauthorized:
 		return fatalf("%s returned %s: %s", when, got, t.hint(got))
 	case !got.ok():
 		t.warn(neverLearns, "%s returned %s", when, got)
-	case known && !same:
-		return violation(wrongResult, "%s returned a different record: %s; the first response was %s", when, got, first)
+	default:
+		if err := checkRecord(first, got, when); err != nil {
+			return err
+		}
 	}
 
 	return t.verify(ctx, when)

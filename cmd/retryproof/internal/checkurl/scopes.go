@@ -3,7 +3,9 @@ package checkurl
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 )
 
 // This file has the experiments that use one key as another caller or on another URL.
@@ -58,7 +60,7 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 		return err
 	}
 
-	switch same, known := t.sameRecord(ctx, first, got); {
+	switch same, known := sameRecord(first, got); {
 	case !got.accepted():
 		t.note("%s is rejected with status %d", when, got.status)
 		if s.stranger {
@@ -101,9 +103,12 @@ func (s scope) separate(ctx context.Context, t *trial) error {
 func (t *trial) checkDisclosure(r request, first, got response, when string) error {
 	const impact = "anyone who learns a key can read another customer's order"
 
-	isID := func(f field) bool { return f.identifier() && f.value == first.id }
+	reveals := func(f field) bool {
+		return f.value != strconv.Itoa(got.status) &&
+			slices.ContainsFunc(slices.Collect(maps.Values(first.id)), func(id string) bool { return refersTo(f.value, id) })
+	}
 	switch {
-	case first.id == "" || !slices.ContainsFunc(got.fields, isID) && !locates(got, first):
+	case !slices.ContainsFunc(got.fields, reveals):
 	case got.mentions(r.unique):
 		return violation(impact, "%s was rejected, but the response reveals the first request's record: %s", when, got)
 	default:
@@ -131,12 +136,12 @@ func otherURL(ctx context.Context, t *trial) error {
 	return scope{change: change, flag: "--other-url", when: "a request to another URL with the same key"}.separate(ctx, t)
 }
 
-// credentials returns the request's authentication headers, each with an empty value. Passing the
-// map to withHeaders removes those headers from a request.
-func (r *recipe) credentials() map[string]string {
-	found := map[string]string{}
-	for name, value := range r.Headers { // order: independent
-		if isCredential(name, value) {
+// credentials returns the headers that remove the request's credentials: those that HTTP defines, and
+// those that the user replaces for another caller or session.
+func (r *recipe) credentials() headers {
+	found := headers{}
+	for name := range r.OtherCaller.with(r.SameCaller).with(headers{"Authorization": "", "Cookie": ""}) { // order: independent
+		if r.Headers[name] != "" {
 			found[name] = ""
 		}
 	}

@@ -29,9 +29,8 @@ type finding struct {
 	// If it is empty, the report uses the failed test's default, experiment.Impact.
 	impact string
 
-	// altered is the part of the response to a retry that differs from the first response, such as
-	// a JSON field's path. It is empty for other kinds of defect.
-	altered string
+	// flag is the flag that makes the checker accept a difference that is intended.
+	flag string
 }
 
 func (f *finding) Error() string { return f.observed }
@@ -78,9 +77,13 @@ type trial struct {
 	// effects must be counted again. Each is identified by the value of its {unique} placeholder.
 	unread []string
 	want   int
-	// records holds the IDs of the records (such as orders) that the server has returned for new
-	// requests, to detect two different requests getting the same record.
-	records map[string]bool
+	// records holds the responses to new requests, to detect two that get the same record.
+	records []response
+
+	// altered lists the response fields that differed in a retry, and alteration describes that. It does
+	// not end the trial, so that one run names them all.
+	altered    []string
+	alteration *finding
 
 	warnings []*finding
 	notes    []string
@@ -102,7 +105,7 @@ func (t *trial) note(format string, args ...any) {
 // reset restarts the count of expected and observed side effects from zero. Call it after requests
 // that may or may not have had a side effect.
 func (t *trial) reset(ctx context.Context) error {
-	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, map[string]bool{}
+	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, nil
 	if t.counter.kind != byTotal {
 		return nil
 	}
@@ -227,10 +230,12 @@ func (t *trial) create(ctx context.Context, r request) (response, error) {
 // checkNew returns an error if the server responded to the new request r with the record that
 // belongs to an earlier request.
 func (t *trial) checkNew(r request, got response, when string) error {
-	if got.id != "" && t.records[got.id] {
-		return violation(notExecuted, "%s returned the record of another request: %s", when, got)
+	for _, earlier := range t.records {
+		if same, _ := sameRecord(earlier, got); same {
+			return violation(notExecuted, "%s returned the record of another request: %s", when, got)
+		}
 	}
-	t.records[got.id] = true
+	t.records = append(t.records, got)
 
 	return t.checkOwner(r, got, when)
 }
@@ -264,7 +269,7 @@ func (t *trial) replay(ctx context.Context, r request, first response, when stri
 			when, got, conventionHint(got))
 	}
 
-	return t.compare(ctx, first, got, when)
+	return t.compare(first, got, when)
 }
 
 func conventionHint(got response) string {
@@ -286,7 +291,7 @@ func (t *trial) resolve(
 		temporary := got
 		got, err = t.retryWhile(ctx, r, t.shortWait(), func(got response) bool { return !got.ok() })
 		if got.ok() {
-			t.warnTemporary(temporary, when)
+			return got, prematureRejection(temporary, when)
 		}
 	}
 
@@ -306,10 +311,19 @@ func (t *trial) resolve(
 		when, got, patience)
 }
 
-func (t *trial) warnTemporary(got response, when string) {
-	t.warn("a client gives up on a request that later succeeds",
-		"%s returned %s, which looks like a final rejection, while the first attempt was still running "+
-			"(if clients retry after this response, pass its status to --in-progress)", when, got)
+func prematureRejection(got response, when string) error {
+	return violation("the customer sees a failure for an order that succeeds",
+		"%s returned %s, a final rejection, but the request then succeeded "+
+			"(if clients retry after this response, describe it with --in-progress)", when, got)
+}
+
+// overlaps reports whether the trial may send requests that overlap. It may not if those have failed
+// already, because every experiment would then find the same race.
+func (t *trial) overlaps() bool {
+	if skipped := (gap{What: "requests that overlap; fix " + codeConcurrent + " first"}); t.racy && !slices.Contains(t.gaps, skipped) {
+		t.gaps = append(t.gaps, skipped)
+	}
+	return !t.racy
 }
 
 // finish ends a test run by sending one more ordinary request and verifying the number of side

@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/theory/jsonpath"
-
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/retryproof/internal/yamlfile"
 )
@@ -63,12 +61,18 @@ func (r *recipe) validateRequest() error {
 		return r.errorf("method", "%q is not an HTTP method", r.Method)
 	}
 
+	for field, all := range map[string]headers{"headers": r.Headers, "other_caller": r.OtherCaller, "same_caller": r.SameCaller} { // order: independent
+		for name, value := range all { // order: independent
+			r.source.Check(field+"."+name, checkHeader(name, value))
+		}
+	}
+
 	// Pasted values of these would be wrong for the requests that the checker builds.
 	for _, name := range []string{"Content-Length", "Accept-Encoding", "Connection", "Expect"} {
 		delete(r.Headers, name)
 	}
 
-	return nil
+	return r.source.Err()
 }
 
 func (r *recipe) validateBody(literalFields []string) (err error) {
@@ -125,9 +129,8 @@ func checkBody(body, contentType string) error {
 	return nil
 }
 
-// keyName matches the header, field and parameter names that APIs commonly use for an idempotency
-// key, such as X-Idempotency-Key.
-var keyName = regexp.MustCompile(`(?i)^(x-)?idempoten(cy|ce|t)[-_]?(key|token|id)$`)
+// keyHeader matches the IETF draft's header, and its older form with the prefix X-.
+var keyHeader = regexp.MustCompile(`^(X-)?Idempotency-Key$`)
 
 // placeKey ensures that the request contains the {key} placeholder, so that each request can get
 // its own idempotency key. It uses the header named by --key-header, or else replaces the constant
@@ -142,8 +145,10 @@ func (r *recipe) placeKey() error {
 		}
 	}
 
-	if !r.contains(keyMark) {
-		r.replaceConstantKeys()
+	for name := range r.Headers { // order: independent
+		if keyHeader.MatchString(name) && !r.contains(keyMark) {
+			r.Headers[name] = keyMark
+		}
 	}
 	if !r.contains(keyMark) {
 		r.Headers["Idempotency-Key"] = keyMark
@@ -166,28 +171,6 @@ func (r *recipe) placeKey() error {
 	return nil
 }
 
-func (r *recipe) replaceConstantKeys() {
-	for name := range r.Headers { // order: independent
-		if keyName.MatchString(name) {
-			r.Headers[name] = keyMark
-		}
-	}
-
-	for _, text := range []*string{&r.Body, &r.OtherBody} {
-		for _, f := range slices.Backward(bodyFields(*text, r.Headers["Content-Type"])) {
-			if keyName.MatchString(f.name) && !f.literal {
-				*text = f.set(*text, keyMark)
-			}
-		}
-	}
-
-	for _, f := range slices.Backward(queryFields(r.URL)) {
-		if keyName.MatchString(f.name) {
-			r.URL = f.set(r.URL, keyMark)
-		}
-	}
-}
-
 // contains reports whether the request's URL, body or a header contains mark, a placeholder such as
 // {key}.
 func (r *recipe) contains(mark string) bool {
@@ -208,8 +191,8 @@ func (r *recipe) validateCounter() error {
 		return r.errorf("select", "requires --count (count in a recipe file), because --select is a JSONPath "+
 			"that picks the records to count out of the response from the --count URL")
 	}
-	if _, err := jsonpath.Parse(cmp.Or(r.Select, "$")); err != nil {
-		return r.errorf("select", "%w (expected a JSONPath such as $.orders[*])", err)
+	if r.source.JSONPath("select", r.Select); r.source.Err() != nil {
+		return r.source.Err()
 	}
 
 	u, err := r.target.Parse(r.Count)
@@ -234,13 +217,7 @@ func (r *recipe) validateCounter() error {
 	return nil
 }
 
-func (r *recipe) validateResponses() (err error) {
-	if r.ID != "" {
-		if r.idPath, err = jsonpath.Parse(r.ID); err != nil {
-			return r.errorf("id", "%w (expected a JSONPath such as $.order.id)", err)
-		}
-	}
-
+func (r *recipe) validateResponses() error {
 	definedIn := map[string]string{}
 	for _, list := range []struct {
 		field  string
@@ -282,6 +259,9 @@ func (r *recipe) validateExperiments() error {
 	case r.repeatsHeaders(r.OtherCaller):
 		return r.errorf("other_caller",
 			"must differ from the main request's headers (-H); pass another user's credential")
+	case len(r.OtherCaller) > 0 && len(r.Headers.with(r.OtherCaller)) == len(r.Headers)+len(r.OtherCaller) && len(r.callerHeaders()) > 0:
+		return r.errorf("other_caller", "replaces none of the request's headers, so the server may see the same user; "+
+			"give the one that identifies the user another value, or an empty one")
 	case r.repeatsHeaders(r.SameCaller):
 		return r.errorf("same_caller",
 			"must differ from the main request's headers (-H); pass a second credential of the same user")
@@ -310,12 +290,19 @@ func (r *recipe) validateExperiments() error {
 	return errors.Join(r.checkCodes("only", r.Only), r.checkCodes("skip", r.Skip))
 }
 
-// repeatsHeaders reports whether adding headers would leave the request under test unchanged,
-// because it already has all of them with the same values. It is false if headers is empty.
-func (r *recipe) repeatsHeaders(headers map[string]string) bool {
-	merged := maps.Clone(r.Headers)
-	maps.Copy(merged, headers)
-	return len(headers) > 0 && maps.Equal(merged, r.Headers)
+// repeatsHeaders reports whether h is not empty, and would leave the request unchanged.
+func (r *recipe) repeatsHeaders(h headers) bool {
+	return len(h) > 0 && maps.Equal(r.Headers.with(h), r.Headers)
+}
+
+// callerHeaders returns the request's headers that are the same for every order. Any of them may
+// identify the caller.
+func (r *recipe) callerHeaders() headers {
+	h := maps.Clone(r.Headers)
+	maps.DeleteFunc(h, func(name, value string) bool {
+		return name == "Content-Type" || strings.Contains(value, keyMark) || strings.Contains(value, uniqueMark)
+	})
+	return h
 }
 
 func (r *recipe) checkCodes(field string, codes []string) error {
