@@ -39,7 +39,7 @@ func Format(f retrytype.Fingerprint) string {
 }
 
 // Request returns the fingerprint of the query and body of r. limit caps the decompressed size of
-// the body, and ignore lists JSON members to leave out; see [Body]. If the route has a custom
+// the body, and ignore lists the fields to leave out; see [Body]. If the route has a custom
 // endpoint, which is otherwise empty, it also covers the path parameters that endpoint omits.
 func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoint string) (retrytype.Fingerprint, error) {
 	fields, err := Body(r.Header, body, limit, ignore)
@@ -56,8 +56,8 @@ func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoin
 //
 //   - As JSON, in the form of [CanonicalJSON] and without the members in ignore. Any object or
 //     array qualifies, because clients and proxies often send a wrong or missing Content-Type.
-//   - As a URL-encoded or multipart form: field names, file names and contents. The order of values
-//     with the same name matters; the multipart boundary does not.
+//   - As a URL-encoded or multipart form: field names, file names and contents, without those in
+//     ignore. The order of values with the same name matters; the multipart boundary does not.
 //   - As raw bytes, always.
 //
 // A gzip or deflate body is decompressed first, unless the result exceeds limit bytes.
@@ -85,6 +85,10 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retrytype
 	}
 
 	if form, err := parseForm(media, params["boundary"], plain); err == nil {
+		for _, name := range ignore {
+			form.Del(name)
+			form.Del(url.Values{name: {""}}.Encode()) // as a multipart field
+		}
 		fields = append(fields, digestField("form", []byte(form.Encode())).Only(asForm))
 	}
 	return fields, nil
