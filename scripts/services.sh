@@ -708,10 +708,11 @@ install_tools() {
   command -v promtool >/dev/null || install prometheus || true
 }
 
-# The proxy's tests run Django behind nginx.
+# The proxy's tests run Django behind nginx, and Rails.
 allow_interop() {
   export RETRYPROOF_TEST_INTEROP=1 PATH=$PATH:/usr/sbin
   [[ -z ${CI:-} ]] || command -v nginx >/dev/null || install nginx-light || true
+  [[ -z ${CI:-} ]] || command -v puma >/dev/null || install ruby-railties ruby-actionpack puma || true
 }
 
 # --- main --------------------------------------------------------------------

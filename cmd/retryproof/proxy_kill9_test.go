@@ -99,7 +99,7 @@ func TestKill9_Proxy(t *testing.T) {
 
 	// An order that never arrived is rerun only once a success has verified the lookup.
 	for n := 0; ; n++ {
-		if status, _, _ := order(t, "http://"+address, fmt.Sprint("last-", n), ""); status == http.StatusCreated {
+		if status, _, _ := order(t, "http://"+address, fmt.Sprint("the-last-request-", n), ""); status == http.StatusCreated {
 			break
 		}
 		_ = clock.System().Sleep(t.Context(), 50*time.Millisecond)

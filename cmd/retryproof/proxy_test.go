@@ -172,8 +172,8 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{}
 	proxy, _ := startProxy(t, shopServer(t, s), "--route", "POST /orders")
-	status, first, _ := order(t, proxy, "k1", "tea")
-	again, repeat, header := order(t, proxy, "k1", "tea")
+	status, first, _ := order(t, proxy, "key-1-0123456789ab", "tea")
+	again, repeat, header := order(t, proxy, "key-1-0123456789ab", "tea")
 	if status != 201 || again != 201 || first != repeat || header.Get("Idempotency-Replayed") != "true" {
 		t.Errorf("got %d %q, then %d %q %v", status, first, again, repeat, header)
 	}
@@ -184,10 +184,10 @@ func TestProxy_DeduplicatesRetries(t *testing.T) {
 		want            int
 		orders          int
 	}{
-		{"another body", "k1", "coffee", nil, 422, 1},
+		{"another body", "key-1-0123456789ab", "coffee", nil, 422, 1},
 		{"no key", "", "tea", nil, 400, 1},
-		{"another caller", "k1", "tea", []string{"Authorization", "Bearer ann"}, 201, 2},
-		{"another key", "k2", "tea", nil, 201, 3},
+		{"another caller", "key-1-0123456789ab", "tea", []string{"Authorization", "Bearer ann"}, 422, 1},
+		{"another key", "key-2-0123456789ab", "tea", nil, 201, 2},
 	} {
 		if got, body, _ := order(t, proxy, c.key, c.item, c.header...); got != c.want ||
 			len(s.all()) != c.orders {
@@ -205,7 +205,7 @@ func TestProxy_ManualResolution(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{respond: hangUp}
 	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders")
-	order(t, proxy, "k1", "tea")
+	order(t, proxy, "key-1-0123456789ab", "tea")
 
 	code, list := -1, ""
 	for code != cli.ExitOK { // the proxy registers its name in the background
@@ -221,7 +221,7 @@ func TestProxy_ManualResolution(t *testing.T) {
 		t.Fatalf("resolution: got %d, %s%s", code, out, errs)
 	}
 
-	if status, body, _ := order(t, proxy, "k1", "tea"); status != 201 || body != "order 1" || len(s.all()) != 1 {
+	if status, body, _ := order(t, proxy, "key-1-0123456789ab", "tea"); status != 201 || body != "order 1" || len(s.all()) != 1 {
 		t.Errorf("after the resolution: got %d %s and %d orders", status, body, len(s.all()))
 	}
 }
@@ -229,8 +229,8 @@ func TestProxy_ManualResolution(t *testing.T) {
 func TestProxy_ErasesUserByID(t *testing.T) {
 	t.Parallel()
 	s := &plainShop{}
-	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--caller", "header:X-User")
-	_, first, _ := order(t, proxy, "k1", "tea", "X-User", "ann")
+	proxy, store := startProxy(t, shopServer(t, s), "--route", "POST /orders", "--caller", "header:X-User", "--anonymous=false")
+	_, first, _ := order(t, proxy, "key-1-0123456789ab", "tea", "X-User", "ann")
 
 	for code := -1; code != cli.ExitOK; { // the proxy registers its name in the background
 		code, _, _ = runHere(t, "admin", "--store", store, "status")
@@ -239,7 +239,7 @@ func TestProxy_ErasesUserByID(t *testing.T) {
 		t.Fatalf("erasure: got %d, %s%s", code, out, errs)
 	}
 
-	if _, body, _ := order(t, proxy, "k1", "tea", "X-User", "ann"); body == first || len(s.all()) != 1 {
+	if _, body, _ := order(t, proxy, "key-1-0123456789ab", "tea", "X-User", "ann"); body == first || len(s.all()) != 1 {
 		t.Errorf("after the erasure: got %s and %d orders", body, len(s.all()))
 	}
 }
@@ -370,7 +370,7 @@ func killProxies(t *testing.T, store string) {
 	// Reruns need a lookup that some success has verified, even if every buyer's first order is lost.
 	kills.Go(func() {
 		for n := 0; clock.System().Sleep(ctx, 500*time.Millisecond) == nil; n++ {
-			order(t, "http://"+instances[0], fmt.Sprint("other-", n), "")
+			order(t, "http://"+instances[0], fmt.Sprint("another-request-", n), "")
 		}
 	})
 
@@ -381,7 +381,7 @@ func killProxies(t *testing.T, store string) {
 			for n := range each {
 				item := fmt.Sprintf("%d-%d", buyer, n)
 				for status := 0; status != 200 && status != 201 && ctx.Err() == nil; {
-					status, _, _ = order(t, "http://"+instances[rand.N(len(instances))], "key-"+item, item)
+					status, _, _ = order(t, "http://"+instances[rand.N(len(instances))], "the-key-of-order-"+item, item)
 					_ = clock.System().Sleep(ctx, rand.N(20*time.Millisecond))
 				}
 			}

@@ -137,7 +137,7 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body) // the middleware has buffered it
 	a.graphQL = isGraphQL(body)
 	out := r.WithContext(ctx)
-	out.Header, out.Body = a.request.Header, io.NopCloser(bytes.NewReader(body))
+	out.URL, out.Header, out.Body = a.request.URL, a.request.Header, io.NopCloser(bytes.NewReader(body))
 
 	forwarder := *a.proxy.plain
 	forwarder.Transport = a.proxy.singleUse
@@ -202,11 +202,8 @@ func (a *attempt) inspect(resp *http.Response) error {
 			"route", a.text, "location", received.location.Path)
 	}
 
-	// A resent request cannot release its idempotency key for another try, so a 400 is stored as a
-	// final failure. That is safe because the lookup has shown that the earlier attempts had no
-	// effect.
-	if result == byStatus && a.claim.Repeat && a.lookup != nil && resp.StatusCode == http.StatusBadRequest {
-		result = failed
+	if result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode); a.found != nil {
+		return errInconclusive
 	}
 
 	switch {
@@ -218,8 +215,8 @@ func (a *attempt) inspect(resp *http.Response) error {
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
 
-		// With a new session cookie, the retry would count as another caller's and run immediately.
-		if a.proxy.config.Caller.Cookie != "" || a.caller == anonymousCaller {
+		// With a new session cookie, the retry would be rejected as another caller's.
+		if a.identity != nil {
 			resp.Header.Del("Set-Cookie")
 		}
 	case a.lookup != nil && (result == succeeded || result == byStatus && resp.StatusCode/100 == 2):
@@ -233,23 +230,40 @@ func (a *attempt) inspect(resp *http.Response) error {
 	return nil
 }
 
+// checkRejection returns the outcome of a response that was classified as result. A handler may commit
+// and then fail, so if the route has a lookup, that decides whether a rejected request had an effect.
+func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
+	// A declined payment may have a record too.
+	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300 && status != http.StatusPaymentRequired) {
+		var err error
+		a.found, _, err = a.search.run(ctx)
+
+		// The lookup has the same credentials, so what kept the request from its handler fails it too.
+		denied := status < 400 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
+			status == http.StatusTooManyRequests
+		if err != nil && !denied {
+			return unknown
+		}
+	}
+
+	// Rails rejects a stale CSRF token with 422, which the middleware would store. A resent request cannot
+	// release its key, so its rejection is final, once a lookup has ruled out an earlier effect.
+	switch invalid := status == http.StatusBadRequest || status == http.StatusUnprocessableEntity; {
+	case result != byStatus || !invalid:
+	case !a.claim.Repeat:
+		return rejected
+	case a.lookup != nil:
+		return failed
+	}
+	return result
+}
+
 // relay prepares the upstream's response to be stored and sent to the client: it saves the list of
-// CORS-exposed headers for replays, and warns if the response changes the cookie that identifies
-// the caller.
+// CORS-exposed headers for replays.
 func (a *attempt) relay(resp *http.Response) {
 	a.relayedStatus = resp.StatusCode
 	if exposed := resp.Header.Values(exposeHeaders); len(exposed) > 0 {
 		resp.Header.Set(storedExpose, strings.Join(exposed, ", "))
-	}
-
-	name := a.proxy.config.Caller.Cookie
-	old := cookieValues(a.request, name)
-	for _, c := range resp.Cookies() {
-		if c.Name == name && c.Value != "" && (len(old) == 0 || strings.Trim(old[0], `"`) != c.Value) {
-			a.proxy.warn("the upstream changed the cookie that identifies the caller, so a retry with the new value "+
-				"would be treated as another caller's request and run again; "+
-				"identify callers with caller.forward_auth instead", "route", a.text)
-		}
 	}
 }
 

@@ -9,11 +9,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/MicahParks/jwkset"
 	"github.com/MicahParks/keyfunc/v3"
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/theory/jsonpath"
@@ -27,18 +28,15 @@ import (
 // an expired token look like another caller's request, which would run again.
 type identifier func(*http.Request) (string, error)
 
-// A caller ID is a user's ID, the hash of a cookie or API key after secretPrefix, or anonymousCaller.
-const (
-	userPrefix      = "user:"
-	secretPrefix    = "secret:"
-	anonymousCaller = "anonymous"
-)
+// unverifiedPrefix begins the caller ID of a request that is stored under its key alone; see
+// [exchange.authenticate].
+const unverifiedPrefix = "key:"
 
 // userCaller returns the caller ID of a user. It is the user's own ID, so that operators can find
 // and erase their requests by it, unless that could be mistaken for another caller.
 func userCaller(id string) string {
-	if id == anonymousCaller || strings.HasPrefix(id, secretPrefix) || strings.HasPrefix(id, userPrefix) {
-		return userPrefix + id
+	if strings.HasPrefix(id, unverifiedPrefix) || strings.HasPrefix(id, "user:") {
+		return "user:" + id
 	}
 	return id
 }
@@ -106,16 +104,15 @@ var looksLikeJWT = regexp.MustCompile(`(^| )eyJ[\w-]+\.eyJ[\w-]+\.`)
 func (p *Proxy) byAPIKey(r *http.Request) (string, error) {
 	values := r.Header.Values(p.config.Caller.APIKey)
 	if len(values) > 0 && looksLikeJWT.MatchString(values[0]) {
-		p.warn("rejected a JWT as an API key, because a retry with a refreshed JWT would be treated as " +
-			"another caller's request and run again; use caller.jwt instead of caller.api_key")
+		p.warn("rejected a JWT as an API key, because a retry with a refreshed JWT would be rejected " +
+			"as another caller's request; use caller.jwt instead of caller.api_key")
 		return "", unauthorized("expected an API key, not a JWT", nil)
 	}
 	return p.digest(values), nil
 }
 
-// digest hashes a credential that the proxy cannot verify (a cookie or API key) into a caller ID,
-// or returns "" if it is empty. The hash is salted, so that a stored ID cannot be looked up in a
-// precomputed table or matched across installations or upstreams.
+// digest hashes a secret, or returns "" if it is empty. The hash is salted, so that it cannot be looked
+// up in a precomputed table or matched across installations or upstreams.
 func (p *Proxy) digest(values []string) string {
 	if strings.Join(values, "") == "" {
 		return ""
@@ -123,7 +120,7 @@ func (p *Proxy) digest(values []string) string {
 
 	mac := hmac.New(sha256.New, fmt.Appendf(nil, "%s %s", p.state.db.ID(), p.config.service()))
 	fmt.Fprintf(mac, "%q", values)
-	return fmt.Sprintf("%s%x", secretPrefix, mac.Sum(nil)[:20])
+	return fmt.Sprintf("%x", mac.Sum(nil)[:20])
 }
 
 // byForwardAuth returns a function that identifies a request's caller. It sends the request's
@@ -190,8 +187,8 @@ func idOf(value any) string {
 	return ""
 }
 
-// byJWT returns a function that verifies each request's JWT and identifies the caller by its claims
-// (by default "sub"), which stay the same when the token is refreshed.
+// byJWT returns a function that verifies each request's JWT and identifies the caller by its issuer
+// and claims (by default "sub"), which stay the same when the token is refreshed.
 func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 	methods := []string{"HS256", "HS384", "HS512"}
 	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(s.Secret), nil })
@@ -246,19 +243,22 @@ func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
 		names = []string{"sub"}
 	}
 
-	values := make([]string, len(names))
-	for i, name := range names {
-		if values[i] = idOf(claims[name]); values[i] == "" {
+	// A subject is unique only within its issuer (RFC 7519, section 4.1.2).
+	var values []string
+	if issuer := idOf(claims["iss"]); issuer != "" {
+		values = append(values, issuer)
+	}
+	for _, name := range names {
+		value := idOf(claims[name])
+		if value == "" {
 			return "", unauthorized("the authentication token has no claim "+name, nil)
 		}
-		if len(names) > 1 {
-			values[i] = url.PathEscape(values[i])
-		}
+		values = append(values, value)
 	}
-	return userCaller(strings.Join(values, "/")), nil
+	return userCaller(joinPath(values)), nil
 }
 
-var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url has not been loaded")
+var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url cannot be loaded")
 
 // newKeySet loads the JWT verification keys (a JWK Set, RFC 7517) at address and refreshes them
 // until ctx ends. An unreachable address is not an error, because the keys may be served by the
@@ -272,7 +272,12 @@ func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, err
 	if parseWebURL(address).Host == p.config.upstream.Host {
 		client.Transport = p.transport
 	}
-	logError := func(_ context.Context, err error) { p.warn("cannot load caller.jwt.jwks_url", "error", err) }
+
+	var failures atomic.Int64
+	logError := func(_ context.Context, err error) {
+		failures.Add(1)
+		p.warn("cannot load caller.jwt.jwks_url", "error", err)
+	}
 
 	set, err := keyfunc.NewDefaultOverrideCtx(ctx, []string{address}, keyfunc.Override{
 		Client:                  client,
@@ -287,11 +292,16 @@ func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, err
 	}
 
 	return func(token *jwt.Token) (any, error) {
+		before := failures.Load()
 		key, err := set.Keyfunc(token)
-		if _, named := token.Header["kid"]; named && err == nil {
+		_, named := token.Header["kid"]
+		if named && err == nil {
 			return key, nil
 		}
-		if loaded, _ := set.Storage().KeyReadAll(ctx); len(loaded) == 0 {
+
+		// An unknown key may be a new one, unless a reload has just shown that it is not.
+		unsure := named && (failures.Load() > before || !errors.Is(err, jwkset.ErrKeyNotFound))
+		if loaded, _ := set.Storage().KeyReadAll(ctx); unsure || len(loaded) == 0 {
 			return nil, errNoKeySet
 		}
 		return key, err

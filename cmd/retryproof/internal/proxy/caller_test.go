@@ -22,6 +22,12 @@ func wantCallers(t *testing.T, s *shop, p *running, header, ann, annAgain, bob s
 	as := func(value string) reply { return p.order("k1", "Authorization", "", header, value) }
 
 	first, again, other := as(ann), as(annAgain), as(bob)
+	if unverified(header, ann) {
+		if other.status != 422 || matches(`op_|SUCCEEDED|"first_state"|"operation"`, other.body) {
+			t.Errorf("got %v for another unverified caller, want 422 without details", other)
+		}
+		other = p.order("k2", "Authorization", "", header, bob)
+	}
 	if first.status != 201 || !again.replayed() || again.body != first.body || other.status != 201 || other.replayed() {
 		t.Errorf("got %v, then %v, and %v for another caller", first, again, other)
 	}
@@ -31,6 +37,10 @@ func wantCallers(t *testing.T, s *shop, p *running, header, ann, annAgain, bob s
 		}
 	}
 	s.wantOrders(t, 2)
+}
+
+func unverified(header, value string) bool {
+	return strings.HasPrefix(value, "sid=") || header == "Authorization" && !strings.HasPrefix(value, "Bearer ")
 }
 
 func bearer(t *testing.T, method jwt.SigningMethod, key any, kid string, changes jwt.MapClaims) string {
@@ -61,10 +71,11 @@ func TestCaller_JWTWithKeySet(t *testing.T) {
 
 	var kid atomic.Int64
 	kid.Store(1)
-	s.on("GET", func(w http.ResponseWriter, _ *http.Request) {
+	keySet := func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "%d", "x": %q}]}`,
 			kid.Load(), base64.RawURLEncoding.EncodeToString(public))
-	})
+	}
+	s.on("GET", keySet)
 	wantCallers(t, s, p, "Authorization", signed(nil), signed(nil), signed(jwt.MapClaims{"sub": 7}),
 		signed(jwt.MapClaims{"exp": 1}),
 		signed(jwt.MapClaims{"exp": nil}),
@@ -76,8 +87,14 @@ func TestCaller_JWTWithKeySet(t *testing.T) {
 		bearer(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, "1", nil),
 	)
 
+	rotated := bearer(t, jwt.SigningMethodEdDSA, private, "2", nil)
+	p.want(p.order("k1", "Authorization", rotated), 401)
+	s.on("GET", crash)
+	p.want(p.order("k1", "Authorization", rotated), 503)
+
 	kid.Store(2)
-	if got := p.order("k1", "Authorization", bearer(t, jwt.SigningMethodEdDSA, private, "2", nil)); !got.replayed() {
+	s.on("GET", keySet)
+	if got := p.order("k1", "Authorization", rotated); !got.replayed() {
 		t.Errorf("after a key rotation: got %v, want a replay", got)
 	}
 }
@@ -92,6 +109,16 @@ func TestCaller_JWTWithSecretInCookie(t *testing.T) {
 	s := newShop(t)
 	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, cookie: token, claims: [tenant, sub]}}")
 	wantCallers(t, s, p, "Cookie", cookie("right", "a"), cookie("right", "a"), cookie("right", "b"), cookie("wrong", "a"))
+}
+
+func TestCaller_JWTSubjectIsPerIssuer(t *testing.T) {
+	t.Parallel()
+	from := func(issuer string) string {
+		return bearer(t, jwt.SigningMethodHS256, []byte("right"), "", jwt.MapClaims{"iss": issuer})
+	}
+
+	s := newShop(t)
+	wantCallers(t, s, start(t, s.URL, plainRoute+"caller: {jwt: {secret: right}}"), "Authorization", from("a"), from("a"), from("b"))
 }
 
 func TestCaller_ForwardAuth(t *testing.T) {
@@ -144,19 +171,22 @@ func TestCaller_APIKeyRejectsJWT(t *testing.T) {
 
 func TestCaller_AnonymousRoute(t *testing.T) {
 	t.Parallel()
-	const key = "0123456789abcdef"
 	s := newShop(t)
 	p := start(t, s.URL, "caller: {jwt: {secret: right}}\nroutes: [{match: POST /orders, anonymous: true}]")
 	as := func(changes jwt.MapClaims) string {
 		return bearer(t, jwt.SigningMethodHS256, []byte("right"), "", changes)
 	}
 
-	p.want(p.order(key, "Authorization", as(jwt.MapClaims{"sub": "anonymous"})), 201)
-	p.want(p.order(key, "Authorization", as(jwt.MapClaims{"exp": 1})), 401)
-	p.want(p.order("short", "Authorization", ""), 400)
+	p.want(p.order("user", "Authorization", as(jwt.MapClaims{"exp": 1})), 401)
+	p.want(p.order("", "Idempotency-Key", "short", "Authorization", ""), 400)
 	for range 2 {
-		p.want(p.order(key, "Authorization", ""), 201)
+		p.want(p.order("user", "Authorization", as(nil)), 201)
+		p.want(p.order("guest", "Authorization", ""), 201)
 	}
+
+	// Neither signing out nor signing in makes a retry a new request.
+	p.want(p.order("user", "Authorization", ""), 422)
+	p.want(p.order("guest", "Authorization", as(nil)), 422)
 	s.wantOrders(t, 2)
 }
 

@@ -33,7 +33,7 @@ type Command struct {
 	Upstream  string   `group:"To try it without --config:" placeholder:"URL" help:"Service to forward to, such as http://127.0.0.1:3000."`
 	Route     []string `group:"To try it without --config:" sep:"none" placeholder:"ROUTE" help:"Route to deduplicate, such as 'POST /orders/{id}/pay'; repeatable."`
 	Caller    string   `group:"To try it without --config:" placeholder:"KIND:NAME" help:"What identifies a user: cookie:NAME, api-key:HEADER or header:NAME. The last is a user ID set by an authenticating reverse proxy on this host."`
-	Anonymous bool     `group:"To try it without --config:" help:"Accept requests without credentials; they share one set of keys. Otherwise they get 401."`
+	Anonymous bool     `group:"To try it without --config:" help:"Accept requests without credentials. Otherwise they get 401."`
 }
 
 // Run runs the proxy until ctx is cancelled, then waits up to 20 seconds for in-flight requests to

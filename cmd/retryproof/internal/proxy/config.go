@@ -80,6 +80,8 @@ type upstreamSettings struct {
 	KeyHeader   string        `yaml:"key_header"`
 	KeyFormat   string        `yaml:"key_format"`
 	KeysPerHost bool          `yaml:"keys_per_host"`
+
+	IgnoreFields []string `yaml:"ignore_fields"`
 }
 
 type callerSettings struct {
@@ -179,6 +181,9 @@ var (
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,58}$`)
 	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // matches a valid header or cookie name
 	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
+
+	// tokenClaim matches the claims that RFC 7519 and OpenID Connect define for a token or its session.
+	tokenClaim = regexp.MustCompile(`^(|iss|aud|exp|nbf|iat|jti|sid|nonce|auth_time)$`)
 )
 
 // validate checks all settings and builds the routes. It records the first problem in c.source.
@@ -305,6 +310,7 @@ func (c *Config) validateCaller() {
 	require(c.callerMethods() <= 1, "caller", "set only one of jwt, forward_auth, cookie, header and api_key")
 	name("caller.cookie", s.Cookie)
 	name("caller.api_key", s.APIKey)
+	require(!strings.EqualFold(s.APIKey, "Cookie"), "caller.api_key", "other cookies change the Cookie header; use caller.cookie")
 
 	if s.Header != "" {
 		name("caller.header", s.Header)
@@ -317,7 +323,9 @@ func (c *Config) validateCaller() {
 	if j := s.JWT; j != nil {
 		name("caller.jwt.cookie", j.Cookie)
 		require((j.JWKSURL == "") != (j.Secret == ""), "caller.jwt", "set either jwks_url or secret")
-		require(!slices.Contains(j.Claims, ""), "caller.jwt.claims", "contains an empty claim name")
+		for _, claim := range j.Claims {
+			require(!tokenClaim.MatchString(claim), "caller.jwt.claims", "%q describes the token, not the user; use sub", claim)
+		}
 		if j.JWKSURL != "" {
 			require(parseWebURL(j.JWKSURL) != nil, "caller.jwt.jwks_url", "expected an http or https URL")
 			require(j.Issuer != "" && j.Audience != "", "caller.jwt",

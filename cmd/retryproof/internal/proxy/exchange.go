@@ -21,21 +21,22 @@ type exchange struct {
 	request *http.Request // the request as the client sent it, before the proxy added headers
 	caller  string
 
+	// identity is set if the request is stored under its key alone. It is who sent it, as far as known.
+	identity url.Values
+
 	relayedStatus int  // status of the upstream's response to this request, or 0 if there is none
 	addedWait     bool // true if the proxy, not the client, set the "Prefer: wait" header
 
-	// inProgress is true if the response is the 409 for a duplicate of a request that is still
-	// running. WriteHeader does not send it, so that Write can use the configured status instead.
-	inProgress bool
+	// held is true if the response is an error of the middleware that Write changes.
+	held bool
 }
 
 type exchangeKey struct{}
 
 func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
 
-// minAnonymousKey is the minimum length of an idempotency key from a caller without credentials.
-// All such callers share one set of keys, so a client that guesses a key gets its stored response.
-const minAnonymousKey = 16
+// minSharedKey is the minimum length of an idempotency key where callers share one set of keys.
+const minSharedKey = 16
 
 func (x *exchange) serve() {
 	if err := x.authenticate(); err != nil {
@@ -49,23 +50,38 @@ func (x *exchange) serve() {
 		r.Header.Add("Prefer", fmt.Sprintf("wait=%d", wait/time.Second))
 		x.addedWait = true
 	}
+
+	// The fingerprint covers the query. The upstream receives the original one.
+	if x.identity != nil {
+		r.URL = new(*r.URL)
+		r.URL.RawQuery = x.identity.Encode() + "&" + r.URL.RawQuery
+	}
 	x.proxy.protected.ServeHTTP(x, r)
 }
 
+// authenticate sets the caller. The identity in an unverified credential may change between two attempts,
+// and so may that on a route for guests, who sign in and whose sessions expire. A retry must not count as
+// a new request then. Such a request is therefore stored under its key alone, with the identity in its
+// fingerprint, so that the key is rejected under any other identity.
 func (x *exchange) authenticate() (err error) {
-	if x.caller, err = x.proxy.identify(x.request); err != nil || x.caller != "" {
+	if x.caller, err = x.proxy.identify(x.request); err != nil {
 		return err
 	}
-	if !x.anonymous {
+	if x.caller == "" && !x.anonymous {
 		return unauthorized("the request has no valid credentials", nil)
 	}
+	if s := x.proxy.config.Caller; s.Cookie == "" && s.APIKey == "" && !x.anonymous {
+		return nil
+	}
 
-	x.caller = anonymousCaller
-	if key := x.request.Header.Get(idempotency.HeaderKey); key != "" && len(key) < minAnonymousKey {
-		message := fmt.Sprintf("an anonymous caller's Idempotency-Key must have at least %d characters; send a UUID", minAnonymousKey)
+	key, err := retrytype.KeyFromHeader(x.request.Header.Values(idempotency.HeaderKey))
+	if err == nil && len(key) < minSharedKey {
+		message := fmt.Sprintf("the Idempotency-Key must be random and have at least %d characters; send a UUID", minSharedKey)
 		return retrytype.Reject(retrytype.CodeKeyMalformed, message, nil)
 	}
-	return nil
+	x.identity = url.Values{"retryproof-caller": {x.caller}}
+	x.caller = unverifiedPrefix + x.proxy.digest([]string{string(key)})
+	return err
 }
 
 func (x *exchange) reject(err error) {
@@ -111,9 +127,8 @@ func hostName(host string) string {
 	return url.PathEscape(strings.ToLower((&url.URL{Host: host}).Hostname()))
 }
 
-// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status. The
-// exception is the 409 for a duplicate of a request that is still in progress: Write sends that
-// response, with the status configured in duplicates.status.
+// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status, unless Write
+// will change the response.
 func (x *exchange) WriteHeader(status int) {
 	if status < http.StatusOK {
 		x.ResponseWriter.WriteHeader(status)
@@ -130,23 +145,32 @@ func (x *exchange) WriteHeader(status int) {
 
 	// Standard HTTP clients retry a 503, but treat a 409 as a failure and start over with a new
 	// key.
-	x.inProgress = status == http.StatusConflict && !relayed && !replayed && h.Get("Retry-After") != ""
-	if !x.inProgress {
+	inProgress := status == http.StatusConflict && h.Get("Retry-After") != ""
+	reused := status == http.StatusUnprocessableEntity && x.identity != nil
+	if x.held = (inProgress || reused) && !relayed && !replayed; !x.held {
 		x.ResponseWriter.WriteHeader(status)
 	}
 }
 
-// Write implements http.ResponseWriter. If body is the error for a duplicate of a request still in
-// progress, Write sends it with the HTTP status configured in duplicates.status. Other bodies pass
-// through. It relies on the idempotency middleware calling WriteHeader first and writing an error
-// body in one call.
+// Write implements http.ResponseWriter. It gives the error for a request in progress the status in
+// duplicates.status, and removes from that for a reused key what may be about another caller's request.
+// It relies on the middleware calling WriteHeader first and writing an error body in one call.
 func (x *exchange) Write(body []byte) (int, error) {
-	if !x.inProgress {
+	if !x.held {
 		return x.ResponseWriter.Write(body)
 	}
 
-	problem, _ := idempotency.ParseProblem(body)
-	problem.Status = x.proxy.config.Duplicates.Status
-	problem.Write(x.ResponseWriter)
+	switch problem, _ := idempotency.ParseProblem(body); problem.Code {
+	case retrytype.CodeKeyReused:
+		idempotency.ProblemOf(errKeyReused).Write(x.ResponseWriter)
+	case retrytype.CodeInProgress:
+		problem.Status = x.proxy.config.Duplicates.Status
+		fallthrough
+	default:
+		problem.Write(x.ResponseWriter)
+	}
 	return len(body), nil
 }
+
+var errKeyReused = retrytype.Reject(retrytype.CodeKeyReused, "the idempotency key was used with another request or "+
+	"other credentials; check whether that request succeeded before using a new key", nil)

@@ -227,8 +227,16 @@ func (p *running) do(method, url, body string, headers ...string) reply {
 // order posts an order as the caller ann, unless headers replace her credentials.
 func (p *running) order(key string, headers ...string) reply {
 	p.t.Helper()
-	headers = append([]string{"Idempotency-Key", key, "Authorization", "ann"}, headers...)
+	headers = append([]string{"Idempotency-Key", long(key), "Authorization", "ann"}, headers...)
 	return p.do("POST", p.url+"/orders", "tea", headers...)
+}
+
+// long makes a key acceptable from an unverified caller.
+func long(key string) string {
+	if key == "" {
+		return ""
+	}
+	return key + "-0123456789abcdef"
 }
 
 // retry repeats an order while it returns 503.

@@ -32,6 +32,7 @@ routes:
 		{status: 202, want: succeeded},
 		{status: 402, want: succeeded},
 		{status: 400, want: rejected},
+		{status: 422, want: rejected},
 		{status: 429, want: rejected},
 		{status: 500, want: unknown},
 		{status: 302, location: "/orders/1", want: succeeded},
@@ -65,7 +66,7 @@ routes:
 			fmt.Fprint(w, c.body)
 		})
 
-		headers := []string{"Idempotency-Key", fmt.Sprint("k", i), "Authorization", "ann"}
+		headers := []string{"Idempotency-Key", long(fmt.Sprint("k", i)), "Authorization", "ann"}
 		first := p.do("POST", p.url+"/orders", c.request, headers...)
 		second := p.do("POST", p.url+"/orders", c.request, headers...)
 
@@ -154,6 +155,44 @@ routes:
 		p.want(p.order("k1"), http.StatusFound)
 		if got := matches(`login page.*location=/users/sign_in`, p.log.String()); got != want {
 			t.Errorf("%s: got a warning: %t, want %t", routes, got, want)
+		}
+	}
+}
+
+func TestOutcome_RejectionIsLookedUpBeforeKeyIsReleased(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := start(t, s.URL, byAPIKey+lookupRoute+noWait)
+	p.verify()
+
+	for i, c := range []struct {
+		status, lookup int // a lookup of 0 works
+		commits        bool
+		want, runs     int
+	}{
+		{status: 400, commits: true, want: 200, runs: 1},
+		{status: 403, commits: true, want: 200, runs: 1},
+		{status: 409, commits: true, want: 200, runs: 1},
+		{status: 422, commits: true, want: 200, runs: 1},
+		{status: 402, commits: true, want: 402, runs: 1},
+		{status: 400, commits: true, lookup: 500, want: 503, runs: 1},
+		{status: 400, want: 400, runs: 2},
+		{status: 401, lookup: 401, want: 401, runs: 2},
+	} {
+		var runs atomic.Int64
+		s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+			if runs.Add(1); c.commits {
+				s.place(r)
+			}
+			w.WriteHeader(c.status)
+		})
+		if s.on("GET", s.list); c.lookup != 0 {
+			s.on("GET", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.lookup) })
+		}
+
+		key := fmt.Sprint("k", i)
+		if first, second := p.order(key), p.order(key); first.status != c.want || second.status != c.want || runs.Load() != int64(c.runs) {
+			t.Errorf("%+v: got %v, then %v, after %d runs", c, first, second, runs.Load())
 		}
 	}
 }

@@ -149,7 +149,8 @@ func (p *Proxy) protect() (err error) {
 		TrustRejections: true,
 	}
 	endpoint := func(r *http.Request) string { return exchangeOf(r).endpoint() }
-	middleware, err := keys.Middleware(operationName, external, idempotency.WithEndpoint(endpoint))
+	middleware, err := keys.Middleware(operationName, external, idempotency.WithEndpoint(endpoint),
+		idempotency.IgnoreFields(c.Upstream.IgnoreFields...))
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ func TestProxy_UpstreamSeesWhatItWouldWithoutIt(t *testing.T) {
 		request := fmt.Sprintf(`POST %s HTTP/1.1
 Host: shop.example
 Authorization: ann
-Idempotency-Key: k%d
+Idempotency-Key: 0123456789abcdef-%d
 Forwarded: for=192.0.2.1;proto=https
 X-Forwarded-For: 192.0.2.1, 10.0.0.1
 X-Forwarded-Host: www.example
@@ -99,7 +99,7 @@ func TestProxy_TLSAndUntrustedForwardedHeaders(t *testing.T) {
 	p.want(p.do("GET", p.admin+"/healthz", ""), 200)
 	p.want(p.do("GET", p.admin+"/readyz", ""), 200)
 	p.stop()
-	if log := p.log.String(); !matches(`"path":"/orders","status":200,.*"key":"k1"`, log) || strings.Contains(log, "hunter2") {
+	if log := p.log.String(); !matches(`"path":"/orders","status":200,.*"key":"k1-\w+"`, log) || strings.Contains(log, "hunter2") {
 		t.Errorf("got the log:\n%s", log)
 	}
 }
@@ -109,7 +109,7 @@ func TestProxy_EverySpellingOfARouteSharesItsKeys(t *testing.T) {
 	s := newShop(t)
 	p := start(t, s.URL, byAPIKey+"routes: [{match: 'POST /carts/{id}/pay'}]")
 	post := func(path string) reply {
-		return p.do("POST", p.url+path, "tea", "Idempotency-Key", "k1", "Authorization", "ann")
+		return p.do("POST", p.url+path, "tea", "Idempotency-Key", long("k1"), "Authorization", "ann")
 	}
 
 	for _, path := range []string{"/carts/a/pay", "/carts/a/pay/", "/Carts/a/PAY", "//carts/%61/./pay", "/carts/A/pay"} {
@@ -131,7 +131,7 @@ func TestProxy_KeyIsRequiredUnlessOptional(t *testing.T) {
 	s := newShop(t)
 	required := start(t, s.URL, byAPIKey+plainRoute+"limits: {request_bytes: 3}")
 	required.want(required.order(""), 400)
-	required.want(required.do("POST", required.url+"/orders", "four", "Idempotency-Key", "k1", "Authorization", "ann"), 413)
+	required.want(required.do("POST", required.url+"/orders", "four", "Idempotency-Key", long("k1"), "Authorization", "ann"), 413)
 
 	optional := start(t, s.URL, byAPIKey+"routes: [{match: POST /orders, optional_key: true}]")
 	for _, key := range []string{"", "", "k1", "k1"} {
@@ -201,7 +201,7 @@ func TestProxy_UnfinishedBodiesAreClosed(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = conn.Close() })
 
-		fmt.Fprintf(conn, "POST %s\r\nHost: x\r\nIdempotency-Key: k1\r\nContent-Length: 100\r\n\r\ntea", head)
+		fmt.Fprintf(conn, "POST %s\r\nHost: x\r\nIdempotency-Key: 0123456789abcdef\r\nContent-Length: 100\r\n\r\ntea", head)
 		connections = append(connections, conn)
 	}
 

@@ -128,7 +128,7 @@ routes:
       status: 201`)
 
 	for range 2 {
-		got := p.do("POST", p.url+"/carts/a%2Fb/pay", "tea", "Idempotency-Key", "k1", "Authorization", "ann", "Host", "shop.example")
+		got := p.do("POST", p.url+"/carts/a%2Fb/pay", "tea", "Idempotency-Key", long("k1"), "Authorization", "ann", "Host", "shop.example")
 		if got.status != 201 || !strings.HasPrefix(got.body, `{"id":1,`) {
 			t.Errorf("got %v, want order 1", got)
 		}
