@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+)
+
+// Payment is the input of a charge.
+type Payment struct {
+	User  string `json:"user"`
+	Cents int64  `json:"cents"`
+}
+
+// provider is the URL of an API that charges cards and sends email.
+type provider string
+
+func (p provider) charge(ctx context.Context, key string, in Payment) (string, error) {
+	return p.send(ctx, "POST", "/charges", url.Values{"key": {key}, "cents": {fmt.Sprint(in.Cents)}})
+}
+
+func (p provider) findCharge(ctx context.Context, key string, _ Payment) (string, error) {
+	return p.send(ctx, "GET", "/charges/"+key, nil)
+}
+
+func (p provider) mail(ctx context.Context, _, text string) (string, error) {
+	return p.send(ctx, "POST", "/mail", url.Values{"text": {text}})
+}
+
+func (p provider) send(ctx context.Context, method, path string, form url.Values) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, method, string(p)+path, strings.NewReader(form.Encode()))
+	if err != nil {
+		return "", err
+	}
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+	response, err := http.DefaultClient.Do(request) // ctx has a deadline
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+		return "", retryproof.NoEffect(err) // nothing was sent, so it is safe to try again
+	} else if err != nil {
+		return "", err // the outcome is unknown
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	switch response.StatusCode {
+	case http.StatusOK:
+		id, err := io.ReadAll(response.Body)
+		return string(id), err
+	case http.StatusPaymentRequired:
+		return "", &retryproof.Failure{Code: "card_declined", Message: "the card was declined"}
+	}
+	return "", fmt.Errorf("provider: %s", response.Status) // unknown, also for a 404: the call may be in flight
+}
