@@ -3,13 +3,18 @@ package orders_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"net/http"
 	"path/filepath"
 	"sync"
 	"testing"
 
+	"entgo.io/ent/dialect"
+	entsql "entgo.io/ent/dialect/sql"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/pgdialect"
 	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
@@ -58,6 +63,42 @@ func TestGORM_JoinsTransaction(t *testing.T) {
 	orm, err := gorm.Open(dialector)
 	check(t, err)
 	testJoin(t, db, handle, repository.GORM{DB: orm}.Place)
+}
+
+const (
+	insertOrder = "INSERT INTO orders (account, item, amount) VALUES ('ann', 'tea', 300)"
+	debitAnn    = "UPDATE accounts SET balance = balance - 300 WHERE name = 'ann'"
+)
+
+func TestBun_JoinsTransaction(t *testing.T) {
+	t.Parallel()
+	handle := openSQL(t, newPool(t))
+	db := newSQLStore(t, handle)
+
+	orm := bun.NewDB(db.Pool(), pgdialect.New())
+	testJoin(t, db, handle, func(ctx context.Context, order *repository.Order) error {
+		return orm.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error {
+			_, inserted := tx.NewInsert().Model(order).Column("account", "item", "amount").Exec(ctx)
+			_, debited := tx.ExecContext(ctx, debitAnn)
+			return errors.Join(inserted, debited)
+		})
+	})
+}
+
+// A generated ent client sends every statement through this driver.
+func TestEnt_JoinsTransaction(t *testing.T) {
+	t.Parallel()
+	handle := openSQL(t, newPool(t))
+	db := newSQLStore(t, handle)
+
+	driver := entsql.OpenDB(dialect.Postgres, db.Pool())
+	testJoin(t, db, handle, func(ctx context.Context, _ *repository.Order) error {
+		tx, err := driver.Tx(ctx)
+		if err != nil {
+			return err
+		}
+		return errors.Join(tx.Exec(ctx, insertOrder, []any{}, nil), tx.Exec(ctx, debitAnn, []any{}, nil), tx.Commit())
+	})
 }
 
 func TestSQLite_JoinsTransaction(t *testing.T) {
