@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Releases all modules under one version.
 #
-#   scripts/release.sh v1.2.3         # tag locally and print the command that publishes the tags
-#   scripts/release.sh --try v1.2.3   # dry run: tag a temporary clone and go install from it
+#   scripts/release.sh v1.2.3               # test, tag locally and print the command that publishes the tags
+#   scripts/release.sh --try v1.2.3 [DIR]   # dry run: tag a clone, kept in DIR if given, and go install from it
 #
 # "go install …@v1.2.3" rejects modules with replace directives, which main needs. The tags
 # therefore point to a commit off main in which the modules require each other by version.
@@ -22,8 +22,17 @@ fi
 version=${1:-}
 [[ $version =~ ^v(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)\.(0|[1-9][0-9]*)(-[0-9A-Za-z.-]+)?$ ]] || die "expected a version, such as v0.1.0"
 [[ $version == v[01].* ]] || die "$version: from v2 on, the modules' paths have to end in the major version"
+[[ -z ${2:-} || $2 == /* && ! -e $2 ]] || die "$2: expected an absolute path that does not exist"
 [[ -z $(git status --porcelain) ]] || die "commit or stash your changes first"
 [[ -z $(git tag --list "$version") ]] || die "$version already exists and is immutable; use the next version"
+
+if [[ $try == no ]]; then
+  [[ $(git branch --show-current) == main ]] || die "releases are made from main"
+  git fetch --quiet origin main
+  [[ $(git rev-parse HEAD) == "$(git rev-parse FETCH_HEAD)" ]] || die "main differs from origin/main; push or pull first"
+  grep -qF "## [${version#v}]" CHANGELOG.md || die "CHANGELOG.md has no section for ${version#v}"
+  CI=true scripts/test.sh --all || die "the tests failed"
+fi
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-release.XXXXXX")
 cleanup() {
@@ -65,6 +74,11 @@ if [[ $try == yes ]]; then
     bash -c "cd / && go install -trimpath $root/cmd/retryproof@$version $root/cmd/retryproof-payments@$version"
   "$tmp/bin/retryproof" version
   "$tmp/bin/retryproof-payments" version
+  if [[ -n ${2:-} ]]; then
+    mv "$tmp/tree" "$2"
+    echo "release: to go get it, run:"
+    echo "  export GOPRIVATE=$root GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.file://$2.insteadOf GIT_CONFIG_VALUE_0=https://$root"
+  fi
   exit
 fi
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the pinned version of a development tool.
 #
-#   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins [ARG]...
+#   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins|apidiff|govulncheck [ARG]...
 #
 # A binary on PATH is used if it has the pinned version. Otherwise the tool is built once into
 # ${XDG_CACHE_HOME:-~/.cache}/retryproof, so it never appears in a go.mod. To use another binary,
@@ -21,6 +21,12 @@ actionlint)
   ;;
 gremlins)
   package=github.com/go-gremlins/gremlins/cmd/gremlins version=0.6.0 binary=${GREMLINS:-}
+  ;;
+apidiff)
+  package=golang.org/x/exp/cmd/apidiff version=0.0.0-20261121134650-e1094eeca1b5 binary=
+  ;;
+govulncheck)
+  package=golang.org/x/vuln/cmd/govulncheck version=1.10.0 binary=
   ;;
 *)
   sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}" >&2

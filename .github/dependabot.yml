@@ -1,0 +1,18 @@
+version: 2
+updates:
+  # The modules share a workspace, so they are updated together.
+  - package-ecosystem: gomod
+    directories: [/, /cmd, /patterns, /payments, /sim, /examples, /test, /bench, /store/*, /queue/*, /queue/nats/embedded, /contrib/*, /contrib/internal/rpc]
+    schedule:
+      interval: monthly
+    groups:
+      go:
+        patterns: ["*"]
+  - package-ecosystem: maven
+    directory: /payments/flink
+    schedule:
+      interval: monthly
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
