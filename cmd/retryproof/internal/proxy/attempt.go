@@ -233,26 +233,32 @@ func (a *attempt) inspect(resp *http.Response) error {
 // checkRejection returns the outcome of a response that was classified as result. A handler may commit
 // and then fail, so if the route has a lookup, that decides whether a rejected request had an effect.
 func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
-	// A declined payment may have a record too.
-	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300 && status != http.StatusPaymentRequired) {
-		var err error
-		a.found, _, err = a.search.run(ctx)
+	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300) {
+		found, none, err := a.search.run(ctx)
 
-		// The lookup has the same credentials, so what kept the request from its handler fails it too.
-		denied := status < 400 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
-			status == http.StatusTooManyRequests
-		if err != nil && !denied {
+		// The lookup has the same credentials and path, so what kept the request from its handler fails it too.
+		denied := status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
+			status == http.StatusTooManyRequests || status != http.StatusBadRequest && errors.Is(err, statusError(status))
+
+		switch {
+		case found != nil && (result == rejected || status == http.StatusBadRequest):
+			a.found = found
+			return succeeded
+		case found != nil: // the record may be that of a declined payment
+			return failed
+		case !denied && (err != nil || !a.search.plausible(ctx, none)):
 			return unknown
 		}
 	}
 
 	// Rails rejects a stale CSRF token with 422, which the middleware would store. A resent request cannot
-	// release its key, so its rejection is final, once a lookup has ruled out an earlier effect.
-	switch invalid := status == http.StatusBadRequest || status == http.StatusUnprocessableEntity; {
-	case result != byStatus || !invalid:
-	case !a.claim.Repeat:
+	// release its key, so its 400 is final, once a lookup has ruled out an earlier effect.
+	switch {
+	case result == byStatus && status == http.StatusUnprocessableEntity && a.claim.Repeat:
+		return unknown
+	case result == byStatus && status == http.StatusUnprocessableEntity:
 		return rejected
-	case a.lookup != nil:
+	case result == byStatus && status == http.StatusBadRequest && a.claim.Repeat && a.lookup != nil:
 		return failed
 	}
 	return result

@@ -205,8 +205,10 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		jwt.WithValidMethods(methods),
 		jwt.WithExpirationRequired(),
 		jwt.WithLeeway(p.config.ClockSkew),
-		jwt.WithIssuer(s.Issuer),
 		jwt.WithJSONNumber(),
+	}
+	if s.Issuer != "*" {
+		options = append(options, jwt.WithIssuer(s.Issuer))
 	}
 	if s.Audience != "" && s.Audience != "*" {
 		options = append(options, jwt.WithAudience(s.Audience))
@@ -233,6 +235,9 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 			return "", unauthorized("the authentication token has expired", err)
 		case err != nil:
 			return "", unauthorized("the authentication token is not valid", err)
+		}
+		if s.Issuer == "*" {
+			delete(claims, "iss")
 		}
 		return callerOfClaims(claims, s.Claims)
 	}, nil

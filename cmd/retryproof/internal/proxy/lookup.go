@@ -168,6 +168,13 @@ type search struct {
 	key  string
 }
 
+// statusError is the unexpected status of a lookup.
+type statusError int
+
+func (s statusError) Error() string {
+	return fmt.Sprintf("the lookup request to the upstream returned %d; expected HTTP status 200, 204 or 404", int(s))
+}
+
 // query asks the upstream for its record of the request with the given idempotency key, and returns
 // it as JSON. If there is none, the record is nil and the [absence] describes the upstream's "no
 // record" response.
@@ -189,8 +196,7 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 	case status == http.StatusNotFound || status == http.StatusNoContent:
 		return nil, none, nil
 	case status != http.StatusOK:
-		return nil, "", fmt.Errorf("the lookup request to the upstream returned %d; "+
-			"expected HTTP status 200, 204 or 404", status)
+		return nil, "", statusError(status)
 	}
 
 	value, err := decodeJSON(body)
@@ -338,6 +344,18 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 
 	failedAt, err := s.proxy.state.get(ctx, markLookupFailed, s.lookup.id)
 	return err == nil && passedAt.After(failedAt.Add(distrustPeriod)), err
+}
+
+// plausible is like verified, for a request that the upstream has also rejected. A 200 then suffices
+// unless the lookup has failed a test, so that a new route can reject requests before its first success.
+func (s search) plausible(ctx context.Context, none absence) bool {
+	verified, _ := s.verified(ctx, none) // false after an error
+	if verified || !strings.HasPrefix(string(none), "200") {
+		return verified
+	}
+
+	failedAt, err := s.proxy.state.get(ctx, markLookupFailed, s.lookup.id)
+	return err == nil && failedAt.IsZero()
 }
 
 var errNeedsCaller = errors.New("the proxy cannot ask the upstream in the background whether it executed " +

@@ -171,11 +171,14 @@ func TestOutcome_RejectionIsLookedUpBeforeKeyIsReleased(t *testing.T) {
 		want, runs     int
 	}{
 		{status: 400, commits: true, want: 200, runs: 1},
-		{status: 403, commits: true, want: 200, runs: 1},
-		{status: 409, commits: true, want: 200, runs: 1},
-		{status: 422, commits: true, want: 200, runs: 1},
+		{status: 403, commits: true, want: 403, runs: 1},
+		{status: 409, commits: true, want: 409, runs: 1},
+		{status: 422, commits: true, want: 422, runs: 1},
 		{status: 402, commits: true, want: 402, runs: 1},
 		{status: 400, commits: true, lookup: 500, want: 503, runs: 1},
+		{status: 400, commits: true, lookup: 404, want: 503, runs: 1},
+		{status: 400, commits: true, lookup: 400, want: 503, runs: 1},
+		{status: 422, lookup: 422, want: 422, runs: 2},
 		{status: 400, want: 400, runs: 2},
 		{status: 401, lookup: 401, want: 401, runs: 2},
 	} {
