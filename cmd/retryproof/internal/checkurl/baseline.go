@@ -259,7 +259,8 @@ func (p *prober) learnID(taken []sample) error {
 }
 
 // learnReplays learns from the retries of two samples how the server responds to a duplicate. Fields
-// that change in a retry do not identify the record, if others remain that do.
+// that change in a retry do not identify the record, if others remain that do and a counter can show
+// that it was not executed again.
 func (p *prober) learnReplays(taken []sample, replays []response) {
 	p.location = cmp.Or(taken[0].got.location(), replays[0].location())
 	p.locationPrefix = p.location
@@ -281,7 +282,7 @@ func (p *prober) learnReplays(taken []sample, replays []response) {
 	}
 
 	stable := slices.DeleteFunc(slices.Clone(p.idFields), func(path string) bool { return !kept(path, path) })
-	if len(stable) > 0 {
+	if len(stable) > 0 && p.counter.kind != noCounter {
 		p.idFields = stable
 	}
 	if first := replays[0]; first.ok() && len(stable) > 0 || first.status >= 500 || p.success.match(first) {

@@ -193,6 +193,24 @@ var retryBugs = []server{
 			s.deduplicate(c)
 		}
 	}},
+	{name: "declines a completed order during an outage", finding: "server-error", change: func(s *shop) {
+		s.replay = func(c *call, e *entry) {
+			if s.isDown() {
+				c.fail(402, "declined")
+				return
+			}
+			c.send(e.reply)
+		}
+	}},
+	{name: "declines the retry of an accepted job", finding: "same-key", change: func(s *shop) {
+		acceptAsynchronously(s)
+		s.replay = func(c *call, _ *entry) { c.send(reply{status: 200, body: order{"status": "declined"}}) }
+	}},
+	{name: "ignores a nested field that is named like an ignored one", finding: "other-body", args: ignore("$.city"),
+		change: fingerprintOf(func(c *call) string {
+			lines := c.body["ship"].(map[string]any)["lines"]
+			return canonical(order(c.body).with(order{"ship": lines}))
+		})},
 	{name: "stays locked after a failure", finding: "server-error", change: func(s *shop) {
 		s.execute = func(c *call, e *entry) {
 			if s.isDown() {

@@ -64,6 +64,9 @@ func serverError(ctx context.Context, t *trial) error {
 	if _, err := t.create(ctx, t.request()); err != nil { // waits for the server to recover
 		return err
 	}
+	if during[2].outcome == rejected {
+		return prematureRejection(during[2], "a retry during "+when)
+	}
 	if err := t.agree(ctx, earlier, []response{first, during[2]}, when, t.wait()); err != nil && !isExcess(err) {
 		return err
 	}

@@ -201,24 +201,29 @@ func (f field) changed() string {
 	return string(b)
 }
 
-// ignores reports whether --ignore-field names the field, or an object or array that contains it, by
-// its name or its path.
+// ignores reports whether --ignore-field names the field, or an object or array that contains it. A name
+// matches at any depth, unless it begins with "$.".
 func (r *recipe) ignores(f field) bool {
 	return slices.ContainsFunc(r.IgnoreFields, func(name string) bool {
-		return strings.Contains("."+f.shape+".", "."+plainPath(name)+".") || plainPath(name) == f.path
+		return strings.Contains(".$."+f.shape+".", "."+name+".") || plainPath(name) == f.path
 	})
 }
 
 // plainPath removes the root from a JSONPath such as $.order.id.
-func plainPath(path string) string { return strings.TrimLeft(path, "$.") }
+func plainPath(path string) string {
+	return strings.TrimPrefix(strings.Replace(path, "$[", "[", 1), "$.")
+}
 
 // ignoreFlag returns the flag that makes the checker accept differences in the given fields.
 func ignoreFlag(shapes []string) string {
 	if len(shapes) == 0 {
 		return ""
 	}
-	return "--ignore-field '" + strings.Join(shapes, ",") + "'"
+	return "--ignore-field " + shellQuote("$."+strings.Join(shapes, ",$."))
 }
+
+// shellQuote makes text, which may come from the server, safe to paste into a shell.
+func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // valueAt returns the value of the field with the given path, or false if there is none or it is null.
 func valueAt(fields []field, path string) (string, bool) {

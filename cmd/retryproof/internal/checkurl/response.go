@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 )
@@ -155,9 +154,7 @@ func (p *prober) defaultOutcome(got response) outcome {
 	switch {
 	case got.status >= 500:
 		return failed
-	case positive && !p.learned,
-		positive && asynchronous && !accepted && got.status < 300, // the result of a job
-		positive && asynchronous == accepted && p.resemblesSuccess(got):
+	case positive && (!p.learned || (asynchronous || !accepted) && p.resemblesSuccess(got)):
 		return succeeded
 	case accepted || got.retryAfter() > 0:
 		return inProgress
@@ -166,13 +163,19 @@ func (p *prober) defaultOutcome(got response) outcome {
 }
 
 // resemblesSuccess reports whether got identifies a record or, if successes do not, whether it has
-// anything in common with them. GraphQL, JSON-RPC and HTML forms report errors with status 200.
+// their fields and one of their values. GraphQL, JSON-RPC and HTML forms report errors with status 200.
 func (p *prober) resemblesSuccess(got response) bool {
 	if len(p.idFields) > 0 {
 		return len(got.id) > 0
 	}
-	return len(p.sample.fields) == 0 || slices.ContainsFunc(p.sample.fields, func(f field) bool {
+
+	alike := len(p.sample.fields) == 0
+	for _, f := range p.sample.fields {
 		value, ok := valueAt(got.fields, f.path)
-		return ok && (value == f.value || p.ignores(f) || strings.Contains(f.value, p.sample.unique))
-	})
+		if !ok && !f.null() && !p.ignores(f) {
+			return false
+		}
+		alike = alike || ok && (value == f.value || p.ignores(f) || strings.Contains(f.value, p.sample.unique))
+	}
+	return alike
 }

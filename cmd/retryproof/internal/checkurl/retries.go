@@ -34,9 +34,8 @@ func sameKey(ctx context.Context, t *trial) error {
 
 	if t.duplicate.status >= 400 {
 		t.warn("a standard HTTP client reports a failure although the order was created",
-			"a retry returns %d with the original record's ID "+
-				"(if clients treat that status as success, pass it to --success)",
-			t.duplicate.status)
+			"a retry returns %d with the original record's ID (if clients treat that as success, pass --success %s)",
+			t.duplicate.status, shellQuote(strings.TrimSuffix(fmt.Sprint(t.duplicate.status, " $.", t.duplicate.field), " $."+locationField)))
 	}
 
 	return t.verify(ctx, "one request and four retries")

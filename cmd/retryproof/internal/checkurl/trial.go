@@ -276,7 +276,7 @@ func conventionHint(got response) string {
 	if got.status == 0 || got.status >= 500 {
 		return ""
 	}
-	return " (if clients treat this response as success, pass its status to --success)"
+	return " (if clients treat this response as success, describe both it and ordinary successes with --success)"
 }
 
 // resolve resends a request whose outcome is unknown until the server under test returns success.
@@ -313,7 +313,7 @@ func (t *trial) resolve(
 
 func prematureRejection(got response, when string) error {
 	return violation("the customer sees a failure for an order that succeeds",
-		"%s returned %s, a final rejection, but the request then succeeded "+
+		"%s returned %s, a final rejection, although the request succeeded "+
 			"(if clients retry after this response, describe it with --in-progress)", when, got)
 }
 
