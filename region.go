@@ -106,15 +106,3 @@ func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine
 	}
 	return err
 }
-
-type eventTimeKey struct{}
-
-// withEventTime makes the operations that the handler of m starts due since the event. A lost Region
-// may have handled m already, so they then count as unknown, like its other due work.
-func (c *Client[Tx]) withEventTime(ctx context.Context, m Message) context.Context {
-	at, err := time.Parse(time.RFC3339, m.Headers["ce-time"])
-	if c.region == "" || err != nil || at.After(c.config.Clock.Now()) {
-		return ctx
-	}
-	return context.WithValue(ctx, eventTimeKey{}, at)
-}

@@ -84,6 +84,18 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	return g.Accepts(request.Fingerprint)
 }
 
+type eventTimeKey struct{}
+
+// withEventTime makes the operations that the handler of m starts due since the event. Commits that were
+// lost after that may have handled m already, so they then count as unknown, like other due work.
+func (c *Client[Tx]) withEventTime(ctx context.Context, m Message) context.Context {
+	published, _ := time.Parse(time.RFC3339, m.Headers["ce-time"]) // other producers may omit it
+	if at := cmp.Or(published, m.SentAt); at.Before(c.config.Clock.Now()) {
+		return context.WithValue(ctx, eventTimeKey{}, at)
+	}
+	return ctx
+}
+
 // Cancel voids a started operation that is still SCHEDULED, and runs Operation.Abort, in tx. tx is as in
 // [Runner.Start]. Repeating it is not an error.
 //

@@ -267,6 +267,27 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 	}
 }
 
+// The lost commits may include the handler's transaction and the call that it started.
+func TestStart_ForEventFromBeforeLostCommitsIsUnknown(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t, func(c *retryproof.Config) { c.Queue = nil }))
+	m.must(m.Subscribe("receipts", func(ctx context.Context, tx store.DB, message retryproof.Message) error {
+		return m.op.Start(ctx, tx, message.Scope(), "ann")
+	}))
+
+	m.must(m.publish(nil, retryproof.Event{}))
+	m.clock.Advance(time.Minute)
+	m.must(m.Control().Scheduler.MarkRestored(t.Context()))
+	m.clock.Advance(time.Minute)
+	m.must(m.publish(nil, retryproof.Event{}))
+	m.drainFor(5 * time.Second)
+
+	unknown, err := m.op.Unresolved(t.Context(), 10)
+	m.must(err)
+	equal(t, "unknown", len(unknown), 1)
+	equal(t, "calls", m.calls, 1)
+}
+
 func TestStart_FailoverDuringClaimCallsNothing(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t))
