@@ -15,6 +15,8 @@ var (
 	evidenceTable      = tableNamed("operation_evidence")
 	outboxTable        = tableNamed("outbox_events")
 	slotsTable         = tableNamed("outbox_slots")
+	queuesTable        = tableNamed("work_queues")
+	recountsTable      = tableNamed("totals_recounts")
 	inboxTable         = tableNamed("inbox")
 	paymentsTable      = tableNamed("payments")
 	refundsTable       = tableNamed("refunds")

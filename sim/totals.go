@@ -44,6 +44,10 @@ func (w *World) configureTotals(n *Node, deps *payments.Deps, config *app.Config
 		deps.DB = &redeliveringDB{DB: deps.DB, w: w}
 	}
 	if w.options.Totals.Zones {
+		// The recount that follows a change of zone would hide the job's own mistakes.
+		deps.DB = RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
+			return slices.DeleteFunc(writes, func(w store.Write) bool { return w.Key.Table == recountsTable })
+		}}.Wrap(deps.DB)
 		zone := zones[n.starts%2]
 		config.Totals.TimeZone = func(string) *time.Location { return zone }
 	}

@@ -119,8 +119,8 @@ func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
 	w.count()
 	row := `{"merchant_id":"m1","time_zone":"UTC","today":%q,"totals":[{"day":"2027-01-05","currency":"USD","total":%d,"count":%d}]}`
 	w.wantTotals("", fmt.Sprintf(row, "2027-01-05", 100, 1))
-	_, wrong, err := w.system.Totals.Recount(t.Context(), "2027-01-05")
-	if err != nil || len(wrong) != 1 || wrong[0].Total.Total != 100 || wrong[0].Ledger != 105 {
+	result, err := w.system.Totals.Recount(t.Context(), "2027-01-05")
+	if wrong := result.Wrong; err != nil || len(wrong) != 1 || wrong[0].Total.Total != 100 || wrong[0].Ledger != 105 {
 		t.Errorf("got %+v, %v, want one total of 100 that is 105", wrong, err)
 	}
 
@@ -178,7 +178,7 @@ func TestRecount_RenewsLease(t *testing.T) {
 	}}
 	w.system = w.process(deps)
 	w.count()
-	if _, _, err := w.system.Totals.Recount(t.Context(), day.Format(time.DateOnly)); err != nil {
+	if _, err := w.system.Totals.Recount(t.Context(), day.Format(time.DateOnly)); err != nil {
 		t.Errorf("got %v, want the recount to keep its lease", err)
 	}
 }
@@ -230,6 +230,10 @@ func TestRecount_TimeZoneChangeCountsEachPaymentOnce(t *testing.T) {
 		}
 		zone := time.FixedZone("new", c.offset*3600)
 		w.config.Totals.TimeZone = func(string) *time.Location { return zone }
+		w.system = w.process(w.deps)
+		if got := w.getAsOperator("/merchants/m1/totals").body; strings.Count(got, `"recounting":true`) != 4 {
+			t.Errorf("got %s, want the days of the old zone marked", got)
+		}
 		for range 12 { // restart repeatedly during the recount
 			w.system = w.process(w.deps)
 			pass(6)

@@ -208,7 +208,7 @@ func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 	if _, err := s.Replay(ctx, from, to); err != nil {
 		return err
 	}
-	if err := s.totals.MarkStale(ctx, from, now); err != nil || now.Sub(loss.lostAt) < replayAfterLoss {
+	if err := s.totals.MarkStale(ctx, from); err != nil || now.Sub(loss.lostAt) < replayAfterLoss {
 		return err
 	}
 

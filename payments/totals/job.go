@@ -31,8 +31,7 @@ const (
 // Config configures a [Job]. The zero value is valid.
 type Config struct {
 	// TimeZone returns the time zone of a merchant's daily totals. If the zone's name changes, the
-	// totals of all days are recomputed, one day per minute, starting at the next daily check
-	// against the ledger. Until that finishes, a payment can be counted on two days or on none.
+	// totals of all days are recomputed, and marked with Total.Recounting meanwhile.
 	// Defaults to UTC.
 	TimeZone func(merchantID string) *time.Location
 	// Interval is how often the job polls for new postings. Defaults to 1 second.
@@ -59,6 +58,8 @@ type Job struct {
 
 	stream      *stream.Job[Total, ledger.Change]
 	external    externalJob
+	recountKey  string    // the key of the row in recounts
+	zonesAt     time.Time // when this process last stored the time zones
 	recountedAt time.Time // when this process last looked for days to recount
 }
 
@@ -72,6 +73,9 @@ func New(system *payments.System, config Config) (*Job, error) {
 		config.Source = ledgerSource{ledger.NewFeed(deps.DB)}
 	}
 	j := &Job{config: config, db: deps.DB, clock: deps.Clock, log: deps.Logger, metrics: deps.Metrics}
+	if j.recountKey = JobName; config.External {
+		j.recountKey = externalKey
+	}
 
 	var err error
 	j.stream, err = stream.New(j.db, config.Source, Program(config.TimeZone), stream.Config{
@@ -146,6 +150,9 @@ func (j *Job) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	last, err := recounts.Find(ctx, j.db, store.S(j.recountKey()))
+	last, err := recounts.Find(ctx, j.db, store.S(j.recountKey))
+	if last != nil && last.Day == "" {
+		last = nil
+	}
 	return Status{saved.SavedAt, saved.Watermark, last}, err
 }

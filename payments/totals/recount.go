@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
@@ -16,16 +17,21 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Recount is the result of the latest daily check of the totals against the ledger.
+// Recount is the progress of the checks of the totals against the ledger. One cursor serves every reason
+// for a check: it advances as days end, and [Job.MarkStale] moves it back. So does a database restore.
 type Recount struct {
-	// Compared is the number of totals that were checked for Day, a date such as 2026-12-22.
+	// Compared is the number of totals that were checked for Day, the last day that was checked after its
+	// end. It is a date such as 2026-12-22.
 	Compared int    `json:"compared"`
 	Day      string `json:"day"`
 	// Differences is the number of totals that were wrong.
 	Differences int       `json:"differences"`
 	FinishedAt  time.Time `json:"finished_at"`
 
-	job string
+	job     string
+	next    time.Time // 00:00 UTC of the first day to check
+	staleAt time.Time // when the days that have not ended are due for a check; zero if they need none
+	cleanAt time.Time // when such a check last found nothing left to do
 }
 
 var recounts = store.NewTable("totals_recounts", func(r *Recount, c *store.Columns) {
@@ -36,6 +42,9 @@ var recounts = store.NewTable("totals_recounts", func(r *Recount, c *store.Colum
 	c.Time("finished_at", &r.FinishedAt)
 	store.Int(c, "compared", &r.Compared)
 	store.Int(c, "differences", &r.Differences)
+	c.Time("next_day", &r.next)
+	c.Time("stale_at", &r.staleAt)
+	c.Time("clean_at", &r.cleanAt)
 })
 
 // correctionsPerCheckpoint is the most daily totals of merchants that are corrected in one
@@ -58,172 +67,197 @@ const (
 	dayFirst = 14 * time.Hour // how much earlier the day starts in UTC+14 than in UTC
 )
 
-// recountKey returns the key of the row that stores the last day whose merchant totals were checked
-// against the ledger. A separate row is used while an external job computes the totals
-// (Config.External), so that after a switch back, the check resumes where it left off.
-func (j *Job) recountKey() string {
-	if j.config.External {
-		return JobName + " external"
-	}
-	return JobName
+// externalKey is the key of the cursor while an external job computes the totals (Config.External). After
+// a switch back, the other cursor resumes where it left off.
+const externalKey = JobName + " external"
+
+// updateRecount applies change to a cursor, which it creates on first use, and returns the result.
+func updateRecount(ctx context.Context, db store.DB, key string, now time.Time, change func(*Recount)) (Recount, error) {
+	return store.UpdateResult(ctx, store.Named(db, "totals.recount"), now, func(tx *store.Tx) (Recount, error) {
+		stored := recounts.Get(tx, store.S(key))
+		r := *cmp.Or(stored, &Recount{job: key})
+		r.next = cmp.Or(r.next, now.Add(-dayEnds).Truncate(dayLength))
+		if change(&r); stored == nil || r != *stored {
+			recounts.Put(tx, &r)
+		}
+		return r, nil
+	})
 }
 
-// recountInterval returns how often to look for merchants' daily totals to check against the
-// ledger. It is shorter if an external job computes the totals (Config.External), because a
-// corrected total then overrides the job's and is updated only by the next check.
-func (j *Job) recountInterval() time.Duration {
-	if j.config.External {
-		return 10 * time.Second
-	}
-	return time.Minute
+// MarkStale schedules a recount of every day that can have postings made at from or later.
+func (j *Job) MarkStale(ctx context.Context, from time.Time) error {
+	return markStale(ctx, j.db, j.recountKey, j.clock.Now(), from)
 }
 
-// recountDue checks the merchants' daily totals against the ledger, at most once per
-// recountInterval. It covers the next unchecked day that has ended, days that received late
-// postings, and days that were explicitly scheduled for a recheck. It does nothing unless this
-// process or an external job maintains the totals.
-func (j *Job) recountDue(ctx context.Context) error {
-	now := j.clock.Now()
-	if now.Sub(j.recountedAt) < j.recountInterval() || !j.stream.Running() && !j.config.External {
-		return nil
-	}
-	j.recountedAt = now
-	if err := j.recountStale(ctx); err != nil {
-		return err
-	}
-
-	ended := now.Add(-dayEnds).Format(time.DateOnly)
-	last, err := recounts.Find(ctx, j.db, store.S(j.recountKey()))
-	if err != nil {
-		return err
-	}
-	day := ended
-	if last != nil {
-		d, _ := time.Parse(time.DateOnly, last.Day)
-		day = d.AddDate(0, 0, 1).Format(time.DateOnly)
-	}
-
-	waiting, err := j.stream.Recounts(ctx, 100)
-	if err != nil || day > ended && len(waiting) == 0 {
-		return err
-	}
-	if changed, err := j.syncZones(ctx); err != nil || changed {
-		return err
-	}
-
-	if day <= ended {
-		compared, wrong, err := j.Recount(ctx, day)
-		if err != nil {
-			return err
+func markStale(ctx context.Context, db store.DB, key string, now, from time.Time) error {
+	day := from.Add(-dayFirst).Truncate(dayLength)
+	_, err := updateRecount(ctx, db, key, now, func(r *Recount) {
+		if r.staleAt = now; day.Before(r.next) {
+			r.next = day
 		}
-		err = j.db.Update(ctx, store.Op{Name: "totals.recount", Now: now, Decide: func(tx *store.Tx) error {
-			// Do not advance if another process has rewound the recount.
-			current := recounts.Get(tx, store.S(j.recountKey()))
-			if current == nil || last != nil && current.Day == last.Day {
-				recounts.Put(tx, &Recount{compared, day, len(wrong), now, j.recountKey()})
-			}
-			return nil
-		}})
-		if err != nil {
-			return err
-		}
-	}
-
-	days := map[string]bool{}
-	for _, t := range waiting {
-		if !days[t.Day] && err == nil {
-			days[t.Day] = true
-			_, _, err = j.Recount(ctx, t.Day)
-		}
-	}
+	})
 	return err
 }
 
-// merchantZone is the time zone in which a merchant's daily totals were last checked against the
-// ledger.
-type merchantZone struct{ merchant, zone string }
+// recountDue checks the days that are due, if this process or an external job maintains the totals. It
+// looks once a minute, or more often for an external job, whose corrections only a recount updates.
+func (j *Job) recountDue(ctx context.Context) error {
+	now, interval := j.clock.Now(), time.Minute
+	if j.config.External {
+		interval = recountBudget
+	}
+	if now.Sub(j.recountedAt) < interval || !j.stream.Running() && !j.config.External {
+		return nil
+	}
+	j.recountedAt = now
+
+	late, err := j.stream.Recounts(ctx, 1)
+	if len(late) > 0 {
+		day, _ := time.Parse(time.DateOnly, late[0].Day)
+		err = j.MarkStale(ctx, day)
+	}
+	if err = cmp.Or(err, j.syncZones(ctx)); err != nil {
+		return err
+	}
+
+	r, err := updateRecount(ctx, j.db, j.recountKey, now, func(*Recount) {})
+	for err == nil && now.Sub(r.next) >= dayEnds {
+		day, before := r.next.Format(time.DateOnly), r
+		var result Result
+		if result, err = j.Recount(ctx, day); err != nil || result.Skipped > 0 {
+			return err
+		}
+		r, err = updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
+			if r.next.Equal(before.next) { // otherwise it has been moved back
+				r.Compared, r.Day, r.Differences, r.FinishedAt = result.Compared, day, len(result.Wrong), now
+				r.next = r.next.Add(dayLength)
+			}
+		})
+		if j.clock.Now().Sub(now) > recountBudget {
+			return err
+		}
+	}
+	if err != nil || r.staleAt.IsZero() || now.Before(r.staleAt) {
+		return err
+	}
+	return j.recountOpenDays(ctx, r)
+}
+
+// recountBudget is the time after which a step starts no further day, because no postings are summed meanwhile.
+const recountBudget = 10 * time.Second
+
+// recountOpenDays checks the days that have not ended. It schedules another check if it skipped a total, or
+// overrode one of an external job, because new postings do not update that correction.
+func (j *Job) recountOpenDays(ctx context.Context, before Recount) error {
+	began, again := j.clock.Now(), false
+	for day := before.next; day.Before(began.Add(dayFirst)); day = day.Add(dayLength) {
+		result, err := j.Recount(ctx, day.Format(time.DateOnly))
+		if err != nil {
+			return err
+		}
+		again = again || result.Skipped > 0 || j.config.External && len(result.Wrong) > 0
+	}
+
+	now := j.clock.Now()
+	_, err := updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
+		switch {
+		case *r != before: // it was marked again meanwhile
+		case again:
+			r.staleAt = now.Add(10 * now.Sub(began)) // use at most a tenth of the time
+		default:
+			r.staleAt, r.cleanAt = time.Time{}, now
+		}
+	})
+	return err
+}
+
+// merchantZone is the time zone of a merchant's daily totals. changedAt is when it replaced another.
+type merchantZone struct {
+	merchant, zone string
+	changedAt      time.Time
+}
 
 var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Columns) {
 	store.Text(c, "merchant", &z.merchant)
 	c.Key()
 	c.Changes()
 	store.Text(c, "zone", &z.zone)
+	c.Time("changed_at", &z.changedAt)
 })
 
-// syncZones stores each merchant's configured time zone, which defines the days of its daily
-// totals, and reports whether any zone differs from the one stored earlier.
-func (j *Job) syncZones(ctx context.Context) (changed bool, err error) {
-	if j.config.External { // the job has its own time zones
-		return false, nil
-	}
-
-	db, known := j.db, map[string]string{}
-	err = zones.Each(ctx, db, store.List{}, func(z *merchantZone) bool {
-		known[z.merchant] = z.zone
-		return true
-	})
-	if err != nil {
-		return false, err
+// syncZones stores each merchant's configured time zone, when the process takes over the job and then
+// hourly. A new zone moves postings between days, so all of that merchant's days are marked as stale first.
+func (j *Job) syncZones(ctx context.Context) error {
+	now := j.clock.Now()
+	if j.config.External || now.Sub(j.zonesAt) < time.Hour { // an external job has its own zones
+		return nil
 	}
 
 	var failed error
-	err = ledger.EachBalance(ctx, db, func(p ledger.Posting) {
-		merchant, _ := payments.MerchantOf(p.Account)
-		was, recorded := known[merchant]
-		if zone := j.config.TimeZone(merchant).String(); failed == nil && (!recorded || zone != was) {
-			known[merchant], changed = zone, changed || recorded
-			failed = j.saveZone(ctx, merchantZone{merchant, zone}, recorded)
-		}
-		if failed == nil {
-			failed = j.stream.Save(ctx) // renews the job's lease
+	err := ledger.EachBalance(ctx, j.db, func(p ledger.Posting) {
+		if merchant, _ := payments.MerchantOf(p.Account); failed == nil {
+			failed = errors.Join(j.syncZone(ctx, merchant), j.stream.Save(ctx)) // Save renews the job's lease
 		}
 	})
-	return changed, errors.Join(err, failed)
+	if err = errors.Join(err, failed); err == nil {
+		j.zonesAt = now
+	}
+	return err
 }
 
-// saveZone stores a merchant's time zone. A new zone moves ledger postings between days, so if
-// changed is set, the same transaction also schedules all of the merchant's daily totals to be
-// recomputed.
-func (j *Job) saveZone(ctx context.Context, z merchantZone, changed bool) error {
-	db, back := j.db, ""
-	err := tables.Each(ctx, db, JobName, []store.Value{store.S(z.merchant)}, nil, func(first Total) bool {
-		day, _ := time.Parse(time.DateOnly, first.Day)
-		back = day.AddDate(0, 0, -3).Format(time.DateOnly) // a posting moves by two days at most
-		return false
-	})
-	if err != nil {
+func (j *Job) syncZone(ctx context.Context, merchant string) error {
+	z := merchantZone{merchant: merchant, zone: j.config.TimeZone(merchant).String()}
+	stored, err := zones.Find(ctx, j.db, store.S(merchant))
+	if err != nil || stored != nil && stored.zone == z.zone {
 		return err
 	}
-
-	return db.Update(ctx, store.Op{Name: "totals.zone", Now: j.clock.Now(), Decide: func(tx *store.Tx) error {
-		if last := recounts.Get(tx, store.S(JobName)); changed && back != "" && last != nil && back < last.Day {
-			last.Day = back
-			recounts.Put(tx, last)
+	if stored != nil {
+		if err := markAll(ctx, j.db, JobName, j.clock.Now()); err != nil {
+			return err
 		}
+		z.changedAt = j.clock.Now()
+	}
+	return j.db.Update(ctx, store.Op{Name: "totals.zone", Decide: func(tx *store.Tx) error {
 		zones.Put(tx, &z)
 		return nil
 	}})
 }
 
-// Recount compares the merchants' totals for a day, such as "2026-12-22", with the sums of
-// their ledger postings. It returns the number of totals compared and those that differ. It
-// corrects them if this process runs the job that maintains the totals, or if an external job does
-// (Config.External). It skips totals that this service is still adding postings to. It must
-// not run concurrently with [Job.RunOnce].
-func (j *Job) Recount(ctx context.Context, day string) (compared int, wrong []WrongTotal, err error) {
-	result, err := j.recount(ctx, day)
-	if err == nil && len(result.wrong) > 0 && !dayHasEnded(day, j.clock.Now()) {
-		err = j.MarkMissed(ctx, j.clock.Now()) // keeps the corrections up to date
+// markAll schedules a recount of all days that have postings.
+func markAll(ctx context.Context, db store.DB, key string, now time.Time) error {
+	first, err := ledger.FirstMerchantPosting(ctx, db, time.Unix(0, 0))
+	if err != nil || first.IsZero() {
+		return err
 	}
-	return result.compared, result.wrong, err
+	return markStale(ctx, db, key, now, first)
 }
 
-type recountResult struct {
-	compared, skipped int
-	wrong             []WrongTotal
+// markRecounting sets Total.Recounting in those of a merchant's days that may mix two time zones.
+func (j *Job) markRecounting(ctx context.Context, merchant string, list []Total) error {
+	z, err := zones.Find(ctx, j.db, store.S(merchant))
+	if z == nil {
+		return err
+	}
+	r, err := recounts.Find(ctx, j.db, store.S(JobName))
+	for i := range list {
+		day, _ := time.Parse(time.DateOnly, list[i].Day)
+		pending := r != nil && r.cleanAt.Before(z.changedAt) && !day.Before(r.next) && day.Sub(z.changedAt) < dayEnds
+		list[i].Recounting = pending || z.zone != j.config.TimeZone(merchant).String()
+	}
+	return err
 }
 
-func (j *Job) recount(ctx context.Context, day string) (result recountResult, err error) {
+// Result is the result of [Job.Recount].
+type Result struct {
+	// Compared counts the totals that were compared, and Skipped those that are still receiving postings.
+	Compared, Skipped int
+	Wrong             []WrongTotal
+}
+
+// Recount compares the merchants' totals for a day, such as "2026-12-22", with the sums of their ledger
+// postings. It corrects them if this process runs the job that maintains the totals, or if an external
+// job does (Config.External). It must not run concurrently with [Job.RunOnce].
+func (j *Job) Recount(ctx context.Context, day string) (result Result, err error) {
 	if err := j.stream.Save(ctx); err != nil {
 		return result, err
 	}
@@ -241,7 +275,7 @@ func (j *Job) recount(ctx context.Context, day string) (result recountResult, er
 		return cmp.Or(strings.Compare(a.MerchantID, b.MerchantID), strings.Compare(a.Currency, b.Currency))
 	})
 	keys = slices.DeleteFunc(keys, func(key Total) bool { return changing[key] })
-	result.compared, result.skipped = len(keys), len(sums)-len(keys)
+	result.Compared, result.Skipped = len(keys), len(sums)-len(keys)
 
 	for batch := range slices.Chunk(keys, correctionsPerCheckpoint) {
 		shown, err := tables.Get(ctx, j.db, JobName, batch)
@@ -252,7 +286,7 @@ func (j *Job) recount(ctx context.Context, day string) (result recountResult, er
 		journal := conv.Each(batch, func(key Total) Total { return sums[key] })
 		for i, t := range journal {
 			if t != shown[i] {
-				result.wrong = append(result.wrong, WrongTotal{shown[i], t.Total, t.Count})
+				result.Wrong = append(result.Wrong, WrongTotal{shown[i], t.Total, t.Count})
 			}
 		}
 		if err := j.correct(ctx, journal, shown); err != nil {
@@ -261,8 +295,13 @@ func (j *Job) recount(ctx context.Context, day string) (result recountResult, er
 	}
 
 	// On an open day, an external job is often merely a few seconds behind.
-	if !j.config.External || dayHasEnded(day, j.clock.Now()) {
-		j.reportWrong(result.wrong)
+	if j.config.External && day > j.clock.Now().Add(-dayEnds).Format(time.DateOnly) {
+		return result, nil
+	}
+	for _, w := range result.Wrong {
+		j.metrics.Add("retryproof_totals_differences_total", 1)
+		j.log.Warn("merchant's daily total differed from the sum of that day's ledger postings",
+			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency, "total", w.Total.Total, "ledger", w.Ledger)
 	}
 	return result, nil
 }
@@ -275,15 +314,6 @@ func (j *Job) correct(ctx context.Context, journal, shown []Total) error {
 		return err
 	}
 	return j.stream.Save(ctx) // or a crash could undo the correction of a finished day
-}
-
-func (j *Job) reportWrong(wrong []WrongTotal) {
-	for _, w := range wrong {
-		j.metrics.Add("retryproof_totals_differences_total", 1)
-		j.log.Warn("merchant's daily total differed from the sum of that day's ledger postings",
-			"merchant", w.MerchantID, "day", w.Day, "currency", w.Currency,
-			"total", w.Total.Total, "ledger", w.Ledger)
-	}
 }
 
 // sumOfDay sums each merchant's postings for a day. Merchants without postings get a zero total.
@@ -344,5 +374,13 @@ func (j *Job) changing(ctx context.Context) (map[Total]bool, error) {
 		if err != nil || len(page) == 0 {
 			return out, err
 		}
+	}
+}
+
+// Backfill returns the only step of the data migration that computes the totals of postings written
+// before the service kept totals. It schedules their recount.
+func Backfill(db store.DB, clock clock.Clock) func(context.Context, string) (string, error) {
+	return func(ctx context.Context, _ string) (string, error) {
+		return "", errors.Join(markAll(ctx, db, JobName, clock.Now()), markAll(ctx, db, externalKey, clock.Now()))
 	}
 }

@@ -25,6 +25,8 @@ type Total struct {
 	Total int64 `json:"total"`
 	// Count is the number of payments, refunds and adjustments (such as disputes) summed in Total.
 	Count int64 `json:"count"`
+	// Recounting is set by [Job.Days] while the values are unknown, because the time zone has changed.
+	Recounting bool `json:"recounting,omitempty"`
 }
 
 var tables = stream.NewTables("totals", totalColumns)
@@ -96,7 +98,7 @@ func (s ledgerSource) Confirm(ctx context.Context, _ stream.Position) error {
 
 // Tables returns the schemas of the package's tables.
 func Tables() []*store.Schema {
-	return append(tables.Schemas(), recounts.Schema, zones.Schema, staleDays.Schema, corrections.Schema)
+	return append(tables.Schemas(), recounts.Schema, zones.Schema, corrections.Schema)
 }
 
 // Location returns the time zone in which a merchant's days begin and end.
@@ -118,6 +120,8 @@ func (j *Job) Days(ctx context.Context, merchant string, first, last time.Time) 
 	})
 	if err == nil && j.config.External {
 		list, err = j.applyCorrections(ctx, list, merchant, before, until)
+	} else if err == nil {
+		err = j.markRecounting(ctx, merchant, list)
 	}
 
 	// A change of the time zone can leave a day empty.

@@ -1,0 +1,121 @@
+package totals
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/ledger"
+	"github.com/retryproof/retryproof/store"
+)
+
+// This file covers the totals that an external job computes (Config.External).
+
+// MarkMissed reports a posting made at the given time whose event was not delivered by the queue.
+// An external program (Config.External) reads the queue, so that day is then recounted. The
+// built-in job reads the ledger and needs no recount.
+func (j *Job) MarkMissed(ctx context.Context, at time.Time) error {
+	if !j.config.External {
+		return nil
+	}
+	return j.MarkStale(ctx, at)
+}
+
+// corrections holds merchants' daily totals that are served in place of wrong ones from an external
+// program (Config.External). They are computed from the ledger. The program's own table
+// cannot be corrected, because the program would overwrite the row from its internal state.
+var corrections = store.NewTable("totals_corrections", totalColumns)
+
+// correctExternal compares the daily totals in journal, computed from the ledger, with those in
+// shown, computed by an external program. Where they differ, it stores the ledger's total in the
+// corrections table; where they agree, it deletes any stored correction.
+func (j *Job) correctExternal(ctx context.Context, journal, shown []Total) error {
+	keys := conv.Each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
+	return j.db.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
+		for i, t := range journal {
+			key := []store.Value{store.S(t.MerchantID), store.S(t.Day), store.S(t.Currency)}
+			switch current := corrections.Get(tx, key...); {
+			case t != shown[i] && (current == nil || *current != t):
+				corrections.Put(tx, &t)
+			case t == shown[i] && current != nil:
+				corrections.Delete(tx, key...)
+			}
+		}
+		return nil
+	}})
+}
+
+// applyCorrections merges the corrections table, which holds totals recomputed from the ledger,
+// into list, a merchant's daily totals. For the days in (after, last], each correction replaces the
+// entry with the same day and currency, or is inserted if there is none.
+func (j *Job) applyCorrections(ctx context.Context, list []Total, merchant, after, last string) ([]Total, error) {
+	prefix := []store.Value{store.S(merchant)}
+	scan := store.List{Prefix: prefix, After: append(prefix, store.S(after))}
+	err := corrections.Each(ctx, j.db, scan, func(t *Total) bool {
+		if t.Day > last {
+			return false
+		}
+
+		i, found := slices.BinarySearchFunc(list, *t, func(a, b Total) int {
+			return cmp.Or(strings.Compare(a.Day, b.Day), strings.Compare(a.Currency, b.Currency))
+		})
+		if found {
+			list[i] = *t
+		} else {
+			list = slices.Insert(list, i, *t)
+		}
+		return true
+	})
+	return list, err
+}
+
+// externalJob holds the latest checkpoint that this process has seen from the external program that
+// computes the daily totals, and when that checkpoint last changed.
+type externalJob struct {
+	barrier    stream.Tag
+	advancedAt time.Time
+}
+
+// followExternal deletes a batch of postings from the [ledger.Feed], which nothing else reads when
+// an external program computes the merchants' daily totals. It deletes nothing unless that program
+// has saved a checkpoint in the last minute, so the age of the feed's oldest posting reveals a
+// stall.
+func (j *Job) followExternal(ctx context.Context) (int, error) {
+	const aliveFor = time.Minute
+
+	now, job := j.clock.Now(), &j.external
+	barrier, err := stream.LastBarrier(ctx, j.db, JobName)
+	if err != nil {
+		return 0, err
+	}
+	if job.barrier != 0 && barrier != job.barrier {
+		job.advancedAt = now
+	}
+	if job.barrier = barrier; now.Sub(job.advancedAt) > aliveFor {
+		return 0, nil
+	}
+
+	feed := ledger.NewFeed(j.db)
+	list, err := feed.Read(ctx, feedPage)
+	if err != nil {
+		return 0, err
+	}
+
+	// The job drops events that are far behind the others, and their day may have had its recount.
+	oldest := now
+	for _, change := range list {
+		if change.At.Before(oldest) {
+			oldest = change.At
+		}
+	}
+	if now.Sub(oldest) > time.Hour {
+		if err := j.MarkStale(ctx, oldest); err != nil {
+			return 0, err
+		}
+	}
+	return len(list), feed.Confirm(ctx)
+}
