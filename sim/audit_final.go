@@ -48,7 +48,7 @@ func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, ki
 
 // unprovable reports whether the payment or refund t is right to stay UNKNOWN because no retry can
 // establish its outcome: the payment processor never executed it, and either replays an error for
-// its idempotency key or may have expired that key.
+// its idempotency key or may have expired that key. A refund from before lost commits is not retried.
 func (a *auditor) unprovable(t *transfer) bool {
 	if t == nil || len(t.executions) > 0 || t.state != retrytype.StateUnknown {
 		return false
@@ -57,7 +57,7 @@ func (a *auditor) unprovable(t *transfer) bool {
 	c := &a.w.options.Config
 	age := a.w.outside.clockNow().Sub(t.createdAt)
 	expired := c.PSPWindow > 0 && age > c.PSPWindow-c.PSPWindowMargin-2*a.w.chaos.Skew
-	return t.storedError || expired
+	return t.storedError || expired || t.isRefund && t.createdAt.Before(a.checkedAt)
 }
 
 // checkFinal checks the payments, refunds, ledger and daily totals at the end of a simulation. It
@@ -75,13 +75,30 @@ func (a *auditor) checkFinal() {
 	}
 
 	for _, i := range a.intents {
-		charged := len(a.orders[i.order()]) > 0
-		if i.Done == "SUCCEEDED" && !charged {
-			a.violate(ViolationContradictory, "order %s was reported as SUCCEEDED but never charged", i.Order)
+		a.checkOrder(i)
+	}
+}
+
+// checkOrder checks an order as the shop sees it. It is fulfilled once if it was paid and otherwise never,
+// and none of the money is returned unasked. [auditor.attribute] has checked the amount.
+func (a *auditor) checkOrder(i *Intent) {
+	fulfilled := 0
+	for _, t := range a.transfers {
+		switch {
+		case t.order == i.order() && (t.announced || t.credits > 0):
+			fulfilled++
+		case t.isRefund && len(t.executions) > 0 && a.requests[t.id] == nil && a.byID[t.paymentID].order == i.order():
+			a.violate(ViolationWrongAmount, "order %s was refunded by %s, which was never requested", i.Order, t.id)
 		}
-		if i.Done == "FAILED" && charged {
-			a.violate(ViolationLostEffect, "order %s was reported as FAILED, but the buyer was charged", i.Order)
-		}
+	}
+
+	switch charges := len(a.orders[i.order()]); {
+	case i.Done == "SUCCEEDED" && charges == 0:
+		a.violate(ViolationContradictory, "order %s was reported as SUCCEEDED but never charged", i.Order)
+	case i.Done == "FAILED" && charges > 0:
+		a.violate(ViolationLostEffect, "order %s was reported as FAILED, but the buyer was charged", i.Order)
+	case fulfilled != charges:
+		a.violate(ViolationContradictory, "order %s was charged %d times and fulfilled %d times", i.Order, charges, fulfilled)
 	}
 }
 

@@ -52,6 +52,10 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 			t := a.transfer(Column(table, row, "operation_id").Text)
 			t.evidence = append(t.evidence, Column(table, row, "kind").Text)
 		}
+	case queuesTable:
+		if key.At[1].Text == "" {
+			a.checkedAt = timeColumn(table, row, "checked_at")
+		}
 	case notificationsTable:
 		a.transfer(id).markedSent = stateOf(table, row) == "SENT"
 	}
@@ -145,13 +149,20 @@ func (a *auditor) failover(after time.Duration) {
 		}
 	}
 
+	for _, t := range a.transfers { // a voided key that was lost cannot be rebuilt, but checkOrder still applies
+		t.reportedVoid = t.reportedVoid && t.state != ""
+	}
 	for _, history := range a.responses { // order: entries are independent
 		if t := a.byID[history.id]; history.final != "" && (t == nil || t.settledAs == "") {
 			history.finalAt = math.MaxInt64
+			if history.final == "VOID" && t != nil && t.state == "" {
+				history.final = ""
+			}
 		}
 	}
 	for id, r := range a.requests { // order: entries are independent
 		t := a.byID[id]
-		r.reportedNotDone, r.rowLost = false, t == nil || t.state == ""
+		r.rowLost = t == nil || t.state == ""
+		r.reportedNotDone = r.reportedNotDone && !a.w.homeFailed // after a restore, the promise must hold
 	}
 }

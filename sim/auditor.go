@@ -86,6 +86,7 @@ type transfer struct {
 	// reported about the payment or refund.
 	published, pushes int
 	reportedVoid      bool
+	announced         bool // an event has told the merchant that it succeeded
 }
 
 // auditor checks the payment service's invariants and keeps the first violation.
@@ -105,6 +106,9 @@ type auditor struct {
 	byName  map[string]*Intent
 	byOrder map[string]*Intent
 	orders  map[string][]string // IDs of the processor's charges for each order, across all its payments
+
+	// checkedAt is when the database last passed the check that follows a loss of commits.
+	checkedAt time.Time
 
 	// seenRefunds is the number of the payment processor's refunds that have been audited.
 	seenRefunds int
@@ -280,6 +284,7 @@ func (a *auditor) sent(m queue.Message) {
 	t := a.transfer(m.ID)
 	t.published++
 	succeeded := !strings.Contains(m.ID, ":FAILED")
+	t.announced = t.announced || succeeded
 	if (t.settledAs == "" || succeeded != (t.settledAs == retrytype.StateSucceeded)) && !t.rolledBack {
 		a.violate(ViolationContradictory,
 			"event %s was published, but the result that it reports is not committed; the operation "+

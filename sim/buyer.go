@@ -110,6 +110,9 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 		}
 		b.refund(w, p, i)
 	}
+	if w.options.Restore.AtCharge > 0 {
+		b.recheck(w, p)
+	}
 
 	open := func(i *Intent) bool { return i.Done == "" || b.Restores }
 	if b.LateRetry > 0 && slices.ContainsFunc(b.Intents, open) {

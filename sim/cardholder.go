@@ -29,7 +29,7 @@ func (p *Plan) drawCardholders(r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		p.Behavior.Challenge, p.Config.ChallengeTimeout = 0.6, challengeTimeout
 	}
-	if r.IntN(4) == 0 {
+	if n := r.IntN(4); n == 0 || n == 1 && p.Behavior.Challenge > 0 {
 		p.Behavior.CancelEarly = 0.6
 	}
 	if r.IntN(4) == 0 {
@@ -58,6 +58,9 @@ func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 		})
 	}
 	if i.CancelsEarly {
+		if body.Secret != "" {
+			w.sleep(w.upTo(time.Second)) // races with the cardholder
+		}
 		cancel := Message{Label: i.Name + " cancel", Path: "/payments/" + body.ID + "/cancel", Token: b.Name}
 		if r, ok := w.Exchange(p, cancel, b.Timeout); ok && r.Status == http.StatusAccepted {
 			w.counts.EarlyCancels++

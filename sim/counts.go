@@ -61,6 +61,8 @@ type Counts struct {
 	LogDuplicates int `json:"log_repeats"`
 	// RegionsFailed counts failures of the first (primary) Region.
 	RegionsFailed int `json:"regions_failed"`
+	// Restores counts restores of the database from a backup.
+	Restores int `json:"restores"`
 	// Moves counts attempts to move a merchant to another Region.
 	Moves int `json:"merchant_moves"`
 }
@@ -108,6 +110,7 @@ func (c Counts) Missing() []string {
 		{"late notifications", c.LateNotifications},
 		{"duplicates dropped by the Kafka-like log", c.LogDuplicates},
 		{"Region failures", c.RegionsFailed},
+		{"database restores", c.Restores},
 		{"merchant moves", c.Moves},
 	} {
 		if x.n == 0 {

@@ -72,6 +72,7 @@ func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do fun
 
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.x.w
+	w.backUpIfDue()
 	return callPSP(s, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {
 		w.drawChargeFaults()
 		c, err := s.in.Charge(background, r)

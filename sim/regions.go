@@ -115,7 +115,7 @@ func (w *World) promote() {
 		}
 	}
 	must(w.Boot(1, true, "resolver R2", "notifier R2", "totals R2"))
-	w.watchCredits()
+	w.watchCredits("resolver R2")
 
 	// When the failed Region's queue returns, a worker drains it into the new home.
 	w.After(w.options.Regions.QueueDownFor, func() {
@@ -127,10 +127,10 @@ func (w *World) promote() {
 // watchCredits simulates an operator who replays events every minute while a successful payment has
 // not been credited to its merchant. That happens when a failover loses a credit whose message was
 // already acknowledged.
-func (w *World) watchCredits() {
+func (w *World) watchCredits(node string) {
 	w.After(time.Minute, func() {
-		w.watchCredits()
-		n := w.Node("resolver R2")
+		w.watchCredits(node)
+		n := w.Node(node)
 		missing := func(t *transfer) bool { return t.settledAs == retrytype.StateSucceeded && t.credits == 0 }
 		if slices.ContainsFunc(w.audit.transfers, missing) && !n.p.dead {
 			w.Go(n.p, 0, func() {

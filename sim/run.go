@@ -86,6 +86,7 @@ func PlanOf(seed uint64) Plan {
 	p.drawRegions(r)
 	p.drawTotals(r)
 	p.drawCardholders(r)
+	p.drawRestore(r)
 	return p
 }
 
@@ -110,6 +111,9 @@ func runPayments(p Plan) (Result, error) {
 	}
 	if p.needsSingleRegion() {
 		p.Regions = nil
+	}
+	if p.Regions != nil || len(p.Mutants) > 0 { // a mutant's filter would hide the lineage
+		p.Restore = Restore{}
 	}
 
 	w, err := NewWorld(p.Options)

@@ -69,3 +69,15 @@ func TestExhaust_NoViolations(t *testing.T) {
 	}
 	t.Logf("%d calls, %d runs, %+v", e.Calls, e.Runs, e.Counts)
 }
+
+func TestRun_FailoverLosesNoAdjustment(t *testing.T) {
+	t.Parallel()
+	for seed := uint64(200); seed < 260; seed++ {
+		p := PlanOf(seed)
+		failingHome(&p)
+		p.Behavior.Adjust = 1
+		if r, err := Run(p); err != nil || r.Violation != nil {
+			t.Error(r.Violation, err)
+		}
+	}
+}

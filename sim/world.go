@@ -65,6 +65,8 @@ type Options struct {
 	Totals Totals
 	// Regions, if set, adds a second Region. It overrides DB and cannot be combined with Log.
 	Regions *Regions
+	// Restore, if set, restores the database from a backup. It needs ListRecords and a single Region.
+	Restore Restore
 
 	// KeyRetention is how long the processor keeps idempotency keys. Defaults to 24 h.
 	KeyRetention time.Duration
@@ -95,17 +97,18 @@ type World struct {
 	audit   *auditor
 
 	// The state of fault injection.
-	chaos     Chaos
-	faulty    bool // random faults are enabled
-	healed    bool // fault injection has ended: restarts are fast and new processes have no clock skew
-	healedAt  time.Duration
-	calls     int
-	decisions uint64          // number of random choices so far of whether to inject a fault
-	hits      []uint64        // sequence numbers of the random decisions that injected a fault
-	script    []ScriptedFault // faults passed to World.Script and not yet injected
-	losing    map[string]int  // number of payment processor responses still to drop, by call name
-	locks     []rowLock
-	filters   []RowFilter // alter database reads and writes to implement Options.Mutants
+	chaos       Chaos
+	faulty      bool // random faults are enabled
+	healed      bool // fault injection has ended: restarts are fast and new processes have no clock skew
+	healedAt    time.Duration
+	calls       int
+	chargeCalls int
+	decisions   uint64          // number of random choices so far of whether to inject a fault
+	hits        []uint64        // sequence numbers of the random decisions that injected a fault
+	script      []ScriptedFault // faults passed to World.Script and not yet injected
+	losing      map[string]int  // number of payment processor responses still to drop, by call name
+	locks       []rowLock
+	filters     []RowFilter // alter database reads and writes to implement Options.Mutants
 
 	// The payment service's nodes and their pending work.
 	nodes       []*Node

@@ -1,0 +1,135 @@
+package sim
+
+import (
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/retryproof/retryproof/payments/app"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Restore configures a database backup in the middle of a payment, and its restore.
+type Restore struct {
+	// AtCharge is the number, from 1, of the charge call at whose start the backup is taken. Zero means never.
+	AtCharge int
+	// After is the time from the backup to the restore.
+	After time.Duration
+	// Cold stops the service for over a minute, and the database gives no sign of the restore. Otherwise the
+	// processes keep running and the driver reports a new lineage, as in a failover.
+	Cold bool
+}
+
+// drawRestore gives one plan in 6 a restore. It disables what relies on data that cannot be rebuilt, such
+// as voided keys, and the delays that exceed a call's deadline.
+func (p *Plan) drawRestore(r *rand.Rand) {
+	if r.IntN(6) > 0 || p.Regions != nil {
+		return
+	}
+	p.Restore = Restore{1 + r.IntN(3), time.Duration(r.IntN(20_000)) * time.Millisecond, r.IntN(2) == 0}
+	p.ListRecords, p.SkipPending, p.Log, p.Totals = true, false, nil, Totals{}
+	p.KeyRetention, p.Config.PSPWindow, p.Config.PSPWindowMargin = 0, 0, 0
+
+	h, c := &p.Behavior, &p.Chaos
+	h.Edit, h.Restore, h.TrustNotDone = 0, 0, 0.7
+	c.Pause, c.Late, c.Stamp = 0, 0, 0
+	c.MaxSlow, c.Skew = min(c.MaxSlow, time.Second), min(c.Skew, 400*time.Millisecond)
+}
+
+// backUpIfDue counts a charge call, and takes the backup of Options.Restore if this is its call.
+func (w *World) backUpIfDue() {
+	if w.chargeCalls++; w.chargeCalls != w.options.Restore.AtCharge {
+		return
+	}
+
+	var backup []store.Write
+	for _, table := range app.Tables() {
+		rows, err := w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
+		must(err)
+		for _, row := range rows {
+			backup = append(backup, store.Write{Key: table.Of(row), Row: row})
+		}
+	}
+
+	w.outsiders++
+	takenAt := w.now
+	w.After(w.options.Restore.After, func() { w.restore(backup, takenAt) })
+}
+
+func (w *World) restore(backup []store.Write, takenAt time.Duration) {
+	w.counts.Restores++
+	w.record("database", "restore", OutcomeOK, "")
+	must(store.Empty(background, w.home, app.Tables()))
+	for _, write := range backup {
+		must(w.home.Update(background, store.Op{Decide: func(tx *store.Tx) error {
+			tx.SetRow(write.Key, write.Row)
+			return nil
+		}}))
+	}
+	w.audit.failover(takenAt)
+
+	if w.options.Restore.Cold {
+		w.sites[0].failed = true // nothing restarts meanwhile
+		for _, n := range w.nodes {
+			n.p.Kill()
+		}
+		w.After(65*time.Second, func() {
+			w.sites[0].failed = false
+			for _, n := range w.nodes {
+				w.Reboot(n)
+			}
+		})
+	}
+	w.watchCredits("resolver-1")
+	w.compareUntilQuiet(w.now)
+}
+
+// compareUntilQuiet runs the service's comparison with the processor until well after the last fault.
+func (w *World) compareUntilQuiet(restoredAt time.Duration) {
+	w.After(20*time.Second, func() {
+		w.wakeTotals()
+		if n := w.Node("resolver-1"); !n.p.dead {
+			w.Go(n.p, 0, func() { _, _ = n.System.Repair.CompareOnce(background) })
+		}
+
+		partition := w.options.Partition
+		if w.healed && w.now > max(w.healedAt, restoredAt, partition.From+partition.For)+quietAfter {
+			w.outsiders--
+		} else {
+			w.compareUntilQuiet(restoredAt)
+		}
+	})
+}
+
+// Lineage changes when the database is restored under the running processes.
+func (d *DB) Lineage() string {
+	switch r := d.w.options.Restore; {
+	case r.AtCharge == 0 || r.Cold:
+		return ""
+	case d.w.counts.Restores > 0:
+		return "restored"
+	}
+	return "original"
+}
+
+// recheck looks up each paid order after a restore, as a shop does before it ships, and pays again if the
+// service does not know the payment.
+func (b *Buyer) recheck(w *World, p *Process) {
+	for w.chargeCalls >= w.options.Restore.AtCharge && w.counts.Restores == 0 {
+		w.sleep(time.Second)
+	}
+	for _, i := range b.Intents {
+		for try := 0; i.Done == "SUCCEEDED" && try < 40; try++ {
+			r, ok := w.Exchange(p, getPayment(b, i, i.Key), b.Timeout)
+			if ok && r.Status == http.StatusNotFound {
+				i.Done, i.Key = "", i.Key+"-unpaid"
+				b.pay(w, p, i)
+			}
+			if ok && r.Status < http.StatusInternalServerError {
+				break
+			}
+			w.sleep(2 * time.Second)
+		}
+	}
+}
