@@ -36,6 +36,8 @@ type shopWorld struct {
 	dir                  string
 	shop, api, processor string // base URLs
 	log                  *clitest.Buffer
+	flags                []string // further flags of serve
+	core                 *pspemulator.Core
 
 	mu     sync.Mutex
 	serve  *exec.Cmd
@@ -47,7 +49,7 @@ type shopWorld struct {
 func TestShop_ExampleSurvivesKills(t *testing.T) {
 	t.Parallel()
 	testservice.Interop(t)
-	w := newShopWorld(t,
+	w := newShopWorld(t, nil,
 		"/v1/payment_intents pm_card_visa", "/v1/payment_intents pm_card_chargeDeclined",
 		"/v1/payment_intents pm_card_authenticationRequired", "/v1/refunds ",
 		"/webhooks payment.succeeded", "/webhooks payment.refunded", "/webhooks payment.disputed")
@@ -98,7 +100,7 @@ func TestShop_ExampleSurvivesKills(t *testing.T) {
 	}
 }
 
-func newShopWorld(t *testing.T, killAt ...string) *shopWorld {
+func newShopWorld(t *testing.T, flags []string, killAt ...string) *shopWorld {
 	t.Helper()
 	w := &shopWorld{
 		t:      t,
@@ -106,6 +108,7 @@ func newShopWorld(t *testing.T, killAt ...string) *shopWorld {
 		shop:   "http://" + clitest.FreeAddress(t),
 		api:    "http://" + clitest.FreeAddress(t),
 		log:    &clitest.Buffer{},
+		flags:  flags,
 		killAt: map[string]bool{},
 	}
 	for _, point := range killAt {
@@ -177,7 +180,7 @@ func (w *shopWorld) startProcessor() {
 	}
 
 	server := httptest.NewServer(w.killing(pspemulator.NewHandler(core, pspemulator.HandlerConfig{})))
-	w.processor = server.URL
+	w.processor, w.core = server.URL, core
 	var delivering sync.WaitGroup
 	delivering.Go(func() {
 		for clock.System().Sleep(w.t.Context(), 100*time.Millisecond) == nil {
@@ -192,10 +195,10 @@ func (w *shopWorld) startProcessor() {
 
 func (w *shopWorld) startServe() {
 	self, _ := os.Executable()
-	w.serve = w.start(exec.CommandContext(w.t.Context(), self, "serve",
+	w.serve = w.start(exec.CommandContext(w.t.Context(), self, append([]string{"serve",
 		"--listen", strings.TrimPrefix(w.api, "http://"), "--data", filepath.Join(w.dir, "data"), "--psp", w.processor,
 		"--merchants", filepath.Join(w.dir, "merchants.json"), "--webhooks", filepath.Join(w.dir, "webhooks.json"),
-		"--deadline", "3s", "--margin", "100ms"),
+		"--deadline", "3s", "--margin", "100ms"}, w.flags...)...),
 		asCommand+"=1", "STRIPE_API_KEY="+pspemulator.DefaultAPIKey,
 		"STRIPE_WEBHOOK_SECRET="+pspemulator.DefaultWebhookSecret,
 		"RETRYPROOF_FINGERPRINT_SECRETS="+strings.Repeat("s", 32))

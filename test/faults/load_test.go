@@ -29,10 +29,12 @@ type service interface {
 type order struct {
 	number int64
 	id     string // assigned by the service
+	cards  int    // earlier payments of the order, which ended as canceled
 }
 
-func (o order) key() string   { return fmt.Sprint("order-", o.number) }
-func (o order) amount() int64 { return 100 + o.number*7919%9000 }
+func (o order) key() string        { return fmt.Sprint("order-", o.number) }
+func (o order) paymentKey() string { return o.key() + strings.Repeat("+", o.cards) }
+func (o order) amount() int64      { return 100 + o.number*7919%9000 }
 
 // sum is a number of amounts and their total.
 type sum struct{ Count, Total int64 }
@@ -147,8 +149,9 @@ func (d *deployment) place(replicas ...*process) {
 	o := order{number: d.load.started.Add(1)}
 
 	var ids [2]string
+	tried := [2]order{o, o}
 	var errs [2]error
-	send := func(i int) { ids[i], errs[i] = d.retry(o, replicas, int(o.number)+i) }
+	send := func(i int) { ids[i], errs[i] = d.retry(&tried[i], replicas, int(o.number)+i) }
 
 	switch o.number % 5 {
 	case 0:
@@ -171,19 +174,24 @@ func (d *deployment) place(replicas ...*process) {
 		d.load.err = errors.Join(d.load.err, fmt.Errorf("%s: got IDs %q, want one ID", o.key(), ids), err)
 		return
 	}
-	o.id = ids[0]
+	o.id, o.cards = ids[0], tried[0].cards
 	d.load.orders = append(d.load.orders, o)
 }
 
-// retry sends o to the replicas in turn, with the same key, until the response is final.
-func (d *deployment) retry(o order, replicas []*process, next int) (id string, err error) {
+// retry sends o to the replicas in turn, with the same key, until the response is final. A payment
+// that was in flight when the database lost commits may end as canceled; the buyer then pays again.
+func (d *deployment) retry(o *order, replicas []*process, next int) (id string, err error) {
 	ctx, cancel := context.WithTimeout(d.t.Context(), patience)
 	defer cancel()
 
 	var r response
 	for ; ctx.Err() == nil; next++ {
-		r, err = d.service.submit(ctx, replicas[next%len(replicas)].url(), o)
+		r, err = d.service.submit(ctx, replicas[next%len(replicas)].url(), *o)
 		d.load.count(r, err)
+		if r.status == http.StatusPaymentRequired && strings.Contains(string(r.body), `"canceled"`) {
+			o.cards++
+			continue
+		}
 
 		pending := []int{http.StatusAccepted, http.StatusConflict, http.StatusTooManyRequests}
 		if err == nil && r.status < 500 && !slices.Contains(pending, r.status) {

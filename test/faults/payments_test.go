@@ -78,7 +78,7 @@ func (paymentService) submit(ctx context.Context, url string, o order) (response
 	return request{
 		url:           url + "/payments",
 		authorization: o.buyer(),
-		key:           o.key(),
+		key:           o.paymentKey(),
 		body:          fmt.Sprintf(body, o.key(), o.amount(), o.merchant()),
 	}.send(ctx)
 }
@@ -141,7 +141,7 @@ func verifyTotals(ctx context.Context, url, merchant string, orders []order) err
 
 // audit is part of the output of retryproof-payments audit.
 type audit struct {
-	Payments struct{ Pending, Unknown, Succeeded, Failed int64 } `json:"payments"`
+	Payments struct{ Pending, Unknown, Succeeded int64 } `json:"payments"`
 
 	Credits               int64 `json:"credits"`
 	CreditSum             int64 `json:"credit_sum"`

@@ -155,7 +155,7 @@ func (c *regionChange) addRegion(name string) *process {
 
 func (c *regionChange) pay(o order) {
 	var err error
-	o.id, err = c.retry(o, c.replicas, int(o.number))
+	o.id, err = c.retry(&o, c.replicas, int(o.number))
 	must(c.t, err)
 	c.orders = append(c.orders, o)
 }
@@ -163,7 +163,7 @@ func (c *regionChange) pay(o order) {
 // retryAll sends every key again and counts the charges at the processor.
 func (c *regionChange) retryAll(region *process) {
 	for _, o := range c.orders {
-		id, err := c.retry(o, []*process{region}, 0)
+		id, err := c.retry(&o, []*process{region}, 0)
 		must(c.t, errors.Join(err, equal("ID of "+o.key(), id, o.id)))
 	}
 	must(c.t, equal("charges", len(c.processor.Charges()), len(c.orders)))

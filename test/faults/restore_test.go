@@ -4,6 +4,7 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -36,6 +37,7 @@ func (d *deployment) addPostgresRestore(primary func() string) {
 	d.faults["restore"] = func() func() {
 		dump := filepath.Join(d.t.TempDir(), "dump")
 		run("pg_dump", "--format", "custom", "--schema", "retryproof", "--file", dump)
+		pause(d.t.Context(), 5*time.Second) // The running replicas notice a restore by the heartbeats that it loses.
 		d.loseOrders(func() { run("pg_restore", "--clean", "--single-transaction", dump) })
 		return nil
 	}
@@ -65,7 +67,8 @@ func (d *deployment) addSQLiteRestore(data string) {
 }
 
 // loseOrders waits for more orders, and calls lose to remove them from the database. Their clients
-// have had a response and do not retry. One of them checks its key, which must not be voided.
+// have had a response and do not retry. One of them looks up its payment, which must not read as unpaid,
+// and checks its key, which must not be voided.
 func (d *deployment) loseOrders(lose func()) {
 	d.awaitTraffic()
 	d.awaitTraffic()
@@ -73,8 +76,15 @@ func (d *deployment) loseOrders(lose func()) {
 	lose()
 
 	o := orders[len(orders)-1]
+	await(d.t, "look up "+o.key(), 250*time.Millisecond, func(ctx context.Context) error {
+		r, err := request{url: d.victim().url() + "/payments/" + o.id, authorization: o.buyer()}.send(ctx)
+		if r.status == http.StatusNotFound {
+			d.t.Fatalf("%s was charged, but its status check returned %s", o.key(), r.body)
+		}
+		return errors.Join(err, equal("status", r.status, http.StatusOK))
+	})
 	await(d.t, "resolve "+o.key(), 250*time.Millisecond, func(ctx context.Context) error {
-		r, err := request{d.victim().url() + "/payments/resolve", o.buyer(), o.key(), "{}"}.send(ctx)
+		r, err := request{d.victim().url() + "/payments/resolve", o.buyer(), o.paymentKey(), "{}"}.send(ctx)
 		if err != nil || r.status != http.StatusOK {
 			return fmt.Errorf("got %d %s, %w", r.status, r.body, err)
 		}
