@@ -3,8 +3,6 @@ package repair
 import (
 	"context"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/reconcile"
@@ -117,24 +115,14 @@ type localBook struct {
 	actor string
 }
 
-// List implements [reconcile.Ledger]: it returns one page of the database's payments or refunds
-// created in [from, to).
-func (b localBook) List(
-	ctx context.Context,
-	from, to time.Time,
-	after string,
-) (_ []reconcile.Entry, next string, err error) {
-	id, at, err := fromCursor(after)
-	if err != nil {
-		return nil, "", err
-	}
-
-	page, err := b.listLocal(ctx, from, to, id, at)
-	if len(page) == pageOfRecords {
-		last := page[pageOfRecords-1]
-		next = cursor(retrytype.ID(last.Reference), last.At)
-	}
-	return conv.Each(page, b.s.entry), next, err
+// List implements [reconcile.Ledger]: it returns the database's payments or refunds created in
+// [from, to). They form one page, because a reconciliation holds them all in memory anyway.
+func (b localBook) List(ctx context.Context, from, to time.Time, _ string) (all []reconcile.Entry, next string, err error) {
+	err = b.eachLocal(ctx, from, to, func(e reconcile.Entry) error {
+		all = append(all, b.s.entry(e))
+		return nil
+	})
+	return all, "", err
 }
 
 // Get implements [reconcile.Ledger]: it returns the payment or refund whose ID is reference. It
@@ -176,21 +164,4 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 		return false, nil // a request or recovery is handling it, or already has
 	}
 	return err == nil, err
-}
-
-// cursor encodes a position in a list of payments or refunds.
-func cursor(id retrytype.ID, created time.Time) string {
-	return strconv.FormatInt(created.UnixMicro(), 10) + ":" + string(id)
-}
-
-func fromCursor(s string) (retrytype.ID, time.Time, error) {
-	if s == "" {
-		return "", time.Time{}, nil
-	}
-	micros, id, _ := strings.Cut(s, ":")
-	at, err := strconv.ParseInt(micros, 10, 64)
-	if err != nil || id == "" {
-		return "", time.Time{}, errs.Invalid("malformed list cursor")
-	}
-	return retrytype.ID(id), time.UnixMicro(at).UTC(), nil
 }

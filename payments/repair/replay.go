@@ -87,18 +87,23 @@ func (s *Service) Replay(ctx context.Context, from, to time.Time) (Replayed, err
 
 // eachSuccess calls f for each successful payment or refund created in [from, to), until f fails.
 func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(retrytype.ID) error) error {
-	for after, more := (reconcile.Entry{}), true; more; {
-		page, err := o.listLocal(ctx, from, to, retrytype.ID(after.Reference), after.At)
-		for _, r := range page {
-			if err == nil && r.State == retrytype.StateSucceeded {
-				err = f(retrytype.ID(r.Reference))
-			}
-			after = r
+	return o.eachLocal(ctx, from, to, func(e reconcile.Entry) error {
+		if e.State != retrytype.StateSucceeded {
+			return nil
 		}
-		if err != nil {
+		return f(retrytype.ID(e.Reference))
+	})
+}
+
+// eachLocal calls f for each payment or refund created in [from, to), until f fails.
+func (o *operation) eachLocal(ctx context.Context, from, to time.Time, f func(reconcile.Entry) error) error {
+	for last := (reconcile.Entry{}); ; {
+		page, err := o.listLocal(ctx, from, to, retrytype.ID(last.Reference), last.At)
+		for i := 0; i < len(page) && err == nil; i++ {
+			last, err = page[i], f(page[i])
+		}
+		if err != nil || len(page) < pageOfRecords {
 			return err
 		}
-		more = len(page) == pageOfRecords
 	}
-	return nil
 }
