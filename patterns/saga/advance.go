@@ -7,9 +7,9 @@ package saga
 import (
 	"context"
 	"errors"
-	"runtime/debug"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -157,11 +157,7 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 	defer func() {
 		if value := recover(); value != nil {
 			r.observe(ObservedPanicked, rec, e)
-			result, err = nil, &retrytype.Error{
-				Code:    retrytype.CodeUnknown,
-				Message: "saga: unknown outcome",
-				Err:     &Panic{Value: value, Stack: debug.Stack()},
-			}
+			err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "saga: the call panicked: " + clip.Panic(value)}
 		}
 	}()
 

@@ -11,88 +11,62 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// BarrierState is the state of a saga action as recorded by the service that executes it.
-type BarrierState string
-
-// States of a [Barrier], the record that a service keeps of one action that a saga asked it to run.
-// The transitions are STARTED → DONE → CANCELLED and STARTED → CANCELLED. A compensation that
-// arrives before its action inserts CANCELLED.
+// A barrier goes from STARTED to DONE to CANCELLED, or from STARTED to CANCELLED. A compensation
+// that arrives before its action inserts it as CANCELLED.
 const (
-	BarrierStarted   BarrierState = "STARTED"
-	BarrierDone      BarrierState = "DONE"
-	BarrierCancelled BarrierState = "CANCELLED"
+	barrierStarted   = "STARTED"
+	barrierDone      = "DONE"
+	barrierCancelled = "CANCELLED"
 )
 
-// Barrier is the record that a service keeps of one action that a saga asked it to run, unique by
-// the action's idempotency key. It deduplicates retries and blocks an action that arrives after its
-// compensation.
-type Barrier struct {
-	// Key is the action's idempotency key, Call.OriginalKey.
-	Key   string
-	State BarrierState
-	// Result is the output of the saga action, which is replayed to retries. [Participant] stores
-	// nil in place of an output longer than MaxResultBytes.
-	Result    []byte
-	CreatedAt time.Time
-	UpdatedAt time.Time
+// barrier is the record that a service keeps of one action that a saga asked it to run.
+type barrier struct {
+	key       string // Call.OriginalKey
+	state     string
+	result    []byte // replayed to retries; nil if it exceeded MaxResultBytes
+	createdAt time.Time
+	updatedAt time.Time
 }
 
-// BarrierMove is a request to change the [Barrier] with the given Key to state To, if it is still
-// in state From.
-type BarrierMove struct {
-	Key      string
-	From, To BarrierState
-	Result   []byte
-	Now      time.Time
-}
-
-// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
-func (m Barrier) Check() error {
-	switch {
-	case m.Key == "":
-		return store.Invalid("saga: Barrier.Key is required")
-	case len(m.Result) > MaxResultBytes:
-		return store.Invalid("saga: Barrier.Result exceeds MaxResultBytes")
-	case m.State != BarrierStarted && m.State != BarrierDone && m.State != BarrierCancelled:
-		return store.Invalid("saga: invalid Barrier.State")
-	}
-	return retrytype.CheckIDs("saga: Barrier.Key", m.Key)
-}
-
-// Check validates the fields. Its errors have CodeInvalid and the outcome NotDone (no effect).
-func (m BarrierMove) Check() error {
-	allowed := m.From == BarrierStarted && (m.To == BarrierDone || m.To == BarrierCancelled) ||
-		m.From == BarrierDone && m.To == BarrierCancelled
-	if !allowed {
-		return store.Invalid("saga: invalid barrier transition: " +
-			"BarrierMove must go from STARTED to DONE or CANCELLED, or from DONE to CANCELLED")
-	}
-	return Barrier{Key: m.Key, State: m.To, Result: m.Result}.Check()
-}
+var barriers = store.NewTable("saga_barriers", func(b *barrier, c *store.Columns) {
+	store.Text(c, "action_key", &b.key)
+	c.Key()
+	c.Time("created_at", &b.createdAt)
+	c.Changes()
+	store.Text(c, "state", &b.state)
+	c.Bytes("result", &b.result)
+	c.Time("updated_at", &b.updatedAt)
+})
 
 // Participant makes a step's action and compensation safe to retry and to receive out of order, as
 // [Step.Cancel] requires, for a called service that cannot ensure this itself. It stores a
-// [Barrier] per action, so an action that arrives after its compensation is rejected.
+// record, the barrier, per action, so an action that arrives after its compensation is rejected.
 //
 // Guarantees: an action does not start once its barrier is CANCELLED. Cancel returns nil only if
 // the action never ran or was undone, and can no longer run.
 //
 // Limitations: an attempt without a recorded outcome is retried, so the called service must honor
-// the idempotency key. If an action only writes to the database that holds the barriers, skip the
-// STARTED state and insert the barrier in the action's own transaction.
+// the idempotency key. If an action only writes to the database that holds the barriers, use
+// [Participant.In].
 //
 // Crash points: after the barrier is stored as STARTED, the action is retried with the same key,
 // and a compensation first resolves the action's outcome. After the undo but before CANCELLED is
 // stored, the undo is retried with the same key.
 type Participant struct {
-	barriers Records
-	clock    clock.Clock
+	db    store.DB
+	clock clock.Clock
 }
 
 // NewParticipant returns a Participant that records the state of each action in the client's
 // database, which must have [Tables].
 func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
-	return &Participant{barriers: In(client.DB()), clock: client.Config().Clock}
+	return &Participant{db: client.DB(), clock: client.Config().Clock}
+}
+
+// In returns a Participant whose barriers commit with your own transaction. tx is the result of
+// store.Transactor.Within. Roll it back if Do or Cancel returns an error.
+func (p *Participant) In(tx store.DB) *Participant {
+	return &Participant{db: tx, clock: p.clock}
 }
 
 // Do calls run to execute the action identified by c.OriginalKey, and stores its result. If the
@@ -103,19 +77,15 @@ func (p *Participant) Do(
 	c Call,
 	run func(ctx context.Context) ([]byte, error),
 ) ([]byte, error) {
-	m, _, err := p.barriers.Mark(ctx, Barrier{
-		Key:       c.OriginalKey,
-		State:     BarrierStarted,
-		CreatedAt: p.clock.Now(),
-	})
+	m, err := p.mark(ctx, c.OriginalKey, barrierStarted)
 	if err != nil {
 		return nil, retryproof.NoEffect(err) // no external call was made yet
 	}
 
-	switch m.State {
-	case BarrierDone:
-		return m.Result, nil
-	case BarrierCancelled:
+	switch m.state {
+	case barrierDone:
+		return m.result, nil
+	case barrierCancelled:
 		return nil, voided("saga: the step will not run, because its compensation arrived first")
 	}
 
@@ -124,7 +94,7 @@ func (p *Participant) Do(
 		return nil, err
 	}
 
-	moved, err := p.move(ctx, c.OriginalKey, BarrierStarted, BarrierDone, result)
+	moved, err := p.move(ctx, c.OriginalKey, barrierStarted, barrierDone, result)
 	if err != nil {
 		return nil, unknownOutcome(err)
 	}
@@ -134,16 +104,16 @@ func (p *Participant) Do(
 	return result, nil
 }
 
-// settled is called when another attempt or a compensation changed an action's [Barrier] while the
+// settled is called when another attempt or a compensation changed an action's barrier while the
 // action ran. It returns the stored result, or a failure if the action was
 // compensated.
 func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
-	m, err := barriers.Find(ctx, p.barriers.db, store.S(key))
+	m, err := barriers.Find(ctx, p.db, store.S(key))
 	if err != nil || m == nil {
 		return nil, unknownOutcome(err)
 	}
-	if m.State == BarrierDone {
-		return m.Result, nil
+	if m.state == barrierDone {
+		return m.result, nil
 	}
 	// The compensation resolved the outcome and undid it. This attempt used the same key, so it
 	// had no additional effect.
@@ -162,39 +132,32 @@ func (p *Participant) Cancel(
 	c Call,
 	settle, undo func(ctx context.Context) ([]byte, error),
 ) error {
-	m, first, err := p.barriers.Mark(ctx, Barrier{
-		Key:       c.OriginalKey,
-		State:     BarrierCancelled,
-		CreatedAt: p.clock.Now(),
-	})
-	if err != nil {
+	m, err := p.mark(ctx, c.OriginalKey, barrierCancelled)
+	if err != nil || m.state == barrierCancelled {
 		return err
 	}
-	if first || m.State == BarrierCancelled {
-		return nil
-	}
 
-	from := m.State
-	if from == BarrierStarted {
+	from := m.state
+	if from == barrierStarted {
 		result, err := settle(ctx)
 		switch {
 		case err == nil:
-			if _, err := p.move(ctx, m.Key, BarrierStarted, BarrierDone, result); err != nil {
+			if _, err := p.move(ctx, m.key, barrierStarted, barrierDone, result); err != nil {
 				return unknownOutcome(err)
 			}
-			from, m.Result = BarrierDone, result
+			from, m.result = barrierDone, result
 		case !core.IsStated[*retryproof.Failure](err):
 			return err
 		}
 	}
 
-	if from == BarrierDone {
+	if from == barrierDone {
 		if _, err := undo(ctx); err != nil {
 			return err
 		}
 	}
 
-	moved, err := p.move(ctx, m.Key, from, BarrierCancelled, m.Result)
+	moved, err := p.move(ctx, m.key, from, barrierCancelled, m.result)
 	if err != nil {
 		return unknownOutcome(err)
 	}
@@ -210,25 +173,43 @@ func (p *Participant) Cancel(
 	}
 }
 
-func (p *Participant) move(
-	ctx context.Context,
-	key string,
-	from, to BarrierState,
-	result []byte,
-) (bool, error) {
-	if len(result) > MaxResultBytes {
-		result = nil
+// mark inserts a barrier in the given state unless its key exists, and returns the stored one.
+func (p *Participant) mark(ctx context.Context, key, state string) (*barrier, error) {
+	if key == "" {
+		return nil, store.Invalid("saga: Call.OriginalKey is required")
 	}
-	return p.barriers.Move(ctx, BarrierMove{
-		Key:    key,
-		From:   from,
-		To:     to,
-		Result: result,
-		Now:    p.clock.Now(),
+	if err := retrytype.CheckIDs("saga: Call.OriginalKey", key); err != nil {
+		return nil, err
+	}
+
+	now := p.clock.Now()
+	return store.UpdateResult(ctx, store.Named(p.db, "saga.barrier_mark"), now, func(tx *store.Tx) (*barrier, error) {
+		if barriers.GetFresh(tx, store.S(key)) == nil {
+			barriers.Put(tx, &barrier{key: key, state: state, createdAt: now, updatedAt: now})
+		}
+		return barriers.Get(tx, store.S(key)), nil
 	})
 }
 
-// unknownOutcome wraps an error from reading or writing a [Barrier] after an external call was
+// move changes the state and result of a barrier. It returns false if its state was not from.
+func (p *Participant) move(ctx context.Context, key, from, to string, result []byte) (bool, error) {
+	if len(result) > MaxResultBytes {
+		result = nil
+	}
+
+	now := p.clock.Now()
+	return store.UpdateResult(ctx, store.Named(p.db, "saga.barrier_move"), now, func(tx *store.Tx) (bool, error) {
+		b := barriers.Get(tx, store.S(key))
+		if b == nil || b.state != from {
+			return false, nil
+		}
+		b.state, b.result, b.updatedAt = to, result, now
+		barriers.Put(tx, b)
+		return true, nil
+	}, barriers.At(store.S(key)))
+}
+
+// unknownOutcome wraps an error from reading or writing a barrier after an external call was
 // made. That call may have taken effect, so the outcome is Unknown even if the store wrote nothing.
 func unknownOutcome(err error) error {
 	return &retrytype.Error{

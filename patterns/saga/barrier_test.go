@@ -8,6 +8,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
@@ -88,4 +89,66 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestParticipant_RequiresKey(t *testing.T) {
+	t.Parallel()
+	p := saga.NewParticipant(newFixture(t).client())
+	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
+
+	_, err := p.Do(t.Context(), saga.Call{}, never)
+	check(t, "Do", retrytype.CodeOf(err), retrytype.CodeInvalid)
+	check(t, "Cancel", retrytype.CodeOf(p.Cancel(t.Context(), saga.Call{}, never, never)), retrytype.CodeInvalid)
+}
+
+// The action cannot move its barrier out of CANCELLED, nor replace another attempt's result.
+func TestParticipant_FirstToFinishWins(t *testing.T) {
+	t.Parallel()
+	p := saga.NewParticipant(newFixture(t).client())
+	returns := func(result string) func(context.Context) ([]byte, error) {
+		return func(context.Context) ([]byte, error) { return []byte(result), nil }
+	}
+
+	cancelled, repeated := saga.Call{OriginalKey: "cancelled"}, saga.Call{OriginalKey: "repeated"}
+	_, err := p.Do(t.Context(), cancelled, func(ctx context.Context) ([]byte, error) {
+		return nil, p.Cancel(ctx, cancelled, returns("settled"), returns("undone"))
+	})
+	check(t, "the overtaken action is void", isVoid(err), true)
+	_, err = p.Do(t.Context(), cancelled, returns("again"))
+	check(t, "its retry is void", isVoid(err), true)
+
+	got, err := p.Do(t.Context(), repeated, func(ctx context.Context) ([]byte, error) {
+		_, err := p.Do(ctx, repeated, returns("fast"))
+		return []byte("slow"), err
+	})
+	check(t, "the result", string(got), "fast")
+	check(t, "the error", err, nil)
+}
+
+func TestParticipant_DoesNotStoreLargeResult(t *testing.T) {
+	t.Parallel()
+	p := saga.NewParticipant(newFixture(t).client())
+	large := func(context.Context) ([]byte, error) { return make([]byte, saga.MaxResultBytes+1), nil }
+	for _, want := range []int{saga.MaxResultBytes + 1, 0} {
+		got, err := p.Do(t.Context(), saga.Call{OriginalKey: "k"}, large)
+		check(t, "the result's length", len(got), want)
+		check(t, "the error", err, nil)
+	}
+}
+
+func TestParticipantIn_BarrierCommitsWithTransaction(t *testing.T) {
+	t.Parallel()
+	l := newFixture(t)
+	p, c := saga.NewParticipant(l.client()), saga.Call{OriginalKey: "k"}
+	runs := 0
+	run := func(context.Context) ([]byte, error) { runs++; return nil, nil }
+
+	for _, want := range []error{errBroken, nil, nil} {
+		err := l.memory.Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, tx store.DB) error {
+			_, err := p.In(l.memory.Within(tx)).Do(ctx, c, run)
+			return errors.Join(err, want)
+		})
+		check(t, "the transaction ended as intended", errors.Is(err, want), true)
+	}
+	check(t, "runs, of which one was rolled back", runs, 2)
 }

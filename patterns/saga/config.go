@@ -41,25 +41,8 @@ type Alarm struct {
 	// Entry is the log entry of the call that keeps failing. It is zero if the alarm is instead
 	// about a stored log that does not match the saga's definition.
 	Entry Entry
-	// Cause is the last error. It wraps a [*Panic] if the last attempt panicked.
+	// Cause is the last error. After a panic, it holds the value and the top stack frames.
 	Cause error
-}
-
-// Panic is the error reported when a saga's action or compensation panics.
-type Panic struct {
-	// Value is the value that was passed to panic.
-	Value any
-	// Stack is the stack trace of the panic, from debug.Stack.
-	Stack []byte
-}
-
-// Error implements the error interface.
-func (p *Panic) Error() string { return fmt.Sprintf("the call panicked: %v", p.Value) }
-
-// Unwrap returns the value passed to panic if it is an error, or else nil.
-func (p *Panic) Unwrap() error {
-	err, _ := p.Value.(error)
-	return err
 }
 
 // The events that a [Runner] reports to the client's observers. The Component of each

@@ -28,8 +28,7 @@ const MaxNameBytes = 64
 //     compensation is retried, because a rejection does not prove that the action was undone.
 //   - [retryproof.NoEffect]: the call had no effect, and is retried.
 //   - Anything else, including every error that the library returned: the outcome is UNKNOWN, and
-//     the call is retried with the same key. A panic is recovered, treated the same way and reported
-//     as a [*Panic] in Alarm.Cause.
+//     the call is retried with the same key. A panic is recovered and treated the same way.
 type Func func(ctx context.Context, c Call) (result []byte, err error)
 
 // Call holds the arguments passed to a step's action or compensation (a [Func]).

@@ -104,7 +104,7 @@ func (l *fixture) start(r *saga.Runner, name string, id retrytype.ID) saga.Recor
 
 func (l *fixture) read(id retrytype.ID) saga.Record {
 	l.t.Helper()
-	rec, err := saga.In(l.memory).Read(l.t.Context(), id)
+	rec, err := saga.Read(l.t.Context(), l.memory, id)
 	if err != nil || rec == nil {
 		l.t.Fatalf("got %v, %v, want the saga %s", rec, err, id)
 	}

@@ -82,13 +82,8 @@ func panicsUntilTheFourthTry(t *testing.T, value any, cancel bool) {
 		t.Fatalf("got %d alarms, want one at the third attempt", len(l.alarms))
 	}
 
-	var p *saga.Panic
-	if !errors.As(l.alarms[0].Cause, &p) || p.Value != value ||
-		!strings.Contains(string(p.Stack), "panicsUntilTheFourthTry") {
-		t.Errorf("got cause %v, want the panic value and stack", l.alarms[0].Cause)
-	}
-	if err, is := value.(error); is && !errors.Is(l.alarms[0].Cause, err) {
-		t.Errorf("got cause %v, want it to wrap the error", l.alarms[0].Cause)
+	if cause := l.alarms[0].Cause; !strings.Contains(cause.Error(), "panicsUntilTheFourthTry") {
+		t.Errorf("got cause %v, want it to name the function that panicked", cause)
 	}
 }
 

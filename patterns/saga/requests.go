@@ -3,7 +3,6 @@ package saga
 import (
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -16,16 +15,6 @@ type Start struct {
 	Name        string
 	Fingerprint retrytype.Fingerprint
 	Input       []byte
-	Now         time.Time
-}
-
-// Query selects a page of sagas.
-type Query struct {
-	// State selects the sagas in that state. If empty, all unfinished sagas are selected.
-	State State
-	// After is the last record of the previous page. Only its CreatedAt and ID are used.
-	After *Record
-	Limit int
 }
 
 func (s Start) check() error {

@@ -22,7 +22,7 @@ import (
 // Runner executes stored sagas, calling their actions and compensations in order. It is safe for
 // concurrent use; several runners may share a database.
 type Runner struct {
-	records     Records
+	db          store.DB
 	client      *scheduler.Scheduler
 	observer    retryproof.Observer
 	config      Config
@@ -37,7 +37,7 @@ type Runner struct {
 // sagas that it can run.
 func New[Tx any](client *retryproof.Client[Tx], config Config, definitions ...Definition) (*Runner, error) {
 	r := &Runner{
-		records:     In(client.DB()),
+		db:          client.DB(),
 		client:      client.Control().Scheduler,
 		observer:    client,
 		control:     client.Control(),
@@ -110,7 +110,7 @@ func (r *Runner) addQueue(name string) {
 }
 
 func (r *Runner) prune(ctx context.Context) (int, error) {
-	return store.Prune(ctx, r.records.db, r.client.Clock.Now(), Tables(), nil)
+	return store.Prune(ctx, r.db, r.client.Clock.Now(), Tables(), nil)
 }
 
 func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
@@ -123,13 +123,13 @@ func (r *Runner) logAlarm(ctx context.Context, a Alarm) {
 // ID.
 //
 // s.Fingerprint defaults to a hash of the input; set it if equivalent inputs can have different
-// bytes. s.Now defaults to the current time.
+// bytes.
 //
 // An ID that contains ':' is rejected with CodeInvalid, because step "refund" of saga
 // "pay_7:cancel" would share its idempotency key with compensation "refund" of saga "pay_7".
 func (r *Runner) Start(ctx context.Context, s Start) (rec Record, err error) {
 	err = r.retry(ctx, Record{ID: s.ID, Name: s.Name}, func() (err error) {
-		rec, err = r.StartIn(ctx, r.records.db, s)
+		rec, err = r.StartIn(ctx, r.db, s)
 		return err
 	})
 	return rec, err
@@ -145,7 +145,7 @@ func (r *Runner) StartIn(ctx context.Context, tx store.DB, s Start) (Record, err
 		return Record{}, err
 	}
 
-	now := cmp.Or(s.Now, r.client.Clock.Now())
+	now := r.client.Clock.Now()
 	row := sagaRow{service: r.client.Service, log: []byte("[]"), item: scheduler.Item{NextAt: now}, Record: Record{
 		ID:          s.ID,
 		Name:        d.Name,
@@ -177,7 +177,7 @@ func (r *Runner) StartIn(ctx context.Context, tx store.DB, s Start) (Record, err
 // Read returns a saga, or nil if it does not exist. Check [State.Final] before relying on the
 // effects of its steps.
 func (r *Runner) Read(ctx context.Context, id retrytype.ID) (*Record, error) {
-	return r.records.Read(ctx, id)
+	return Read(ctx, r.db, id)
 }
 
 // RunOnce advances up to 20 sagas of each definition as far as possible. It returns the number of sagas that
@@ -292,7 +292,7 @@ func inProgress(message string) error {
 }
 
 func (r *Runner) found(ctx context.Context, id retrytype.ID) (Record, error) {
-	rec, err := r.records.Read(ctx, id)
+	rec, err := Read(ctx, r.db, id)
 	if err != nil {
 		return Record{}, err
 	}
@@ -308,7 +308,7 @@ func (r *Runner) lease(ctx context.Context, id retrytype.ID, early bool) (*sagaR
 	ctx, cancel := r.client.Clock.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
-	seen, err := sagas.Find(ctx, r.records.db, store.S(id))
+	seen, err := sagas.Find(ctx, r.db, store.S(id))
 	if seen == nil || seen.State.Final() || r.canRun(seen) != nil || !early && seen.item.NextAt.After(r.client.Clock.Now()) {
 		return nil, err
 	}
@@ -364,7 +364,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record, cause error) (after
 
 	var event string
 	err = r.retry(ctx, rec, func() (err error) {
-		event, err = store.UpdateResult(ctx, store.Named(r.records.db, "saga.save"), now, write, sagas.At(store.S(rec.ID)))
+		event, err = store.UpdateResult(ctx, store.Named(r.db, "saga.save"), now, write, sagas.At(store.S(rec.ID)))
 		return err
 	})
 	if err != nil {

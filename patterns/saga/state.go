@@ -81,8 +81,8 @@ type Entry struct {
 	UpdatedAt time.Time `json:"updated_at"`
 }
 
-// MaxResultBytes is the maximum size of a step's stored result (Entry.Result, Barrier.Result). A
-// step that returns a larger one still succeeds, but the result is not stored.
+// MaxResultBytes is the maximum size of a step's stored result. A step that returns a
+// larger one still succeeds, but the result is not stored.
 const MaxResultBytes = 8 << 10
 
 // MaxInputBytes is the maximum size of a saga's input, Record.Input. The whole record is rewritten

@@ -48,7 +48,7 @@ func (r *Runner) findStranded(ctx context.Context) (int, error) {
 	overdue, service := r.client.Clock.Now().Add(-strandedAfter), store.Value{Kind: store.Blob, Text: r.client.Service}
 	list, reported := store.List{Index: scheduler.Index.Name, Prefix: []store.Value{service}, Limit: maxExamined}, ""
 	for {
-		rows, err := sagas.Rows(ctx, r.records.db, list)
+		rows, err := sagas.Rows(ctx, r.db, list)
 		for _, row := range rows {
 			if problem := r.canRun(row); problem != nil && row.item.Due().Before(overdue) && row.Name != reported {
 				reported, err = row.Name, errors.Join(err, r.reportStranded(ctx, row.Record, problem))

@@ -256,7 +256,7 @@ func (f *flight) finish(t time.Duration) {
 		}))
 	}
 
-	rec, err := saga.In(st.store).Read(background, bookingID)
+	rec, err := saga.Read(background, st.store, bookingID)
 	st.recordErr(err)
 	rec = cmp.Or(rec, &saga.Record{State: "none"})
 	st.setFinal("the saga", rec.State)
