@@ -12,8 +12,8 @@ import (
 
 type budgetKey struct{}
 
-// WithBudget returns a context with a time budget: [Allow] and [Transport] start no new side effect
-// after until. It never extends an existing budget and does not cancel the context.
+// WithBudget returns a context with a time budget: [Allow] permits no new side effect after
+// until. It never extends an existing budget and does not cancel the context.
 func WithBudget(ctx context.Context, until time.Time) context.Context {
 	if current, ok := ctx.Value(budgetKey{}).(time.Time); ok && current.Before(until) {
 		return ctx

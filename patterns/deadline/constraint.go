@@ -1,6 +1,7 @@
 package deadline
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -10,38 +11,18 @@ import (
 // permanently.
 const Forever time.Duration = math.MaxInt64
 
-// ConstraintError reports settings that violate a timing constraint.
-type ConstraintError struct {
-	// Constraint is the inequality that must hold.
-	Constraint string
-	// Values shows the configured durations that violate Constraint, such as "1h < 24h".
-	Values string
-	// Risk describes what can go wrong with these settings.
-	Risk string
-}
-
-// Error implements the error interface.
-func (e *ConstraintError) Error() string {
-	return "deadline: " + e.Constraint + " does not hold: " + e.Values + ": " + e.Risk
-}
-
 // CheckRetention checks that idempotency keys are stored for as long as retries can arrive:
 // retention ≥ horizon. The horizon runs from the first send to the last retry, including manual
-// retries by the user. Pass [Forever] if keys are stored permanently. The error is a
-// [*ConstraintError].
+// retries by the user. Pass [Forever] if keys are stored permanently.
 func CheckRetention(retention, horizon time.Duration) error {
-	e := &ConstraintError{Constraint: "key retention ≥ retry horizon"}
 	switch {
 	case retention < 0 || horizon <= 0:
-		e.Values = fmt.Sprintf("%s and %s", FormatDuration(retention), FormatDuration(horizon))
-		e.Risk = "the key retention must not be negative and the retry horizon must be positive"
+		return errors.New("deadline: horizon must be positive; retention must not be negative")
 	case retention < horizon:
-		e.Values = fmt.Sprintf("%s < %s", FormatDuration(retention), FormatDuration(horizon))
-		e.Risk = "a late retry is treated as a new request and runs again"
-	default:
-		return nil
+		return fmt.Errorf("deadline: key retention %s < retry horizon %s, so a late retry runs again",
+			FormatDuration(retention), FormatDuration(horizon))
 	}
-	return e
+	return nil
 }
 
 // CheckTimeouts checks that a request cannot start after its client has timed out: deadline + wait
@@ -49,41 +30,17 @@ func CheckRetention(retention, horizon time.Duration) error {
 //
 // deadline is how long after its arrival a request may still start. wait is the longest time from
 // the client's send until the arrival time is recorded. offset is how far the clock of the proxy
-// that records it may be ahead of the server's, or 0 if they share a clock. The error is a
-// [*ConstraintError].
+// that records it may be ahead of the server's, or 0 if they share a clock.
 func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
-	e := &ConstraintError{
-		Constraint: "server deadline + wait before arrival + clock offset < client timeout",
-	}
-
-	total := sum(deadline, wait, offset)
 	switch {
 	case deadline <= 0 || wait < 0 || offset < 0 || clientTimeout <= 0:
-		e.Values = fmt.Sprintf("%s, %s, %s and %s",
-			FormatDuration(deadline), FormatDuration(wait),
-			FormatDuration(offset), FormatDuration(clientTimeout))
-		e.Risk = "deadline and clientTimeout must be positive; wait and offset must not be negative"
-	case total >= clientTimeout:
-		e.Values = fmt.Sprintf("%s + %s + %s = %s ≥ %s",
-			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset),
-			FormatDuration(total), FormatDuration(clientTimeout))
-		e.Risk = "a request can start after its client has timed out and retried with a new key"
-	default:
-		return nil
+		return errors.New("deadline: deadline and clientTimeout must be positive; wait and offset must not be negative")
+	case deadline >= clientTimeout || offset >= clientTimeout-deadline-wait: // a sum could overflow
+		return fmt.Errorf("deadline: deadline %s + wait %s + clock offset %s ≥ client timeout %s, "+
+			"so a request can start after its client has given up",
+			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))
 	}
-	return e
-}
-
-// sum adds durations, saturating at Forever.
-func sum(parts ...time.Duration) time.Duration {
-	var total time.Duration
-	for _, d := range parts {
-		if d > 0 && total > Forever-d {
-			return Forever
-		}
-		total += d
-	}
-	return total
+	return nil
 }
 
 // FormatDuration formats d compactly: 5s, 24h, 30d, forever.

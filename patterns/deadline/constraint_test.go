@@ -1,7 +1,6 @@
 package deadline_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -24,32 +23,32 @@ func TestConstraints_ReportViolations(t *testing.T) {
 		{
 			"timestamp at the handler",
 			deadline.CheckTimeouts(seconds(5), seconds(11.98), 0, seconds(10)),
-			"5s + 11.98s + 0s = 16.98s ≥ 10s",
+			"11.98s",
 		},
 		{"shed after 2 s", deadline.CheckTimeouts(seconds(5), seconds(2), 0, seconds(10)), ""},
 		{"two clocks", deadline.CheckTimeouts(seconds(5), seconds(0.02), seconds(1), seconds(10)), ""},
 		{
 			"equal is too late",
 			deadline.CheckTimeouts(seconds(5), seconds(4), seconds(1), seconds(10)),
-			"5s + 4s + 1s = 10s ≥ 10s",
+			"4s",
 		},
-		{"the key record", deadline.CheckRetention(seconds(3600), seconds(7200)), "1h < 2h"},
+		{"the key record", deadline.CheckRetention(seconds(3600), seconds(7200)), "1h"},
 		{"the durable row", deadline.CheckRetention(deadline.Forever, seconds(7200)), ""},
 		{"equal is enough", deadline.CheckRetention(seconds(7200), seconds(7200)), ""},
-		{"no guard", deadline.CheckRetention(0, seconds(7200)), "0s < 2h"},
-		{"no horizon", deadline.CheckRetention(deadline.Forever, 0), "forever and 0s"},
+		{"no guard", deadline.CheckRetention(0, seconds(7200)), "0s"},
+		{"no horizon", deadline.CheckRetention(deadline.Forever, 0), "must be positive"},
 		{
 			"no overflow",
 			deadline.CheckTimeouts(deadline.Forever, seconds(1), deadline.Forever, deadline.Forever),
-			"= forever ≥ forever",
+			"forever",
 		},
+		{"no overflow of the wait", deadline.CheckTimeouts(1, deadline.Forever, deadline.Forever, 2), "forever"},
 		{"no deadline", deadline.CheckTimeouts(0, 0, 0, seconds(10)), "must be positive"},
 	} {
-		var e *deadline.ConstraintError
 		switch {
 		case c.want == "" && c.got != nil:
 			t.Errorf("%s: got %v, want nil", c.name, c.got)
-		case c.want != "" && (!errors.As(c.got, &e) || !strings.Contains(c.got.Error(), c.want)):
+		case c.want != "" && (c.got == nil || !strings.Contains(c.got.Error(), c.want)):
 			t.Errorf("%s: got %v, want %q", c.name, c.got, c.want)
 		}
 	}

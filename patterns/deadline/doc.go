@@ -1,6 +1,6 @@
 // Package deadline measures request deadlines from the time of arrival, sheds requests that were
-// queued for too long, and propagates the remaining time to outgoing calls. It works with any
-// net/http server or client.
+// queued for too long, and checks that there is still time to start a side effect. It works with
+// any net/http server.
 //
 // It prevents this failure: a request waits in a queue, the client times out and starts over with
 // a new idempotency key, and then the first request also runs. If the deadline starts at arrival
@@ -13,8 +13,7 @@
 //   - Only timestamps from trusted proxies are used, based on the peer address. Others are ignored
 //     and reported.
 //   - A [Gate] rejects a request before the handler runs, and the response states this.
-//   - A [Transport] sends nothing after the budget expires (NotDone). A call in flight at that
-//     time is Unknown, never NotDone.
+//   - [Allow] permits no side effect after the budget expires.
 //
 // Limitations:
 //   - A proxy whose clock is ahead makes requests look newer. [CheckTimeouts] therefore takes the

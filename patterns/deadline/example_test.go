@@ -69,5 +69,5 @@ func ExampleCheckTimeouts() {
 	fmt.Println(deadline.CheckTimeouts(5*time.Second, 11980*time.Millisecond, 0, 10*time.Second))
 	// Output:
 	// <nil>
-	// deadline: server deadline + wait before arrival + clock offset < client timeout does not hold: 5s + 11.98s + 0s = 16.98s ≥ 10s: a request can start after its client has timed out and retried with a new key
+	// deadline: deadline 5s + wait 11.98s + clock offset 0s ≥ client timeout 10s, so a request can start after its client has given up
 }
