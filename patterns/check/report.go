@@ -175,10 +175,15 @@ func (c Config) Report() Report {
 	}
 
 	b.c = c.withDefaults()
+	b.deadline = setting("server.deadline", b.c.Server.Deadline)
+	b.lease = setting("server.lease", b.c.Server.Lease)
+	b.margin = setting("server.margin", b.c.Server.Margin)
+
 	b.retention()
 	b.arrival()
 	b.server()
 	b.psp()
+	b.relay()
 	b.queue()
 	b.cache()
 	return b.report
@@ -188,6 +193,12 @@ func (c Config) Report() Report {
 type builder struct {
 	c      Config
 	report Report
+
+	deadline, lease, margin sum // the server's settings that most rules refer to
+}
+
+func (b *builder) pass(code, formula, numbers string) {
+	b.report.Passed = append(b.report.Passed, Result{code, formula, numbers})
 }
 
 func (b *builder) find(s Severity, code, formula, numbers, impact string) {
@@ -214,105 +225,73 @@ func (b *builder) invalid(hop string, section reflect.Value) {
 	}
 }
 
-// term is the name and value of one setting in a rule's formula.
+// term is the name and value of one setting. The value is zero if the setting is not stated.
 type term struct {
 	field string
 	value time.Duration
 }
 
-// side lists the duration settings that are added up on one side of a rule's inequality.
-type side []term
+// sum is one side of a rule's inequality: one or more settings that are added up.
+type sum []term
 
-func (s side) expression() string {
-	return s.join(func(t term) string { return t.field })
-}
+func setting(field string, value time.Duration) sum { return sum{{field, value}} }
 
-// numbers formats the settings' durations and their total, such as "5s + 20ms = 5.02s".
-func (s side) numbers() string {
-	out := s.join(func(t term) string { return deadline.FormatDuration(t.value) })
-	if len(s) > 1 {
-		out += " = " + deadline.FormatDuration(s.sum())
-	}
-	return out
-}
+func (s sum) plus(other sum) sum { return slices.Concat(s, other) }
 
-func (s side) join(show func(term) string) string {
-	parts := make([]string, 0, len(s))
+// total returns the value of the sum, capped at deadline.Forever.
+func (s sum) total() (total time.Duration) {
 	for _, t := range s {
-		parts = append(parts, show(t))
-	}
-	return strings.Join(parts, " + ")
-}
-
-// unstated reports whether any setting in the sum is zero, which means that it was not configured.
-func (s side) unstated() bool {
-	return slices.ContainsFunc(s, func(t term) bool { return t.value == 0 })
-}
-
-// sum returns the total of the settings' durations, capped at deadline.Forever.
-func (s side) sum() time.Duration {
-	var total time.Duration
-	for _, t := range s {
-		if t.value > deadline.Forever-total {
-			return deadline.Forever
-		}
-		total += t.value
+		total += min(t.value, deadline.Forever-total)
 	}
 	return total
 }
 
-// formula is a rule that compares two sums of settings: "left op right". A setting with the value
-// zero counts as not configured.
-type formula struct {
-	code     string
-	severity Severity
-	left     side
-	op       string // the comparison that must hold between left and right: "≥", ">" or "<"
-	right    side
-	impact   string
-	// fails, if set, reports whether the rule is violated and replaces the comparison of left and
-	// right. It lets a rule reuse a check from package deadline.
-	fails func() bool
-}
-
-// failing maps each comparison operator to its negation, which a report shows for a rule that
-// failed.
-var failing = map[string]string{"≥": "<", ">": "≤", "<": "≥"}
-
-func (f formula) holds() bool {
-	switch {
-	case f.fails != nil:
-		return !f.fails()
-	case f.op == "≥":
-		return f.left.sum() >= f.right.sum()
-	case f.op == ">":
-		return f.left.sum() > f.right.sum()
+// describe returns the sum by name, such as "a + b", and in numbers, such as "5s + 20ms = 5.02s".
+func (s sum) describe() (formula, numbers string) {
+	var fields, values []string
+	for _, t := range s {
+		fields, values = append(fields, t.field), append(values, deadline.FormatDuration(t.value))
 	}
-	return f.left.sum() < f.right.sum()
+
+	numbers = strings.Join(values, " + ")
+	if len(s) > 1 {
+		numbers += " = " + deadline.FormatDuration(s.total())
+	}
+	return strings.Join(fields, " + "), numbers
 }
 
-// evaluate checks the rule f and adds it to the report as passed, as failed, or as unchecked (a
-// warning) if a setting that it needs is missing.
-func (b *builder) evaluate(f formula) {
-	expression := f.left.expression() + " " + f.op + " " + f.right.expression()
-	var missing []string
-	for _, t := range slices.Concat(f.left, f.right) {
+// unstated returns the names of the settings that have no value.
+func (s sum) unstated() (fields []string) {
+	for _, t := range s {
 		if t.value == 0 {
-			missing = append(missing, t.field)
+			fields = append(fields, t.field)
 		}
 	}
+	return fields
+}
 
-	switch {
+// require checks that "left op right" holds, where op is "≥", ">" or "<". It reports the rule as
+// passed, as failed with the given severity and impact, or as unchecked if a setting is missing.
+func (b *builder) require(code string, severity Severity, left sum, op string, right sum, impact string) {
+	leftFields, leftNumbers := left.describe()
+	rightFields, rightNumbers := right.describe()
+	formula := leftFields + " " + op + " " + rightFields
+
+	holds, negation := left.total() < right.total(), "≥"
+	switch op {
+	case "≥":
+		holds, negation = !holds, "<"
+	case ">":
+		holds, negation = left.total() > right.total(), "≤"
+	}
+
+	switch missing := left.plus(right).unstated(); {
 	case len(missing) > 0:
-		b.find(Warn, CodeNotStated, expression, strings.Join(missing, " and ")+" not stated",
-			f.code+" was not checked")
-	case f.holds():
-		b.report.Passed = append(b.report.Passed, Result{
-			f.code, expression, f.left.numbers() + " " + f.op + " " + f.right.numbers(),
-		})
+		b.find(Warn, CodeNotStated, formula, strings.Join(missing, " and ")+" not stated", code+" was not checked")
+	case holds:
+		b.pass(code, formula, leftNumbers+" "+op+" "+rightNumbers)
 	default:
-		b.find(f.severity, f.code, expression,
-			f.left.numbers()+" "+failing[f.op]+" "+f.right.numbers(), f.impact)
+		b.find(severity, code, formula, leftNumbers+" "+negation+" "+rightNumbers, impact)
 	}
 }
 
