@@ -18,12 +18,9 @@
 package locator
 
 import (
-	"bytes"
-	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
 )
 
 // MaxValueBytes is the maximum size of [Put.Value]. It is small because the value is stored for as
@@ -141,124 +138,4 @@ type Result struct {
 	Status Status
 	// Record is the item's record after the request, or nil if Status is NotFound.
 	Record *Record
-}
-
-// Next computes the result of applying p to the item's current record, which is nil if the name was
-// never used. It stores nothing. p must have passed [Put.Check].
-func (p Put) Next(current *Record) Result {
-	switch {
-	case current == nil:
-		r := Record{
-			Name:        p.Name,
-			State:       Present,
-			Place:       p.Place,
-			Revision:    1,
-			Fingerprint: p.Fingerprint,
-			CreatedAt:   p.Now,
-			ChangedAt:   p.Now,
-		}
-		if len(p.Value) > 0 {
-			r.Value = bytes.Clone(p.Value)
-		}
-		return Result{Created, &r}
-
-	case current.State == Tombstone:
-		return Result{Gone, current}
-	case !current.Fingerprint.Same(p.Fingerprint):
-		return Result{Mismatch, current}
-	}
-	return Result{Exists, current}
-}
-
-// Next computes the result of applying m to the item's current record, which is nil if the name was
-// never used. It stores nothing. m must have passed [Move.Check].
-func (m Move) Next(current *Record) Result {
-	switch {
-	case current == nil:
-		return Result{Status: NotFound}
-	case current.State == Tombstone:
-		return Result{Gone, current}
-	case current.Place == m.To:
-		return Result{AlreadyMoved, current}
-	case current.Place != m.From, m.Revision != 0 && m.Revision != current.Revision:
-		return Result{Conflict, current}
-	}
-
-	r := *current
-	r.Place, r.Revision, r.ChangedAt = m.To, current.Revision+1, m.Now
-	return Result{Moved, &r}
-}
-
-// Next computes the result of applying d to the item's current record, which is nil if the name was
-// never used. It stores nothing.
-func (d Delete) Next(current *Record) Result {
-	switch {
-	case current == nil:
-		return Result{Status: NotFound}
-	case current.State == Tombstone:
-		return Result{Gone, current}
-	}
-	r := *current
-	r.State, r.Place, r.Value, r.Revision, r.ChangedAt = Tombstone, "", nil, current.Revision+1, d.Now
-	return Result{Deleted, &r}
-}
-
-// Check validates p and applies defaults. Its errors have CodeInvalid and the outcome NotDone (no
-// effect). [Records.Put] calls it first.
-func (p Put) Check() (Put, error) {
-	if err := p.Name.Validate(); err != nil {
-		return Put{}, err
-	}
-
-	switch {
-	case p.Place == "":
-		return Put{}, store.Invalid("locator: Put.Place is required")
-	case len(p.Value) > MaxValueBytes:
-		return Put{}, store.Invalid("locator: Put.Value exceeds 8 KiB")
-	}
-
-	err := errors.Join(
-		retrytype.CheckIDs("locator: Put.Place", p.Place),
-		retrytype.CheckText("locator: Put.Fingerprint", string(p.Fingerprint)),
-	)
-	if err != nil {
-		return Put{}, err
-	}
-	if p.Fingerprint == "" {
-		p.Fingerprint = retrytype.FingerprintOf(retrytype.Text("value", string(p.Value)))
-	}
-	if p.Fingerprint.Version() == 0 {
-		return Put{}, store.Invalid("locator: Put.Fingerprint is malformed; use retrytype.FingerprintOf")
-	}
-	return p, nil
-}
-
-// Check validates m. Its errors have CodeInvalid and the outcome NotDone (no effect).
-func (m Move) Check() error {
-	if err := m.Name.Validate(); err != nil {
-		return err
-	}
-
-	switch {
-	case m.From == "" || m.To == "":
-		return store.Invalid("locator: Move.From and Move.To are required")
-	case m.From == m.To:
-		return store.Invalid("locator: Move.From and Move.To must differ")
-	case m.Revision < 0:
-		return store.Invalid("locator: Move.Revision must not be negative")
-	}
-	return retrytype.CheckIDs("locator: Move.From or Move.To", m.From, m.To)
-}
-
-// Validate returns an error if a field is empty, too long, or not UTF-8 without NUL bytes.
-func (n Name) Validate() error {
-	switch {
-	case n.Kind == "":
-		return store.Invalid("locator: Name.Kind is required")
-	case n.Owner == "":
-		return store.Invalid("locator: Name.Owner is required")
-	case n.ID == "":
-		return store.Invalid("locator: Name.ID is required")
-	}
-	return retrytype.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID)
 }

@@ -92,24 +92,20 @@ func TestMove_RevisionRejectsDelayedDuplicate(t *testing.T) {
 	}
 }
 
-func TestCheck_RejectsInvalidRequests(t *testing.T) {
+func TestRecords_RejectInvalidRequests(t *testing.T) {
 	t.Parallel()
-	_, long := locator.Put{
-		Name:  m9,
-		Place: "Inbox",
-		Value: []byte(strings.Repeat("x", locator.MaxValueBytes+1)),
-	}.Check()
-
-	_, noPlace := locator.Put{Name: m9}.Check()
-	_, noName := locator.Put{Place: "Inbox"}.Check()
+	ctx, items := t.Context(), locator.In(memory.New())
+	errorOf := func(_ locator.Result, err error) error { return err }
+	long := []byte(strings.Repeat("x", locator.MaxValueBytes+1))
 	for what, err := range map[string]error{
-		"a value too long": long,
-		"no place":         noPlace,
-		"no name":          noName,
-		"From equals To":   locator.Move{Name: m9, From: "Inbox", To: "Inbox"}.Check(),
-		"no From":          locator.Move{Name: m9, To: "Inbox"}.Check(),
-		"revision -1":      locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1}.Check(),
-		"no ID":            locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}}.Validate(),
+		"a value too long":  errorOf(items.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Value: long})),
+		"a bad fingerprint": errorOf(items.Put(ctx, locator.Put{Name: m9, Place: "Inbox", Fingerprint: "x"})),
+		"no place":          errorOf(items.Put(ctx, locator.Put{Name: m9})),
+		"no name":           errorOf(items.Put(ctx, locator.Put{Place: "Inbox"})),
+		"From equals To":    errorOf(items.Move(ctx, locator.Move{Name: m9, From: "Inbox", To: "Inbox"})),
+		"no From":           errorOf(items.Move(ctx, locator.Move{Name: m9, To: "Inbox"})),
+		"revision -1":       errorOf(items.Move(ctx, locator.Move{Name: m9, From: "Inbox", To: "Archive", Revision: -1})),
+		"no ID":             errorOf(items.Delete(ctx, locator.Delete{Name: locator.Name{Kind: "mail", Owner: "u1"}})),
 	} {
 		if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%s: got %v, want NotDone with CodeInvalid", what, err)

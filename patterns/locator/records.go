@@ -1,9 +1,12 @@
 package locator
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,7 +35,7 @@ func (n Name) at() []store.Value {
 // Records stores locators, the records of where each item is. Each method is one transaction and is
 // safe to retry with the same arguments. An error with the outcome NotDone means that nothing was
 // written; after any other error, the write may have committed. An unmet precondition, such as a
-// missing item, is reported as a [Status], not as an error.
+// missing item, is reported as a [Status], not as an error. An invalid request has CodeInvalid.
 type Records struct{ db store.DB }
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
@@ -42,45 +45,100 @@ func In(db store.DB) Records { return Records{db} }
 // Put creates the item if its name was never used. The status is Created, Exists, Gone or
 // Mismatch.
 func (r Records) Put(ctx context.Context, p Put) (Result, error) {
-	p, err := p.Check()
-	if err != nil {
+	p.Fingerprint = cmp.Or(p.Fingerprint, retrytype.FingerprintOf(retrytype.Text("value", string(p.Value))))
+	if err := p.check(); err != nil {
 		return Result{}, err
 	}
-	return r.change(ctx, "locator.put", p.Name, p.Now, p.Next)
+
+	return r.change(ctx, "locator.put", p.Name, p.Now, func(item *Record) Status {
+		switch {
+		case item.Revision == 0:
+			item.State, item.Place, item.Fingerprint = Present, p.Place, p.Fingerprint
+			item.Value = append(item.Value, p.Value...)
+			return Created
+		case !item.Fingerprint.Same(p.Fingerprint):
+			return Mismatch
+		}
+		return Exists
+	})
+}
+
+func (p Put) check() error {
+	switch {
+	case p.Place == "":
+		return store.Invalid("locator: Put.Place is required")
+	case len(p.Value) > MaxValueBytes:
+		return store.Invalid("locator: Put.Value exceeds 8 KiB")
+	case p.Fingerprint.Version() == 0:
+		return store.Invalid("locator: Put.Fingerprint is malformed; use retrytype.FingerprintOf")
+	}
+	return errors.Join(
+		retrytype.CheckIDs("locator: Put.Place", p.Place),
+		retrytype.CheckText("locator: Put.Fingerprint", string(p.Fingerprint)),
+	)
 }
 
 // Move moves the item from m.From to m.To. The status is Moved, AlreadyMoved, Conflict, Gone or
 // NotFound.
 func (r Records) Move(ctx context.Context, m Move) (Result, error) {
-	if err := m.Check(); err != nil {
+	if m.From == "" || m.To == "" || m.From == m.To || m.Revision < 0 {
+		return Result{}, store.Invalid("locator: Move needs two different places, and a Revision that is not negative")
+	}
+	if err := retrytype.CheckIDs("locator: Move.From or Move.To", m.From, m.To); err != nil {
 		return Result{}, err
 	}
-	return r.change(ctx, "locator.move", m.Name, m.Now, m.Next)
+
+	return r.change(ctx, "locator.move", m.Name, m.Now, func(item *Record) Status {
+		switch {
+		case item.Revision == 0:
+			return NotFound
+		case item.Place == m.To:
+			return AlreadyMoved
+		case item.Place != m.From, m.Revision != 0 && m.Revision != item.Revision:
+			return Conflict
+		}
+		item.Place = m.To
+		return Moved
+	})
 }
 
 // Delete replaces the item with a tombstone, regardless of its place. The status is Deleted, Gone
 // or NotFound.
 func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
-	if err := d.Validate(); err != nil {
-		return Result{}, err
-	}
-	return r.change(ctx, "locator.delete", d.Name, d.Now, d.Next)
+	return r.change(ctx, "locator.delete", d.Name, d.Now, func(item *Record) Status {
+		if item.Revision == 0 {
+			return NotFound
+		}
+		item.State, item.Place, item.Value = Tombstone, "", nil
+		return Deleted
+	})
 }
 
-func (r Records) change(
-	ctx context.Context,
-	name string,
-	n Name,
-	now time.Time,
-	next func(*Record) Result,
-) (Result, error) {
-	db := store.Named(r.db, name)
-	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (Result, error) {
-		out := next(locators.Get(tx, n.at()...))
-		if out.Status == Created || out.Status == Moved || out.Status == Deleted {
-			locators.Put(tx, out.Record)
+// change applies a request to the named item's record, unless that is a tombstone. The record has
+// revision 0 if the name was never used.
+func (r Records) change(ctx context.Context, op string, n Name, now time.Time, apply func(*Record) Status) (Result, error) {
+	if n.Kind == "" || n.Owner == "" || n.ID == "" {
+		return Result{}, store.Invalid("locator: Name.Kind, Name.Owner and Name.ID are required")
+	}
+	if err := retrytype.CheckIDs("locator: Name.Kind, Name.Owner or Name.ID", n.Kind, n.Owner, n.ID); err != nil {
+		return Result{}, err
+	}
+
+	return store.UpdateResult(ctx, store.Named(r.db, op), now, func(tx *store.Tx) (Result, error) {
+		item := cmp.Or(locators.Get(tx, n.at()...), &Record{Name: n, CreatedAt: now})
+		if item.State == Tombstone {
+			return Result{Gone, item}, nil
 		}
-		return out, nil
+
+		status := apply(item)
+		switch status {
+		case NotFound:
+			item = nil
+		case Created, Moved, Deleted:
+			item.Revision, item.ChangedAt = item.Revision+1, now
+			locators.Put(tx, item)
+		}
+		return Result{status, item}, nil
 	}, locators.At(n.at()...))
 }
 
