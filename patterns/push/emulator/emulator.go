@@ -13,24 +13,14 @@ package emulator
 import (
 	"cmp"
 	"context"
-	"errors"
+	"encoding/json"
+	"maps"
 	"slices"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/retrytype"
-)
-
-// Limits on one notification, in bytes. The title and the body together stay
-// below the 4096 bytes that APNs and FCM allow for a payload.
-const (
-	MaxToBytes        = 128
-	MaxReplaceIDBytes = 256
-	MaxTitleBytes     = 256
-	MaxBodyBytes      = 2048
 )
 
 // Journal persists the emulator's state across restarts.
@@ -62,16 +52,18 @@ type Shown struct {
 	// Alerts is how many times the device alerted its user for this notification: once for the
 	// first send and once for each replacement.
 	Alerts int64 `json:"alerts"`
+
+	seq int64 // sequence number of the send whose text is displayed
 }
 
 // Totals holds the numbers of displayed notifications and of alerts, summed over all emulated
 // devices.
 type Totals struct {
 	// Shown is the number of notifications displayed on all emulated devices.
-	Shown int64
+	Shown int64 `json:"shown"`
 	// Alerts is how many times the devices alerted their users: once per accepted send, even if it
 	// replaced a displayed notification.
-	Alerts int64
+	Alerts int64 `json:"alerts"`
 }
 
 // Emulator is a fake push provider that tracks what each recipient's device displays. It is safe
@@ -82,7 +74,7 @@ type Emulator struct {
 
 	mu      sync.Mutex
 	seq     int64 // sequence number of the last send, even if it failed
-	screens map[string]map[slot]*line
+	screens map[string]map[slot]Shown
 	totals  Totals
 	faults  []Fault
 }
@@ -94,27 +86,24 @@ type slot struct {
 	seq       int64 // the send's sequence number; 0 if replaceID is set
 }
 
-type line struct {
-	Shown
-	seq int64 // sequence number of the send whose text is displayed
-}
-
 // New returns an emulator with the notifications stored in config.Journal, if set. Journal errors
 // are returned unchanged; a corrupt record is an error with the outcome Unknown.
 func New(ctx context.Context, config Config) (*Emulator, error) {
-	e := &Emulator{clock: config.Clock, journal: config.Journal, screens: map[string]map[slot]*line{}}
-	e.clock = cmp.Or(e.clock, clock.System())
+	e := &Emulator{
+		clock:   cmp.Or(config.Clock, clock.System()),
+		journal: config.Journal,
+		screens: map[string]map[slot]Shown{},
+	}
 	if e.journal == nil {
 		return e, nil
 	}
 
 	err := e.journal.Replay(ctx, func(data []byte) error {
 		r, err := parseRecord(data)
-		if err != nil {
-			return err
+		if err == nil {
+			e.apply(r)
 		}
-		e.apply(r)
-		return nil
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -126,33 +115,23 @@ func New(ctx context.Context, config Config) (*Emulator, error) {
 // NotDone (not sent) for an injected [FaultReject], invalid input or a canceled context. It has the
 // outcome Unknown for an injected [FaultLoseReply] or a failed write to the [Journal].
 func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
-	if err := Validate(n); err != nil {
+	m := messageOf(n)
+	if err := m.sendable(ctx); err != nil {
 		return err
-	}
-	if ctx.Err() != nil {
-		return retrytype.Reject(retrytype.CodeUnavailable,
-			"context done before the notification was sent", context.Cause(ctx))
 	}
 
 	fault := e.takeFault(n.To)
-	if fault.Delay > 0 {
-		if err := e.clock.Sleep(ctx, fault.Delay); err != nil {
-			return retrytype.Reject(retrytype.CodeUnavailable,
-				"context done before the provider accepted the notification", err)
+	if fault.DelayMS > 0 {
+		if err := e.clock.Sleep(ctx, time.Duration(fault.DelayMS)*time.Millisecond); err != nil {
+			return notSent("context done before the provider accepted the notification", err)
 		}
 	}
 	if fault.Kind == FaultReject {
-		return &retrytype.Error{
-			Outcome:    retrytype.NotDone,
-			Code:       retrytype.CodeUnavailable,
-			Message:    "the push provider rejected the request",
-			Hint:       "try again",
-			RetryAfter: time.Second,
-		}
+		return errRejected
 	}
 
-	if err := e.accept(ctx, n); err != nil {
-		return err
+	if err := e.accept(ctx, m); err != nil {
+		return unknown("the push emulator cannot write the notification to its journal", err)
 	}
 	if fault.Kind == FaultLoseReply {
 		return errReplyLost
@@ -160,39 +139,22 @@ func (e *Emulator) Send(ctx context.Context, n push.Notification) error {
 	return nil
 }
 
-// errReplyLost is the error injected by FaultLoseReply.
-var errReplyLost = &retrytype.Error{
-	Outcome: retrytype.Unknown,
-	Code:    retrytype.CodeUnknown,
-	Message: "the push provider's reply was lost",
-}
-
-func (e *Emulator) accept(ctx context.Context, n push.Notification) error {
-	now := e.clock.Now()
+func (e *Emulator) accept(ctx context.Context, m message) error {
+	r := record{Version: recordVersion, At: e.clock.Now(), message: m}
 	e.mu.Lock()
 	e.seq++
-	r := record{
-		Version:   recordVersion,
-		Seq:       e.seq,
-		At:        now,
-		To:        n.To,
-		ReplaceID: n.ReplaceID,
-		Title:     n.Title,
-		Body:      n.Body,
-	}
-
+	r.Seq = e.seq
 	e.mu.Unlock()
+
 	if e.journal != nil {
-		if err := e.journal.Append(ctx, r.encode()); err != nil {
-			return &retrytype.Error{
-				Outcome: retrytype.Unknown,
-				Code:    retrytype.CodeUnknown,
-				Message: "the push emulator cannot write the notification to its journal",
-				Err:     err,
-			}
+		data, err := json.Marshal(r)
+		if err == nil {
+			err = e.journal.Append(ctx, data)
+		}
+		if err != nil {
+			return err
 		}
 	}
-
 	e.apply(r)
 	return nil
 }
@@ -204,10 +166,8 @@ func (e *Emulator) apply(r record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.seq = max(e.seq, r.Seq)
-	screen := e.screens[r.To]
-	if screen == nil {
-		screen = map[slot]*line{}
-		e.screens[r.To] = screen
+	if e.screens[r.To] == nil {
+		e.screens[r.To] = map[slot]Shown{}
 	}
 
 	where := slot{replaceID: r.ReplaceID}
@@ -215,36 +175,23 @@ func (e *Emulator) apply(r record) {
 		where.seq = r.Seq
 	}
 
-	l := screen[where]
-	if l == nil {
-		l = &line{}
-		screen[where] = l
+	shown, replaces := e.screens[r.To][where]
+	if !replaces {
 		e.totals.Shown++
 	}
-
-	l.Alerts++
-	e.totals.Alerts++
-	if r.Seq > l.seq {
-		l.seq = r.Seq
-		l.ReplaceID, l.Title, l.Body, l.At = r.ReplaceID, r.Title, r.Body, r.At
+	if r.Seq > shown.seq {
+		shown.seq, shown.ReplaceID, shown.Title, shown.Body, shown.At = r.Seq, r.ReplaceID, r.Title, r.Body, r.At
 	}
+	shown.Alerts++
+	e.totals.Alerts++
+	e.screens[r.To][where] = shown
 }
 
 // Screen returns the notifications displayed for a recipient, most recently sent first.
 func (e *Emulator) Screen(to string) []Shown {
 	e.mu.Lock()
-	lines := make([]line, 0, len(e.screens[to]))
-	for _, l := range e.screens[to] { // order: sorted below
-		lines = append(lines, *l)
-	}
-
-	e.mu.Unlock()
-	slices.SortFunc(lines, func(a, b line) int { return cmp.Compare(b.seq, a.seq) })
-	out := make([]Shown, len(lines))
-	for i, l := range lines {
-		out[i] = l.Shown
-	}
-	return out
+	defer e.mu.Unlock()
+	return slices.SortedFunc(maps.Values(e.screens[to]), func(a, b Shown) int { return cmp.Compare(b.seq, a.seq) })
 }
 
 // Totals returns the numbers of displayed notifications and of alerts, summed over all emulated
@@ -253,31 +200,4 @@ func (e *Emulator) Totals() Totals {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.totals
-}
-
-// Validate reports all invalid fields of n in one error, which has [retrytype.CodeInvalid] and the
-// outcome NotDone (not sent).
-func Validate(n push.Notification) error {
-	var problems []error
-	text := func(name, value string, limit int, required bool) {
-		switch {
-		case required && value == "":
-			problems = append(problems, errors.New(name+" is empty"))
-		case len(value) > limit:
-			problems = append(problems, errors.New(name+" is too long"))
-		case !utf8.ValidString(value):
-			problems = append(problems, errors.New(name+" is not UTF-8"))
-		}
-	}
-
-	text("to", n.To, MaxToBytes, true)
-	text("replace_id", n.ReplaceID, MaxReplaceIDBytes, false)
-	text("title", n.Title, MaxTitleBytes, n.Body == "")
-	text("body", n.Body, MaxBodyBytes, false)
-	if len(problems) == 0 {
-		return nil
-	}
-
-	return retrytype.Reject(retrytype.CodeInvalid,
-		"the notification is invalid", errors.Join(problems...))
 }

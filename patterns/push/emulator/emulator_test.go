@@ -233,8 +233,8 @@ func TestFaults_AreConsumedInOrder(t *testing.T) {
 	for _, f := range []emulator.Fault{
 		{Kind: emulator.FaultReject, To: "u2"},
 		{Kind: emulator.FaultReject, Next: 2},
-		{Kind: emulator.FaultLoseReply, Delay: time.Second},
-		{Kind: emulator.FaultDelay, Delay: time.Minute},
+		{Kind: emulator.FaultLoseReply, DelayMS: 1000},
+		{Kind: emulator.FaultDelay, DelayMS: 60_000},
 	} {
 		if err := e.AddFault(f); err != nil {
 			t.Fatal(err)
@@ -304,7 +304,7 @@ func TestEmulator_RejectsInvalidInput(t *testing.T) {
 		{Kind: "x"},
 		{Kind: emulator.FaultDelay},
 		{Kind: emulator.FaultReject, Next: -1},
-		{Kind: emulator.FaultDelay, Delay: time.Hour},
+		{Kind: emulator.FaultDelay, DelayMS: 3_600_000},
 	} {
 		if err := e.AddFault(f); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("%+v: %v, want invalid", f, err)

@@ -1,7 +1,6 @@
 package emulator
 
 import (
-	"errors"
 	"slices"
 	"time"
 
@@ -17,56 +16,47 @@ const (
 	FaultLoseReply FaultKind = "lose_reply"
 	// FaultReject makes the emulator reject the notification with a retryable error.
 	FaultReject FaultKind = "reject"
-	// FaultDelay makes the emulator wait for Fault.Delay before it accepts the notification.
+	// FaultDelay makes the emulator wait for Fault.DelayMS before it accepts the notification.
 	FaultDelay FaultKind = "delay"
 )
 
-// maxDelay is the longest Fault.Delay, so that a mistyped value cannot block a send indefinitely.
-const maxDelay = 10 * time.Minute
+var (
+	errReplyLost = unknown("the push provider's reply was lost", nil)
+	errRejected  = &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeUnavailable,
+		Message:    "the push provider rejected the request",
+		RetryAfter: time.Second,
+	}
+)
+
+// maxDelayMS is the longest Fault.DelayMS, so that a mistyped value cannot block a send indefinitely.
+const maxDelayMS = 600_000
 
 // Fault is a failure injected into upcoming sends. Faults are consumed in the order added, one per
 // send, and do not survive a restart.
 type Fault struct {
-	Kind FaultKind
+	Kind FaultKind `json:"kind"`
 	// Next is the number of upcoming sends into which the fault is injected. Defaults to 1.
-	Next int
-	// Delay is how long the emulator waits before it handles an affected send, at most ten minutes.
-	// Required for FaultDelay.
-	Delay time.Duration
+	Next int `json:"next"`
+	// DelayMS is how many milliseconds the emulator waits before it handles an affected send, at most
+	// ten minutes. Required for FaultDelay.
+	DelayMS int64 `json:"delay_ms,omitempty"`
 	// To limits the fault to one recipient. Defaults to all recipients.
-	To string
-}
-
-// Validate reports all invalid fields of f.
-func (f Fault) Validate() error {
-	var problems []error
-	if f.Kind != FaultLoseReply && f.Kind != FaultReject && f.Kind != FaultDelay {
-		problems = append(problems, errors.New(`the fault's kind must be "lose_reply", "reject" or "delay"`))
-	}
-	if f.Next < 0 {
-		problems = append(problems, errors.New(`"next" (the number of affected sends) is negative`))
-	}
-	if f.Delay < 0 || f.Delay > maxDelay {
-		problems = append(problems, errors.New("the fault's delay is negative or longer than 10 minutes"))
-	}
-
-	if f.Kind == FaultDelay && f.Delay == 0 {
-		problems = append(problems, errors.New(`a fault of kind "delay" needs a nonzero delay`))
-	}
-	if len(f.To) > MaxToBytes {
-		problems = append(problems, errors.New(`"to" (the recipient) is too long`))
-	}
-	if len(problems) == 0 {
-		return nil
-	}
-	return retrytype.Reject(retrytype.CodeInvalid, "the fault to inject is invalid", errors.Join(problems...))
+	To string `json:"to,omitempty"`
 }
 
 // AddFault validates f and queues it for injection into upcoming sends.
 func (e *Emulator) AddFault(f Fault) error {
-	if err := f.Validate(); err != nil {
-		return err
+	switch {
+	case f.Kind != FaultLoseReply && f.Kind != FaultReject && f.Kind != FaultDelay:
+		return invalid(`the fault's kind must be "lose_reply", "reject" or "delay"`)
+	case f.DelayMS < 0 || f.DelayMS > maxDelayMS || f.Kind == FaultDelay && f.DelayMS == 0:
+		return invalid("the fault's delay_ms must be between 1 and 600000")
+	case f.Next < 0 || len(f.To) > maxTo:
+		return invalid(`the fault's "next" is negative, or its "to" is too long`)
 	}
+
 	f.Next = max(f.Next, 1)
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -78,7 +68,7 @@ func (e *Emulator) AddFault(f Fault) error {
 func (e *Emulator) Faults() []Fault {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Clone(e.faults)
+	return append([]Fault{}, e.faults...) // never null in JSON
 }
 
 // ClearFaults removes all faults queued by AddFault.

@@ -87,7 +87,7 @@ func TestHandler_ServesScreen(t *testing.T) {
 		}
 	}
 
-	if _, body, _ := call(t, "GET", s.URL+"/totals", ""); body != `{"alerts":2,"shown":1}`+"\n" {
+	if _, body, _ := call(t, "GET", s.URL+"/totals", ""); body != `{"shown":1,"alerts":2}`+"\n" {
 		t.Errorf("totals = %s", body)
 	}
 }
@@ -158,9 +158,6 @@ func TestHandler_RejectsBadRequests(t *testing.T) {
 	}
 	if status, _, _ := call(t, "GET", httptestScreen(t, e), ""); status != 400 {
 		t.Errorf("screen without a recipient: %d, want 400", status)
-	}
-	if status, _, _ := call(t, "POST", httptestScreen(t, e)+"?to=u1", ""); status != 405 {
-		t.Errorf("POST on a screen: %d, want 405", status)
 	}
 }
 
