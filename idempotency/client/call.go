@@ -179,14 +179,8 @@ func (c *call) classify(resp *http.Response) (disposition, time.Duration) {
 	c.inDoubt = c.inDoubt || leavesDoubt(d, resp.StatusCode)
 	c.stored = markedStored(resp.Header) || closesKey(c.problem)
 
-	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
+	wait, _ := httpx.ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
 	return d, wait
-}
-
-// ParseRetryAfter parses a Retry-After value (RFC 9110 §10.2.3), either seconds or a date. A date
-// before now yields 0. It reports false for an empty or malformed value.
-func ParseRetryAfter(value string, now time.Time) (time.Duration, bool) {
-	return httpx.ParseRetryAfter(value, now)
 }
 
 // unknownOutcome wraps err in an error that states that the request may have taken effect. It is
@@ -254,31 +248,33 @@ func leavesDoubt(d disposition, status int) bool {
 	return true
 }
 
-// record writes the outcome of the last response to the journal, retrying if a concurrent call
-// changed the entry. The write ignores cancellation of the request's context and may take up to
-// Config.AttemptTimeout, so that a final outcome is not lost.
+// record writes the outcome of the last response to the journal. Concurrent sends of one request can
+// finish in any order, so it applies the outcome to the entry as it is then. The write ignores
+// cancellation of the request's context and may take up to Config.AttemptTimeout, so that a final
+// outcome is not lost.
 func (c *call) record(d disposition) error {
+	if c.nextEntry(c.entry, d) == c.entry {
+		return nil
+	}
 	ctx, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(c.request.Context()), c.config.AttemptTimeout)
 	defer cancel()
 
-	for current := c.entry; ; {
-		next := c.nextEntry(current, d)
-		if next == current {
-			return nil
+	err := c.config.Journal.Update(ctx, c.entry.Intent, func(stored Entry) Entry {
+		superseded := stored.Key != c.entry.Key || stored.attempt != c.entry.attempt // or pruned
+		next := c.nextEntry(stored, d)
+		switch {
+		case superseded || next == stored:
+			return stored
+		case disposable(next):
+			return Entry{}
 		}
 		next.UpdatedAt = c.config.Clock.Now()
-		got, saved, err := saveEntry(ctx, c.config.Journal, next)
-		switch {
-		case err != nil:
-			return c.recordError(d, err)
-		case saved, got.Key != current.Key, got.attempt != current.attempt:
-			return nil // saved, pruned, or superseded by a new key
-		case got.revision == current.revision:
-			return c.recordError(d, errors.New("Config.Journal neither saved the entry nor returned a newer revision of it; "+
-				"check its Update method"))
-		}
-		current = got
+		return next
+	})
+	if err != nil {
+		return c.recordError(d, err)
 	}
+	return nil
 }
 
 // nextEntry returns the journal entry e updated with this call's outcome. An entry that has

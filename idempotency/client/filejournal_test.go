@@ -50,7 +50,6 @@ func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 		"no state":         {`"state":"open"`, `"state":""`},
 		"negative count":   {`"in_doubt":0`, `"in_doubt":-9`},
 		"no attempt":       {`"attempt":1`, `"attempt":0`},
-		"no revision":      {`"revision":1`, `"revision":0`},
 		"wrong intent":     {`"intent":"i"`, `"intent":"j"`},
 		"numeric key":      {`"key":"K1"`, `"key":7`},
 	} {
@@ -82,7 +81,7 @@ func TestFileJournal_RejectsInvalidEntry(t *testing.T) {
 type unchecked struct{ Journal }
 
 func (*unchecked) Update(_ context.Context, intent string, change func(Entry) Entry) error {
-	change(Entry{Intent: intent, Key: "a\nX-Evil: 1", state: entryOpen, attempt: 1, revision: 1})
+	change(Entry{Intent: intent, Key: "a\nX-Evil: 1", state: entryOpen, attempt: 1})
 	return nil
 }
 

@@ -57,7 +57,6 @@ type Entry struct {
 	state       entryState
 	fingerprint retrytype.Fingerprint // hash of the request's method, URL and body
 	attempt     int                   // number of idempotency keys generated for this request
-	revision    int                   // compare-and-set version; restarts at 1 when Key changes
 
 	// inDoubt counts the RoundTrip calls with this key that are in flight or have an unknown
 	// outcome. While it is zero in a pending entry, nothing can have taken effect, so a request
@@ -80,7 +79,6 @@ func (e *Entry) fields() map[string]any {
 		"state":       &e.state,
 		"fingerprint": &e.fingerprint,
 		"attempt":     &e.attempt,
-		"revision":    &e.revision,
 		"in_doubt":    &e.inDoubt,
 	}
 }
@@ -139,7 +137,7 @@ func (e *Entry) UnmarshalJSON([]byte) error {
 func (e Entry) valid() bool {
 	_, err := retrytype.ParseKey(string(e.Key))
 	known := e.state == entryOpen || e.state == entryDone || e.state == entryReleased
-	return err == nil && known && e.attempt >= 1 && e.revision >= 1 && e.inDoubt >= 0
+	return err == nil && known && e.attempt >= 1 && e.inDoubt >= 0
 }
 
 // Journal stores the idempotency key of each intent (one logical request) before the request is
@@ -183,42 +181,6 @@ func (m *memoryJournal) Update(_ context.Context, intent string, change func(Ent
 		m.entries[intent] = e
 	}
 	return nil
-}
-
-// openEntry returns the journal's entry for the request named e.Intent. If there is none, or that
-// request ended without effect, it stores e, which has a new idempotency key, and reports created.
-// Concurrent callers all get the same key, and only one creates the entry.
-func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created bool, err error) {
-	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
-		current, created = stored, stored.attempt == 0 || stored.state == entryReleased
-		if created {
-			current = e
-			current.attempt, current.revision = stored.attempt+1, 1
-		}
-		return current
-	})
-	return current, created && err == nil, err
-}
-
-// saveEntry stores e only if the journal's entry has not changed since e was read, and never
-// overwrites a success with another state. It returns the current entry and whether e was stored.
-// This compare-and-set is needed because concurrent sends of one request can finish in any order.
-func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bool, err error) {
-	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
-		unchanged := stored.Key == e.Key && stored.attempt == e.attempt && stored.revision == e.revision
-		current, saved = stored, unchanged && (stored.state != entryDone || e.state == entryDone)
-		if !saved {
-			return stored
-		}
-
-		current = e
-		current.revision++
-		if disposable(current) {
-			return Entry{}
-		}
-		return current
-	})
-	return current, saved && err == nil, err
 }
 
 // disposable reports whether e can be deleted from the journal immediately, which is so for a

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -10,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -38,6 +41,35 @@ func openJournal(t *testing.T, dir string) Journal {
 func entry(intent, key string, at time.Time) Entry {
 	return Entry{Intent: intent, Key: retrytype.Key(key), fingerprint: retrytype.FingerprintOf(retrytype.Text("x", intent)),
 		state: entryOpen, CreatedAt: at, UpdatedAt: at}
+}
+
+// openEntry stores e if a send would give its intent a new key. Otherwise it only reads the entry.
+func openEntry(ctx context.Context, j Journal, e Entry) (current Entry, created bool, err error) {
+	err = j.Update(ctx, e.Intent, func(stored Entry) Entry {
+		current, _ = admit(&http.Request{}, stored, e)
+		if created = current.attempt > stored.attempt; !created {
+			current = stored
+		}
+		return current
+	})
+	return current, created, err
+}
+
+// saveEntry records the response that brings a send of e to e.state, and returns the current entry
+// and whether it changed.
+func saveEntry(ctx context.Context, j Journal, e Entry) (current Entry, saved bool, err error) {
+	d := map[entryState]disposition{entryDone: dispositionDone, entryReleased: dispositionDeclined}[e.state]
+	e.state, e.inDoubt = entryOpen, 1
+	config := Config{Journal: j, Clock: clocktest.New(start)}.withDefaults()
+	c := &call{Transport: &Transport{config}, request: new(http.Request).WithContext(ctx), entry: e, stored: true}
+
+	var before Entry
+	err = errors.Join(
+		j.Update(ctx, e.Intent, func(stored Entry) Entry { before = stored; return stored }),
+		c.record(d),
+		j.Update(ctx, e.Intent, func(stored Entry) Entry { current = stored; return stored }),
+	)
+	return current, current != before, err
 }
 
 func open(t *testing.T, j Journal, e Entry) (Entry, bool) {
@@ -89,10 +121,10 @@ func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 	journals(t, func(t *testing.T, j Journal) {
 		read, _ := open(t, j, entry("i", "K1", start))
 		done, saved := save(t, j, read, entryDone)
-		if !saved || done.revision != read.revision+1 {
-			t.Fatalf("got %+v %v, want it saved as the next revision", done, saved)
+		if !saved || done.state != entryDone {
+			t.Fatalf("got %+v %v, want it saved as done", done, saved)
 		}
-		for _, late := range []Entry{read, done} { // even the current revision cannot undo entryDone
+		for _, late := range []Entry{read, done} { // nothing can undo entryDone
 			if current, saved := save(t, j, late, entryReleased); saved || current != done {
 				t.Errorf("got %+v %v, want done untouched", current, saved)
 			}
@@ -106,7 +138,7 @@ func TestJournal_StaleSaveChangesNothing(t *testing.T) {
 		if current, saved := save(t, j, done, entryDone); saved || current != (Entry{}) {
 			t.Errorf("got %+v %v, want nothing: it was pruned", current, saved)
 		}
-		e2, _ := open(t, j, entry("i", "K2", start)) // attempt 1, revision 1 again
+		e2, _ := open(t, j, entry("i", "K2", start)) // attempt 1 again
 		if current, saved := save(t, j, read, entryDone); saved || current != e2 {
 			t.Errorf("got %+v %v, want K2's entry untouched", current, saved)
 		}

@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"mime"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -139,11 +138,11 @@ func (c *call) resolveOnce() (Resolution, error) {
 		return Resolution{disposition: dispositionRetry}, err
 	}
 
-	wait, _ := ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
+	wait, _ := httpx.ParseRetryAfter(resp.Header.Get("Retry-After"), c.config.Clock.Now())
 	got := Resolution{Status: resp.StatusCode, RetryAfter: wait, Body: body[:min(len(body), maxBufferedBytes)]}
 	var code retrytype.Code
-	if len(body) <= maxBufferedBytes {
-		got.State, code = stateAndCode(resp.Header.Get("Content-Type"), body)
+	if len(body) <= maxBufferedBytes && httpx.IsJSON(httpx.MediaType(resp.Header)) { // not a captive portal's page
+		got.State, code = stateAndCode(body)
 	}
 
 	got.disposition = resolveDisposition(got.Status, got.State, code)
@@ -156,17 +155,9 @@ func (c *call) resolveOnce() (Resolution, error) {
 	return got, nil
 }
 
-// stateAndCode returns the "state" and "code" members of a JSON object. It requires a JSON
-// Content-Type, so that a captive portal's page is not mistaken for a result.
-func stateAndCode(contentType string, body []byte) (state string, code retrytype.Code) {
-	media, _, err := mime.ParseMediaType(contentType)
-	if err != nil || media != "application/json" && !strings.HasSuffix(media, "+json") {
-		return "", ""
-	}
-	members, err := idempotency.ObjectMembers(body)
-	if err != nil {
-		return "", ""
-	}
+// stateAndCode returns the "state" and "code" members of a JSON object.
+func stateAndCode(body []byte) (state string, code retrytype.Code) {
+	members, _ := idempotency.ObjectMembers(body) // none if it is malformed
 	for _, m := range members {
 		text, _ := m.Text()
 		switch m.Name {

@@ -298,56 +298,52 @@ func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 	return entry, nil
 }
 
-// open finds or creates the request's journal entry, which is durable when open returns.
+// open records in the journal that r is about to be sent, and returns its entry, which is durable
+// by then. Concurrent callers all get the same key.
 func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	want, err := t.newEntry(r, body)
 	if err != nil {
 		return Entry{}, err
 	}
 
-	for {
-		have, created, err := openEntry(r.Context(), t.config.Journal, want)
-		if err == nil {
-			_, err = retrytype.ParseKey(string(have.Key)) // it becomes a header value
-		}
-		if err != nil {
-			return Entry{}, notSent(retrytype.CodeUnavailable, "the idempotency key could not be saved in Config.Journal", err)
-		}
-		if created {
-			return have, nil
-		}
-
-		have, err = resume(r, have, want)
-		if err != nil || have.state == entryDone { // no later response can change a success
-			return have, err
-		}
-
-		have.inDoubt++ // record the send before it starts
-		have, saved, err := saveEntry(r.Context(), t.config.Journal, have)
-		if err != nil {
-			return Entry{}, notSent(retrytype.CodeUnavailable, "the retry could not be recorded in Config.Journal", err)
-		}
-		if saved {
-			return have, nil
-		}
-		// A concurrent call changed the entry. Read it again.
+	var entry Entry
+	var mismatch error
+	err = t.config.Journal.Update(r.Context(), want.Intent, func(stored Entry) Entry {
+		entry, mismatch = admit(r, stored, want)
+		return entry
+	})
+	if err == nil {
+		_, err = retrytype.ParseKey(string(entry.Key)) // it becomes a header value
 	}
+	if err != nil {
+		return Entry{}, notSent(retrytype.CodeUnavailable, "the idempotency key could not be saved in Config.Journal", err)
+	}
+	return entry, mismatch
 }
 
-// resume checks that r is a retry of the request in the existing journal entry, have, by comparing
-// it with want, the entry built from r. It returns have, updated for the retry. The method, URL or
-// body may differ only if no earlier send can have taken effect, or if r follows a redirect.
-func resume(r *http.Request, have, want Entry) (Entry, error) {
-	if given := r.Header.Values(idempotency.HeaderKey); len(given) > 0 && have.Key != want.Key {
-		return Entry{}, keyMismatch()
-	}
-	if !have.fingerprint.Same(want.fingerprint) && r.Response == nil {
-		if have.state != entryOpen || have.inDoubt > 0 {
-			return Entry{}, notSent(retrytype.CodeKeyReused,
-				"the name passed to WithIntent was already used for a request with a different method, URL or body", nil)
-		}
+// admit returns the journal entry have, updated for a send of r. want is the entry built from r; it
+// replaces have if there is none, or if that request ended without effect.
+//
+// Otherwise r must be a retry, or have is returned unchanged with an error. The method, URL or body
+// may differ only if no earlier send can have taken effect, or if r follows a redirect.
+func admit(r *http.Request, have, want Entry) (Entry, error) {
+	differs := !have.fingerprint.Same(want.fingerprint) && r.Response == nil
+	switch {
+	case have.attempt == 0 || have.state == entryReleased:
+		want.attempt = have.attempt + 1
+		return want, nil
+	case len(r.Header.Values(idempotency.HeaderKey)) > 0 && have.Key != want.Key:
+		return have, keyMismatch()
+	case differs && (have.state != entryOpen || have.inDoubt > 0):
+		return have, notSent(retrytype.CodeKeyReused,
+			"the name passed to WithIntent was already used for a request with a different method, URL or body", nil)
+	case have.state == entryDone: // no later response can change a success
+		return have, nil
+	case differs:
 		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
 	}
+
+	have.inDoubt++
 	have.UpdatedAt = want.UpdatedAt
 	return have, nil
 }

@@ -19,8 +19,8 @@ import (
 	"syscall"
 	"time"
 
-	retryclient "github.com/retryproof/retryproof/idempotency/client"
 	"github.com/retryproof/retryproof/internal/httppool"
+	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -104,7 +104,7 @@ func (p *Publisher[Tx]) post(ctx context.Context, d *delivery) error {
 	_, _ = io.CopyN(io.Discard, response.Body, maxDrained)
 
 	failure := &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the endpoint returned status " + strconv.Itoa(response.StatusCode)}
-	failure.RetryAfter, _ = retryclient.ParseRetryAfter(response.Header.Get("Retry-After"), p.queue.Clock.Now())
+	failure.RetryAfter, _ = httpx.ParseRetryAfter(response.Header.Get("Retry-After"), p.queue.Clock.Now())
 	switch status := response.StatusCode; {
 	case status/100 == 2:
 		return nil

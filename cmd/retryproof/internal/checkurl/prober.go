@@ -15,7 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	retryclient "github.com/retryproof/retryproof/idempotency/client"
+	"github.com/retryproof/retryproof/internal/httpx"
 )
 
 // Defaults of --wait, the time for which an unfinished request is retried. The default after a
@@ -175,7 +175,7 @@ func (p *prober) retryWhile(
 }
 
 func (r response) retryAfter() time.Duration {
-	d, _ := retryclient.ParseRetryAfter(r.header.Get("Retry-After"), now())
+	d, _ := httpx.ParseRetryAfter(r.header.Get("Retry-After"), now())
 	return d
 }
 
