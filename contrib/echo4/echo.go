@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof/contrib/internal/deferred"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -90,8 +91,7 @@ type requestKey struct{}
 func middleware(route http.Handler) echo.MiddlewareFunc {
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c echo.Context) error {
-			switch c.Request().Method {
-			case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+			if httpx.SafeMethod(c.Request().Method) {
 				return next(c)
 			}
 			return serve(c, route, next)

@@ -27,6 +27,7 @@ import (
 
 	"github.com/retryproof/retryproof/contrib/internal/deferred"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -62,7 +63,7 @@ func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.Hand
 
 func middleware(route http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) {
-		if safeMethod(c) {
+		if httpx.SafeMethod(c.Request.Method) {
 			return
 		}
 
@@ -89,14 +90,6 @@ func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
 		}
 	}))
 	return middleware(route)
-}
-
-func safeMethod(c *gin.Context) bool {
-	switch c.Request.Method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-		return true
-	}
-	return false
 }
 
 // Handler is like gin.WrapH, but also lets a [Caller] function read the authenticated user from the

@@ -3,10 +3,7 @@ package rpc
 import (
 	"maps"
 	"net/http"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -15,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -37,18 +35,13 @@ func (r Request) Scope(caller string) (retrytype.Scope, error) {
 
 var errUnauthenticated = retrytype.Reject(retrytype.CodeUnauthorized, "the caller could not be authenticated", nil)
 
-const maxWaitSeconds = 30
-
-var preferWait = regexp.MustCompile(`(?i)(?:^|,)\s*wait\s*=\s*"?(\d+)`)
+const maxWait = 30 * time.Second
 
 // Wait returns the option that makes a duplicate RPC wait for the original to finish, for as long
 // as the request's "prefer: wait=N" metadata (RFC 7240) asks and at most 30 seconds.
 func (r Request) Wait() retryproof.Option {
-	var seconds int
-	if match := preferWait.FindStringSubmatch(strings.Join(r.Header("Prefer"), ",")); match != nil {
-		seconds, _ = strconv.Atoi(match[1]) // an overflow yields the largest int
-	}
-	return retryproof.WithWait(time.Duration(min(seconds, maxWaitSeconds)) * time.Second)
+	wait, _ := httpx.PreferWait(r.Header("Prefer"))
+	return retryproof.WithWait(min(wait, maxWait))
 }
 
 // ResultHeader returns the response metadata that states whether a result is a replay and when it

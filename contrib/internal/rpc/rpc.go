@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -148,8 +149,7 @@ func (s *Server[Tx]) scope(ctx context.Context, r Request) (retrytype.Scope, err
 	scope, err := r.Scope(caller)
 	scope.Endpoint = r.Method
 	if caller != "" && s.config.OptionalKey && len(r.Header(idempotency.HeaderKey)) == 0 {
-		random := s.client.Config().Rand
-		scope.Key = retrytype.Key(fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()))
+		scope.Key = retrytype.Key(entropy.Token(s.client.Config().Rand))
 	} else if err != nil {
 		return scope, err
 	}
