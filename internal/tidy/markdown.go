@@ -159,11 +159,12 @@ func (r *Repo) deadLink(from *File, link string) string {
 			return "the linked file does not exist"
 		}
 	}
-	to := r.file(target)
-	if u.Fragment == "" || to == nil || path.Ext(target) != ".md" || anchors(to)[u.Fragment] {
-		return ""
+	for _, to := range r.files(at(target)) {
+		if u.Fragment != "" && markdown(to) && !anchors(to)[u.Fragment] {
+			return "the linked heading does not exist"
+		}
 	}
-	return "the linked heading does not exist"
+	return ""
 }
 
 // anchors returns the valid link fragments of a Markdown file, using GitHub's slug rules.

@@ -1,44 +1,32 @@
 package tidy
 
 import (
+	"io/fs"
 	"path"
 	"regexp"
+	"slices"
+	"strings"
 )
 
-var (
-	moduleLine  = regexp.MustCompile(`^module\s+(\S+)`)
-	requireLine = regexp.MustCompile(`^\s*require\b`)
-	useLine     = regexp.MustCompile(`^\s*(?:use\s+)?(\.\S*)\s*(?://.*)?$`)
-)
+var requireLine = regexp.MustCompile(`^\s*require\b`)
 
 // findRootRequirements reports require directives in the root go.mod, which must have no
 // dependencies.
 func findRootRequirements(r *Repo) {
-	isRoot := func(f *File) bool { return f.Path == "go.mod" }
-	r.findLines(isRoot, requireLine, "move code with third-party dependencies to a separate module")
+	r.findLines(at("go.mod"), requireLine, "move code with third-party dependencies to a separate module")
 }
 
 // findModulePaths reports modules whose path does not match their directory or that are
 // missing from go.work, where they would not be tested. The bench module stays outside, so that
 // the libraries it compares do not raise the versions of our dependencies.
 func findModulePaths(r *Repo) {
-	listed := map[string]bool{}
-	work := r.file("go.work")
-	if work != nil {
-		for _, line := range work.Lines {
-			if m := useLine.FindStringSubmatch(line); m != nil {
-				listed[path.Join(m[1])] = true
-			}
-		}
-	}
+	work, _ := fs.ReadFile(r.FS, "go.work") // without it, every module is reported
+	listed := strings.Fields(string(work))
 	for _, f := range r.files(func(f *File) bool { return path.Base(f.Path) == "go.mod" }) {
-		want := path.Join(rootModule, f.Dir)
-		for i, line := range f.Lines {
-			if m := moduleLine.FindStringSubmatch(line); m != nil && m[1] != want {
-				r.report(f, i+1, "the module's path should be %s", want)
-			}
+		if want := "module " + path.Join(rootModule, f.Dir); !slices.Contains(f.Lines, want) {
+			r.report(f, 1, "the line %q is missing", want)
 		}
-		if work != nil && !listed[path.Join(".", f.Dir)] && f.Dir != "bench" {
+		if f.Dir != "." && f.Dir != "bench" && !slices.Contains(listed, "./"+f.Dir) {
 			r.report(f, 1, "go.work does not list this module")
 		}
 	}

@@ -2,11 +2,11 @@ package tidy
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"path"
 	"slices"
@@ -23,7 +23,7 @@ const maxFileBytes = 4 << 20
 // A Problem is one violation of a lint rule.
 type Problem struct {
 	File    string // slash-separated file path, relative to the repository root
-	Line    int    // line number, starting at 1; 0 means the whole file
+	Line    int    // line number, starting at 1
 	Rule    string
 	Message string
 }
@@ -36,11 +36,10 @@ func (p Problem) String() string {
 // File is one text file of the repository.
 type File struct {
 	Path  string // slash-separated file path, relative to the repository root
-	Dir   string // directory that contains the file; "" for the repository root
+	Dir   string // directory that contains the file; "." for the repository root
 	Text  string
 	Lines []string
-	// Go is the syntax tree of a Go file. It is nil for other files, and for Go files that are
-	// generated or do not parse.
+	// Go is the syntax tree of a Go file. It is nil for other files, and for generated ones.
 	Go *ast.File
 	// Test is true for _test.go files.
 	Test bool
@@ -50,35 +49,28 @@ type File struct {
 type Repo struct {
 	FS    fs.FS
 	Fset  *token.FileSet
-	Files []*File // the repository's text files, sorted by path
+	Files []*File // the repository's text files
 
-	broken []Problem // one problem for each Go file that does not parse
-	found  []Problem // violations reported so far by the lint rule that is running
-	types  *typeChecker
+	running string // the name of the lint rule that is running
+	found   []Problem
 }
 
-// Load reads all text files below the root of fsys, of all modules. Version
-// control, dependencies, build results and testdata are left out.
+// Load reads all text files below the root of fsys, of all modules. Version control, dependencies,
+// build results and testdata are left out. A Go file that does not parse is an error.
 func Load(fsys fs.FS) (*Repo, error) {
 	r := &Repo{FS: fsys, Fset: token.NewFileSet()}
 	err := fs.WalkDir(fsys, ".", func(p string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
 		switch {
+		case err != nil:
+			return err
 		case skipped(p) && d.IsDir():
 			return fs.SkipDir
-		case skipped(p) || d.IsDir():
+		case skipped(p) || !d.Type().IsRegular():
 			return nil
 		}
 		return r.read(p, d)
 	})
-	if err != nil {
-		return nil, fmt.Errorf("read the repository: %w", err)
-	}
-	slices.SortFunc(r.Files, func(a, b *File) int { return cmp.Compare(a.Path, b.Path) })
-	r.types = newTypeChecker(r)
-	return r, nil
+	return r, err
 }
 
 // skipped reports whether the file or directory at path p is exempt from linting, as .git,
@@ -92,38 +84,31 @@ func skipped(p string) bool {
 }
 
 func (r *Repo) read(p string, d fs.DirEntry) error {
-	info, err := d.Info()
-	if err != nil {
+	if info, err := d.Info(); err != nil || info.Size() > maxFileBytes {
 		return err
-	}
-	if !info.Mode().IsRegular() || info.Size() > maxFileBytes {
-		return nil
 	}
 	text, err := fs.ReadFile(r.FS, p)
-	if err != nil {
+	if err != nil || bytes.IndexByte(text, 0) >= 0 { // not text
 		return err
 	}
-	if bytes.IndexByte(text, 0) >= 0 {
-		return nil // not text
-	}
+
 	f := &File{Path: p, Dir: path.Dir(p), Text: string(text), Test: strings.HasSuffix(p, "_test.go")}
-	if f.Dir == "." {
-		f.Dir = ""
-	}
-	f.Lines = strings.Split(strings.TrimSuffix(f.Text, "\n"), "\n")
+	f.Lines = strings.Split(f.Text, "\n")
 	r.Files = append(r.Files, f)
 	if path.Ext(p) != ".go" {
 		return nil
 	}
+
 	tree, err := parser.ParseFile(r.Fset, p, text, parser.ParseComments|parser.SkipObjectResolution)
-	if err != nil {
-		r.broken = append(r.broken, Problem{File: p, Line: 1, Message: err.Error()})
-		return nil //nolint:nilerr // the rule "parse" reports it
-	}
-	if !ast.IsGenerated(tree) {
+	if err == nil && !ast.IsGenerated(tree) {
 		f.Go = tree
 	}
-	return nil
+	return err
+}
+
+// at selects the file with the given path.
+func at(p string) func(*File) bool {
+	return func(f *File) bool { return f.Path == p }
 }
 
 // files returns the text files for which keep returns true.
@@ -131,27 +116,16 @@ func (r *Repo) files(keep func(*File) bool) []*File {
 	return slices.DeleteFunc(slices.Clone(r.Files), func(f *File) bool { return !keep(f) })
 }
 
-// goFiles returns the Go files for which keep returns true, except those that are generated or have
-// syntax errors.
+// goFiles returns the Go files for which keep returns true, except generated ones.
 func (r *Repo) goFiles(keep func(*File) bool) []*File {
 	return r.files(func(f *File) bool { return f.Go != nil && keep(f) })
 }
 
-// file returns the text file with the given path, nil if there is none.
-func (r *Repo) file(p string) *File {
-	i, found := slices.BinarySearchFunc(r.Files, p, func(f *File, p string) int { return cmp.Compare(f.Path, p) })
-	if !found {
-		return nil
-	}
-	return r.Files[i]
-}
-
 func (r *Repo) line(pos token.Pos) int { return r.Fset.PositionFor(pos, false).Line }
 
-// report records a violation of the running lint rule at the given line of f. [Check] adds the
-// rule's name later.
+// report records a violation of the running lint rule at the given line of f.
 func (r *Repo) report(f *File, line int, format string, args ...any) {
-	r.found = append(r.found, Problem{File: f.Path, Line: line, Message: fmt.Sprintf(format, args...)})
+	r.found = append(r.found, Problem{f.Path, line, r.running, fmt.Sprintf(format, args...)})
 }
 
 // reportAt is like report but takes a position in a Go file.
@@ -168,42 +142,11 @@ func (r *Repo) inspect(keep func(*File) bool, visit func(*File, ast.Node)) {
 	}
 }
 
-func importPath(spec *ast.ImportSpec) string { return strings.Trim(spec.Path.Value, "`\"") }
-
-// imports maps a file's local package names to import paths.
-func imports(f *ast.File) map[string]string {
-	out := map[string]string{}
-	for _, spec := range f.Imports {
-		p := importPath(spec)
-		if spec.Name != nil {
-			out[spec.Name.Name] = p
-			continue
-		}
-		out[defaultName(p)] = p
+// qualified returns a name such as "time.Now" if n is one, and otherwise "". It does not resolve
+// renamed imports.
+func qualified(n ast.Node) string {
+	if sel, ok := n.(*ast.SelectorExpr); ok {
+		return types.ExprString(sel)
 	}
-	return out
-}
-
-// defaultName guesses a package's name from its path: the last element that is
-// not a major version.
-func defaultName(p string) string {
-	base := path.Base(p)
-	if len(base) > 1 && base[0] == 'v' && strings.Trim(base[1:], "0123456789") == "" {
-		base = path.Base(path.Dir(p))
-	}
-	return base
-}
-
-// selected returns the import path and identifier of a package-qualified name such as time.Now, or
-// empty strings if n is anything else. names maps the file's package names to import paths.
-func selected(n ast.Node, names map[string]string) (importPath, name string) {
-	sel, ok := n.(*ast.SelectorExpr)
-	if !ok {
-		return "", ""
-	}
-	x, ok := sel.X.(*ast.Ident)
-	if !ok || names[x.Name] == "" {
-		return "", ""
-	}
-	return names[x.Name], sel.Sel.Name
+	return ""
 }

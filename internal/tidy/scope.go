@@ -14,25 +14,6 @@ var simulatedPath = regexp.MustCompile(`^((idempotency|retrytype|sim)/.*` +
 	`|patterns/\w+/(delivery/|emulator/)?` +
 	`|(queue|store)/(memory/)?)?\w+\.go$`)
 
-// servicePackage is the helper package that skips or fails a test when a server that it needs, such
-// as PostgreSQL, is not available.
-const servicePackage = "internal/testservice"
-
-// An exemption disables one lint rule for one file.
-type exemption struct {
-	rule, file, reason string
-}
-
-// exemptions lists the files that may break a rule, each with a reason. An unused exemption is
-// reported as a problem.
-var exemptions = []exemption{
-	{"sim-channel", "sim/context.go", "declares a channel to implement Context.Done but never waits on it"},
-	{"sim-channel", "idempotency/recorder.go", "only stores the channel that http.CloseNotifier requires"},
-	{"sim-channel", "idempotency/writer.go", "returns a channel for http.CloseNotifier but never waits on it"},
-	{"sim-channel", "store/group.go", "this file implements group commit, which the simulator never runs"},
-	{"go-statement", "store/group.go", "this file implements group commit, which the simulator never runs"},
-}
-
 // simulatedCode reports whether f runs on the deterministic simulator's scheduler. Package worker
 // is excluded, because the simulator replaces its goroutines.
 func simulatedCode(f *File) bool {
@@ -51,7 +32,7 @@ func production(f *File) bool { return !f.Test && !suite(f.Dir) }
 // localDir returns the directory of an import path, or false if it is not in this repository.
 func localDir(importPath string) (string, bool) {
 	if importPath == rootModule {
-		return "", true
+		return ".", true
 	}
 	return strings.CutPrefix(importPath, rootModule+"/")
 }

@@ -6,34 +6,29 @@ import (
 	"go/types"
 	"regexp"
 	"slices"
-	"strings"
 )
 
-// findGoStatements reports go statements in code that runs in the deterministic simulator, which
-// cannot schedule goroutines.
-func findGoStatements(r *Repo) {
-	r.inspect(simulatedCode, func(f *File, n ast.Node) {
-		if g, ok := n.(*ast.GoStmt); ok {
-			r.reportAt(f, g.Pos(), "the deterministic simulator cannot schedule a go statement; "+
-				"move the work to a RunOnce method, which it can call step by step")
-		}
-	})
+// concurrentFiles lists the simulated files that may use goroutines and channels.
+var concurrentFiles = []string{
+	"sim/context.go",          // declares a channel to implement Context.Done, but never waits on it
+	"idempotency/recorder.go", // only stores the channel that http.CloseNotifier requires
+	"idempotency/writer.go",   // returns that channel, but never waits on it
+	"store/group.go",          // implements group commit, which the simulator never runs
 }
 
-// findChannels reports channels in code that runs in the deterministic simulator. A select picks a
-// ready case at random, and a blocked receive never yields to the simulator.
-func findChannels(r *Repo) {
-	r.inspect(simulatedCode, func(f *File, n ast.Node) {
+// findConcurrency reports goroutines and channels in code that runs in the deterministic simulator.
+// It cannot schedule a goroutine, a select picks a ready case at random, and a blocked receive never
+// yields to it.
+func findConcurrency(r *Repo) {
+	const problem = "the simulator cannot schedule goroutines or channels; move the work to a RunOnce method"
+	keep := func(f *File) bool { return simulatedCode(f) && !slices.Contains(concurrentFiles, f.Path) }
+	r.inspect(keep, func(f *File, n ast.Node) {
 		switch n := n.(type) {
-		case *ast.SelectStmt:
-			r.reportAt(f, n.Pos(), "select statement")
-		case *ast.ChanType:
-			r.reportAt(f, n.Pos(), "channel type")
-		case *ast.SendStmt:
-			r.reportAt(f, n.Pos(), "channel send")
+		case *ast.GoStmt, *ast.SelectStmt, *ast.ChanType, *ast.SendStmt:
+			r.reportAt(f, n.Pos(), problem)
 		case *ast.UnaryExpr:
 			if n.Op == token.ARROW {
-				r.reportAt(f, n.Pos(), "channel receive")
+				r.reportAt(f, n.Pos(), problem)
 			}
 		}
 	})
@@ -45,51 +40,37 @@ var orderComment = regexp.MustCompile(`//\s*order: \S`)
 // slices.Sorted(maps.Keys(m)), or explain why order is irrelevant with "// order: <reason>" on that
 // line or the one above. Values of unknown type are treated as maps.
 func findMapOrder(r *Repo) {
-	infos := map[string]*types.Info{}
-	for _, f := range r.goFiles(simulatedCode) {
-		if infos[f.Dir] == nil {
-			infos[f.Dir] = r.types.infoOf(f.Dir)
-		}
-		names := imports(f.Go)
-		sorted := map[ast.Node]bool{} // arguments of slices.Sorted
-		for n := range ast.Preorder(f.Go) {
-			what := ""
-			switch n := n.(type) {
-			case *ast.RangeStmt:
-				what = unordered(infos[f.Dir].TypeOf(n.X))
-			case *ast.CallExpr:
-				p, name := selected(n.Fun, names)
-				if p == "slices" && strings.HasPrefix(name, "Sorted") && len(n.Args) > 0 {
-					sorted[n.Args[0]] = true
-				}
-				if p == "maps" && slices.Contains([]string{"All", "Keys", "Values"}, name) && !sorted[n] {
-					what = "maps." + name + " outside slices.Sorted"
+	checker := newTypeChecker(r)
+	sorted := map[ast.Node]bool{} // arguments of slices.Sorted
+	r.inspect(simulatedCode, func(f *File, n ast.Node) {
+		what := ""
+		switch n := n.(type) {
+		case *ast.RangeStmt:
+			what = unordered(checker.typeOf(f, n.X))
+		case *ast.CallExpr:
+			switch name := qualified(n.Fun); name {
+			case "slices.Sorted", "slices.SortedFunc", "slices.SortedStableFunc":
+				sorted[n.Args[0]] = true
+			case "maps.All", "maps.Keys", "maps.Values":
+				if !sorted[n] {
+					what = name + " outside slices.Sorted"
 				}
 			}
-			if what != "" && !f.hasOrderComment(r.line(n.Pos())) {
-				r.reportAt(f, n.Pos(), `%s: sort first, or add "// order: <reason>"`, what)
-			}
 		}
-	}
+		if what != "" && !f.hasOrderComment(r.line(n.Pos())) {
+			r.reportAt(f, n.Pos(), `%s: sort first, or add "// order: <reason>"`, what)
+		}
+	})
 }
 
 // unordered returns the reason ranging over t may be nondeterministic, or "".
 func unordered(t types.Type) string {
-	if t == nil {
+	if t == nil || t.Underlying() == types.Typ[types.Invalid] {
 		return "range over a value of unknown type, which may be a map"
 	}
-	if _, ok := t.(*types.TypeParam); ok {
-		return "range over a type parameter, which may be a map"
-	}
-	switch u := t.Underlying().(type) {
-	case *types.Map:
-		return "range over a map"
-	case *types.Chan:
-		return "range over a channel"
-	case *types.Basic:
-		if u.Kind() == types.Invalid {
-			return "range over a value of unknown type, which may be a map"
-		}
+	switch t.Underlying().(type) {
+	case *types.Map, *types.Chan, *types.Interface: // the last is the constraint of a type parameter
+		return "range over " + t.String()
 	}
 	return ""
 }

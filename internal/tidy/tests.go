@@ -15,37 +15,24 @@ var skipReason = regexp.MustCompile(`services\.sh|RETRYPROOF_TEST_|apt-get|set (
 // findSilentSkips reports t.Skip calls whose message does not explain how to enable the test.
 // Conformance suites may skip features that a driver does not support.
 func findSilentSkips(r *Repo) {
-	isTest := func(f *File) bool { return f.Test && imports(f.Go)["testing"] != "" }
+	isTest := func(f *File) bool { return f.Test && strings.Contains(f.Text, `"testing"`) }
 	r.inspect(isTest, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
-		if ok && skipCall.MatchString(types.ExprString(call.Fun)) && !skipReason.MatchString(literals(call)) {
-			r.reportAt(f, call.Pos(), "use a helper from %s to skip this test, "+
-				"or explain in the skip message how to enable it", servicePackage)
+		if ok && skipCall.MatchString(qualified(call.Fun)) && !skipReason.MatchString(types.ExprString(call)) {
+			r.reportAt(f, call.Pos(), "use a helper from internal/testservice, or explain in the message how to enable the test")
 		}
 	})
-}
-
-// literals joins the string literals inside an expression.
-func literals(n ast.Node) string {
-	var b strings.Builder
-	for n := range ast.Preorder(n) {
-		if lit, ok := n.(*ast.BasicLit); ok && lit.Kind == token.STRING {
-			b.WriteString(lit.Value)
-		}
-	}
-	return b.String()
 }
 
 // findSleeps reports time.Sleep, time.Tick and <-time.After in test code. They are allowed
 // under testing/synctest, which fakes the clock, and time.After is allowed as a select timeout.
 func findSleeps(r *Repo) {
 	for _, f := range r.goFiles(func(f *File) bool { return f.Test || suite(f.Dir) }) {
-		names := imports(f.Go)
 		bounds := map[ast.Node]bool{} // receives that are cases of a select, and thus timeouts
 		ast.Inspect(f.Go, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.CallExpr:
-				if p, _ := selected(n.Fun, names); p == "testing/synctest" {
+				if strings.HasPrefix(qualified(n.Fun), "synctest.") {
 					return false
 				}
 			case *ast.CommClause:
@@ -56,27 +43,22 @@ func findSleeps(r *Repo) {
 					bounds[receive.Rhs[0]] = true
 				}
 			}
-			if what := sleep(n, names); what != "" && !bounds[n] {
-				r.reportAt(f, n.Pos(), "%s waits in real time; use a fake clock or testing/synctest", what)
+			if sleeps(n) && !bounds[n] {
+				r.reportAt(f, n.Pos(), "this waits in real time; use a fake clock or testing/synctest")
 			}
 			return true
 		})
 	}
 }
 
-// sleep returns "time.Sleep", "time.Tick" or "<-time.After" if n is such a wait, and otherwise "".
-func sleep(n ast.Node, names map[string]string) string {
+// sleeps reports whether n is time.Sleep, time.Tick or <-time.After.
+func sleeps(n ast.Node) bool {
 	if receive, ok := n.(*ast.UnaryExpr); ok && receive.Op == token.ARROW {
-		if call, ok := receive.X.(*ast.CallExpr); ok {
-			if p, name := selected(call.Fun, names); p == "time" && name == "After" {
-				return "<-time.After"
-			}
-		}
+		call, ok := receive.X.(*ast.CallExpr)
+		return ok && qualified(call.Fun) == "time.After"
 	}
-	if p, name := selected(n, names); p == "time" && (name == "Sleep" || name == "Tick") {
-		return "time." + name
-	}
-	return ""
+	name := qualified(n)
+	return name == "time.Sleep" || name == "time.Tick"
 }
 
 var testName = regexp.MustCompile(`^Test(Main|[A-Z][A-Za-z0-9]*(_[A-Z0-9][A-Za-z0-9]*)+)$`)

@@ -26,7 +26,7 @@ func TestRepository_FollowsConventions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range Check(r) {
+	for _, p := range Check(r, Rules...) {
 		t.Error(p)
 	}
 }
@@ -54,7 +54,7 @@ func TestRules_ReportExactlyTheViolations(t *testing.T) {
 				t.Fatal(err)
 			}
 			var got []string
-			for _, p := range check(r, Rules[i:i+1], nil) {
+			for _, p := range Check(r, Rules[i]) {
 				got = append(got, fmt.Sprintf("%s:%d", p.File, p.Line))
 				if p.Message == "" || p.Rule != tree.rule {
 					t.Errorf("problem without a name or a text: %v", p)
@@ -112,37 +112,9 @@ func parseTree(rule, text string) tree {
 	return out
 }
 
-func TestExemption_CoversOneFileAndRule(t *testing.T) {
+func TestLoad_RejectsSyntaxError(t *testing.T) {
 	t.Parallel()
-	source := &fstest.MapFile{Data: []byte("package sim\n\nfunc _() { go f() }\n")}
-	files := fstest.MapFS{"sim/a.go": source, "sim/b.go": source}
-
-	tests := []struct {
-		name   string
-		exempt []exemption
-		want   []string
-	}{
-		{"none", nil, []string{"sim/a.go go-statement", "sim/b.go go-statement"}},
-		{"one file", []exemption{{"go-statement", "sim/a.go", "a good reason"}}, []string{"sim/b.go go-statement"}},
-		{"other rule", []exemption{{"sim-channel", "sim/a.go", "a good reason"}}, []string{"sim/a.go exemption", "sim/a.go go-statement", "sim/b.go go-statement"}},
-		{"no reason", []exemption{{"go-statement", "sim/a.go", ""}}, []string{"sim/a.go exemption", "sim/b.go go-statement"}},
-		{"no such file", []exemption{{"go-statement", "sim/z.go", "a good reason"}}, []string{"sim/a.go go-statement", "sim/b.go go-statement", "sim/z.go exemption"}},
-	}
-	i := slices.IndexFunc(Rules, func(r Rule) bool { return r.Name == "go-statement" })
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			r, err := Load(files)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var got []string
-			for _, p := range check(r, Rules[i:i+1], tt.exempt) {
-				got = append(got, p.File+" "+p.Rule)
-			}
-			if !slices.Equal(got, tt.want) {
-				t.Errorf("got %q, want %q", got, tt.want)
-			}
-		})
+	if _, err := Load(fstest.MapFS{"a/a.go": {Data: []byte("package a\n\nfunc {")}}); err == nil {
+		t.Error("got no error")
 	}
 }
