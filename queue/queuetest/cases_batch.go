@@ -116,8 +116,7 @@ func batchNackTakesBackRest(r *run) {
 func receiveBlocks(r *run) {
 	r.open()
 	r.needs(r.d.Advance == nil, "real time")
-	r.send(message("m1", "g"))
-	r.ack(r.next("m1"))
+	r.ack(r.deliver("m1", "g"))
 
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
 	defer cancel()

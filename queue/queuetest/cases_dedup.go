@@ -1,7 +1,6 @@
 package queuetest
 
 import (
-	"fmt"
 	"sync"
 	"time"
 
@@ -10,8 +9,7 @@ import (
 )
 
 func dedupDropsDuplicate(r *run) {
-	r.open()
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.openDeduplicating()
 	m := message("m1", "g")
 	r.send(m, m) // while it waits
 	d := r.next("m1")
@@ -24,11 +22,9 @@ func dedupDropsDuplicate(r *run) {
 }
 
 func dedupOutlivesAck(r *run) {
-	r.open()
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.openDeduplicating()
 	r.needs(!r.f.DedupEndsAtAck, "deduplication that continues after the ack")
-	for i := range 5 {
-		m := message(fmt.Sprintf("m%d", i), "g")
+	for _, m := range batchOf("m", 5, 1) {
 		r.send(m)
 		r.ack(r.next(m.ID))
 		r.send(m)
@@ -112,8 +108,7 @@ func (r *run) quietWithin(until time.Duration) {
 }
 
 func dedupIgnoresBody(r *run) {
-	r.open()
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.openDeduplicating()
 	first := message("m1", "g")
 	other := first
 	other.Body = []byte("another body")
@@ -130,8 +125,7 @@ func dedupIgnoresBody(r *run) {
 }
 
 func dedupScope(r *run) {
-	r.open()
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.openDeduplicating()
 	r.needs(r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	r.send(message("m1", "g1"), message("m1", "g2"))
 	if r.f.DedupScope == queue.DedupPerGroup {
@@ -145,14 +139,12 @@ func dedupScope(r *run) {
 }
 
 func dedupConcurrentSends(r *run) {
-	r.open()
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.openDeduplicating()
 	const senders, messages = 8, 20
 	var wg sync.WaitGroup
 	for range senders {
 		wg.Go(func() {
-			for i := range messages {
-				m := message(fmt.Sprintf("m%d", i), fmt.Sprintf("g%d", i%5))
+			for _, m := range batchOf("m", messages, 5) {
 				if err := r.trySend(m); err != nil {
 					r.Errorf("Send(%q): got error %v, want nil", m.ID, err)
 				}

@@ -17,8 +17,7 @@ func (r *run) expire() {
 
 func restartKeepsAcksBehindFailure(r *run) {
 	r.openShort()
-	r.send(message("failing", "blocked"))
-	r.next("failing")
+	r.deliver("failing", "blocked")
 
 	const n = 20
 	r.sendBatch(batchOf("m", n, n))
@@ -74,8 +73,7 @@ func crashKeepsAttempts(r *run) {
 func networkReplacesSilentConnection(r *run) {
 	r.open()
 	r.needs(r.d.Silence != nil, "Driver.Silence")
-	r.send(message("before", "g"))
-	r.ack(r.next("before"))
+	r.ack(r.deliver("before", "g"))
 
 	limit := 30*time.Second + r.tr.Patience
 	ctx, cancel := context.WithCancel(r.Context())

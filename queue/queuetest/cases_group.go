@@ -10,23 +10,13 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-func groupNames(prefix string, n int) []string {
-	out := make([]string, n)
-	for i := range out {
-		out[i] = fmt.Sprintf("%s-%d", prefix, i)
-	}
-	return out
-}
-
 func groupKeepsOrder(r *run) {
 	r.open()
 	r.needs(r.f.Order != queue.Unordered, "Order")
-	want := groupNames("m", 12)
-	for _, id := range want {
-		r.send(message(id, "g"))
-	}
-	for _, id := range want {
-		r.ack(r.next(id))
+	messages := batchOf("m", 12, 1)
+	r.send(messages...)
+	for _, m := range messages {
+		r.ack(r.next(m.ID))
 	}
 	r.quiet()
 }
@@ -104,9 +94,7 @@ func (r *run) blocked() (queue.Delivery, int) {
 func (r *run) othersProceed() {
 	r.Helper()
 	const n = 40
-	for _, g := range groupNames("other", n) {
-		r.send(message("of-"+g, g))
-	}
+	r.send(batchOf("other", n, n)...)
 	for _, d := range r.drain(n) {
 		if d.Group == "blocked" {
 			r.Fatalf("got %q of the blocked group, want other groups only", d.ID)
@@ -159,16 +147,15 @@ func (c *orderChecker) done() int {
 
 func groupConcurrentReceivers(r *run) {
 	r.open()
-	const receivers, each = 6, 15
-	groups := groupNames("g", 12)
+	const receivers, groups, each = 6, 12, 15
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second+4*r.tr.Patience) // many deliveries on a busy machine
 	defer cancel()
 	c := &orderChecker{order: r.f.Order, busy: map[string]bool{}, finished: map[string]int{}}
 	var wg sync.WaitGroup
-	for _, g := range groups {
+	for g := range groups {
 		wg.Go(func() {
 			for i := range each {
-				m := message(fmt.Sprintf("%s/%d", g, i), g)
+				m := message(fmt.Sprintf("g%d/%d", g, i), fmt.Sprint("g", g))
 				if err := r.q.Send(ctx, m); err != nil {
 					r.Errorf("Send(%q): got error %v, want nil", m.ID, err)
 				}
@@ -177,13 +164,13 @@ func groupConcurrentReceivers(r *run) {
 	}
 	for range receivers {
 		wg.Go(func() {
-			for c.done() < len(groups)*each && ctx.Err() == nil && !r.Failed() {
+			for c.done() < groups*each && ctx.Err() == nil && !r.Failed() {
 				r.workOnce(ctx, c)
 			}
 		})
 	}
 	wg.Wait()
-	if got, want := c.done(), len(groups)*each; got != want {
+	if got, want := c.done(), groups*each; got != want {
 		r.Fatalf("got %d messages acked, want %d", got, want)
 	}
 	r.quiet()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/retryproof/retryproof/queue"
@@ -44,25 +45,21 @@ func (r *run) same(d queue.Delivery, want queue.Message) {
 
 func ackRemovesMessage(r *run) {
 	r.openShort()
-	r.send(message("m1", "g"))
-	r.ack(r.next("m1"))
+	r.ack(r.deliver("m1", "g"))
 	r.quietUntil(r.elapsed() + r.tr.short*3/2)
 }
 
 func receiveEmptyIsNotError(r *run) {
 	r.open()
 	r.quiet()
-	r.send(message("m1", "g"))
-	r.ack(r.next("m1"))
+	r.ack(r.deliver("m1", "g"))
 	r.quiet()
 }
 
 func receiveRespectsLimit(r *run) {
 	r.open()
 	const n = 30
-	for _, g := range groupNames("limit", n) {
-		r.send(message("of-"+g, g))
-	}
+	r.send(batchOf("m", n, n)...)
 	got := 0
 	for range 10 {
 		ds := r.receive(3)
@@ -112,7 +109,7 @@ func sendPreservesBody(r *run) {
 		"zero":    {0},
 		"large":   large,
 	}
-	for _, id := range []string{"nil", "empty", "every", "lines", "blanks", "not-utf", "zero", "large"} {
+	for _, id := range slices.Sorted(maps.Keys(bodies)) {
 		lent := bytes.Clone(bodies[id])
 		r.send(queue.Message{ID: id, Group: "g", Type: "t", Body: lent})
 		for i := range lent {

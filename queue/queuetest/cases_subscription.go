@@ -37,8 +37,7 @@ func subscriptionEachReceivesAll(r *run) {
 	}
 
 	r.subscribe(second)
-	r.send(message("held", "g0"))
-	held := r.next("held")
+	held := r.deliver("held", "g0")
 	r.sendBatch(batchOf("m", 20, 4))
 
 	r.subscribe(first)

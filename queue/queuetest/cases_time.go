@@ -19,8 +19,7 @@ func (r *run) needs(declared bool, feature string) {
 func (r *run) canWait(d time.Duration) bool { return r.d.Advance != nil || d <= time.Minute }
 
 func visibilityRedelivers(r *run) {
-	r.openShort()
-	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
+	r.openTimingOut()
 	want := message("m1", "g")
 	r.send(want)
 	r.next("m1")
@@ -34,11 +33,9 @@ func visibilityRedelivers(r *run) {
 func (r *run) timesOut() bool { return r.f.Visibility > 0 && r.canWait(r.f.Visibility) }
 
 func extendKeepsDelivery(r *run) {
-	r.openShort()
-	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
+	r.openTimingOut()
 	r.needs(r.f.ExtendsVisibility, "ExtendsVisibility")
-	r.send(message("m1", "g"))
-	d := r.next("m1")
+	d := r.deliver("m1", "g")
 	at := r.polledAt
 	for range 3 {
 		r.quietUntil(at + r.f.Visibility*2/3)
@@ -56,8 +53,7 @@ func extendKeepsDelivery(r *run) {
 
 func attemptCountsDeliveries(r *run) {
 	r.openShort()
-	r.send(message("m1", "g"))
-	d := r.next("m1")
+	d := r.deliver("m1", "g")
 	sentAt := d.SentAt
 	check := func(want int) {
 		r.Helper()
@@ -81,8 +77,7 @@ func attemptCountsDeliveries(r *run) {
 		check(4)
 	}
 	r.ack(d)
-	r.send(message("m2", "g"))
-	if d = r.next("m2"); d.Attempt != 1 {
+	if d = r.deliver("m2", "g"); d.Attempt != 1 {
 		r.Errorf("Delivery.Attempt of a new message that follows a redelivered one: got %d, want 1", d.Attempt)
 	}
 }
@@ -90,10 +85,8 @@ func attemptCountsDeliveries(r *run) {
 // receiptStaleIsIgnored tests that Ack and Nack have no effect with the receipt of a delivery that
 // has timed out and been redelivered.
 func receiptStaleIsIgnored(r *run) {
-	r.openShort()
-	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
-	r.send(message("m1", "g"))
-	stale := r.next("m1")
+	r.openTimingOut()
+	stale := r.deliver("m1", "g")
 	r.nextAt(r.polledAt+r.f.Visibility, "m1")
 	second := r.polledAt
 	r.ackStale(stale)
@@ -109,12 +102,10 @@ func receiptStaleIsIgnored(r *run) {
 
 func receiptUsedIsIgnored(r *run) {
 	r.open()
-	r.send(message("m1", "g"))
-	first := r.next("m1")
+	first := r.deliver("m1", "g")
 	r.ack(first)
 	r.ackStale(first)
-	r.send(message("m2", "g"))
-	second := r.next("m2")
+	second := r.deliver("m2", "g")
 	r.ackStale(first)
 	r.nack(first, 0)
 	r.quiet()
@@ -145,31 +136,24 @@ func nackDelaysMessage(r *run) {
 
 func nackWithoutDelay(r *run) {
 	r.open()
-	r.send(message("m1", "g"))
-	r.nack(r.next("m1"), 0)
+	r.nack(r.deliver("m1", "g"), 0)
 	r.nack(r.next("m1"), -time.Second)
 	r.next("m1")
 }
 
 func (r *run) reopen() {
 	r.Helper()
-	if r.d.Reopen == nil {
-		r.Skip("Driver.Reopen is nil, so restarts cannot be tested")
-	}
+	r.needs(r.d.Reopen != nil, "Driver.Reopen")
 	r.q = r.d.Reopen(r.TB)
 }
 
 func restartKeepsMessages(r *run) {
 	r.openShort()
-	r.send(message("m1", "g"))
-	r.ack(r.next("m1"))
-	r.send(message("i1", "i"))
-	r.next("i1") // and it is in flight
+	r.ack(r.deliver("m1", "g"))
+	r.deliver("i1", "i") // and it is in flight
 	r.send(message("m2", "g"), message("m3", "g"), message("n1", "h"))
 	r.reopen()
-	if r.d.Advance != nil {
-		r.pass(r.f.Visibility)
-	}
+	r.expire()
 	seen := map[string]bool{}
 	var order []string
 	for _, d := range r.drain(4) {

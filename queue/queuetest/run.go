@@ -114,6 +114,18 @@ func (r *run) openShort() {
 	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
 
+// openDeduplicating is like open, but skips the test case unless the driver drops duplicates.
+func (r *run) openDeduplicating() {
+	r.open()
+	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+}
+
+// openTimingOut is like openShort, but skips the test case unless it can wait for the timeout.
+func (r *run) openTimingOut() {
+	r.openShort()
+	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
+}
+
 // poll is how long each of the suite's Receive calls blocks for a message.
 const poll = 20 * time.Millisecond
 
@@ -232,6 +244,13 @@ func (r *run) nack(d queue.Delivery, delay time.Duration) {
 func (r *run) next(id string) queue.Delivery {
 	r.Helper()
 	return r.nextAt(0, id)
+}
+
+// deliver sends a message, and returns its delivery, which must be the next one.
+func (r *run) deliver(id, group string) queue.Delivery {
+	r.Helper()
+	r.send(message(id, group))
+	return r.next(id)
 }
 
 // nextAt returns the next delivery. It asserts that the delivery has the given ID and does not
