@@ -19,6 +19,8 @@ type statements struct {
 	// many and one are two variants of the same statements. Those in many take one array per column.
 	// Those in one take scalars, which is cheaper for a single row.
 	many, one forms
+
+	readers readers
 }
 
 type forms struct {

@@ -61,7 +61,7 @@ func (d *database) query(ctx context.Context, read func(context.Context, *pgxpoo
 	return rows, err
 }
 
-func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
 			// Each table has its own SELECT, and all must use the same snapshot.
