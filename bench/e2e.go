@@ -45,12 +45,6 @@ type e2eStore struct {
 	commitCPU time.Duration // the baseline: the cost of a transaction that inserts one row
 }
 
-// compare runs for twice -duration, because a short round is mostly warm-up.
-func (e e2e) compare(t *trial) ([]float64, error) {
-	t.duration *= 2
-	return e.onPostgres(t)
-}
-
 func (e e2e) onPostgres(t *trial) ([]float64, error) {
 	postmaster, err := t.postmaster()
 	if err != nil {
@@ -154,7 +148,7 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 	latencies, err := load.run(t.ctx, cmp.Or(e.clients, e2eClients), t.duration)
 	elapsed, used, busy := time.Since(began), cpuTime(processes...)-used, cpuTime(everything...)-busy
 	if err == nil && store.servers != nil { // the totals catch up, and idle connections report their statistics
-		err = cmp.Or(t.sleep(14*time.Second), t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[1], &bytes[1]))
+		err = cmp.Or(t.sleep(14*time.Second), t.exec("VACUUM FULL"), t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[1], &bytes[1]))
 	}
 	if err != nil {
 		return nil, err

@@ -40,17 +40,13 @@ func scenarios() []scenario {
 			{name: "8 relays", run: slowReceiver(8)},
 			{name: "1 relay", run: slowReceiver(1)},
 		}},
-		{"serve", "Request to notification", e2eUnits[:2], []*contender{
-			{name: "1 merchant, 50 ms push", run: busyMerchant.compare},
-			{name: "1,000 merchants, 0 ms", run: e2e{merchants: 1000}.compare},
-		}},
 		{"e2e-postgresql", "Request to notification on PostgreSQL", e2eUnits, []*contender{
 			{name: "1 merchant, 50 ms push", run: busyMerchant.onPostgres},
 		}},
 		{"cost", "Cost of a payment", e2eUnits, []*contender{
 			{name: "350 clients, 5 ms", run: e2e{merchants: 1, clients: 350, roundTrip: 5 * time.Millisecond}.onPostgres},
 			{name: "64 clients, 5 ms", run: e2e{merchants: 1, roundTrip: 5 * time.Millisecond}.onPostgres},
-			{name: "64 clients", run: e2e{merchants: 1}.onPostgres},
+			{name: "64 clients, 50 ms push", run: busyMerchant.onPostgres},
 			{name: "64 clients, 1,000 merchants", run: e2e{merchants: 1000}.onPostgres},
 		}},
 		{"e2e-sqlite", "Request to notification on SQLite", e2eUnits[:7], []*contender{
