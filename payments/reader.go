@@ -215,7 +215,7 @@ func (r Reader) listRefunds(ctx context.Context, list store.List, to time.Time) 
 	return page, nil
 }
 
-// Balance returns an account's balance in minor units; see [MerchantAccount] and [ledger.Balance].
+// Balance returns the balance of a [MerchantAccount] in minor units.
 func (r Reader) Balance(ctx context.Context, account, currency string) (int64, error) {
 	return ledger.Balance(ctx, r.db, account, currency)
 }

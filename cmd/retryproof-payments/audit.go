@@ -27,22 +27,9 @@ type auditReport struct {
 		Failed    int64 `json:"failed"`
 		Void      int64 `json:"void"`
 	} `json:"payments"`
-	SucceededSum          int64 `json:"succeeded_sum"`
-	Credits               int64 `json:"credits"`
-	CreditSum             int64 `json:"credit_sum"`
-	Refunds               int64 `json:"refunds_succeeded"`
-	RefundsOpen           int64 `json:"refunds_open"`
-	RefundedSum           int64 `json:"refunded_sum"`
-	Debits                int64 `json:"debits"`
-	DebitSum              int64 `json:"debit_sum"`
-	WrongRefunded         int64 `json:"wrong_reservations"`
-	WrongBalances         int64 `json:"wrong_balances"`
-	OutboxWaiting         int64 `json:"outbox_waiting"`
-	OutboxDeadLetters     int64 `json:"outbox_dead_letters"`
-	InboxDeadLetters      int64 `json:"inbox_dead_letters"`
-	NotificationsPending  int64 `json:"notifications_pending"`
-	NotificationsSent     int64 `json:"notifications_sent"`
-	NotificationsRejected int64 `json:"notifications_rejected"`
+	repair.AuditReport
+	Refunds     int64 `json:"refunds_succeeded"`
+	RefundsOpen int64 `json:"refunds_open"`
 	// Outstanding counts the ledger credits and debits not yet posted for SUCCEEDED payments and
 	// refunds. The event that posts each one is either still on its way or was lost.
 	Outstanding struct {
@@ -88,23 +75,10 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 
 func report(a repair.AuditReport) auditReport {
 	r := auditReport{
-		SucceededSum:          a.SucceededSum,
-		Credits:               a.Credits,
-		CreditSum:             a.CreditSum,
-		Refunds:               a.RefundsByState[retrytype.StateSucceeded],
-		RefundsOpen:           a.RefundsByState[retrytype.StatePending] + a.RefundsByState[retrytype.StateUnknown],
-		RefundedSum:           a.RefundedSum,
-		Debits:                a.Debits,
-		DebitSum:              a.DebitSum,
-		WrongRefunded:         a.WrongRefunded,
-		WrongBalances:         a.WrongBalance,
-		OutboxWaiting:         a.OutboxWaiting,
-		OutboxDeadLetters:     a.OutboxDeadLetters,
-		InboxDeadLetters:      a.InboxDeadLetters,
-		NotificationsPending:  a.NotificationsPending,
-		NotificationsSent:     a.NotificationsSent,
-		NotificationsRejected: a.NotificationsRejected,
-		Disagreements:         []string{},
+		AuditReport:   a,
+		Refunds:       a.RefundsByState[retrytype.StateSucceeded],
+		RefundsOpen:   a.RefundsByState[retrytype.StatePending] + a.RefundsByState[retrytype.StateUnknown],
+		Disagreements: []string{},
 	}
 
 	r.Payments.Pending = a.ByState[retrytype.StatePending]
@@ -158,7 +132,7 @@ func (r auditReport) print(out cli.Output) {
 		{"debits", r.Debits},
 		{"debit total, minor currency units", r.DebitSum},
 		{"payments with a wrong refunded sum", r.WrongRefunded},
-		{"incorrect balances", r.WrongBalances},
+		{"incorrect balances", r.WrongBalance},
 		{"events waiting", r.OutboxWaiting},
 		{"outbox dead letters", r.OutboxDeadLetters},
 		{"inbox dead letters", r.InboxDeadLetters},

@@ -3,7 +3,6 @@ package ledger
 import (
 	"context"
 	"math"
-	"math/big"
 	"slices"
 	"strings"
 	"time"
@@ -108,37 +107,18 @@ func Posted(ctx context.Context, db store.DB, ref string) (bool, error) {
 	return first != nil, err
 }
 
-// Balance returns the sum of an account's postings in minor units, or 0 if it has none. For
-// accounts other than "merchant:…" it scans the whole journal, so use those only in audits and
-// tests. A sum that overflows int64 returns CodeInvalid.
+// Balance returns the balance of a merchant's account in minor units, or 0 if it has no postings.
 func Balance(ctx context.Context, db store.DB, account, currency string) (int64, error) {
-	if keepsBalance(account) {
-		balance, err := balances.Find(ctx, db, store.S(account), store.S(currency))
-		if err != nil || balance == nil {
-			return 0, err
-		}
-		return balance.Amount, nil
+	balance, err := balances.Find(ctx, db, store.S(account), store.S(currency))
+	if balance == nil {
+		return 0, err
 	}
-
-	sum := new(big.Int)
-	err := Each(ctx, db, func(p Posting) {
-		if p.Account == account && p.Currency == currency {
-			sum.Add(sum, big.NewInt(p.Amount))
-		}
-	})
-	if err == nil && !sum.IsInt64() {
-		err = store.Invalid("ledger: the account's balance overflows int64")
-	}
-	return sum.Int64(), err
+	return balance.Amount, nil
 }
 
-// Each calls f for both postings of every entry, ordered by ref.
+// Each calls f for every entry's posting to its second account, ordered by ref.
 func Each(ctx context.Context, db store.DB, f func(Posting)) error {
-	return postings.Each(ctx, db, store.List{}, func(l *line) bool {
-		f(Posting{l.from, l.Currency, -l.Amount, l.Ref})
-		f(l.Posting)
-		return true
-	})
+	return postings.Each(ctx, db, store.List{}, func(l *line) bool { f(l.Posting); return true })
 }
 
 // EachBalance calls f with the running balance of every merchant account and currency.

@@ -1,13 +1,9 @@
 package psp
 
 import (
-	"errors"
-	"fmt"
 	"strings"
 	"time"
 	"unicode/utf8"
-
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Stripe's length limits for an idempotency key (in bytes) and for the Reference field of a charge
@@ -42,32 +38,27 @@ type RefundRequest struct {
 	Backup string
 }
 
-// Validate returns an error that lists any invalid fields. The error has the code
-// [retrytype.CodeInvalid] and the outcome NotDone.
+// Validate returns an error for the first invalid field. The error has the code
+// retrytype.CodeInvalid and the outcome NotDone.
 func (r RefundRequest) Validate() error {
-	var errs []error
-	need := func(ok bool, problem string) {
-		if !ok {
-			errs = append(errs, errors.New(problem))
-		}
+	if r.ChargeID == "" || r.Amount <= 0 || len(r.Currency) != 3 {
+		return invalidf("a refund needs a charge ID, a positive amount and a three-letter currency")
 	}
-
-	need(r.Key != "" && len(r.Key) <= MaxKey && r.Key == strings.TrimSpace(r.Key),
-		fmt.Sprintf("the idempotency key must have 1 to %d bytes and no surrounding whitespace", MaxKey))
-	need(!strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }), "the idempotency key must be visible ASCII")
-	need(validReference(r.Reference), fmt.Sprintf("the refund reference must have 1 to %d characters", MaxReference))
-	need(validReference(r.Payment), fmt.Sprintf("the payment reference must have 1 to %d characters", MaxReference))
-	need(r.ChargeID != "", "charge ID is required")
-	need(r.Amount > 0, "the amount must be positive")
-	need(len(r.Currency) == 3, "the currency must have three letters")
-	if len(errs) == 0 {
-		return nil
-	}
-	return retrytype.Reject(retrytype.CodeInvalid, "the refund was not sent because the request is invalid", errors.Join(errs...))
+	return CheckRequest(r.Key, r.Reference, r.Payment)
 }
 
-func validReference(s string) bool {
-	return s != "" && utf8.ValidString(s) && utf8.RuneCountInString(s) <= MaxReference
+// CheckRequest is like [RefundRequest.Validate] for the idempotency key and the references of any request.
+func CheckRequest(key string, references ...string) error {
+	invisible := func(c rune) bool { return c < ' ' || c >= 0x7f }
+	if key == "" || len(key) > MaxKey || key != strings.TrimSpace(key) || strings.ContainsFunc(key, invisible) {
+		return invalidf("the idempotency key must have 1 to %d bytes of visible ASCII, without surrounding whitespace", MaxKey)
+	}
+	for _, s := range references {
+		if s == "" || !utf8.ValidString(s) || utf8.RuneCountInString(s) > MaxReference {
+			return invalidf("a reference must have 1 to %d characters", MaxReference)
+		}
+	}
+	return nil
 }
 
 // Refund is the PSP's record of a refund.

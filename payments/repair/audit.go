@@ -20,36 +20,42 @@ import (
 type AuditReport struct {
 	// ByState counts payments by state. An idempotency key that was voided (permanently blocked)
 	// before its payment request arrived counts as a VOID payment.
-	ByState map[retrytype.State]int64
+	ByState map[retrytype.State]int64 `json:"-"`
 	// Credits and CreditSum are the number and sum of merchant credits for payments. Debits and
 	// DebitSum are the same for refunds, as positive numbers.
-	Credits, CreditSum, Debits, DebitSum int64
+	Credits   int64 `json:"credits"`
+	CreditSum int64 `json:"credit_sum"`
+	Debits    int64 `json:"debits"`
+	DebitSum  int64 `json:"debit_sum"`
 	// SucceededSum is the sum of the SUCCEEDED payments.
-	SucceededSum int64
+	SucceededSum int64 `json:"succeeded_sum"`
 	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
-	RefundsByState map[retrytype.State]int64
-	RefundedSum    int64
+	RefundsByState map[retrytype.State]int64 `json:"-"`
+	RefundedSum    int64                     `json:"refunded_sum"`
 
 	// AdjustmentSum is the signed sum of all [payments.Adjustment] amounts (disputes, external refunds and
 	// their reversals), and AdjustedSum is the sum of their postings to merchant accounts. The two
 	// must be equal.
-	AdjustmentSum, AdjustedSum int64
+	AdjustmentSum, AdjustedSum int64 `json:"-"`
 
 	// WrongRefunded counts the payments whose Refunded or Disputed field differs from the sum of their
 	// refunds and [payments.Adjustment] rows (such as disputes), or on which this service refunded more than
 	// was paid.
-	WrongRefunded int64
+	WrongRefunded int64 `json:"wrong_reservations"`
 	// WrongBalance counts accounts whose running balance differs from the sum of their postings.
-	WrongBalance int64
+	WrongBalance int64 `json:"wrong_balances"`
 
 	// OutboxWaiting counts unsent events, and OutboxDeadLetters those that could not be sent.
-	OutboxWaiting, OutboxDeadLetters int64
+	OutboxWaiting     int64 `json:"outbox_waiting"`
+	OutboxDeadLetters int64 `json:"outbox_dead_letters"`
 	// InboxDeadLetters counts the queue messages that could not be processed, plus the charges and
 	// refunds that the processor reported and the database does not have.
-	InboxDeadLetters int64
+	InboxDeadLetters int64 `json:"inbox_dead_letters"`
 	// NotificationsPending, NotificationsSent and NotificationsRejected count the push notifications
 	// to buyers in each state.
-	NotificationsPending, NotificationsSent, NotificationsRejected int64
+	NotificationsPending  int64 `json:"notifications_pending"`
+	NotificationsSent     int64 `json:"notifications_sent"`
+	NotificationsRejected int64 `json:"notifications_rejected"`
 }
 
 type auditor struct {

@@ -1,13 +1,13 @@
 package emulator
 
 import (
-	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
-// clause is one condition of a search query. It matches objects whose named field, or metadata key
-// if metadata is set, equals value.
+// clause is one condition of a search query. It matches objects whose status, or whose metadata key
+// field if metadata is set, equals value.
 type clause struct {
 	field    string
 	metadata bool
@@ -17,77 +17,29 @@ type clause struct {
 // maxClauses is Stripe's limit on the conditions in one search query (docs.stripe.com/search).
 const maxClauses = 10
 
-// parseQuery parses the supported subset of Stripe's search query language:
-// metadata['name']:'value' and status:'value', joined by AND. Quotes may be single
-// or double; a backslash escapes a quote or a backslash.
-func parseQuery(q string) ([]clause, error) {
-	var out []clause
-	rest := strings.TrimSpace(q)
-	for {
-		c, tail, err := parseClause(rest)
-		if err != nil {
-			return nil, err
-		}
-		if out = append(out, c); len(out) > maxClauses {
-			return nil, fmt.Errorf("a query can have at most %d clauses", maxClauses)
-		}
-		rest = strings.TrimLeft(tail, " ")
-		if rest == "" {
-			return out, nil
-		}
-		next, ok := strings.CutPrefix(rest, "AND ")
-		if !ok || rest == tail {
-			return nil, fmt.Errorf("expected AND and another clause at %q", rest)
-		}
-		rest = strings.TrimLeft(next, " ")
-	}
-}
+// quoted matches a string in single or double quotes, in which a backslash escapes a quote or a backslash.
+const quoted = `('(?:[^'\\]|\\['"\\])*'|"(?:[^"\\]|\\['"\\])*")`
 
-func parseClause(s string) (clause, string, error) {
-	var c clause
-	if tail, ok := strings.CutPrefix(s, "metadata["); ok {
-		name, after, err := parseQuoted(tail)
-		if err != nil {
-			return c, "", err
-		}
-		after, ok = strings.CutPrefix(after, "]")
-		if !ok || name == "" {
-			return c, "", errors.New("expected metadata['name']")
-		}
-		c.field, c.metadata, s = name, true, after
-	} else if tail, ok := strings.CutPrefix(s, "status"); ok {
-		c.field, s = "status", tail
-	} else {
-		return c, "", fmt.Errorf("expected metadata['name'] or status at %q: other fields are not supported", s)
-	}
+var (
+	nextClause = regexp.MustCompile(`^(?:metadata\[` + quoted + `\]|status):` + quoted + `( +AND +|$)`)
+	unescaper  = strings.NewReplacer(`\\`, `\`, `\'`, `'`, `\"`, `"`)
+)
 
-	s, ok := strings.CutPrefix(s, ":")
-	if !ok {
-		return c, "", errors.New("expected ':' after the search field: only equality is supported")
-	}
+func unquote(s string) string { return unescaper.Replace(s[1 : len(s)-1]) }
 
-	value, tail, err := parseQuoted(s)
-	c.value = value
-	return c, tail, err
-}
-
-// parseQuoted parses the quoted string at the start of s and returns it with the remaining input.
-func parseQuoted(s string) (text, tail string, err error) {
-	if s == "" || (s[0] != '\'' && s[0] != '"') {
-		return "", "", errors.New("expected a metadata name or search value in quotes")
-	}
-	var b strings.Builder
-	for i := 1; i < len(s); i++ {
-		switch s[i] {
-		case s[0]:
-			return b.String(), s[i+1:], nil
-		case '\\':
-			i++
-			if i == len(s) || !strings.ContainsRune(`'"\`, rune(s[i])) {
-				return "", "", errors.New("a backslash may escape a quote or a backslash only")
-			}
+// parseQuery parses the supported subset of Stripe's search query language.
+func parseQuery(q string) (out []clause, _ error) {
+	for rest, more := strings.TrimSpace(q), true; more; {
+		m := nextClause.FindStringSubmatch(rest)
+		if m == nil || len(out) == maxClauses {
+			return nil, fmt.Errorf("expected up to %d of metadata['name']:'value' and status:'value', joined by AND", maxClauses)
 		}
-		b.WriteByte(s[i])
+
+		c := clause{metadata: m[1] != "", value: unquote(m[2])}
+		if c.metadata {
+			c.field = unquote(m[1])
+		}
+		out, rest, more = append(out, c), rest[len(m[0]):], m[3] != ""
 	}
-	return "", "", errors.New("unterminated string")
+	return out, nil
 }

@@ -241,7 +241,7 @@ func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // A decline is a Charge with State Declined, and a rejection that Stripe replays is one with State
 // Failed; both have a nil error. See the package documentation for errors.
 func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-	if err := check(ctx, r); err != nil {
+	if err := cmp.Or(checkDeadline(ctx), check(r)); err != nil {
 		return psp.Charge{}, err
 	}
 	p := &stripesdk.PaymentIntentCreateParams{
@@ -276,34 +276,20 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 // currencies lists the currencies that Stripe supports.
 var currencies = psp.StripeCurrencies()
 
-// check returns a NotDone error if ctx is done or the request is invalid.
-func check(ctx context.Context, r psp.ChargeRequest) error {
+// checkDeadline returns a NotDone error if ctx is done.
+func checkDeadline(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != nil {
-		return &retrytype.Error{
-			Outcome: retrytype.NotDone,
-			Code:    retrytype.CodeTooLate,
-			Message: "the deadline passed before the request was sent",
-			Err:     cause,
-		}
+		return retrytype.Reject(retrytype.CodeTooLate, "the deadline passed before the request was sent", cause)
 	}
-	var problem string
-	switch {
-	case r.Key == "" || len(r.Key) > psp.MaxKey || r.Key != strings.TrimSpace(r.Key):
-		problem = "the idempotency key must have 1 to 255 bytes and no surrounding whitespace"
-	case strings.ContainsFunc(r.Key, func(c rune) bool { return c < ' ' || c >= 0x7f }):
-		problem = "the idempotency key must be visible ASCII"
-	case r.Reference == "" || len([]rune(r.Reference)) > psp.MaxReference:
-		problem = "the payment reference must have 1 to 500 characters"
-	case r.Method == "":
-		problem = "payment method is required"
-	default:
-		return currencies.CheckCharge(r.Amount, r.Currency)
+	return nil
+}
+
+// check returns a NotDone error if the request is invalid.
+func check(r psp.ChargeRequest) error {
+	if r.Method == "" {
+		return invalid("payment method is required")
 	}
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodeInvalid,
-		Message: "the charge was not sent: " + problem,
-	}
+	return cmp.Or(psp.CheckRequest(r.Key, r.Reference), currencies.CheckCharge(r.Amount, r.Currency))
 }
 
 // Find returns every PaymentIntent that carries the reference, newest first.

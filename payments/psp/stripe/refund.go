@@ -36,15 +36,7 @@ var permanentRefundCodes = []stripesdk.ErrorCode{
 // A successful refund can fail later if the bank returns the funds. Webhooks and
 // [Client.RetrieveRefund] report that, but a retry with the same key does not.
 func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
-	if cause := context.Cause(ctx); cause != nil {
-		return psp.Refund{}, &retrytype.Error{
-			Outcome: retrytype.NotDone,
-			Code:    retrytype.CodeTooLate,
-			Message: "the deadline passed before the request was sent",
-			Err:     cause,
-		}
-	}
-	if err := r.Validate(); err != nil {
+	if err := cmp.Or(checkDeadline(ctx), r.Validate()); err != nil {
 		return psp.Refund{}, err
 	}
 

@@ -51,7 +51,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		Data     json.RawMessage `json:"data"`
 	}
 	if err := json.Unmarshal(payload, &e); err != nil || e.ID == "" || e.Type == "" {
-		return psp.WebhookEvent{}, invalidEvent("webhook payload is not a valid event")
+		return psp.WebhookEvent{}, invalid("webhook payload is not a valid event")
 	}
 
 	out := psp.WebhookEvent{ID: e.ID, Type: e.Type, At: createdAt(e.Created)}
@@ -64,7 +64,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypePaymentIntentProcessing, stripesdk.EventTypePaymentIntentCanceled:
 		var i stripesdk.PaymentIntent
 		if err := readObject(e.Data, &i); err != nil || i.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the payment_intent webhook does not contain a valid PaymentIntent")
+			return psp.WebhookEvent{}, invalid("the payment_intent webhook does not contain a valid PaymentIntent")
 		}
 		if i.Metadata[referenceKey] != "" {
 			out.Charge = chargeOf(&i, false)
@@ -73,7 +73,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypeChargeRefundUpdated:
 		var r stripesdk.Refund
 		if err := readObject(e.Data, &r); err != nil || r.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the refund webhook does not contain a valid refund object")
+			return psp.WebhookEvent{}, invalid("the refund webhook does not contain a valid refund object")
 		}
 		out.Refund = refundOf(&r, false)
 	case stripesdk.EventTypeChargeDisputeCreated, stripesdk.EventTypeChargeDisputeUpdated,
@@ -81,7 +81,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypeChargeDisputeFundsReinstated:
 		var d stripesdk.Dispute
 		if err := readObject(e.Data, &d); err != nil || d.ID == "" {
-			return psp.WebhookEvent{}, invalidEvent("the dispute webhook does not contain a valid dispute object")
+			return psp.WebhookEvent{}, invalid("the dispute webhook does not contain a valid dispute object")
 		}
 		out.Dispute = disputeOf(&d)
 	}
@@ -97,9 +97,7 @@ func readObject(raw json.RawMessage, into any) error {
 	return json.Unmarshal(data.Raw, into)
 }
 
-func invalidEvent(message string) error {
-	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeInvalid, Message: message}
-}
+func invalid(message string) error { return retrytype.Reject(retrytype.CodeInvalid, message, nil) }
 
 // createdAt parses an event timestamp: Unix seconds, or RFC 3339 in newer event types.
 // It returns the zero time for anything else.
