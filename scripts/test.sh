@@ -15,7 +15,7 @@
 #   lint      golangci-lint, actionlint and go.mod checks
 #
 # The group vitess is not part of --all. It tests the MySQL driver on a sharded Vitess cluster, and needs
-# micromamba. It takes about 6 minutes, after building Vitess once in about 8 CPU minutes.
+# micromamba. It takes several minutes, after building Vitess once in about 8 CPU minutes.
 #
 # services, browser, interop, mutation and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;

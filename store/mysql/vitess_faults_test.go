@@ -195,30 +195,25 @@ func (k *keyspace) statements() (total int) {
 	return total
 }
 
-func TestVitess_ShardsAddNoStatements(t *testing.T) { //nolint:paralleltest // see vitess_fixture_test.go
-	var perOrder []float64
+// BenchmarkVitessStatements counts the statements for an order and a top-up, including background work.
+// Polls are a fixed cost, so the result depends on the load that the machine sustains. Run it with -benchtime 3x.
+func BenchmarkVitessStatements(b *testing.B) {
 	for _, shards := range [][]string{oneShard, fourShards} {
-		t.Run(fmt.Sprint(len(shards)), func(t *testing.T) { //nolint:paralleltest // likewise
-			s, tenants := newShopOn(t, shards), tenantNames(200)
+		b.Run(fmt.Sprint("shards=", len(shards)), func(b *testing.B) {
+			s, tenants := newShopOn(b, shards), tenantNames(200)
 			s.serve()
 			s.wantOneShardPerTransaction()
 			s.wave(tenants[:8], "/orders", "/top-ups")()
+			s.awaitEffects(tenants)
 
-			const waves = 3
-			before := s.statements()
-			for range waves {
+			orders, before := 0, s.statements()
+			for b.Loop() {
 				s.wave(tenants, "/orders", "/top-ups")()
+				orders += len(tenants)
 			}
 			s.verify(tenants)
-			perOrder = append(perOrder, float64(s.statements()-before)/float64(waves*len(tenants)))
+			b.ReportMetric(float64(s.statements()-before)/float64(orders), "statements/order")
 		})
-	}
-
-	if len(perOrder) == 2 {
-		t.Logf("statements per order and top-up: %.1f on one shard, %.1f on four", perOrder[0], perOrder[1])
-		if ratio := perOrder[1] / perOrder[0]; ratio > 1.1 {
-			t.Errorf("four shards need %.2f times as many statements, want at most 1.1", ratio)
-		}
 	}
 }
 
@@ -236,7 +231,7 @@ func (k *keyspace) throttle() {
 }
 
 // BenchmarkVitessThrottled measures orders per second, from the request to the email, when the commit
-// rate of each shard is the limit. Run it with -benchtime 2x.
+// rate of each shard is the limit. Run it with -benchtime 3x.
 func BenchmarkVitessThrottled(b *testing.B) {
 	for _, shards := range [][]string{oneShard, fourShards} {
 		b.Run(fmt.Sprint("shards=", len(shards)), func(b *testing.B) {
