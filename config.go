@@ -25,7 +25,7 @@ type Config struct {
 	// subscriptions, a renamed service is a new one. Operations detect it; see OtherServices.
 	//
 	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
-	// Keys are then shared, and each Region runs its own background work. See docs/guides/scaling-out.md.
+	// Keys are then shared, and each Region runs its own background work. See docs/library/scaling-out.md.
 	Service string
 
 	// OtherServices names the services in the same database that have an operation with the same name

@@ -10,7 +10,7 @@
 #   docker compose -f deploy/compose-regions.yml exec r2-postgres pg_ctl promote
 #
 # Both serve every merchant. They could forward to a home Region only if their URLs used https.
-# See docs/guides/regions.md, and failover.md for automatic failover. No real card is charged.
+# See docs/payments/regions.md, and failover.md for automatic failover. No real card is charged.
 services:
   processor:
     image: retryproof

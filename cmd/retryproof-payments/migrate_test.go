@@ -39,7 +39,7 @@ func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 		t.Errorf("sql afterwards: got %d, %q, %q, want nothing", code, out, stderr)
 	}
 
-	guide, err := os.ReadFile("../../docs/guides/production.md")
+	guide, err := os.ReadFile("../../docs/payments/production.md")
 	if err != nil {
 		t.Fatal(err)
 	}

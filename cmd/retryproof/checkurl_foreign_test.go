@@ -19,7 +19,7 @@ func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 	t.Parallel()
 	testservice.Interop(t)
 
-	guide, err := os.ReadFile("../../docs/guides/check-url.md")
+	guide, err := os.ReadFile("../../docs/tools/check-url.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 // Package routers mounts a transactional route in chi, gin and echo. Each function takes the
-// application's existing authentication middleware and handler. The guide is docs/guides/routers.md.
+// application's existing authentication middleware and handler. The guide is docs/library/routers.md.
 package routers
 
 import (

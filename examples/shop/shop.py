@@ -1,4 +1,4 @@
-"""A shop's backend that takes payments with `retryproof-payments serve`. See docs/guides/shop.md.
+"""A shop's backend that takes payments with `retryproof-payments serve`. See docs/payments/shop.md.
 
     POST /checkout  {"order": "1", "item": "tea", "buyer": "ann", "payment_method": "pm_card_visa"}
     POST /refund    {"order": "1", "amount": 500, "request": "r1"}

@@ -9,5 +9,5 @@
 // [Homes] maps callers to Regions and [Router] routes requests accordingly. [Fence] moves a caller
 // so that two Regions never accept its requests at the same time. If the Regions share one database,
 // [Directory] stores their list there and moves callers atomically. If each writes to its own
-// replica, see docs/guides/scaling-out.md.
+// replica, see docs/library/scaling-out.md.
 package region

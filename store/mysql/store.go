@@ -12,7 +12,7 @@
 //
 // A transaction changes session variables and restores them before the connection returns to the
 // pool. A proxy in front of the server must preserve session state. Vitess is detected, and differs
-// as docs/guides/scaling-out.md describes.
+// as docs/library/scaling-out.md describes.
 package mysql
 
 import (

@@ -103,7 +103,7 @@ func (s *Store) CheckRegion(region string) error {
 	}
 	return store.Invalid(fmt.Sprintf("postgres: another server replicates to this database, so Config.Service must end "+
 		"in @ and the name of a publication here (found %q), and every table must be replicated; "+
-		"see docs/guides/scaling-out.md", s.db.regions))
+		"see docs/library/scaling-out.md", s.db.regions))
 }
 
 // Unwrap returns the [Store] that s is built on, for retryproof.New.

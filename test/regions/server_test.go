@@ -179,7 +179,7 @@ const (
 )
 
 func guide(t *testing.T, block int) string {
-	text, err := os.ReadFile("../../docs/guides/scaling-out.md")
+	text, err := os.ReadFile("../../docs/library/scaling-out.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(text), "\n## Regions\n")
 	return regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(section, -1)[block][1]

@@ -87,7 +87,7 @@ func TestRecipe_FlagErrorNamesTheFlag(t *testing.T) {
 
 func TestRecipe_ReferenceIsCompleteAndValid(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/reference/recipes.md")
+	page, err := os.ReadFile("../../../../docs/tools/recipes.md")
 	if err != nil {
 		t.Fatal(err)
 	}

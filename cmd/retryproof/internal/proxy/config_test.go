@@ -79,8 +79,8 @@ func TestParseConfig_AgreesWithDocumentation(t *testing.T) {
 		return string(text)
 	}
 
-	reference := read("../../../../docs/reference/proxy.md")
-	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read("../../../../docs/guides/proxy.md")+reference, -1)
+	reference := read("../../../../docs/tools/proxy-config.md")
+	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read("../../../../docs/tools/proxy.md")+reference, -1)
 	if len(examples) == 0 {
 		t.Error("found no examples")
 	}
