@@ -126,6 +126,10 @@ func mainConstraints(p Params) []constraint {
 			2*p.PSPLatency < 5*time.Second,
 			"2·psp_latency < 5: the PSP must respond well within one recovery attempt",
 		},
+		{
+			predict(p, byID).settledAt <= p.RelayLastAt,
+			"the time the payment succeeds ≤ relay_last_at: the outbox relay must have an event to send",
+		},
 		{p.RetryAt < 24*time.Hour, "retry_at < 24 h"},
 		notAtSettlement(p, p.ClientTimeout, "client_timeout"),
 		notAtSettlement(p, p.RetryAt, "retry_at"),

@@ -116,24 +116,21 @@ func expectPushes(p Params, r *Result, replaced bool) {
 // so the redelivered message sends it; otherwise it is never sent.
 func expectNotified(p Params, r *Result, rule bool) {
 	q := predict(p, byID)
-	var alerts instants
-	switch crashed := len(q.deliveries) > 0 && q.deliveries[0] == p.WorkAt; {
-	case !crashed:
-		alerts = q.deliveries[:1]
-	case rule:
-		alerts = q.deliveries[1:2]
+	alerts := q.alerts
+	if q.workerCrashes {
+		alerts = choose(rule, alerts[1:], nil)
 	}
 
 	count := func(at time.Duration) Notifications {
 		n := alerts.countUntil(at)
 		return Notifications{n, n}
 	}
-	if second := p.WorkAt + p.Visibility; second < p.RelayLastAt {
+	second := p.WorkAt + p.Visibility
+	if second < p.RelayLastAt {
 		r.given("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
 	}
 
-	r.given("at the end: shown and alerts", r.Notifications,
-		count(max(p.RelayLastAt, p.WorkAt+p.Visibility)))
+	r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, second)))
 	r.expectBalance(given, p, 1)
 	r.expectCredits(chosen, p, 1)
 	r.given("pushes", r.times("push"), alerts)

@@ -33,10 +33,6 @@ func startStep(at time.Duration, tag string) step {
 	})
 }
 
-func duplicateStep(at time.Duration) step {
-	return jobStep(at, func(t *totals) { t.copies = append(t.copies, t.st.changes[1]) })
-}
-
 // readAt returns when the stream job reads the successful payment (pay_7) from the ledger's change
 // stream.
 func readAt(p Params) time.Duration { return predict(p, byID).settledAt + p.StreamDelay }
@@ -109,7 +105,8 @@ func restoreConstraints(p Params) []constraint {
 // stream job, just after the job has restarted from a checkpoint.
 func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
-		startStep(p.LateCopyAt-pollDelay, "restored"), duplicateStep(p.LateCopyAt),
+		startStep(p.LateCopyAt-pollDelay, "restored"),
+		jobStep(p.LateCopyAt, func(t *totals) { t.copies = []change{t.st.changes[1]} }),
 		pollStep(p.LateCopyAt+pollDelay, "after the duplicate"),
 		jobStep(p.LateCopyAt+2*pollDelay, func(t *totals) {
 			waiting, err := t.job.Recounts(background, 10)

@@ -42,16 +42,22 @@ func timeoutInequality(p Params, wait time.Duration) string {
 	fails := func(timeout time.Duration) bool {
 		return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil
 	}
-	sum := sort.Search(8*maxSeconds*1e6, func(micros int) bool {
-		return !fails(time.Duration(micros+1) * time.Microsecond)
-	})
-	return inequality(Seconds(time.Duration(sum)*time.Microsecond), "<",
-		Seconds(p.ClientTimeout), !fails(p.ClientTimeout))
+	return inequality(longest(fails), "<", p.ClientTimeout, !fails(p.ClientTimeout))
 }
 
-func inequality(left any, relation string, right Seconds, holds bool) string {
-	return fmt.Sprintf("%v %s %s %s", left, relation, right,
-		choose(holds, "holds", "fails"))
+// longest returns the longest duration, in whole microseconds, for which cond is true. cond must be
+// true for every shorter one.
+func longest(cond func(time.Duration) bool) time.Duration {
+	micros := sort.Search(8*maxSeconds*1e6, func(n int) bool {
+		return !cond(time.Duration(n+1) * time.Microsecond)
+	})
+	return time.Duration(micros) * time.Microsecond
+}
+
+// inequality formats a comparison of two durations, as in "5.02 < 10.00 holds".
+func inequality(left time.Duration, relation string, right time.Duration, holds bool) string {
+	return fmt.Sprintf("%s %s %s %s", choose(left == deadline.Forever, "forever", Seconds(left).String()),
+		relation, Seconds(right), choose(holds, "holds", "fails"))
 }
 
 // runVariant runs scenario s, one of several designs being compared, in a separate simulation and
@@ -110,14 +116,9 @@ func guardsOf(p Params) []guard {
 // deadline.CheckRetention too, it prints the longest horizon which that function accepts in place
 // of memory.
 func retentionInequality(memory, horizon time.Duration) string {
-	left := "forever"
-	if memory != deadline.Forever {
-		past := sort.Search(2*maxSeconds*1e6, func(micros int) bool {
-			return deadline.CheckRetention(memory, time.Duration(micros+1)*time.Microsecond) != nil
-		})
-		left = Seconds(time.Duration(past) * time.Microsecond).String()
-	}
-	return inequality(left, "≥", Seconds(horizon), deadline.CheckRetention(memory, horizon) == nil)
+	covers := func(horizon time.Duration) bool { return deadline.CheckRetention(memory, horizon) == nil }
+	left := choose(memory == deadline.Forever, memory, longest(covers))
+	return inequality(left, "≥", horizon, covers(horizon))
 }
 
 func compareRetention(st *stage) {
@@ -158,7 +159,7 @@ func expectDeadlines(p Params, r *Result) {
 		sum := p.Deadline + w.wait
 		holds := sum < p.ClientTimeout
 		r.given(w.approach+": deadline + wait < client timeout", row.Why,
-			inequality(Seconds(sum), "<", Seconds(p.ClientTimeout), holds))
+			inequality(sum, "<", p.ClientTimeout, holds))
 		charges := lateCharges(p, !w.stopped)
 		r.given(w.approach+": charges", chargeList(row.Charges), chargeList(charges))
 		expectGuarantee(r, w.approach, holds, len(charges))
@@ -166,20 +167,12 @@ func expectDeadlines(p Params, r *Result) {
 }
 
 func expectRetention(p Params, r *Result) {
-	q := predict(p, byID)
+	expired := !predict(p, byID).keyRetained(p.RetryAt + p.Network)
 	for _, g := range guardsOf(p) {
 		row := r.variant(g.approach)
-		left, holds, charged := "forever", true, p.Amount
-		if g.memory != deadline.Forever {
-			left, holds = Seconds(g.memory).String(), g.memory >= p.RetryAt
-			if !q.keyRetained(p.RetryAt + p.Network) {
-				charged *= 2
-			}
-		}
-
-		r.given(g.approach+": retention ≥ horizon", row.Why,
-			inequality(left, "≥", Seconds(p.RetryAt), holds))
-		r.given(g.approach+": charged", dollars(row.ChargedTotal), dollars(charged))
-		expectGuarantee(r, g.approach, holds, int(charged/p.Amount))
+		holds, charges := g.memory >= p.RetryAt, choose(expired && g.memory != deadline.Forever, 2, 1)
+		r.given(g.approach+": retention ≥ horizon", row.Why, inequality(g.memory, "≥", p.RetryAt, holds))
+		r.given(g.approach+": charged", dollars(row.ChargedTotal), dollars(p.Amount*int64(charges)))
+		expectGuarantee(r, g.approach, holds, charges)
 	}
 }

@@ -242,7 +242,7 @@ func (p Params) list() []Parameter {
 
 func (f field) show() string {
 	if f.seconds != nil {
-		return strconv.FormatFloat(Seconds(*f.seconds).float(), 'f', -1, 64)
+		return Seconds(*f.seconds).decimal()
 	}
 	return strconv.FormatInt(*f.number, 10)
 }
@@ -333,16 +333,12 @@ func misuse(format string, args ...any) error { return &MisuseError{fmt.Sprintf(
 // server can use it to reject expensive runs, because some scenarios take real time in proportion
 // to that duration. It returns a [*MisuseError] for an invalid override.
 func Longest(set ...string) (name string, longest time.Duration, err error) {
-	for _, assignment := range set {
-		var p Params
-		if err := p.set(assignment); err != nil {
-			return "", 0, err
-		}
-		for _, f := range p.fields() {
-			if f.seconds != nil && *f.seconds > longest {
-				name, longest = f.name, *f.seconds
-			}
+	var p Params // the durations that set leaves out stay zero
+	err = p.set(set...)
+	for _, f := range p.fields() {
+		if f.seconds != nil && *f.seconds > longest {
+			name, longest = f.name, *f.seconds
 		}
 	}
-	return name, longest, nil
+	return name, longest, err
 }

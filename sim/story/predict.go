@@ -27,6 +27,8 @@ type prediction struct {
 	// sends are the times at which the relay sends the payment's event. stored are those of the
 	// sends that the queue does not drop as duplicates.
 	sends, stored instants
+	// workerCrashes reports whether the first worker finds a message, and so reaches its crash.
+	workerCrashes bool
 	// deliveries and alerts are the times of queue deliveries and push notifications.
 	deliveries, alerts instants
 }
@@ -84,49 +86,26 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 
 // predictWorkers computes when the queue should deliver the payment's event and when the buyer
 // should get push notifications. The first worker crashes after sending a notification, so its
-// message is redelivered after the visibility timeout. The second worker drains the queue.
+// message is redelivered after the visibility timeout. The second worker drains the queue then,
+// and after the relay's last send.
 func (q *prediction) predictWorkers(p Params, d dedup) {
-	type message struct {
-		sent, until time.Duration
-		done        bool
-	}
-	var line []*message
-	for _, at := range q.stored {
-		line = append(line, &message{sent: at})
+	redelivery := p.WorkAt + p.Visibility
+	early, late := min(redelivery, p.RelayLastAt), max(redelivery, p.RelayLastAt)
+	if q.workerCrashes = q.stored.countUntil(p.WorkAt) > 0; q.workerCrashes {
+		q.deliveries = instants{p.WorkAt}
 	}
 
-	marked := false
-	receive := func(at time.Duration, crashes bool) bool {
-		for i, m := range line {
-			head := d == newGroup ||
-				!slices.ContainsFunc(line[:i], func(o *message) bool { return !o.done })
-			if m.done || m.sent > at || m.until > at || !head {
-				continue
-			}
-
-			q.deliveries = append(q.deliveries, at)
-			if !marked {
-				q.alerts = append(q.alerts, at)
-			}
-
-			if crashes && !marked {
-				m.until = at + p.Visibility
-				return true
-			}
-
-			m.done, marked = true, true
-			return true
+	for i, ready := range q.stored {
+		// The unacknowledged message holds back the later ones of its group.
+		if q.workerCrashes && (i == 0 || d != newGroup) {
+			ready = max(ready, redelivery)
 		}
+		q.deliveries = append(q.deliveries, choose(ready <= early, early, late))
+	}
+	slices.Sort(q.deliveries)
 
-		return false
-	}
-	receive(p.WorkAt, true)
-	times := instants{p.WorkAt + p.Visibility, p.RelayLastAt}
-	slices.Sort(times)
-	for _, at := range times {
-		for receive(at, false) {
-		}
-	}
+	// The first delivery without a crash marks the notification as sent.
+	q.alerts = q.deliveries[:min(len(q.deliveries), choose(q.workerCrashes, 2, 1))]
 }
 
 // responseTo returns the expected response to a retry that the phone sends at the given time.

@@ -115,11 +115,7 @@ type localWindows struct {
 // them detects the reminder as a duplicate.
 func offerReminder(node, tag string) func(*stage) {
 	return func(st *stage) {
-		place := "R1"
-		if strings.HasSuffix(node, region2) {
-			place = "R2"
-		}
-
+		place := choose(strings.HasSuffix(node, region2), "R2", "R1")
 		at := st.localWindows[place]
 		if at == nil {
 			at = &localWindows{cache: newDB(), log: topic.New(1, time.Minute)}
@@ -133,9 +129,10 @@ func offerReminder(node, tag string) func(*stage) {
 			window.Entry{Key: reminder, Request: tag, Length: st.p.RemindWindow}) == nil
 		written, err := at.log.Append(at.session, 0, queue.Message{ID: reminder}, c.Now())
 		st.recordErr(err)
-		label := map[bool]string{true: "new", false: "known"}
+
+		toCache, toLog := choose(fresh, "new", "known"), choose(written, "new", "known")
 		st.addLine(node, tag, "offer", "the reminder is %s to the cache of %s, its record %s to the log",
-			label[fresh], place, label[written])
-		st.setFinal(tag, label[fresh]+" to the cache, "+label[written]+" to the log")
+			toCache, place, toLog)
+		st.setFinal(tag, toCache+" to the cache, "+toLog+" to the log")
 	}
 }

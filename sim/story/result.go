@@ -12,38 +12,24 @@ type Seconds time.Duration
 
 func (s Seconds) float() float64 { return float64(time.Duration(s).Microseconds()) / 1e6 }
 
-// MarshalJSON encodes s as a number, such as 7200.28.
-func (s Seconds) MarshalJSON() ([]byte, error) {
-	return strconv.AppendFloat(nil, s.float(), 'f', -1, 64), nil
-}
+// decimal formats s with as many decimals as it needs: 7200.28.
+func (s Seconds) decimal() string { return strconv.FormatFloat(s.float(), 'f', -1, 64) }
 
-// UnmarshalJSON decodes a number of seconds, rounded to microseconds.
-func (s *Seconds) UnmarshalJSON(b []byte) error {
-	f, err := strconv.ParseFloat(string(b), 64)
-	*s = Seconds(time.Duration(f * float64(time.Second)).Round(time.Microsecond))
-	return err
-}
+// MarshalJSON encodes s as a number, such as 7200.28.
+func (s Seconds) MarshalJSON() ([]byte, error) { return []byte(s.decimal()), nil }
 
 // String formats s with thousands separators and at least two decimals: 7,200.28.
 func (s Seconds) String() string {
-	text := strconv.FormatFloat(s.float(), 'f', -1, 64)
-	if f := strconv.FormatFloat(s.float(), 'f', 2, 64); len(f) > len(text) {
-		text = f
-	}
-	whole, rest, _ := strings.Cut(text, ".")
-	return thousands(whole) + "." + rest
+	whole, decimals, _ := strings.Cut(s.decimal(), ".")
+	return thousands(whole) + "." + decimals + strings.Repeat("0", max(2-len(decimals), 0))
 }
 
-// thousands inserts thousands separators into an integer.
+// thousands inserts thousands separators into an integer, which may be negative.
 func thousands(digits string) string {
-	sign := ""
-	if digits != "" && digits[0] == '-' {
-		sign, digits = "-", digits[1:]
-	}
-	for i := len(digits) - 3; i > 0; i -= 3 {
+	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
 		digits = digits[:i] + "," + digits[i:]
 	}
-	return sign + digits
+	return digits
 }
 
 // amount formats an amount in minor units with thousands separators, as in 15,000.

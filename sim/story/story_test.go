@@ -67,12 +67,9 @@ func TestRun_InvalidInputListsAlternatives(t *testing.T) {
 		{"main", "deadline=-1", "seconds"},
 		{"main", "deadline=NaN", "ms, s, min, h"},
 		{"main", "network=2", "network < copy_at"},
+		{"R", "resolve_at=1000 webhook_at=500", "≤ relay_last_at"},
 	} {
-		var set []string
-		if c.set != "" {
-			set = []string{c.set}
-		}
-		_, err := story.Run(c.id, set...)
+		_, err := story.Run(c.id, strings.Fields(c.set)...)
 		var misuse *story.MisuseError
 		if !errors.As(err, &misuse) || !strings.Contains(misuse.What, c.want) {
 			t.Errorf("%s %s: got %v, want a *MisuseError that mentions %q", c.id, c.set, err, c.want)

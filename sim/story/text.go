@@ -14,8 +14,7 @@ import (
 // expectations.
 func (r *Result) Text(out io.Writer) {
 	w := writer{out}
-	w.line("%s — %s", r.ID, r.Title)
-	w.line("%s", r.Lesson)
+	w.line("%s — %s\n%s", r.ID, r.Title, r.Lesson)
 	if changed := r.params.changed(); changed != "" {
 		w.line("With %s.", changed)
 	}
@@ -26,8 +25,7 @@ func (r *Result) Text(out io.Writer) {
 	r.responseTable(w)
 	r.count(w)
 	r.idTable(w)
-	w.line("")
-	w.line("Expectations, computed from the parameters ([G]: prescribed by the reference scenario)")
+	w.line("\nExpectations, computed from the parameters ([G]: prescribed by the reference scenario)")
 	for _, c := range r.Checks {
 		w.line("  %s %s %s: %s%s", choose(c.OK, "✓", "✗"), choose(c.Given, "[G]", "   "), c.What, c.Got,
 			choose(c.OK, "", " — expected "+c.Want))
@@ -123,8 +121,7 @@ func (r *Result) responseTable(w writer) {
 	if len(r.Responses) == 0 {
 		return
 	}
-	w.line("")
-	w.line("  Responses")
+	w.line("\n  Responses")
 	width := 5
 	for _, a := range r.Responses {
 		width = max(width, utf8.RuneCountInString(a.Request))
@@ -144,10 +141,10 @@ func (r *Result) responseTable(w writer) {
 
 func (r *Result) count(w writer) {
 	w.line("")
-	for i, e := range r.Finals {
-		if i == 0 {
-			w.line("  Final state")
-		}
+	if len(r.Finals) > 0 {
+		w.line("  Final state")
+	}
+	for _, e := range r.Finals {
 		w.line("    %s: %s", e.Name, e.Value)
 	}
 
@@ -181,8 +178,7 @@ func (r *Result) idTable(w writer) {
 	if len(r.IDs) < 2 {
 		return
 	}
-	w.line("")
-	w.line("  IDs")
+	w.line("\n  IDs")
 	for _, n := range r.IDs {
 		w.line("    %-13s %s", n.Name, n.ID)
 	}
@@ -193,8 +189,7 @@ func (r *Result) variants(w writer) {
 	if len(r.Variants) == 0 {
 		return
 	}
-	w.line("")
-	w.line("  %-44s %-8s %-9s %-30s %s", "approach", "charges", "charged", "last response", "why")
+	w.line("\n  %-44s %-8s %-9s %-30s %s", "approach", "charges", "charged", "last response", "why")
 	for _, variant := range r.Variants {
 		w.line("  %-44s %-8d %-9s %-30s %s", variant.Approach, len(variant.Charges),
 			dollars(variant.ChargedTotal), variant.LastResponse, variant.Why)
@@ -237,7 +232,6 @@ func Summary(out io.Writer, results []Result) {
 		}
 	}
 
-	w.line("")
-	w.line("%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
+	w.line("\n%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
 		given, all)
 }

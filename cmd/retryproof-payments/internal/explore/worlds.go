@@ -67,14 +67,7 @@ func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 	return w, nil
 }
 
-// Run runs the simulation for one random seed, with the safeguards in mutants disabled, and empties
-// the database afterwards.
-func (w worlds) Run(ctx context.Context, seed uint64, mutants []sim.Mutant) (sim.Result, error) {
-	p := sim.PlanOf(seed)
-	p.Mutants = mutants
-	return w.runPlan(ctx, p)
-}
-
+// runPlan runs one simulation and empties the database afterwards.
 func (w worlds) runPlan(ctx context.Context, p sim.Plan) (sim.Result, error) {
 	if w.db == nil {
 		return sim.Run(p)
