@@ -92,7 +92,12 @@ func (x *exchange) checkMoved() (err error) {
 		return nil
 	}
 
-	x.info.ID, x.info.State, err = x.routes.Elsewhere(x.r.Context(), x.options.owner, x.scope)
+	ctx := x.r.Context()
+	if x.runtime.ShardKey != nil { // Otherwise the request would depend on every shard.
+		ctx = core.WithShardKey(ctx, x.runtime.ShardKey(x.scope))
+	}
+
+	x.info.ID, x.info.State, err = x.routes.Elsewhere(ctx, x.options.owner, x.scope)
 	switch {
 	case x.info.State == "":
 		return err

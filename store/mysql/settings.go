@@ -73,12 +73,14 @@ var requirements = []requirement{
 const noSelectLimit = "18446744073709551615"
 
 func (d *database) loadSettings(ctx context.Context) error {
-	// LIMIT overrides sql_select_limit, which would silently truncate every other query.
-	rows, err := d.query(ctx, "", "SELECT DATABASE(), @@sql_select_limit, @@version LIMIT 1")
+	// sql_select_limit would silently truncate queries. With a LIMIT to override it, vtgate would send
+	// this one to a shard, which may be down.
+	rows, err := d.query(ctx, "", "SELECT DATABASE(), @@sql_select_limit, @@version")
 	if err != nil {
 		return err
 	}
 
+	rows = append(rows, [3]string{1: "0"}) // A limit of 0 returns no row.
 	s, limit := d.settings, rows[0][1]
 	s.schema, s.vitess = rows[0][0], strings.Contains(rows[0][2], "Vitess")
 	switch {
