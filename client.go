@@ -45,6 +45,8 @@ type Client[Tx any] struct {
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
+	sameShardKey atomic.Bool // checkShardKey has passed
+
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
 	wakeRelay *worker.Signal

@@ -87,7 +87,8 @@ type Config struct {
 	// ShardKey returns the value by which a sharded database places the application's rows for a request,
 	// usually its tenant. The library's rows get the same value, and so do the request's events. It is
 	// required on a sharded database. Keys are unique only within a shard, so it must depend on nothing
-	// but the scope, and never change. Scopes for which it returns "" share one key.
+	// but the scope, and never change; it is also called with a made-up Caller, to detect a change.
+	// Scopes for which it returns "" share one key. To publish, a key must be a header value of at most 512 bytes.
 	//
 	// Vitess stores the keys even before it is sharded; other databases ignore them.
 	ShardKey func(retrytype.Scope) string

@@ -46,7 +46,8 @@ func Once[Tx, In, Out any](
 	defer endSpan(end, &err)
 
 	fingerprint, err := fingerprintOf(in)
-	if err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function")); err != nil {
+	err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function"), c.checkShardKey())
+	if err != nil {
 		return zero, err
 	}
 	call.fingerprint = c.keyring.Forms(fingerprint)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // WithShardKey returns a copy of ctx with a shard key, for calls that have no scope to derive one from;
@@ -23,7 +24,22 @@ func ShardBy(key func(Message) string) SubscribeOption {
 	return func(s *subscription) { s.shardBy = key }
 }
 
-func publisherShardKey(m Message) string { return m.Headers[core.ShardKeyHeader] }
+// checkShardKey returns an error unless Config.ShardKey maps a sample as in the first sharded release.
+// Otherwise a retry could look for its key on another shard, and run again. Most calls perform no I/O.
+func (c *Client[Tx]) checkShardKey() error {
+	if !c.control.Scheduler.Sharded() || c.sameShardKey.Load() {
+		return nil
+	}
+
+	sample := retrytype.EscapeID(c.config.ShardKey(retrytype.Scope{Caller: "Org-1/user:2@example.com"}))
+	first, err := store.Identify(context.Background(), c.db, "shard key of "+c.config.Service, sample) // the driver sets deadlines
+	if err = cmp.Or(err, require(first == sample, "it differs from the sample in the identities table")); err != nil {
+		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "cannot confirm that Config.ShardKey is unchanged", Err: err}
+	}
+
+	c.sameShardKey.Store(true)
+	return nil
+}
 
 // route returns ctx with the shard key of a request.
 func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.Context {
@@ -32,7 +48,7 @@ func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.C
 	}
 
 	key := scope.Caller
-	if !strings.HasPrefix(scope.Endpoint, messageEndpoint) {
+	if !strings.HasPrefix(scope.Endpoint, messageEndpoint+c.config.Service+"/") {
 		key = c.config.ShardKey(scope)
 	}
 	return core.WithShardKey(ctx, cmp.Or(key, core.DefaultShardKey))

@@ -144,3 +144,31 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 		want(time.Minute, "bob cy ann")
 	})
 }
+
+func shardByEndpoint(c *retryproof.Config) {
+	c.ShardKey = func(s retrytype.Scope) string { return s.Endpoint }
+}
+
+func TestShardKey_AppliesToEndpointsNamedLikeSubscriptions(t *testing.T) {
+	t.Parallel()
+	a := newApp(t, shardByEndpoint)
+	renewal := retrytype.Scope{Endpoint: "subscription renewal", Caller: "ann", Key: "k1"}
+
+	key, err := retryproof.Once(t.Context(), a.Client, renewal, 0, func(ctx context.Context, _ store.DB) (string, error) {
+		return core.ShardKey(ctx), nil
+	})
+	a.must(err)
+	equal(t, "shard key", key, renewal.Endpoint)
+}
+
+// The key becomes a header and the caller of Message.Scope, so the event would commit and then fail.
+func TestPublish_RejectsShardKeyThatMessagesCannotCarry(t *testing.T) {
+	t.Parallel()
+	a := newApp(t, shardByEndpoint)
+	for _, key := range []string{"ann ", "a\nb", "\xff"} {
+		err := a.Transact(retryproof.WithShardKey(t.Context(), key), func(ctx context.Context, tx store.DB) error {
+			return a.Publish(ctx, tx, retryproof.Event{})
+		})
+		equal(t, key, retrytype.OutcomeOf(err), retrytype.NotDone)
+	}
+}

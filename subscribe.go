@@ -166,7 +166,7 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // An error from [retrytype.Reject] with [retrytype.CodePermanent] or [retrytype.CodeInvalid] dead-letters it immediately. handle
 // must have no effect outside tx.
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := &subscription{concurrency: 16, shardBy: publisherShardKey}
+	s := &subscription{concurrency: 16, shardBy: func(m Message) string { return m.Headers[core.ShardKeyHeader] }}
 	for _, opt := range opts {
 		opt(s)
 	}

@@ -43,6 +43,11 @@ func check(e core.Event) error {
 // Publish validates events and stores them atomically. It does not check for duplicate IDs: the
 // transaction commits once, and consumers deduplicate.
 func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event) error {
+	// The relay adds this header, and no broker would accept the event.
+	if err := queue.CheckHeaders(map[string]string{core.ShardKeyHeader: core.ShardKey(ctx)}); err != nil {
+		return err
+	}
+
 	for _, e := range list {
 		if err := check(e); err != nil {
 			return err

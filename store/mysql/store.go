@@ -150,7 +150,10 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := s.checkTables(ctx); err != nil {
 		return err
 	}
-	return store.LoadID(ctx, d, d.Instance, d.config.Rand)
+	if err := store.LoadID(ctx, d, d.Instance, d.config.Rand); err != nil || !d.sharded() {
+		return err
+	}
+	return d.checkShardKeys(ctx)
 }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if

@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -95,6 +96,29 @@ func (d *database) checkVSchema(ctx context.Context, t *table) error {
 			`apply the VSchema that "retryproof migrate generate" prints`)
 	}
 	return nil
+}
+
+// checkShardKeys returns an error if rows from before the keyspace was sharded have no shard key, because
+// retries would not find them. Such rows all move to one shard, so a sample shows them. It has to pass
+// only once, since a sharded keyspace accepts no more.
+func (d *database) checkShardKeys(ctx context.Context) error {
+	if passed, _ := store.Identity(ctx, d, "sharded"); passed != "" { // After an error, check again.
+		return nil
+	}
+
+	for shard := range *d.shards.Load() {
+		for _, s := range d.config.Tables {
+			if t := d.table(s); t.shardKey >= 0 {
+				rows, err := d.query(ctx, shard, "SELECT 1 FROM (SELECT shard_key FROM "+t.name+" LIMIT 10000) t WHERE shard_key IS NULL")
+				if err != nil || rows != nil {
+					return cmp.Or(err, unsafeSetup("table "+t.name+" has rows without a shard key", "fill in shard_key before you shard"))
+				}
+			}
+		}
+	}
+
+	_, err := store.Identify(ctx, d, "sharded", "true")
+	return err
 }
 
 // target returns the shard to select for a call that begins with the given rows, or "" for none.

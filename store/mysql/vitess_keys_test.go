@@ -1,0 +1,109 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/mysql"
+)
+
+func TestVitess_BadShardKeysAndLostShards(t *testing.T) { //nolint:paralleltest // see vitess_fixture_test.go
+	s := newShopOn(t, twoShards)
+
+	// The cases share a keyspace. The first needs it unopened, and the last kills a shard.
+	t.Run("rows without a key", s.rejectsRowsWithoutKey)     //nolint:paralleltest // likewise
+	t.Run("changed function", s.rejectsChangedShardKey)      //nolint:paralleltest // likewise
+	t.Run("event ID under two keys", s.deadLettersSharedID)  //nolint:paralleltest // likewise
+	t.Run("first shard down", s.startsAndServesWithoutShard) //nolint:paralleltest // likewise
+}
+
+// Such a row is on the wrong shard, so a retry of its request would run again.
+func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
+	server := s.mysqld(s.name + "/" + twoShards[1])
+	execute(t, server, "INSERT INTO retryproof_idempotency_keys (id) VALUES ('old')")
+	defer execute(t, server, "DELETE FROM retryproof_idempotency_keys")
+
+	for range 2 {
+		_, err := mysql.New(t.Context(), s.db, mysql.Config{GlobalKeyspace: s.global})
+		wantNotDone(t, err, retrytype.CodePermanent)
+	}
+}
+
+func (s *shop) rejectsChangedShardKey(t *testing.T) {
+	here, there := s.tenantsOn(twoShards[0], tenantNames(20))
+	scope, effects := retrytype.Scope{Endpoint: "order", Caller: here[0], Key: "k1"}, 0
+
+	// release makes one request of each kind, and returns their codes.
+	release := func(key func(retrytype.Scope) string) [2]retrytype.Code {
+		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", ShardKey: key})
+		must(t, err)
+		sms, err := retryproof.Define(client, "sms", retryproof.Operation[*sql.Tx, int, int, int]{
+			Call: func(context.Context, string, int) (int, error) { effects++; return 0, nil },
+		})
+		must(t, err)
+
+		_, onceErr := retryproof.Once(t.Context(), client, scope, 0, func(context.Context, *sql.Tx) (int, error) { effects++; return 0, nil })
+		_, doErr := sms.Do(t.Context(), scope, 0)
+		return [2]retrytype.Code{retrytype.CodeOf(onceErr), retrytype.CodeOf(doErr)}
+	}
+	byCaller := func(s retrytype.Scope) string { return s.Caller }
+	changed := func(retrytype.Scope) string { return there[0] }
+
+	must(t,
+		equal("first release", release(byCaller), [2]retrytype.Code{}),
+		equal("changed", release(changed), [2]retrytype.Code{retrytype.CodeUnavailable, retrytype.CodeUnavailable}),
+		equal("rolled back", release(byCaller), [2]retrytype.Code{}),
+		equal("effects", effects, 2))
+}
+
+// The second message can neither see nor insert its inbox row. Retrying it would block its group forever.
+func (s *shop) deadLettersSharedID(t *testing.T) {
+	tenants, _ := s.tenantsOn(twoShards[0], tenantNames(20))
+	client, err := newClient(s.open(), retryproof.Config{Logger: s.logger()})
+	must(t, err, client.Subscribe("log", func(context.Context, *sql.Tx, retryproof.Message) error { return nil }))
+
+	for _, tenant := range tenants[:2] {
+		must(t, client.Transact(retryproof.WithShardKey(t.Context(), tenant), func(ctx context.Context, tx *sql.Tx) error {
+			return client.Publish(ctx, tx, retryproof.Event{ID: "order-1", Group: tenant})
+		}))
+	}
+
+	run(t, client)
+	await(t, "the queue", func(context.Context) error {
+		return errors.Join(equal("events", s.count("retryproof_outbox_events"), 0), equal("messages", s.count("retryproof_queue_messages"), 0))
+	})
+	letters, err := client.DeadLetters(t.Context(), "log", nil, 10)
+	must(t, err, equal("dead letters", len(letters), 1))
+}
+
+// A route that an earlier release served in another way looks for that release's record too.
+func (s *shop) startsAndServesWithoutShard(t *testing.T) {
+	_, others := s.tenantsOn(twoShards[0], tenantNames(20))
+	client, handler, err := newShop(s.open(), s.provider, s.logger())
+	must(t, err)
+
+	topUp := func(handler http.Handler, key string) {
+		t.Helper()
+		server := httptest.NewServer(handler)
+		defer server.Close()
+		if _, _, err := post(t.Context(), server.URL+"/top-ups", others[0], key, "tea"); err != nil {
+			t.Errorf("%s: %v", key, err)
+		}
+	}
+	topUp(handler, "before")
+
+	vitess(t, "signal", "KILL", s.name+"/"+twoShards[0])
+	keys := idempotency.New(client, idempotency.Config{Caller: func(*http.Request) (string, error) { return others[0], nil }})
+	topUp(keys.Tx(func(http.ResponseWriter, *http.Request, *sql.Tx) error { return nil }), "after")
+
+	for range 8 { // vtgate picks a shard at random for a query that names none.
+		newStore(t, s.db, mysql.Config{GlobalKeyspace: s.global})
+	}
+}
