@@ -149,17 +149,19 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		return b.handleNew(ctx, tx, first)
 	})
 
+	// On a shard, the transaction sees only its own key's rows, so it would conflict forever with another's.
+	if retrytype.CodeOf(err) == retrytype.CodeConflict && c.control.Scheduler.Sharded() {
+		if rows, _ := c.db.Read(core.WithValuesOf(ctx), opts.Reads...); rows != nil && rows[0] != nil {
+			return retrytype.Reject(retrytype.CodePermanent, "a message with this ID was handled under another shard key", err)
+		}
+	}
+
 	switch {
 	case err == nil:
 		b.batch.First, b.batch.Overhead = first, c.config.Clock.Now().Sub(opts.Now)-handling
 		return nil
 	case b.batch.Current.Load() != nil:
 		return err
-	case retrytype.CodeOf(err) == retrytype.CodeConflict && c.control.Scheduler.Sharded():
-		// The transaction sees only its own shard key, so it would conflict forever with another's row.
-		if rows, _ := c.db.Read(core.WithValuesOf(ctx), opts.Reads...); len(rows) > 0 && rows[0] != nil {
-			return retrytype.Reject(retrytype.CodePermanent, "a message with this ID was handled under another shard key", err)
-		}
 	case retrytype.CodeOf(err) == retrytype.CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
 		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database did not confirm the commit of the " +

@@ -24,6 +24,8 @@ func TestVitess_BadShardKeysAndLostShards(t *testing.T) { //nolint:paralleltest 
 	t.Run("first shard down", s.startsAndServesWithoutShard) //nolint:paralleltest // likewise
 }
 
+func byCaller(s retrytype.Scope) string { return s.Caller }
+
 // Such a row is on the wrong shard, so a retry of its request would run again.
 func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
 	server := s.mysqld(s.name + "/" + twoShards[1])
@@ -53,7 +55,6 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 		_, doErr := sms.Do(t.Context(), scope, 0)
 		return [2]retrytype.Code{retrytype.CodeOf(onceErr), retrytype.CodeOf(doErr)}
 	}
-	byCaller := func(s retrytype.Scope) string { return s.Caller }
 	changed := func(retrytype.Scope) string { return there[0] }
 
 	must(t,
@@ -66,8 +67,14 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 // The second message can neither see nor insert its inbox row. Retrying it would block its group forever.
 func (s *shop) deadLettersSharedID(t *testing.T) {
 	tenants, _ := s.tenantsOn(twoShards[0], tenantNames(20))
-	client, err := newClient(s.open(), retryproof.Config{Logger: s.logger()})
-	must(t, err, client.Subscribe("log", func(context.Context, *sql.Tx, retryproof.Message) error { return nil }))
+	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", ShardKey: byCaller, Logger: s.logger()})
+	must(t, err)
+	notify, err := retryproof.Define(client, "notify", retryproof.Operation[*sql.Tx, int, int, int]{
+		Call: func(context.Context, string, int) (int, error) { return 0, nil },
+	})
+	must(t, err, client.Subscribe("log", func(ctx context.Context, tx *sql.Tx, m retryproof.Message) error {
+		return notify.Start(ctx, tx, m.Scope(), 0) // The conflict then arises inside the handler.
+	}))
 
 	for _, tenant := range tenants[:2] {
 		must(t, client.Transact(retryproof.WithShardKey(t.Context(), tenant), func(ctx context.Context, tx *sql.Tx) error {
