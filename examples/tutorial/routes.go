@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -44,7 +43,7 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 
 	mux.Handle("POST /payments", idempotency.Serve(keys, pay, func(_ *http.Request, scope retrytype.Scope, body Payment) (Payment, error) {
 		if body.Cents <= 0 {
-			return body, fmt.Errorf("cents is %d; it must be positive", body.Cents) // 400
+			return body, retrytype.Reject(retrytype.CodeInvalid, "cents must be positive", nil) // 400
 		}
 		return Payment{User: scope.Caller, Cents: body.Cents}, nil
 	}))
