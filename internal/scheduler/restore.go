@@ -30,13 +30,19 @@ func (s *Scheduler) MarkRestored(ctx context.Context) error {
 }
 
 // FoundLost is like MarkRestored for a missing request that began at t, unless a known loss explains it.
-// It does not restart a check that is under way, which may be the caller.
+// It does not restart a recent check, which may be the caller. One that follows a silence is restarted,
+// because it has not waited for the calls in flight.
 func (s *Scheduler) FoundLost(ctx context.Context, t time.Time) error {
 	if s.Lost(t) {
 		return nil
 	}
 	now := s.Clock.Now()
-	return s.configureDatabase(ctx, func(row *settings) { row.restoredAt, row.closedAt = now, cmp.Or(row.closedAt, now) })
+	return s.configureDatabase(ctx, func(row *settings) {
+		row.restoredAt = now
+		if now.Sub(row.closedAt) > maxSilence {
+			row.closedAt = now
+		}
+	})
 }
 
 // Lost reports whether the database may have lost changes to work that began at t. It performs no I/O.
@@ -241,9 +247,9 @@ func (s *Scheduler) look(ctx context.Context) view {
 
 	var change func(*settings)
 	switch silence := now.Sub(row.beatAt); {
-	case err != nil || !row.closedAt.IsZero():
 	case rewound && row.restoredAt.Before(known.at): // otherwise another process has recorded it
 		change = func(row *settings) { row.restoredAt, row.closedAt = now, now }
+	case err != nil || !row.closedAt.IsZero():
 	case first && row.beats > 0 && silence > maxSilence:
 		change = func(row *settings) { row.closedAt = cmp.Or(row.closedAt, row.beatAt) }
 	case known.trusted && !doubt && silence >= beatEvery:
