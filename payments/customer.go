@@ -1,6 +1,8 @@
 package payments
 
 import (
+	"strings"
+
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -24,7 +26,7 @@ func claimCustomer(tx *store.Tx, t Transfer) error {
 		return nil
 	}
 
-	hash := retrytype.Derive("cus", t.Customer)
+	hash := retrytype.Derive("cus", strings.TrimSpace(t.Customer)) // the processor may ignore padding
 	switch owner := customers.Get(tx, store.S(hash)); {
 	case owner == nil:
 		customers.Put(tx, &customer{hash, t.MerchantID})

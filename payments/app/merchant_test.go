@@ -282,6 +282,9 @@ func TestCustomer_BelongsToOneMerchant(t *testing.T) {
 	other := sale("b", "2", "pm_1", saved)
 	other.token = "t-m2"
 	want(t, w.send(other), 403, retrytype.CodeForbidden)
+	padded := other
+	padded.body = strings.Replace(other.body, saved, strings.TrimSuffix(saved, `"`)+` "`, 1)
+	want(t, w.send(padded), 403, retrytype.CodeForbidden)
 
 	restore()
 	w.catchUp()
