@@ -244,7 +244,10 @@ func (b *buyers) booksAgree() (string, bool) {
 		_, id, _ := retrytype.CutInstallation(charge.Reference)
 		order, known := b.orders[id]
 		if !known { // the shop gave up before it had a response
-			_, payment := b.try(b.api+"/payments/"+id, "")
+			status, payment := b.try(b.api+"/payments/"+id, "")
+			if status != http.StatusOK {
+				return fmt.Sprint(id, ": ", status), false
+			}
 			order = fmt.Sprint(payment["order_id"])
 		}
 		if charged[order]++; charged[order] > 1 || charge.Amount != 3000 || charge.Refunded != 0 {
