@@ -232,6 +232,25 @@ func (w *fixture) wantRecounts(rows ...string) {
 	}
 }
 
+func TestJob_CorrectRepublishesLostResult(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.sold("e1", "m1", 3000)
+	w.run(10 * time.Second)
+
+	results := totals.Schemas()[0]
+	if err := errors.Join(
+		store.Empty(t.Context(), w.db, []*store.Schema{results}),
+		w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 3000, 1}}),
+	); err != nil {
+		t.Fatal(err)
+	}
+	w.want()
+
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3000 1")
+}
+
 func TestJob_ReusedIDMarksRecount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -44,12 +44,19 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	}
 
 	var cells, missing []*cell[R]
+	var keys []R
 	for _, r := range rows {
 		var c *cell[R]
-		c, missing = j.cell(j.program.Tables.empty(r), missing)
+		keys = append(keys, j.program.Tables.empty(r))
+		c, missing = j.cell(keys[len(keys)-1], missing)
 		cells = append(cells, c)
 	}
 
+	// A restore can lose a published result and keep the checkpoint that followed it.
+	shown, err := j.program.Tables.Get(ctx, j.db, j.config.Job, keys)
+	if err != nil {
+		return err
+	}
 	if err := j.load(ctx, missing); err != nil {
 		return err
 	}
@@ -59,7 +66,7 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 		if c.recount.After(until) {
 			continue // the recount may have missed the late event
 		}
-		if c.row != rows[i] || !c.recount.IsZero() {
+		if c.row != rows[i] || shown[i] != rows[i] || !c.recount.IsZero() {
 			c.row, c.recount = rows[i], time.Time{}
 			j.changed(c)
 		}
