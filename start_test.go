@@ -288,6 +288,31 @@ func TestStart_ForEventFromBeforeLostCommitsIsUnknown(t *testing.T) {
 	equal(t, "calls", m.calls, 1)
 }
 
+func TestBreaker_StarvesNoItem(t *testing.T) {
+	t.Parallel()
+	calls := map[string]int{}
+	m := newMailer(newApp(t), func(op *mailOperation) {
+		op.Call = func(_ context.Context, key, _ string) (string, error) {
+			calls[key]++
+			return "", retryproof.NoEffect(nil)
+		}
+	})
+	for _, key := range "abcdefgh" {
+		m.must(m.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return m.op.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(key)}, "ann")
+		}))
+	}
+
+	// Every item is due at each probe, as when there are more than the breaker admits.
+	for range 60 {
+		_, _ = m.step("recover:mail")
+		m.clock.Advance(time.Hour)
+	}
+	for _, n := range calls { // order: independent
+		equal(t, "tried again", n > 2, true)
+	}
+}
+
 func TestStart_FailoverDuringClaimCallsNothing(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t))

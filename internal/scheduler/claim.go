@@ -19,8 +19,8 @@ const (
 	maxClaim = 48 // rows per claim, which must fit in one transaction on every store
 	maxPages = 32 // queries per claim
 
-	// probeDepth is how far into a lane an open breaker looks. It takes the last item, because bad
-	// items tend to be adjacent.
+	// probeDepth is how far into a lane an open breaker looks. Every other probe takes the last item,
+	// because bad items tend to be adjacent. The others take the first, so that none starves.
 	probeDepth = 256
 
 	// moveBatch is the number of rows that one transaction moves out of the last lane.
@@ -156,6 +156,8 @@ func (t *turn[T]) find(ctx context.Context) error {
 			lane := t.Table.item(page[0]).lane
 			ended = ended && lane == t.Table.item(page[len(page)-1]).lane
 			page = slices.DeleteFunc(page, func(row *T) bool { return t.Table.item(row).lane != lane })
+		}
+		if probing && t.probe {
 			slices.Reverse(page)
 		}
 
@@ -263,7 +265,10 @@ func (t *turn[T]) spread(ctx context.Context) error {
 // lease claims the chosen rows in one transaction. An SQL database may substitute the next ones for
 // those that another replica is claiming.
 func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
-	if t.settings, err = t.root().refresh(ctx, t.id(), t.settings); err != nil || t.settings.paused {
+	if root := t.root(); t.Clock.Now().Sub(t.settings.at) >= time.Second || !root.current(t.settings) {
+		t.settings, err = root.refresh(ctx, t.id())
+	}
+	if err != nil || t.settings.paused {
 		t.unseen = false
 		return nil, err
 	}

@@ -58,7 +58,7 @@ func (s *Scheduler) recordLineage(ctx context.Context, id queueID) error {
 	if lineage := s.lineage(); lineage == "" || lineage == s.recorded.Load() {
 		return nil
 	}
-	known, err := s.refresh(ctx, id, shared{})
+	known, err := s.refresh(ctx, id)
 	s.recorded.Store(known.database.lineage)
 	return err
 }
@@ -111,6 +111,12 @@ type view struct {
 	// been waiting for either since doubtedAt.
 	trusted   bool
 	doubtedAt time.Time
+}
+
+// outdated reports whether the process has been without its database long enough to miss a loss.
+func (v view) outdated(now time.Time) bool {
+	away := now.Sub(v.at)
+	return away > maxSilence || v.failed && away > maxOutage
 }
 
 func (g *guard) update(change func(*guard)) view {
@@ -239,11 +245,10 @@ func (s *Scheduler) look(ctx context.Context) view {
 	defer cancel()
 
 	id := queueID{kind: "check"}
-	read, err := s.refresh(ctx, id, shared{})
+	read, err := s.refresh(ctx, id)
 	row, first := read.database, known.database.service == ""
 	rewound := err == nil && row.beats < known.database.beats
-	away := now.Sub(known.at)
-	doubt := first || rewound || away > maxSilence || known.failed && away > maxOutage
+	doubt := first || rewound || known.outdated(now)
 
 	var change func(*settings)
 	switch silence := now.Sub(row.beatAt); {
@@ -257,7 +262,7 @@ func (s *Scheduler) look(ctx context.Context) view {
 	}
 	if change != nil {
 		if err = s.configureDatabase(ctx, change); err == nil {
-			read, err = s.refresh(ctx, id, shared{})
+			read, err = s.refresh(ctx, id)
 		}
 	}
 

@@ -32,7 +32,7 @@ type Scheduler struct {
 	// Shard is set if DB is one shard; see [Scheduler.EachShard].
 	Shard  string
 	whole  *Scheduler
-	shards sync.Map //nolint:forbidigo // name -> *Scheduler; never iterated
+	shards sync.Map // name -> *Scheduler; never iterated
 
 	recorded atomic.Value // the lineage that this process last found in the database
 	lost     atomic.Int64 // the bound of [Scheduler.Lost], in Unix microseconds
@@ -208,18 +208,14 @@ type shared struct {
 	database settings
 }
 
-// refresh returns known, or the stored settings if it is a second old or the lineage has changed.
-func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shared, error) {
-	if s.Clock.Now().Sub(known.at) < time.Second && s.current(known) {
-		return known, nil
-	}
-
+// refresh reads the settings of a queue, and records a change of lineage.
+func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 	rows, err := s.DB.Read(ctx, s.settingsKey(id), s.settingsKey(queueID{}))
 	if err != nil {
 		return shared{}, err
 	}
 	now, lineage := s.Clock.Now(), s.lineage()
-	if known = (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
+	if known := (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
 		s.lost.Store(max(known.database.restoredAt.UnixMicro(), known.database.checkedAt.UnixMicro()))
 		return known, nil
 	}
@@ -233,5 +229,5 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID, known shared) (shar
 	if err != nil {
 		return shared{}, err
 	}
-	return s.refresh(ctx, id, shared{})
+	return s.refresh(ctx, id)
 }

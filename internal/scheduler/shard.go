@@ -31,7 +31,7 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 		return
 	}
 
-	var added sync.Map //nolint:forbidigo // never iterated
+	var added sync.Map
 	discover := func() {
 		for name, db := range core.Shards(s.DB) { // order: shards are independent
 			shard, _ := s.shards.LoadOrStore(name, &Scheduler{
