@@ -119,6 +119,11 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
+	return s.watch()
+}
+
+// watch adds the metrics and background tasks that belong to the process.
+func (s *service) watch() error {
 	watchConsumer(s.metrics, s.system)
 	if err := watchStore(s.metrics, s.system.Client(), s.store.DB); err != nil {
 		return err

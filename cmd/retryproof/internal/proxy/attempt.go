@@ -236,17 +236,13 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300) {
 		found, none, err := a.search.run(ctx)
 
-		// The lookup has the same credentials and path, so what kept the request from its handler fails it too.
-		denied := status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
-			status == http.StatusTooManyRequests || status != http.StatusBadRequest && errors.Is(err, statusError(status))
-
 		switch {
 		case found != nil && (result == rejected || status == http.StatusBadRequest):
 			a.found = found
 			return succeeded
 		case found != nil: // the record may be that of a declined payment
 			return failed
-		case !denied && (err != nil || !a.search.plausible(ctx, none)):
+		case !denied(status, err) && (err != nil || !a.search.plausible(ctx, none)):
 			return unknown
 		}
 	}
@@ -262,6 +258,13 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 		return failed
 	}
 	return result
+}
+
+// denied reports whether a request's status shows that it never reached its handler. The lookup has the
+// same credentials and path, so it then fails too, with lookupErr.
+func denied(status int, lookupErr error) bool {
+	return status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
+		status == http.StatusTooManyRequests || status != http.StatusBadRequest && errors.Is(lookupErr, statusError(status))
 }
 
 // relay prepares the upstream's response to be stored and sent to the client: it saves the list of
