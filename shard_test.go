@@ -133,7 +133,9 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 		order("ann")
 		order("bob")
 		db.frozen.Store("ann")
-		go func() { _ = client.Run(t.Context()) }()
+		var running sync.WaitGroup
+		running.Go(func() { _ = client.Run(t.Context()) })
+		t.Cleanup(running.Wait)
 		want(time.Second, "bob")
 
 		db.add("cy") // as in resharding
