@@ -370,7 +370,7 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 		}
 	}
 
-	for n := 0; n < 600 && got != "{m1 2026-12-22 USD 25 5}"; n++ {
+	for n := 0; n < 600 && got != "{m1 2026-12-22 USD 25 5 false}"; n++ {
 		if _, err := job.RunOnce(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -380,7 +380,7 @@ func TestSource_ComputesTotalsFromPostings(t *testing.T) {
 		}
 	}
 
-	if got != "{m1 2026-12-22 USD 25 5}" {
+	if got != "{m1 2026-12-22 USD 25 5 false}" {
 		t.Errorf("got %s, want 5 payments of 5", got)
 	}
 }
