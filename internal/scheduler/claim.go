@@ -152,13 +152,9 @@ func (t *turn[T]) find(ctx context.Context) error {
 
 		ended := len(page) < size || t.Table.item(page[size-1]).lane == laterLane
 		page = slices.DeleteFunc(page, func(row *T) bool { return !t.ready(row) })
-		if probing && len(page) > 0 {
-			lane := t.Table.item(page[0]).lane
-			ended = ended && lane == t.Table.item(page[len(page)-1]).lane
-			page = slices.DeleteFunc(page, func(row *T) bool { return t.Table.item(row).lane != lane })
-		}
-		if probing && t.probe {
-			slices.Reverse(page)
+		if n := len(page); probing && n > 0 {
+			page = t.probes(page)
+			ended = ended && len(page) == n
 		}
 
 		left := t.choose(page, list, !probing)
@@ -181,6 +177,16 @@ func (t *turn[T]) find(ctx context.Context) error {
 
 	t.wait = paceSlack // many lanes are blocked; continue with the rest soon
 	return nil
+}
+
+// probes returns the rows of a page's first lane, in the order in which an open breaker tries them.
+func (t *turn[T]) probes(page []*T) []*T {
+	lane := t.Table.item(page[0]).lane
+	page = slices.DeleteFunc(page, func(row *T) bool { return t.Table.item(row).lane != lane })
+	if t.probe {
+		slices.Reverse(page)
+	}
+	return page
 }
 
 // choose takes rows from a page while there is room for them, and returns the rest.
