@@ -76,6 +76,9 @@ func ratio(first, c *contender, unit int) string {
 
 	ratios := first.values(unit)
 	for round, v := range c.values(unit) {
+		if v == 0 {
+			return ""
+		}
 		ratios[round] /= v
 	}
 	return fmt.Sprintf("%.2f", median(ratios))
