@@ -56,9 +56,10 @@ func checkValue(v reflect.Value) (err error) {
 type shape struct {
 	err     error
 	untyped bool // the type contains an empty interface, so each value needs its own check
-	custom  bool // the type contains a marshaler, which may not round-trip
 
-	optional bool // the type contains a pointer, map or interface, in which zero differs from absence
+	// optional is set if the type contains a pointer, map or interface, in which zero differs from absence,
+	// or a marshaler, which may hide one of those or fail to round-trip.
+	optional bool
 }
 
 var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
@@ -91,10 +92,10 @@ func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
 	case visited[t], t == reflect.TypeFor[time.Time]():
 		return nil
 	case implements[json.Marshaler](t):
-		s.custom = true
+		s.optional = true
 		return checkEmbedded(t, json.Marshaler.MarshalJSON)
 	case implements[encoding.TextMarshaler](t):
-		s.custom = true
+		s.optional = true
 		return checkEmbedded(t, encoding.TextMarshaler.MarshalText)
 	}
 	visited[t] = true

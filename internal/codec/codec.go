@@ -30,7 +30,7 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 		data = bytes.Clone(*p)
 	default:
 		data, err = json.Marshal(p)
-		if t := reflect.TypeOf(p).Elem(); err == nil && (shapeOf(t).custom || shapeOf(t).optional || isMarked(data)) {
+		if t := reflect.TypeOf(p).Elem(); err == nil && (shapeOf(t).optional || isMarked(data)) {
 			data, err = mark(data, t)
 		}
 	}

@@ -1,6 +1,7 @@
 package codec_test
 
 import (
+	"encoding/json"
 	"errors"
 	"reflect"
 	"testing"
@@ -124,4 +125,31 @@ func FuzzDecode_AcceptsItsOwnEncoding(f *testing.F) {
 			t.Errorf("%s: %v", stored, err)
 		}
 	})
+}
+
+// discount encodes itself, so only its output shows that a zero differs from absence.
+type discount struct{ percent *int }
+
+func (d discount) MarshalJSON() ([]byte, error) {
+	return json.Marshal(struct{ Percent *int }{d.percent})
+}
+
+func (d *discount) UnmarshalJSON(data []byte) error {
+	var fields struct{ Percent *int }
+	err := json.Unmarshal(data, &fields)
+	d.percent = fields.Percent
+	return err
+}
+
+func TestDecode_KeepsZeroInsideMarshaler(t *testing.T) {
+	t.Parallel()
+	type order struct{ Discount discount }
+	data, err := codec.Encode(order{discount{new(0)}})
+	if err = errors.Join(err, decodeErr[order](string(data))); err != nil {
+		t.Fatal(err)
+	}
+
+	if decodeErr[struct{ Discount struct{ Rate *int } }](string(data)) == nil {
+		t.Errorf("a type without the field decoded %s", data)
+	}
 }

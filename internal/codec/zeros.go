@@ -25,10 +25,7 @@ func mark(data []byte, t reflect.Type) ([]byte, error) {
 		return nil, err
 	}
 
-	var zeros []string
-	if shapeOf(t).optional {
-		zeros = explicitZeros(decoded)
-	}
+	zeros := explicitZeros(decoded)
 	if zeros == nil && !isMarked(data) { // a map can have any key
 		return data, nil
 	}
