@@ -45,7 +45,8 @@ type Client[Tx any] struct {
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
-	sameShardKey atomic.Bool // checkShardKey has passed
+	sameShardKey atomic.Bool               // checkShardKey has passed
+	sameHomesAt  atomic.Pointer[time.Time] // when checkHomes last passed
 
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
@@ -209,7 +210,7 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 
 	n, err := store.Prune(ctx, db, c.config.Clock.Now(), Tables(), nil)
 	if n < minPruned && err == nil {
-		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx))
+		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx), c.checkHomes())
 	}
 	return n, err
 }

@@ -46,7 +46,7 @@ func Once[Tx, In, Out any](
 	defer endSpan(end, &err)
 
 	fingerprint, err := fingerprintOf(in)
-	err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function"), c.checkShardKey())
+	err = cmp.Or(scope.Valid(), err, checkType[Out]("result"), require(fn != nil, "Once requires a function"), c.checkPlacement())
 	if err != nil {
 		return zero, err
 	}

@@ -5,12 +5,15 @@ package retryproof
 // with strong claims, to the first Region that uses it.
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,6 +21,7 @@ import (
 // fence is a database that stores the home Region of each caller; see package patterns/region.
 type fence interface {
 	Region() string
+	HomesID() string
 	Home(ctx context.Context, caller string) (string, error)
 	Admit(tx *store.Tx, caller string) error
 }
@@ -38,6 +42,50 @@ func (c *Client[Tx]) initRegion() error {
 		return require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions")
 	}
 	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
+}
+
+// checkPlacement returns an error if a retry could look for its key on another shard or in another Region
+// than the first attempt, and so run again. Most calls perform no I/O.
+func (c *Client[Tx]) checkPlacement() error {
+	return cmp.Or(c.checkShardKey(), c.checkHomes())
+}
+
+// checkHomes returns an error unless all Regions have always assigned keys in the same way. It is
+// repeated every minute, because the record of a Region that started at the same time arrives late.
+func (c *Client[Tx]) checkHomes() error {
+	now, passed := c.config.Clock.Now(), c.sameHomesAt.Load()
+	if c.region == "" || passed != nil && now.Sub(*passed) < time.Minute {
+		return nil
+	}
+	ctx, cancel := c.bound(context.Background())
+	defer cancel()
+
+	homes := "strong claims"
+	if c.fence != nil {
+		homes = c.fence.HomesID()
+	}
+	if err := engine.AgreeOnHomes(ctx, c.db, c.config.Service, homes, c.checkFinished); err != nil {
+		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "cannot confirm that this Region may accept requests", Err: err}
+	}
+
+	c.sameHomesAt.Store(&now)
+	return nil
+}
+
+// checkFinished returns an error if the service left work behind before it named a Region, since
+// no process would run it.
+func (c *Client[Tx]) checkFinished(ctx context.Context) error {
+	name := core.WithoutRegion(c.config.Service)
+	former := Client[Tx]{db: c.db, config: c.config, local: &outbox.Queue{DB: c.db, Service: name}}
+	former.config.Service, former.config.Queue = name, nil
+
+	s, err := former.Stats(ctx)
+	finished := s.OutboxEvents+s.OutboxDeadLetters+s.InboxDeadLetters == 0 && s.ConsumerLag == 0
+	unfinished := func(*engine.Guard, scheduler.Cursor) bool { finished = false; return false }
+	if err = cmp.Or(err, engine.EachUnresolved(ctx, c.db, name, "", scheduler.Cursor{}, unfinished)); err != nil {
+		return err
+	}
+	return require(finished, "service "+name+" has unfinished events, operations or dead letters; finish them before adding a Region")
 }
 
 // shared reports whether several Regions can use a scope. Only one handles the message of a [Message.Scope].

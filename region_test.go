@@ -77,3 +77,30 @@ func TestNew_RejectsMalformedRegion(t *testing.T) {
 		equal(t, service, retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }
+
+func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
+	t.Parallel()
+	for name, leave := range map[string]func(*app, context.Context, store.DB) error{
+		"event": func(a *app, ctx context.Context, tx store.DB) error {
+			return a.Publish(ctx, tx, retryproof.Event{ID: "order-1"})
+		},
+		"operation": func(a *app, ctx context.Context, tx store.DB) error {
+			return counted(a, "mail", new(1), intOperation{}).Start(ctx, tx, scope, 1)
+		},
+	} {
+		before := newApp(t)
+		before.must(before.Subscribe("ship", func(context.Context, store.DB, retryproof.Message) error { return nil }))
+		before.must(before.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return leave(before, ctx, tx) }))
+
+		after := before.replica(inRegion("east", memory.New()))
+		equal(t, name+": request", retrytype.CodeOf(onceReturning(after, 1, 1)), retrytype.CodeUnavailable)
+		equal(t, name+": background work", retrytype.CodeOf(errOf(after.step("prune"))), retrytype.CodeUnavailable)
+
+		for range 2 {
+			for _, task := range before.Tasks() {
+				before.must(errOf(task.RunOnce(t.Context())))
+			}
+		}
+		after.must(onceReturning(after, 1, 1))
+	}
+}

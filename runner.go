@@ -347,7 +347,7 @@ func (r *Runner[Tx, In, Reply, Out]) identify(scope retrytype.Scope) (engine.Req
 		scope.Valid(),
 		require(id != "", "Operation.ID returned an empty ID"),
 		retrytype.CheckIDs("the operation's ID", string(id)),
-		r.client.checkShardKey(),
+		r.client.checkPlacement(),
 	)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -175,4 +176,35 @@ func Abandoned(ctx context.Context, db store.DB, service string, now time.Time) 
 		}
 	}
 	return found, err
+}
+
+var errOtherHomes = store.Invalid("Fence.Homes or Config.StrongClaims differs from an earlier release or another Region; restore it")
+
+// AgreeOnHomes records how a service assigns keys to Regions, and returns an error if one of its Regions has
+// recorded another way. Each Region writes only its own row, and only once ready has succeeded.
+func AgreeOnHomes(ctx context.Context, db store.DB, service, homes string, ready func(context.Context) error) error {
+	own := definition{service: core.WithoutRegion(service) + " homes", name: ownerPrefix + service, sample: homes}
+	var recorded, differs bool
+	err := definitions.Each(ctx, db, store.List{Prefix: []store.Value{store.S(own.service)}}, func(d *definition) bool {
+		recorded, differs = recorded || d.name == own.name, d.sample != homes
+		return !differs
+	})
+	switch {
+	case differs:
+		return errOtherHomes
+	case err != nil || recorded:
+		return err
+	}
+
+	if err := ready(ctx); err != nil {
+		return err
+	}
+	return db.Update(ctx, store.Op{Name: "homes.define", Decide: func(tx *store.Tx) error {
+		if d := definitions.Get(tx, store.S(own.service), store.S(own.name)); d == nil {
+			definitions.Put(tx, &own)
+		} else if d.sample != homes {
+			return errOtherHomes
+		}
+		return nil
+	}})
 }

@@ -139,3 +139,24 @@ func TestFenced_LeaveDuringOnceRollsBack(t *testing.T) {
 	_, err := retryproof.Once(region.WithCaller(t.Context(), "ann"), r1.client, order, "tea", leave)
 	wantCode(t, "Once", err, retrytype.CodeUnavailable)
 }
+
+// Regions with different Homes would both accept a new caller within the replication lag.
+func TestFenced_RejectsHomesThatDifferFromAnotherRegions(t *testing.T) {
+	t.Parallel()
+	db := memory.New()
+	place := func(here string, homes region.Homes) error {
+		fence := region.NewFenced(db, region.Fence{Here: here, Homes: homes})
+		client, err := retryproof.New(fence, retryproof.Config{Service: "orders@" + here})
+		wantCode(t, "New", err, "")
+
+		scope := retrytype.Scope{Endpoint: "orders", Caller: "at-" + here, Key: "k1"}
+		_, err = retryproof.Once(t.Context(), client, scope, "tea", func(context.Context, store.DB) (int, error) { return 1, nil })
+		return err
+	}
+
+	table := map[string]string{"at-R1": "R1", "at-R2": "R2"}
+	wantCode(t, "R1", place("R1", region.Homes{Regions: []string{"R1", "R2"}, Table: table}), "")
+	wantCode(t, "other Regions", place("R2", region.Homes{Regions: []string{"R2"}, Table: table}), retrytype.CodeUnavailable)
+	wantCode(t, "a later change", place("R1", region.Homes{Regions: []string{"R1"}}), retrytype.CodeUnavailable)
+	wantCode(t, "another order", place("R2", region.Homes{Regions: []string{"R2", "R1"}, Table: table}), "")
+}

@@ -2,6 +2,7 @@ package region
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -120,6 +121,11 @@ func (f Fence) Admit(tx *store.Tx, caller string) error {
 
 // Region returns f.Here, for retryproof.New.
 func (f Fence) Region() string { return f.Here }
+
+// HomesID returns a digest of f.Homes, for retryproof.New.
+func (f Fence) HomesID() string {
+	return string(retrytype.Derive("homes", fmt.Sprintf("%q %q", slices.Sorted(slices.Values(f.Homes.Regions)), f.Homes.Table)))
+}
 
 // Unwrap returns f.DB, so that the library can still detect its failovers and replication.
 func (f Fence) Unwrap() any { return f.DB }

@@ -8,11 +8,12 @@ import (
 // Homes assigns each caller (a user or account) the home Region that executes its requests. The
 // assignment is deterministic, so all processes with the same Homes agree. With the zero value,
 // every Region serves every caller.
+//
+// Two Regions with different Homes could both accept a new caller. If Config.Service names a Region,
+// requests therefore fail unless Homes is as that service first used it. To populate a new Region, move callers.
 type Homes struct {
 	// Regions lists the Regions across which callers (users or accounts) are distributed by a hash
-	// of their IDs. Changing the list reassigns callers without a [Fence] to stop two Regions from
-	// serving the same one. To populate a new Region, use Table or move callers explicitly instead.
-	// Defaults to none.
+	// of their IDs. Defaults to none.
 	Regions []string
 	// Table maps the IDs of individual users or accounts to fixed home Regions, overriding the
 	// assignment by hash. Defaults to none.
