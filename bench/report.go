@@ -115,20 +115,20 @@ func table(done []scenario) string {
 }
 
 const (
-	panelColumns = 3
+	panelColumns = 2
 	panelWidth   = 400
-	panelHeight  = 132
+	panelHeight  = 160 // for up to five contenders
 	barStart     = 160
 	barLength    = 170
 )
 
-// chart returns an SVG with one bar chart for each scenario that compares several implementations.
-// Each shows the medians of the scenario's first metric.
+// chart returns an SVG with one bar chart for each scenario that compares our throughput with that of
+// other implementations.
 func chart(done []scenario) string {
 	var body strings.Builder
 	panels := 0
 	for _, s := range done {
-		if len(s.contenders) > 1 {
+		if s.contenders[0].name == "retryproof" && len(s.contenders) > 1 && strings.HasSuffix(s.units[0], "/s") {
 			x, y := panels%panelColumns*panelWidth+16, panels/panelColumns*panelHeight+28
 			fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", x, y, panel(s))
 			panels++
