@@ -75,9 +75,7 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 		if left -= max(len(batch), 1); len(batch) >= 3 {
 			return batch, left
 		}
-		for _, d := range batch {
-			r.ack(d)
-		}
+		r.ack(batch...)
 	}
 	r.Fatalf("Receive never returned three messages of one group together")
 	return nil, 0
@@ -86,12 +84,8 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 func batchReceiveAndAck(r *run) {
 	r.open()
 	batch, left := r.groupBatch()
-	if current, err := r.q.Ack(r.Context(), batch[:2]...); !current || err != nil {
-		r.Fatalf("Ack: got %v, %v, want true", current, err)
-	}
-	if current, err := r.q.Ack(r.Context(), batch[1:]...); current || err != nil {
-		r.Fatalf("Ack with one stale receipt: got %v, %v, want false", current, err)
-	}
+	r.wantCurrent("Ack", r.q.Ack, true, batch[:2]...)
+	r.ackStale(batch[1:]...)
 	r.inOrder(slices.Concat(batch, r.drain(left)))
 }
 

@@ -62,9 +62,7 @@ func crashKeepsAttempts(r *run) {
 			crashes, d.Attempt, crashes+2)
 	}
 	r.ack(d)
-	if d := r.next("healthy"); d.Attempt != 1 {
-		r.Errorf("Delivery.Attempt on the first delivery of the group's next message: got %d, want 1", d.Attempt)
-	}
+	r.wantAttempt("the first delivery of the group's next message", r.next("healthy"), 1)
 }
 
 // networkReplacesSilentConnection tests that the driver reconnects when its connections stop

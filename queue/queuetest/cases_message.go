@@ -18,9 +18,7 @@ func sendDelivers(r *run) {
 	r.send(want)
 	got := r.next("m1")
 	r.same(got, want)
-	if got.Attempt != 1 {
-		r.Errorf("Delivery.Attempt on a message's first delivery: got %d, want 1", got.Attempt)
-	}
+	r.wantAttempt("a message's first delivery", got, 1)
 	if got.Receipt == "" {
 		r.Error("Delivery.Receipt is empty, want a receipt for Ack and Nack")
 	}
@@ -66,9 +64,7 @@ func receiveRespectsLimit(r *run) {
 		if len(ds) > 3 {
 			r.Fatalf("Receive with limit 3: got %d deliveries, want at most 3", len(ds))
 		}
-		for _, d := range ds {
-			r.ack(d)
-		}
+		r.ack(ds...)
 		got += len(ds)
 	}
 	if ds := r.receive(0); len(ds) != 0 {
@@ -85,9 +81,7 @@ func contextCancelLosesNothing(r *run) {
 	_ = r.q.Send(ended, m) // any outcome is allowed
 	r.send(m)
 	ds, _ := r.q.Receive(ended, r.subscription, 10, poll)
-	for _, d := range ds {
-		r.ack(d)
-	}
+	r.ack(ds...)
 	r.drain(1 - len(ds))
 }
 
@@ -158,14 +152,9 @@ func sendPreservesUnusualNames(r *run) {
 func (r *run) rejectsPermanently(m queue.Message) {
 	r.Helper()
 	err := r.q.Send(context.Background(), m)
-	if err == nil {
-		r.Fatalf("Send(id %q, group %q, %d bytes): got nil, want an error", m.ID, m.Group, len(m.Body))
-	}
-	if got := retrytype.OutcomeOf(err); got != retrytype.NotDone {
-		r.Errorf("retrytype.OutcomeOf(Send error %v): got %v, want %v", err, got, retrytype.NotDone)
-	}
-	if got := retrytype.CodeOf(err); got != retrytype.CodePermanent {
-		r.Errorf("retrytype.CodeOf(Send error %v): got %q, want %q", err, got, retrytype.CodePermanent)
+	if outcome, code := retrytype.OutcomeOf(err), retrytype.CodeOf(err); outcome != retrytype.NotDone || code != retrytype.CodePermanent {
+		r.Fatalf("Send(id %q, group %q, %d bytes): got error %v (%v, %q), want NotDone with CodePermanent",
+			m.ID, m.Group, len(m.Body), err, outcome, code)
 	}
 }
 

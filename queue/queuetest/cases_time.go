@@ -40,15 +40,19 @@ func extendKeepsDelivery(r *run) {
 	for range 3 {
 		r.quietUntil(at + r.f.Visibility*2/3)
 		at = r.elapsed()
-		if kept, err := r.q.Extend(r.Context(), d); !kept || err != nil {
-			r.Fatalf("Extend(%q): got %v and error %v, want true", d.ID, kept, err)
-		}
+		r.wantCurrent("Extend", r.q.Extend, true, d)
 	}
 	again := r.nextAt(at+r.f.Visibility, "m1") // simulate a crashed receiver
-	if kept, err := r.q.Extend(r.Context(), d); kept || err != nil {
-		r.Errorf("Extend(%q) with the receipt of an expired delivery: got %v and error %v, want false", d.ID, kept, err)
-	}
+	r.wantCurrent("Extend with the receipt of an expired delivery", r.q.Extend, false, d)
 	r.ack(again)
+}
+
+// wantAttempt asserts that d, which what describes, is delivery number want of its message.
+func (r *run) wantAttempt(what string, d queue.Delivery, want int) {
+	r.Helper()
+	if d.Attempt != want {
+		r.Errorf("Delivery.Attempt of %s: got %d, want %d", what, d.Attempt, want)
+	}
 }
 
 func attemptCountsDeliveries(r *run) {
@@ -57,9 +61,7 @@ func attemptCountsDeliveries(r *run) {
 	sentAt := d.SentAt
 	check := func(want int) {
 		r.Helper()
-		if d.Attempt != want {
-			r.Errorf("Delivery.Attempt: got %d, want %d", d.Attempt, want)
-		}
+		r.wantAttempt("message m1", d, want)
 		if !d.SentAt.Equal(sentAt) {
 			r.Errorf("Delivery.SentAt on attempt %d: got %v, want %v as on the first attempt", want, d.SentAt, sentAt)
 		}
@@ -77,9 +79,7 @@ func attemptCountsDeliveries(r *run) {
 		check(4)
 	}
 	r.ack(d)
-	if d = r.deliver("m2", "g"); d.Attempt != 1 {
-		r.Errorf("Delivery.Attempt of a new message that follows a redelivered one: got %d, want 1", d.Attempt)
-	}
+	r.wantAttempt("a new message that follows a redelivered one", r.deliver("m2", "g"), 1)
 }
 
 // receiptStaleIsIgnored tests that Ack and Nack have no effect with the receipt of a delivery that
@@ -93,9 +93,7 @@ func receiptStaleIsIgnored(r *run) {
 	r.nack(stale, 0)
 	r.nack(stale, time.Hour)
 	d := r.nextAt(second+r.f.Visibility, "m1")
-	if d.Attempt != 3 {
-		r.Errorf("Delivery.Attempt after two visibility timeouts: got %d, want 3", d.Attempt)
-	}
+	r.wantAttempt("a message after two visibility timeouts", d, 3)
 	r.ack(d)
 	r.quiet()
 }

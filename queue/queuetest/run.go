@@ -218,18 +218,25 @@ func (r *run) receive(limit int) []queue.Delivery {
 	return ds
 }
 
-func (r *run) ack(d queue.Delivery) {
+// ack acknowledges the deliveries one at a time.
+func (r *run) ack(ds ...queue.Delivery) {
 	r.Helper()
-	if deleted, err := r.q.Ack(context.Background(), d); !deleted || err != nil {
-		r.Fatalf("Ack(%q): got %v and error %v, want true", d.ID, deleted, err)
+	for _, d := range ds {
+		r.wantCurrent("Ack", r.q.Ack, true, d)
 	}
 }
 
-// ackStale acknowledges d and asserts that Ack returns false, as it must for a stale receipt.
-func (r *run) ackStale(d queue.Delivery) {
+// ackStale acknowledges ds together and asserts that Ack returns false, as it must if a receipt is stale.
+func (r *run) ackStale(ds ...queue.Delivery) {
 	r.Helper()
-	if deleted, err := r.q.Ack(context.Background(), d); deleted || err != nil {
-		r.Fatalf("Ack(%q) with an old receipt: got %v and error %v, want false", d.ID, deleted, err)
+	r.wantCurrent("Ack with a stale receipt", r.q.Ack, false, ds...)
+}
+
+// wantCurrent asserts that call, which is Ack or Extend, returns want and no error.
+func (r *run) wantCurrent(what string, call func(context.Context, ...queue.Delivery) (bool, error), want bool, ds ...queue.Delivery) {
+	r.Helper()
+	if got, err := call(r.Context(), ds...); got != want || err != nil {
+		r.Fatalf("%s, messages %q: got %v and error %v, want %v", what, ids(ds), got, err, want)
 	}
 }
 
@@ -318,9 +325,7 @@ func (r *run) drain(want int) (out []queue.Delivery) {
 			wait = r.tr.Patience
 		}
 		ds := r.receiveWithin(wait)
-		for _, d := range ds {
-			r.ack(d)
-		}
+		r.ack(ds...)
 		out = append(out, ds...)
 		if len(ds) == 0 && len(out) < want {
 			r.missing("got %d deliveries %q, want %d", len(out), ids(out), want)
