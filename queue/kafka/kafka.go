@@ -33,6 +33,11 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
+const maxNackDelay = 24 * time.Hour
+
+// receivers provides Receive, Ack, Nack and Extend.
+type receivers = broker.Receivers
+
 // Config configures a [Queue]. The zero value is valid for an existing topic.
 type Config struct {
 	// Topic is the Kafka topic to use if the URL passed to [Open] names none. Defaults to
@@ -83,14 +88,19 @@ func (c Config) validate() error {
 }
 
 // Queue is a [queue.Queue] on one Kafka topic.
+//
+// The first Receive joins the subscription, and the process consumes its share of the partitions
+// until Close. Visibility timeouts and Nack delays are kept in this process, so they end early if a
+// partition moves. Acknowledged offsets are committed in the background after 200 ms.
 type Queue struct {
+	*receivers
+
 	cfg       Config
 	options   []kgo.Opt // connection options for the admin, producer and consumer clients
 	admin     *kadm.Client
 	largest   int // the size limit of a Kafka record batch, in bytes
 	topicID   string
 	producers producerPool
-	receivers broker.Receivers
 }
 
 // Open connects to url, such as kafka://host:9092,other:9092/topic. It returns an error if the
@@ -112,7 +122,7 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 
 	q := &Queue{cfg: cfg.withDefaults()}
 	q.producers.busy = make(chan struct{}, maxProducers)
-	q.receivers = broker.Receivers{Visibility: q.cfg.Visibility, MaxNackDelay: 24 * time.Hour, Start: q.join}
+	q.receivers = broker.NewReceivers(q.cfg.Visibility, maxNackDelay, q.join)
 	defaults := []kgo.Opt{
 		logTo(q.cfg.Logger),
 		kgo.RequestTimeoutOverhead(broker.RequestTimeout), // replaces a silent connection
@@ -138,7 +148,7 @@ func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		DedupScope:        queue.DedupPerProducer,
 		Order:             queue.FIFO,
-		MaxNackDelay:      q.receivers.MaxNackDelay,
+		MaxNackDelay:      maxNackDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
 		MaxMessageBytes:   q.largest - 4000,
@@ -162,30 +172,4 @@ func (q *Queue) Subscribe(_ context.Context, subscription string) error {
 
 func (q *Queue) groupID(subscription string) string {
 	return q.cfg.Topic + "." + broker.SafeName(subscription, 200)
-}
-
-// Ack implements [queue.Queue]: it marks the messages as acknowledged in memory. Their offsets are
-// committed in the background after 200 ms.
-func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Ack(deliveries)
-}
-
-// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
-// delay ends early if the partition moves to another process.
-func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
-	q.receivers.Nack(d, delay)
-	return nil
-}
-
-// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
-// timeout is kept in this process, so Kafka is not contacted.
-func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Extend(deliveries), nil
-}
-
-// Receive implements [queue.Queue]: it returns messages from this process's read-ahead buffer. The
-// first call joins the subscription's consumer group, and the process consumes its share of the
-// partitions until Close.
-func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

@@ -54,29 +54,36 @@ type partition struct {
 	inherited int64
 }
 
+// groupOptions returns the options of a client that reads the committed records of topic as a member
+// of a consumer group.
+func groupOptions(topic, group string) []kgo.Opt {
+	return []kgo.Opt{
+		kgo.ConsumeTopics(topic),
+		kgo.ConsumerGroup(group),
+		kgo.SessionTimeout(session),
+		kgo.HeartbeatInterval(session / 5),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // duplicates are safer than gaps
+	}
+}
+
 func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &member{q: q, group: q.groupID(subscription), receiver: r, cancel: cancel, owned: map[int32]*partition{}}
 
-	options := []kgo.Opt{
+	options := append(groupOptions(q.cfg.Topic, m.group),
 		kgo.WithContext(ctx),
-		kgo.ConsumeTopics(q.cfg.Topic),
-		kgo.ConsumerGroup(m.group),
-		kgo.SessionTimeout(session),
 		kgo.RebalanceTimeout(session), // also bounds a join on a silent connection
-		kgo.HeartbeatInterval(session / 5),
 		kgo.Balancers(kgo.CooperativeStickyBalancer()),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // duplicates are safer than gaps
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnOffsetsFetched(m.acquire),
 		kgo.OnPartitionsRevoked(m.revoked),
 		kgo.OnPartitionsLost(m.lost),
 		kgo.FetchMaxWait(time.Second),
-		kgo.FetchMaxPartitionBytes(256 << 10),
+		kgo.FetchMaxPartitionBytes(256<<10),
 		kgo.MaxDecompressBatchBytes(maxBatch),
-	}
+	)
 	if m.client, err = kgo.NewClient(append(options, q.options...)...); err != nil {
 		cancel()
 		return nil, err

@@ -100,9 +100,9 @@ func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[
 
 func (q *Queue) createTopic(ctx context.Context) error {
 	settings := map[string]*string{
-		cleanupPolicy:   kadm.StringPtr("delete"),
-		retentionMillis: kadm.StringPtr(strconv.FormatInt(min(7*24*time.Hour, q.cfg.InboxRetention).Milliseconds(), 10)),
-		retentionBytes:  kadm.StringPtr("-1"),
+		cleanupPolicy:   new("delete"),
+		retentionMillis: new(strconv.FormatInt(min(7*24*time.Hour, q.cfg.InboxRetention).Milliseconds(), 10)),
+		retentionBytes:  new("-1"),
 	}
 	replicas := q.cfg.Replicas
 	if replicas == 0 {
@@ -113,9 +113,9 @@ func (q *Queue) createTopic(ctx context.Context) error {
 		replicas = min(3, len(brokers))
 	}
 	if replicas >= 3 {
-		settings[minInSync] = kadm.StringPtr("2")
+		settings[minInSync] = new("2")
 	} else {
-		settings[flushMessages] = kadm.StringPtr("1") // without replication, only fsync survives a power failure
+		settings[flushMessages] = new("1") // without replication, only fsync survives a power failure
 	}
 	_, err := q.admin.CreateTopic(ctx, int32(q.cfg.Partitions), int16(replicas), settings, q.cfg.Topic)
 	if errors.Is(err, kerr.TopicAlreadyExists) { // created concurrently

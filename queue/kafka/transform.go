@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -84,18 +85,13 @@ func NewTransformer(url string, cfg TransformerConfig, transform Transform, opti
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
 	cfg = cfg.withDefaults()
-	return &Transformer{cfg: cfg, transform: transform, options: append(append([]kgo.Opt{
+	defaults := append(groupOptions(topic, cfg.Group),
 		logTo(cfg.Logger),
-		kgo.ConsumeTopics(topic),
-		kgo.ConsumerGroup(cfg.Group),
-		kgo.SessionTimeout(session),
-		kgo.HeartbeatInterval(session / 5),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.TransactionalID(cfg.TransactionalID),
 		kgo.TransactionTimeout(cfg.Timeout),
 		kgo.ProducerLinger(0),
-	}, connect...), options...)}, nil
+	)
+	return &Transformer{cfg: cfg, transform: transform, options: slices.Concat(defaults, connect, options)}, nil
 }
 
 // RunOnce transforms at most one batch and returns the number of input records committed. It

@@ -39,6 +39,11 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
+const maxNackDelay = 24 * time.Hour
+
+// receivers provides Receive, Ack, Nack and Extend.
+type receivers = broker.Receivers
+
 // Config configures a [Queue]. The zero value is valid.
 type Config struct {
 	// Stream is the name of the JetStream stream. Defaults to RETRYPROOF_EVENTS.
@@ -60,9 +65,6 @@ type Config struct {
 
 	// Replicas is the number of servers that store the stream. Defaults to 1; use 3 in a cluster.
 	Replicas int
-
-	// Domain is the JetStream domain, for a server behind a leaf node. Defaults to the local one.
-	Domain string
 
 	// Logger receives reports of lost messages and background errors. Defaults to slog.Default().
 	Logger *slog.Logger
@@ -96,13 +98,18 @@ func (c Config) validate() error {
 }
 
 // Queue is a [queue.Queue] on one JetStream stream.
+//
+// The first Receive joins the subscription, and the process consumes its share of the partitions
+// until Close. Visibility timeouts and Nack delays are kept in this process, so they end early if a
+// partition moves. Acknowledgements are saved to NATS in the background after 200 ms.
 type Queue struct {
-	cfg       Config
-	nc        *natsgo.Conn
-	js        jetstream.JetStream
-	states    jetstream.KeyValue
-	maxBytes  int // the size limit of a message, including headers
-	receivers broker.Receivers
+	*receivers
+
+	cfg      Config
+	nc       *natsgo.Conn
+	js       jetstream.JetStream
+	states   jetstream.KeyValue
+	maxBytes int // the size limit of a message, including headers
 
 	created atomic.Int64 // when the stream was created, in Unix nanoseconds
 	// unsaved holds, for each subscription, the checkpoints and partition assignments (a state value)
@@ -147,7 +154,7 @@ func Dial(ctx context.Context, url string, cfg Config, options ...natsgo.Option)
 	}
 
 	q.life, q.stop = context.WithCancel(context.Background())
-	q.receivers = broker.Receivers{Visibility: q.cfg.Visibility, MaxNackDelay: 24 * time.Hour, Start: q.join}
+	q.receivers = broker.NewReceivers(q.cfg.Visibility, maxNackDelay, q.join)
 	return q, nil
 }
 
@@ -158,7 +165,7 @@ func (q *Queue) Features() queue.Features {
 		DedupWindow:       q.cfg.DedupWindow,
 		DedupScope:        queue.DedupPerQueue,
 		Order:             queue.FIFO,
-		MaxNackDelay:      q.receivers.MaxNackDelay,
+		MaxNackDelay:      maxNackDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
 		MaxMessageBytes:   max(q.maxBytes-broker.HeaderRoom, 0),
@@ -185,30 +192,4 @@ func request[T any](ctx context.Context, action string, call func(context.Contex
 		err = broker.Unavailable("queue/nats: "+action, err)
 	}
 	return result, err
-}
-
-// Ack implements [queue.Queue]: it marks the messages as acknowledged in memory. The
-// acknowledgements are saved to NATS in the background after 200 ms.
-func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Ack(deliveries)
-}
-
-// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
-// delay ends early if the partition moves to another process.
-func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
-	q.receivers.Nack(d, delay)
-	return nil
-}
-
-// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
-// timeout is kept in this process, so NATS is not contacted.
-func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Extend(deliveries), nil
-}
-
-// Receive implements [queue.Queue]: it returns messages from this process's read-ahead buffer. The
-// first call joins the subscription, and the process consumes its share of the partitions until
-// Close.
-func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

@@ -139,7 +139,7 @@ func (r *reader) consume(ctx context.Context) error {
 	}
 	defer func() { _ = sub.Unsubscribe() }()
 
-	subject := r.q.cfg.apiPrefix() + "CONSUMER.MSG.NEXT." + r.q.cfg.Stream + "." + name
+	subject := jetstream.DefaultAPIPrefix + "CONSUMER.MSG.NEXT." + r.q.cfg.Stream + "." + name
 	maxBytes := int(r.q.nc.MaxPayload()) + 8<<10 // room for the largest message and its subjects
 	pull := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, pullMessages, maxBytes, pullExpiry)
 	for err == nil {

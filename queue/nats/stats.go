@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
@@ -34,7 +36,7 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 // uses JetStream's batched direct get, which reports that number without creating a consumer.
 func (q *Queue) countFrom(ctx context.Context, partition int, sequence int64) (int64, error) {
 	query := fmt.Appendf(nil, `{"seq":%d,"next_by_subj":%q,"batch":1}`, sequence, q.cfg.filter(partition))
-	reply, err := q.nc.RequestWithContext(ctx, q.cfg.apiPrefix()+"DIRECT.GET."+q.cfg.Stream, query)
+	reply, err := q.nc.RequestWithContext(ctx, jetstream.DefaultAPIPrefix+"DIRECT.GET."+q.cfg.Stream, query)
 	if err != nil || reply.Header.Get("Status") == "404" {
 		return 0, err
 	}

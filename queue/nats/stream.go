@@ -38,19 +38,12 @@ func (c Config) bucket() string { return c.Stream + "_subscriptions" }
 // filter returns the wildcard subject that matches all messages of a partition.
 func (c Config) filter(partition int) string { return fmt.Sprintf("%s.%d.*", c.Subject, partition) }
 
-func (c Config) apiPrefix() string {
-	if c.Domain != "" {
-		return "$JS." + c.Domain + ".API."
-	}
-	return jetstream.DefaultAPIPrefix
-}
-
 func (q *Queue) open(ctx context.Context) (err error) {
 	ctx, cancel := broker.Bounded(ctx, 30*time.Second)
 	defer cancel()
 
 	timeout := jetstream.WithPublishAsyncTimeout(30 * time.Second)
-	if q.js, err = jetstream.NewWithAPIPrefix(q.nc, q.cfg.apiPrefix(), timeout); err != nil {
+	if q.js, err = jetstream.New(q.nc, timeout); err != nil {
 		return err
 	}
 

@@ -27,24 +27,15 @@ func VerifySync(ctx context.Context, system *natsgo.Conn) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var errs []error
-	responses := 0
+	var errs []error // one per server; nil if it is safe
 	for {
 		m, err := sub.NextMsgWithContext(ctx)
-		if err != nil {
+		if err != nil { // a timeout, or no responders
 			break
 		}
-		if m.Header.Get("Status") == "503" {
-			break // no responders
-		}
-		unsafe, err := unsyncedServer(m.Data)
-		if err != nil {
-			return fmt.Errorf("queue/nats: %w", err)
-		}
-		responses++
-		errs = append(errs, unsafe)
+		errs = append(errs, checkSync(m.Data))
 	}
-	if responses == 0 {
+	if len(errs) == 0 {
 		return errors.New("queue/nats: cannot read server settings; connect as a user of the NATS system account")
 	}
 	return errors.Join(errs...)
@@ -54,29 +45,28 @@ func VerifySync(ctx context.Context, system *natsgo.Conn) error {
 // function [VerifySync] with the queue's connection, which must belong to the system account.
 func (q *Queue) VerifySync(ctx context.Context) error { return VerifySync(ctx, q.nc) }
 
-// unsyncedServer parses a NATS server's report of its settings (VARZ). unsafe is not nil if the
-// server acknowledges writes before fsync; err is a parse error.
-func unsyncedServer(response []byte) (unsafe, err error) {
-	var a struct {
-		Server struct {
-			Name string `json:"name"`
-		} `json:"server"`
-		Data struct {
+// checkSync parses a NATS server's report of its settings (VARZ), and returns an error if the server
+// acknowledges writes before fsync.
+func checkSync(response []byte) error {
+	var report struct {
+		Server struct{ Name string }
+		Data   struct {
 			JetStream struct {
 				Config *struct {
 					SyncAlways   bool          `json:"sync_always"`
 					SyncInterval time.Duration `json:"sync_interval"`
-				} `json:"config"`
-			} `json:"jetstream"`
-		} `json:"data"`
+				}
+			}
+		}
 	}
-	if err := json.Unmarshal(response, &a); err != nil {
-		return nil, err
+	if err := json.Unmarshal(response, &report); err != nil {
+		return fmt.Errorf("queue/nats: %w", err)
 	}
-	c := a.Data.JetStream.Config
+
+	c := report.Data.JetStream.Config
 	if c == nil || c.SyncAlways {
-		return nil, nil // without JetStream it stores nothing
+		return nil // without JetStream it stores nothing
 	}
 	return fmt.Errorf("server %s syncs only every %v, so a power failure can lose acknowledged messages; "+
-		"set jetstream { sync_interval: always }", a.Server.Name, c.SyncInterval), nil
+		"set jetstream { sync_interval: always }", report.Server.Name, c.SyncInterval)
 }

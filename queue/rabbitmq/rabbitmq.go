@@ -28,6 +28,11 @@ import (
 
 var _ queue.Queue = (*Queue)(nil)
 
+const maxNackDelay = 10 * time.Minute
+
+// receivers provides Receive, Ack, Nack and Extend.
+type receivers = broker.Receivers
+
 // Config configures a [Queue]. The zero value is valid.
 type Config struct {
 	// Exchange is the topic exchange, which is created if missing. Defaults to retryproof.events.
@@ -76,13 +81,19 @@ func (c Config) validate() error {
 }
 
 // Queue is a [queue.Queue] on one RabbitMQ exchange.
+//
+// The first Receive joins the subscription, and the process consumes its share of the partitions
+// until Close. Visibility timeouts and Nack delays are kept in this process, so they end early if a
+// partition moves. The server does not confirm acknowledgements, so a connection failure can still
+// cause a redelivery.
 type Queue struct {
+	*receivers
+
 	cfg Config
 	// Publishing and consuming use separate connections, because a server that is low on memory or
 	// disk stops reading from publishers and must still receive acknowledgements.
 	out, in    *link
 	publishers chan *publisher // idle AMQP channels that Send can reuse
-	receivers  broker.Receivers
 }
 
 // Dial connects to url (amqp://user:password@host:port/vhost, or amqps://) and declares the
@@ -94,7 +105,7 @@ func Dial(ctx context.Context, url string, cfg Config) (*Queue, error) {
 	}
 
 	q := &Queue{cfg: cfg, out: newLink(url), in: newLink(url), publishers: make(chan *publisher, 64)}
-	q.receivers = broker.Receivers{Visibility: cfg.Visibility, MaxNackDelay: 10 * time.Minute, Start: q.join}
+	q.receivers = broker.NewReceivers(cfg.Visibility, maxNackDelay, q.join)
 
 	ctx, cancel := broker.Bounded(ctx, setupTimeout)
 	defer cancel()
@@ -111,7 +122,7 @@ func Dial(ctx context.Context, url string, cfg Config) (*Queue, error) {
 func (q *Queue) Features() queue.Features {
 	return queue.Features{
 		Order:             queue.FIFO,
-		MaxNackDelay:      q.receivers.MaxNackDelay,
+		MaxNackDelay:      maxNackDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
 		MaxMessageBytes:   q.cfg.MaxMessageBytes,
@@ -124,29 +135,4 @@ func (q *Queue) Close() error {
 	q.out.close()
 	q.in.close()
 	return nil
-}
-
-// Ack implements [queue.Queue]: it sends an AMQP acknowledgement for each delivery. The server does
-// not confirm these, so a connection failure can still cause a redelivery.
-func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Ack(deliveries)
-}
-
-// Nack implements [queue.Queue]: this process keeps the message and redelivers it after delay. The
-// delay ends early if the partition moves to another process.
-func (q *Queue) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
-	q.receivers.Nack(d, delay)
-	return nil
-}
-
-// Extend implements [queue.Queue]: it restarts the visibility timeout of the deliveries. The
-// timeout is kept in this process, so RabbitMQ is not contacted.
-func (q *Queue) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.receivers.Extend(deliveries), nil
-}
-
-// Receive implements [queue.Queue]: it returns messages that this process has prefetched. The first
-// call joins the subscription, and the process consumes its share of the partitions until Close.
-func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	return q.receivers.Receive(ctx, subscription, limit, wait)
 }

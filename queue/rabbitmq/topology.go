@@ -120,5 +120,5 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return int64(ready + q.receivers.Buffered(subscription)), nil
+	return int64(ready + broker.Buffered(q.receivers, subscription)), nil
 }

@@ -78,10 +78,10 @@ func (l *memoryLog) Save(context.Context) error {
 
 // start models a new process that takes over the partition.
 func (l *memoryLog) start(t *testing.T) *Receivers {
-	rs := &Receivers{Visibility: time.Minute, MaxNackDelay: time.Hour, Start: func(_ string, r *Receiver) (Feed, error) {
+	rs := NewReceivers(time.Minute, time.Hour, func(_ string, r *Receiver) (Feed, error) {
 		l.Partition = r.Acquire(ParseCheckpoint(l.checkpoint))
 		return l, nil
-	}}
+	})
 	t.Cleanup(rs.Close)
 	receive(t, rs, 1)
 	return rs
@@ -127,8 +127,8 @@ func TestReceiver_RandomCrashesLoseAndReorderNothing(t *testing.T) {
 				for range random.IntN(40) {
 					for _, d := range receive(t, rs, 1+random.IntN(30)) {
 						if random.IntN(20) == 0 {
-							rs.Nack(d, time.Duration(random.IntN(2))*time.Hour)
-						} else if current, _ := rs.Ack([]queue.Delivery{d}); current && !applied[d.ID] {
+							_ = rs.Nack(t.Context(), d, time.Duration(random.IntN(2))*time.Hour)
+						} else if current, _ := rs.Ack(t.Context(), d); current && !applied[d.ID] {
 							if d.ID < last[d.Group] {
 								t.Fatalf("seed %d: got %s after %s", seed, d.ID, last[d.Group])
 							}
@@ -149,7 +149,7 @@ func TestReceiver_SavesOnceForManyAcksAndNeverWhenIdle(t *testing.T) {
 		rs := log.start(t)
 		for i := range 100 {
 			log.Add(entry(i, "g"))
-			_, _ = rs.Ack(receive(t, rs, 1))
+			_, _ = rs.Ack(t.Context(), receive(t, rs, 1)...)
 		}
 
 		_, _ = rs.Receive(t.Context(), "s", 1, time.Hour)
@@ -196,7 +196,7 @@ func TestPartition_BoundsBufferWithoutStarvingOthers(t *testing.T) {
 			t.Error("a nearly empty partition was paused")
 		}
 
-		_, _ = rs.Ack(receive(t, rs, 10))
+		_, _ = rs.Ack(t.Context(), receive(t, rs, 10)...)
 		log.Wait(t.Context()) // synctest reports a deadlock unless reading resumes
 	})
 }

@@ -13,18 +13,24 @@ import (
 // ErrClosed is the error of a call on a closed queue.
 var ErrClosed = Unavailable("queue is closed", nil)
 
-// Receivers implements the receiving methods of queue.Queue for a partitioned broker.
+// Receivers implements Receive, Ack, Nack and Extend of queue.Queue for a partitioned broker. A
+// driver embeds it under an unexported name.
 type Receivers struct {
-	Visibility   time.Duration
-	MaxNackDelay time.Duration
-
-	// Start creates the [Feed] that supplies r with a subscription's messages. It must not block.
-	// It is called by the first Receive, so that a process that only sends owns no partitions.
-	Start func(subscription string, r *Receiver) (Feed, error)
+	visibility, maxNackDelay time.Duration
+	join                     Join
 
 	mu     sync.Mutex
 	byName map[string]*Receiver
 	closed bool
+}
+
+// Join creates the [Feed] that supplies r with a subscription's messages. It must not block. It is
+// called by the first Receive, so that a process that only sends owns no partitions.
+type Join func(subscription string, r *Receiver) (Feed, error)
+
+// NewReceivers returns Receivers that redeliver an unacknowledged message after visibility.
+func NewReceivers(visibility, maxNackDelay time.Duration, join Join) *Receivers {
+	return &Receivers{visibility: visibility, maxNackDelay: maxNackDelay, join: join, byName: map[string]*Receiver{}}
 }
 
 // Receive implements queue.Queue: it returns up to limit buffered messages of the named
@@ -57,15 +63,12 @@ func (rs *Receivers) start(name string) (*Receiver, error) {
 	r := &Receiver{
 		name:      name,
 		saving:    make(chan struct{}, 1),
-		scheduler: NewScheduler(rs.Visibility, rand.Text()[:10]+"-"),
+		scheduler: NewScheduler(rs.visibility, rand.Text()[:10]+"-"),
 	}
-	if r.feed, err = rs.Start(name, r); err != nil {
+	if r.feed, err = rs.join(name, r); err != nil {
 		return nil, Unavailable("cannot start subscription "+name, err)
 	}
 
-	if rs.byName == nil {
-		rs.byName = map[string]*Receiver{}
-	}
 	rs.byName[name] = r
 	return r, nil
 }
@@ -78,7 +81,7 @@ func (rs *Receivers) find(name string) *Receiver {
 
 // Ack implements queue.Queue: it removes the messages from the buffer and schedules a save of the
 // checkpoints. current is false if a receipt was stale or an acknowledgement failed.
-func (rs *Receivers) Ack(deliveries []queue.Delivery) (current bool, err error) {
+func (rs *Receivers) Ack(_ context.Context, deliveries ...queue.Delivery) (current bool, err error) {
 	current = true
 	for _, d := range deliveries {
 		var e *Entry
@@ -98,19 +101,20 @@ func (rs *Receivers) Ack(deliveries []queue.Delivery) (current bool, err error) 
 }
 
 // Nack implements queue.Queue: it keeps the message in this process's buffer and redelivers it
-// after delay, which is capped at MaxNackDelay.
-func (rs *Receivers) Nack(d queue.Delivery, delay time.Duration) {
+// after delay, which is capped. The delay ends early if the partition moves to another process.
+func (rs *Receivers) Nack(_ context.Context, d queue.Delivery, delay time.Duration) error {
 	if r := rs.find(d.Subscription); r != nil {
 		r.lock()
 		defer r.mu.Unlock()
-		r.scheduler.Nack(d.Receipt, min(delay, rs.MaxNackDelay))
+		r.scheduler.Nack(d.Receipt, min(delay, rs.maxNackDelay))
 		r.changed.Notify()
 	}
+	return nil
 }
 
 // Extend implements queue.Queue: it restarts the in-process visibility timeout of each delivery,
 // and returns false if any receipt is stale.
-func (rs *Receivers) Extend(deliveries []queue.Delivery) bool {
+func (rs *Receivers) Extend(_ context.Context, deliveries ...queue.Delivery) (bool, error) {
 	extended := 0
 	for _, d := range deliveries {
 		if r := rs.find(d.Subscription); r != nil {
@@ -121,7 +125,7 @@ func (rs *Receivers) Extend(deliveries []queue.Delivery) bool {
 			r.mu.Unlock()
 		}
 	}
-	return extended == len(deliveries)
+	return extended == len(deliveries), nil
 }
 
 // Close stops all subscriptions and wakes blocked receivers. It may be called more than once.
@@ -138,8 +142,9 @@ func (rs *Receivers) Close() {
 	wg.Wait()
 }
 
-// Buffered returns the number of a subscription's unacknowledged messages in this process.
-func (rs *Receivers) Buffered(name string) int {
+// Buffered returns the number of a subscription's unacknowledged messages in this process. As a
+// method, it would become part of every driver's API.
+func Buffered(rs *Receivers, name string) int {
 	r := rs.find(name)
 	if r == nil {
 		return 0
