@@ -43,10 +43,10 @@ func deferredVisible(fx *fixture) {
 			check(fx, "Read finds a", fx.read(tx, key("a"))[0] != nil, true)
 
 			check(fx, "insert b", insert("b"), nil)
-			check(fx, "List", fx.order(tx, store.List{Limit: 9}), "a0 b0")
+			check(fx, "List", fx.keys(tx), "a0 b0")
 
 			check(fx, "insert c", insert("c"), nil)
-			check(fx, "update c", tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "c") })), nil)
+			check(fx, "update c", tx.Update(ctx, growOp("c")), nil)
 
 			check(fx, "insert d", insert("d"), nil)
 			check(fx, "second insert of row d", insert("d"), errDuplicate)
@@ -57,7 +57,7 @@ func deferredVisible(fx *fixture) {
 
 		check(fx, "transaction error", err, result)
 		want := map[error]string{nil: "a0 b0 c0 d0 e0"}[result]
-		check(fx, "committed rows", fx.order(fx.DB, store.List{Limit: 9}), want)
+		check(fx, "committed rows", fx.keys(fx.DB), want)
 	}
 }
 
@@ -67,7 +67,7 @@ func deferredVisible(fx *fixture) {
 // the conflict forever.
 func deferredDuplicate(fx *fixture) {
 	ctx := fx.Context()
-	fx.mustUpdate(putAll(&thing{kind: "key", size: 1}))
+	fx.put(&thing{kind: "key", size: 1})
 
 	for _, reads := range [][]store.Key{nil, {key("key")}} {
 		err := fx.withOptions(ctx, store.TxOptions{Reads: reads}, func(tx store.DB) error {
@@ -79,8 +79,8 @@ func deferredDuplicate(fx *fixture) {
 		if !conflict && !errors.Is(err, errDuplicate) {
 			fx.Errorf("with %d keys in TxOptions.Reads: got %v, want a duplicate key error", len(reads), err)
 		}
-		check(fx, "committed rows", fx.order(fx.DB, store.List{Limit: 9}), "key0")
-		check(fx, "existing row", fx.thing("key", 0).size, 1)
+		check(fx, "committed rows", fx.keys(fx.DB), "key0")
+		check(fx, "existing row", fx.size("key"), 1)
 	}
 }
 
@@ -121,7 +121,7 @@ func incrementOnce(ctx context.Context, tx store.DB, name string) error {
 		return errDuplicate
 	}
 
-	if err := tx.Update(ctx, op(func(tx *store.Tx) { counts.Add(tx, &count{name, 1}) })); err != nil {
+	if err := tx.Update(ctx, addOp(name, 1)); err != nil {
 		return err
 	}
 	return tx.Update(ctx, deferredInsert(&thing{kind: name}))
@@ -132,9 +132,9 @@ func incrementOnce(ctx context.Context, tx store.DB, name string) error {
 func forUpdateRace(fx *fixture) {
 	for round, isolation := range []store.Isolation{0, store.Serializable} {
 		name := fmt.Sprint("locked", round)
-		fx.mustUpdate(putAll(&thing{kind: name}))
+		fx.put(&thing{kind: name})
 		opts := store.TxOptions{Reads: []store.Key{key(name)}, ForUpdate: true, Isolation: isolation}
-		increment := op(func(tx *store.Tx) { grow(tx, name) })
+		increment := growOp(name)
 
 		concurrently(fx, 6, func(ctx context.Context, i int, db Database) (bool, error) {
 			return true, db.withOptions(ctx, opts, func(tx store.DB) error {
@@ -144,7 +144,7 @@ func forUpdateRace(fx *fixture) {
 				return tx.Update(ctx, increment)
 			})
 		})
-		check(fx, name+": increments", fx.thing(name, 0).size, 9)
+		check(fx, name+": increments", fx.size(name), 9)
 	}
 }
 
@@ -157,6 +157,6 @@ func canceledTransaction(fx *fixture) {
 		return tx.Update(ctx, putAll(&thing{kind: "canceled"}))
 	})
 	check(fx, "transaction failed", err != nil, true)
-	check(fx, "row exists", fx.thing("canceled", 0) != nil, false)
-	fx.mustUpdate(putAll(&thing{kind: "canceled"})) // No lock is left behind.
+	fx.wantAbsent("row", "canceled")
+	fx.put(&thing{kind: "canceled"}) // No lock is left behind.
 }

@@ -86,6 +86,14 @@ func grow(tx *store.Tx, kind string) {
 	things.Put(tx, t)
 }
 
+// growOp returns an update that increments the size of a row.
+func growOp(kind string) store.Op { return op(func(tx *store.Tx) { grow(tx, kind) }) }
+
+// addOp returns an update that adds n to a counter.
+func addOp(name string, n int64) store.Op {
+	return op(func(tx *store.Tx) { counts.Add(tx, &count{name, n}) })
+}
+
 // retryConflicts calls f until it does not report a conflict, up to 500 retries.
 func retryConflicts[T any](fx *fixture, f func(ctx context.Context) (T, error)) (T, error) {
 	for try := 0; ; try++ {
@@ -123,6 +131,11 @@ func (fx *fixture) mustUpdate(o store.Op) {
 	if err := fx.update(fx.DB, o); err != nil {
 		fx.Fatalf("got error %v, want none", err)
 	}
+}
+
+func (fx *fixture) put(all ...*thing) {
+	fx.Helper()
+	fx.mustUpdate(putAll(all...))
 }
 
 // concurrently calls f from n goroutines and returns the results. The calls alternate between two
@@ -191,6 +204,13 @@ func (fx *fixture) thing(kind string, number int64) *thing {
 	return things.Decode("", fx.read(fx.DB, things.At(store.S(kind), store.N(number)))[0])
 }
 
+func (fx *fixture) size(kind string) int64 { return fx.thing(kind, 0).size }
+
+func (fx *fixture) wantAbsent(what, kind string) {
+	fx.Helper()
+	check(fx, what, describe(fx.thing(kind, 0)), "absent")
+}
+
 func (fx *fixture) sum(name string) int64 {
 	fx.Helper()
 	c := counts.Decode("", fx.read(fx.DB, counts.At(store.S(name)))[0])
@@ -217,3 +237,6 @@ func (fx *fixture) order(db store.DB, l store.List) string {
 	}
 	return strings.Join(out, " ")
 }
+
+// keys is like order, for the first rows by primary key.
+func (fx *fixture) keys(db store.DB) string { return fx.order(db, store.List{Limit: 9}) }

@@ -15,7 +15,7 @@ import (
 func writeSkew(fx *fixture) {
 	for round := range 10 {
 		kind := fmt.Sprint("skew", round)
-		fx.mustUpdate(putAll(&thing{kind: kind, number: 0}, &thing{kind: kind, number: 1}))
+		fx.put(&thing{kind: kind, number: 0}, &thing{kind: kind, number: 1})
 		concurrently(fx, 6, func(ctx context.Context, i int, db Database) (bool, error) {
 			return true, db.Update(ctx, op(func(tx *store.Tx) {
 				mine, other := get(tx, kind, int64(i%2)), get(tx, kind, int64(1-i%2))
@@ -25,7 +25,7 @@ func writeSkew(fx *fixture) {
 				}
 			}))
 		})
-		check(fx, "combined size", fx.thing(kind, 0).size+fx.thing(kind, 1).size, 1)
+		check(fx, "combined size", fx.size(kind)+fx.thing(kind, 1).size, 1)
 	}
 }
 
@@ -42,7 +42,7 @@ func insertIfAbsent(ctx context.Context, db store.DB, kind string, size int64) (
 }
 
 func expectedAbsent(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "there", size: 1}))
+	fx.put(&thing{kind: "there", size: 1})
 	for _, c := range []struct {
 		kind string
 		want bool
@@ -50,7 +50,7 @@ func expectedAbsent(fx *fixture) {
 		found := must(fx, func(ctx context.Context) (bool, error) { return insertIfAbsent(ctx, fx.DB, c.kind, 9) })
 		check(fx, "GetFresh found existing row "+c.kind, found, c.want)
 	}
-	check(fx, "existing row", fx.thing("there", 0).size, 1)
+	check(fx, "existing row", fx.size("there"), 1)
 
 	// Without an insert, the assumption must be verified by a read.
 	err := fx.update(fx.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
@@ -65,9 +65,9 @@ func expectedAbsent(fx *fixture) {
 // otherProcess tests that a driver that caches its own writes still sees those of other processes.
 func otherProcess(fx *fixture) {
 	all := fx.instances()
-	fx.mustUpdate(putAll(&thing{kind: "hot"}))
+	fx.put(&thing{kind: "hot"})
 	for i := range 6 {
-		if err := fx.update(all[i%len(all)], op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil {
+		if err := fx.update(all[i%len(all)], growOp("hot")); err != nil {
 			fx.Fatal(err)
 		}
 		row := fx.read(all[(i+1)%len(all)], key("hot"))[0]
@@ -80,15 +80,15 @@ func insertRace(fx *fixture) {
 		return insertIfAbsent(ctx, db, "one", int64(i))
 	})
 	check(fx, "inserts that reported a duplicate", countTrue(exists), 23)
-	check(fx, "stored row came from an insert that reported a duplicate", exists[fx.thing("one", 0).size], false)
+	check(fx, "stored row came from an insert that reported a duplicate", exists[fx.size("one")], false)
 }
 
 func updateRace(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "hot"}))
+	fx.put(&thing{kind: "hot"})
 	concurrently(fx, 60, func(ctx context.Context, _ int, db Database) (bool, error) {
-		return true, db.Update(ctx, op(func(tx *store.Tx) { grow(tx, "hot") }))
+		return true, db.Update(ctx, growOp("hot"))
 	})
-	check(fx, "updates", fx.thing("hot", 0).size, 60)
+	check(fx, "updates", fx.size("hot"), 60)
 }
 
 func sumRace(fx *fixture) {
@@ -105,7 +105,7 @@ func sumRace(fx *fixture) {
 // snapshotRead tests that Read uses one snapshot: two rows are always updated together, so a reader
 // must never see them differ.
 func snapshotRead(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "x"}, &thing{kind: "y"}))
+	fx.put(&thing{kind: "x"}, &thing{kind: "y"})
 	torn := concurrently(fx, 12, func(ctx context.Context, i int, db Database) (bool, error) {
 		for round := range 10 {
 			// Every goroutine also writes, because separate writers could finish before the first read.
@@ -129,7 +129,7 @@ func snapshotRead(fx *fixture) {
 // isolatedFailures tests that each of many concurrent updates gets its own result when two return
 // an error, one is rejected by the database and one panics.
 func isolatedFailures(fx *fixture) {
-	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
+	fx.mustUpdate(addOp("full", math.MaxInt64))
 	results := concurrently(fx, 60, func(ctx context.Context, i int, _ Database) (result string, err error) {
 		defer func() {
 			if p := recover(); p != nil {
@@ -164,14 +164,14 @@ func isolatedFailures(fx *fixture) {
 
 	// Repeat the overflow, in case it ran last above and no update followed it.
 	fx.wantInvalid("second overflow", fx.update(fx.DB, addToSums(1)))
-	fx.mustUpdate(putAll(&thing{kind: "after"}))
+	fx.put(&thing{kind: "after"})
 }
 
 func canceledContext(fx *fixture) {
 	ctx, cancel := context.WithCancel(fx.Context())
 	cancel()
 	check(fx, "outcome", retrytype.OutcomeOf(fx.Update(ctx, putAll(&thing{kind: "late"}))), retrytype.NotDone)
-	check(fx, "row", describe(fx.thing("late", 0)), "absent")
+	fx.wantAbsent("row", "late")
 }
 
 // canceledDuringUpdate cancels the context while Op.Decide runs. The driver may commit or not, but
@@ -184,7 +184,7 @@ func canceledDuringUpdate(fx *fixture) {
 			cancel()
 		}))
 		cancel()
-		fx.mustUpdate(putAll(&thing{kind: "later", number: i})) // Lets a commit in flight finish.
+		fx.put(&thing{kind: "later", number: i}) // Lets a commit in flight finish.
 		exists := fx.thing("left", i) != nil
 		if err == nil && !exists || err != nil && exists && retrytype.OutcomeOf(err) == retrytype.NotDone {
 			fx.Errorf("an Update canceled during an insert returned %v, "+

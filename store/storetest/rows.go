@@ -21,7 +21,7 @@ func roundTrip(fx *fixture) {
 		{kind: "b", note: []byte{0, 255, 1}, due: at(1.000001)},
 		{kind: "c", note: []byte(`\x41\\101`)},
 	}
-	fx.mustUpdate(putAll(all...))
+	fx.put(all...)
 	for _, t := range all {
 		check(fx, "row", describe(fx.thing(t.kind, t.number)), describe(t))
 	}
@@ -40,15 +40,15 @@ func roundTrip(fx *fixture) {
 func keysByBytes(fx *fixture) {
 	kinds := []string{"a", "A", "a ", " a", "\u00e4", "a\u0308", "\u00df", "ss", ""}
 	for i, kind := range kinds {
-		fx.mustUpdate(putAll(&thing{kind: kind, size: int64(i)}))
+		fx.put(&thing{kind: kind, size: int64(i)})
 	}
 	for i, kind := range kinds {
-		check(fx, fmt.Sprintf("size column of the row with key %q", kind), fx.thing(kind, 0).size, int64(i))
+		check(fx, fmt.Sprintf("size column of the row with key %q", kind), fx.size(kind), int64(i))
 	}
 }
 
 func inOrder(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "a"}, &thing{kind: "b"}, &thing{kind: "c"}))
+	fx.put(&thing{kind: "a"}, &thing{kind: "b"}, &thing{kind: "c"})
 	got := ""
 	for _, row := range fx.read(fx.DB, key("c"), key("a"), key("none"), key("b"), key("a")) {
 		if t := things.Decode("", row); t == nil {
@@ -61,18 +61,18 @@ func inOrder(fx *fixture) {
 }
 
 func deleted(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "a", label: "old", size: 5, due: at(1)}))
+	fx.put(&thing{kind: "a", label: "old", size: 5, due: at(1)})
 	check(fx, "row", fx.thing("a", 0).label, "old")
-	add := op(func(tx *store.Tx) { counts.Add(tx, &count{"n", 5}) })
+	add := addOp("n", 5)
 	fx.mustUpdate(add)
 	fx.mustUpdate(op(func(tx *store.Tx) {
 		things.Delete(tx, store.S("a"), store.N(0))
 		counts.Drop(tx, store.S("n"))
 	}))
-	check(fx, "row after Delete", describe(fx.thing("a", 0)), "absent")
+	fx.wantAbsent("row after Delete", "a")
 	check(fx, "counter after Drop", fx.sum("n"), 0)
-	check(fx, "the list", fx.order(fx.DB, store.List{Limit: 9})+fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "")
-	fx.mustUpdate(putAll(&thing{kind: "a", label: "new"}))
+	check(fx, "the list", fx.keys(fx.DB)+fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "")
+	fx.put(&thing{kind: "a", label: "new"})
 	check(fx, "row that was deleted and inserted again", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "new"}))
 	fx.mustUpdate(add)
 	check(fx, "counter that was dropped and added to again", fx.sum("n"), 5)
@@ -81,7 +81,7 @@ func deleted(fx *fixture) {
 var errApplication = errors.New("application error")
 
 func failedUpdate(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "a", size: 1}))
+	fx.put(&thing{kind: "a", size: 1})
 	err := fx.update(fx.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
 		grow(tx, "a")
 		things.Put(tx, &thing{kind: "b"})
@@ -89,23 +89,23 @@ func failedUpdate(fx *fixture) {
 		return errApplication
 	}})
 	check(fx, "Update returns the error of Decide", errors.Is(err, errApplication), true)
-	check(fx, "updated row", fx.thing("a", 0).size, 1)
-	check(fx, "inserted row", describe(fx.thing("b", 0)), "absent")
+	check(fx, "updated row", fx.size("a"), 1)
+	fx.wantAbsent("inserted row", "b")
 	check(fx, "sum", fx.sum("n"), 0)
 }
 
 func fixedColumns(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "a", label: "first", size: 1}))
-	fx.mustUpdate(putAll(&thing{kind: "a", label: "second", size: 2}))
+	fx.put(&thing{kind: "a", label: "first", size: 1})
+	fx.put(&thing{kind: "a", label: "second", size: 2})
 	check(fx, "row", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "first", size: 2}))
 }
 
 func invalidStrings(fx *fixture) {
 	for _, text := range []string{"a\x00b", "\xff", "a\xc3"} {
 		fx.wantInvalid("invalid string", fx.update(fx.DB, putAll(&thing{kind: "text", label: text})))
-		check(fx, "row with an invalid key", describe(fx.thing(text, 0)), "absent")
+		fx.wantAbsent("row with an invalid key", text)
 	}
-	check(fx, "row", describe(fx.thing("text", 0)), "absent")
+	fx.wantAbsent("row", "text")
 }
 
 // addToSums returns an update for the counter overflow test. It writes an ordinary row, adds 1 to a
@@ -122,7 +122,7 @@ func overflow(fx *fixture) {
 	fx.mustUpdate(addToSums(math.MaxInt64 - 1))
 	fx.wantInvalid("overflow", fx.update(fx.DB, addToSums(2)))
 	check(fx, "second counter, after an update that overflowed the first", fx.sum("before"), 1)
-	check(fx, "other row", fx.thing("beside", 0).size, math.MaxInt64-1)
+	check(fx, "other row", fx.size("beside"), math.MaxInt64-1)
 	fx.mustUpdate(addToSums(1))
 	check(fx, "counter raised to the int64 maximum", fx.sum("full"), math.MaxInt64)
 }
@@ -178,7 +178,7 @@ func listed(fx *fixture) {
 		}
 		all = append(all, t)
 	}
-	fx.mustUpdate(putAll(all...))
+	fx.put(all...)
 	s, n := store.S[string], store.N[int64]
 	for _, c := range []struct {
 		list store.List
@@ -201,15 +201,15 @@ func listed(fx *fixture) {
 			c.list.Index, c.list.Prefix, c.list.After, c.list.Limit)
 		check(fx, query, fx.order(fx.DB, c.list), c.want)
 	}
-	fx.mustUpdate(putAll(&thing{kind: "b", number: 4, size: 9}, &thing{kind: "a", number: 1}))
+	fx.put(&thing{kind: "b", number: 4, size: 9}, &thing{kind: "a", number: 1})
 	check(fx, "rows in index due after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "a5 B2")
 	check(fx, "rows in index sizes after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "sizes", Prefix: []store.Value{s("b")}}), "b0 b6 b4")
 }
 
 func restart(fx *fixture) {
 	all := []*thing{{kind: "a", label: "l", size: 1, note: []byte("n"), due: at(1)}, {kind: "b"}}
-	fx.mustUpdate(putAll(all...))
-	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"n", 5}) }))
+	fx.put(all...)
+	fx.mustUpdate(addOp("n", 5))
 	for _, other := range []func(*fixture) Database{second, reopened} {
 		seen := *fx
 		seen.Database = other(fx)
@@ -217,7 +217,7 @@ func restart(fx *fixture) {
 			check(fx, "row", describe(seen.thing(t.kind, 0)), describe(t))
 		}
 		check(fx, "sum", seen.sum("n"), 5)
-		seen.mustUpdate(op(func(tx *store.Tx) { grow(tx, "b") }))
+		seen.mustUpdate(growOp("b"))
 		all[1].size++
 	}
 }

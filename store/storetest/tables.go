@@ -6,74 +6,16 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"time"
 
 	"github.com/retryproof/retryproof/internal/rowsort"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-// raw returns a store.Table with the schema s that maps rows to store.Row instead of a struct, so
-// that the suite can test any table.
-func raw(s *store.Schema) *store.Table[store.Row] {
-	columns := slices.Clone(s.Columns)
-	if s.Versioned() {
-		columns = columns[:len(columns)-1]
-	}
-	return store.NewTable(s.Name, func(r *store.Row, c *store.Columns) {
-		if *r == nil {
-			*r = make(store.Row, len(columns))
-		}
-		for i, column := range columns {
-			if i == s.Key {
-				c.Key()
-			}
-			switch {
-			case i == s.Key && s.Sums:
-				c.Sums()
-			case i == s.Fixed && !s.Sums:
-				c.Changes()
-			}
-			bindColumn(&(*r)[i], column, i < s.Key || s.Sums, c)
-		}
-	}, s.Indexes...)
-}
-
-// bindColumn maps v to column in c, by calling store.Text, store.Int, c.Time or c.Bytes according
-// to the column's kind and whether it may be NULL.
-func bindColumn(v *store.Value, column store.Column, notNull bool, c *store.Columns) {
-	switch column.Kind {
-	case store.String:
-		store.Text(c, column.Name, &v.Text)
-		v.Kind = store.String
-	case store.Integer:
-		if notNull {
-			store.Int(c, column.Name, &v.Int)
-			v.Kind = store.Integer
-			return
-		}
-		var t time.Time // Time is the only nullable integer binding.
-		if v.Kind != store.Null {
-			t = time.UnixMicro(v.Int)
-		}
-		if c.Time(column.Name, &t); !t.IsZero() {
-			*v = store.N(t.UnixMicro())
-		}
-	default:
-		b := []byte(v.Text)
-		if v.Kind == store.Null {
-			b = nil
-		}
-		if c.Bytes(column.Name, &b); b != nil {
-			*v = store.Value{Kind: store.Blob, Text: string(b)}
-		}
-	}
-}
-
 // extremeRow returns the nth boundary test row for t. Row 0 has empty, NULL or minimum values, row
 // 1 has the maximum integers, and later rows have random ones. Except in row 0, indexed strings are
 // retrytype.MaxIDBytes long and random, so that the database cannot compress them.
-func extremeRow(t *store.Table[store.Row], n int) store.Row {
+func extremeRow(t *store.Schema, n int) store.Row {
 	random := rand.New(rand.NewPCG(uint64(n), uint64(len(t.Name))))
 	text := func(length int) string {
 		b := make([]byte, length)
@@ -111,17 +53,21 @@ func extremeRow(t *store.Table[store.Row], n int) store.Row {
 func (fx *fixture) fillTables(tables []*store.Schema) {
 	all := fx.instances()
 	for _, s := range tables {
-		t := raw(s)
+		// Without its sequence, the database keeps the extreme keys. The table has no Go type, so its
+		// rows are written with Tx.SetRow.
+		t := &store.Table[store.Row]{Schema: new(*s)}
+		t.Sequence = ""
+
 		rows := make([]store.Row, 4)
 		for i := range rows {
-			rows[i] = extremeRow(t, i)
+			rows[i] = extremeRow(s, i)
 		}
-		fx.checkRoundTrip(t, rows)
+		fx.checkRoundTrip(t.Schema, rows)
 		if t.Versioned() {
 			for i := range rows { // Each row takes the mutable columns of the next.
-				rows[i] = slices.Concat(rows[i][:t.Fixed], extremeRow(t, (i+1)%len(rows))[t.Fixed:])
+				rows[i] = slices.Concat(rows[i][:t.Fixed], extremeRow(s, (i+1)%len(rows))[t.Fixed:])
 			}
-			fx.checkRoundTrip(t, rows)
+			fx.checkRoundTrip(t.Schema, rows)
 		}
 		for i := range rows {
 			fx.mustUpdate(op(func(tx *store.Tx) { t.Drop(tx, t.Of(rows[i]).Values()...) }))
@@ -135,7 +81,7 @@ func (fx *fixture) fillTables(tables []*store.Schema) {
 
 // checkRoundTrip writes rows to t and checks that they read back unchanged, both by key and through
 // every index.
-func (fx *fixture) checkRoundTrip(t *store.Table[store.Row], rows []store.Row) {
+func (fx *fixture) checkRoundTrip(t *store.Schema, rows []store.Row) {
 	fx.Helper()
 	same := func(a, b store.Row) bool { // Ignores the version, which package store assigns.
 		n := len(t.Columns)
@@ -145,13 +91,7 @@ func (fx *fixture) checkRoundTrip(t *store.Table[store.Row], rows []store.Row) {
 		return len(a) >= n && len(b) >= n && slices.Equal(a[:n], b[:n])
 	}
 	concurrently(fx, len(rows), func(ctx context.Context, i int, db Database) (bool, error) {
-		err := db.Update(ctx, op(func(tx *store.Tx) {
-			if row := slices.Clone(rows[i]); t.Sums {
-				t.Add(tx, &row)
-			} else {
-				t.Put(tx, &row)
-			}
-		}))
+		err := db.Update(ctx, op(func(tx *store.Tx) { tx.SetRow(t.Of(rows[i]), rows[i]) }))
 		if err != nil {
 			err = fmt.Errorf("row %d of %s: %w", i, t.Name, err)
 		}
@@ -166,7 +106,7 @@ func (fx *fixture) checkRoundTrip(t *store.Table[store.Row], rows []store.Row) {
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })
 		slices.SortFunc(want, rowsort.By(order))
 		got := must(fx, func(ctx context.Context) ([]store.Row, error) {
-			return fx.List(ctx, store.List{Table: t.Schema, Index: index.Name, Limit: 9})
+			return fx.List(ctx, store.List{Table: t, Index: index.Name, Limit: 9})
 		})
 		check(fx, fmt.Sprintf("%s is sorted by %q", t.Name, index.Name), slices.EqualFunc(got, want, same), true)
 	}

@@ -19,13 +19,13 @@ func (fx *fixture) inTransaction(fn func(ctx context.Context, tx store.DB) error
 }
 
 func transactionRace(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "hot"}))
+	fx.put(&thing{kind: "hot"})
 	concurrently(fx, 20, func(ctx context.Context, _ int, db Database) (bool, error) {
 		return true, db.Within(ctx, func(tx store.DB) error {
-			return tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "hot") }))
+			return tx.Update(ctx, growOp("hot"))
 		})
 	})
-	check(fx, "updates", fx.thing("hot", 0).size, 20)
+	check(fx, "updates", fx.size("hot"), 20)
 }
 
 func within(fx *fixture) {
@@ -74,8 +74,8 @@ func withinPanics(fx *fixture) {
 		})
 	}()
 	check(fx, "recovered panic", got, any("mine"))
-	check(fx, "row", describe(fx.thing("own", 0)), "absent")
-	fx.mustUpdate(putAll(&thing{kind: "own"}))
+	fx.wantAbsent("row", "own")
+	fx.put(&thing{kind: "own"})
 }
 
 // lateCall tests that a write after the transaction has ended fails instead of being silently lost.
@@ -88,12 +88,12 @@ func lateCall(fx *fixture) {
 			fx.Error("Update succeeded after the transaction ended")
 		}
 	}
-	check(fx, "row", describe(fx.thing("late", 0)), "absent")
+	fx.wantAbsent("row", "late")
 }
 
 // withinDuplicate tests that inserting a duplicate key does not abort the surrounding transaction.
 func withinDuplicate(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "there", size: 1}))
+	fx.put(&thing{kind: "there", size: 1})
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
 		before := tx.Update(ctx, putAll(&thing{kind: "before"}))
 		exists, err := insertIfAbsent(ctx, tx, "there", 9)
@@ -101,12 +101,12 @@ func withinDuplicate(fx *fixture) {
 		return errors.Join(before, err, tx.Update(ctx, putAll(&thing{kind: "behind"})))
 	})
 	check(fx, "transaction error", err, nil)
-	check(fx, "rows", fx.order(fx.DB, store.List{Limit: 9}), "before0 behind0 there0")
-	check(fx, "existing row", fx.thing("there", 0).size, 1)
+	check(fx, "rows", fx.keys(fx.DB), "before0 behind0 there0")
+	check(fx, "existing row", fx.size("there"), 1)
 }
 
 func failedUpdateInTx(fx *fixture) {
-	fx.mustUpdate(op(func(tx *store.Tx) { counts.Add(tx, &count{"full", math.MaxInt64}) }))
+	fx.mustUpdate(addOp("full", math.MaxInt64))
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
 		before := tx.Update(ctx, putAll(&thing{kind: "mine"}))
 		if rejected := tx.Update(ctx, addToSums(1)); retrytype.CodeOf(rejected) != retrytype.CodeInvalid {
@@ -118,21 +118,21 @@ func failedUpdateInTx(fx *fixture) {
 		fx.wantInvalid("the commit", err)
 	}
 	check(fx, "row written before the failed update is committed", fx.thing("mine", 0) != nil, err == nil)
-	check(fx, "row of the failed update", describe(fx.thing("beside", 0)), "absent")
+	fx.wantAbsent("row of the failed update", "beside")
 	check(fx, "counter incremented by the failed update", fx.sum("before"), 0)
 }
 
 // reentry tests a call on the database from inside one of its transactions. The call must run
 // independently or be rejected, because waiting for the transaction would deadlock.
 func reentry(fx *fixture) {
-	fx.mustUpdate(putAll(&thing{kind: "hot"}, &thing{kind: "other"}))
+	fx.put(&thing{kind: "hot"}, &thing{kind: "other"})
 	grown := map[string]int64{}
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
-		if err := tx.Update(ctx, op(func(tx *store.Tx) { grow(tx, "hot") })); err != nil || len(grown) > 0 {
+		if err := tx.Update(ctx, growOp("hot")); err != nil || len(grown) > 0 {
 			return err // On a rerun, the calls below have already been made.
 		}
 		for _, kind := range []string{"other", "hot"} {
-			o := op(func(tx *store.Tx) { grow(tx, kind) })
+			o := growOp(kind)
 			o.Wait = store.ShortWait
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
@@ -146,8 +146,8 @@ func reentry(fx *fixture) {
 		return nil
 	})
 	check(fx, "transaction error", err, nil)
-	check(fx, "other row", fx.thing("other", 0).size, grown["other"])
-	check(fx, "contended row", fx.thing("hot", 0).size, grown["hot"]+1)
+	check(fx, "other row", fx.size("other"), grown["other"])
+	check(fx, "contended row", fx.size("hot"), grown["hot"]+1)
 }
 
 // committedLate tests that List returns a row even if it was committed after a row with a higher
@@ -159,10 +159,10 @@ func committedLate(fx *fixture) {
 		// A single-writer driver rejects the second update.
 		if err == nil && fx.Update(ctx, putAll(&thing{kind: "late", number: 2})) == nil {
 			want = "late1 late2"
-			check(fx, "rows listed before the transaction commits", fx.order(fx.DB, store.List{Limit: 9}), "late2")
+			check(fx, "rows listed before the transaction commits", fx.keys(fx.DB), "late2")
 		}
 		return err
 	})
 	check(fx, "transaction error", err, nil)
-	check(fx, "rows listed after the transaction commits", fx.order(fx.DB, store.List{Limit: 9}), want)
+	check(fx, "rows listed after the transaction commits", fx.keys(fx.DB), want)
 }

@@ -30,18 +30,11 @@ func Features[Tx any](t *testing.T, open func(*testing.T, []store.Feature) store
 			client, err := retryproof.New(open(t, c.features), retryproof.Config{Service: "shop"})
 			txtest.Must(t, err)
 
-			runTasks(t, client)
+			txtest.RunTasks(t, client)
 			c.use(t, client)
 			_, err = client.Stats(t.Context())
 			txtest.Must(t, err)
 		})
-	}
-}
-
-func runTasks[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
-	for _, task := range client.Tasks() {
-		_, err := task.RunOnce(t.Context())
-		txtest.Must(t, err)
 	}
 }
 
@@ -87,7 +80,7 @@ func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 		t.Fatalf("Do after a connection reset: got %v, want an unknown outcome", err)
 	}
 
-	runTasks(t, client)
+	txtest.RunTasks(t, client)
 	if got, err := charge.Do(t.Context(), scope, 300); got != "ch_1" || err != nil || calls != 1 {
 		t.Errorf("retried Do returned %q, %v after %d provider calls, "+
 			"want the result that background recovery fetched from the provider", got, err, calls)

@@ -66,10 +66,7 @@ func (s service[T]) liveSubscription(t *testing.T) {
 	config := retryproof.Config{Service: "live", Timeout: patience}
 	old, err := retryproof.New(s.Client.DB(), config)
 	Must(t, err, old.Subscribe("mail", func(context.Context, T, retryproof.Message) error { return nil }))
-	for _, task := range old.Tasks() {
-		_, err := task.RunOnce(t.Context())
-		Must(t, err)
-	}
+	RunTasks(t, old)
 
 	next, err := retryproof.New(s.Client.DB(), config)
 	Must(t, err)
@@ -93,13 +90,9 @@ func (s service[T]) insertOrphan(ctx context.Context) error {
 }
 
 // count returns the number of rows in the test table with IDs from first to first+99.
-func (s service[T]) count(t *testing.T, first int) (rows int) {
+func (s service[T]) count(t *testing.T, first int) int {
 	query := fmt.Sprintf("SELECT count(*) FROM %s WHERE id BETWEEN %d AND %d", s.table, first, first+99)
-	Must(t, s.Each(t.Context(), query, func(n int) error {
-		rows = n
-		return nil
-	}))
-	return rows
+	return s.ints(t, query)[0]
 }
 
 func (s service[T]) wantRows(t *testing.T, first, want int) {
@@ -113,10 +106,13 @@ func scopeOf(id int) retrytype.Scope {
 	return retrytype.Scope{Caller: `é\'"{NULL}`, Key: retrytype.Key(strconv.Itoa(id))}
 }
 
+// operation is an external call that takes an ID.
+type operation[T any] = retryproof.Operation[T, int, []byte, []byte]
+
 func charge(context.Context, string, int) ([]byte, error) { return awkward, nil }
 
 func (s service[T]) unrelatedOperations(t *testing.T) {
-	op, err := retryproof.Define(s.Client, "unrelated", retryproof.Operation[T, int, []byte, []byte]{
+	op, err := retryproof.Define(s.Client, "unrelated", operation[T]{
 		Prepare: func(ctx context.Context, _ T, id int) error { return s.insert(ctx, id) },
 		Call:    charge,
 		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
@@ -156,7 +152,7 @@ func (s service[T]) keepsReply(t *testing.T) {
 	}
 
 	faulty := true
-	op, err := retryproof.Define(s.Client, "faulty", retryproof.Operation[T, int, []byte, []byte]{
+	op, err := retryproof.Define(s.Client, "faulty", operation[T]{
 		Call:     charge,
 		Recovery: retryproof.RecoveryConfig{Rate: 1000},
 		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
@@ -263,5 +259,13 @@ func (s service[T]) runUntil(t *testing.T, done func() bool) {
 	wg.Go(func() { _ = s.Client.Run(ctx) })
 	for !done() {
 		Must(t, clock.System().Sleep(ctx, 20*time.Millisecond))
+	}
+}
+
+// RunTasks runs each of the client's background tasks once.
+func RunTasks[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
+	for _, task := range client.Tasks() {
+		_, err := task.RunOnce(t.Context())
+		Must(t, err)
 	}
 }

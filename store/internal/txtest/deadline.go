@@ -111,7 +111,7 @@ func inHandler[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 }
 
 func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
-	wantFailure(t, c, retryproof.Operation[T, int, []byte, []byte]{
+	wantFailure(t, c, operation[T]{
 		Prepare: func(ctx context.Context, tx T, _ int) error { return f(ctx, tx) },
 		Call:    charge,
 		Commit:  func(context.Context, T, int, []byte) ([]byte, error) { return nil, nil },
@@ -119,14 +119,14 @@ func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 }
 
 func inCommit[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
-	wantFailure(t, c, retryproof.Operation[T, int, []byte, []byte]{
+	wantFailure(t, c, operation[T]{
 		Call:   charge,
 		Commit: func(ctx context.Context, tx T, _ int, _ []byte) ([]byte, error) { return nil, f(ctx, tx) },
 	})
 }
 
-func wantFailure[T any](t *testing.T, c *retryproof.Client[T], operation retryproof.Operation[T, int, []byte, []byte]) {
-	op, err := retryproof.Define(c, "charge", operation)
+func wantFailure[T any](t *testing.T, c *retryproof.Client[T], definition operation[T]) {
+	op, err := retryproof.Define(c, "charge", definition)
 	Must(t, err)
 	if _, err := op.Do(t.Context(), scopeOf(1), 1); err == nil {
 		t.Error("Do succeeded although its transaction was rolled back")

@@ -107,11 +107,8 @@ func (fx Fixture) Run(t *testing.T, f func(context.Context, Tx) error) error {
 // like "[1 2]".
 func (fx Fixture) Want(t *testing.T, orders, events string) {
 	t.Helper()
-	var gotOrders, gotEvents []int
-	Must(t, fx.Each(t.Context(), "SELECT id FROM orders ORDER BY id", func(id int) error {
-		gotOrders = append(gotOrders, id)
-		return nil
-	}))
+	gotOrders := fx.ints(t, "SELECT id FROM orders ORDER BY id")
+	var gotEvents []int
 	Must(t, Events.Each(t.Context(), fx.DB, store.List{}, func(id *int) bool {
 		gotEvents = append(gotEvents, *id)
 		return true
@@ -120,6 +117,15 @@ func (fx Fixture) Want(t *testing.T, orders, events string) {
 	if fmt.Sprint(gotOrders) != orders || fmt.Sprint(gotEvents) != events {
 		t.Errorf("got orders %v and events %v, want %s and %s", gotOrders, gotEvents, orders, events)
 	}
+}
+
+// ints returns the result of a query for one integer column.
+func (fx Fixture) ints(t *testing.T, query string) (out []int) {
+	Must(t, fx.Each(t.Context(), query, func(n int) error {
+		out = append(out, n)
+		return nil
+	}))
+	return out
 }
 
 // Insert returns an SQL statement that inserts a row with the given id into the orders test table.

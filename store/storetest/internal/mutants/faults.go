@@ -58,14 +58,13 @@ var writeFaults = []fault{
 	{"resurrected-sum", "a deleted and recreated counter keeps its old value", "Delete_RemovesRow",
 		func(d *driver) {
 			gone := state{}
-			d.write = func(next state, w store.Write) error {
+			mutateWrites(func(next state, w *store.Write) {
 				if old := next[w.Key]; w.Row == nil && old != nil {
 					gone[w.Key] = old
 				} else if was := gone[w.Key]; w.Add && old == nil && was != nil {
 					next[w.Key] = was
 				}
-				return write(next, w)
-			}
+			})(d)
 		}},
 	{"false-not-done", "a successful commit is reported as having written nothing if its context was canceled",
 		"Update_NotDoneWritesNothing",
@@ -242,12 +241,11 @@ var listFaults = []fault{
 	{"list-by-insertion", "List returns rows in insertion order instead of index order", "List_IndexOrder",
 		func(d *driver) {
 			position := map[store.Key]int{}
-			d.write = func(next state, w store.Write) error {
+			mutateWrites(func(_ state, w *store.Write) {
 				if position[w.Key] == 0 {
 					position[w.Key] = len(position) + 1
 				}
-				return write(next, w)
-			}
+			})(d)
 			d.list = func(s state, l store.List) []store.Row {
 				byInsertion := func(a, b store.Row) int { return position[l.Table.Of(a)] - position[l.Table.Of(b)] }
 				return slices.SortedFunc(slices.Values(list(s, l)), byInsertion)
@@ -304,17 +302,12 @@ var withinFaults = []fault{
 			}
 		}},
 	{"panic-commits", "a transaction that panics is committed", "Transact_PanicRollsBack",
-		func(d *driver) {
-			d.open = func(d, tx *driver) store.DB {
-				tx.commit = func(ctx context.Context, inner *driver, next state, err error) error {
-					d.mu.Lock()
-					defer d.mu.Unlock()
-					maps.Copy(d.now, next)
-					return commit(ctx, inner, next, err)
-				}
-				return tx
-			}
-		}},
+		mutateTransactions(func(inner *driver, next state, _ error) {
+			d := inner.outer.d
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			maps.Copy(d.now, next)
+		})},
 	{"duplicate-aborts", "a duplicate key aborts the transaction", "Transact_SurvivesDuplicateKey",
 		mutateTransactions(func(inner *driver, _ state, err error) { inner.closed = inner.closed || errors.Is(err, store.ErrRaced) })},
 	{"partial-update", "a failed Update inside a transaction leaves partial writes", "Transact_FailedUpdateIsAtomic",
