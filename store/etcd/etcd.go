@@ -27,6 +27,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
 // Config configures the connection to a cluster.
@@ -54,9 +55,7 @@ type DB struct {
 }
 
 type cluster struct {
-	store.Instance
 	members []*member
-	prefix  string
 	timeout time.Duration
 
 	mu            sync.Mutex
@@ -78,8 +77,6 @@ type member struct {
 // cooldown is how long other members are preferred after one has failed.
 const cooldown = 5 * time.Second
 
-var _ store.DB = (*DB)(nil)
-
 // Open validates c and returns a store for the etcd cluster. It connects lazily, so it succeeds
 // while the cluster is down.
 func Open(c Config) (*DB, error) {
@@ -90,7 +87,7 @@ func Open(c Config) (*DB, error) {
 	if c.Timeout < 0 {
 		return nil, fmt.Errorf("etcd: Timeout %v must not be negative", c.Timeout)
 	}
-	db := &cluster{prefix: cmp.Or(c.Prefix, "retryproof:"), timeout: cmp.Or(c.Timeout, time.Second)}
+	db := &cluster{timeout: cmp.Or(c.Timeout, time.Second)}
 
 	secure, err := tlsConfig(u)
 	if err != nil {
@@ -115,15 +112,16 @@ func Open(c Config) (*DB, error) {
 			MaxUnaryRetries:      1,
 		}})
 	}
-	db.Start(clock.System().Now())
+	rows := &kv.DB{Prefix: cmp.Or(c.Prefix, "retryproof:"), Get: db.get, Swap: db.swap}
+	rows.Start(clock.System().Now())
 
-	// Use GroupCommit only for its row cache, with one update per transaction. Between Regions,
-	// waiting for another commit is too slow.
-	return &DB{store.GroupCommit(db, store.GroupConfig{
+	// Use GroupCommit only for its row cache, which halves the round trips of a claim. Each update has
+	// its own transaction, because between Regions, waiting for another commit is too slow.
+	return &DB{store.GroupCommit(rows, store.GroupConfig{
 		Lanes:            1000,
 		Max:              1,
-		Instance:         &db.Instance,
-		WriteSpeculative: db.writeSpeculative,
+		Instance:         &rows.Instance,
+		WriteSpeculative: rows.WriteSpeculative,
 	}), db}, nil
 }
 

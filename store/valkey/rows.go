@@ -5,62 +5,26 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
-// Update implements [store.DB]: it applies op's writes with one Lua script, on the condition that
-// the rows it read are unchanged.
-func (db *DB) Update(ctx context.Context, op store.Op) error {
-	return store.Run(ctx, &db.Instance, op, func(context.Context) (store.Session, error) {
-		return &session{db: db, found: map[store.Key]string{}}, nil
-	})
-}
-
-// Read implements [store.DB]: it reads all keys with one MGET.
-func (db *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
-		return (&session{db: db}).Read(ctx, keys)
-	})
-}
-
-// List always fails with CodeInvalid, because Valkey keys are unordered.
-func (db *DB) List(context.Context, store.List) ([]store.Row, error) {
-	return nil, store.Invalid("valkey: List is not supported; use a store such as PostgreSQL for tables that you list")
-}
-
-// session is one attempt at an update. It records the values that it reads and makes its write
-// conditional on them being unchanged.
-type session struct {
-	db    *DB
-	found map[store.Key]string
-}
-
-func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	names := make([]string, len(keys))
-	for i, k := range keys {
-		names[i] = s.db.prefix + kv.Key(k)
-	}
-	var values []any
-	err := s.db.call(func() (err error) {
-		values, err = s.db.client.MGet(ctx, names...).Result()
+// get implements kv.DB.Get with one MGET.
+func (db *DB) get(ctx context.Context, names []string) ([]string, error) {
+	var replies []any
+	err := db.call(func() (err error) {
+		replies, err = db.client.MGet(ctx, names...).Result()
 		return err
 	})
 	if err != nil {
 		return nil, store.Unavailable(err)
 	}
-	rows := make([]store.Row, len(keys))
-	for i, k := range keys {
-		text, _ := values[i].(string)
-		if rows[i], err = kv.Decode(k.Table, text); err != nil {
-			s.db.onError(err) // Treat the row as evicted, so that the next write replaces it.
-		}
-		if s.found != nil {
-			s.found[k] = text
-		}
+
+	values := make([]string, len(names))
+	for i := range values {
+		values[i], _ = replies[i].(string)
 	}
-	return rows, nil
+	return values, nil
 }
 
 // compareAndSet is a Lua script that atomically compares and sets several keys. Each key has three
@@ -83,28 +47,22 @@ for i, key in ipairs(KEYS) do
 end
 return 1`)
 
-func (s *session) Write(ctx context.Context, writes []store.Write) error {
-	var names []string
-	var args []any
-	for _, w := range writes {
-		if w.Add {
-			return store.Invalid("valkey: counter columns (Columns.Sums) are not supported; " +
-				"use a store such as PostgreSQL for tables that have them")
-		}
-		names = append(names, s.db.prefix+kv.Key(w.Key))
-		args = append(args, s.found[w.Key], kv.Encode(w.Key.Table, w.Row), kv.TTL(w, clock.System().Now()).Milliseconds())
-		delete(s.found, w.Key)
-	}
-	for k, text := range s.found { // order: they are conditions, and all must hold
-		names = append(names, s.db.prefix+kv.Key(k))
-		args = append(args, text, text, 0)
-	}
+// swap implements kv.DB.Swap with one Lua script.
+func (db *DB) swap(ctx context.Context, changes []kv.Change) error {
 	if err := ctx.Err(); err != nil {
 		return store.Unavailable(err)
 	}
+
+	var names []string
+	var args []any
+	for _, c := range changes {
+		names = append(names, c.Name)
+		args = append(args, c.Old, c.New, c.TTL.Milliseconds())
+	}
+
 	var done int
-	err := s.db.call(func() (err error) {
-		done, err = compareAndSet.Run(ctx, s.db.client, names, args...).Int()
+	err := db.call(func() (err error) {
+		done, err = compareAndSet.Run(ctx, db.client, names, args...).Int()
 		return err
 	})
 	if err == nil && done == 0 {
@@ -112,5 +70,3 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	}
 	return err
 }
-
-func (s *session) Abort(context.Context) {}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/kv"
 )
 
 // Config configures the connection to a server.
@@ -45,14 +46,11 @@ type Config struct {
 
 // DB is a Valkey store. It is safe for concurrent use.
 type DB struct {
-	store.Instance
+	store.DB
 	client  *redis.Client
-	prefix  string
 	onError func(error)
 	breaker breaker
 }
-
-var _ store.DB = (*DB)(nil)
 
 // Open validates c and returns a store for the server. It connects lazily, so it succeeds while the
 // server is down.
@@ -72,11 +70,14 @@ func Open(c Config) (*DB, error) {
 	o.MaxRetries, o.DialerRetries = -1, 1 // No retries: callers can proceed without this store.
 	o.DisableIdentity = true
 	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	db := &DB{client: redis.NewClient(o), prefix: cmp.Or(c.Prefix, "retryproof:"), onError: c.OnError}
+	db := &DB{client: redis.NewClient(o), onError: c.OnError}
 	if db.onError == nil {
 		db.onError = func(error) {}
 	}
-	db.Start(clock.System().Now())
+	// A corrupt row is treated like an evicted one.
+	rows := &kv.DB{Prefix: cmp.Or(c.Prefix, "retryproof:"), Get: db.get, Swap: db.swap, OnCorrupt: db.onError}
+	rows.Start(clock.System().Now())
+	db.DB = rows
 	return db, nil
 }
 

@@ -1,4 +1,4 @@
-// Package kv encodes keys and rows as strings for key-value stores.
+// Package kv implements store.DB on a key-value server that can compare and set several keys.
 package kv
 
 import (
@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Key returns the table name, a colon, and the primary key as a JSON array.
-func Key(k store.Key) string {
+// encodeKey returns the table name, a colon, and the primary key as a JSON array.
+func encodeKey(k store.Key) string {
 	values := make([]any, k.Table.Key)
 	for i, v := range k.Values() {
 		if values[i] = v.Text; v.Kind == store.Integer {
@@ -28,9 +28,9 @@ type column struct {
 	Bytes []byte `json:"b,omitempty"`
 }
 
-// Encode returns row as a JSON object, or "" if row is nil. Fields are keyed by column name so that
+// encodeRow returns row as a JSON object, or "" if row is nil. Fields are keyed by column name so that
 // different application versions can share the data.
-func Encode(s *store.Schema, row store.Row) string {
+func encodeRow(s *store.Schema, row store.Row) string {
 	if row == nil {
 		return ""
 	}
@@ -47,8 +47,8 @@ func Encode(s *store.Schema, row store.Row) string {
 	return jsonOf(columns)
 }
 
-// Decode parses a row that [Encode] produced. It returns nil for the empty string.
-func Decode(s *store.Schema, text string) (store.Row, error) {
+// decodeRow parses a row that [encodeRow] produced. It returns nil for the empty string.
+func decodeRow(s *store.Schema, text string) (store.Row, error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -75,9 +75,9 @@ func jsonOf(v any) string {
 // still considers it valid.
 const grace = time.Minute
 
-// TTL returns the time to live, counted from now, of the row that w writes, or 0 if the row never
+// ttl returns the time to live, counted from now, of the row that w writes, or 0 if the row never
 // expires.
-func TTL(w store.Write, now time.Time) time.Duration {
+func ttl(w store.Write, now time.Time) time.Duration {
 	e := w.Key.Table.Expiry
 	if e == nil || w.Row == nil {
 		return 0

@@ -23,7 +23,7 @@ func TestTTL_AddsGraceToRetention(t *testing.T) {
 	table.Expires(store.Expiry{Index: "ended", After: time.Hour})
 
 	row := store.Row{store.S("a"), store.N(now.UnixMicro())}
-	if got := TTL(store.Write{Key: table.Of(row), Row: row}, now); got != time.Hour+grace {
+	if got := ttl(store.Write{Key: table.Of(row), Row: row}, now); got != time.Hour+grace {
 		t.Errorf("got %v, want an hour and %v", got, grace)
 	}
 }
