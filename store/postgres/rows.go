@@ -16,39 +16,39 @@ var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text",
 
 // statements holds the SQL for one table.
 type statements struct {
-	// many and one are two variants of the same statements. Those in many take one array per column.
-	// Those in one take scalars, which is cheaper for a single row.
-	many, one forms
-
-	readers readers
-}
-
-type forms struct {
-	read, lock, insert, update, remove, add string
+	read, lock, insert, update, remove, add statement
 
 	// number is an INSERT that omits the table's auto-numbered column (Schema.Sequence), so that the
 	// database assigns its value.
-	number string
+	number statement
 
 	// check is an UPDATE for optimistic locking: it takes each row's expected version and the number
 	// of rows. Unless every row has its expected version, it fails with a deliberate division by
 	// zero, which stops the COMMIT pipelined after it.
-	check string
+	check statement
+
+	readers readers
 }
 
-func (d *database) statements(t *store.Schema) *statements {
-	if s, ok := d.tables.Load(t); ok {
-		return s.(*statements)
+// statement is SQL whose arguments are rows with the given columns. The variant many takes one array
+// per column. The variant one takes scalars, which is cheaper for a single row.
+type statement struct {
+	columns   []store.Column
+	one, many string
+}
+
+// newStatement returns the statement that has its arguments, as the FROM item u, between head and tail.
+func newStatement(head string, columns []store.Column, tail string) statement {
+	tail = " u (" + columnList(columns, ", ") + ")" + tail
+	return statement{
+		columns: columns,
+		one:     head + "(VALUES (" + arguments(columns, "") + "))" + tail,
+		many:    head + "unnest(" + arguments(columns, "[]") + ")" + tail,
 	}
-	s := &statements{}
-	s.many = newForms(d.Name(t), t, func(columns []store.Column) string {
-		return "unnest(" + arguments(columns, "[]") + ")"
-	})
-	s.one = newForms(d.Name(t), t, func(columns []store.Column) string {
-		return "(VALUES (" + arguments(columns, "") + "))"
-	})
-	d.tables.Store(t, s)
-	return s
+}
+
+func columnList(columns []store.Column, separator string) string {
+	return strings.Join(sqltable.Names(columns), separator)
 }
 
 func arguments(columns []store.Column, array string) string {
@@ -59,48 +59,42 @@ func arguments(columns []store.Column, array string) string {
 	return strings.Join(out, ", ")
 }
 
-// updateColumns returns the columns whose values are the arguments of t's UPDATE statement: the
-// primary key columns and the mutable columns.
-func updateColumns(t *store.Schema) []store.Column {
-	return slices.Concat(t.Columns[:t.Key], t.Columns[t.Fixed:])
-}
+// statements returns the SQL that reads and writes t, which is generated on first use.
+func (d *database) statements(t *store.Schema) *statements {
+	if s, ok := d.tables.Load(t); ok {
+		return s.(*statements)
+	}
 
-// newForms builds the SQL statements that read and write the table t. source returns the FROM item
-// that turns a statement's arguments into rows with the given columns.
-func newForms(name string, t *store.Schema, source func([]store.Column) string) (f forms) {
+	name, keys, mutable := d.Name(t), t.Columns[:t.Key], t.Columns[t.Fixed:]
 	var same, set, sum []string
-	for _, c := range sqltable.Names(t.Columns[:t.Key]) {
+	for _, c := range sqltable.Names(keys) {
 		same = append(same, "t."+c+" = u."+c)
 	}
-	for _, c := range sqltable.Names(t.Columns[t.Fixed:]) {
+	for _, c := range sqltable.Names(mutable) {
 		set = append(set, c+" = u."+c)
 		sum = append(sum, fmt.Sprintf("%s = t.%[1]s + excluded.%[1]s", c))
 	}
-	from := func(columns []store.Column) string {
-		return source(columns) + " u (" + strings.Join(sqltable.Names(columns), ", ") + ")"
-	}
-	names, keys, where := sqltable.Names(t.Columns), t.Columns[:t.Key], strings.Join(same, " AND ")
-	keyNames := sqltable.Names(keys)
 
-	f.read = fmt.Sprintf("SELECT t.%s FROM %s JOIN %s t ON %s",
-		strings.Join(names, ", t."), from(keys), name, where)
-	f.lock = f.read + " ORDER BY t." + strings.Join(keyNames, ", t.") + " FOR UPDATE OF t"
-	f.insert = fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM %s",
-		name, strings.Join(names, ", "), from(t.Columns))
+	match := strings.Join(same, " AND ")
+	read, join := "SELECT t."+columnList(t.Columns, ", t.")+" FROM ", " JOIN "+name+" t ON "+match
+	insert := fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM ", name, columnList(t.Columns, ", "))
+	update := fmt.Sprintf("UPDATE %s t SET %s FROM ", name, strings.Join(set, ", "))
 	given := sqltable.WithoutSequence(t, t.Columns)
-	f.number = fmt.Sprintf("INSERT INTO %s (%s) SELECT * FROM %s",
-		name, strings.Join(sqltable.Names(given), ", "), from(given))
-	f.add = f.insert + fmt.Sprintf(" ON CONFLICT (%s) DO UPDATE SET %s",
-		strings.Join(keyNames, ", "), strings.Join(sum, ", "))
-	f.update = fmt.Sprintf("UPDATE %s t SET %s FROM %s WHERE %s",
-		name, strings.Join(set, ", "), from(updateColumns(t)), where)
-	f.remove = fmt.Sprintf("DELETE FROM %s t USING %s WHERE %s", name, from(keys), where)
+	checked := slices.Concat(keys, mutable, []store.Column{{Name: "old_version", Kind: store.Integer}})
 
-	checked := append(updateColumns(t), store.Column{Name: "old_version", Kind: store.Integer})
-	f.check = fmt.Sprintf(`WITH w AS (UPDATE %s t SET %s FROM %s WHERE %s AND t.%s = u.old_version RETURNING 1)
-		SELECT 1 / (count(*) = $%d)::int FROM w`,
-		name, strings.Join(set, ", "), from(checked), where, names[len(names)-1], len(checked)+1)
-	return f
+	s := &statements{
+		read:   newStatement(read, keys, join),
+		lock:   newStatement(read, keys, join+" ORDER BY t."+columnList(keys, ", t.")+" FOR UPDATE OF t"),
+		insert: newStatement(insert, t.Columns, ""),
+		number: newStatement("INSERT INTO "+name+" ("+columnList(given, ", ")+") SELECT * FROM ", given, ""),
+		add:    newStatement(insert, t.Columns, " ON CONFLICT ("+columnList(keys, ", ")+") DO UPDATE SET "+strings.Join(sum, ", ")),
+		update: newStatement(update, slices.Concat(keys, mutable), " WHERE "+match),
+		remove: newStatement("DELETE FROM "+name+" t USING ", keys, " WHERE "+match),
+		check: newStatement("WITH w AS ("+update, checked, fmt.Sprintf(` WHERE %s AND t.%s = u.old_version RETURNING 1)
+		SELECT 1 / (count(*) = $%d)::int FROM w`, match, t.Columns[len(t.Columns)-1].Name, len(checked)+1)),
+	}
+	d.tables.Store(t, s)
+	return s
 }
 
 // queue adds the SQL for writes, which must be sorted by key, to b: one statement per table and
@@ -128,28 +122,26 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 			}
 		}
 		s := d.statements(t)
-		s.queue(b, removed, t.Columns[:t.Key], func(f forms) string { return f.remove })
-		s.queue(b, inserted, t.Columns, func(f forms) string { return f.insert })
-		s.queue(b, numbered, sqltable.WithoutSequence(t, t.Columns), func(f forms) string { return f.number })
-		s.queue(b, added, t.Columns, func(f forms) string { return f.add })
-		switch {
-		case len(updated) == 0:
-		case speculative:
-			columns := append(updateColumns(t), store.Column{Kind: store.Integer})
-			s.queue(b, updated, columns, func(f forms) string { return f.check }, len(updated))
-		default:
-			s.queue(b, updated, updateColumns(t), func(f forms) string { return f.update })
+		s.remove.queue(b, removed)
+		s.insert.queue(b, inserted)
+		s.number.queue(b, numbered)
+		s.add.queue(b, added)
+		if speculative {
+			s.check.queue(b, updated, len(updated))
+		} else {
+			s.update.queue(b, updated)
 		}
 	}
 }
 
-func (s *statements) queue(b *pgx.Batch, list []store.Row, columns []store.Column, form func(forms) string, more ...any) {
+// queue adds s to b, with the arguments list and then more, unless list is empty.
+func (s statement) queue(b *pgx.Batch, list []store.Row, more ...any) {
 	switch len(list) {
 	case 0:
 	case 1:
-		b.Queue(form(s.one), append(sqltable.Args(list[0]), more...)...)
+		b.Queue(s.one, append(sqltable.Args(list[0]), more...)...)
 	default:
-		b.Queue(form(s.many), append(arrays(columns, list), more...)...)
+		b.Queue(s.many, append(arrays(s.columns, list), more...)...)
 	}
 }
 
@@ -207,12 +199,11 @@ func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.
 		for end = i; end < len(keys) && keys[end].Table == t; end++ {
 			list = append(list, keys[end].Values())
 		}
-		d.statements(t).queue(b, list, t.Columns[:t.Key], func(f forms) string {
-			if lock {
-				return f.lock
-			}
-			return f.read
-		})
+		read := d.statements(t).read
+		if lock {
+			read = d.statements(t).lock
+		}
+		read.queue(b, list)
 		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
 			for got.Next() {
 				row, err := decodeRow(t, got)
@@ -236,10 +227,15 @@ func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Ro
 		return nil, notDone(err)
 	}
 
-	rows, err := sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+	rows, err := collect(l, got)
+	return rows, notDone(err)
+}
+
+// collect decodes the result of the query for l.
+func collect(l store.List, got pgx.Rows) ([]store.Row, error) {
+	return sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
 		return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
 	})
-	return rows, notDone(err)
 }
 
 // preferBitmapScan is a query that enables bitmap scans and disables index scans until the end of
@@ -256,9 +252,7 @@ func (d *database) summarize(ctx context.Context, conn sender, l store.List) err
 	b := &pgx.Batch{}
 	b.Queue(preferBitmapScan)
 	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
-		_, err := sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
-			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
-		})
+		_, err := collect(l, got)
 		return err
 	})
 	return send(ctx, conn, b)

@@ -143,7 +143,7 @@ func (s *session) Pick(ctx context.Context, l store.List) (rows []store.Row, _ e
 
 	statement, values := s.db.Dialect.List(l, sqltable.Names(l.Table.Columns))
 	b.Queue(statement+" FOR UPDATE SKIP LOCKED", sqltable.Args(values)...).Query(func(got pgx.Rows) (err error) {
-		rows, err = pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(l.Table, row) })
+		rows, err = collect(l, got)
 		return err
 	})
 	s.err = send(ctx, s.conn, b)
