@@ -49,10 +49,6 @@ type Config struct {
 	// updates are retried individually. Defaults to 8.
 	MaxGroup int
 
-	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
-	// flight. Defaults to 16.
-	Lanes int
-
 	// ConflictTimeout limits retries after conflicts and throttling. The call then fails with
 	// CodeConflict and nothing is written. Defaults to 5 seconds.
 	ConflictTimeout time.Duration
@@ -75,7 +71,6 @@ func (c Config) withDefaults() Config {
 	c.Table = cmp.Or(c.Table, "retryproof")
 	c.Partitions = cmp.Or(c.Partitions, 4)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 8)
-	c.Lanes = cmp.Or(c.Lanes, 16)
 	c.ConflictTimeout = cmp.Or(c.ConflictTimeout, 5*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 20*time.Second)
 	c.Clock = cmp.Or(c.Clock, clock.System())
@@ -96,8 +91,8 @@ func (c Config) validate() error {
 	if d.Partitions < 1 || d.Partitions > maxPartitions {
 		errs = append(errs, fmt.Errorf("dynamodb: Config.Partitions must be from 1 to %d, got %d", maxPartitions, d.Partitions))
 	}
-	if d.MaxGroup < 1 || d.Lanes < 1 {
-		errs = append(errs, fmt.Errorf("dynamodb: Config.MaxGroup (%d) and Config.Lanes (%d) must be positive", d.MaxGroup, d.Lanes))
+	if d.MaxGroup < 1 {
+		errs = append(errs, fmt.Errorf("dynamodb: Config.MaxGroup must be positive, got %d", d.MaxGroup))
 	}
 	if d.ConflictTimeout < 0 || d.Timeout <= d.ConflictTimeout || d.Timeout > tokenLifetime/2 {
 		errs = append(errs, fmt.Errorf("dynamodb: need 0 <= ConflictTimeout (%v) < Timeout (%v) <= %v",

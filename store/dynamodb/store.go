@@ -39,6 +39,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Store is a DynamoDB store. It is safe for concurrent use.
@@ -89,18 +90,17 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 // New returns a store that uses client. It fails if the table or an index is missing and
 // [Config.Migrate] is not set.
 func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, error) {
-	if err := config.validate(); err != nil {
+	d, err := newDatabase(client, config)
+	if err != nil {
 		return nil, err
 	}
-	d := &database{client: client, retryer: newRetryer(), config: config.withDefaults()}
-	d.Start(d.config.Clock.Now())
 	s := &Store{db: d, DB: store.GroupCommit(d, store.GroupConfig{
-		Lanes:            d.config.Lanes,
+		Lanes:            16,
 		Max:              d.config.MaxGroup,
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
 	})}
-	err := s.checkTables(ctx)
+	err = sqltable.CheckTables(ctx, s, config.Migrate, config.SkipSchemaCheck, "URL")
 	if err == nil && !config.SkipSchemaCheck {
 		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 	}
@@ -108,6 +108,12 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 		return nil, err
 	}
 	return s, nil
+}
+
+func newDatabase(client *dynamodb.Client, config Config) (*database, error) {
+	d := &database{client: client, retryer: newRetryer(), config: config.withDefaults()}
+	d.Start(d.config.Clock.Now())
+	return d, config.validate()
 }
 
 // Close does nothing, because the SDK client manages its own connections.

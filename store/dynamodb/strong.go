@@ -23,18 +23,11 @@ type Strong struct{ store.DB }
 // NewStrong opens the existing table config.Table, which must have the string partition key pk and
 // the binary sort key sk. Config.Tables, Migrate and Partitions do not apply.
 func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Strong, error) {
-	if err := config.validate(); err != nil {
+	d, err := newDatabase(client, config)
+	if err != nil {
 		return Strong{}, err
 	}
-
-	d := &database{
-		client:     client,
-		retryer:    newRetryer(),
-		config:     config.withDefaults(),
-		partitions: maxPartitions,
-		singleItem: true,
-	}
-	d.Start(d.config.Clock.Now())
+	d.partitions, d.singleItem = maxPartitions, true
 	present, err := d.exists(ctx)
 	if err == nil && !present {
 		err = store.Invalid("dynamodb: table " + d.config.Table + " does not exist; create it before calling NewStrong")

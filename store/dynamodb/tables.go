@@ -1,7 +1,6 @@
 package dynamodb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 var keySchema = []types.KeySchemaElement{
@@ -60,17 +58,6 @@ func (s *Store) Drop(ctx context.Context) error {
 
 	waiter := dynamodb.NewTableNotExistsWaiter(d.client)
 	return notDone(waiter.Wait(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute))
-}
-
-func (s *Store) checkTables(ctx context.Context) error {
-	switch {
-	case s.db.config.Migrate:
-		return s.Migrate(ctx)
-	case s.db.config.SkipSchemaCheck:
-		return nil
-	}
-	steps, err := s.Tables(ctx)
-	return cmp.Or(err, sqltable.Missing(steps, `set Config.Migrate or run "retryproof migrate --store URL up"`))
 }
 
 // exists reports whether the table exists. It fails if the table has a different key schema.

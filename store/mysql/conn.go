@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
@@ -158,7 +159,7 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 		return errReadOnly
 	case erOutOfRange: // raised by the lock in Transact
 		c.open = false
-		return errInProgress
+		return apptx.ErrInProgress
 	}
 	return notDone(err)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Error numbers that MySQL and MariaDB servers return.
@@ -56,18 +57,12 @@ func number(err error) uint16 {
 	return 0
 }
 
-// redactedError wraps a MySQL error and prints only its number, because the server's message can
-// contain row values.
-type redactedError struct{ cause error }
-
-func (r redactedError) Error() string { return fmt.Sprintf("MySQL error %d", number(r.cause)) }
-func (r redactedError) Unwrap() error { return r.cause }
-
+// redact replaces the server's message, which can contain row values, with its error number.
 func redact(err error) error {
 	if number(err) == 0 {
 		return err
 	}
-	return redactedError{err}
+	return sqltable.Redact(fmt.Sprint("MySQL error ", number(err)), err)
 }
 
 // setupError wraps a connection or schema error as CodeUnavailable. It keeps the server's message,

@@ -5,10 +5,8 @@ import (
 	"database/sql"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
@@ -69,14 +67,6 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 		}
 	}
 	return s.pool.Run(ctx, config, c.raw, release, f)
-}
-
-var errInProgress = &retrytype.Error{
-	Outcome:    retrytype.NotDone,
-	Code:       retrytype.CodeInProgress,
-	Message:    "another request with this idempotency key is in progress",
-	Hint:       "retry later with the same idempotency key",
-	RetryAfter: time.Second,
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx

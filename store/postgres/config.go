@@ -41,12 +41,8 @@ type Config struct {
 	SkipSchemaCheck bool
 
 	// MaxConns limits the connections that the store opens for itself, in addition to the
-	// application's pool. It must exceed Lanes, the number of concurrent group commits. Defaults to 8.
+	// application's pool. It must be at least 3. Defaults to 8.
 	MaxConns int
-
-	// Lanes is the maximum number of group commits (transactions shared by concurrent updates) in
-	// flight. Defaults to 2.
-	Lanes int
 
 	// MaxGroup is the maximum number of concurrent updates that share one transaction (a group
 	// commit). Defaults to 64.
@@ -79,13 +75,15 @@ type Config struct {
 	Logger *slog.Logger
 }
 
+// lanes is the maximum number of group commits in flight.
+const lanes = 2
+
 func (c Config) withDefaults() Config {
 	c.Tables = sqltable.Select(c.Features, c.Tables)
 	c.Schema = cmp.Or(c.Schema, "retryproof")
 	c.MaxConns = cmp.Or(c.MaxConns, 8)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
-	c.Lanes = cmp.Or(c.Lanes, 2)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 64)
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Logger = cmp.Or(c.Logger, slog.Default())
@@ -103,14 +101,13 @@ var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,40}$`)
 // validate reports all invalid fields.
 func (c Config) validate() error {
 	d := c.withDefaults()
-	var errs []error
+	errs := []error{sqltable.CheckFeatures(c.Features)}
 	if !schemaName.MatchString(d.Schema) {
 		errs = append(errs, fmt.Errorf("postgres: Config.Schema %q must match %s", d.Schema, schemaName))
 	}
-	if d.MaxConns <= d.Lanes || d.Lanes < 0 {
+	if d.MaxConns <= lanes {
 		// One connection is reserved for updates that wait for a lock outside a group.
-		errs = append(errs, fmt.Errorf("postgres: Config.Lanes (%d) must be positive and less than MaxConns (%d)",
-			d.Lanes, d.MaxConns))
+		errs = append(errs, fmt.Errorf("postgres: Config.MaxConns must be more than %d, got %d", lanes, d.MaxConns))
 	}
 	if c.LockTimeout < 0 || c.LockTimeout > 0 && c.LockTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("postgres: Config.LockTimeout must be at least 1ms, got %v", c.LockTimeout))

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 var (
@@ -34,19 +35,10 @@ var (
 	errAborted = apptx.Aborted("an earlier statement in the transaction failed; return its error or use a savepoint")
 )
 
-// redactedError wraps a PostgreSQL error and prints its SQLSTATE. By default it omits the server's
-// message, which can contain row values. The driver's error remains available through errors.As.
-type redactedError struct {
-	state, message string
-	cause          error
-}
-
-func (f redactedError) Error() string { return "SQLSTATE " + f.state + f.message }
-func (f redactedError) Unwrap() error { return f.cause }
-
+// redactError replaces the server's message, which can contain row values, with its SQLSTATE.
 func redactError(err error) error {
 	if state := apptx.SQLState(err); state != "" {
-		return redactedError{state: state, cause: err}
+		return sqltable.Redact("SQLSTATE "+state, err)
 	}
 	return err
 }
@@ -60,7 +52,7 @@ func withServerMessage(err error) error {
 		return err
 	}
 	e := *known
-	e.Err = redactedError{server.Code, ": " + server.Message, known.Err}
+	e.Err = sqltable.Redact("SQLSTATE "+server.Code+": "+server.Message, known.Err)
 	switch {
 	case e.Hint != "":
 	case server.Code == "3F000":
@@ -83,7 +75,7 @@ var setupHints = map[string]string{
 func withNames(err error) error {
 	var server *pgconn.PgError
 	if errors.As(err, &server) {
-		return redactedError{server.Code, ": " + server.Message, err}
+		return sqltable.Redact("SQLSTATE "+server.Code+": "+server.Message, err)
 	}
 	return redactError(err)
 }
@@ -113,7 +105,7 @@ func notDone(err error) error {
 
 	switch {
 	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012":
-		// 23505 is a duplicate key. 22012 is the division by zero of a failed forms.check.
+		// 23505 is a duplicate key. 22012 is the division by zero of a failed statements.check.
 		return store.ErrRaced
 	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
 		return errFormerPrimary

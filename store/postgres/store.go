@@ -166,7 +166,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 
 	s := &Store{db: d}
 	grouped := store.GroupCommit(d, store.GroupConfig{
-		Lanes:            d.config.Lanes,
+		Lanes:            lanes,
 		Max:              d.config.MaxGroup,
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
@@ -193,7 +193,8 @@ func (s *Store) initialize(ctx context.Context) error {
 	if d.settings.noFsync {
 		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")
 	}
-	if err := s.checkTables(ctx); err != nil || d.config.SkipSchemaCheck {
+	err := sqltable.CheckTables(ctx, s, d.config.Migrate, d.config.SkipSchemaCheck, "URL")
+	if err != nil || d.config.SkipSchemaCheck {
 		return err
 	}
 	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -76,22 +75,6 @@ func (s *Store) Drop(ctx context.Context) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
 		return err
 	})
-}
-
-func (s *Store) checkTables(ctx context.Context) error {
-	if err := sqltable.CheckFeatures(s.db.config.Features); err != nil {
-		return err
-	}
-
-	switch {
-	case s.db.config.Migrate:
-		return s.Migrate(ctx)
-	case s.db.config.SkipSchemaCheck:
-		return nil
-	}
-	steps, err := s.Tables(ctx)
-	const hint = `set Config.Migrate or run "retryproof migrate --store URL up"`
-	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
 const (

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -109,13 +107,7 @@ func checkLock(acquired bool, rows []store.Row) error {
 	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
 		return nil
 	}
-	return &retrytype.Error{
-		Outcome:    retrytype.NotDone,
-		Code:       retrytype.CodeInProgress,
-		Message:    "another request with this idempotency key is in progress",
-		Hint:       "retry later with the same idempotency key",
-		RetryAfter: time.Second,
-	}
+	return apptx.ErrInProgress
 }
 
 // swapRole is a query that sets the database role to $1 for the rest of the transaction and returns

@@ -12,22 +12,15 @@ import (
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// redactedError wraps an SQLite error and prints only its result code, because the message can
-// contain row values. The driver's error remains available through errors.As.
-type redactedError struct{ cause error }
-
-func (r redactedError) Error() string {
-	return fmt.Sprintf("SQLite result code %d", resultCode(r.cause))
-}
-func (r redactedError) Unwrap() error { return r.cause }
-
+// redact replaces SQLite's message, which can contain row values, with its result code.
 func redact(err error) error {
 	if resultCode(err) == 0 {
 		return err
 	}
-	return redactedError{err}
+	return sqltable.Redact(fmt.Sprint("SQLite result code ", resultCode(err)), err)
 }
 
 // messages maps error text to SQLite result codes, for drivers other than modernc.org/sqlite, which

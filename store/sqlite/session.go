@@ -84,15 +84,15 @@ func (d *database) acquireApp(ctx context.Context) (*sql.Conn, func(), error) {
 	return apptx.From(d.app)(ctx)
 }
 
-// withWriter calls f with exclusive use of the write connection. f also receives tx, a helper that
-// reads and writes the store's tables on that connection.
-func (d *database) withWriter(ctx context.Context, f func(conn *sql.Conn, tx sqltable.Tx) error) error {
+// withWriter calls f with exclusive use of the write connection. tx reads and writes the store's
+// tables on it.
+func (d *database) withWriter(ctx context.Context, f func(tx sqltable.Tx) error) error {
 	conn, release, err := d.acquireWriter(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	return f(conn, d.tablesOn(conn))
+	return f(d.tablesOn(conn))
 }
 
 // tablesOn returns a helper that reads and writes the store's tables on the write connection conn.
@@ -106,10 +106,10 @@ func (d *database) tablesOn(conn *sql.Conn) sqltable.Tx {
 
 func (d *database) closeWriter() error {
 	ctx := context.Background()
-	return d.withWriter(ctx, func(conn *sql.Conn, _ sqltable.Tx) error {
+	return d.withWriter(ctx, func(sqltable.Tx) error {
 		// If the checkpoint fails, the data stays in the WAL.
-		_, _ = conn.ExecContext(ctx, "PRAGMA wal_checkpoint(TRUNCATE)")
-		return conn.Close()
+		_, _ = d.writer.ExecContext(ctx, "PRAGMA wal_checkpoint(TRUNCATE)")
+		return d.writer.Close()
 	})
 }
 
@@ -135,7 +135,7 @@ func (d *database) begin(ctx context.Context, tx sqltable.Tx) (sqltable.Session,
 }
 
 func (d *database) Update(ctx context.Context, op store.Op) error {
-	return d.withWriter(ctx, func(_ *sql.Conn, tx sqltable.Tx) error {
+	return d.withWriter(ctx, func(tx sqltable.Tx) error {
 		return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
 			return d.begin(ctx, tx)
 		})
@@ -145,7 +145,7 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 // writeSpeculative commits writes without reading first, on the condition that the cached rows they
 // are based on are current. It implements [store.GroupConfig.WriteSpeculative].
 func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) error {
-	return d.withWriter(ctx, func(_ *sql.Conn, tx sqltable.Tx) error {
+	return d.withWriter(ctx, func(tx sqltable.Tx) error {
 		tx.Speculative = true
 		session, err := d.begin(ctx, tx)
 		if err != nil {
@@ -160,7 +160,7 @@ func (d *database) read(ctx context.Context, f func(q sqltable.Query) error) err
 	if d.reader != nil {
 		return notDone(f(d.reader))
 	}
-	return d.withWriter(ctx, func(_ *sql.Conn, tx sqltable.Tx) error { return notDone(f(tx.Query)) })
+	return d.withWriter(ctx, func(tx sqltable.Tx) error { return notDone(f(tx.Query)) })
 }
 
 // snapshot calls f inside a read transaction, so that all statements of f see the same commit.

@@ -11,6 +11,7 @@
 package sqlite
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -118,9 +119,13 @@ func newStore(config Config) *Store {
 
 // initialize checks the schema and loads the installation ID. It closes the store on failure.
 func (s *Store) initialize(ctx context.Context) (*Store, error) {
-	err := s.checkTables(ctx)
-	if err == nil && !s.db.config.SkipSchemaCheck {
-		err = store.LoadID(ctx, s.db, &s.db.Instance, s.db.config.Rand)
+	c := s.db.config
+	err := sqltable.CheckFeatures(c.Features)
+	if err == nil {
+		err = sqltable.CheckTables(ctx, s, c.Migrate, c.SkipSchemaCheck, "sqlite:"+cmp.Or(c.Path, "PATH"))
+	}
+	if err == nil && !c.SkipSchemaCheck {
+		err = store.LoadID(ctx, s.db, &s.db.Instance, c.Rand)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

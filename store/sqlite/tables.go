@@ -1,7 +1,6 @@
 package sqlite
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"strings"
@@ -45,23 +44,6 @@ func (s *Store) Drop(ctx context.Context) error {
 		_, err := tx.ExecContext(ctx, s.db.Drop(s.db.config.Tables))
 		return notDone(err)
 	})
-}
-
-func (s *Store) checkTables(ctx context.Context) error {
-	if err := sqltable.CheckFeatures(s.db.config.Features); err != nil {
-		return err
-	}
-
-	switch {
-	case s.db.config.Migrate:
-		return s.Migrate(ctx)
-	case s.db.config.SkipSchemaCheck:
-		return nil
-	}
-	steps, err := s.Tables(ctx)
-	path := cmp.Or(s.db.config.Path, "PATH")
-	hint := `set Config.Migrate or run "retryproof migrate --store sqlite:` + path + ` up"`
-	return cmp.Or(err, sqltable.Missing(steps, hint))
 }
 
 // steps returns the migration steps for the declared tables, and marks as applied those that

@@ -97,6 +97,15 @@ var ErrForeign = misuse(
 	"use the Pool method of the store that began the transaction",
 )
 
+// ErrInProgress is returned for a transaction whose store.TxOptions.Lock is held by another.
+var ErrInProgress = &retrytype.Error{
+	Outcome:    retrytype.NotDone,
+	Code:       retrytype.CodeInProgress,
+	Message:    "another request with this idempotency key is in progress",
+	Hint:       "retry later with the same idempotency key",
+	RetryAfter: time.Second,
+}
+
 func misuse(message, hint string) error {
 	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodePermanent, Message: message, Hint: hint}
 }

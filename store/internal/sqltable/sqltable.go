@@ -2,6 +2,8 @@
 package sqltable
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -183,6 +185,26 @@ func Missing(steps []store.MigrationStep, hint string) error {
 		}
 	}
 	return nil
+}
+
+// Migrator is a store that can list and apply its migration steps.
+type Migrator interface {
+	Tables(context.Context) ([]store.MigrationStep, error)
+	Migrate(context.Context) error
+}
+
+// CheckTables implements a driver's Config.Migrate and Config.SkipSchemaCheck. Without either, it
+// fails if a step is missing, with a hint to migrate the store at url.
+func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string) error {
+	switch {
+	case migrate:
+		return s.Migrate(ctx)
+	case skip:
+		return nil
+	}
+
+	steps, err := s.Tables(ctx)
+	return cmp.Or(err, Missing(steps, `set Config.Migrate or run "retryproof migrate --store `+url+` up"`))
 }
 
 // List returns the SELECT statement and its arguments for the range query l, with columns as the
