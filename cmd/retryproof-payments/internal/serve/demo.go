@@ -11,7 +11,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
-	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/web"
 	"github.com/retryproof/retryproof/retrytype"
@@ -32,12 +31,11 @@ func (s *service) mountDemo(mux *http.ServeMux) {
 	})
 
 	if o.phones != nil {
-		screens := o.phones.handler((*pushemulator.Emulator).ScreenHandler, stillLoading)
-		mux.Handle("GET /phone/screen", s.tokens.ownScreen(screens))
-		mux.Handle("/outside/push/", http.StripPrefix("/outside/push", o.pushAPI()))
+		mux.Handle("GET /phone/screen", s.tokens.ownScreen(o.phones.ScreenHandler()))
+		mux.Handle("/outside/push/", http.StripPrefix("/outside/push", o.phones.Handler()))
 	}
 	if o.core != nil {
-		faults := o.core.handler(s.serveFaults, stillLoading)
+		faults := s.serveFaults(o.core)
 		mux.Handle("GET /phone/faults", faults)
 		mux.Handle("POST /phone/faults", faults)
 		mux.Handle("/outside/psp/", http.StripPrefix("/outside/psp", o.pspControl))

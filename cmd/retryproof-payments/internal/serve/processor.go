@@ -48,7 +48,7 @@ func (s *service) openProcessor(ctx context.Context) error {
 
 	s.deps.PSP, s.deps.Lister = client, client
 	if s.emulators.core != nil {
-		return s.awaitEmulators(ctx)
+		return s.bindEmulator(ctx, s.emulators.core)
 	}
 	return s.bindAccount(ctx, client)
 }
@@ -63,6 +63,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	if err != nil {
 		return fmt.Errorf("open the payment emulator's state file psp.db: %w", err)
 	}
+	s.closers = append(s.closers, journal.Close)
 
 	o := &s.emulators
 	// Secrets can change on each start because pending webhooks are signed at delivery. Setting
@@ -70,22 +71,18 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	o.sharedKey = client.APIKey != ""
 	client.APIKey = cmp.Or(client.APIKey, "sk_test_"+entropy.Token(entropy.System()))
 	client.WebhookSecret = cmp.Or(client.WebhookSecret, "whsec_"+entropy.Token(entropy.System()))
-	o.core = startLoader(ctx, func(ctx context.Context) (*pspemulator.Core, error) {
-		core, err := pspemulator.New(ctx, pspemulator.Config{
-			Clock:         clock.System(),
-			Journal:       journal,
-			WebhookSecret: client.WebhookSecret,
-			Deliverer:     pspemulator.HTTPDeliverer{URL: o.webhooks},
-		})
-		if err != nil {
-			return nil, fmt.Errorf("load the payment emulator's state from psp.db: %w", err)
-		}
-		return core, s.bindEmulator(ctx, core)
+	o.core, err = pspemulator.New(ctx, pspemulator.Config{
+		Clock:         clock.System(),
+		Journal:       journal,
+		WebhookSecret: client.WebhookSecret,
+		Deliverer:     pspemulator.HTTPDeliverer{URL: o.webhooks},
 	})
+	if err != nil {
+		return fmt.Errorf("load the payment emulator's state from psp.db: %w", err)
+	}
 
-	s.closers = append(s.closers, journal.Close, o.core.stop)
 	serving := func(config pspemulator.HandlerConfig) http.Handler {
-		next := o.core.handler(func(c *pspemulator.Core) http.Handler { return pspemulator.NewHandler(c, config) }, stillLoadingStripe)
+		next := pspemulator.NewHandler(o.core, config)
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			next.ServeHTTP(w, r)
 			time.AfterFunc(webhookDelay, o.wakeWebhooks.Notify)
@@ -120,13 +117,10 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 		Idle: time.Second,
 		Wake: wake,
 		Step: func(ctx context.Context) (int, error) {
-			if !core.loaded() {
-				return 0, nil
-			}
-			if _, waiting := core.value.NextWebhook(); waiting {
+			if _, waiting := core.NextWebhook(); waiting {
 				wake.Expect(webhookDelay)
 			}
-			return core.value.RunOnce(ctx)
+			return core.RunOnce(ctx)
 		},
 	})
 
@@ -142,7 +136,7 @@ func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) erro
 		}
 	}
 
-	// The service's own client cannot reach the emulator until this check has passed.
+	// The service's own client has a new API key at each start, which the database would record.
 	if err := s.bindAccount(ctx, core.Client()); err != nil {
 		return fmt.Errorf("%w; if the emulator's state file psp.db was lost from --data %s, restore it; "+
 			"if another server runs the emulator, set --psp http://HOST:PORT", err, s.flags.Data)

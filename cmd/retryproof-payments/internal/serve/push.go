@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -228,21 +227,13 @@ func (s *service) emulatePush(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open the push emulator's state file push.db: %w", err)
 	}
+	s.closers = append(s.closers, journal.Close)
 
-	s.emulators.phones = startLoader(ctx, func(ctx context.Context) (*pushemulator.Emulator, error) {
-		phones, err := pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
-		if err != nil {
-			return nil, fmt.Errorf("load the push emulator's state from push.db: %w", err)
-		}
-		return phones, nil
-	})
+	s.emulators.phones, err = pushemulator.New(ctx, pushemulator.Config{Clock: clock.System(), Journal: journal})
+	if err != nil {
+		return fmt.Errorf("load the push emulator's state from push.db: %w", err)
+	}
 
-	s.closers = append(s.closers, journal.Close, s.emulators.phones.stop)
-	s.deps.Push = &pushemulator.Client{BaseURL: inProcessURL, HTTP: s.serveInProcess(s.emulators.pushAPI())}
+	s.deps.Push = &pushemulator.Client{BaseURL: inProcessURL, HTTP: s.serveInProcess(s.emulators.phones.Handler())}
 	return nil
-}
-
-// pushAPI returns the push emulator's HTTP handler.
-func (o *emulators) pushAPI() http.Handler {
-	return o.phones.handler((*pushemulator.Emulator).Handler, stillLoading)
 }

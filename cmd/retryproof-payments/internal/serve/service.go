@@ -98,7 +98,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 
 	for _, part := range []func(context.Context) error{
 		s.openStore, s.requireRegion, s.openProcessor, s.openWindow, s.openKeys, s.openQueue, s.openPush,
-		s.awaitEmulators, s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
+		s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
 			return err
@@ -246,21 +246,13 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	stopTasks := cli.Background(ctx, s.system.Run)
 	stopEmulators := cli.Background(ctx, s.deliverWebhooks)
 
-	failed := make(chan error, 2)
+	failed := make(chan error, 1)
 	go func() { failed <- s.server.Serve(listener, handler) }()
-	go func() {
-		err := s.joinRegions(ctx)
-		if err == nil {
-			err = s.emulators.wait(ctx)
+	if err = s.joinRegions(ctx); err == nil {
+		select {
+		case err = <-failed:
+		case <-ctx.Done():
 		}
-		if err != nil {
-			failed <- err
-		}
-	}()
-
-	select {
-	case err = <-failed:
-	case <-ctx.Done():
 	}
 
 	err = errors.Join(err, stopEmulators())
