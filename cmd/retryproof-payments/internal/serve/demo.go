@@ -10,7 +10,6 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
-	"github.com/retryproof/retryproof/idempotency"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/web"
 	"github.com/retryproof/retryproof/retrytype"
@@ -27,7 +26,7 @@ func (s *service) mountDemo(mux *http.ServeMux) {
 	mux.HandleFunc("GET /story/branches", listStory)
 	mux.HandleFunc("GET /story/run", newStoryView().run)
 	mux.HandleFunc("GET /phone/push-key", func(w http.ResponseWriter, _ *http.Request) { // VAPID key
-		sendJSON(w, http.StatusOK, map[string]string{"key": o.webPushKey})
+		sendJSON(w, map[string]string{"key": o.webPushKey})
 	})
 
 	if o.phones != nil {
@@ -119,7 +118,7 @@ func (s *service) serveFaults(core *pspemulator.Core) http.Handler {
 			}
 		}
 
-		sendJSON(w, http.StatusOK, faultsOf(core))
+		sendJSON(w, faultsOf(core))
 	})
 }
 
@@ -157,17 +156,13 @@ func faultsOf(core *pspemulator.Core) phoneFaults {
 	return f
 }
 
-// sendJSON writes a JSON response for the demo pages, as problem+json unless status is 200.
-func sendJSON(w http.ResponseWriter, status int, v any) {
+// sendJSON writes a JSON response for the demo pages.
+func sendJSON(w http.ResponseWriter, v any) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
-	if status != http.StatusOK {
-		h.Set("Content-Type", idempotency.ProblemType)
-	}
 	h.Set("Content-Security-Policy", web.Policy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
-	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }

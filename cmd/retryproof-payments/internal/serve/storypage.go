@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim/story"
 )
@@ -54,33 +53,17 @@ type storyRun struct {
 	Lines  []story.Line `json:"lines"`
 }
 
-// storyProblem is an error response of GET /story/run. It lists the valid scenarios (branches) and
-// parameters.
-type storyProblem struct {
-	idempotency.Problem
-	Branches   []string `json:"branches,omitempty"`
-	Parameters []string `json:"parameters,omitempty"`
-}
-
 // listStory handles GET /story/branches: it lists the failure scenarios and their parameters.
 func listStory(w http.ResponseWriter, _ *http.Request) {
-	sendJSON(w, http.StatusOK, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
+	sendJSON(w, map[string]any{"branches": storyBranches(), "parameters": story.Parameters()})
 }
 
 // run handles GET /story/run?id=main&amount=4200: it simulates the failure scenario named by id
 // with the given parameters, and responds with the result and its timeline.
 func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
-	if len(r.URL.RawQuery) > maxStoryQuery {
-		writeStoryError(w, http.StatusRequestURITooLong, "the URL query string is longer than 2048 bytes")
-		return
-	}
-
-	id, settings, problem := storySettings(r.URL.RawQuery)
-	if name, longest, err := story.Longest(settings...); problem == "" && err == nil && longest > maxStoryTime {
-		problem = name + " exceeds the web simulator's limit of 100000 s: use retryproof-payments story run for longer durations"
-	}
-	if problem != "" {
-		writeStoryError(w, http.StatusBadRequest, problem)
+	id, settings, err := storySettings(r.URL.RawQuery)
+	if err != nil {
+		cli.Reject(w, retrytype.CodeInvalid, err.Error())
 		return
 	}
 
@@ -98,43 +81,45 @@ func (v *storyView) run(w http.ResponseWriter, r *http.Request) {
 	var wrong *story.MisuseError
 	switch {
 	case errors.As(err, &wrong):
-		writeStoryError(w, http.StatusBadRequest, wrong.What)
+		cli.Reject(w, retrytype.CodeInvalid, wrong.What)
 	case err != nil:
-		writeStoryError(w, http.StatusInternalServerError, err.Error())
+		cli.Reject(w, retrytype.CodePermanent, err.Error())
 	default:
 		actors, lines := result.Timeline()
-		sendJSON(w, http.StatusOK, storyRun{&result, actors, lines})
+		sendJSON(w, storyRun{&result, actors, lines})
 	}
 }
 
 // storySettings parses a URL query into a scenario ID (default "main") and name=value parameter
-// overrides. problem describes what is wrong with the query, and is empty if it is valid.
-func storySettings(query string) (id string, settings []string, problem string) {
+// overrides.
+func storySettings(query string) (id string, settings []string, _ error) {
+	if len(query) > maxStoryQuery {
+		return "", nil, errors.New("the URL query string is longer than 2048 bytes")
+	}
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return "", nil, "malformed query: expected a scenario ID and parameters, such as id=main&amount=4200"
+		return "", nil, errors.New("malformed query: expected a scenario ID and parameters, such as id=main&amount=4200")
 	}
 
 	id = "main"
 	for name, given := range values { // order: sorted below
 		switch {
 		case len(given) > 1:
-			return "", nil, name + " is given twice in the query string"
+			return "", nil, errors.New(name + " is given twice in the query string")
 		case name == "id":
 			id = given[0]
 		case strings.Contains(name, "="):
-			return "", nil, "unknown parameter" // the rest would be parsed as its value
+			return "", nil, errors.New("unknown parameter") // the rest would be parsed as its value
 		default:
 			settings = append(settings, name+"="+given[0])
 		}
 	}
-
 	slices.Sort(settings)
-	if !slices.ContainsFunc(story.List(), func(b story.Branch) bool { return b.ID == id }) {
-		return "", nil, "unknown branch"
-	}
 
-	return id, settings, ""
+	if name, longest, err := story.Longest(settings...); err == nil && longest > maxStoryTime {
+		return "", nil, errors.New(name + " exceeds the web simulator's limit of 100000 s: use retryproof-payments story run for longer durations")
+	}
+	return id, settings, nil
 }
 
 func storyBranches() []storyBranch {
@@ -152,25 +137,4 @@ func storyBranches() []storyBranch {
 	}
 
 	return out
-}
-
-// writeStoryError writes a problem+json error for GET /story/run. It lists the failure scenarios
-// and parameters that can be simulated.
-func writeStoryError(w http.ResponseWriter, status int, detail string) {
-	code := retrytype.CodeInvalid
-	if status >= http.StatusInternalServerError {
-		code = retrytype.CodePermanent
-	}
-
-	p := storyProblem{Problem: idempotency.ProblemOf(retrytype.Reject(code, detail, nil))}
-	p.Status = status
-	for _, b := range story.List() {
-		p.Branches = append(p.Branches, b.ID)
-	}
-
-	for _, parameter := range story.Parameters() {
-		p.Parameters = append(p.Parameters, parameter.Name)
-	}
-
-	sendJSON(w, status, p)
 }

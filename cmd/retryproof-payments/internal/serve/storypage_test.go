@@ -58,7 +58,7 @@ func TestStoryPage_ReturnsTimeline(t *testing.T) {
 	}
 }
 
-func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
+func TestStoryPage_BadQueryNamesTheProblem(t *testing.T) {
 	t.Parallel()
 	v := newStoryView()
 	for _, c := range []struct {
@@ -79,7 +79,7 @@ func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
 		{"amount%3D7=1", 400, "parameter"},
 		{"amount=%zz", 400, "malformed"},
 		{"copy_at=20", 400, "copy_at < client_timeout"},
-		{"amount=" + strings.Repeat("1", maxStoryQuery), 414, "2048"},
+		{"amount=" + strings.Repeat("1", maxStoryQuery), 400, "2048"},
 	} {
 		got, body := getStory(t, v, c.query)
 		detail, _ := body["detail"].(string)
@@ -88,12 +88,6 @@ func TestStoryPage_BadQueryListsValidValues(t *testing.T) {
 			body["status"] != float64(c.status) || !strings.Contains(detail, c.detail) {
 			t.Errorf("%.40s: got %d, %s, %q, want %d and %q",
 				c.query, got.StatusCode, got.Header.Get("Content-Type"), detail, c.status, c.detail)
-		}
-
-		branches, _ := body["branches"].([]any)
-		parameters, _ := body["parameters"].([]any)
-		if !slices.Contains(branches, any("main")) || !slices.Contains(parameters, any("retry_at")) {
-			t.Errorf("%.40s: it lists %v and %v", c.query, branches, parameters)
 		}
 	}
 }
