@@ -9,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/broker"
 	"github.com/retryproof/retryproof/patterns/stream"
-	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/payments/totals"
@@ -29,17 +28,18 @@ func gauge[T any](m *promMetrics, name string, read func(context.Context) (T, er
 	})
 }
 
+// age returns the seconds since at, or 0 for the zero time.
+func age(at time.Time) float64 {
+	if at.IsZero() {
+		return 0
+	}
+	return max(0, time.Since(at).Seconds())
+}
+
 // watchStore registers the metrics of the retryproof client. It also adds gauges for the lag of two
 // kinds of background job: computing merchants' daily totals, and comparing the database with the
 // payment provider's records.
 func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.DB) error {
-	age := func(at time.Time) float64 {
-		if at.IsZero() {
-			return 0
-		}
-		return max(0, client.Config().Clock.Now().Sub(at).Seconds())
-	}
-
 	gauge(m, "retryproof_totals_lag_seconds", ledger.NewFeed(db).Waiting, age)
 	checkpoint := func(ctx context.Context) (stream.Checkpoint, error) { return stream.Last(ctx, db, totals.JobName) }
 	gauge(m, "retryproof_totals_checkpoint_age_seconds", checkpoint,
@@ -60,11 +60,4 @@ func watchQueue(m *promMetrics, q broker.Queue) {
 			func(s broker.Size) float64 { return float64(s.Messages) })
 		gauge(m, "retryproof_queue_bytes", q.Stored, func(s broker.Size) float64 { return float64(s.Bytes) })
 	}
-}
-
-// watchConsumer registers the gauge for how long messages wait in the queue before the payment
-// service receives them.
-func watchConsumer(m *promMetrics, system *app.App) {
-	lag := func(context.Context) (time.Duration, error) { return system.ConsumerLag(), nil }
-	gauge(m, "retryproof_consumer_lag_seconds", lag, time.Duration.Seconds)
 }

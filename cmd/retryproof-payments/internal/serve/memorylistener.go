@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"sync"
 	"time"
 )
 
@@ -14,21 +13,22 @@ import (
 type memoryListener struct {
 	calls  chan net.Conn
 	closed chan struct{}
-	close  func()
 }
 
 // inProcessURL is the placeholder base URL of an in-process server.
 const inProcessURL = "http://localhost"
 
-// serveInProcess serves h in process and returns the only client that can reach it.
+// serveInProcess serves h in process and returns the only client that can reach it. The server stays
+// up until [service.close], so that requests can finish during shutdown.
 func (s *service) serveInProcess(h http.Handler) *http.Client {
 	l := &memoryListener{calls: make(chan net.Conn), closed: make(chan struct{})}
-	l.close = sync.OnceFunc(func() { close(l.closed) })
-	s.serveUntilClosed(l, &http.Server{
+	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
-	})
+	}
+	go func() { _ = srv.Serve(l) }()
+	s.closers = append(s.closers, srv.Close)
 	return l.client()
 }
 
@@ -43,9 +43,9 @@ func (l *memoryListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener.
+// Close implements net.Listener. http.Server calls it once.
 func (l *memoryListener) Close() error {
-	l.close()
+	close(l.closed)
 	return nil
 }
 

@@ -69,7 +69,7 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 
 // secrets reads a notification provider's settings, each from the environment variable NAME or from
 // the file named by NAME_FILE. It collects the errors in errs.
-type secrets struct{ errs []error }
+type secrets struct{ errs problems }
 
 func (s *secrets) get(name string) string {
 	path := os.Getenv(name + "_FILE")
@@ -77,17 +77,13 @@ func (s *secrets) get(name string) string {
 		return os.Getenv(name)
 	}
 	text, err := os.ReadFile(path)
-	if err != nil {
-		s.errs = append(s.errs, fmt.Errorf("%s_FILE: %w", name, err))
-	}
+	s.errs.require(err == nil, "%s_FILE: %w", name, err)
 	return strings.TrimSpace(string(text))
 }
 
 func (s *secrets) need(name string) string {
 	value := s.get(name)
-	if value == "" {
-		s.errs = append(s.errs, fmt.Errorf("%s or %s_FILE is missing from the environment or empty", name, name))
-	}
+	s.errs.require(value != "", "%s or %s_FILE is missing from the environment or empty", name, name)
 	return value
 }
 
@@ -96,21 +92,17 @@ const noPush = "none"
 
 // checkPush rejects unknown and duplicate --push values.
 func checkPush(names []string) error {
-	var errs []error
+	var p problems
 	for i, name := range names {
-		if slices.Contains(names[:i], name) {
-			errs = append(errs, fmt.Errorf("--push lists %s twice", name))
-		}
+		p.require(!slices.Contains(names[:i], name), "--push lists %s twice", name)
 		if pushProviders[name] != nil || name == emulated || name == noPush && len(names) == 1 {
 			continue
 		}
-		if _, err := cli.WebURL("push", name); err != nil {
-			errs = append(errs, fmt.Errorf("%w; --push also accepts the provider names apns, fcm, webpush, smtp, "+
-				"gateway and emulator, or none (as the only value)", err))
-		}
+		_, err := cli.WebURL("push", name)
+		p.require(err == nil, "%w; --push also accepts the provider names apns, fcm, webpush, smtp, "+
+			"gateway and emulator, or none (as the only value)", err)
 	}
-
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 var pushPolicies = map[string]delivery.Policy{

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"os"
 	"strings"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
@@ -39,7 +38,7 @@ func (c *Command) regionConfig(log *slog.Logger) regions.Config {
 		Settings: regions.Settings{
 			"merchant homes":     onOff[homes],
 			"strong claims":      onOff[c.strongClaims()],
-			"live processor key": onOff[strings.Contains(os.Getenv("STRIPE_API_KEY"), "_live_")],
+			"live processor key": onOff[hasLiveKey()],
 		},
 	}
 }
@@ -88,9 +87,7 @@ func (s *service) openRegion(ctx context.Context) (err error) {
 	}
 
 	s.tasks = append(s.tasks, s.region.Tasks()...)
-	gauge(s.metrics, "retryproof_region_disagreements",
-		func(context.Context) (int64, error) { return s.region.Disagreements(), nil },
-		func(n int64) float64 { return float64(n) })
+	s.metrics.Gauge("retryproof_region_disagreements", func() float64 { return float64(s.region.Disagreements()) })
 	return nil
 }
 

@@ -21,7 +21,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/cmd/internal/server"
-	"github.com/retryproof/retryproof/payments"
 )
 
 // Command runs the payment service.
@@ -44,7 +43,8 @@ type Command struct {
 	Webhooks     string            `group:"Providers:" placeholder:"FILE" help:"JSON file that maps merchant IDs to webhook endpoints. Each has a url and a list of secrets. Reloaded on change."`
 	Operators    string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to operator names. Reloaded on change. Requires --merchants or --tokens; the demo's token is demo-operator."`
 	BuyerRefunds time.Duration     `group:"Access:" advanced:"" name:"buyer-refunds" placeholder:"TIME" help:"How long after a payment the buyer may refund it. Default: disabled (24h in the demo)."`
-	limitFlags
+	MaxDeclines  int               `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
+	MaxVoids     int               `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
 	totalsFlags
 	arrivalFlags
 	regionFlags
@@ -60,24 +60,11 @@ type Command struct {
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
-// limitFlags limit how many declined payments each caller may have in 10 minutes, and how many
-// unused idempotency keys it may void (block from ever running).
-type limitFlags struct {
-	MaxDeclines int `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
-	MaxVoids    int `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
-}
-
-func (f limitFlags) apply(config *payments.Config) {
-	const unlimited = -1
-	config.MaxDeclines = cmp.Or(f.MaxDeclines, unlimited)
-	config.MaxVoids = cmp.Or(f.MaxVoids, unlimited)
-}
-
 // maxLoops is the maximum of --workers and --relays. Higher values only add contention, and a typo
 // should not exhaust memory.
 const maxLoops = 1000
 
-// minDuration is the minimum for --deadline, --margin and --response-ttl. With a shorter deadline,
+// minDuration is the minimum for --deadline and --margin. With a shorter deadline,
 // even a healthy database would time out and every payment would be rejected.
 const minDuration = 100 * time.Millisecond
 
@@ -172,64 +159,44 @@ func (s *service) serve(ctx context.Context, listener net.Listener, out cli.Outp
 	return s.run(ctx, listener, handler)
 }
 
+// problems collects what is wrong with the flags, so that all of it is reported together.
+type problems []error
+
+// require adds a formatted error unless ok is true.
+func (p *problems) require(ok bool, format string, args ...any) {
+	if !ok {
+		*p = append(*p, fmt.Errorf(format, args...))
+	}
+}
+
+var streamName = regexp.MustCompile(`^[\w-]{0,75}$`)
+
 // check validates the flags and reports all problems together.
 func (c *Command) check() error {
-	var errs []error
-	for _, f := range []struct {
-		name  string
-		value time.Duration
-	}{{"deadline", c.Deadline}, {"margin", c.Margin}, {"response-ttl", c.ResponseTTL}} {
-		if f.value < minDuration {
-			errs = append(errs, fmt.Errorf("--%s must be at least %v, got %v", f.name, minDuration, f.value))
-		}
-	}
+	var p problems
+	p.require(c.Deadline >= minDuration, "--deadline must be at least %v, got %v", minDuration, c.Deadline)
+	p.require(c.Margin >= minDuration, "--margin must be at least %v, got %v", minDuration, c.Margin)
+	p.require(c.ResponseTTL >= c.Deadline+c.Margin, "--response-ttl must be at least --deadline + --margin (%v)", c.Deadline+c.Margin)
 
-	if least := c.Deadline + c.Margin; c.ResponseTTL < least {
-		errs = append(errs, fmt.Errorf("--response-ttl must be at least --deadline + --margin (%v)", least))
-	}
+	p.require(c.Workers >= 1 && c.Workers <= maxLoops, "--workers %d must be 1 to %d", c.Workers, maxLoops)
+	p.require(c.Relays >= 1 && c.Relays <= maxLoops, "--relays %d must be 1 to %d", c.Relays, maxLoops)
+	p.require(c.MaxConnections >= server.MinConnections, "--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections)
+	p.require(c.MaxDeclines >= 0 && c.MaxVoids >= 0, "--max-declines and --max-voids must not be negative")
 
-	for _, n := range []struct {
-		name  string
-		value int
-	}{{"workers", c.Workers}, {"relays", c.Relays}} {
-		if n.value < 1 || n.value > maxLoops {
-			errs = append(errs, fmt.Errorf("--%s %d must be 1 to %d", n.name, n.value, maxLoops))
-		}
-	}
-
-	if c.MaxConnections < server.MinConnections {
-		errs = append(errs,
-			fmt.Errorf("--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections))
-	}
-	if min(c.MaxDeclines, c.MaxVoids) < 0 {
-		errs = append(errs, errors.New("--max-declines and --max-voids must not be negative"))
-	}
-	if c.Totals == "decoding" && !open.IsPostgres(c.Store) {
-		errs = append(errs, errors.New("--totals decoding uses PostgreSQL logical decoding and "+
-			"requires --store postgres://…"))
-	}
-	if c.Queue == "memory" && c.Store != "memory" {
-		errs = append(errs,
-			errors.New("--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue"))
-	}
-
-	if c.Store == "memory" && c.Queue != "memory" {
-		errs = append(errs,
-			errors.New("--store memory loses payments on exit, but a durable --queue (the default) "+
-				"would keep their events: set --queue memory too, or use a durable store"))
-	}
-	if !regexp.MustCompile(`^[\w-]{0,75}$`).MatchString(c.Stream) {
-		errs = append(errs, fmt.Errorf("--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream))
-	}
+	p.require(c.Totals != "decoding" || open.IsPostgres(c.Store),
+		"--totals decoding uses PostgreSQL logical decoding and requires --store postgres://…")
+	p.require(c.Queue != "memory" || c.Store == "memory",
+		"--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue")
+	p.require(c.Store != "memory" || c.Queue == "memory",
+		"--store memory loses payments on exit, but a durable --queue (the default) would keep their events: set --queue memory too, or use a durable store")
+	p.require(streamName.MatchString(c.Stream), "--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream)
 
 	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
-		if _, err := url.Parse(raw); err != nil {
-			errs = append(errs,
-				errors.New("--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password"))
-		}
+		_, err := url.Parse(raw)
+		p.require(err == nil, "--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password")
 	}
 
-	return errors.Join(append(errs, c.checkProviders())...)
+	return errors.Join(append(p, c.checkProviders())...)
 }
 
 // emulated is the --psp or --push value that selects a built-in emulator in place of a real payment
@@ -241,29 +208,20 @@ const emulated = "emulator"
 // buyers have bearer tokens (--tokens). The demo must not use a live Stripe key, because its bearer
 // tokens are public.
 func (c *Command) checkProviders() error {
-	var errs []error
+	var p problems
 	demo := c.Tokens == "" && c.Merchants == ""
-	switch {
-	case c.PSP == "" && !demo:
-		errs = append(errs, errors.New("without --psp no card is charged: "+
-			"set --psp https://api.stripe.com, or --psp emulator if that is intended"))
-	case c.PSP != "" && c.PSP != emulated:
+	p.require(c.PSP != "" || demo,
+		"without --psp no card is charged: set --psp https://api.stripe.com, or --psp emulator if that is intended")
+	if c.PSP != "" && c.PSP != emulated {
 		_, err := cli.WebURL("psp", c.PSP)
-		errs = append(errs, err)
+		p = append(p, err)
 	}
-	if c.Tokens != "" && len(c.Push) == 0 {
-		errs = append(errs, errors.New("without --push the buyers in --tokens get no notifications: "+
-			"set --push fcm, apns or webpush, or --push none or --push emulator if that is intended"))
-	}
+	p.require(c.Tokens == "" || len(c.Push) > 0, "without --push the buyers in --tokens get no notifications: "+
+		"set --push fcm, apns or webpush, or --push none or --push emulator if that is intended")
+	p.require(!demo || !hasLiveKey(), "STRIPE_API_KEY is a live key, and any local user can pay with the demo bearer tokens: "+
+		"set --merchants or --tokens FILE, or use a test key")
 
-	errs = append(errs, checkPush(c.Push), checkPolicies(c.PushPolicy, c.Push))
-	if demo && hasLiveKey() {
-		errs = append(errs,
-			errors.New("STRIPE_API_KEY is a live key, and any local user can pay with the demo bearer tokens: "+
-				"set --merchants or --tokens FILE, or use a test key"))
-	}
-
-	return errors.Join(errs...)
+	return errors.Join(append(p, checkPush(c.Push), checkPolicies(c.PushPolicy, c.Push))...)
 }
 
 // warnOpen logs a warning if a listener on a non-loopback address has no TLS, or if the public

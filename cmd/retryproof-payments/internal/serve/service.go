@@ -56,6 +56,9 @@ type service struct {
 	closers []func() error
 }
 
+// unlimited disables a limit of payments.Config. The flags use 0 for that.
+const unlimited = -1
+
 // compose opens the database, queue and providers, and builds the payment system from them. address
 // is this server's base URL, to which the emulated payment provider sends its webhooks.
 func (s *service) compose(ctx context.Context, address string) (err error) {
@@ -81,8 +84,9 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		Relays:      c.Relays,
 		MaxBacklog:  c.MaxBacklog,
 		MaxLag:      c.MaxLag,
+		MaxDeclines: cmp.Or(c.MaxDeclines, unlimited),
+		MaxVoids:    cmp.Or(c.MaxVoids, unlimited),
 	}
-	c.limitFlags.apply(&s.config.Config)
 	if s.config.FingerprintSecrets, err = cli.FingerprintSecrets(); err != nil {
 		return err
 	}
@@ -124,7 +128,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 
 // watch adds the metrics and background tasks that belong to the process.
 func (s *service) watch() error {
-	watchConsumer(s.metrics, s.system)
+	s.metrics.Gauge("retryproof_consumer_lag_seconds", func() float64 { return s.system.ConsumerLag().Seconds() })
 	if err := watchStore(s.metrics, s.system.Client(), s.store.DB); err != nil {
 		return err
 	}
@@ -193,7 +197,7 @@ func (s *service) openKeys(ctx context.Context) (err error) {
 	switch url := s.flags.Keys; {
 	case s.flags.strongClaims():
 		s.deps.StrongClaims = true
-		s.deps.KeyStore, err = s.openEtcd(ctx, "keys", url)
+		s.deps.KeyStore, err = s.openEtcd(ctx, url)
 	case url != "":
 		s.deps.KeyStore, err = s.openValkey(ctx, "keys", url)
 	}
@@ -204,16 +208,16 @@ func (s *service) openKeys(ctx context.Context) (err error) {
 // installations can share a server.
 func (s *service) prefix() string { return "retryproof:" + string(s.store.DB.ID()) + ":" }
 
-func (s *service) openEtcd(ctx context.Context, flag, url string) (store.DB, error) {
+func (s *service) openEtcd(ctx context.Context, url string) (store.DB, error) {
 	db, err := etcd.Open(etcd.Config{URL: url, Prefix: s.prefix()})
 	if err != nil {
-		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+		return nil, cli.Misusef("--keys %q: %w", cli.Redacted(url), err)
 	}
 	s.closers = append(s.closers, db.Close)
 
 	// Any read needs a quorum, whether or not the row exists.
 	if _, err := payments.PaymentsTable.Find(ctx, db, store.S("probe")); err != nil {
-		s.log.Warn("--"+flag+": etcd is unavailable; payments fail until it has a quorum", "error", err)
+		s.log.Warn("--keys: etcd is unavailable; payments fail until it has a quorum", "error", err)
 	}
 	return db, nil
 }
@@ -261,13 +265,6 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 	defer cancel()
 
 	return errors.Join(err, s.server.Shutdown(drain), stopTasks())
-}
-
-// serveUntilClosed runs srv in the background until [service.close] is called, so it stays up while
-// the public server finishes its requests during shutdown.
-func (s *service) serveUntilClosed(listener net.Listener, srv *http.Server) {
-	go func() { _ = srv.Serve(listener) }()
-	s.closers = append(s.closers, srv.Close)
 }
 
 // close releases resources in reverse order of opening.

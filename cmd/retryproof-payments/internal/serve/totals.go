@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -27,18 +26,15 @@ const allMerchants = "*"
 // UTC.
 func readZones(names map[string]string) (func(merchant string) *time.Location, error) {
 	zones := map[string]*time.Location{allMerchants: time.UTC}
-	var errs []error
+	var p problems
 	for _, merchant := range slices.Sorted(maps.Keys(names)) {
 		zone, err := time.LoadLocation(names[merchant])
-		if err != nil || names[merchant] == "Local" {
-			errs = append(errs,
-				fmt.Errorf("--time-zones: merchant %s: unknown time zone %q: use an IANA name such as Europe/Berlin",
-					merchant, names[merchant]))
-		}
+		p.require(err == nil && names[merchant] != "Local",
+			"--time-zones: merchant %s: unknown time zone %q: use an IANA name such as Europe/Berlin", merchant, names[merchant])
 		zones[merchant] = zone
 	}
 
-	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(errs...)
+	return func(merchant string) *time.Location { return cmp.Or(zones[merchant], zones[allMerchants]) }, errors.Join(p...)
 }
 
 // openTotals configures the merchants' daily payment totals: how they are computed (--totals), and

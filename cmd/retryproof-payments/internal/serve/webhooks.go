@@ -25,13 +25,13 @@ type webhookFile struct {
 
 // openWebhooks loads the merchants' webhook endpoints from the --webhooks file, if set, and adds a
 // task that reloads it.
-func (s *service) openWebhooks(context.Context) error {
+func (s *service) openWebhooks(ctx context.Context) error {
 	if s.flags.Webhooks == "" {
 		return nil
 	}
 
 	file := &webhookFile{path: s.flags.Webhooks}
-	if _, err := file.reload(context.Background()); err != nil {
+	if _, err := file.reload(ctx); err != nil {
 		return cli.Misuse(err)
 	}
 	for merchant := range *file.endpoints.Load() {
@@ -45,7 +45,12 @@ func (s *service) openWebhooks(context.Context) error {
 	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
 
 	s.tasks = append(s.tasks, retryproof.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})
-	s.watchWebhooks()
+
+	oldest := func(ctx context.Context) (time.Time, error) {
+		_, at, err := webhook.Backlog(ctx, s.store.DB)
+		return at, err
+	}
+	gauge(s.metrics, "retryproof_shop_webhook_oldest_age_seconds", oldest, age)
 	return nil
 }
 
@@ -99,17 +104,4 @@ func parseWebhooks(text []byte) (map[string]webhook.Endpoint, error) {
 		endpoints[m.Name] = endpoint
 	}
 	return endpoints, nil
-}
-
-func (s *service) watchWebhooks() {
-	oldest := func(ctx context.Context) (time.Time, error) {
-		_, at, err := webhook.Backlog(ctx, s.store.DB)
-		return at, err
-	}
-	gauge(s.metrics, "retryproof_shop_webhook_oldest_age_seconds", oldest, func(at time.Time) float64 {
-		if at.IsZero() {
-			return 0
-		}
-		return max(0, time.Since(at).Seconds())
-	})
 }
