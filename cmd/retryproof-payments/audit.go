@@ -45,9 +45,6 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	if c.Store == "memory" {
 		return cli.Misusef("--store memory is not persistent, so there is nothing to audit")
 	}
-	if err := open.CheckSQLiteFile(c.Store); err != nil {
-		return err
-	}
 
 	store, err := open.Store(ctx, c.Store, app.Tables(), open.RequireSchema)
 	if err != nil {

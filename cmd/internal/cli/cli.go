@@ -101,11 +101,11 @@ func Loopback(host string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// Listen opens a TCP listener. Errors name the flag that supplied the address.
-func Listen(flag, address string) (net.Listener, error) {
+// Listen opens a TCP listener. Errors name the flag or setting that supplied the address.
+func Listen(setting, address string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("--%s %s: %w (if the port is in use, choose another port)", flag, address, err)
+		return nil, fmt.Errorf("%s %s: %w (if the port is in use, choose another port)", setting, address, err)
 	}
 	return listener, nil
 }

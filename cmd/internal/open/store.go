@@ -33,7 +33,7 @@ type OpenedStore struct {
 type SchemaMode int
 
 const (
-	// RequireSchema is the mode in which [Store] returns an error if a table is missing.
+	// RequireSchema is the mode in which [Store] returns an error if a table or the SQLite file is missing.
 	RequireSchema SchemaMode = iota
 	// MigrateSchema is the mode in which [Store] creates missing tables.
 	MigrateSchema
@@ -56,8 +56,11 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how SchemaMo
 	}
 
 	var features []store.Feature
-	if how == RequireSchema { // An application's database may have only some of the library's tables.
-		features = []store.Feature{}
+	if how == RequireSchema {
+		if err := CheckSQLiteFile(url); err != nil {
+			return OpenedStore{}, err
+		}
+		features = []store.Feature{} // an application's database may have only some of the library's tables
 	}
 
 	var err error

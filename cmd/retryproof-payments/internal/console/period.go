@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/internal/clip"
-	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments/repair"
 )
 
@@ -51,9 +49,7 @@ func (r *ReconcileCommand) Run(ctx context.Context, out cli.Output) error {
 	if r.Format == "json" {
 		err = adminapi.PrintJSON(out, report)
 	} else {
-		err = errors.Join(writeReconciled(out.Stdout, "payments", report.Payments),
-			writeReconciled(out.Stdout, "refunds", report.Refunds),
-			writeAdjustments(out.Stdout, report.Adjustments))
+		err = writeReconciliation(out.Stdout, report)
 	}
 
 	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
@@ -79,27 +75,20 @@ func (r *ReplayCommand) Run(ctx context.Context, out cli.Output) error {
 	return err
 }
 
-// writeReconciled writes r, the result of comparing payments or refunds with the provider's
-// records: a line of counts labelled with what, then a table of the differences.
-func writeReconciled(w io.Writer, what string, r reconcile.Report) error {
-	fmt.Fprintf(w, "%s, ", what)
-	return r.WriteText(w)
-}
+// writeReconciliation writes the counts and the differences of payments and refunds. If the period has
+// adjustments, such as disputes, it adds their counts and each one that the database lacks.
+func writeReconciliation(w io.Writer, r repair.Reconciliation) error {
+	fmt.Fprint(w, "payments, ")
+	err := r.Payments.WriteText(w)
+	fmt.Fprint(w, "refunds, ")
+	err = errors.Join(err, r.Refunds.WriteText(w))
 
-// writeAdjustments writes the part of a reconciliation report that covers adjustments, such as
-// disputes and refunds made at the provider: the counts, then each one missing from the database.
-// It writes nothing if the period has no adjustments.
-func writeAdjustments(w io.Writer, r repair.AdjustmentReport) error {
-	if r.Matched+r.Booked+r.Missing == 0 {
-		return nil
+	if a := r.Adjustments; a.Matched+a.Booked+a.Missing > 0 {
+		fmt.Fprintf(w, "adjustments: %d matched, %d booked, %d missing\n", a.Matched, a.Booked, a.Missing)
+		for _, d := range a.Differences {
+			line := fmt.Sprintf("%s  %s  %s  %+d %s (minor units)", d.PaymentID, d.Type, d.Ref, d.Amount, d.Currency)
+			fmt.Fprintln(w, " ", clip.Line(line))
+		}
 	}
-
-	var text bytes.Buffer
-	fmt.Fprintf(&text, "adjustments: %d matched, %d booked, %d missing\n", r.Matched, r.Booked, r.Missing)
-	for _, a := range r.Differences {
-		line := fmt.Sprintf("%s  %s  %s  %+d %s (minor units)", a.PaymentID, a.Type, a.Ref, a.Amount, a.Currency)
-		fmt.Fprintln(&text, " ", clip.Line(line))
-	}
-	_, err := text.WriteTo(w)
 	return err
 }

@@ -37,9 +37,6 @@ func withDirectory(ctx context.Context, url string, fn func(region.Directory) er
 	if url == "" || url == "memory" {
 		return cli.Misusef("Regions require --store with the URL of the database that they all share")
 	}
-	if err := open.CheckSQLiteFile(url); err != nil {
-		return err
-	}
 
 	db, err := open.Store(ctx, url, region.Tables(), open.RequireSchema)
 	if err != nil {
@@ -65,7 +62,7 @@ func find(members []region.Member, name string) region.Member {
 // stoppedAfter is how long a Region must miss its heartbeats to count as stopped.
 const stoppedAfter = 15 * time.Second
 
-func running(m region.Member) bool { return clock.System().Now().Sub(m.SeenAt) < stoppedAfter }
+func running(m region.Member) bool { return time.Since(m.SeenAt) < stoppedAfter }
 
 type listCommand struct {
 	Merchants bool `help:"List each merchant and its home Region instead."`

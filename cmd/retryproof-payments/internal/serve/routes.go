@@ -19,7 +19,7 @@ func (s *service) routes() (_ http.Handler, err error) {
 		return nil, err
 	}
 	if s.flags.AdminListen != "" {
-		listener, err := cli.Listen("admin-listen", s.flags.AdminListen)
+		listener, err := cli.Listen("--admin-listen", s.flags.AdminListen)
 		if err != nil {
 			return nil, err
 		}

@@ -104,7 +104,7 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 	}
 	defer func() { _ = unlock() }()
 
-	listener, err := cli.Listen("listen", c.Listen)
+	listener, err := cli.Listen("--listen", c.Listen)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (s *service) serve(ctx context.Context, listener net.Listener, out cli.Outp
 	// The emulator would not trust the certificate, so with TLS it gets a loopback listener.
 	webhooks := listener
 	if c.TLSCert != "" && cmp.Or(c.PSP, emulated) == emulated {
-		if webhooks, err = cli.Listen("psp", "127.0.0.1:0"); err != nil {
+		if webhooks, err = cli.Listen("--psp", "127.0.0.1:0"); err != nil {
 			return err
 		}
 		defer func() { _ = webhooks.Close() }()

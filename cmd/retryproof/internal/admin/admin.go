@@ -66,9 +66,6 @@ func (c *Command) with(ctx context.Context, fn func(*adminapi.Client) error) err
 // serve opens the --store database, calls fn with the console of --service, and closes the
 // database. It never creates or migrates a database.
 func (c *Command) serve(ctx context.Context, config admin.Config, fn func(http.Handler) error) error {
-	if err := open.CheckSQLiteFile(c.Store); err != nil {
-		return err
-	}
 	db, err := open.Store(ctx, c.Store, nil, open.RequireSchema)
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ func (x *consoleCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 
 	config := admin.Config{Authorize: authorize, Challenge: `Basic realm="retryproof"`}
 	return c.serve(ctx, config, func(handler http.Handler) error {
-		listener, err := cli.Listen("listen", x.Listen)
+		listener, err := cli.Listen("--listen", x.Listen)
 		if err != nil {
 			return err
 		}

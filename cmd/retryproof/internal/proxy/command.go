@@ -210,7 +210,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 	defer p.Close()
 
-	listener, err := s.listen("listen", c.Listen)
+	listener, err := cli.Listen(c.source.Locate("listen"), c.Listen)
 	if err != nil {
 		return err
 	}
@@ -249,14 +249,6 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	return nil
 }
 
-func (s *service) listen(setting, address string) (net.Listener, error) {
-	listener, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w (if the port is in use, choose another port)", s.config.source.Locate(setting), err)
-	}
-	return listener, nil
-}
-
 // serveAdmin serves the operator console, metrics and health checks on admin.listen. They need a
 // separate listener, because every path on the public one is forwarded to the upstream.
 func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err error) {
@@ -272,7 +264,7 @@ func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err e
 	mux.Handle("GET /readyz", ops.ReadyHandler())
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 
-	listener, err := s.listen("admin.listen", s.config.Admin.Listen)
+	listener, err := cli.Listen(s.config.source.Locate("admin.listen"), s.config.Admin.Listen)
 	if err != nil {
 		return "", nil, err
 	}
