@@ -106,10 +106,6 @@ type recipe struct {
 	success, inProgress, rejected rules
 }
 
-func (r *recipe) errorf(field, format string, args ...any) error {
-	return r.source.Wrap(field, fmt.Errorf(format, args...))
-}
-
 // dirOf returns the directory against which relative file names in a setting are resolved.
 func (r *recipe) dirOf(field string) string {
 	if r.source.Flag(field) != "" {

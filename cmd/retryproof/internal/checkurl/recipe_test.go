@@ -118,7 +118,7 @@ func FuzzRecipe(f *testing.F) {
 		if err := r.source.Decode([]byte(text), &r.settings); err != nil && !strings.HasPrefix(err.Error(), "r.yaml:") {
 			t.Errorf("got %v, want a position", err)
 		}
-		_ = r.validateResponses()
+		r.validateResponses()
 	})
 }
 

@@ -17,49 +17,34 @@ import (
 )
 
 // validate checks the description of the request to test and the checker's other settings, and
-// applies the defaults. literalFields are NAME=VALUE multipart form fields whose values are never
+// applies the defaults. It returns the first problem.
+//
+// literalFields are NAME=VALUE multipart form fields whose values are never
 // read from a file.
 func (r *recipe) validate(literalFields []string) error {
-	if err := r.validateRequest(); err != nil {
-		return err
+	if r.validateRequest(); r.source.Err() == nil { // the other steps need r.target
+		r.validateBody(literalFields)
+		r.placeKey()
+		r.validateCounter()
+		r.validateResponses()
+		r.validateExperiments()
 	}
-	if err := r.validateBody(literalFields); err != nil {
-		return err
-	}
-
-	for _, step := range []func() error{
-		r.placeKey,
-		r.validateCounter,
-		r.validateResponses,
-		r.validateExperiments,
-	} {
-		if err := step(); err != nil {
-			return err
-		}
-	}
-
-	return nil
+	return r.source.Err()
 }
 
-func (r *recipe) validateRequest() error {
+func (r *recipe) validateRequest() {
 	if !strings.Contains(r.URL, "://") { // as curl does
 		r.URL = "http://" + r.URL
 	}
 
 	u, err := url.Parse(r.URL)
-	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" ||
-		strings.Contains(r.URL, " ") {
-		return r.errorf("url", "%q is not an http or https URL", cli.Redacted(r.URL))
-	}
-	if err := checkPlaceholders(r.URL); err != nil {
-		return r.errorf("url", "%w", err)
-	}
+	r.source.Require(err == nil && u.Hostname() != "" && isWeb(u) && !strings.Contains(r.URL, " "),
+		"url", "%q is not an http or https URL", cli.Redacted(r.URL))
+	r.source.Check("url", checkPlaceholders(r.URL))
 	r.target = u
 
 	r.Method = strings.ToUpper(cmp.Or(r.Method, http.MethodPost))
-	if !httpToken.MatchString(r.Method) {
-		return r.errorf("method", "%q is not an HTTP method", r.Method)
-	}
+	r.source.Require(httpToken.MatchString(r.Method), "method", "%q is not an HTTP method", r.Method)
 
 	for field, all := range map[string]headers{"headers": r.Headers, "other_caller": r.OtherCaller, "same_caller": r.SameCaller} { // order: independent
 		for name, value := range all { // order: independent
@@ -71,36 +56,22 @@ func (r *recipe) validateRequest() error {
 	for _, name := range []string{"Content-Length", "Accept-Encoding", "Connection", "Expect"} {
 		delete(r.Headers, name)
 	}
-
-	return r.source.Err()
 }
 
-func (r *recipe) validateBody(literalFields []string) (err error) {
+func isWeb(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }
+
+func (r *recipe) validateBody(literalFields []string) {
 	if len(r.Form)+len(literalFields) > 0 {
-		if r.Body != "" {
-			return r.errorf("form", "cannot be combined with a request body (--data); use one of them")
-		}
-		if r.Body, err = multipartBody(r.Form, literalFields, r.dirOf("form")); err != nil {
-			return r.errorf("form", "%w", err)
-		}
-		r.Headers["Content-Type"] = "multipart/form-data; boundary=" + boundary
+		r.source.Require(r.Body == "", "form", "cannot be combined with a request body (--data); use one of them")
+
+		body, err := multipartBody(r.Form, literalFields, r.dirOf("form"))
+		r.source.Check("form", err)
+		r.Body, r.Headers["Content-Type"] = body, "multipart/form-data; boundary="+boundary
 	}
 
-	for _, b := range []struct {
-		field string
-		text  *string
-	}{{"body", &r.Body}, {"other_body", &r.OtherBody}} {
-		if *b.text, err = fileOr(*b.text, r.dirOf(b.field)); err != nil {
-			return r.errorf(b.field, "%w", err)
-		}
-		if err := checkBody(*b.text, r.Headers["Content-Type"]); err != nil {
-			return r.errorf(b.field, "%w", err)
-		}
-	}
-
-	if r.OtherBody != "" && r.OtherBody == r.Body {
-		return r.errorf("other_body", "must differ from the main request body (--data)")
-	}
+	r.Body = r.readBody("body", r.Body)
+	r.OtherBody = r.readBody("other_body", r.OtherBody)
+	r.source.Require(r.OtherBody == "" || r.OtherBody != r.Body, "other_body", "must differ from the main request body (--data)")
 
 	switch {
 	case r.Headers["Content-Type"] != "" || r.Body == "":
@@ -109,8 +80,13 @@ func (r *recipe) validateBody(literalFields []string) (err error) {
 	default:
 		r.Headers["Content-Type"] = "application/x-www-form-urlencoded" // as curl does
 	}
+}
 
-	return nil
+// readBody checks and returns the body in a setting, whose text may be @FILE.
+func (r *recipe) readBody(field, text string) string {
+	body, err := fileOr(text, r.dirOf(field))
+	r.source.Check(field, cmp.Or(err, checkBody(body, r.Headers["Content-Type"])))
+	return body
 }
 
 // checkBody rejects misspelled placeholders, and malformed JSON where JSON is evidently intended.
@@ -135,11 +111,9 @@ var keyHeader = regexp.MustCompile(`^(X-)?Idempotency-Key$`)
 // placeKey ensures that the request contains the {key} placeholder, so that each request can get
 // its own idempotency key. It uses the header named by --key-header, or else replaces the constant
 // key of a pasted curl command, or else adds an Idempotency-Key header.
-func (r *recipe) placeKey() error {
+func (r *recipe) placeKey() {
 	if r.KeyHeader != "" {
-		if !httpToken.MatchString(r.KeyHeader) {
-			return r.errorf("key_header", "%q is not a valid header name", r.KeyHeader)
-		}
+		r.source.Check("key_header", checkHeader(r.KeyHeader, ""))
 		if name := http.CanonicalHeaderKey(r.KeyHeader); !strings.Contains(r.Headers[name], keyMark) {
 			r.Headers[name] = keyMark
 		}
@@ -154,10 +128,8 @@ func (r *recipe) placeKey() error {
 		r.Headers["Idempotency-Key"] = keyMark
 	}
 
-	if r.OtherBody != "" && strings.Contains(r.Body, keyMark) && !strings.Contains(r.OtherBody, keyMark) {
-		return r.errorf("other_body",
-			"must contain the idempotency key placeholder %s, because the main request body does", keyMark)
-	}
+	r.source.Require(r.OtherBody == "" || !strings.Contains(r.Body, keyMark) || strings.Contains(r.OtherBody, keyMark),
+		"other_body", "must contain the idempotency key placeholder %s, because the main request body does", keyMark)
 
 	r.KeyHeader = ""
 	if !strings.Contains(r.URL+r.Body, keyMark) {
@@ -167,8 +139,6 @@ func (r *recipe) placeKey() error {
 			}
 		}
 	}
-
-	return nil
 }
 
 // contains reports whether the request's URL, body or a header contains mark, a placeholder such as
@@ -178,46 +148,33 @@ func (r *recipe) contains(mark string) bool {
 	return strings.Contains(strings.Join(parts, " "), mark)
 }
 
-func (r *recipe) validateCounter() error {
+func (r *recipe) validateCounter() {
+	require := r.source.Require
+
 	r.Count = strings.TrimPrefix(r.Count, "GET ")
 	if list, ok := strings.CutSuffix(r.Select, ".length()"); ok { // common, but not in RFC 9535
 		r.Select = list + "[*]"
 	}
 
-	if r.Count != "" && r.CountBy != "" {
-		return r.errorf("count_command", "cannot be combined with --count; use one way to count records")
-	}
-	if r.Select != "" && r.Count == "" {
-		return r.errorf("select", "requires --count (count in a recipe file), because --select is a JSONPath "+
-			"that picks the records to count out of the response from the --count URL")
-	}
-	if r.source.JSONPath("select", r.Select); r.source.Err() != nil {
-		return r.source.Err()
-	}
+	require(r.Count == "" || r.CountBy == "", "count_command", "cannot be combined with --count; use one way to count records")
+	require(r.Select == "" || r.Count != "", "select", "requires --count (count in a recipe file), because --select is a JSONPath "+
+		"that picks the records to count out of the response from the --count URL")
+	r.source.JSONPath("select", r.Select)
 
 	u, err := r.target.Parse(r.Count)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || strings.Contains(r.Count, " ") {
-		return r.errorf("count", "%q is not a path or an http or https URL", cli.Redacted(r.Count))
-	}
+	require(err == nil && isWeb(u) && !strings.Contains(r.Count, " "),
+		"count", "%q is not a path or an http or https URL", cli.Redacted(r.Count))
 
 	for _, f := range [][2]string{{"count", r.Count}, {"select", r.Select}, {"count_command", r.CountBy}} {
-		if err := checkPlaceholders(f[1]); err != nil {
-			return r.errorf(f[0], "%w", err)
-		}
-		if strings.Contains(f[1], keyMark) {
-			return r.errorf(f[0], "filtering by %s can hide duplicates when records are counted; "+
-				"filter by %s instead", keyMark, uniqueMark)
-		}
-		if strings.Contains(f[1], uniqueMark) && !r.contains(uniqueMark) {
-			return r.errorf(f[0], "uses %s, but the request does not; "+
-				"put that placeholder in a request field that the server stores", uniqueMark)
-		}
+		r.source.Check(f[0], checkPlaceholders(f[1]))
+		require(!strings.Contains(f[1], keyMark), f[0],
+			"filtering by %s can hide duplicates when records are counted; filter by %s instead", keyMark, uniqueMark)
+		require(!strings.Contains(f[1], uniqueMark) || r.contains(uniqueMark), f[0],
+			"uses %s, but the request does not; put that placeholder in a request field that the server stores", uniqueMark)
 	}
-
-	return nil
 }
 
-func (r *recipe) validateResponses() error {
+func (r *recipe) validateResponses() {
 	definedIn := map[string]string{}
 	for _, list := range []struct {
 		field  string
@@ -234,60 +191,46 @@ func (r *recipe) validateResponses() error {
 				err = fmt.Errorf("%q is also listed under %s; a response can have only one meaning, "+
 					"so add a condition on the response body to one of the two rules", text, other)
 			}
-			if err != nil {
-				return r.source.Wrap(yamlfile.Index(list.field, i), err)
-			}
+			r.source.Check(yamlfile.Index(list.field, i), err)
 
 			definedIn[text] = list.field
 			*list.parsed = append(*list.parsed, parsed)
 		}
 	}
-
-	return nil
 }
 
-func (r *recipe) validateExperiments() error {
-	switch {
-	case r.Outage != "" && r.Repair == "":
-		return r.errorf("outage", "--outage and --repair must be used together")
-	case r.Outage == "" && r.Repair != "":
-		return r.errorf("repair", "--outage and --repair must be used together")
-	case r.Wait < 0:
-		return r.errorf("wait", "must not be negative")
-	case r.Lifetime < 0:
-		return r.errorf("lifetime", "must not be negative")
-	case r.repeatsHeaders(r.OtherCaller):
-		return r.errorf("other_caller",
-			"must differ from the main request's headers (-H); pass another user's credential")
-	case len(r.OtherCaller) > 0 && len(r.Headers.with(r.OtherCaller)) == len(r.Headers)+len(r.OtherCaller) && len(r.callerHeaders()) > 0:
-		return r.errorf("other_caller", "replaces none of the request's headers, so the server may see the same user; "+
+func (r *recipe) validateExperiments() {
+	require := r.source.Require
+
+	require(r.Outage == "" || r.Repair != "", "outage", "--outage and --repair must be used together")
+	require(r.Repair == "" || r.Outage != "", "repair", "--outage and --repair must be used together")
+	require(r.Wait >= 0, "wait", "must not be negative")
+	require(r.Lifetime >= 0, "lifetime", "must not be negative")
+
+	onlyAdds := len(r.OtherCaller) > 0 && len(r.Headers.with(r.OtherCaller)) == len(r.Headers)+len(r.OtherCaller)
+	require(!r.repeatsHeaders(r.OtherCaller), "other_caller",
+		"must differ from the main request's headers (-H); pass another user's credential")
+	require(!onlyAdds || len(r.callerHeaders()) == 0, "other_caller",
+		"replaces none of the request's headers, so the server may see the same user; "+
 			"give the one that identifies the user another value, or an empty one")
-	case r.repeatsHeaders(r.SameCaller):
-		return r.errorf("same_caller",
-			"must differ from the main request's headers (-H); pass a second credential of the same user")
-	}
+	require(!r.repeatsHeaders(r.SameCaller), "same_caller",
+		"must differ from the main request's headers (-H); pass a second credential of the same user")
 
 	if r.OtherURL != "" {
 		if strings.HasPrefix(r.OtherURL, "/") {
 			r.OtherURL = origin(r.target) + r.OtherURL
 		}
-		if u, err := url.Parse(r.OtherURL); err != nil || origin(u) != origin(r.target) || r.OtherURL == r.URL {
-			return r.errorf("other_url", "expected a different path from that of the tested URL, on the same origin %s", origin(r.target))
-		}
+		u, err := url.Parse(r.OtherURL)
+		require(err == nil && origin(u) == origin(r.target) && r.OtherURL != r.URL, "other_url",
+			"expected a different path from that of the tested URL, on the same origin %s", origin(r.target))
 	}
 
-	for _, f := range [][2]string{
-		{"count_command", r.CountBy},
-		{"outage", r.Outage},
-		{"repair", r.Repair},
-		{"restart", r.Restart},
-	} {
-		if err := checkShell(f[1]); err != nil {
-			return r.errorf(f[0], "%w", err)
-		}
-	}
-
-	return errors.Join(r.checkCodes("only", r.Only), r.checkCodes("skip", r.Skip))
+	r.source.Check("count_command", checkShell(r.CountBy))
+	r.source.Check("outage", checkShell(r.Outage))
+	r.source.Check("repair", checkShell(r.Repair))
+	r.source.Check("restart", checkShell(r.Restart))
+	r.checkCodes("only", r.Only)
+	r.checkCodes("skip", r.Skip)
 }
 
 // repeatsHeaders reports whether h is not empty, and would leave the request unchanged.
@@ -305,14 +248,11 @@ func (r *recipe) callerHeaders() headers {
 	return h
 }
 
-func (r *recipe) checkCodes(field string, codes []string) error {
+func (r *recipe) checkCodes(field string, codes []string) {
 	for i, code := range codes {
-		if !slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code }) {
-			return r.source.Wrap(yamlfile.Index(field, i),
-				fmt.Errorf("unknown experiment %q (--list shows the available idempotency tests)", code))
-		}
+		known := slices.ContainsFunc(experiments, func(e experiment) bool { return e.Code == code })
+		r.source.Require(known, yamlfile.Index(field, i), "unknown experiment %q (--list shows the available idempotency tests)", code)
 	}
-	return nil
 }
 
 // displayURL returns the URL under test without any user name and password, for printing.
