@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/explore"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -56,7 +56,7 @@ func TestExplore_SameTraceOnEveryStore(t *testing.T) {
 	})
 	t.Run("store=postgres", func(t *testing.T) {
 		t.Parallel()
-		got, code := exploreJSON(t, "--seeds", "20", "--store", clitest.FreshDatabase(t))
+		got, code := exploreJSON(t, "--seeds", "20", "--store", testservice.FreshPostgres(t))
 		if code != cli.ExitOK || got.Hash != want.Hash {
 			t.Errorf("got exit %d and trace %s, want the trace of memory, %s", code, got.Hash, want.Hash)
 		}
@@ -127,7 +127,7 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 
 func TestExplore_RejectsNonEmptyDatabase(t *testing.T) {
 	t.Parallel()
-	database := clitest.FreshDatabase(t)
+	database := testservice.FreshPostgres(t)
 	db, err := postgres.Open(t.Context(), postgres.Config{URL: database, Migrate: true})
 	if err != nil {
 		t.Fatal(err)

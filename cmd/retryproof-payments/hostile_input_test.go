@@ -16,7 +16,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/push"
@@ -57,7 +56,7 @@ func everyStore(f *testing.F) map[string]store.DB {
 	}
 
 	p, err := postgres.Open(f.Context(), postgres.Config{
-		URL:      clitest.FreshDatabase(f),
+		URL:      testservice.FreshPostgres(f),
 		Tables:   app.Tables(),
 		Migrate:  true,
 		MaxConns: 4,

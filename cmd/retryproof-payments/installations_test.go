@@ -13,8 +13,8 @@ import (
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/testservice"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
@@ -173,7 +173,7 @@ func onEveryStore(t *testing.T, f func(t *testing.T, ledger func(r entropy.Sourc
 		},
 		"postgres": func(t *testing.T, r entropy.Source) (store.DB, func() error, error) {
 			s, err := postgres.Open(t.Context(), postgres.Config{
-				URL:     clitest.FreshDatabase(t),
+				URL:     testservice.FreshPostgres(t),
 				Tables:  app.Tables(),
 				Migrate: true,
 				Rand:    r,

@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/internal/testservice"
 )
 
 // The output of migrate sql and the grants in the production guide must be enough to run serve.
 func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 	t.Parallel()
-	place := clitest.FreshDatabase(t)
+	place := testservice.FreshPostgres(t)
 	psql := func(statements string) {
 		t.Helper()
 		command := exec.Command("psql", place, "-v", "ON_ERROR_STOP=1", "-q1")

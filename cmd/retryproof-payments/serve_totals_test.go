@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -18,7 +18,7 @@ import (
 
 func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	t.Parallel()
-	data, database := t.TempDir(), clitest.FreshDatabase(t)
+	data, database := t.TempDir(), testservice.FreshPostgres(t)
 	db, err := open.Store(t.Context(), database, app.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 	} {
 		post() // while the server is down
 		if process.slotLost {
-			clitest.SQL(t, database,
+			testservice.SQL(t, database,
 				"SELECT pg_terminate_backend(active_pid, 60000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
 		}
 
@@ -79,7 +79,7 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 	t.Parallel()
 	wantStartError(t, "--store postgres://", "--data", t.TempDir(), "--totals", "decoding")
-	database := clitest.FreshDatabase(t)
+	database := testservice.FreshPostgres(t)
 	reader, err := url.Parse(database)
 	if err != nil {
 		t.Fatal(err)
@@ -87,8 +87,8 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 
 	role := strings.TrimPrefix(reader.Path, "/")
 	reader.User = url.UserPassword(role, "hunter2")
-	clitest.SQL(t, database, "CREATE ROLE "+role+" LOGIN PASSWORD 'hunter2'")
-	t.Cleanup(func() { clitest.SQL(t, database, "DROP ROLE "+role) })
+	testservice.SQL(t, database, "CREATE ROLE "+role+" LOGIN PASSWORD 'hunter2'")
+	t.Cleanup(func() { testservice.SQL(t, database, "DROP ROLE "+role) })
 	data, flags := t.TempDir(), []string{
 		"--store", database, "--totals", "decoding", "--decoding-url", reader.String(),
 	}
@@ -106,7 +106,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 		if code != cli.ExitFailure || !strings.Contains(stderr, c.hint) || strings.Contains(stderr, "hunter2") {
 			t.Errorf("got %d, %q, want 1 and %q", code, stderr, c.hint)
 		}
-		clitest.SQL(t, database, c.fix)
+		testservice.SQL(t, database, c.fix)
 	}
 
 	s := startServe(t, data, flags...)
@@ -117,7 +117,7 @@ func TestDecoding_StartupNamesMissingPrerequisites(t *testing.T) {
 
 func TestDecoding_RejectsOtherDatabase(t *testing.T) {
 	t.Parallel()
-	data, ours, other := t.TempDir(), clitest.FreshDatabase(t), clitest.FreshDatabase(t)
+	data, ours, other := t.TempDir(), testservice.FreshPostgres(t), testservice.FreshPostgres(t)
 	db, err := open.Store(t.Context(), ours, app.Tables(), open.MigrateSchema)
 	if err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestDecoding_RejectsOtherDatabase(t *testing.T) {
 	defer func() { _ = db.Close() }()
 
 	// Simulate our database being a copy of the other one.
-	clitest.SQL(t, other,
+	testservice.SQL(t, other,
 		"SELECT pg_create_logical_replication_slot('retryproof_"+string(db.DB.ID())+"', 'pgoutput')")
 
 	for log, want := range map[string]string{other: "the same database", ours: "belongs to"} {

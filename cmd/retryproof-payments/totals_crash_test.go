@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -21,7 +20,7 @@ func TestTotals_CorrectAfterCrashes(t *testing.T) {
 	t.Parallel()
 	for name, url := range map[string]func(testing.TB) string{
 		"sqlite":   func(t testing.TB) string { return "sqlite:" + t.TempDir() + "/totals.db" },
-		"postgres": clitest.FreshDatabase,
+		"postgres": testservice.FreshPostgres,
 	} {
 		t.Run("store="+name, func(t *testing.T) {
 			t.Parallel()

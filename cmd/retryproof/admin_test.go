@@ -19,8 +19,8 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
 	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/internal/testservice"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -104,7 +104,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 	t.Parallel()
 	for name, database := range map[string]func(testing.TB) string{
 		"sqlite":   func(t testing.TB) string { return "sqlite:" + filepath.Join(t.TempDir(), "shop.db") },
-		"postgres": clitest.FreshDatabase,
+		"postgres": testservice.FreshPostgres,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

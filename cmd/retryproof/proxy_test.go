@@ -24,6 +24,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/internal/testservice"
 )
 
 // plainShop is a non-idempotent service: every POST creates an order. It stores the key header to
@@ -312,7 +313,7 @@ func TestProxy_KilledInstancesCreateEachOrderOnce(t *testing.T) {
 
 func TestProxy_KilledInstancesCreateEachOrderOnceOnPostgres(t *testing.T) {
 	t.Parallel()
-	killProxies(t, clitest.FreshDatabase(t))
+	killProxies(t, testservice.FreshPostgres(t))
 }
 
 // onWrite is an io.Writer that calls itself on every write.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -38,9 +39,17 @@ func check(t *testing.T, err error) {
 
 func newPool(t *testing.T) *pgxpool.Pool {
 	t.Helper()
-	pool, drop, err := testbed.NewDatabase(t.Context(), testservice.Postgres(t))
+	address, err := url.Parse(testservice.FreshPostgres(t))
 	check(t, err)
-	t.Cleanup(drop)
+	settings := address.Query()
+	settings.Set("search_path", "public") // the test role has the same name as the library's schema
+	address.RawQuery = settings.Encode()
+
+	pool, err := pgxpool.New(t.Context(), address.String())
+	check(t, err)
+	t.Cleanup(pool.Close)
+	_, err = pool.Exec(t.Context(), orders.Schema)
+	check(t, err)
 	return pool
 }
 

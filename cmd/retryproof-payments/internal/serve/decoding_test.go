@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/cmd/internal/clitest"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/store"
@@ -24,7 +24,7 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 	}
 
 	s := &service{
-		flags:   &Command{Store: clitest.FreshDatabase(t)},
+		flags:   &Command{Store: testservice.FreshPostgres(t)},
 		metrics: newPromMetrics(),
 		log:     slog.New(slog.DiscardHandler),
 	}
@@ -64,7 +64,7 @@ func TestDecoding_StaleRecordsUseChangesTable(t *testing.T) {
 	must(d.Seek(t.Context(), ""))
 	_, _, err := d.Read(t.Context(), 10) // initial scan of the empty table
 	must(err)
-	empty := func() { clitest.SQL(t, s.flags.Store, "DELETE FROM retryproof."+ledger.ChangesTable) }
+	empty := func() { testservice.SQL(t, s.flags.Store, "DELETE FROM retryproof."+ledger.ChangesTable) }
 	fresh := post("fresh")
 	empty()
 	comesNext(fresh)

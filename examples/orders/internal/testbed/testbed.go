@@ -1,60 +1,14 @@
-// Package testbed provides the temporary database and fake card processor for the tests.
+// Package testbed provides the fake card processor for the tests.
 package testbed
 
 import (
-	"context"
-	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync"
-	"time"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/examples/orders"
 )
-
-// NewDatabase creates a database with the service's tables on a PostgreSQL server. drop closes the
-// pool and deletes the database.
-func NewDatabase(ctx context.Context, server string) (pool *pgxpool.Pool, drop func(), err error) {
-	address, err := url.Parse(server)
-	if err != nil || address.Scheme == "" {
-		return nil, nil, errors.New("the PostgreSQL server address must be a postgres:// URL")
-	}
-	admin, err := pgxpool.New(ctx, server)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	name := "orders_" + strings.ToLower(rand.Text())
-	settings := address.Query()
-	settings.Set("search_path", "public") // the test role has the same name as the library's schema
-	address.Path, address.RawQuery = "/"+name, settings.Encode()
-	if pool, err = pgxpool.New(ctx, address.String()); err != nil {
-		admin.Close()
-		return nil, nil, err
-	}
-
-	drop = func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-		defer cancel()
-
-		pool.Close()
-		_, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
-		admin.Close()
-	}
-	if _, err = admin.Exec(ctx, "CREATE DATABASE "+name); err == nil {
-		_, err = pool.Exec(ctx, orders.Schema)
-	}
-	if err != nil {
-		drop()
-		return nil, nil, err
-	}
-	return pool, drop, nil
-}
 
 // DeclinedAmount is the amount, in cents, that a [Processor] declines.
 const DeclinedAmount = 4002
