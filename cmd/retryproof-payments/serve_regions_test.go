@@ -211,3 +211,13 @@ func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
 
 	t.Error("payments still fail after the quorum was restored")
 }
+
+// The tools' binary has a migrate command too, but that creates only the library's tables.
+func TestRegions_MissingTablesNameThisBinary(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "empty.db")
+	clitest.WriteFile(t, path, "")
+
+	i := &installation{t: t, path: path}
+	i.regions(cli.ExitFailure, "created by retryproof-payments migrate up", "list")
+}

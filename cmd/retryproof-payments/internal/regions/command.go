@@ -40,7 +40,7 @@ func withDirectory(ctx context.Context, url string, fn func(region.Directory) er
 
 	db, err := open.Store(ctx, url, region.Tables(), open.RequireSchema)
 	if err != nil {
-		return fmt.Errorf("%w; all Regions must use one database, with its tables created by retryproof migrate up", err)
+		return fmt.Errorf("%w; all Regions must use one database, with its tables created by retryproof-payments migrate up", err)
 	}
 	defer func() { _ = db.Close() }()
 
