@@ -11,7 +11,7 @@ import (
 type common struct {
 	HelpAll     helpAllFlag      `help:"Show all flags, with details."`
 	ShowVersion kong.VersionFlag `name:"version" hidden:""`
-	Version     VersionCommand   `cmd:"" group:"Other:" help:"Print the version, revision and Go version."`
+	Version     VersionCommand   `cmd:"" group:"Other:" help:"Print the version and the Go version."`
 }
 
 var helpOptions = kong.HelpOptions{

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
@@ -58,7 +57,7 @@ func (p Program) Run(ctx context.Context, args []string, out Output) int {
 		kong.Embed(&common{}),
 		kong.Help(printShortHelp),
 		helpOptions,
-		kong.Vars{"version": p.Name + " " + versionText(debug.ReadBuildInfo())},
+		kong.Vars{"version": p.Name + " " + versionText()},
 		durations,
 		addresses,
 	)

@@ -17,32 +17,12 @@ func (*VersionCommand) Run(app *kong.Kong, out Output) error {
 	return err
 }
 
-// versionText formats the module version, VCS revision and Go version on one line, omitting any
-// that the build did not record.
-func versionText(info *debug.BuildInfo, ok bool) string {
-	text := "(devel)"
-	platform := runtime.Version() + " " + runtime.GOOS + "/" + runtime.GOARCH
-	if !ok {
-		return text + ", " + platform
+// versionText returns the module version, the Go version and the platform on one line. In a checkout, go
+// build derives the module version from the commit's time and hash, and adds "+dirty" for local changes.
+func versionText() string {
+	version := "(devel)"
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
+		version = info.Main.Version
 	}
-	if info.Main.Version != "" {
-		text = info.Main.Version
-	}
-
-	setting := map[string]string{}
-	for _, s := range info.Settings {
-		setting[s.Key] = s.Value
-	}
-
-	if revision := setting["vcs.revision"]; revision != "" {
-		text += ", revision " + revision
-		if setting["vcs.time"] != "" {
-			text += " of " + setting["vcs.time"]
-		}
-		if setting["vcs.modified"] == "true" {
-			text += ", with changes"
-		}
-	}
-
-	return text + ", " + platform
+	return fmt.Sprintf("%s, %s %s/%s", version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
