@@ -20,8 +20,8 @@ func (c *Core) Account() string {
 	return c.account
 }
 
-func readAccount(c *Core, _ *call, _ time.Time) ([]byte, *failure) {
-	return encode(map[string]string{"id": "acct_emulator_" + c.account, "object": "account"}), nil
+func readAccount(c *Core, _ *call, _ time.Time) (any, *failure) {
+	return map[string]string{"id": "acct_emulator_" + c.account, "object": "account"}, nil
 }
 
 // OpenAccount permanently sets the account ID, which the caller must make unique. It returns an

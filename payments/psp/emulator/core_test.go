@@ -324,7 +324,7 @@ func TestIntent_ValidatesParameters(t *testing.T) {
 		{[]string{"metadata", "1"}, "metadata"},
 		{[]string{"metadata[x]", strings.Repeat("x", 501)}, "metadata[x]"},
 		{[]string{"metadata[x]", "\xff"}, "metadata[x]"},
-		{[]string{"expand[]", "customer"}, "expand"},
+		{[]string{"expand[]", "customer"}, "expand[]"},
 	} {
 		resp := w.do(charge("", c.change...))
 		if got := read(t, resp).Error; resp.Status != 400 || got.Param != c.param || got.Type != "invalid_request_error" {

@@ -109,13 +109,12 @@ func (c *Core) moveFunds(k *call, w *writeRecord, amount int64, now time.Time) {
 	c.queueEvent(k, w, kind, w.Intent.renderDispute(), now)
 }
 
-func listDisputes(c *Core, k *call, _ time.Time) ([]byte, *failure) {
-	created := k.form.createdFilter()
+func listDisputes(c *Core, k *call, _ time.Time) (any, *failure) {
 	return listing{
 		kind:       "dispute",
 		all:        c.disputeOrder,
 		candidates: c.disputeOrder,
-		matches:    func(id string) bool { return created(c.intents[c.disputed[id]].Dispute.Created) },
+		created:    func(id string) time.Time { return c.intents[c.disputed[id]].Dispute.Created },
 		render:     func(id string) any { return c.intents[c.disputed[id]].renderDispute() },
 	}.page(k)
 }

@@ -58,14 +58,13 @@ func FuzzParseQuery(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, q string) {
-		clauses, err := parseQuery(q)
-		if err == nil && len(clauses) == 0 {
-			t.Error("a query without clauses was accepted")
+		if _, _, ok := parseQuery(q); ok && !strings.Contains(q, "metadata[") {
+			t.Error("a query without a condition was accepted")
 		}
 		// Quoting and parsing must round-trip.
-		back, err := parseQuery("metadata['a']:" + "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(q) + "'")
-		if err != nil || len(back) != 1 || back[0].value != q {
-			t.Errorf("got %v %v, want %q", back, err, q)
+		key, back, ok := parseQuery("metadata['a']:" + "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(q) + "'")
+		if !ok || key != "a" || back != q {
+			t.Errorf("got %q %q %v, want %q", key, back, ok, q)
 		}
 	})
 }

@@ -10,63 +10,29 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func parseCreate(c *Core, k *call) (*form, *failure) {
-	f, fail := parseForm(k.Form, createParams...)
-	if fail != nil {
-		return nil, fail
-	}
-	if _, _, fail := f.price(); fail != nil {
-		return nil, fail
-	}
-
-	confirm, fail := f.flag("confirm")
-	if fail != nil {
-		return nil, fail
-	}
-	if fail := f.checkCreate(confirm); fail != nil {
-		return nil, fail
-	}
-
-	method := f.values["payment_method"]
-	if confirm && method == "" {
-		return nil, invalid("parameter_missing", "payment_method", "payment_method is required when confirm is true.")
-	}
-	return f, c.checkMethod(method)
-}
-
-func parseConfirm(c *Core, k *call) (*form, *failure) {
-	f, fail := parseForm(k.Form, confirmParams...)
-	if fail != nil {
-		return nil, fail
-	}
-
-	i := c.intents[k.route.id]
-	if i == nil {
-		return nil, missing("payment_intent", k.route.id, "intent")
-	}
-	if fail := f.checkConfirm(i.ExplicitTypes, i.NeedsReturnURL); fail != nil {
-		return nil, fail
-	}
-	return f, c.checkMethod(f.values["payment_method"])
-}
-
 // checkCreate rejects the combinations of parameters that Stripe rejects
 // (docs.stripe.com/api/payment_intents/create).
-func (f *form) checkCreate(confirm bool) *failure {
-	if f.explicitTypes && f.automatic {
-		return invalid("", "automatic_payment_methods",
-			"Provide only one of automatic_payment_methods and payment_method_types.")
-	}
-	if id := f.values["customer"]; id != "" && !strings.HasPrefix(id, "cus_") {
-		fail := missing("customer", id, "customer")
-		fail.status = 400
+func checkCreate(c *Core, k *call) *failure {
+	f := k.form
+	_, _, badPrice := f.price()
+	confirm, badConfirm := f.flag("confirm")
+	if fail := cmp.Or(badPrice, badConfirm); fail != nil {
 		return fail
 	}
-	if email := f.values["receipt_email"]; email != "" && !strings.Contains(email, "@") {
+
+	method, customer, email := f.values["payment_method"], f.values["customer"], f.values["receipt_email"]
+	switch {
+	case f.explicitTypes && f.automatic:
+		return invalid("", "automatic_payment_methods",
+			"Provide only one of automatic_payment_methods and payment_method_types.")
+	case customer != "" && !strings.HasPrefix(customer, "cus_"):
+		return &failure{400, missing("customer", customer, "customer").errorJSON}
+	case email != "" && !strings.Contains(email, "@"):
 		return invalid("email_invalid", "receipt_email", "Invalid email address.")
-	}
-	if confirm {
-		return f.checkConfirm(f.explicitTypes, f.needsReturnURL())
+	case confirm && method == "":
+		return invalid("parameter_missing", "payment_method", "payment_method is required when confirm is true.")
+	case confirm:
+		return cmp.Or(f.checkRedirects(f.explicitTypes, f.needsReturnURL()), c.checkMethod(method))
 	}
 
 	for _, name := range []string{"error_on_requires_action", "off_session", "return_url"} {
@@ -74,15 +40,23 @@ func (f *form) checkCreate(confirm bool) *failure {
 			return invalid("", name, name+" can only be used with confirm=true.")
 		}
 	}
-	return nil
+	return c.checkMethod(method)
+}
+
+func checkConfirm(c *Core, k *call) *failure {
+	i := c.intents[k.route.id]
+	if i == nil {
+		return missing("payment_intent", k.route.id, "intent")
+	}
+	return cmp.Or(k.form.checkRedirects(i.ExplicitTypes, i.NeedsReturnURL), c.checkMethod(k.form.values["payment_method"]))
 }
 
 func (f *form) needsReturnURL() bool { return !f.explicitTypes && !f.noRedirects }
 
-// checkConfirm rejects a confirmation that lacks a required return_url, or that sets
+// checkRedirects rejects a confirmation that lacks a required return_url, or that sets
 // error_on_requires_action without payment_method_types, as Stripe does
 // (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods).
-func (f *form) checkConfirm(explicitTypes, needsReturnURL bool) *failure {
+func (f *form) checkRedirects(explicitTypes, needsReturnURL bool) *failure {
 	const name = "error_on_requires_action"
 	enabled, fail := f.flag(name)
 	switch {
@@ -95,27 +69,20 @@ func (f *form) checkConfirm(explicitTypes, needsReturnURL bool) *failure {
 	return fail
 }
 
-func parseCancel(c *Core, k *call) (*form, *failure) {
-	f, fail := parseForm(k.Form, "cancellation_reason")
-	if fail != nil {
-		return nil, fail
-	}
-
+func checkCancel(c *Core, k *call) *failure {
 	reasons := []string{"", "abandoned", "duplicate", "fraudulent", "requested_by_customer"}
 	switch {
-	case !slices.Contains(reasons, f.values["cancellation_reason"]):
-		return nil, invalid("", "cancellation_reason", "Invalid cancellation_reason.")
+	case !slices.Contains(reasons, k.form.values["cancellation_reason"]):
+		return invalid("", "cancellation_reason", "Invalid cancellation_reason.")
 	case c.intents[k.route.id] == nil:
-		return nil, missing("payment_intent", k.route.id, "intent")
+		return missing("payment_intent", k.route.id, "intent")
 	}
-	return f, nil
+	return nil
 }
 
 func (c *Core) checkMethod(method string) *failure {
 	if _, known := c.lookupMethod(method); !known && method != "" {
-		f := missing("PaymentMethod", method, "payment_method")
-		f.status = 400
-		return f
+		return &failure{400, missing("PaymentMethod", method, "payment_method").errorJSON}
 	}
 	return nil
 }
@@ -135,7 +102,7 @@ func (c *Core) lockIntent(k *call) (*intent, *failure) {
 }
 
 func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	amount, currency, _ := k.form.price() // parseCreate has checked these
+	amount, currency, _ := k.form.price() // checkCreate has checked these
 	confirm, _ := k.form.flag("confirm")
 	seq := c.nextSeq()
 	i := &intent{
@@ -159,7 +126,7 @@ func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 
 	w.Intent = i
 	if !confirm {
-		w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
+		w.Status, w.Body = 200, encode(i.render(now))
 		return nil
 	}
 	c.confirm(k, w, now)
@@ -175,23 +142,24 @@ func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 		i.Method = m
 	}
 	if !i.open() {
-		f := invalid("payment_intent_unexpected_state", "",
-			"A PaymentIntent with the status "+i.status(now)+" cannot be confirmed.")
-		f.PaymentIntent = i.render(now, false)
-		w.reject(f)
+		w.reject(i.unexpectedState(now, "", "A PaymentIntent with the status "+i.status(now)+" cannot be confirmed."))
 		return nil
 	}
 	if i.Method == "" || (i.Declined != nil && k.form.values["payment_method"] == "") {
-		f := invalid("payment_intent_unexpected_state", "payment_method",
-			"The PaymentIntent has no payment method. Provide payment_method.")
-		f.PaymentIntent = i.render(now, false)
-		w.reject(f)
+		w.reject(i.unexpectedState(now, "payment_method", "The PaymentIntent has no payment method. Provide payment_method."))
 		return nil
 	}
 
 	w.Intent = i
 	c.confirm(k, w, now)
 	return nil
+}
+
+// unexpectedState returns the error for a request that the PaymentIntent's state rules out.
+func (i *intent) unexpectedState(now time.Time, param, message string) *failure {
+	f := invalid("payment_intent_unexpected_state", param, message)
+	f.PaymentIntent = i.render(now)
+	return f
 }
 
 // open reports whether the PaymentIntent can still be confirmed or canceled.
@@ -203,16 +171,13 @@ func executeCancel(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 		return fail
 	}
 	if !i.open() {
-		f := invalid("payment_intent_unexpected_state", "",
-			"A PaymentIntent with the status "+i.status(now)+" cannot be canceled.")
-		f.PaymentIntent = i.render(now, false)
-		w.reject(f)
+		w.reject(i.unexpectedState(now, "", "A PaymentIntent with the status "+i.status(now)+" cannot be canceled."))
 		return nil
 	}
 
 	i.Status, i.Declined, i.CancellationReason = statusCanceled, nil, k.form.values["cancellation_reason"]
-	w.Intent, w.Status, w.Body = i, 200, encode(i.render(now, false))
-	c.queueEvent(k, w, "payment_intent.canceled", i.render(now, false), now)
+	w.Intent, w.Status, w.Body = i, 200, encode(i.render(now))
+	c.queueEvent(k, w, "payment_intent.canceled", i.render(now), now)
 	return nil
 }
 
@@ -230,15 +195,15 @@ func (c *Core) confirm(k *call, w *writeRecord, now time.Time) {
 		c.decline(k, w, declineOf(i.Method, "authentication_required"), now)
 	default:
 		i.Status, i.Declined = statusNeedsAction, nil
-		c.queueEvent(k, w, "payment_intent.requires_action", i.render(now, false), now)
+		c.queueEvent(k, w, "payment_intent.requires_action", i.render(now), now)
 	}
 
 	if i.Declined == nil {
-		w.Status, w.Body = 200, encode(i.render(now, k.form.wantsCharge()))
+		w.Status, w.Body = 200, encode(i.render(now))
 		return
 	}
 	f := &failure{402, *i.Declined.render()}
-	f.PaymentIntent = i.render(now, false)
+	f.PaymentIntent = i.render(now)
 	w.reject(f)
 }
 
@@ -258,9 +223,9 @@ func (c *Core) authorize(k *call, w *writeRecord, now time.Time) {
 	i.ChargeID = string(retrytype.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
 	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
 		i.ChargedAt = now.Add(fault.By)
-		c.queueEvent(k, w, "payment_intent.processing", i.render(now, false), now)
+		c.queueEvent(k, w, "payment_intent.processing", i.render(now), now)
 	}
-	c.queueEvent(k, w, "payment_intent.succeeded", i.render(i.ChargedAt, false), i.ChargedAt)
+	c.queueEvent(k, w, "payment_intent.succeeded", i.render(i.ChargedAt), i.ChargedAt)
 
 	if card.dispute != "" {
 		d := dispute{Amount: i.Amount, Reason: card.dispute, Status: disputeOpen, Created: i.ChargedAt}
@@ -273,5 +238,5 @@ func (c *Core) authorize(k *call, w *writeRecord, now time.Time) {
 
 func (c *Core) decline(k *call, w *writeRecord, d *decline, now time.Time) {
 	w.Intent.Status, w.Intent.Declined = statusNeedsMethod, d
-	c.queueEvent(k, w, "payment_intent.payment_failed", w.Intent.render(now, false), now)
+	c.queueEvent(k, w, "payment_intent.payment_failed", w.Intent.render(now), now)
 }

@@ -15,9 +15,8 @@ func hardest() []lineartest.Case {
 	}
 	return []lineartest.Case{
 		{Name: "metadata", Parse: form, Input: lineartest.Count("", "metadata[%d]=1&", "")},
-		{Name: "list", Parse: form, Input: lineartest.Repeat("", "expand[]=latest_charge&", "")},
-		{Name: "search", Parse: func(text string) { _, _ = parseQuery(text) }, Input: lineartest.Repeat("", "status:'a' AND ", "status:'a'")},
-		{Name: "quoted", Parse: func(text string) { _, _ = parseQuery(text) }, Input: lineartest.Repeat("status:'", `\'`, "'")},
+		{Name: "list", Parse: form, Input: lineartest.Repeat("", "payment_method_types[]=card&", "")},
+		{Name: "quoted", Parse: func(text string) { _, _, _ = parseQuery(text) }, Input: lineartest.Repeat("metadata['a']:'", `\'`, "'")},
 		{Name: "faults", Parse: func(text string) { _, _ = ParseFaults([]byte(text)) }, Input: lineartest.Repeat("[", `{"do":"lose_reply"},`, `{"do":"lose_reply"}]`)},
 	}
 }

@@ -124,7 +124,7 @@ type intentJSON struct {
 	ReceiptEmail       *string           `json:"receipt_email"`
 	Description        *string           `json:"description"`
 	LastPaymentError   *errorJSON        `json:"last_payment_error"`
-	LatestCharge       any               `json:"latest_charge"`
+	LatestCharge       *string           `json:"latest_charge"`
 	Livemode           bool              `json:"livemode"`
 	Metadata           map[string]string `json:"metadata"`
 	NextAction         map[string]string `json:"next_action,omitempty"`
@@ -133,7 +133,7 @@ type intentJSON struct {
 	Status             string            `json:"status"`
 }
 
-func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
+func (i *intent) render(now time.Time) *intentJSON {
 	j := &intentJSON{
 		ID:                 i.ID,
 		Object:             "payment_intent",
@@ -147,13 +147,11 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 		Customer:           optional(i.Customer),
 		ReceiptEmail:       optional(i.ReceiptEmail),
 		Description:        optional(i.Description),
-		Metadata:           i.Metadata,
+		LatestCharge:       optional(i.ChargeID),
+		Metadata:           nonNil(i.Metadata),
 		PaymentMethod:      optional(i.Method),
 		PaymentMethodTypes: []string{"card"},
 		Status:             i.status(now),
-	}
-	if j.Metadata == nil {
-		j.Metadata = map[string]string{}
 	}
 	if j.Status == statusSucceeded {
 		j.AmountReceived = i.Amount
@@ -165,12 +163,6 @@ func (i *intent) render(now time.Time, expandCharge bool) *intentJSON {
 		j.LastPaymentError = i.Declined.render()
 		if i.Status == statusNeedsMethod {
 			j.PaymentMethod = nil
-		}
-	}
-	if i.ChargeID != "" {
-		j.LatestCharge = i.ChargeID
-		if expandCharge {
-			j.LatestCharge = i.renderCharge(now)
 		}
 	}
 	return j
@@ -202,7 +194,7 @@ func (i *intent) renderCharge(now time.Time) *chargeJSON {
 		AmountRefunded: i.refunded(now),
 		Created:        i.ChargedAt.Unix(),
 		Currency:       i.Currency,
-		Metadata:       i.Metadata,
+		Metadata:       nonNil(i.Metadata),
 		PaymentIntent:  i.ID,
 		PaymentMethod:  i.Method,
 		Refunded:       i.refunded(now) == i.Amount,
@@ -210,9 +202,6 @@ func (i *intent) renderCharge(now time.Time) *chargeJSON {
 	}
 	if i.status(now) == statusSucceeded {
 		j.Status, j.Paid, j.Captured, j.AmountCaptured = statusSucceeded, true, true, i.Amount
-	}
-	if j.Metadata == nil {
-		j.Metadata = map[string]string{}
 	}
 	return j
 }
@@ -282,6 +271,14 @@ func optional(s string) *string {
 		return nil
 	}
 	return &s
+}
+
+// nonNil makes missing metadata encode as {}.
+func nonNil(metadata map[string]string) map[string]string {
+	if metadata == nil {
+		return map[string]string{}
+	}
+	return metadata
 }
 
 // encode marshals v. It panics on error because all of this package's types are encodable.

@@ -2,6 +2,7 @@ package emulator
 
 import (
 	"maps"
+	"math"
 	"net/url"
 	"slices"
 	"strconv"
@@ -19,7 +20,7 @@ const (
 )
 
 // param is a form parameter name split at its brackets. "metadata[payment_id]" has the base
-// "metadata" and the key "payment_id"; "expand[]" has the base "expand" and an empty key.
+// "metadata" and the key "payment_id"; "payment_method_types[]" has an empty key.
 type param struct {
 	base, key string
 	nested    bool
@@ -42,8 +43,7 @@ func parseParam(name string) (param, bool) {
 type form struct {
 	values   map[string]string
 	metadata map[string]string
-	expand   []string
-	created  map[string]string // creation time filters, by operator: gt, gte, lt, lte, or "" for equality
+	from, to int64 // created[gte] and created[lt], in Unix seconds
 
 	explicitTypes bool // payment_method_types was given
 	automatic     bool // automatic_payment_methods was given
@@ -52,7 +52,7 @@ type form struct {
 
 // parseForm parses in, rejecting unknown parameters, duplicates and invalid UTF-8.
 func parseForm(in url.Values, allowed ...string) (*form, *failure) {
-	f := &form{values: map[string]string{}, metadata: map[string]string{}, created: map[string]string{}}
+	f := &form{values: map[string]string{}, metadata: map[string]string{}, from: math.MinInt64, to: math.MaxInt64}
 	for _, name := range slices.Sorted(maps.Keys(in)) {
 		p, ok := parseParam(name)
 		if !ok || !slices.Contains(allowed, p.base) {
@@ -78,21 +78,21 @@ func (f *form) set(name string, p param, v string) *failure {
 	switch p.base {
 	case "metadata":
 		return f.setMetadata(name, p, v)
-	case "expand":
-		f.expand = append(f.expand, v)
-		if charge := strings.TrimPrefix(v, "data."); charge != "latest_charge" {
-			return invalid("", "expand", "This emulator can expand latest_charge only.")
-		}
 	case "payment_method_types":
 		if v != "card" {
 			return invalid("", "payment_method_types", "This emulator supports only the card payment method type.")
 		}
 		f.explicitTypes = true
 	case "created":
-		if _, err := strconv.ParseInt(v, 10, 64); err != nil || !slices.Contains([]string{"", "gt", "gte", "lt", "lte"}, p.key) {
-			return invalid("parameter_invalid_integer", name, "Invalid integer in created.")
+		bound, err := strconv.ParseInt(v, 10, 64)
+		switch {
+		case err == nil && p.key == "gte":
+			f.from = bound
+		case err == nil && p.key == "lt":
+			f.to = bound
+		default:
+			return invalid("parameter_invalid_integer", name, "This emulator supports only integers in created[gte] and created[lt].")
 		}
-		f.created[p.key] = v
 	case "automatic_payment_methods":
 		if !slices.Contains([]string{"enabled", "allow_redirects"}, p.key) {
 			return invalid("parameter_unknown", name, "Received unknown parameter: "+name)
@@ -199,7 +199,3 @@ func (f *form) limit() (int, *failure) {
 	}
 	return n, nil
 }
-
-// wantsCharge reports whether the request asks for the full latest_charge object instead of its ID,
-// with Stripe's expand parameter.
-func (f *form) wantsCharge() bool { return len(f.expand) > 0 }

@@ -84,7 +84,7 @@ func (r *refund) render(now time.Time) *refundJSON {
 		Charge:        r.Charge,
 		Created:       r.Created.Unix(),
 		Currency:      r.Currency,
-		Metadata:      r.Metadata,
+		Metadata:      nonNil(r.Metadata),
 		PaymentIntent: r.Intent,
 		Reason:        optional(r.Reason),
 		Status:        r.status(now),
@@ -97,41 +97,25 @@ func (r *refund) render(now time.Time) *refundJSON {
 			j.FailureBalanceTransaction = "txn_" + r.ID
 		}
 	}
-	if j.Metadata == nil {
-		j.Metadata = map[string]string{}
-	}
 	return j
 }
 
-// parseRefund validates a refund request and finds the PaymentIntent by its ID or charge ID.
-func parseRefund(c *Core, k *call) (*form, *failure) {
-	f, fail := parseForm(k.Form, refundParams...)
-	if fail != nil {
-		return nil, fail
-	}
-	if _, fail := f.amount(); fail != nil {
-		return nil, fail
-	}
-	if r := f.values["reason"]; r != "" && !slices.Contains([]string{"duplicate", "fraudulent", "requested_by_customer"}, r) {
-		return nil, invalid("", "reason", "Reason must be duplicate, fraudulent or requested_by_customer.")
+// checkRefund validates a refund request and records which PaymentIntent it is for.
+func checkRefund(c *Core, k *call) *failure {
+	if _, fail := k.form.amount(); fail != nil {
+		return fail
 	}
 
-	id, charge := f.values["payment_intent"], f.values["charge"]
-	if (id == "") == (charge == "") {
-		return nil, invalid("parameter_missing", "payment_intent", "Provide exactly one of payment_intent and charge.")
+	k.route.id = k.form.values["payment_intent"]
+	switch {
+	case !slices.Contains([]string{"", "duplicate", "fraudulent", "requested_by_customer"}, k.form.values["reason"]):
+		return invalid("", "reason", "Reason must be duplicate, fraudulent or requested_by_customer.")
+	case k.route.id == "":
+		return invalid("parameter_missing", "payment_intent", "Missing required param: payment_intent.")
+	case c.intents[k.route.id] == nil:
+		return missing("payment_intent", k.route.id, "payment_intent")
 	}
-	if charge != "" {
-		at := slices.IndexFunc(c.intentOrder, func(n numbered) bool { return c.intents[n.id].ChargeID == charge })
-		if at < 0 {
-			return nil, missing("charge", charge, "charge")
-		}
-		id = c.intentOrder[at].id
-	}
-	if c.intents[id] == nil {
-		return nil, missing("payment_intent", id, "payment_intent")
-	}
-	k.route.id = id
-	return f, nil
+	return nil
 }
 
 // executeRefund refunds up to the remaining amount of a charge. Unlike validation errors, its
@@ -143,7 +127,7 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	}
 
 	left := i.Amount - i.refunded(now)
-	amount, _ := k.form.amount() // parseRefund has checked it
+	amount, _ := k.form.amount() // checkRefund has checked it
 	if amount == 0 {
 		amount = left
 	}
@@ -240,37 +224,28 @@ func (c *Core) queueRefundEvents(k *call, w *writeRecord, now time.Time) {
 	c.queueEvent(k, w, "charge.refunded", w.Intent.renderCharge(now), now)
 }
 
-func readRefund(c *Core, k *call, now time.Time) ([]byte, *failure) {
+func readRefund(c *Core, k *call, now time.Time) (any, *failure) {
 	r := c.refunds[k.route.id]
 	if r == nil {
 		return nil, missing("refund", k.route.id, "id")
 	}
-	return encode(r.render(now)), nil
+	return r.render(now), nil
 }
 
-// listRefunds lists refunds, optionally filtered by an existing PaymentIntent or charge.
-func listRefunds(c *Core, k *call, now time.Time) ([]byte, *failure) {
-	intent, charge := k.form.values["payment_intent"], k.form.values["charge"]
+// listRefunds lists refunds, optionally filtered by an existing PaymentIntent.
+func listRefunds(c *Core, k *call, now time.Time) (any, *failure) {
 	candidates := c.refundOrder
-	if intent != "" {
+	if intent := k.form.values["payment_intent"]; intent != "" {
 		if c.intents[intent] == nil {
 			return nil, missing("payment_intent", intent, "payment_intent")
 		}
 		candidates = c.refundsOf[intent]
 	}
-	if charge != "" && !slices.ContainsFunc(c.intentOrder, func(n numbered) bool { return c.intents[n.id].ChargeID == charge }) {
-		return nil, missing("charge", charge, "charge")
-	}
-
-	created := k.form.createdFilter()
 	return listing{
 		kind:       "refund",
 		all:        c.refundOrder,
 		candidates: candidates,
-		matches: func(id string) bool {
-			r := c.refunds[id]
-			return (charge == "" || r.Charge == charge) && created(r.Created)
-		},
-		render: func(id string) any { return c.refunds[id].render(now) },
+		created:    func(id string) time.Time { return c.refunds[id].Created },
+		render:     func(id string) any { return c.refunds[id].render(now) },
 	}.page(k)
 }

@@ -230,10 +230,8 @@ func TestRefund_SurvivesRestart(t *testing.T) {
 func TestListRefunds_MissingChargeIsError(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	for _, param := range []string{"payment_intent", "charge"} {
-		if got := w.do(get("/v1/refunds", param, "x_none")).Status; got != 404 {
-			t.Errorf("%s: got %d, want 404", param, got)
-		}
+	if got := w.do(get("/v1/refunds", "payment_intent", "pi_none")).Status; got != 404 {
+		t.Errorf("got %d, want 404", got)
 	}
 
 	d := w.core.Client()

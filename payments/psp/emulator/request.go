@@ -161,8 +161,7 @@ func (c *Core) claim(k *call) *failure {
 		k.generation = c.nextGeneration(k.Key)
 	}
 
-	var fail *failure
-	if k.form, fail = k.route.parse(c, k); fail != nil {
+	if fail := c.parse(k); fail != nil {
 		return fail // validation errors are not stored
 	}
 	if k.Key != "" {
@@ -213,17 +212,15 @@ func (c *Core) read(k *call) Response {
 	if c.take(k.route.operation, Error500, "") != nil {
 		return k.fail(internal("Injected server error."))
 	}
-	f, fail := k.route.parse(c, k)
-	if fail != nil {
+	if fail := c.parse(k); fail != nil {
 		return k.fail(fail)
 	}
 
-	k.form = f
 	body, fail := k.route.read(c, k, now)
 	if fail != nil {
 		return k.fail(fail)
 	}
-	return Response{ID: k.id, Status: 200, Body: body}
+	return Response{ID: k.id, Status: 200, Body: encode(body)}
 }
 
 // replay returns the stored response that was found when the request arrived, even if the

@@ -2,8 +2,8 @@ package emulator
 
 import (
 	"math"
-	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"sort"
 	"strconv"
@@ -11,214 +11,121 @@ import (
 	"time"
 )
 
-// route is an API endpoint. Its parse function validates the parameters. Then either read builds
-// the response to a GET, or execute records the changes and response of a POST; exactly one of the
-// two is set. All three run with Core.mu held.
+// route is an API endpoint. It accepts only params, which check, if set, validates further. Then
+// either read returns the response to a GET, or execute records the changes and response of a POST;
+// exactly one of the two is set. All three run with Core.mu held.
 type route struct {
 	operation Operation
 	id        string
-	parse     func(*Core, *call) (*form, *failure)
-	read      func(*Core, *call, time.Time) ([]byte, *failure)
+	params    []string
+	check     func(*Core, *call) *failure
+	read      func(*Core, *call, time.Time) (any, *failure)
 	execute   func(*Core, *call, *writeRecord, time.Time) *failure
 }
 
 var (
-	createParams = []string{
-		"amount", "currency", "payment_method", "confirm", "metadata", "description", "expand", "payment_method_types",
-		"automatic_payment_methods", "off_session", "error_on_requires_action", "return_url", "receipt_email",
-		"statement_descriptor_suffix", "use_stripe_sdk", "customer",
-	}
 	confirmParams = []string{
-		"payment_method", "expand", "off_session", "error_on_requires_action", "return_url", "receipt_email", "use_stripe_sdk",
+		"payment_method", "off_session", "error_on_requires_action", "return_url", "receipt_email", "use_stripe_sdk",
 	}
-	refundParams = []string{"payment_intent", "charge", "amount", "reason", "metadata", "expand"}
-	listParams   = []string{"limit", "starting_after", "ending_before", "created", "expand"}
-	searchParams = []string{"query", "limit", "page", "expand"}
-
-	refundListParams = append([]string{"payment_intent", "charge"}, listParams...)
+	createParams = append([]string{
+		"amount", "currency", "confirm", "metadata", "description", "payment_method_types",
+		"automatic_payment_methods", "statement_descriptor_suffix", "customer",
+	}, confirmParams...)
+	cancelParams     = []string{"cancellation_reason"}
+	refundParams     = []string{"payment_intent", "amount", "reason", "metadata"}
+	searchParams     = []string{"query", "limit", "page"}
+	listParams       = []string{"limit", "starting_after", "created"}
+	refundListParams = append([]string{"payment_intent"}, listParams...)
 )
 
-// routes lists the endpoints. The first match wins, and "*" matches an object ID.
-var routes = []struct {
-	method, path string
-	route        route
-}{
-	{http.MethodPost, "payment_intents", route{
-		operation: OperationCharge,
-		parse:     parseCreate,
-		execute:   executeCreate,
-	}},
-	{http.MethodGet, "payment_intents", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly(listParams),
-		read:      listIntents,
-	}},
-	{http.MethodGet, "payment_intents/search", route{
-		operation: OperationSearch,
-		parse:     parseOnly(searchParams),
-		read:      searchIntents,
-	}},
-	{http.MethodGet, "payment_intents/*", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly([]string{"expand"}),
-		read:      readIntent,
-	}},
-	{http.MethodPost, "payment_intents/*/confirm", route{
-		operation: OperationCharge,
-		parse:     parseConfirm,
-		execute:   executeConfirm,
-	}},
-	{http.MethodPost, "payment_intents/*/cancel", route{
-		operation: OperationCancel,
-		parse:     parseCancel,
-		execute:   executeCancel,
-	}},
-	{http.MethodGet, "account", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly(nil),
-		read:      readAccount,
-	}},
-	{http.MethodGet, "disputes", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly(listParams),
-		read:      listDisputes,
-	}},
-	{http.MethodPost, "refunds", route{
-		operation: OperationRefund,
-		parse:     parseRefund,
-		execute:   executeRefund,
-	}},
-	{http.MethodGet, "refunds", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly(refundListParams),
-		read:      listRefunds,
-	}},
-	{http.MethodGet, "refunds/*", route{
-		operation: OperationRetrieve,
-		parse:     parseOnly(nil),
-		read:      readRefund,
-	}},
+// routes holds the endpoints below /v1/. "*" stands for an object ID.
+var routes = map[string]route{
+	"POST payment_intents":           {operation: OperationCharge, params: createParams, check: checkCreate, execute: executeCreate},
+	"POST payment_intents/*/confirm": {operation: OperationCharge, params: confirmParams, check: checkConfirm, execute: executeConfirm},
+	"POST payment_intents/*/cancel":  {operation: OperationCancel, params: cancelParams, check: checkCancel, execute: executeCancel},
+	"POST refunds":                   {operation: OperationRefund, params: refundParams, check: checkRefund, execute: executeRefund},
+
+	"GET payment_intents":        {operation: OperationRetrieve, params: listParams, read: listIntents},
+	"GET payment_intents/search": {operation: OperationSearch, params: searchParams, read: searchIntents},
+	"GET payment_intents/*":      {operation: OperationRetrieve, read: readIntent},
+	"GET refunds":                {operation: OperationRetrieve, params: refundListParams, read: listRefunds},
+	"GET refunds/*":              {operation: OperationRetrieve, read: readRefund},
+	"GET disputes":               {operation: OperationRetrieve, params: listParams, read: listDisputes},
+	"GET account":                {operation: OperationRetrieve, read: readAccount},
 }
 
 func findRoute(r Request) (route, *failure) {
-	path, ok := strings.CutPrefix(r.Path, "/v1/")
-	segments := strings.Split(path, "/")
-	if !ok || slices.Contains(segments, "") {
-		return route{}, unknownRoute(r)
+	path, versioned := strings.CutPrefix(r.Path, "/v1/")
+	found, ok := routes[r.Method+" "+path]
+	if segments := strings.Split(path, "/"); !ok && len(segments) > 1 {
+		id, _ := url.PathUnescape(segments[1]) // empty if malformed
+		segments[1] = "*"
+		found, ok = routes[r.Method+" "+strings.Join(segments, "/")]
+		found.id, ok = id, ok && id != ""
 	}
-
-	for _, known := range routes {
-		pattern := strings.Split(known.path, "/")
-		if known.method != r.Method || len(pattern) != len(segments) {
-			continue
-		}
-		found, matches := known.route, true
-		for i, p := range pattern {
-			if p != "*" {
-				matches = matches && p == segments[i]
-				continue
-			}
-			id, err := url.PathUnescape(segments[i])
-			found.id, matches = id, matches && err == nil
-		}
-		if matches {
-			return found, nil
-		}
+	if !versioned || !ok {
+		return route{}, &failure{404, errorJSON{
+			Type:    "invalid_request_error",
+			Message: "Unrecognized request URL (" + strconv.QuoteToASCII(r.Method+" "+r.Path) + "): not supported by the emulator.",
+		}}
 	}
-	return route{}, unknownRoute(r)
+	return found, nil
 }
 
-func unknownRoute(r Request) *failure {
-	return &failure{404, errorJSON{
-		Type:    "invalid_request_error",
-		Message: "Unrecognized request URL (" + strconv.QuoteToASCII(r.Method+" "+r.Path) + "): not supported by the emulator.",
-	}}
+// parse validates the request's parameters and stores them in k.form. c.mu must be held.
+func (c *Core) parse(k *call) (fail *failure) {
+	if k.form, fail = parseForm(k.Form, k.route.params...); fail != nil || k.route.check == nil {
+		return fail
+	}
+	return k.route.check(c, k)
 }
 
-func parseOnly(allowed []string) func(*Core, *call) (*form, *failure) {
-	return func(_ *Core, k *call) (*form, *failure) { return parseForm(k.Form, allowed...) }
-}
-
-func readIntent(c *Core, k *call, now time.Time) ([]byte, *failure) {
+func readIntent(c *Core, k *call, now time.Time) (any, *failure) {
 	i := c.intents[k.route.id]
 	if i == nil {
 		return nil, missing("payment_intent", k.route.id, "intent")
 	}
-	return encode(i.render(now, k.form.wantsCharge())), nil
+	return i.render(now), nil
 }
 
-// createdFilter returns a predicate for the request's "created" parameters. It compares whole
-// seconds, as Stripe does.
-func (f *form) createdFilter() func(time.Time) bool {
-	first, last := int64(math.MinInt64), int64(math.MaxInt64)
-	for _, op := range []string{"", "gt", "gte", "lt", "lte"} {
-		bound, err := strconv.ParseInt(f.created[op], 10, 64)
-		switch {
-		case err != nil: // not given; parseForm has checked the others
-		case op == "gt":
-			first = max(first, min(bound, math.MaxInt64-1)+1)
-		case op == "gte":
-			first = max(first, bound)
-		case op == "lt":
-			last = min(last, max(bound, math.MinInt64+1)-1)
-		case op == "lte":
-			last = min(last, bound)
-		default:
-			first, last = max(first, bound), min(last, bound)
-		}
-	}
-	return func(at time.Time) bool { return first <= at.Unix() && at.Unix() <= last }
-}
-
-func listIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
-	created := k.form.createdFilter()
+func listIntents(c *Core, k *call, now time.Time) (any, *failure) {
 	return listing{
 		kind:       "payment_intent",
 		all:        c.intentOrder,
 		candidates: c.intentOrder,
-		matches:    func(id string) bool { return created(c.intents[id].Created) },
-		render:     func(id string) any { return c.intents[id].render(now, k.form.wantsCharge()) },
+		created:    func(id string) time.Time { return c.intents[id].Created },
+		render:     func(id string) any { return c.intents[id].render(now) },
 	}.page(k)
 }
 
 // listing is the input of a list endpoint. all holds every object of one kind, and candidates is
-// the subset to consider, such as one payment's refunds. The endpoint returns the candidates for
-// which matches is true. Both slices are sorted oldest first.
+// the subset to consider, such as one payment's refunds. Both slices are sorted oldest first.
 type listing struct {
 	kind            string
 	all, candidates []numbered
-	matches         func(id string) bool
+	created         func(id string) time.Time
 	render          func(id string) any
 }
 
 // page renders one page of the list, newest first. The cursor may be any object in l.all, including
 // one that the filters exclude. It reads only as far as the page needs, because the payment service
 // polls these lists continuously.
-func (l listing) page(k *call) ([]byte, *failure) {
+func (l listing) page(k *call) (any, *failure) {
 	limit, fail := k.form.limit()
 	if fail != nil {
 		return nil, fail
 	}
-	after, before := k.form.values["starting_after"], k.form.values["ending_before"]
-	if after != "" && before != "" {
-		return nil, invalid("", "ending_before", "Provide starting_after or ending_before, not both.")
-	}
-
-	rest := slices.Backward(l.candidates)
-	switch at, found := l.position(after + before); {
-	case after != "" && !found:
-		return nil, missing(l.kind, after, "starting_after")
-	case before != "" && !found:
-		return nil, missing(l.kind, before, "ending_before")
-	case after != "":
-		rest = slices.Backward(l.candidates[:at])
-	case before != "":
-		rest = slices.All(l.candidates[at:])
+	if after := k.form.values["starting_after"]; after != "" {
+		at, found := l.position(after)
+		if !found {
+			return nil, missing(l.kind, after, "starting_after")
+		}
+		l.candidates = l.candidates[:at]
 	}
 
 	out := listJSON{Object: "list", Data: []any{}, URL: k.Path}
-	for _, n := range rest {
-		if n.id == before || !l.matches(n.id) {
+	for _, n := range slices.Backward(l.candidates) {
+		if at := l.created(n.id).Unix(); at < k.form.from || at >= k.form.to { // whole seconds, as at Stripe
 			continue
 		}
 		if out.HasMore = len(out.Data) == limit; out.HasMore {
@@ -226,27 +133,42 @@ func (l listing) page(k *call) ([]byte, *failure) {
 		}
 		out.Data = append(out.Data, l.render(n.id))
 	}
-	if before != "" {
-		slices.Reverse(out.Data)
-	}
-	return encode(out), nil
+	return out, nil
 }
 
 // position returns the index in l.candidates at which the object id, a page cursor, is or would be.
 // found is false if no such object exists in l.all.
 func (l listing) position(id string) (at int, found bool) {
-	for i := len(l.all) - 1; i >= 0 && id != ""; i-- {
-		if l.all[i].id == id {
-			return sort.Search(len(l.candidates), func(c int) bool { return l.candidates[c].seq >= l.all[i].seq }), true
+	for _, n := range slices.Backward(l.all) {
+		if n.id == id {
+			return sort.Search(len(l.candidates), func(c int) bool { return l.candidates[c].seq >= n.seq }), true
 		}
 	}
 	return 0, false
 }
 
-func searchIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
-	clauses, err := parseQuery(k.form.values["query"])
-	if err != nil {
-		return nil, invalid("", "query", "Invalid search query: "+err.Error()+".")
+// quoted matches a string in single or double quotes, in which a backslash escapes a quote or a backslash.
+const quoted = `('(?:[^'\\]|\\['"\\])*'|"(?:[^"\\]|\\['"\\])*")`
+
+var (
+	metadataQuery = regexp.MustCompile(`^metadata\[` + quoted + `\]:` + quoted + `$`)
+	unescaper     = strings.NewReplacer(`\\`, `\`, `\'`, `'`, `\"`, `"`)
+)
+
+// parseQuery parses the supported subset of Stripe's search query language: metadata['key']:'value'.
+func parseQuery(q string) (key, value string, ok bool) {
+	m := metadataQuery.FindStringSubmatch(strings.TrimSpace(q))
+	if m == nil {
+		return "", "", false
+	}
+	unquote := func(s string) string { return unescaper.Replace(s[1 : len(s)-1]) }
+	return unquote(m[1]), unquote(m[2]), true
+}
+
+func searchIntents(c *Core, k *call, now time.Time) (any, *failure) {
+	key, value, ok := parseQuery(k.form.values["query"])
+	if !ok {
+		return nil, invalid("", "query", "This emulator can search only for metadata['name']:'value'.")
 	}
 
 	limit, fail := k.form.limit()
@@ -254,7 +176,7 @@ func searchIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 		return nil, fail
 	}
 
-	below := int64(-1) // the page token is the sequence number of the previous page's last result
+	below := int64(math.MaxInt64) // the page token is the sequence number of the previous page's last result
 	if token, given := k.form.values["page"]; given {
 		n, err := strconv.ParseInt(token, 10, 64)
 		if err != nil || n < 0 {
@@ -264,41 +186,21 @@ func searchIntents(c *Core, k *call, now time.Time) ([]byte, *failure) {
 	}
 
 	candidates := c.intentOrder
-	for _, cl := range clauses {
-		if cl.metadata && cl.field == referenceKey && cl.value != "" {
-			candidates = c.byReference[cl.value]
-		}
+	if key == referenceKey && value != "" {
+		candidates = c.byReference[value]
 	}
 
 	out := listJSON{Object: "search_result", Data: []any{}, URL: k.Path}
-	for at := len(candidates) - 1; at >= 0; at-- {
-		number, i := candidates[at].seq, c.intents[candidates[at].id]
-		if (below >= 0 && number >= below) || i.Created.Add(c.cfg.SearchLag).After(now) || !i.matches(clauses, now) {
+	for _, n := range slices.Backward(candidates) {
+		i := c.intents[n.id]
+		if n.seq >= below || i.Created.Add(c.cfg.SearchLag).After(now) || i.Metadata[key] != value {
 			continue
 		}
 		if len(out.Data) == limit {
-			out.HasMore = true
+			out.HasMore, out.NextPage = true, new(strconv.FormatInt(below, 10))
 			break
 		}
-		out.Data = append(out.Data, i.render(now, k.form.wantsCharge()))
-		token := strconv.FormatInt(number, 10)
-		out.NextPage = &token
+		out.Data, below = append(out.Data, i.render(now)), n.seq
 	}
-	if !out.HasMore {
-		out.NextPage = nil
-	}
-	return encode(out), nil
-}
-
-func (i *intent) matches(clauses []clause, now time.Time) bool {
-	for _, c := range clauses {
-		got := i.status(now)
-		if c.metadata {
-			got = i.Metadata[c.field]
-		}
-		if got != c.value {
-			return false
-		}
-	}
-	return true
+	return out, nil
 }

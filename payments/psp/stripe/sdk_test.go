@@ -28,9 +28,8 @@ func TestSDK_ChargesLooksUpAndRefunds(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t), context.Background()
 	sdk := w.sdk(0)
-	paid, err := sdk.V1PaymentIntents.Create(ctx,
-		create("k", func(p *stripesdk.PaymentIntentCreateParams) { p.AddExpand("latest_charge") }))
-	if err != nil || paid.Status != stripesdk.PaymentIntentStatusSucceeded || paid.LatestCharge == nil || !paid.LatestCharge.Paid || paid.LatestCharge.Amount != 3000 {
+	paid, err := sdk.V1PaymentIntents.Create(ctx, create("k", nil))
+	if err != nil || paid.Status != stripesdk.PaymentIntentStatusSucceeded || paid.LatestCharge == nil || paid.AmountReceived != 3000 {
 		t.Fatalf("create and confirm: got %+v %v", paid, err)
 	}
 
