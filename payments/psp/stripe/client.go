@@ -18,9 +18,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// DefaultTolerance is the default for [Config].Tolerance, the most by which a webhook's timestamp
-// may differ from the current time.
-const DefaultTolerance = 5 * time.Minute
+// tolerance is the most by which a webhook's timestamp may differ from the current time.
+const tolerance = 5 * time.Minute
 
 // The default HTTP client's request timeout, and the most idle connections that it keeps per host.
 const (
@@ -44,9 +43,6 @@ type Config struct {
 	// arrive through a Connect platform endpoint; events sent to an account's own endpoint have
 	// no account field (docs.stripe.com/api/events/object).
 	Account string
-	// Tolerance is how far a webhook's timestamp may be in the past or future.
-	// Defaults to DefaultTolerance.
-	Tolerance time.Duration
 	// HTTPClient sends the requests. A custom transport must not retry them; the automatic
 	// retries of http.Transport are suppressed. Defaults to a client with an 80 s timeout.
 	HTTPClient *http.Client
@@ -60,9 +56,6 @@ func (c Config) Validate() error {
 	}
 	if strings.ContainsFunc(c.APIKey, func(r rune) bool { return r <= ' ' || r >= 0x7f }) {
 		errs = append(errs, errors.New("stripe: APIKey must not contain whitespace, control or non-ASCII characters"))
-	}
-	if c.Tolerance < 0 {
-		errs = append(errs, fmt.Errorf("stripe: Tolerance is %s: it must not be negative", c.Tolerance))
 	}
 	if c.BaseURL != "" {
 		errs = append(errs, c.validateURL())
@@ -89,7 +82,7 @@ func (c Config) live() bool { return strings.Contains(c.APIKey, "_live_") }
 
 // String formats c without the API key and webhook secret, so that it is safe to log.
 func (c Config) String() string {
-	return fmt.Sprintf("stripe.Config{BaseURL: %q, Tolerance: %s}", c.BaseURL, c.Tolerance)
+	return fmt.Sprintf("stripe.Config{BaseURL: %q}", c.BaseURL)
 }
 
 // GoString formats c for %#v without the API key and webhook secret.
@@ -100,14 +93,13 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
 // Client charges cards. It is safe for concurrent use and keeps no state.
 type Client struct {
-	api       *stripesdk.Client
-	http      *http.Client
-	host      string
-	key       string
-	secret    string
-	account   string
-	live      bool
-	tolerance time.Duration
+	api     *stripesdk.Client
+	http    *http.Client
+	host    string
+	key     string
+	secret  string
+	account string
+	live    bool
 }
 
 // String returns only the type name, so that logging a Client does not reveal its secrets.
@@ -123,7 +115,6 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	cfg.BaseURL = cmp.Or(cfg.BaseURL, stripesdk.APIURL)
-	cfg.Tolerance = cmp.Or(cfg.Tolerance, DefaultTolerance)
 	base, err := url.Parse(cfg.BaseURL)
 	if err != nil {
 		return nil, err // unreachable after Validate
@@ -141,14 +132,13 @@ func New(cfg Config) (*Client, error) {
 		URL:               new(host.String()),
 	})
 	return &Client{
-		api:       stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
-		http:      httpClient,
-		host:      host.String(),
-		key:       cfg.APIKey,
-		secret:    cfg.WebhookSecret,
-		tolerance: cfg.Tolerance,
-		account:   cfg.Account,
-		live:      cfg.live(),
+		api:     stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
+		http:    httpClient,
+		host:    host.String(),
+		key:     cfg.APIKey,
+		secret:  cfg.WebhookSecret,
+		account: cfg.Account,
+		live:    cfg.live(),
 	}, nil
 }
 

@@ -400,7 +400,6 @@ func TestConfig_ValidatesAndRedactsSecrets(t *testing.T) {
 	for what, cfg := range map[string]stripe.Config{
 		"APIKey is required": {},
 		"whitespace":         {APIKey: "sk_test x"},
-		"Tolerance":          {APIKey: apiKey, Tolerance: -1},
 		"http or https":      {APIKey: apiKey, BaseURL: "ftp://x"},
 		"no user":            {APIKey: apiKey, BaseURL: "https://u:p@x"},
 		"use https":          {APIKey: "sk_live_do_not_tell", BaseURL: "http://x"},

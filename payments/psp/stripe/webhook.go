@@ -133,8 +133,8 @@ func (c *Client) VerifyHeader(header http.Header, now time.Time) error {
 	if err != nil {
 		return signatureError(err)
 	}
-	if age := now.Sub(at); age > c.tolerance || age < -c.tolerance {
-		return signatureError(errors.New("signature timestamp differs from the current time by more than Config.Tolerance"))
+	if now.Sub(at).Abs() > tolerance {
+		return signatureError(errors.New("signature timestamp differs from the current time by more than " + tolerance.String()))
 	}
 	return nil
 }
@@ -145,21 +145,11 @@ func signatureError(err error) error {
 
 // signedAt returns the timestamp of a signature header, which must contain exactly one.
 func signedAt(header string) (time.Time, error) {
-	var at time.Time
-	found := false
-	for part := range strings.SplitSeq(header, ",") {
-		value, ok := strings.CutPrefix(part, "t=")
-		if !ok {
-			continue
-		}
-		seconds, err := strconv.ParseInt(value, 10, 64)
-		if err != nil || found {
-			return time.Time{}, errors.New("signature header must have exactly one valid timestamp")
-		}
-		at, found = time.Unix(seconds, 0), true
-	}
-	if !found {
+	parts := strings.Split(","+header, ",t=")
+	value, _, _ := strings.Cut(parts[len(parts)-1], ",")
+	seconds, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || len(parts) != 2 {
 		return time.Time{}, errors.New("signature header must have exactly one valid timestamp")
 	}
-	return at, nil
+	return time.Unix(seconds, 0), nil
 }
