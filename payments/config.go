@@ -55,8 +55,6 @@ type Config struct {
 	// three times ResolveRate. Defaults to 25, as at Stripe (docs.stripe.com/rate-limits).
 	PSPRate float64
 
-	// ResolveEvery is the interval at which recovery polls for unknown outcomes. Defaults to 2 s.
-	ResolveEvery time.Duration
 	// ResolveRate is the most recovery attempts per second. It applies to all processes
 	// together, and separately to payments and to refunds.
 	// Defaults to 5.
@@ -69,9 +67,6 @@ type Config struct {
 	// RelayLease is how long a relay owns a batch of events. After a crash, the batch is sent again
 	// when the lease expires. Defaults to 15 seconds.
 	RelayLease time.Duration
-	// RelayEvery is how often an idle outbox relay polls for events that other processes have written
-	// but not sent. Defaults to 3 seconds.
-	RelayEvery time.Duration
 	// Workers is the maximum number of batches of queue messages handled concurrently. The messages
 	// of a batch may share a database transaction. Defaults to 16.
 	Workers int
@@ -98,13 +93,11 @@ func (c Config) withDefaults() Config {
 	c.PSPWindowMargin = cmp.Or(c.PSPWindowMargin, time.Hour)
 	c.PSPRate = cmp.Or(c.PSPRate, 25)
 
-	c.ResolveEvery = cmp.Or(c.ResolveEvery, 2*time.Second)
 	c.ResolveRate = cmp.Or(c.ResolveRate, 5)
 	c.AlertAfter = cmp.Or(c.AlertAfter, 10)
 
 	c.Relays = cmp.Or(c.Relays, 2)
 	c.RelayLease = cmp.Or(c.RelayLease, 15*time.Second)
-	c.RelayEvery = cmp.Or(c.RelayEvery, 3*time.Second)
 	c.Workers = cmp.Or(c.Workers, 16)
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.HistoryRetention = cmp.Or(c.HistoryRetention, 90*24*time.Hour)

@@ -78,7 +78,7 @@ func (s *System) initClient() (err error) {
 		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{
 			Relays:       s.config.Relays,
-			PollInterval: s.config.RelayEvery,
+			PollInterval: 3 * time.Second,
 			Lease:        s.config.RelayLease,
 		},
 		Observer: observer{s},

@@ -30,7 +30,7 @@ func TestCurrencies_MatchStripe(t *testing.T) {
 
 	want := "// Made from psp.StripeCurrencies by money_test.go. Currencies that are not listed have two decimals.\n" +
 		"export const decimals = " + text(decimals) + ";\nexport const dollar = " + text(money["USD"]) + ";\n"
-	if _, got := request(t, web.Handler(web.Config{}), "GET", "/currencies.js", nil); got != want {
+	if _, got := request(t, web.Handler(), "GET", "/currencies.js", nil); got != want {
 		t.Errorf("static/currencies.js is\n%s\nand must be\n%s", got, want)
 	}
 }

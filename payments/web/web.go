@@ -14,7 +14,6 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
-	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/js"
@@ -28,13 +27,6 @@ const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 //go:embed static
 var static embed.FS
 
-// Config configures [Handler]. The zero value is valid.
-type Config struct {
-	// MaxAge is how long browsers may cache a file before revalidating its ETag.
-	// With the default of 0, they revalidate on every use.
-	MaxAge time.Duration
-}
-
 type file struct {
 	name, etag, kind string
 	data             []byte
@@ -43,12 +35,8 @@ type file struct {
 // Handler serves the phone demo at "/", the interactive sequence diagram at "/story", their
 // assets, and the browser client at "/js/retryproof.js". It returns 404
 // for other paths and 405 for methods other than GET and HEAD.
-func Handler(config Config) http.Handler {
+func Handler() http.Handler {
 	files := load()
-	cache := "no-cache"
-	if seconds := int64(config.MaxAge / time.Second); seconds > 0 {
-		cache = "max-age=" + strconv.FormatInt(seconds, 10)
-	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", Policy)
@@ -67,7 +55,7 @@ func Handler(config Config) http.Handler {
 			return
 		}
 		h.Set("Content-Type", f.kind)
-		h.Set("Cache-Control", cache)
+		h.Set("Cache-Control", "no-cache")
 		h.Set("ETag", f.etag)
 		http.ServeContent(w, r, f.name, time.Time{}, bytes.NewReader(f.data))
 	})

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/retryproof/retryproof/payments/web"
 )
@@ -50,7 +49,7 @@ func request(t *testing.T, h http.Handler, method, path string, header http.Head
 
 func TestHandler_SetsContentTypeAndSecurityHeaders(t *testing.T) {
 	t.Parallel()
-	h := web.Handler(web.Config{})
+	h := web.Handler()
 	for path, kind := range served {
 		got, body := request(t, h, "GET", path, nil)
 		if got.StatusCode != 200 || body == "" || got.Header.Get("Content-Type") != kind {
@@ -80,11 +79,11 @@ func TestHandler_SetsContentTypeAndSecurityHeaders(t *testing.T) {
 
 func TestHandler_RevalidatesWithETag(t *testing.T) {
 	t.Parallel()
-	h := web.Handler(web.Config{MaxAge: time.Minute})
+	h := web.Handler()
 	got, _ := request(t, h, "GET", "/phone.js", nil)
 	etag := got.Header.Get("ETag")
-	if etag == "" || got.Header.Get("Cache-Control") != "max-age=60" {
-		t.Fatalf("headers = %v, want an ETag and max-age=60", got.Header)
+	if etag == "" || got.Header.Get("Cache-Control") != "no-cache" {
+		t.Fatalf("headers = %v, want an ETag and no-cache", got.Header)
 	}
 	got, body := request(t, h, "GET", "/phone.js", http.Header{"If-None-Match": {etag}})
 	if got.StatusCode != 304 || body != "" {
@@ -97,7 +96,7 @@ func TestHandler_RevalidatesWithETag(t *testing.T) {
 
 func TestHandler_AllowsOnlyGetAndHead(t *testing.T) {
 	t.Parallel()
-	h := web.Handler(web.Config{})
+	h := web.Handler()
 	got, _ := request(t, h, "POST", "/", nil)
 	if got.StatusCode != 405 || got.Header.Get("Allow") != "GET, HEAD" {
 		t.Errorf("POST: %d, Allow %q", got.StatusCode, got.Header.Get("Allow"))
@@ -118,7 +117,7 @@ var pages = map[string]struct {
 
 func TestPages_StayWithinSizeLimits(t *testing.T) {
 	t.Parallel()
-	h := web.Handler(web.Config{})
+	h := web.Handler()
 	loads := regexp.MustCompile(`(?:(?:href|src)="|from '|import ')\.?(/[a-z/]*[a-z]\.[a-z]+)["']`)
 	for page, want := range pages {
 		seen := map[string]string{}
@@ -150,7 +149,7 @@ func TestPages_StayWithinSizeLimits(t *testing.T) {
 
 func TestPages_HaveNoInlineCodeOrExternalURLs(t *testing.T) {
 	t.Parallel()
-	h := web.Handler(web.Config{})
+	h := web.Handler()
 	outside := regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`)
 	inline := regexp.MustCompile(`(?i)<style|\sstyle=|\son[a-z]+=|<script(?:[^>]*)>[^<]`)
 	for path, kind := range served {

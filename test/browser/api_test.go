@@ -49,7 +49,7 @@ func newAPI(t *testing.T) *fakeAPI {
 
 	a := &fakeAPI{phone: phone, changed: make(chan struct{}), payments: map[string]*payment{}, faults: map[string]bool{}}
 	mux := http.NewServeMux()
-	mux.Handle("/", web.Handler(web.Config{}))
+	mux.Handle("/", web.Handler())
 	mux.Handle("GET /phone/screen", phone.ScreenHandler())
 	mux.HandleFunc("GET /phone/push-key",
 		func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"key":""}`)) })

@@ -76,7 +76,7 @@ func (s *service) public(api http.Handler) http.Handler {
 
 	pages := http.NotFoundHandler()
 	if s.tokens.demo {
-		pages = web.Handler(web.Config{})
+		pages = web.Handler()
 		s.mountDemo(rest)
 	} else if s.emulators.sharedKey {
 		rest.Handle("/v1/", s.emulators.pspAPI)
