@@ -32,12 +32,3 @@ func ParseFirstSent(lines []string) (time.Time, error) {
 	}
 	return at.UTC(), nil
 }
-
-// SetFirstSent sets the Repeatability-First-Sent header, truncated to seconds, unless it is already
-// set. Pass the time that the client stored along with the idempotency key, so that it sends the
-// same value after a restart.
-func SetFirstSent(h http.Header, at time.Time) {
-	if len(h.Values(HeaderFirstSent)) == 0 {
-		h.Set(HeaderFirstSent, at.UTC().Format(http.TimeFormat))
-	}
-}

@@ -113,16 +113,6 @@ func TestParseFirstSent_RequiresOneHTTPDate(t *testing.T) {
 	}
 }
 
-func TestSetFirstSent_KeepsExistingValue(t *testing.T) {
-	t.Parallel()
-	h := http.Header{}
-	deadline.SetFirstSent(h, time.Date(2026, 3, 1, 12, 0, 0, 999, time.FixedZone("", 7200)))
-	deadline.SetFirstSent(h, time.Date(2026, 3, 1, 12, 0, 9, 0, time.UTC))
-	if got, want := h.Get(deadline.HeaderFirstSent), "Sun, 01 Mar 2026 10:00:00 GMT"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
 func FuzzParseTraceID(f *testing.F) {
 	f.Add("Self=1-67891233-12456789abcdef012345678;Root=1-67891233-abcdef012345678912345678")
 	f.Add("Root=1-")

@@ -44,5 +44,4 @@ func BenchmarkEvents(b *testing.B) {
 		}
 		n += did
 	}
-	b.ReportMetric(float64(job.TrackedIDs()), "ids")
 }

@@ -254,9 +254,6 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 // standby.
 func (j *Job[R, E]) Running() bool { return j.running }
 
-// TrackedIDs returns the number of event IDs held in memory for deduplication.
-func (j *Job[R, E]) TrackedIDs() int { return len(j.seen.marks) }
-
 // handleError makes the next RunOnce restart from the last checkpoint, unless err left the stored
 // state unchanged and a plain retry can succeed. After a transaction that was too large, it also
 // halves the number of events per checkpoint.
