@@ -75,46 +75,13 @@ func (c *Counts) Add(o Counts) {
 	}
 }
 
-// Missing returns the names of the faults and recovery paths that simulations should exercise but
-// whose count is zero.
+// Missing returns the names of the counts that are zero: the faults and recovery paths that no
+// simulation exercised.
 func (c Counts) Missing() []string {
 	var out []string
-	for _, x := range []struct {
-		name string
-		n    int
-	}{
-		{"crashes", c.Crashes},
-		{"takeovers", c.Takeovers},
-		{"fenced writes", c.Fenced},
-		{"unacknowledged commits", c.LostCommits},
-		{"redeliveries", c.Redelivered},
-		{"replays", c.Replays},
-		{"pauses", c.Pauses},
-		{"recovered payments", c.Resolved},
-		{"inbox duplicates", c.InboxDuplicates},
-		{"queued requests", c.Queued},
-		{"expired requests", c.TooLate},
-		{"requests with a missing or unusable arrival timestamp from the load balancer", c.StampsIgnored},
-		{"status checks", c.StatusChecks},
-		{"voids", c.Voids},
-		{"requests with an idempotency key that a status check had voided", c.VoidedKeyUses},
-		{"refunds", c.Refunds},
-		{"recovered refunds", c.RefundsResolved},
-		{"rejected refunds", c.RefundsRejected},
-		{"challenges", c.Challenges},
-		{"early cancellations", c.EarlyCancels},
-		{"adjustments", c.Adjustments},
-		{"reconciled adjustments", c.Reconciled},
-		{"manual resolutions", c.Resolutions},
-		{"manual resolutions by an operator that were rejected as too late", c.LateResolutions},
-		{"late notifications", c.LateNotifications},
-		{"duplicates dropped by the Kafka-like log", c.LogDuplicates},
-		{"Region failures", c.RegionsFailed},
-		{"database restores", c.Restores},
-		{"merchant moves", c.Moves},
-	} {
-		if x.n == 0 {
-			out = append(out, x.name)
+	for field, count := range reflect.ValueOf(c).Fields() {
+		if count.IsZero() {
+			out = append(out, field.Name)
 		}
 	}
 	return out

@@ -19,31 +19,18 @@ import (
 func publishAfterCommit(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opTransition, func(ctx context.Context, op store.Op) error {
-		var events []store.Row
-		intercept := RowFilter{
-			Begin: func(store.Op) { events = nil },
-			Write: func(_ string, writes []store.Write) (kept []store.Write) {
-				for _, w := range writes {
-					if w.Key.Table == outboxTable {
-						events = append(events, w.Row)
-					} else {
-						kept = append(kept, w)
-					}
-				}
-				return kept
-			},
-		}
-		if err := intercept.Wrap(db).Update(ctx, op); err != nil {
+		events, err := updateExcept(ctx, db, op, func(w store.Write) bool { return w.Key.Table == outboxTable })
+		if err != nil {
 			return err
 		}
 
-		for _, row := range events {
+		for _, w := range events {
 			// The payment has committed, so a send error cannot fail it.
 			_ = in.Queue.Send(ctx, queue.Message{
-				ID:    db.ID().Name(Column(outboxTable, row, "event_id").Text),
-				Group: db.ID().Name(Column(outboxTable, row, "group_key").Text),
-				Type:  Column(outboxTable, row, "type").Text,
-				Body:  []byte(Column(outboxTable, row, "body").Text),
+				ID:    db.ID().Name(Column(outboxTable, w.Row, "event_id").Text),
+				Group: db.ID().Name(Column(outboxTable, w.Row, "group_key").Text),
+				Type:  Column(outboxTable, w.Row, "type").Text,
+				Body:  []byte(Column(outboxTable, w.Row, "body").Text),
 			})
 		}
 		return nil
@@ -54,14 +41,11 @@ func publishAfterCommit(in *Incarnation) {
 // written to the outbox. The suffix is the current virtual time, which unlike a random value stays
 // the same if the transaction reruns.
 func randomEventIDs(in *Incarnation) {
-	in.filter(RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
-		for i, w := range writes {
-			if w.Key.Table == outboxTable && w.Insert {
-				writes[i].Key.At[columnIndex(outboxTable, "event_id")].Text += fmt.Sprintf(":%d", in.w.now)
-			}
+	in.filter(RowFilter{Write: eachWrite(outboxTable, func(_ string, w *store.Write) {
+		if w.Insert {
+			w.Key.At[columnIndex(outboxTable, "event_id")].Text += fmt.Sprintf(":%d", in.w.now)
 		}
-		return writes
-	}})
+	})})
 	deduplicateBy(in, cutRandomSuffix)
 }
 
@@ -73,14 +57,12 @@ type queueHook struct {
 }
 
 func (q queueHook) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
-}
-
-func (q queueHook) sendOne(ctx context.Context, m queue.Message) error {
-	if q.send != nil {
-		q.send(&m)
-	}
-	return q.Queue.Send(ctx, m)
+	return queue.SendEach(messages, func(m queue.Message) error {
+		if q.send != nil {
+			q.send(&m)
+		}
+		return q.Queue.Send(ctx, m)
+	})
 }
 
 func (q queueHook) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
@@ -168,11 +150,9 @@ func omitIDsFromBody(in *Incarnation) {
 type fireAndForget struct{ queue.Queue }
 
 func (f fireAndForget) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return f.sendOne(ctx, m) })
-}
-
-func (f fireAndForget) sendOne(ctx context.Context, m queue.Message) error {
-	_ = f.Queue.Send(ctx, m)
+	for _, m := range messages {
+		_ = f.Queue.Send(ctx, m)
+	}
 	return nil
 }
 
@@ -181,21 +161,8 @@ func (f fireAndForget) sendOne(ctx context.Context, m queue.Message) error {
 func markInboxSeparately(in *Incarnation) {
 	db := in.DB
 	in.DB = updateHook{db, opInboxApply, func(ctx context.Context, op store.Op) error {
-		var rest []store.Write
-		inboxOnly := RowFilter{
-			Begin: func(store.Op) { rest = nil },
-			Write: func(_ string, writes []store.Write) (inbox []store.Write) {
-				for _, w := range writes {
-					if w.Key.Table == inboxTable {
-						inbox = append(inbox, w)
-					} else {
-						rest = append(rest, w)
-					}
-				}
-				return inbox
-			},
-		}
-		if err := inboxOnly.Wrap(db).Update(ctx, op); err != nil || len(rest) == 0 {
+		rest, err := updateExcept(ctx, db, op, func(w store.Write) bool { return w.Key.Table != inboxTable })
+		if err != nil || len(rest) == 0 {
 			return err
 		}
 
@@ -217,14 +184,11 @@ func notifyOnFirstDeliveryOnly(in *Incarnation) {
 	in.Queue = queueHook{Queue: in.Queue, receive: func(*queue.Delivery) { created = store.Key{} }}
 
 	in.filter(RowFilter{
-		Write: func(_ string, writes []store.Write) []store.Write {
-			for _, w := range writes {
-				if w.Key.Table == notificationsTable && w.Insert {
-					created = w.Key
-				}
+		Write: eachWrite(notificationsTable, func(_ string, w *store.Write) {
+			if w.Insert {
+				created = w.Key
 			}
-			return writes
-		},
+		}),
 		Read: func(_ string, key store.Key, row store.Row) store.Row {
 			if key.Table == notificationsTable && key != created {
 				return nil

@@ -196,14 +196,11 @@ func withoutFencing(role string) func(*Incarnation) {
 
 		leased := map[lease]store.Row{}
 		in.filter(RowFilter{
-			Write: func(op string, writes []store.Write) []store.Write {
-				for _, w := range writes {
-					if (op == opBegin || op == opTakeover || op == opClaimWork) && w.Key.Table == operationsTable {
-						leased[lease{in.w.current, w.Key}] = w.Row
-					}
+			Write: eachWrite(operationsTable, func(op string, w *store.Write) {
+				if op == opBegin || op == opTakeover || op == opClaimWork {
+					leased[lease{in.w.current, w.Key}] = w.Row
 				}
-				return writes
-			},
+			}),
 			Read: func(op string, key store.Key, row store.Row) store.Row {
 				if old := leased[lease{in.w.current, key}]; old != nil && op == opTransition {
 					return old
@@ -275,14 +272,11 @@ func assumeRollback(in *Incarnation) {
 // of marking it RELEASED. A RELEASED row is the tombstone that rejects delayed writes from the
 // attempt that gave up the key.
 func deleteReleased(func() time.Time) RowFilter {
-	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
-		for i, w := range writes {
-			if w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "RELEASED" {
-				writes[i].Row = nil
-			}
+	return RowFilter{Write: eachWrite(operationsTable, func(_ string, w *store.Write) {
+		if stateOf(operationsTable, w.Row) == "RELEASED" {
+			w.Row = nil
 		}
-		return writes
-	}}
+	})}
 }
 
 // readFromReplica injects a deliberate bug: it makes new requests read existing operation
@@ -295,14 +289,9 @@ func readFromReplica(now func() time.Time) RowFilter {
 
 	history := map[store.Key][]version{}
 	return RowFilter{
-		Write: func(_ string, writes []store.Write) []store.Write {
-			for _, w := range writes {
-				if w.Key.Table == operationsTable {
-					history[w.Key] = append(history[w.Key], version{now().Add(3 * time.Second), w.Row})
-				}
-			}
-			return writes
-		},
+		Write: eachWrite(operationsTable, func(_ string, w *store.Write) {
+			history[w.Key] = append(history[w.Key], version{now().Add(3 * time.Second), w.Row})
+		}),
 		Read: func(op string, key store.Key, row store.Row) store.Row {
 			if op != opBegin || row == nil {
 				return row

@@ -96,14 +96,9 @@ func resetWatermark(func() time.Time) RowFilter {
 func expireByProcessingTime(now func() time.Time) RowFilter {
 	writtenAt := map[store.Key]time.Time{}
 	return RowFilter{
-		Write: func(_ string, writes []store.Write) []store.Write {
-			for _, w := range writes {
-				if w.Key.Table == streamIDsTable {
-					writtenAt[w.Key] = now()
-				}
-			}
-			return writes
-		},
+		Write: eachWrite(streamIDsTable, func(_ string, w *store.Write) {
+			writtenAt[w.Key] = now()
+		}),
 		List: func(l store.List, rows []store.Row) []store.Row {
 			return slices.DeleteFunc(rows, func(row store.Row) bool {
 				return l.Table == streamIDsTable && now().Sub(writtenAt[l.Table.Of(row)]) > IDRetention

@@ -147,3 +147,34 @@ func withColumn(table *store.Schema, row store.Row, name string, value store.Val
 	row[columnIndex(table, name)] = value
 	return row
 }
+
+// eachWrite returns a [RowFilter.Write] function that calls f, which may modify its argument, for
+// each write to table.
+func eachWrite(table *store.Schema, f func(op string, w *store.Write)) func(string, []store.Write) []store.Write {
+	return func(op string, writes []store.Write) []store.Write {
+		for i := range writes {
+			if writes[i].Key.Table == table {
+				f(op, &writes[i])
+			}
+		}
+		return writes
+	}
+}
+
+// updateExcept runs op on db without the writes that skip selects, and returns those writes.
+func updateExcept(ctx context.Context, db store.DB, op store.Op, skip func(store.Write) bool) (skipped []store.Write, err error) {
+	err = RowFilter{
+		Begin: func(store.Op) { skipped = nil },
+		Write: func(_ string, writes []store.Write) (kept []store.Write) {
+			for _, w := range writes {
+				if skip(w) {
+					skipped = append(skipped, w)
+				} else {
+					kept = append(kept, w)
+				}
+			}
+			return kept
+		},
+	}.Wrap(db).Update(ctx, op)
+	return skipped, err
+}
