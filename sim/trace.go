@@ -3,6 +3,7 @@ package sim
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/crc64"
 	"strings"
 	"time"
 )
@@ -72,30 +73,7 @@ type Trace struct {
 	Events []Event
 }
 
-const (
-	fnvOffset = 14695981039346656037
-	fnvPrime  = 1099511628211
-)
-
-// word adds w to the trace's hash. It is FNV-1a applied to eight bytes at a time. Multiplication
-// never carries high bits into low ones, so word also XORs the high half into the low half.
-func (t *Trace) word(w uint64) {
-	h := (t.hash ^ w) * fnvPrime
-	t.hash = h ^ h>>32
-}
-
-// mix adds the length and bytes of s to the trace's hash.
-func (t *Trace) mix(s string) {
-	t.word(uint64(len(s)))
-	for ; len(s) >= 8; s = s[8:] {
-		t.word(binary.LittleEndian.Uint64([]byte(s[:8])))
-	}
-	var rest uint64
-	for i := range len(s) {
-		rest |= uint64(s[i]) << (8 * i)
-	}
-	t.word(rest)
-}
+var crcTable = crc64.MakeTable(crc64.ECMA)
 
 // record appends an event to the trace.
 func (w *World) record(process, op, outcome, subject string) {
@@ -106,11 +84,8 @@ func (w *World) record(process, op, outcome, subject string) {
 
 	t := &w.trace
 	t.n++
-	t.word(uint64(w.now))
-	t.mix(process)
-	t.mix(op)
-	t.mix(outcome)
-	t.mix(subject)
+	fields := strings.Join([]string{process, op, outcome, subject}, "\n")
+	t.hash = crc64.Update(t.hash, crcTable, binary.BigEndian.AppendUint64([]byte(fields), uint64(w.now)))
 
 	if w.options.KeepTrace {
 		t.Events = append(t.Events, Event{t.n, w.now, process, op, outcome, subject})
@@ -122,15 +97,3 @@ func (t *Trace) Hash() string { return fmt.Sprintf("%016x", t.hash) }
 
 // Len returns the number of events.
 func (t *Trace) Len() int { return t.n }
-
-// Hash combines the trace hashes of several simulations into one.
-type Hash struct{ t Trace }
-
-// NewHash returns an empty hash.
-func NewHash() *Hash { return &Hash{t: Trace{hash: fnvOffset}} }
-
-// Add mixes one simulation's trace hash into h.
-func (h *Hash) Add(hash string) { h.t.mix(hash) }
-
-// String returns the hash as 16 hexadecimal digits.
-func (h *Hash) String() string { return h.t.Hash() }

@@ -177,7 +177,6 @@ func NewWorld(o Options) (*World, error) {
 		Scheduler: NewScheduler(o.Seed),
 		options:   o,
 		chaos:     o.Chaos,
-		trace:     Trace{hash: fnvOffset},
 		losing:    map[string]int{},
 	}
 	w.audit = newAuditor(w)

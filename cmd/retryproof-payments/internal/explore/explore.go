@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -208,17 +209,17 @@ func (c *Command) report(results []sim.Result, took time.Duration) Report {
 		Without:    append([]string{}, c.Without...),
 	}
 
-	hash := sim.NewHash()
+	hash := fnv.New64a()
 	for _, result := range results {
 		r.Steps += result.Steps
 		r.Payments += result.Payments
 		r.Counts.Add(result.Counts)
-		hash.Add(result.Hash)
+		fmt.Fprint(hash, result.Hash)
 		if result.Violation != nil {
 			r.Violations = append(r.Violations, *result.Violation)
 		}
 	}
-	r.Hash = hash.String()
+	r.Hash = fmt.Sprintf("%016x", hash.Sum64())
 	return r
 }
 
