@@ -202,6 +202,26 @@ func TestBacklog_DelaysNoOtherTenant(t *testing.T) {
 	}
 }
 
+func TestBreaker_TriesAnotherTenantsNewWorkFirst(t *testing.T) {
+	t.Parallel()
+	for _, tenants := range [][2]string{{"a", "b"}, {"b", "a"}} { // in both orders of their lanes
+		for open := 10 * time.Second; open < 16*time.Second; open += time.Second {
+			t.Run(fmt.Sprint(tenants, open), func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					p := &provider{}
+					w := newWorker(t, memory.New(), p)
+					w.start(100, tenants[0], "bad")
+					w.run()
+
+					time.Sleep(open)
+					w.wantDone(p, tenants[1], time.Second+5*time.Second, retryproof.At(time.Now().Add(time.Second)))
+				})
+			})
+		}
+	}
+}
+
 func TestBreaker_BadItemsDoNotHoldItOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

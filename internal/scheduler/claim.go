@@ -130,15 +130,27 @@ func (t *turn[T]) ready(row *T) bool {
 	return t.holds(row) && !i.NextAt.After(t.now) && !i.Leased(t.now, t.Skew)
 }
 
-// find chooses the rows to claim. It begins with the lane after the one that had the last turn.
+// find chooses the rows to claim. While the breaker is open, every other probe prefers new work to items
+// that have failed, and the tenants with new work have turns of their own.
 func (t *turn[T]) find(ctx context.Context) error {
-	size, probing := max(t.free+1, pageSize), t.PerTenant == 0 && t.shared.Open()
-	if probing {
-		// Every other probe prefers new work, whose lanes come first, to items that have failed.
-		if size, t.probe = probeDepth, !t.probe; t.probe {
-			defer func(cursor int64) { t.cursor = cursor }(t.cursor)
-			t.cursor = 0
+	probing := t.PerTenant == 0 && t.shared.Open()
+	if t.probe = probing && !t.probe; t.probe {
+		if err := t.spread(ctx); err != nil { // new work may have become due in the last lane
+			return err
 		}
+
+		swap := func() { t.cursor, t.probeCursor = t.probeCursor, t.cursor }
+		swap()
+		defer swap()
+	}
+	return t.search(ctx, probing)
+}
+
+// search begins with the lane after the one that had the last turn.
+func (t *turn[T]) search(ctx context.Context, probing bool) error {
+	size := max(t.free+1, pageSize)
+	if probing {
+		size = probeDepth
 	}
 
 	wrap := t.cursor != 0
@@ -148,6 +160,9 @@ func (t *turn[T]) find(ctx context.Context) error {
 		page, err := t.Table.Rows(ctx, t.DB, list)
 		if err != nil {
 			return err
+		}
+		if t.probe && wrap { // the lanes of new work before the cursor come first
+			page = slices.DeleteFunc(page, func(row *T) bool { return t.Table.item(row).lane >= retryLanes })
 		}
 
 		ended := len(page) < size || t.Table.item(page[size-1]).lane == laterLane

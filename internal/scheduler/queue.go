@@ -64,9 +64,10 @@ type Queue[T any] struct {
 	shared   *Destination
 	claiming chan struct{} // held during a claim; a channel, so that a second caller need not wait
 
-	cursor   int64 // the lane that had the last turn
-	probe    bool  // alternates the lanes in which an open breaker looks for an item
-	settings shared
+	cursor      int64 // the lane that had the last turn
+	probe       bool  // whether an open breaker prefers new work in this claim
+	probeCursor int64 // cursor for those claims
+	settings    shared
 
 	mu      *sync.Mutex
 	more    bool                    // due work is waiting for a free worker
