@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -55,6 +56,44 @@ func TestRun_SlowHandlerUsesManyWorkers(t *testing.T) {
 		a.must(a.publish(nil, numbered(6000, "")...))
 		a.background()
 		a.atMost("seconds for 60 s of work", a.secondsUntil(func() bool { return calls.Load() >= 6000 }), 6)
+	})
+}
+
+func TestRun_SlowMessageAfterIdleDelaysNoOtherGroup(t *testing.T) {
+	eachRunningQueue(t, func(a *app) {
+		var calls atomic.Int64
+		a.must(a.Subscribe("billing", sleeping(20*time.Second, &calls)))
+		a.background()
+		a.pass(time.Minute)
+
+		a.must(a.publish(nil, numbered(1, "a")...))
+		a.pass(15 * time.Second)
+		a.must(a.publish(nil, numbered(1, "b")...))
+		a.pass(time.Second)
+		equal(a, "calls", calls.Load(), 2)
+	})
+}
+
+// polledQueue counts the calls of Receive.
+type polledQueue struct {
+	queue.Queue
+	polls atomic.Int64
+}
+
+func (q *polledQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	q.polls.Add(1)
+	return q.Queue.Receive(ctx, name, limit, wait)
+}
+
+func TestRun_IdleSubscriberUsesOneLongPoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := &polledQueue{Queue: newMemoryQueue(t)}
+		a := newApp(t, systemClock, func(c *retryproof.Config) { c.Queue = q })
+		a.must(a.Subscribe("billing", counting("ann")))
+		a.background()
+		a.pass(time.Minute)
+		a.atMost("polls", q.polls.Load(), 7)
 	})
 }
 

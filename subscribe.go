@@ -235,7 +235,6 @@ func (c *Client[Tx]) addConsumer(task string, s *subscription) {
 			Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, source) }),
 			Idle:        20 * time.Millisecond, // a broker's Receive blocks
 			Concurrency: s.concurrency,
-			SlowAfter:   500 * time.Millisecond,
 		}
 	}
 	if c.config.Queue != nil {

@@ -198,6 +198,7 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	if err != nil || len(deliveries) == 0 {
 		return 0, err
 	}
+	defer worker.HelpWhileSlow(ctx, 500*time.Millisecond)()
 
 	r := &round{Consumer: c, source: source, features: source.Features(), pending: deliveries, began: c.config.Clock.Now()}
 	r.run(ctx)

@@ -90,6 +90,12 @@ func Go(ctx context.Context, f func(context.Context)) {
 	}
 }
 
+// HelpWhileSlow keeps one slow item from delaying the others: at each interval until stop is called, one
+// more concurrent call of Loop.Step starts, up to Loop.Concurrency.
+func HelpWhileSlow(ctx context.Context, interval time.Duration) (stop func()) {
+	return Repeat(ctx, interval, func(context.Context) { runnerOf(ctx).startHelper() })
+}
+
 // maxSubstitutes limits the extra copies of a loop that may run at once to cover for its slow
 // Loop.Step calls; see [Substitute].
 const maxSubstitutes = 16

@@ -52,10 +52,6 @@ type Loop struct {
 	// goroutine, which calls Step until it finds none. Defaults to 1.
 	Concurrency int
 
-	// SlowAfter, if set, keeps one slow item from delaying the others: each time a call of Step has
-	// run for another SlowAfter, one more concurrent call starts, up to Concurrency.
-	SlowAfter time.Duration
-
 	// MinBatch is the number of items that a call of Step must process for the next call to start
 	// immediately. After fewer items, the loop pauses. Defaults to 1.
 	MinBatch int
@@ -207,12 +203,6 @@ func (c *runner) countSlow(before int, d time.Duration) int {
 // once calls Loop.Step and logs whether it has started failing or has recovered. If it found work,
 // once starts another goroutine for the loop, up to Loop.Concurrency.
 func (c *runner) once() (int, error) {
-	if c.SlowAfter > 0 {
-		watched, stop := context.WithCancel(c.ctx)
-		defer stop()
-		c.running.Go(func() { c.helpWhileSlow(watched) })
-	}
-
 	n, err := c.call(c.stepCtx)
 	c.logHealth(n, err)
 	if n > 0 {
@@ -234,20 +224,6 @@ func (c *runner) logHealth(n int, err error) {
 	case c.failures > 0 && (n > 0 || c.config.Clock.Now().Sub(c.failedAt) >= quietPeriod):
 		c.config.Logger.Info("background task recovered", "task", c.Name, "after_failures", c.failures)
 		c.failures = 0
-	}
-}
-
-// helpWhileSlow starts one more concurrent call of Loop.Step each time Loop.SlowAfter elapses, up
-// to Loop.Concurrency, until ctx is canceled.
-func (c *runner) helpWhileSlow(ctx context.Context) {
-	for {
-		timer, cancel := c.config.Clock.WithTimeout(ctx, c.SlowAfter)
-		<-timer.Done()
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
-		c.startHelper()
 	}
 }
 
