@@ -3,9 +3,12 @@ package sqlite_test
 import (
 	"database/sql"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/schematest"
+	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -45,5 +48,23 @@ func TestSchema_RejectsOtherFormats(t *testing.T) {
 			}
 			return s, err
 		}
+	})
+}
+
+// SQLite does not wait for the lock that it needs to switch a new file to WAL mode.
+func TestOpen_WaitsForAnotherProcessThatCreatesTheFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		path := mode{}.newPath(t)
+		other, err := sql.Open("sqlite", "file:"+path+"?_txlock=immediate")
+		txtest.Must(t, err)
+		defer other.Close()
+		tx, err := other.BeginTx(t.Context(), nil)
+		txtest.Must(t, err)
+		time.AfterFunc(200*time.Millisecond, func() { _ = tx.Rollback() })
+
+		s, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Migrate: true})
+		txtest.Must(t, err)
+		txtest.Must(t, s.Close())
 	})
 }

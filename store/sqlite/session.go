@@ -15,7 +15,7 @@ import (
 )
 
 // busySlice is the busy_timeout of the write connection. SQLite's wait for a lock cannot be
-// canceled, so it is kept short, and [database.begin] repeats it for up to Config.BusyTimeout.
+// canceled, so it is kept short, and [database.whileBusy] repeats it for up to Config.BusyTimeout.
 const busySlice = 50 * time.Millisecond
 
 // database implements store.DB on SQLite, with one writer at a time.
@@ -113,7 +113,7 @@ func (d *database) closeWriter() error {
 	})
 }
 
-// begin starts a write transaction, retrying for BusyTimeout while the file is locked.
+// begin starts a write transaction.
 func (d *database) begin(ctx context.Context, tx sqltable.Tx) (sqltable.Session, error) {
 	session := sqltable.Session{
 		Tx:          tx,
@@ -121,17 +121,21 @@ func (d *database) begin(ctx context.Context, tx sqltable.Tx) (sqltable.Session,
 		Rollback:    []string{"ROLLBACK"},
 		CommitError: classifyCommitError,
 	}
+	return session, d.whileBusy(ctx, func() error { return tx.Exec(ctx, "BEGIN IMMEDIATE") })
+}
 
+// whileBusy repeats f for up to BusyTimeout while the file is locked.
+func (d *database) whileBusy(ctx context.Context, f func() error) error {
 	system := clock.System()
 	deadline := system.Now().Add(d.config.BusyTimeout)
 	for ctx.Err() == nil {
-		err := tx.Exec(ctx, "BEGIN IMMEDIATE")
+		err := f()
 		if err == nil || primaryCode(err) != sqlite3.SQLITE_BUSY || !system.Now().Before(deadline) {
-			return session, notDone(err)
+			return notDone(err)
 		}
 		_ = system.Sleep(ctx, time.Millisecond) // A handle passed to New may have no busy_timeout.
 	}
-	return session, store.Unavailable(context.Cause(ctx))
+	return store.Unavailable(context.Cause(ctx))
 }
 
 func (d *database) Update(ctx context.Context, op store.Op) error {

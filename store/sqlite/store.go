@@ -141,7 +141,13 @@ func (s *Store) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if d.writer, err = writerDB.Conn(ctx); err != nil {
+
+	// Switching a new file to WAL mode ignores busy_timeout.
+	err = d.whileBusy(ctx, func() (err error) {
+		d.writer, err = writerDB.Conn(ctx)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	d.prepared = &sqltable.Prepared{On: d.writer}
