@@ -135,7 +135,7 @@ func (t *turn[T]) ready(row *T) bool {
 func (t *turn[T]) find(ctx context.Context) error {
 	probing := t.PerTenant == 0 && t.shared.Open()
 	if t.probe = probing && !t.probe; t.probe {
-		if err := t.spread(ctx); err != nil { // new work may have become due in the last lane
+		if err := t.spread(ctx, true); err != nil { // new work may have become due in the last lane
 			return err
 		}
 
@@ -174,7 +174,7 @@ func (t *turn[T]) search(ctx context.Context, probing bool) error {
 
 		left := t.choose(page, list, !probing)
 		if n := len(left); n > pageSize/4 && t.Table.item(left[n-1]).lane == laterLane {
-			err = t.spread(ctx)
+			err = t.spread(ctx, false)
 		}
 		t.unseen = t.unseen || len(left) > 0 || !ended
 
@@ -255,13 +255,14 @@ func (t *turn[T]) admit(tenant string) bool {
 	return true
 }
 
-// spread moves due rows from the last lane to the lanes of their tenants.
-func (t *turn[T]) spread(ctx context.Context) error {
+// spread moves due rows from the last lane to the lanes of their tenants. onlyNew leaves retries there.
+func (t *turn[T]) spread(ctx context.Context, onlyNew bool) error {
 	for range maxPages / 4 {
 		rows, err := t.Table.Rows(ctx, t.DB, t.list(laterLane-1, moveBatch))
 		var keys []store.Key
 		for _, row := range rows {
-			if t.ready(row) && !slices.Contains(t.keys, t.Table.key(row)) {
+			wanted := t.ready(row) && (!onlyNew || t.Table.item(row).Tries == 0)
+			if wanted && !slices.Contains(t.keys, t.Table.key(row)) {
 				keys = append(keys, t.Table.key(row))
 			}
 		}
