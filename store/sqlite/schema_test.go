@@ -58,7 +58,7 @@ func TestOpen_WaitsForAnotherProcessThatCreatesTheFile(t *testing.T) {
 		path := mode{}.newPath(t)
 		other, err := sql.Open("sqlite", "file:"+path+"?_txlock=immediate")
 		txtest.Must(t, err)
-		defer other.Close()
+		defer func() { _ = other.Close() }()
 		tx, err := other.BeginTx(t.Context(), nil)
 		txtest.Must(t, err)
 		time.AfterFunc(200*time.Millisecond, func() { _ = tx.Rollback() })
