@@ -221,17 +221,12 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 			row.Name, row.Target, _ = strings.Cut(target, "/")
 		}
 
-		if err := a.service.Submit(ctx, row); err != nil {
+		if err := a.service.Submit(ctx, row, a.now().Before(inlineUntil)); err != nil {
 			return actions, &retrytype.Error{
 				Code:    retrytype.CodeUnknown,
 				Message: "storing the admin command failed, so it may run for only some of its targets",
 				Hint:    "check the audit log for the command, or submit the command again",
 				Err:     err,
-			}
-		}
-		if a.now().Before(inlineUntil) {
-			if err := a.service.Run(ctx, row); err != nil {
-				row.Detail = err.Error() // it remains queued
 			}
 		}
 		actions = append(actions, actionOf(row))

@@ -170,7 +170,7 @@ func TestRedrive_FailureKeepsDeadLetter(t *testing.T) {
 	equal(t, "dead letters", must(s.Status(t.Context())).InboxDeadLetters, 0)
 }
 
-// An action is written three times: when it is stored, leased and finished.
+// An action is written twice: when it is stored and when it is finished.
 func TestSubmit_SurvivesEachLostWrite(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -180,10 +180,8 @@ func TestSubmit_SurvivesEachLostWrite(t *testing.T) {
 	}{
 		{1, false, ""},
 		{1, true, admin.Done},
-		{2, false, admin.Done},
+		{2, false, admin.Unconfirmed},
 		{2, true, admin.Done},
-		{3, false, admin.Unconfirmed},
-		{3, true, admin.Done},
 	} {
 		s := newShop(t)
 		ids := s.deadLetters(retryproof.Event{})
@@ -274,4 +272,21 @@ func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
 	s.clock.Advance(5 * time.Second)
 	s.step("admin")
 	equal(t, "open conflicts", len(all(s, s.Conflicts, admin.Filter{})), 1)
+}
+
+func TestSubmit_ReportsResultWhileWorkerIsRunning(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	ids := s.deadLetters(retryproof.Event{})
+	s.handleErr = nil
+
+	s.db.update = func(name string, call func() error) error {
+		err := call()
+		if name == "action.save" {
+			s.step("admin") // the worker looks for actions as soon as this one is stored
+		}
+		return err
+	}
+	s.submit(s.Admin, command(admin.Redrive, ids...), admin.Done)
+	equal(t, "effects", s.handled, 1)
 }

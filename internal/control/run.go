@@ -47,17 +47,28 @@ func (s *Service) AddTask() {
 }
 
 // Submit assigns an ID to an operator action that the caller has validated, and stores it as
-// Queued. One whose operation or queue does not exist is stored as Failed.
-func (s *Service) Submit(ctx context.Context, a *Action) error {
-	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-
+// Queued. One whose operation or queue does not exist is stored as Failed. If run is set and this
+// process can, it then executes the action once, and updates *a with the result.
+func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 	s.identify(a)
 	a.Status = Queued
 	if err := s.aim(ctx, a); err != nil {
 		return err
 	}
-	return s.save(ctx, *a)
+
+	// The action is stored with its lease. Otherwise a worker could take it first, and the operator
+	// would not see the result.
+	if run = run && a.Status == Queued && !s.cannotRun(a); run {
+		s.actions.Hold(a)
+	}
+	if err := s.save(ctx, *a); err != nil || !run {
+		return err
+	}
+
+	if err := s.actions.Attempt(ctx, a).Err; err != nil {
+		a.Detail = err.Error() // it remains queued
+	}
+	return nil
 }
 
 // aim sets a.Name to the operation or queue of a new action's target.
@@ -65,6 +76,8 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	if slices.Contains([]string{Redrive, Discard, Erase, Restored}, a.Kind) {
 		return nil
 	}
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
 
 	wholeQueue := a.Kind == Pause || a.Kind == Resume
 	g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
@@ -118,7 +131,7 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 	return err
 }
 
-// save stores an action that no attempt holds. A queued one is stored only once, because it may be
+// save stores a new or audited action. A queued one is stored only once, because it may be
 // running by the time the update is repeated.
 func (s *Service) save(ctx context.Context, a Action) error {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
@@ -154,21 +167,6 @@ func (s *Service) cannotRun(a *Action) bool {
 		return false
 	}
 	return true // a newer release has submitted it
-}
-
-// Run executes a queued action once, if this process can, and updates *a if it has stored the result.
-func (s *Service) Run(ctx context.Context, a *Action) error {
-	if a.Status != Queued || s.cannotRun(a) {
-		return nil
-	}
-
-	held, err := s.actions.Acquire(ctx, store.S(s.Name), store.S(a.ID))
-	if held == nil {
-		return err
-	}
-	result := s.actions.Attempt(ctx, held)
-	*a = *held
-	return result.Err
 }
 
 // attempt executes a leased action, and updates *held if it has stored the result.

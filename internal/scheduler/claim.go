@@ -451,6 +451,11 @@ func (q *Queue[T]) committed(ctx context.Context, row *T, owner string) bool {
 	return stored != nil && q.Table.item(stored).Owner == owner
 }
 
+// Hold leases a row that is not stored yet. The caller saves it, and passes it to [Queue.Attempt].
+func (q *Queue[T]) Hold(row *T) {
+	q.acquire(q.Table.item(row), q.newOwner(), q.Clock.Now(), entropy.Fraction(q.Rand))
+}
+
 // Acquire leases one row for the caller to pass to [Queue.Attempt], whether or not it is due. It
 // returns nil if the row is missing, finished or leased.
 func (q *Queue[T]) Acquire(ctx context.Context, key ...store.Value) (*T, error) {
