@@ -168,7 +168,7 @@ func TestStatusCheck_WaitsForSendAndKeepsPendingKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
-	p := openTab(t, api.URL)
+	p := openTab(t, api.URL, withoutTimeout())
 	p.click("lose", "tap")
 	api.awaitSends(p.ctx, t, 1)
 	other := openTab(t, api.URL)

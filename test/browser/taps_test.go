@@ -113,6 +113,12 @@ func channelIs(what string) action {
 	return onLoad(`globalThis.BroadcastChannel = ` + what)
 }
 
+// withoutTimeout disables the client's 10-second attempt timeout, so that a send lasts for as long as
+// the API holds it, however slow the machine is.
+func withoutTimeout() action {
+	return onLoad(`{ const set = setTimeout; setTimeout = (f, ms, ...rest) => ms === 10_000 ? 0 : set(f, ms, ...rest) }`)
+}
+
 // onLoad runs a script in every new document, before the page's own scripts.
 func onLoad(script string) action {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
