@@ -55,16 +55,35 @@ func TestSchema_RejectsOtherFormats(t *testing.T) {
 func TestOpen_WaitsForAnotherProcessThatCreatesTheFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		path := mode{}.newPath(t)
-		other, err := sql.Open("sqlite", "file:"+path+"?_txlock=immediate")
-		txtest.Must(t, err)
-		defer func() { _ = other.Close() }()
-		tx, err := other.BeginTx(t.Context(), nil)
-		txtest.Must(t, err)
-		time.AfterFunc(200*time.Millisecond, func() { _ = tx.Rollback() })
-
-		s, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Migrate: true})
+		s, err := sqlite.Open(t.Context(), sqlite.Config{Path: lockedNewFile(t), Migrate: true})
 		txtest.Must(t, err)
 		txtest.Must(t, s.Close())
 	})
+}
+
+func TestNew_WaitsForAnotherProcessThatCreatesTheFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, err := sql.Open("sqlite", sqlite.Config{Path: lockedNewFile(t)}.DSN())
+		txtest.Must(t, err)
+		defer func() { _ = db.Close() }()
+
+		s, err := sqlite.New(t.Context(), db, sqlite.Config{Migrate: true})
+		txtest.Must(t, err)
+		txtest.Must(t, s.Close())
+	})
+}
+
+// lockedNewFile returns the path of a new database whose write lock another connection holds for
+// the next 200 ms.
+func lockedNewFile(t *testing.T) string {
+	path := mode{}.newPath(t)
+	other, err := sql.Open("sqlite", "file:"+path+"?_txlock=immediate")
+	txtest.Must(t, err)
+	t.Cleanup(func() { _ = other.Close() })
+
+	tx, err := other.BeginTx(t.Context(), nil)
+	txtest.Must(t, err)
+	time.AfterFunc(200*time.Millisecond, func() { _ = tx.Rollback() })
+	return path
 }

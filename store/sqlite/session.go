@@ -15,7 +15,7 @@ import (
 )
 
 // busySlice is the busy_timeout of the write connection. SQLite's wait for a lock cannot be
-// canceled, so it is kept short, and [database.whileBusy] repeats it for up to Config.BusyTimeout.
+// canceled, so it is kept short, and [Config.whileBusy] repeats it for up to Config.BusyTimeout.
 const busySlice = 50 * time.Millisecond
 
 // database implements store.DB on SQLite, with one writer at a time.
@@ -121,13 +121,13 @@ func (d *database) begin(ctx context.Context, tx sqltable.Tx) (sqltable.Session,
 		Rollback:    []string{"ROLLBACK"},
 		CommitError: classifyCommitError,
 	}
-	return session, d.whileBusy(ctx, func() error { return tx.Exec(ctx, "BEGIN IMMEDIATE") })
+	return session, d.config.whileBusy(ctx, func() error { return tx.Exec(ctx, "BEGIN IMMEDIATE") })
 }
 
 // whileBusy repeats f for up to BusyTimeout while the file is locked.
-func (d *database) whileBusy(ctx context.Context, f func() error) error {
+func (c Config) whileBusy(ctx context.Context, f func() error) error {
 	system := clock.System()
-	deadline := system.Now().Add(d.config.BusyTimeout)
+	deadline := system.Now().Add(c.BusyTimeout)
 	for ctx.Err() == nil {
 		err := f()
 		if err == nil || primaryCode(err) != sqlite3.SQLITE_BUSY || !system.Now().Before(deadline) {

@@ -64,7 +64,9 @@ func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
 	}
 
 	singleConn := db.Stats().MaxOpenConnections == 1
-	if err := checkHandle(ctx, db, singleConn); err != nil {
+	// The first query opens a connection, which may switch a new file to WAL mode; see connect.
+	err := config.withDefaults().whileBusy(ctx, func() error { return checkHandle(ctx, db, singleConn) })
+	if err != nil {
 		return nil, err
 	}
 
@@ -87,7 +89,7 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	)
 	switch err := db.QueryRowContext(ctx, query).Scan(&inMemory, &journal, &synchronous); {
 	case err != nil:
-		return notDone(err)
+		return err
 	case inMemory && !singleConn:
 		return store.Invalid("sqlite: an in-memory database requires db.SetMaxOpenConns(1)")
 	case journal == "off", !inMemory && (journal == "memory" || synchronous == 0):
@@ -143,7 +145,7 @@ func (s *Store) connect(ctx context.Context) error {
 	}
 
 	// Switching a new file to WAL mode ignores busy_timeout.
-	err = d.whileBusy(ctx, func() (err error) {
+	err = d.config.whileBusy(ctx, func() (err error) {
 		d.writer, err = writerDB.Conn(ctx)
 		return err
 	})
