@@ -17,6 +17,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 const (
@@ -63,6 +64,12 @@ func CheckTypes[Tx any](t testing.TB, client *retryproof.Client[Tx], path string
 		}
 	}
 
+	if len(types) == 0 {
+		t.Error(errors.New("retrytest: found no stored types; define the operations on the client first"))
+		return
+	}
+	types["service "+core.WithoutRegion(service.Name)] = reflect.TypeFor[struct{}]() // every key is derived from the name
+
 	unrecorded, err := checkGolden(path, types, examples)
 	if err != nil {
 		t.Error(fmt.Errorf("retrytest: %s: %w", path, err))
@@ -74,9 +81,6 @@ func CheckTypes[Tx any](t testing.TB, client *retryproof.Client[Tx], path string
 // checkGolden checks types against the file at path, and appends to it on request. It returns the
 // names of the types whose current version the file lacks.
 func checkGolden(path string, types map[string]reflect.Type, examples map[reflect.Type]reflect.Value) (unrecorded []string, err error) {
-	if len(types) == 0 {
-		return nil, errors.New("found no stored types; define the operations on the client first")
-	}
 	data, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err

@@ -164,6 +164,21 @@ func TestCheckTypes_Changes(t *testing.T) {
 	}
 }
 
+func TestCheckTypes_RenamedServiceWithoutOperations(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "stored.txt")
+	checkTypes(t, path, "1", storing(amount{}))
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "store"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	recorder := &reporter{TB: t}
+	retrytest.CheckTypes(recorder, client, path, storing(amount{})(t, client))
+	if !strings.Contains(recorder.report, "service shop") {
+		t.Errorf("got report %q, want the former name", recorder.report)
+	}
+}
+
 func TestCheckTypes_UpdateKeepsEarlierVersions(t *testing.T) {
 	type second struct {
 		amount
