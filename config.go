@@ -21,16 +21,16 @@ import (
 type Config struct {
 	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
 	// Replicas use the same name, and services that share a database use different ones.
-	// Idempotency keys are stored under this name, so it must never change: to [Once] and to
-	// subscriptions, a renamed service is a new one. Operations detect it; see OtherServices.
+	// Idempotency keys are stored under this name, so it must never change. Operations and
+	// subscriptions detect a change (see OtherServices), and retrytest.CheckTypes does so for [Once].
 	//
 	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
 	// Keys are then shared, and each Region runs its own background work. See docs/library/scaling-out.md.
 	Service string
 
-	// OtherServices names the services in the same database that have an operation with the same name
-	// as one of this service. A new operation does not run while an unlisted service has its name, since
-	// that may be this service renamed, and a retry would call the provider again.
+	// OtherServices names the services in the same database that have an operation or a subscription
+	// with the same name as one of this service. A new one does not run while an unlisted service has its
+	// name, since that may be this service renamed, and calls or events would be repeated.
 	OtherServices []string
 
 	// Queue is the message broker that published events are sent to. [Client.Subscribe] also

@@ -66,6 +66,29 @@ func TestSubscribe_UndeclaredRenameAppliesNothing(t *testing.T) {
 	})
 }
 
+func TestSubscribe_RenamedServiceAppliesNothing(t *testing.T) {
+	eachQueue(t, func(old *app) {
+		old.must(old.Subscribe("mail", counting("mail")))
+		old.drain()
+		service := func(name string, others ...string) *app {
+			a := old.replica(func(c *retryproof.Config) { c.Queue, c.Service, c.OtherServices = old.Config().Queue, name, others })
+			a.must(a.Subscribe("mail", counting("mail")))
+			return a
+		}
+		renamed := service("store")
+		renamed.drain()
+
+		old.must(old.publish(nil, numbered(10, "")...))
+		idle(2*time.Minute, renamed, old)
+		old.wantBalance("mail", 10)
+		old.wantInvalid(errOf(renamed.step("consume:mail")), "OtherServices")
+
+		// A second service declares the first once, and the first need not declare it.
+		old.must(errOf(service("store", "shop").step("consume:mail")))
+		old.must(errOf(service("shop").step("consume:mail")))
+	})
+}
+
 func TestSubscribe_AbandonedNameIsAConflict(t *testing.T) {
 	eachQueue(t, func(old *app) {
 		old.must(old.Subscribe("mail", counting("mail")))

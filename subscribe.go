@@ -346,6 +346,11 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 
 	now, names, created := c.config.Clock.Now().UTC(), slices.Sorted(maps.Keys(all)), int(c.subscribed.Load()) == len(all)
 	topic := c.source().Features().TopicID
+	if !created && !c.control.Transient {
+		if err := c.local.CheckNamesakes(ctx, names, c.config.OtherServices); err != nil {
+			return err
+		}
+	}
 	if !created && topic != "" {
 		if err := c.reportReplaced(ctx, names, topic); err != nil {
 			return err
@@ -360,7 +365,7 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 				return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
 					"or list the old name in Config.OtherSubscriptions", name, missing[0])
 			}
-			stored.Register(name, outbox.Definition{Types: all[name].types, TopicID: topic, SeenAt: now})
+			stored.Register(name, outbox.Definition{Types: all[name].types, TopicID: topic, SeenAt: now, Transient: c.control.Transient})
 		}
 		return nil
 	})

@@ -49,7 +49,7 @@ type Service struct {
 	Detached bool
 
 	// Transient is true if Name is used by one run only, so that the service has no other releases. Its
-	// operations are then neither checked against recorded ones nor recorded.
+	// operations and subscriptions are then not compared with those of other services.
 	Transient bool
 
 	// Inspect returns a source with which to read a queue that this process does not run, or nil.
