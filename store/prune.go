@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // Expiry is a table's retention policy.
@@ -62,16 +63,13 @@ func Prune(ctx context.Context, db DB, now time.Time, tables []*Schema, keep map
 }
 
 func checkKeep(tables []*Schema, keep map[string]time.Duration) error {
-	var errs []error
+	var p core.Problems
 	for _, name := range slices.Sorted(maps.Keys(keep)) {
-		if !slices.ContainsFunc(tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil }) {
-			errs = append(errs, fmt.Errorf("store: Prune: table %q is not listed or has no expiry", name))
-		}
-		if keep[name] <= 0 {
-			errs = append(errs, fmt.Errorf("store: Prune: the retention of table %q must be positive, got %v", name, keep[name]))
-		}
+		expires := slices.ContainsFunc(tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil })
+		p.Check(expires, "store: Prune: table %q is not listed or has no expiry", name)
+		p.Check(keep[name] > 0, "store: Prune: the retention of table %q must be positive, got %v", name, keep[name])
 	}
-	return errors.Join(errs...)
+	return p.Err()
 }
 
 func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Duration) (int, error) {

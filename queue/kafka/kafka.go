@@ -27,6 +27,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
@@ -78,7 +79,7 @@ func (c Config) withDefaults() Config {
 
 func (c Config) validate() error {
 	c = c.withDefaults()
-	var p broker.Problems
+	var p core.Problems
 	p.Check(validTopic(c.Topic), "Topic must be 1 to 249 letters, digits, '.', '-' or '_', got %q", c.Topic)
 	p.Check(c.Partitions >= 0 && c.Partitions <= 10_000, "Partitions must be 0 to 10000, got %d", c.Partitions)
 	p.Check(c.Replicas >= 0 && c.Replicas <= 100, "Replicas must be 0 to 100, got %d", c.Replicas)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 // minRetention is the shortest topic retention allowed. A failing message may be retried for two
@@ -135,7 +135,7 @@ func number(settings map[string]string, key string) int64 {
 
 // verify reports every topic setting that could lose or duplicate messages.
 func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
-	var p broker.Problems
+	var p core.Problems
 	replicas := t.Partitions.NumReplicas()
 	kept, inSync := number(settings, retentionMillis), number(settings, minInSync)
 

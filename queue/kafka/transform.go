@@ -9,10 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
 // Transform maps an input record to zero or more output records, each with its Topic set. It runs
@@ -52,7 +51,7 @@ func (c TransformerConfig) withDefaults() TransformerConfig {
 
 func (c TransformerConfig) validate() error {
 	c = c.withDefaults()
-	var p broker.Problems
+	var p core.Problems
 	p.Check(c.Group != "" && c.TransactionalID != "", "Group and TransactionalID are required")
 	p.Check(c.Batch >= 1, "Batch must be positive, got %d", c.Batch)
 	p.Check(c.Timeout >= time.Second, "Timeout must be at least 1s, got %v", c.Timeout)

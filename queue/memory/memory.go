@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
@@ -44,7 +45,7 @@ type Config struct {
 }
 
 func validate(f queue.Features) error {
-	var p broker.Problems
+	var p core.Problems
 	p.Check(f.DedupWindow >= 0, "DedupWindow must not be negative, got %v", f.DedupWindow)
 	p.Check(f.DedupScope >= queue.DedupPerProducer && f.DedupScope <= queue.DedupPerQueue,
 		"unknown DedupScope %d", f.DedupScope)

@@ -33,6 +33,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
@@ -87,7 +88,7 @@ func (c Config) validate() error {
 	c = c.withDefaults()
 	literal := !slices.Contains(strings.Split(c.Subject, "."), "") && !strings.ContainsAny(c.Subject, "$ *>\t\r\n")
 
-	var p broker.Problems
+	var p core.Problems
 	p.Check(streamName.MatchString(c.Stream), "Stream must be up to 200 letters, digits, '-' or '_', got %q", c.Stream)
 	p.Check(literal, "Subject must be dot-separated tokens without wildcards, spaces or '$', got %q", c.Subject)
 	p.Check(c.Partitions >= 1 && c.Partitions <= 256, "Partitions must be 1 to 256, got %d", c.Partitions)

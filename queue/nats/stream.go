@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
 
@@ -101,7 +102,7 @@ func (q *Queue) openBucket(ctx context.Context) (jetstream.KeyValue, error) {
 func verifyStream(got, want jetstream.StreamConfig) error {
 	const loses = "which deletes unacknowledged messages"
 
-	var p broker.Problems
+	var p core.Problems
 	p.Check(got.Storage == jetstream.FileStorage, "storage is %v, which a restart erases; set it to file", got.Storage)
 	p.Check(got.PersistMode == jetstream.DefaultPersistMode,
 		"persist_mode is async, which confirms messages before they are written to disk; set it to default")

@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 )
@@ -71,7 +72,7 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
-	var p broker.Problems
+	var p core.Problems
 	p.Check(len(c.Exchange) <= 100, "Exchange must be at most 100 bytes, got %d", len(c.Exchange))
 	p.Check(c.Partitions >= 1 && c.Partitions <= slots, "Partitions must be 1 to %d, got %d", slots, c.Partitions)
 	p.Check(c.Prefetch >= 1 && c.Prefetch <= 2000, "Prefetch must be 1 to 2000, got %d", c.Prefetch)

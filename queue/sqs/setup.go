@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 	"github.com/retryproof/retryproof/retrytype"
@@ -117,7 +118,7 @@ var maxReceiveCount = regexp.MustCompile(`"maxReceiveCount"\s*:\s*"?(\d+)`)
 // verify returns an error that lists each SQS queue attribute that could lose, delay or reorder
 // messages or is inconsistent with another.
 func verify(settings map[string]string) error {
-	var p broker.Problems
+	var p core.Problems
 	p.Check(settings["FifoQueue"] == "true", "FifoQueue must be true")
 
 	retention, err := strconv.Atoi(settings["MessageRetentionPeriod"])

@@ -33,6 +33,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/retryproof/retryproof/internal/awsurl"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
 	"github.com/retryproof/retryproof/retrytype"
@@ -86,7 +87,7 @@ var validName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,75}$`)
 
 func (c Config) validate() error {
 	c = c.withDefaults()
-	var p broker.Problems
+	var p core.Problems
 	p.Check(validName.MatchString(c.Name), "Name must be up to 75 letters, digits, '-' or '_', got %q", c.Name)
 	p.Check(c.Visibility >= time.Second && c.Visibility <= maxDelay && c.Visibility%time.Second == 0,
 		"Visibility must be whole seconds from 1s to %v, got %v", maxDelay, c.Visibility)

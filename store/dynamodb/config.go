@@ -2,8 +2,6 @@ package dynamodb
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"math/rand/v2"
 	"regexp"
 	"slices"
@@ -12,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/awsurl"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -84,28 +83,22 @@ var tableName = regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,255}$`)
 // validate reports all invalid fields.
 func (c Config) validate() error {
 	d := c.withDefaults()
-	var errs []error
-	if !tableName.MatchString(d.Table) {
-		errs = append(errs, fmt.Errorf("dynamodb: Config.Table %q must be 3 to 255 letters, digits, '_', '-' or '.'", d.Table))
-	}
-	if d.Partitions < 1 || d.Partitions > maxPartitions {
-		errs = append(errs, fmt.Errorf("dynamodb: Config.Partitions must be from 1 to %d, got %d", maxPartitions, d.Partitions))
-	}
-	if d.MaxGroup < 1 {
-		errs = append(errs, fmt.Errorf("dynamodb: Config.MaxGroup must be positive, got %d", d.MaxGroup))
-	}
-	if d.ConflictTimeout < 0 || d.Timeout <= d.ConflictTimeout || d.Timeout > tokenLifetime/2 {
-		errs = append(errs, fmt.Errorf("dynamodb: need 0 <= ConflictTimeout (%v) < Timeout (%v) <= %v",
-			d.ConflictTimeout, d.Timeout, tokenLifetime/2))
-	}
+	var p core.Problems
+	p.Check(tableName.MatchString(d.Table),
+		"dynamodb: Config.Table %q must be 3 to 255 letters, digits, '_', '-' or '.'", d.Table)
+	p.Check(d.Partitions >= 1 && d.Partitions <= maxPartitions,
+		"dynamodb: Config.Partitions must be from 1 to %d, got %d", maxPartitions, d.Partitions)
+	p.Check(d.MaxGroup >= 1, "dynamodb: Config.MaxGroup must be positive, got %d", d.MaxGroup)
+	p.Check(d.ConflictTimeout >= 0 && d.ConflictTimeout < d.Timeout && d.Timeout <= tokenLifetime/2,
+		"dynamodb: need 0 <= ConflictTimeout (%v) < Timeout (%v) <= %v", d.ConflictTimeout, d.Timeout, tokenLifetime/2)
+
 	for _, t := range d.Tables {
 		for _, column := range t.Columns {
-			if slices.Contains([]string{partitionKey, sortKey, rowKey}, column.Name) {
-				errs = append(errs, fmt.Errorf("dynamodb: column name %s.%s is reserved for the driver's key attributes; rename the column", t.Name, column.Name))
-			}
+			p.Check(!slices.Contains([]string{partitionKey, sortKey, rowKey}, column.Name),
+				"dynamodb: column name %s.%s is reserved for the driver's key attributes; rename the column", t.Name, column.Name)
 		}
 	}
-	return errors.Join(errs...)
+	return p.Err()
 }
 
 // parseURL returns c with the table and partition count from c.URL applied, and the URL's Region

@@ -2,8 +2,6 @@ package mysql
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/url"
@@ -13,6 +11,7 @@ import (
 
 	gomysql "github.com/go-sql-driver/mysql"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
@@ -81,14 +80,10 @@ func (c Config) withDefaults() Config {
 var validPrefix = regexp.MustCompile(`^[a-z0-9_]{0,30}$`)
 
 func (c Config) validate() error {
-	errs := []error{sqltable.CheckFeatures(c.Features)}
-	if !validPrefix.MatchString(c.Prefix) {
-		errs = append(errs, fmt.Errorf("mysql: Config.Prefix %q must match %s", c.Prefix, validPrefix))
-	}
-	if c.LockTimeout < 0 || c.Timeout < 0 {
-		errs = append(errs, errors.New("mysql: Config.LockTimeout and Config.Timeout must not be negative"))
-	}
-	return errors.Join(errs...)
+	p := core.Problems{sqltable.CheckFeatures(c.Features)}
+	p.Check(validPrefix.MatchString(c.Prefix), "mysql: Config.Prefix %q must match %s", c.Prefix, validPrefix)
+	p.Check(c.LockTimeout >= 0 && c.Timeout >= 0, "mysql: Config.LockTimeout and Config.Timeout must not be negative")
+	return p.Err()
 }
 
 // errURL reports an invalid Config.URL. It omits the parser's error, which can contain the

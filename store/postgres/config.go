@@ -3,14 +3,13 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"regexp"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
@@ -101,19 +100,12 @@ var schemaName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,40}$`)
 // validate reports all invalid fields.
 func (c Config) validate() error {
 	d := c.withDefaults()
-	errs := []error{sqltable.CheckFeatures(c.Features)}
-	if !schemaName.MatchString(d.Schema) {
-		errs = append(errs, fmt.Errorf("postgres: Config.Schema %q must match %s", d.Schema, schemaName))
-	}
-	if d.MaxConns <= lanes {
-		// One connection is reserved for updates that wait for a lock outside a group.
-		errs = append(errs, fmt.Errorf("postgres: Config.MaxConns must be more than %d, got %d", lanes, d.MaxConns))
-	}
-	if c.LockTimeout < 0 || c.LockTimeout > 0 && c.LockTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("postgres: Config.LockTimeout must be at least 1ms, got %v", c.LockTimeout))
-	}
-	if d.Timeout < time.Millisecond || d.Timeout > time.Hour {
-		errs = append(errs, fmt.Errorf("postgres: Config.Timeout must be between 1ms and 1h, got %v", c.Timeout))
-	}
-	return errors.Join(errs...)
+	p := core.Problems{sqltable.CheckFeatures(c.Features)}
+	p.Check(schemaName.MatchString(d.Schema), "postgres: Config.Schema %q must match %s", d.Schema, schemaName)
+	// One connection is reserved for updates that wait for a lock outside a group.
+	p.Check(d.MaxConns > lanes, "postgres: Config.MaxConns must be more than %d, got %d", lanes, d.MaxConns)
+	p.Check(d.LockTimeout >= time.Millisecond, "postgres: Config.LockTimeout must be at least 1ms, got %v", c.LockTimeout)
+	p.Check(d.Timeout >= time.Millisecond && d.Timeout <= time.Hour,
+		"postgres: Config.Timeout must be between 1ms and 1h, got %v", c.Timeout)
+	return p.Err()
 }

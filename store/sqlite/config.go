@@ -2,13 +2,13 @@ package sqlite
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/url"
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
@@ -63,14 +63,11 @@ func (c Config) withDefaults() Config {
 
 // validate reports all fields that are invalid for Open.
 func (c Config) validate() error {
-	var errs []error
-	if d := c.withDefaults(); d.Path == "" || strings.ContainsAny(d.Path, "?#") {
-		errs = append(errs, errors.New("sqlite: Config.Path is required and must not contain '?' or '#'"))
-	}
-	if c.Readers < 0 {
-		errs = append(errs, fmt.Errorf("sqlite: Config.Readers must not be negative, got %d", c.Readers))
-	}
-	return errors.Join(errs...)
+	path := c.withDefaults().Path
+	var p core.Problems
+	p.Check(path != "" && !strings.ContainsAny(path, "?#"), "sqlite: Config.Path is required and must not contain '?' or '#'")
+	p.Check(c.Readers >= 0, "sqlite: Config.Readers must not be negative, got %d", c.Readers)
+	return p.Err()
 }
 
 func (c Config) inMemory() bool { return c.Path == ":memory:" }

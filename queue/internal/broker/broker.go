@@ -3,8 +3,6 @@ package broker
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/queue"
@@ -49,16 +47,3 @@ func Bounded(ctx context.Context, d time.Duration) (context.Context, context.Can
 	}
 	return context.WithTimeout(ctx, d)
 }
-
-// Problems collects validation errors.
-type Problems []error
-
-// Check adds a validation error, formatted as by fmt.Errorf, to p if ok is false.
-func (p *Problems) Check(ok bool, format string, args ...any) {
-	if !ok {
-		*p = append(*p, fmt.Errorf(format, args...))
-	}
-}
-
-// Err joins the recorded errors. It returns nil if there are none.
-func (p *Problems) Err() error { return errors.Join(*p...) }

@@ -25,7 +25,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue/nats"
 )
 
@@ -58,7 +58,7 @@ func (c Config) options() (*server.Options, error) {
 	host, portText, _ := net.SplitHostPort(c.Listen)
 	port, err := strconv.Atoi(portText)
 
-	var p broker.Problems
+	var p core.Problems
 	p.Check(c.Dir != "", "Dir is required")
 	p.Check(c.Listen == "" || err == nil, "Listen must be host:port, got %q", c.Listen)
 	p.Check(c.Listen == "" || c.Token != "", "Token, which authenticates clients, is required when Listen is set")
