@@ -22,7 +22,6 @@ func (r *run) inOrder(deliveries []queue.Delivery) {
 }
 
 func batchKeepsOrder(r *run) {
-	r.open()
 	r.sendBatch(nil)
 	messages := batchOf("m", 60, 3)
 	r.sendBatch(messages[:30])
@@ -35,7 +34,6 @@ func batchKeepsOrder(r *run) {
 }
 
 func batchFailureStopsOnlyItsGroup(r *run) {
-	r.open()
 	const failing = 8
 	messages := batchOf("m", 20, 2)
 	if r.f.MaxMessageBytes > 0 {
@@ -82,7 +80,6 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 }
 
 func batchReceiveAndAck(r *run) {
-	r.open()
 	batch, left := r.groupBatch()
 	r.wantCurrent("Ack", r.q.Ack, true, batch[:2]...)
 	r.ackStale(batch[1:]...)
@@ -90,7 +87,6 @@ func batchReceiveAndAck(r *run) {
 }
 
 func batchNackTakesBackRest(r *run) {
-	r.open()
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	batch, left := r.groupBatch()
 
@@ -108,7 +104,6 @@ func batchNackTakesBackRest(r *run) {
 // receiveBlocks tests that Receive on an empty queue blocks, and returns as soon as one message
 // arrives instead of waiting for a full batch.
 func receiveBlocks(r *run) {
-	r.open()
 	r.needs(r.d.Advance == nil, "real time")
 	r.ack(r.deliver("m1", "g"))
 

@@ -9,7 +9,6 @@ import (
 )
 
 func dedupDropsDuplicate(r *run) {
-	r.openDeduplicating()
 	m := message("m1", "g")
 	r.send(m, m) // while it waits
 	d := r.next("m1")
@@ -22,7 +21,6 @@ func dedupDropsDuplicate(r *run) {
 }
 
 func dedupOutlivesAck(r *run) {
-	r.openDeduplicating()
 	r.needs(!r.f.DedupEndsAtAck, "deduplication that continues after the ack")
 	for _, m := range batchOf("m", 5, 1) {
 		r.send(m)
@@ -35,11 +33,8 @@ func dedupOutlivesAck(r *run) {
 // dedupWindowIsFixed tests that duplicates are dropped until just before the end of the
 // deduplication window, measured from the first send, and are delivered after it.
 func dedupWindowIsFixed(r *run) {
-	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
 	window := r.f.DedupWindow
-	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a deduplication window of fixed length")
-	r.needs(r.canWait(window), "a deduplication window short enough to wait for")
 	const id = "m1"
 	m := message(id, "g")
 	first := r.elapsed()
@@ -84,9 +79,7 @@ func dedupWindowIsFixed(r *run) {
 }
 
 func dedupWindowExtends(r *run) {
-	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
-	r.needs(r.f.DedupWindow > 0 && r.f.DedupExtends && !r.f.DedupEndsAtAck, "DedupExtends")
-	r.needs(r.canWait(r.f.DedupWindow), "a deduplication window short enough to wait for")
+	r.needs(r.f.DedupExtends && !r.f.DedupEndsAtAck, "DedupExtends")
 	m := message("m1", "g")
 	r.send(m)
 	r.ack(r.next("m1"))
@@ -108,7 +101,6 @@ func (r *run) quietWithin(until time.Duration) {
 }
 
 func dedupIgnoresBody(r *run) {
-	r.openDeduplicating()
 	first := message("m1", "g")
 	other := first
 	other.Body = []byte("another body")
@@ -125,7 +117,6 @@ func dedupIgnoresBody(r *run) {
 }
 
 func dedupScope(r *run) {
-	r.openDeduplicating()
 	r.needs(r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	r.send(message("m1", "g1"), message("m1", "g2"))
 	if r.f.DedupScope == queue.DedupPerGroup {
@@ -139,7 +130,6 @@ func dedupScope(r *run) {
 }
 
 func dedupConcurrentSends(r *run) {
-	r.openDeduplicating()
 	const senders, messages = 8, 20
 	var wg sync.WaitGroup
 	for range senders {

@@ -16,7 +16,6 @@ func (r *run) expire() {
 }
 
 func restartKeepsAcksBehindFailure(r *run) {
-	r.openShort()
 	r.deliver("failing", "blocked")
 
 	const n = 20
@@ -44,7 +43,6 @@ func restartKeepsAcksBehindFailure(r *run) {
 // Delivery.Attempt count must keep growing, or it would never be dead-lettered. The count of the
 // next message in its group must not grow.
 func crashKeepsAttempts(r *run) {
-	r.openShort()
 	r.needs(r.d.Crash != nil && r.f.Order == queue.FIFO, "Driver.Crash and FIFO")
 	r.send(message("fatal", "g"), message("healthy", "g"))
 
@@ -69,7 +67,6 @@ func crashKeepsAttempts(r *run) {
 // carrying traffic. It makes its calls without a deadline, so it also tests the driver's default
 // timeouts.
 func networkReplacesSilentConnection(r *run) {
-	r.open()
 	r.needs(r.d.Silence != nil, "Driver.Silence")
 	r.ack(r.deliver("before", "g"))
 

@@ -11,7 +11,6 @@ import (
 )
 
 func groupKeepsOrder(r *run) {
-	r.open()
 	r.needs(r.f.Order != queue.Unordered, "Order")
 	messages := batchOf("m", 12, 1)
 	r.send(messages...)
@@ -22,25 +21,22 @@ func groupKeepsOrder(r *run) {
 }
 
 func groupKeepsOrderOnRedelivery(r *run) {
-	r.openShort()
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	r.nack(r.next("m1"), 0)
 	d := r.next("m1")
 	if r.timesOut() { // simulate a crashed receiver
-		d = r.nextAt(r.polledAt+r.f.Visibility, "m1")
+		d = r.nextAfterTimeout("m1")
 	}
 	r.ack(d)
 	d = r.next("m2")
-	at, delay := r.elapsed(), min(r.tr.short/2, r.f.MaxNackDelay)
-	r.nack(d, delay)
-	r.ack(r.nextAt(at+delay, "m2"))
+	due := r.nackFor(d, r.tr.short/2)
+	r.ack(r.nextAt(due, "m2"))
 	r.ack(r.next("m3"))
 	r.quiet()
 }
 
 func groupHasOneReceiver(r *run) {
-	r.open()
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
 	for _, id := range []string{"m1", "m2", "m3"} {
@@ -62,7 +58,6 @@ func groupHasOneReceiver(r *run) {
 }
 
 func groupDoesNotBlockOthers(r *run) {
-	r.open()
 	d, behind := r.blocked()
 	r.othersProceed()
 	r.ack(d)
@@ -70,7 +65,6 @@ func groupDoesNotBlockOthers(r *run) {
 }
 
 func nackDelaysNoOtherGroup(r *run) {
-	r.open()
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	d, _ := r.blocked()
 	r.nack(d, r.f.MaxNackDelay)
@@ -146,7 +140,6 @@ func (c *orderChecker) done() int {
 }
 
 func groupConcurrentReceivers(r *run) {
-	r.open()
 	const receivers, groups, each = 6, 12, 15
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second+4*r.tr.Patience) // many deliveries on a busy machine
 	defer cancel()

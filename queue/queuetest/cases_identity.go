@@ -9,7 +9,6 @@ import (
 )
 
 func identityIncludesSourceAndType(r *run) {
-	r.open()
 	r.send(
 		queue.Message{Source: "a", Type: "bc", ID: "1", Group: "g"},
 		queue.Message{Source: "x", Type: "bc", ID: "1", Group: "g"},
@@ -20,7 +19,6 @@ func identityIncludesSourceAndType(r *run) {
 }
 
 func identityOfOtherProducers(r *run) {
-	r.open()
 	r.needs(r.d.Inject != nil, "Driver.Inject")
 	for _, id := range []string{"order-1", "order-2", ""} {
 		r.d.Inject(r.TB, queue.Message{ID: id, Headers: map[string]string{"tenant": "acme"}, Body: []byte("same")})
@@ -39,7 +37,6 @@ func identityOfOtherProducers(r *run) {
 }
 
 func headersArePreserved(r *run) {
-	r.open()
 	want := message("m1", "g")
 	maps.Copy(want.Headers, map[string]string{
 		"content-type": "application/json; charset=utf-8",
@@ -67,7 +64,6 @@ func headersArePreserved(r *run) {
 }
 
 func headersAreValidated(r *run) {
-	r.open()
 	for name, value := range map[string]string{"ce-id": "x", "nats-rollup": "all", "a b": "x", "Upper": "x", "a": "x\r\nb: y"} {
 		r.rejectsPermanently(queue.Message{ID: "m1", Group: "g", Headers: map[string]string{name: value}})
 	}

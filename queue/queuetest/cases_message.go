@@ -13,7 +13,6 @@ import (
 )
 
 func sendDelivers(r *run) {
-	r.open()
 	want := message("m1", "g")
 	r.send(want)
 	got := r.next("m1")
@@ -42,20 +41,17 @@ func (r *run) same(d queue.Delivery, want queue.Message) {
 }
 
 func ackRemovesMessage(r *run) {
-	r.openShort()
 	r.ack(r.deliver("m1", "g"))
 	r.quietUntil(r.elapsed() + r.tr.short*3/2)
 }
 
 func receiveEmptyIsNotError(r *run) {
-	r.open()
 	r.quiet()
 	r.ack(r.deliver("m1", "g"))
 	r.quiet()
 }
 
 func receiveRespectsLimit(r *run) {
-	r.open()
 	const n = 30
 	r.send(batchOf("m", n, n)...)
 	got := 0
@@ -74,7 +70,6 @@ func receiveRespectsLimit(r *run) {
 }
 
 func contextCancelLosesNothing(r *run) {
-	r.open()
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	m := message("m1", "g")
@@ -86,7 +81,6 @@ func contextCancelLosesNothing(r *run) {
 }
 
 func sendPreservesBody(r *run) {
-	r.open()
 	every := make([]byte, 256)
 	for i := range every {
 		every[i] = byte(i)
@@ -125,7 +119,6 @@ func oddNames() []string {
 }
 
 func sendPreservesUnusualNames(r *run) {
-	r.open()
 	names := oddNames()
 	rounds := 1
 	if r.f.DedupWindow > 0 {
@@ -159,7 +152,6 @@ func (r *run) rejectsPermanently(m queue.Message) {
 }
 
 func sendRequiresIDAndGroup(r *run) {
-	r.open()
 	r.rejectsPermanently(message("", "g"))
 	r.rejectsPermanently(message("m1", ""))
 	r.quiet()
@@ -168,7 +160,6 @@ func sendRequiresIDAndGroup(r *run) {
 }
 
 func sendRejectsOversized(r *run) {
-	r.open()
 	r.needs(r.f.MaxMessageBytes > 0, "MaxMessageBytes")
 	largest := message("m0", "g")
 	largest.Body = bytes.Repeat([]byte("x"), r.f.MaxMessageBytes)

@@ -26,7 +26,6 @@ func (r *run) sendBatch(messages []queue.Message) {
 }
 
 func subscriptionEachReceivesAll(r *run) {
-	r.open()
 	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
 	if r.tr.SingleSubscription {
 		if err := r.q.Subscribe(r.Context(), second); retrytype.CodeOf(err) != retrytype.CodeInvalid {
@@ -49,7 +48,6 @@ func subscriptionEachReceivesAll(r *run) {
 }
 
 func subscriptionReplicasShare(r *run) {
-	r.open()
 	r.needs(r.d.Replica != nil, "Driver.Replica")
 	replicas := []queue.Queue{r.q, r.d.Replica(r.TB)}
 
@@ -85,7 +83,6 @@ func subscriptionReplicasShare(r *run) {
 }
 
 func subscriptionNoneLosesNothing(r *run) {
-	r.connect(long)
 	err := r.trySend(message("early", "g"))
 	r.subscribe("late")
 
@@ -98,7 +95,6 @@ func subscriptionNoneLosesNothing(r *run) {
 }
 
 func lagCountsUnacknowledged(r *run) {
-	r.open()
 	r.lag(0)
 	r.sendBatch(batchOf("m", 3, 1))
 	r.lag(3) // before any receiver has started

@@ -19,12 +19,11 @@ func (r *run) needs(declared bool, feature string) {
 func (r *run) canWait(d time.Duration) bool { return r.d.Advance != nil || d <= time.Minute }
 
 func visibilityRedelivers(r *run) {
-	r.openTimingOut()
 	want := message("m1", "g")
 	r.send(want)
 	r.next("m1")
 	for range 2 {
-		r.same(r.nextAt(r.polledAt+r.f.Visibility, "m1"), want)
+		r.same(r.nextAfterTimeout("m1"), want)
 	}
 }
 
@@ -33,7 +32,6 @@ func visibilityRedelivers(r *run) {
 func (r *run) timesOut() bool { return r.f.Visibility > 0 && r.canWait(r.f.Visibility) }
 
 func extendKeepsDelivery(r *run) {
-	r.openTimingOut()
 	r.needs(r.f.ExtendsVisibility, "ExtendsVisibility")
 	d := r.deliver("m1", "g")
 	at := r.polledAt
@@ -56,7 +54,6 @@ func (r *run) wantAttempt(what string, d queue.Delivery, want int) {
 }
 
 func attemptCountsDeliveries(r *run) {
-	r.openShort()
 	d := r.deliver("m1", "g")
 	sentAt := d.SentAt
 	check := func(want int) {
@@ -70,12 +67,11 @@ func attemptCountsDeliveries(r *run) {
 	r.nack(d, 0)
 	d = r.next("m1")
 	check(2)
-	at, delay := r.elapsed(), min(r.tr.short/4, r.f.MaxNackDelay)
-	r.nack(d, delay)
-	d = r.nextAt(at+delay, "m1")
+	due := r.nackFor(d, r.tr.short/4)
+	d = r.nextAt(due, "m1")
 	check(3)
 	if r.timesOut() {
-		d = r.nextAt(r.polledAt+r.f.Visibility, "m1")
+		d = r.nextAfterTimeout("m1")
 		check(4)
 	}
 	r.ack(d)
@@ -85,9 +81,8 @@ func attemptCountsDeliveries(r *run) {
 // receiptStaleIsIgnored tests that Ack and Nack have no effect with the receipt of a delivery that
 // has timed out and been redelivered.
 func receiptStaleIsIgnored(r *run) {
-	r.openTimingOut()
 	stale := r.deliver("m1", "g")
-	r.nextAt(r.polledAt+r.f.Visibility, "m1")
+	r.nextAfterTimeout("m1")
 	second := r.polledAt
 	r.ackStale(stale)
 	r.nack(stale, 0)
@@ -99,7 +94,6 @@ func receiptStaleIsIgnored(r *run) {
 }
 
 func receiptUsedIsIgnored(r *run) {
-	r.open()
 	first := r.deliver("m1", "g")
 	r.ack(first)
 	r.ackStale(first)
@@ -107,33 +101,26 @@ func receiptUsedIsIgnored(r *run) {
 	r.ackStale(first)
 	r.nack(first, 0)
 	r.quiet()
-	at, delay := r.elapsed(), min(r.tr.short/2, r.f.MaxNackDelay)
-	r.nack(second, delay)
+	due := r.nackFor(second, r.tr.short/2)
 	r.ackStale(second)
-	r.ack(r.nextAt(at+delay, "m2"))
+	r.ack(r.nextAt(due, "m2"))
 	r.quiet()
 }
 
 func nackDelaysMessage(r *run) {
-	r.openShort()
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	r.send(message("m1", "g"))
 	if r.f.Order == queue.FIFO {
 		r.send(message("m2", "g")) // which waits behind it
 	}
 	for _, delay := range []time.Duration{r.tr.short / 3, r.tr.short * 3 / 2} { // shorter and longer than the timeout
-		delay = min(delay, r.f.MaxNackDelay)
-		d := r.next("m1")
-		at := r.elapsed()
-		r.nack(d, delay)
-		d = r.nextAt(at+delay, "m1")
-		r.nack(d, 0)
+		due := r.nackFor(r.next("m1"), delay)
+		r.nack(r.nextAt(due, "m1"), 0)
 	}
 	r.ack(r.next("m1"))
 }
 
 func nackWithoutDelay(r *run) {
-	r.open()
 	r.nack(r.deliver("m1", "g"), 0)
 	r.nack(r.next("m1"), -time.Second)
 	r.next("m1")
@@ -146,7 +133,6 @@ func (r *run) reopen() {
 }
 
 func restartKeepsMessages(r *run) {
-	r.openShort()
 	r.ack(r.deliver("m1", "g"))
 	r.deliver("i1", "i") // and it is in flight
 	r.send(message("m2", "g"), message("m3", "g"), message("n1", "h"))
@@ -172,7 +158,6 @@ func restartKeepsMessages(r *run) {
 }
 
 func restartKeepsDedupWindow(r *run) {
-	r.openShort()
 	r.needs(r.f.DedupWindow > 0 && r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	acked, waiting := message("m1", "g"), message("m2", "g")
 	r.send(acked)

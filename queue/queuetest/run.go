@@ -107,22 +107,33 @@ func (r *run) missing(format string, args ...any) {
 // case.
 var long = Windows{DedupWindow: 5 * time.Minute, Visibility: 10 * time.Minute}
 
-func (r *run) open() { r.openWith(long) }
+func openLong(r *run) { r.openWith(long) }
+
+// openUnsubscribed is like openLong, but creates no subscription.
+func openUnsubscribed(r *run) { r.connect(long) }
 
 // openShort opens the driver with a visibility timeout short enough for a test to wait it out.
-func (r *run) openShort() {
+func openShort(r *run) {
 	r.openWith(Windows{DedupWindow: 5 * time.Minute, Visibility: r.tr.short})
 }
 
-// openDeduplicating is like open, but skips the test case unless the driver drops duplicates.
-func (r *run) openDeduplicating() {
-	r.open()
+// openDeduplicating is like openLong, but skips the test case unless the driver drops duplicates.
+func openDeduplicating(r *run) {
+	openLong(r)
 	r.needs(r.f.DedupWindow > 0, "DedupWindow")
 }
 
+// openShortDedup opens the driver with a deduplication window short enough for a test to wait it
+// out, and skips the test case if there is no such window.
+func openShortDedup(r *run) {
+	r.openWith(Windows{DedupWindow: 3 * r.tr.short, Visibility: 30 * time.Second})
+	r.needs(r.f.DedupWindow > 0, "DedupWindow")
+	r.needs(r.canWait(r.f.DedupWindow), "a deduplication window short enough to wait for")
+}
+
 // openTimingOut is like openShort, but skips the test case unless it can wait for the timeout.
-func (r *run) openTimingOut() {
-	r.openShort()
+func openTimingOut(r *run) {
+	openShort(r)
 	r.needs(r.timesOut(), "a visibility timeout that a test can wait for")
 }
 
@@ -247,10 +258,25 @@ func (r *run) nack(d queue.Delivery, delay time.Duration) {
 	}
 }
 
+// nackFor nacks d with delay, capped at the driver's maximum, and returns when the redelivery is due.
+func (r *run) nackFor(d queue.Delivery, delay time.Duration) time.Duration {
+	r.Helper()
+	at, delay := r.elapsed(), min(delay, r.f.MaxNackDelay)
+	r.nack(d, delay)
+	return at + delay
+}
+
 // next asserts that the next delivery has the given ID, and returns it.
 func (r *run) next(id string) queue.Delivery {
 	r.Helper()
 	return r.nextAt(0, id)
+}
+
+// nextAfterTimeout is like next for the redelivery of what the last Receive returned. It must not
+// arrive before the visibility timeout.
+func (r *run) nextAfterTimeout(id string) queue.Delivery {
+	r.Helper()
+	return r.nextAt(r.polledAt+r.f.Visibility, id)
 }
 
 // deliver sends a message, and returns its delivery, which must be the next one.
