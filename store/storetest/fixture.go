@@ -121,14 +121,14 @@ func must[T any](fx *fixture, f func(ctx context.Context) (T, error)) T {
 }
 
 // update runs o and retries conflicts.
-func (fx *fixture) update(db store.DB, o store.Op) error {
-	_, err := retryConflicts(fx, func(ctx context.Context) (bool, error) { return true, db.Update(ctx, o) })
+func (fx *fixture) update(o store.Op) error {
+	_, err := retryConflicts(fx, func(ctx context.Context) (bool, error) { return true, fx.Update(ctx, o) })
 	return err
 }
 
 func (fx *fixture) mustUpdate(o store.Op) {
 	fx.Helper()
-	if err := fx.update(fx.DB, o); err != nil {
+	if err := fx.update(o); err != nil {
 		fx.Fatalf("got error %v, want none", err)
 	}
 }
@@ -205,6 +205,12 @@ func (fx *fixture) thing(kind string, number int64) *thing {
 }
 
 func (fx *fixture) size(kind string) int64 { return fx.thing(kind, 0).size }
+
+// wantRow checks that the stored row with want's key equals want.
+func (fx *fixture) wantRow(what string, want *thing) {
+	fx.Helper()
+	check(fx, what, describe(fx.thing(want.kind, want.number)), describe(want))
+}
 
 func (fx *fixture) wantAbsent(what, kind string) {
 	fx.Helper()

@@ -53,7 +53,7 @@ func expectedAbsent(fx *fixture) {
 	check(fx, "existing row", fx.size("there"), 1)
 
 	// Without an insert, the assumption must be verified by a read.
-	err := fx.update(fx.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
+	err := fx.update(store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
 		if things.GetFresh(tx, store.S("there"), store.N(0)) == nil {
 			return errApplication
 		}
@@ -67,9 +67,8 @@ func otherProcess(fx *fixture) {
 	all := fx.instances()
 	fx.put(&thing{kind: "hot"})
 	for i := range 6 {
-		if err := fx.update(all[i%len(all)], growOp("hot")); err != nil {
-			fx.Fatal(err)
-		}
+		writer := fixture{T: fx.T, Database: all[i%len(all)]}
+		writer.mustUpdate(growOp("hot"))
 		row := fx.read(all[(i+1)%len(all)], key("hot"))[0]
 		check(fx, "size column as read by the other process", things.Decode("", row).size, int64(i+1))
 	}
@@ -163,7 +162,7 @@ func isolatedFailures(fx *fixture) {
 	}
 
 	// Repeat the overflow, in case it ran last above and no update followed it.
-	fx.wantInvalid("second overflow", fx.update(fx.DB, addToSums(1)))
+	fx.wantInvalid("second overflow", fx.update(addToSums(1)))
 	fx.put(&thing{kind: "after"})
 }
 

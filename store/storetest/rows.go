@@ -23,13 +23,13 @@ func roundTrip(fx *fixture) {
 	}
 	fx.put(all...)
 	for _, t := range all {
-		check(fx, "row", describe(fx.thing(t.kind, t.number)), describe(t))
+		fx.wantRow("row", t)
 	}
 	check(fx, "unwritten row", describe(fx.thing("a", 1)), "absent")
 
 	// An oversized value may be rejected, but never truncated.
 	large := &thing{kind: "large", note: []byte(strings.Repeat("0123456789abcde\xff", 8<<16))}
-	err := fx.update(fx.DB, putAll(large))
+	err := fx.update(putAll(large))
 	check(fx, "8 MiB write succeeds or fails as NotDone",
 		err == nil || retrytype.OutcomeOf(err) == retrytype.NotDone, true)
 	check(fx, "8 MiB row is stored intact", describe(fx.thing("large", 0)) == describe(large), err == nil)
@@ -73,7 +73,7 @@ func deleted(fx *fixture) {
 	check(fx, "counter after Drop", fx.sum("n"), 0)
 	check(fx, "the list", fx.keys(fx.DB)+fx.order(fx.DB, store.List{Limit: 9, Index: "due"}), "")
 	fx.put(&thing{kind: "a", label: "new"})
-	check(fx, "row that was deleted and inserted again", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "new"}))
+	fx.wantRow("row that was deleted and inserted again", &thing{kind: "a", label: "new"})
 	fx.mustUpdate(add)
 	check(fx, "counter that was dropped and added to again", fx.sum("n"), 5)
 }
@@ -82,7 +82,7 @@ var errApplication = errors.New("application error")
 
 func failedUpdate(fx *fixture) {
 	fx.put(&thing{kind: "a", size: 1})
-	err := fx.update(fx.DB, store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
+	err := fx.update(store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
 		grow(tx, "a")
 		things.Put(tx, &thing{kind: "b"})
 		counts.Add(tx, &count{"n", 1})
@@ -97,12 +97,12 @@ func failedUpdate(fx *fixture) {
 func fixedColumns(fx *fixture) {
 	fx.put(&thing{kind: "a", label: "first", size: 1})
 	fx.put(&thing{kind: "a", label: "second", size: 2})
-	check(fx, "row", describe(fx.thing("a", 0)), describe(&thing{kind: "a", label: "first", size: 2}))
+	fx.wantRow("row", &thing{kind: "a", label: "first", size: 2})
 }
 
 func invalidStrings(fx *fixture) {
 	for _, text := range []string{"a\x00b", "\xff", "a\xc3"} {
-		fx.wantInvalid("invalid string", fx.update(fx.DB, putAll(&thing{kind: "text", label: text})))
+		fx.wantInvalid("invalid string", fx.update(putAll(&thing{kind: "text", label: text})))
 		fx.wantAbsent("row with an invalid key", text)
 	}
 	fx.wantAbsent("row", "text")
@@ -120,7 +120,7 @@ func addToSums(n int64) store.Op {
 
 func overflow(fx *fixture) {
 	fx.mustUpdate(addToSums(math.MaxInt64 - 1))
-	fx.wantInvalid("overflow", fx.update(fx.DB, addToSums(2)))
+	fx.wantInvalid("overflow", fx.update(addToSums(2)))
 	check(fx, "second counter, after an update that overflowed the first", fx.sum("before"), 1)
 	check(fx, "other row", fx.size("beside"), math.MaxInt64-1)
 	fx.mustUpdate(addToSums(1))
@@ -214,7 +214,7 @@ func restart(fx *fixture) {
 		seen := *fx
 		seen.Database = other(fx)
 		for _, t := range all {
-			check(fx, "row", describe(seen.thing(t.kind, 0)), describe(t))
+			seen.wantRow("row", t)
 		}
 		check(fx, "sum", seen.sum("n"), 5)
 		seen.mustUpdate(growOp("b"))
@@ -238,12 +238,11 @@ func identity(fx *fixture) {
 	id := fx.ID()
 	check(fx, "installation ID is valid", id.Valid(), true)
 	check(fx, "another database has the same installation ID", fx.open(fx.T).ID() == id, false)
-	must(fx, func(ctx context.Context) (bool, error) {
-		return true, fx.Within(ctx, func(tx store.DB) error {
-			check(fx, "installation ID in a transaction", tx.ID(), id)
-			return nil
-		})
+	err := fx.inTransaction(func(_ context.Context, tx store.DB) error {
+		check(fx, "installation ID in a transaction", tx.ID(), id)
+		return nil
 	})
+	check(fx, "transaction error", err, nil)
 	check(fx, "installation ID in another process", second(fx).ID(), id)
 	check(fx, "installation ID after a restart", reopened(fx).ID(), id)
 }

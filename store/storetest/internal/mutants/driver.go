@@ -35,9 +35,8 @@ type steps struct {
 	// commit makes next the database's committed rows. err is the error of a failed write, if any; a
 	// correct driver then commits nothing and returns it.
 	commit func(ctx context.Context, d *driver, next state, err error) error
-	// open returns the DB that the function passed to driver.Within works on. A correct driver
-	// returns tx, which holds the transaction's private copy of the rows of d.
-	open func(d, tx *driver) store.DB
+	// open is called when tx, a transaction, has begun. A correct driver does nothing.
+	open func(tx *driver)
 	// rollback is called when tx, a transaction on d, has failed. A correct driver does nothing,
 	// because tx wrote only to its private copy of the rows.
 	rollback func(d, tx *driver)
@@ -82,7 +81,7 @@ func newDriver() *driver {
 			same:          slices.Equal[store.Row],
 			write:         write,
 			commit:        commit,
-			open:          func(_, tx *driver) store.DB { return tx },
+			open:          func(*driver) {},
 			rollback:      func(_, _ *driver) {},
 			reopen:        func(d *data) *data { return d },
 			id:            (*store.Instance).ID,
@@ -121,7 +120,8 @@ func (d *driver) Within(ctx context.Context, fn func(store.DB) error) error {
 	tx := &driver{instance: d.instance, steps: d.steps, data: &data{now: s.base}, outer: s}
 	err := func() error {
 		defer func() { tx.closed = true }()
-		return fn(d.open(d, tx))
+		d.open(tx)
+		return fn(tx)
 	}()
 	if err == nil {
 		err = d.ended(ctx, d)

@@ -29,7 +29,7 @@ var writeFaults = []fault{
 	{"unchecked", "a commit does not check that the rows it read are still unchanged", "Update_PreventsWriteSkew",
 		func(d *driver) { d.same = func(_, _ store.Row) bool { return true } }},
 	{"upsert", "an insert overwrites an existing row", "GetFresh_FindsExistingRow",
-		mutateWrites(func(next state, w *store.Write) { w.Insert = false })},
+		upsert},
 	{"partial-commit", "when one write of an update fails, its earlier writes are kept", "Add_RejectsOverflow",
 		func(d *driver) {
 			d.commit = func(_ context.Context, d *driver, next state, err error) error { d.now = next; return err }
@@ -102,6 +102,9 @@ var writeFaults = []fault{
 		}},
 }
 
+// upsert makes a driver's inserts overwrite existing rows.
+var upsert = mutateWrites(func(_ state, w *store.Write) { w.Insert = false })
+
 // mutateWrites returns a function that makes a driver apply f to each write before storing it.
 func mutateWrites(f func(next state, w *store.Write)) func(*driver) {
 	return func(d *driver) {
@@ -110,10 +113,8 @@ func mutateWrites(f func(next state, w *store.Write)) func(*driver) {
 }
 
 var valueFaults = []fault{
-	{"short-texts", "strings are truncated to 64 KiB", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 65535)]; return v })},
-	{"large-texts", "values are truncated to 1 MB", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value { v.Text = v.Text[:min(len(v.Text), 1e6)]; return v })},
+	{"short-texts", "strings are truncated to 64 KiB", "Values_RoundTrip", truncateValues(65535)},
+	{"large-texts", "values are truncated to 1 MB", "Values_RoundTrip", truncateValues(1e6)},
 	{"short-names", "keys are truncated to 255 bytes", "Tables_HoldExtremeValues",
 		mutateWrites(func(_ state, w *store.Write) {
 			if w.Row = slices.Clone(w.Row); w.Row != nil {
@@ -121,23 +122,21 @@ var valueFaults = []fault{
 			}
 		})},
 	{"null-empty", "NULL is stored as an empty value", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value {
+		mutateValues(func(v *store.Value) {
 			if v.Kind == store.Null {
 				v.Kind = store.Blob
 			}
-			return v
 		})},
 	{"empty-null", "an empty value is stored as NULL", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value {
+		mutateValues(func(v *store.Value) {
 			if v.Kind == store.Blob && v.Text == "" {
 				v.Kind = store.Null
 			}
-			return v
 		})},
 	{"floats", "integers are stored as floats", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value { v.Int = int64(float64(v.Int/2)) * 2; return v })},
+		mutateValues(func(v *store.Value) { v.Int = int64(float64(v.Int/2)) * 2 })},
 	{"utf8-bytes", "binary values are corrupted by conversion to valid UTF-8", "Values_RoundTrip",
-		mutateValues(func(v store.Value) store.Value { v.Text = strings.ToValidUTF8(v.Text, "\ufffd"); return v })},
+		mutateValues(func(v *store.Value) { v.Text = strings.ToValidUTF8(v.Text, "\ufffd") })},
 	{"case-blind", "keys are case-insensitive", "Keys_CompareBytewise", mutateKeys(strings.ToLower)},
 	{"padded", "trailing spaces in keys are ignored", "Keys_CompareBytewise",
 		mutateKeys(func(s string) string { return strings.TrimRight(s, " ") })},
@@ -145,13 +144,18 @@ var valueFaults = []fault{
 
 // mutateValues returns a function that makes a driver apply f to each non-key value before storing
 // it.
-func mutateValues(f func(store.Value) store.Value) func(*driver) {
+func mutateValues(f func(*store.Value)) func(*driver) {
 	return mutateWrites(func(_ state, w *store.Write) {
 		w.Row = slices.Clone(w.Row)
 		for i := w.Key.Table.Key; i < len(w.Row); i++ {
-			w.Row[i] = f(w.Row[i])
+			f(&w.Row[i])
 		}
 	})
+}
+
+// truncateValues returns a function that makes a driver store at most n bytes of each non-key value.
+func truncateValues(n int) func(*driver) {
+	return mutateValues(func(v *store.Value) { v.Text = v.Text[:min(len(v.Text), n)] })
 }
 
 // mutateKeys returns a function that makes a driver normalize key strings with f.
@@ -177,33 +181,17 @@ func mutateKeys(f func(string) string) func(*driver) {
 var readFaults = []fault{
 	{"stale", "Read returns stale rows from a cache", "Delete_RemovesRow",
 		func(d *driver) {
-			cache := state{}
+			cached := staleCache()
 			d.get = func(d *driver, keys []store.Key) []store.Row {
 				rows := get(d, keys)
-				d.mu.Lock()
-				defer d.mu.Unlock()
 				for i, k := range keys {
-					if cache[k] == nil {
-						cache[k] = rows[i]
-					}
-					rows[i] = cache[k]
+					rows[i] = cached(k, rows[i])
 				}
 				return rows
 			}
 		}},
 	{"stale-update", "Update reads stale rows from a cache", "Update_SeesOtherProcesses",
-		func(d *driver) {
-			var lock sync.Mutex
-			seen := state{}
-			d.readForUpdate = func(k store.Key, row store.Row) store.Row {
-				lock.Lock()
-				defer lock.Unlock()
-				if seen[k] == nil {
-					seen[k] = row
-				}
-				return seen[k]
-			}
-		}},
+		func(d *driver) { d.readForUpdate = staleCache() }},
 	{"volatile", "a restart loses all rows", "Reopen_KeepsRows",
 		func(d *driver) { d.reopen = func(*data) *data { return &data{now: state{}} } }},
 	{"torn-read", "Read does not use a snapshot", "Read_UsesOneSnapshot",
@@ -235,6 +223,20 @@ var readFaults = []fault{
 				return get(d, slices.SortedFunc(slices.Values(keys), store.CompareKeys))
 			}
 		}},
+}
+
+// staleCache returns a function that returns the first row that it was given for a key.
+func staleCache() func(store.Key, store.Row) store.Row {
+	var mu sync.Mutex
+	seen := state{}
+	return func(k store.Key, row store.Row) store.Row {
+		mu.Lock()
+		defer mu.Unlock()
+		if seen[k] == nil {
+			seen[k] = row
+		}
+		return seen[k]
+	}
 }
 
 var listFaults = []fault{
@@ -286,7 +288,7 @@ var withinFaults = []fault{
 	{"dirty", "uncommitted writes are visible", "Transact_IsolatesWrites",
 		func(d *driver) {
 			var open *driver
-			d.open = func(_, tx *driver) store.DB { open = tx; return tx }
+			d.open = func(tx *driver) { open = tx }
 			d.get = func(d *driver, keys []store.Key) []store.Row {
 				if open != nil && !open.closed {
 					d = open
@@ -321,7 +323,7 @@ var withinFaults = []fault{
 	{"waiting", "calling the DB instead of the transaction while inside one deadlocks", "Transact_ReentryDoesNotDeadlock",
 		func(d *driver) {
 			var inner *driver
-			d.open = func(_, tx *driver) store.DB { inner = tx; return tx }
+			d.open = func(tx *driver) { inner = tx }
 			d.ended = func(ctx context.Context, d *driver) error {
 				if inner != nil && !inner.closed && d.outer == nil {
 					<-ctx.Done()
@@ -355,7 +357,7 @@ var withinFaults = []fault{
 		mutateTransactions(func(inner *driver, _ state, _ error) { clear(inner.outer.readSet) })},
 	{"deferred-upsert", "an insert buffered until commit (Op.Deferred) overwrites an existing row",
 		"Deferred_DuplicateNeverCommits",
-		mutateWrites(func(_ state, w *store.Write) { w.Insert = false })},
+		upsert},
 	{"deferred-hidden", "writes buffered until commit (Op.Deferred) are invisible to their own transaction",
 		"Deferred_VisibleToLaterCalls",
 		mutateTransactions(func(_ *driver, next state, _ error) { clear(next) })},
@@ -365,12 +367,11 @@ var withinFaults = []fault{
 // application transaction.
 func mutateTransactions(f func(inner *driver, next state, err error)) func(*driver) {
 	return func(d *driver) {
-		d.open = func(_, tx *driver) store.DB {
+		d.open = func(tx *driver) {
 			tx.commit = func(ctx context.Context, inner *driver, next state, err error) error {
 				f(inner, next, err)
 				return commit(ctx, inner, next, err)
 			}
-			return tx
 		}
 	}
 }
