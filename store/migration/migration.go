@@ -109,9 +109,13 @@ type schema struct {
 	// Generated migrations record it in their comments.
 	target string
 
-	preamble  string // SQL that precedes the statements of the first migration
-	steps     func([]*store.Schema, sqltable.Found) []store.MigrationStep
-	indexName func(*store.Schema, string) string
+	preamble string // SQL that precedes the statements of the first migration
+	dialect  dialect
+}
+
+type dialect interface {
+	Steps([]*store.Schema, sqltable.Found) []store.MigrationStep
+	IndexName(*store.Schema, string) string
 }
 
 func (c Config) mysql() sqltable.MySQL {
@@ -122,20 +126,16 @@ func (c Config) schema() schema {
 	prefix := cmp.Or(c.Namespace, "retryproof_")
 	switch c.Dialect {
 	case "mysql":
-		d := c.mysql()
-		return schema{target: "mysql/" + prefix, steps: d.Steps, indexName: d.IndexName}
+		return schema{target: "mysql/" + prefix, dialect: c.mysql()}
 	case "sqlite":
-		d := sqltable.SQLite(prefix)
-		return schema{target: "sqlite/" + prefix, steps: d.Steps, indexName: d.IndexName}
+		return schema{target: "sqlite/" + prefix, dialect: sqltable.SQLite(prefix)}
 	}
 
 	name := cmp.Or(c.Namespace, "retryproof")
-	d := sqltable.Postgres(name)
 	return schema{
-		target:    "postgres/" + name,
-		preamble:  "\nCREATE SCHEMA IF NOT EXISTS " + name + ";\n",
-		steps:     d.Steps,
-		indexName: d.IndexName,
+		target:   "postgres/" + name,
+		preamble: "\nCREATE SCHEMA IF NOT EXISTS " + name + ";\n",
+		dialect:  sqltable.Postgres(name),
 	}
 }
 
@@ -143,7 +143,7 @@ func (c Config) schema() schema {
 // created (up), and the SQL that drops them again (down).
 func (s schema) script(tables []*store.Schema, past history) (up, down string) {
 	for _, t := range tables {
-		steps := s.steps([]*store.Schema{t}, past.found)
+		steps := s.dialect.Steps([]*store.Schema{t}, past.found)
 		steps = slices.DeleteFunc(steps, func(step store.MigrationStep) bool { return step.Applied })
 		if len(steps) == 0 {
 			continue
@@ -151,7 +151,7 @@ func (s schema) script(tables []*store.Schema, past history) (up, down string) {
 
 		up += "\n" + marker(s.target, "table") + t.Name + " " + strings.Join(sqltable.Names(t.Columns), " ") + "\n"
 		for _, index := range t.Indexes {
-			up += marker(s.target, "index") + s.indexName(t, index.Name) + "\n"
+			up += marker(s.target, "index") + s.dialect.IndexName(t, index.Name) + "\n"
 		}
 		up += sqltable.Script(steps)
 
