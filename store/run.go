@@ -114,15 +114,13 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 }
 
 func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
-	keys = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool {
+	keys = slices.DeleteFunc(SortedKeys(keys), func(k Key) bool {
 		c := tx.lookup(&k)
-		return c != nil && c.known && !c.assumed || !k.valid()
+		return c != nil && c.known && !c.assumed
 	})
 	if len(keys) == 0 {
 		return nil
 	}
-	slices.SortFunc(keys, CompareKeys)
-	keys = slices.Compact(keys)
 	rows, err := s.Read(ctx, keys)
 	if err != nil {
 		return err

@@ -39,12 +39,10 @@ const (
 	erCheckViolated   = 3819
 )
 
-var errReadOnly = &retrytype.Error{
-	Outcome: retrytype.NotDone,
-	Code:    retrytype.CodeReadOnly,
-	Message: "mysql: the server has read_only or innodb_read_only set",
-	Hint:    "connect to the primary, not to a replica",
-}
+var errReadOnly = sqltable.Reject(retrytype.CodeReadOnly,
+	"mysql: the server has read_only or innodb_read_only set",
+	"connect to the primary, not to a replica",
+)
 
 var errEndsTransaction = apptx.Aborted("a statement or stored procedure would end the transaction; " +
 	"COMMIT, ROLLBACK, START TRANSACTION, LOCK TABLES and schema changes must run outside it")

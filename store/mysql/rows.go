@@ -125,46 +125,8 @@ func (e *executor) scan(ctx context.Context, t *store.Schema, statement string) 
 		err = notDone(e.observe(err))
 	}()
 
-	result, err := e.target.QueryContext(ctx, statement)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = result.Close() }()
-
-	cells := make([]any, len(t.Columns))
-	for result.Next() {
-		row := make(store.Row, len(cells))
-		for i := range row {
-			row[i].Kind = t.Columns[i].Kind
-			cells[i] = (*cell)(&row[i])
-		}
-		if err := result.Scan(cells...); err != nil {
-			return nil, err
-		}
-		rows = append(rows, row)
-	}
-	return rows, result.Err()
-}
-
-// cell is an sql.Scanner for one column value. The caller sets its Kind before scanning; the column
-// types were verified when the store was opened.
-type cell store.Value
-
-func (c *cell) Scan(src any) error {
-	switch v := src.(type) {
-	case int64:
-		c.Int = v
-	case []byte:
-		c.Text = string(v)
-	case nil:
-		if c.Kind != store.String { // A string column that was added later is NULL in older rows.
-			c.Kind = store.Null
-		}
-	default:
-		return unsafeSetup("a column in one of the store's tables returned a value of "+
-			"an unexpected type", "change the column back to the type it was created with")
-	}
-	return nil
+	var plain sqltable.Dialect // MySQL returns binary columns unencoded.
+	return plain.Scan(ctx, e.target, t, statement)
 }
 
 func (e *executor) Session(context.Context) (store.Session, error) {

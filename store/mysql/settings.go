@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // settings holds the default session variables of the application's connections, read when the
@@ -165,10 +166,5 @@ const waiverHint = "accept the risk by listing the variable or table in Config.A
 	"allowUnsafe parameter"
 
 func unsafeSetup(problem, hint string) error {
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodePermanent,
-		Message: "mysql: " + problem,
-		Hint:    hint,
-	}
+	return sqltable.Misuse("mysql: "+problem, hint)
 }

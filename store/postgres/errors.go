@@ -17,20 +17,16 @@ import (
 )
 
 var (
-	errReplica = &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodeReadOnly,
-		Message: "postgres: the server is a read replica",
-		Hint:    "connect to the primary, or promote the replica if the primary is permanently lost",
-	}
+	errReplica = sqltable.Reject(retrytype.CodeReadOnly,
+		"postgres: the server is a read replica",
+		"connect to the primary, or promote the replica if the primary is permanently lost",
+	)
 
-	errFormerPrimary = &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodeReadOnly,
-		Message: "postgres: the server is a former primary; another host has been promoted",
-		Hint: "make this server a standby of the new primary; " +
+	errFormerPrimary = sqltable.Reject(retrytype.CodeReadOnly,
+		"postgres: the server is a former primary; another host has been promoted",
+		"make this server a standby of the new primary; "+
 			"if it is meant to be the primary again, restart the application",
-	}
+	)
 
 	errAborted = apptx.Aborted("an earlier statement in the transaction failed; return its error or use a savepoint")
 )
@@ -43,9 +39,10 @@ func redactError(err error) error {
 	return err
 }
 
-// withServerMessage returns err with the PostgreSQL server's message, which is normally redacted,
-// included again. Use it for connection and migration errors, which contain no row values.
-func withServerMessage(err error) error {
+// setupError is like notDone, but keeps the PostgreSQL server's message, which is normally redacted.
+// Use it for connection and migration errors, which contain no row values.
+func setupError(err error) error {
+	err = notDone(err)
 	var known *retrytype.Error
 	var server *pgconn.PgError
 	if !errors.As(err, &known) || !errors.As(err, &server) {

@@ -19,13 +19,14 @@ func (s *Store) Pool() *Pool { return &Pool{s} }
 
 // querier is a pgx pool, connection or transaction.
 type querier interface {
-	sender
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
 
 // target is where a call on [Pool] runs: the application's pool, or the transaction in the context.
 type target interface {
 	querier
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	CopyFrom(context.Context, pgx.Identifier, []string, pgx.CopyFromSource) (int64, error)
 	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)

@@ -177,15 +177,9 @@ func arrays(columns []store.Column, list []store.Row) []any {
 	return out
 }
 
-// sender sends queries and batches. It is a pgx connection or transaction.
-type sender interface {
-	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-}
-
 // send executes a batch that does not commit any writes, so its errors never have an unknown
 // outcome.
-func send(ctx context.Context, to sender, b *pgx.Batch) error {
+func send(ctx context.Context, to querier, b *pgx.Batch) error {
 	return notDone(to.SendBatch(ctx, b).Close())
 }
 
@@ -220,22 +214,17 @@ func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.
 	return out
 }
 
-func (d *database) list(ctx context.Context, q sender, l store.List) ([]store.Row, error) {
+// list sends b, followed by the range query l with suffix appended, and returns that query's rows.
+func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List, suffix string) (rows []store.Row, err error) {
 	statement, values := d.Dialect.List(l, sqltable.Names(l.Table.Columns))
-	got, err := q.Query(ctx, statement, sqltable.Args(values)...)
-	if err != nil {
-		return nil, notDone(err)
-	}
-
-	rows, err := collect(l, got)
-	return rows, notDone(err)
-}
-
-// collect decodes the result of the query for l.
-func collect(l store.List, got pgx.Rows) ([]store.Row, error) {
-	return sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
-		return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
+	b.Queue(statement+suffix, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
+		rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
+			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
+		})
+		return err
 	})
+	err = send(ctx, to, b)
+	return rows, err
 }
 
 // preferBitmapScan is a query that enables bitmap scans and disables index scans until the end of
@@ -243,17 +232,3 @@ func collect(l store.List, got pgx.Rows) ([]store.Row, error) {
 // would fetch a large table's pages once per row, in random order.
 const preferBitmapScan = `SELECT set_config('enable_bitmapscan', 'on', true),
 	set_config('enable_indexscan', 'off', true)`
-
-// summarize fills in l.Summary with the number of rows that l matches and their smallest value in
-// l.Summary.Column. conn must be one of the store's private connections.
-func (d *database) summarize(ctx context.Context, conn sender, l store.List) error {
-	statement, values := d.Dialect.List(l, nil)
-
-	b := &pgx.Batch{}
-	b.Queue(preferBitmapScan)
-	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
-		_, err := collect(l, got)
-		return err
-	})
-	return send(ctx, conn, b)
-}

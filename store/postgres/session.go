@@ -85,14 +85,13 @@ func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, err
 
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
+		b := &pgx.Batch{}
 		if d.config.Pooled {
-			if _, err := conn.Exec(ctx, d.primary.Load().check); err != nil {
-				return nil, notDone(err)
-			}
+			b.Queue(d.primary.Load().check)
 		} else if l.Summary != nil {
-			return nil, d.summarize(ctx, conn, l)
+			b.Queue(preferBitmapScan)
 		}
-		return d.list(ctx, conn, l)
+		return d.list(ctx, conn, b, l, "")
 	})
 }
 
@@ -141,12 +140,7 @@ func (s *session) Pick(ctx context.Context, l store.List) (rows []store.Row, _ e
 	b := s.next
 	s.next = &pgx.Batch{}
 
-	statement, values := s.db.Dialect.List(l, sqltable.Names(l.Table.Columns))
-	b.Queue(statement+" FOR UPDATE SKIP LOCKED", sqltable.Args(values)...).Query(func(got pgx.Rows) (err error) {
-		rows, err = collect(l, got)
-		return err
-	})
-	s.err = send(ctx, s.conn, b)
+	rows, s.err = s.db.list(ctx, s.conn, b, l, " FOR UPDATE SKIP LOCKED")
 	return rows, s.err
 }
 
@@ -196,7 +190,7 @@ func (r txRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error)
 }
 
 func (r txRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return r.db.list(ctx, r.tx, l)
+	return r.db.list(ctx, r.tx, &pgx.Batch{}, l, "")
 }
 
 func (r txRows) Session(context.Context) (store.Session, error) {

@@ -76,7 +76,7 @@ func poolConfig(ctx context.Context, db *sql.DB, url string) (*pgxpool.Config, e
 
 	conn, err := db.Conn(ctx)
 	if err != nil {
-		return nil, withServerMessage(notDone(err))
+		return nil, setupError(err)
 	}
 	defer func() { _ = conn.Close() }()
 

@@ -69,7 +69,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s.db.configure(parsed)
 	if s.app, err = pgxpool.NewWithConfig(ctx, parsed); err != nil {
 		s.db.pool.Close()
-		return nil, withServerMessage(notDone(err))
+		return nil, setupError(err)
 	}
 	s.ownsApp = true
 	return s.start(ctx)
@@ -137,14 +137,12 @@ const isDefaultSchema = `SELECT coalesce(current_schema() = $1, false)
 func checkSeparateSchema(row pgx.Row, schema string) error {
 	var shared bool
 	if err := row.Scan(&shared); err != nil || !shared {
-		return withServerMessage(notDone(err))
+		return setupError(err)
 	}
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodeInvalid,
-		Message: "postgres: the store's schema " + schema + " must not be the application's default schema",
-		Hint:    "set a different Config.Schema, or set search_path on your connections",
-	}
+	return sqltable.Reject(retrytype.CodeInvalid,
+		"postgres: the store's schema "+schema+" must not be the application's default schema",
+		"set a different Config.Schema, or set search_path on your connections",
+	)
 }
 
 func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, error) {
@@ -161,7 +159,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	d.Error = notDone
 	d.Start(d.config.Clock.Now())
 	if err := d.connect(ctx, parsed); err != nil {
-		return nil, withServerMessage(notDone(err))
+		return nil, setupError(err)
 	}
 
 	s := &Store{db: d}
@@ -188,7 +186,7 @@ func (s *Store) initialize(ctx context.Context) error {
 		return err
 	}
 	if err := d.pool.QueryRow(setup, selectRegions, d.config.Schema).Scan(&d.regions); err != nil {
-		return withServerMessage(notDone(err))
+		return setupError(err)
 	}
 	if d.settings.noFsync {
 		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")
@@ -300,7 +298,7 @@ func (s *settings) scan(row pgx.Row) error {
 
 	s.isolation = isolationOf(pgx.TxIsoLevel(level))
 	s.asyncCommit = s.asyncCommit || async
-	return withServerMessage(notDone(err))
+	return setupError(err)
 }
 
 // behindPooler reports whether connections go through a pooler such as PgBouncer. A pooler

@@ -62,7 +62,7 @@ func (s *Store) Migrate(ctx context.Context) error {
 	if err != nil || len(indexes) == 0 {
 		return err
 	}
-	return withServerMessage(notDone(s.db.buildIndexes(ctx)))
+	return setupError(s.db.buildIndexes(ctx))
 }
 
 // Drop deletes the store's tables and all their data. It leaves tables that [Config.Features] and
@@ -97,7 +97,7 @@ func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 			return f(tx)
 		})
 	})
-	return withServerMessage(notDone(err))
+	return setupError(err)
 }
 
 // retryLocked repeats f after lock timeouts and deadlocks, until ctx is done.
@@ -149,17 +149,13 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep,
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
 
 	schema := store.MigrationStep{
 		Object: "schema " + d.config.Schema,
 		SQL:    "CREATE SCHEMA IF NOT EXISTS " + d.config.Schema,
 	}
-	for rows.Next() {
-		var kind, name, column string
-		if err := rows.Scan(&kind, &name, &column); err != nil {
-			return nil, err
-		}
+	var kind, name, column string
+	_, err = pgx.ForEachRow(rows, []any{&kind, &name, &column}, func() error {
 		schema.Applied = true
 		switch kind {
 		case "i":
@@ -167,8 +163,9 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep,
 		case "r":
 			found.Columns[name] = append(found.Columns[name], column)
 		}
-	}
-	return append([]store.MigrationStep{schema}, d.Steps(d.config.Tables, found)...), rows.Err()
+		return nil
+	})
+	return append([]store.MigrationStep{schema}, d.Steps(d.config.Tables, found)...), err
 }
 
 func (d *database) exists(ctx context.Context, t *store.Schema) (found bool, err error) {

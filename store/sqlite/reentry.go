@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // reentryGuard detects calls on the store from inside its own Transact. SQLite has a single writer,
@@ -35,12 +36,10 @@ func (t *reentryGuard) check() error {
 	if _, ok := t.inside.Load(goroutineID()); !ok {
 		return nil
 	}
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodeInvalid,
-		Message: "sqlite: calling the store inside its own transaction would deadlock",
-		Hint:    "inside a transaction, use that transaction or its context; otherwise call the store before or after it",
-	}
+	return sqltable.Reject(retrytype.CodeInvalid,
+		"sqlite: calling the store inside its own transaction would deadlock",
+		"inside a transaction, use that transaction or its context; otherwise call the store before or after it",
+	)
 }
 
 // goroutineID returns the current goroutine's ID, parsed from its stack trace. [reentryGuard] uses

@@ -38,12 +38,10 @@ type database struct {
 	app *sql.DB
 }
 
-var errWriteLock = &retrytype.Error{
-	Outcome: retrytype.NotDone,
-	Code:    retrytype.CodeConflict,
-	Message: "sqlite: timed out waiting for another transaction in this process",
-	Hint:    "keep transactions short, and do not wait for other store calls inside one",
-}
+var errWriteLock = sqltable.Reject(retrytype.CodeConflict,
+	"sqlite: timed out waiting for another transaction in this process",
+	"keep transactions short, and do not wait for other store calls inside one",
+)
 
 // acquireWriter returns exclusive use of a write connection, and a function that releases it. The
 // wait is limited because the holder may be an application transaction that is itself waiting for

@@ -48,7 +48,7 @@ type joined struct {
 // virtualConn.BeginTx, so that the resulting *sql.Tx forwards its calls to that transaction.
 type rootKey struct{}
 
-var errLimited = misuse(
+var errLimited = sqltable.Misuse(
 	"store: the *sql.DB returned by Pool has a connection limit, which could deadlock",
 	"call SetMaxOpenConns on the original *sql.DB, not on Pool() or GORM's DB()",
 )
@@ -163,7 +163,7 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 	case err != nil:
 		return nil, nil, err
 	case root != nil && c.plain != nil:
-		return nil, nil, misuse(
+		return nil, nil, sqltable.Misuse(
 			"store: the context carries a transaction, "+
 				"but the statement uses a separate sql.Tx that was begun without that context",
 			"call BeginTx with the handler's context instead of Begin",

@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Conn is an open database transaction, as implemented by each SQL store driver. Its methods are
@@ -77,14 +78,14 @@ type Config struct {
 }
 
 // ErrClosed is returned for a call on a transaction or savepoint that has ended.
-var ErrClosed = misuse(
+var ErrClosed = sqltable.Misuse(
 	"store: transaction has already ended",
 	"for work that outlives the transaction, use a context that is not derived from the handler's",
 )
 
 // ErrRolledBack is returned for an update in a transaction that the application began, if the server
 // no longer has that transaction.
-var ErrRolledBack = misuse(
+var ErrRolledBack = sqltable.Misuse(
 	"store: the transaction has ended on the server; nothing was written",
 	"check the error of every earlier statement, and after one roll back and begin again",
 )
@@ -92,7 +93,7 @@ var ErrRolledBack = misuse(
 // ErrForeign is returned by a store's connection pool (Store.Pool) when the context carries a
 // transaction of a type that the pool cannot run statements in, such as a pgx.Tx for a database/sql
 // pool.
-var ErrForeign = misuse(
+var ErrForeign = sqltable.Misuse(
 	"store: the context carries a transaction of a type that this pool cannot join",
 	"use the Pool method of the store that began the transaction",
 )
@@ -104,10 +105,6 @@ var ErrInProgress = &retrytype.Error{
 	Message:    "another request with this idempotency key is in progress",
 	Hint:       "retry later with the same idempotency key",
 	RetryAfter: time.Second,
-}
-
-func misuse(message, hint string) error {
-	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodePermanent, Message: message, Hint: hint}
 }
 
 // Aborted returns an error that wraps store.ErrAborted, for a transaction that cannot commit

@@ -1,5 +1,15 @@
 package sqltable
 
+import "github.com/retryproof/retryproof/retrytype"
+
+// Reject is like retrytype.Reject, but the error has a hint instead of a cause.
+func Reject(code retrytype.Code, message, hint string) error {
+	return &retrytype.Error{Outcome: retrytype.NotDone, Code: code, Message: message, Hint: hint}
+}
+
+// Misuse returns a permanent error with a hint, for a mistake in the application or its database.
+func Misuse(message, hint string) error { return Reject(retrytype.CodePermanent, message, hint) }
+
 // Redact returns an error that prints only text, in place of a server's message that can contain row
 // values. The driver's error, cause, remains available through errors.As.
 func Redact(text string, cause error) error { return redacted{text, cause} }

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -272,19 +271,28 @@ func Args(values []store.Value) []any {
 }
 
 func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement string, args []store.Value) ([]store.Row, error) {
-	rows, err := q.QueryContext(ctx, statement, Args(args)...)
+	rows, err := d.Scan(ctx, q, t, statement, Args(args)...)
+	return rows, d.Error(err)
+}
+
+// Scan runs a query for the columns of t and decodes its rows. It returns the database's error
+// unchanged.
+func (d Dialect) Scan(ctx context.Context, q Query, t *store.Schema, query string, args ...any) ([]store.Row, error) {
+	rows, err := q.QueryContext(ctx, query, args...)
 	if err != nil {
-		return nil, d.Error(err)
+		return nil, err
 	}
 	defer func() { _ = rows.Close() }()
+
 	values, dest := make([]any, len(t.Columns)), make([]any, len(t.Columns))
 	for i := range dest {
 		dest[i] = &values[i]
 	}
+
 	var out []store.Row
 	for rows.Next() {
 		if err := rows.Scan(dest...); err != nil {
-			return nil, d.Error(err)
+			return nil, err
 		}
 		row := make(store.Row, len(values))
 		for i, v := range values {
@@ -295,14 +303,16 @@ func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement strin
 		}
 		out = append(out, row)
 	}
-	return out, d.Error(rows.Err())
+	return out, rows.Err()
 }
 
-func (d *DB) decode(kind store.Kind, scanned any) (store.Value, bool) {
+func (d Dialect) decode(kind store.Kind, scanned any) (store.Value, bool) {
 	var text string
 	switch v := scanned.(type) {
 	case nil:
-		return store.Value{}, true
+		if kind != store.String { // In MySQL, a string column that was added later is NULL in older rows.
+			return store.Value{}, true
+		}
 	case int64:
 		return store.N(v), kind == store.Integer
 	case string:
@@ -323,12 +333,10 @@ func (d *DB) decode(kind store.Kind, scanned any) (store.Value, bool) {
 // Undecodable returns the error for a stored value that does not match the declared type of its
 // column.
 func Undecodable(t *store.Schema, column int) error {
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodePermanent,
-		Message: "store: cannot decode column " + t.Name + "." + t.Columns[column].Name,
-		Hint:    "check that the column still has the type it was created with",
-	}
+	return Misuse(
+		"store: cannot decode column "+t.Name+"."+t.Columns[column].Name,
+		"check that the column still has the type it was created with",
+	)
 }
 
 // Preparer prepares SQL statements. It is implemented by *sql.DB and *sql.Conn.

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -176,12 +175,7 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 func Missing(steps []store.MigrationStep, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
-			return &retrytype.Error{
-				Outcome: retrytype.NotDone,
-				Code:    retrytype.CodePermanent,
-				Message: "store: " + s.Object + " does not exist",
-				Hint:    hint,
-			}
+			return Misuse("store: "+s.Object+" does not exist", hint)
 		}
 	}
 	return nil
