@@ -2,7 +2,6 @@ package checkurl
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -34,7 +33,7 @@ type sample struct {
 // time, ID field and response to duplicates, and verifies that each request changes the side effect
 // counter equally. The only server defect that it reports is a request with a new key that was not
 // executed.
-func (p *prober) baseline(ctx context.Context) error {
+func (p *prober) baseline() {
 	switch {
 	case strings.Contains(p.Count+p.Select+p.CountBy, uniqueMark):
 		p.counter.kind = byFilter
@@ -44,10 +43,7 @@ func (p *prober) baseline(ctx context.Context) error {
 
 	var taken []sample
 	for tries := 0; len(taken) < samples; tries++ {
-		s, err := p.takeSample(ctx)
-		if err != nil {
-			return err
-		}
+		s := p.takeSample()
 		if s.got.attempts > 1 && tries < 3*samples { // a retry may have been executed too
 			continue
 		}
@@ -58,91 +54,74 @@ func (p *prober) baseline(ctx context.Context) error {
 		}
 
 		taken = append(taken, s)
-		if err := p.checkSample(taken[0], s); err != nil {
-			return err
-		}
+		stop(p.checkSample(taken[0], s))
 	}
 
 	// Two retries, because a field may equal one small ID by chance.
 	var replays []response
 	for _, s := range taken[1:] {
-		got, err := p.retry(ctx, s.request, p.shortWait())
-		if err != nil {
-			return err
-		}
-		replays = append(replays, got)
+		replays = append(replays, p.retry(s.request, p.shortWait()))
 	}
 
-	if err := p.learnID(taken); err != nil {
-		return err
-	}
+	stop(p.learnID(taken))
 	p.learnReplays(taken[1:], replays)
 	p.learned = true
 	p.interpret(&p.sample.response)
-	return nil
 }
 
-func (p *prober) takeSample(ctx context.Context) (s sample, err error) {
-	s.request = p.request()
+func (p *prober) takeSample() sample {
+	s := sample{request: p.request()}
 	var before reading
 	if p.counter.kind != noCounter {
-		if before, err = p.read(ctx, s.request.unique); err != nil {
-			return s, err
-		}
+		before = p.read(p.ctx, s.request.unique)
 	}
 	if p.counter.kind == byFilter && before.total != 0 {
-		return s, fatalf(
+		stop(fatalf(
 			"counted %g records for a value of the {unique} placeholder that was never sent, "+
 				"so the {unique} filter in --count, --select or --count-command has no effect",
-			before.total)
+			before.total))
 	}
 
-	if s.got, err = p.sendSample(ctx, &s.request); err != nil {
-		return s, err
-	}
+	s.got = p.sendSample(&s.request)
 	if p.latency == 0 || s.got.latency < p.latency {
 		p.latency = max(s.got.latency, time.Microsecond)
 	}
 
 	if p.counter.kind != noCounter {
-		s.step, err = p.measureStep(ctx, s, before)
+		s.step = p.measureStep(s, before)
 	}
-
-	return s, err
+	return s
 }
 
-// sendSample sends one of the ordinary requests that precede the experiments, and returns a fatal
-// error unless it succeeds. If the server rejects the first request as malformed, it tries again
+// sendSample sends one of the ordinary requests that precede the experiments, and stops the
+// check unless it succeeds. If the server rejects the first request as malformed, it tries again
 // with a quoted idempotency key and keeps that form if it works.
-func (p *prober) sendSample(ctx context.Context, r *request) (response, error) {
+func (p *prober) sendSample(r *request) response {
 	first := p.latency == 0
 	patience := p.wait()
 	if first {
 		patience = min(patience, startupWait)
 	}
 
-	got, err := p.retryWhile(ctx, *r, patience, func(got response) bool {
-		return (got.outcome == failed || got.outcome == inProgress) && !untrusted(got)
-	})
-	if err != nil {
-		return got, err
-	}
+	got := p.retryWhile(*r, patience, func(got response) bool { return got.temporary() && !untrusted(got) })
 
 	// The IETF draft requires quotes around the key, and a strict server enforces them.
 	malformed := got.status == http.StatusBadRequest || got.status == http.StatusUnprocessableEntity
 	if first && malformed && p.Headers[p.KeyHeader] == keyMark {
-		quoted := map[string]string{p.KeyHeader: `"` + keyMark + `"`}
-		if again, err := p.retry(ctx, r.withHeaders(quoted), patience); err == nil && again.ok() {
-			p.Headers[p.KeyHeader] = quoted[p.KeyHeader]
-			*r, got = r.withHeaders(quoted), again
-		}
+		const quoted = `"` + keyMark + `"`
+		changed := r.withHeaders(headers{p.KeyHeader: quoted})
+		_ = catch(func() { // on failure, the first response is reported
+			if again := p.retry(changed, patience); again.ok() {
+				p.Headers[p.KeyHeader] = quoted
+				*r, got = changed, again
+			}
+		})
 	}
 
 	if !got.ok() {
-		return got, fatalf("an ordinary request returned %s: %s", got, p.hint(got))
+		stop(p.unusable("an ordinary request", got))
 	}
-
-	return got, nil
+	return got
 }
 
 func untrusted(got response) bool {
@@ -151,6 +130,11 @@ func untrusted(got response) bool {
 }
 
 const keyHint = "if the request contains its idempotency key, replace that with {key}"
+
+// unusable returns the fatal error for a response that says nothing about idempotency.
+func (p *prober) unusable(what string, got response) error {
+	return fatalf("%s returned %s: %s", what, got, p.hint(got))
+}
 
 // hint returns advice for the user on what to check after an ordinary request failed with got.
 func (p *prober) hint(got response) string {
@@ -177,33 +161,27 @@ func (p *prober) hint(got response) string {
 
 // measureStep waits for the side effects of the request in s, and returns how much they changed the
 // count of side effects. before is the count taken before that request.
-func (p *prober) measureStep(ctx context.Context, s sample, before reading) (float64, error) {
+func (p *prober) measureStep(s sample, before reading) float64 {
 	unique := s.request.unique
 	patience := p.shortWait()
 	if s.got.status == http.StatusAccepted {
 		patience = p.wait()
 	}
 
-	err := p.await(ctx, patience, func() (bool, error) {
-		r, err := p.read(ctx, unique)
-		return r.containing(unique) > 0 || p.counter.kind != byRecord && r.total != before.total, err
+	p.await(patience, func() bool {
+		r := p.read(p.ctx, unique)
+		return r.containing(unique) > 0 || p.counter.kind != byRecord && r.total != before.total
 	})
-	if err == nil {
-		err = sleep(ctx, p.quiet())
-	}
-	if err != nil {
-		return 0, err
-	}
+	p.sleep(p.quiet())
 
-	after, err := p.read(ctx, unique)
+	after := p.read(p.ctx, unique)
 	if p.counter.kind == byTotal && p.counter.step == 0 && after.containing(unique) > 0 {
 		p.counter.kind = byRecord
 	}
 	if p.counter.kind == byRecord {
-		return after.containing(unique), err
+		return after.containing(unique)
 	}
-
-	return after.total - before.total, err
+	return after.total - before.total
 }
 
 // checkSample verifies that the ordinary request s changed the side effect counter by the same

@@ -1,8 +1,6 @@
 package checkurl
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -71,42 +69,29 @@ func (r *recipe) variants() []variant {
 
 // valid reports whether the server accepts a request with the change v and a new idempotency key.
 // That request may have a side effect, so the caller must restart the count with t.reset.
-func (t *trial) valid(ctx context.Context, v variant) (bool, error) {
-	if v.unique {
-		return true, nil
-	}
-
-	got, err := t.attempt(ctx, v.apply(t.request()), "a request with a changed "+v.name)
-	return got.accepted(), err
+func (t *trial) valid(v variant) bool {
+	return v.unique || t.attempt(v.apply(t.request()), "a request with a changed "+v.name).accepted()
 }
 
-func otherBody(ctx context.Context, t *trial) error {
+func otherBody(t *trial) {
 	variants := t.variants()
 	if len(variants) > maxVariants {
 		what := fmt.Sprintf("only %d of the request's %d fields were tested with a changed value", maxVariants, len(variants))
-		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
+		t.omit(what, "--other-body")
 		variants = variants[:maxVariants]
 	}
 
 	valid := make([]bool, len(variants))
 	for i, v := range variants {
-		var err error
-		if valid[i], err = t.valid(ctx, v); err != nil {
-			return err
-		}
+		valid[i] = t.valid(v)
 	}
-	if err := t.reset(ctx); err != nil {
-		return err
-	}
+	t.reset()
 
 	var ignored, shapes, invalid []string
 	var detected []variant
 	var example response
 	for i, v := range variants {
-		got, unnoticed, err := reuseKey(ctx, t, v)
-		switch {
-		case err != nil:
-			return err
+		switch got, unnoticed := reuseKey(t, v); {
 		case unnoticed:
 			if ignored, example = append(ignored, v.name), got; v.field.shape != "" && !slices.Contains(shapes, v.field.shape) {
 				shapes = append(shapes, v.field.shape)
@@ -121,168 +106,134 @@ func otherBody(ctx context.Context, t *trial) error {
 	if len(invalid) > 0 {
 		what := "key reuse could not be tested for these fields, because the server rejected their changed values " +
 			"even with a new key: " + strings.Join(invalid, ", ")
-		t.gaps = append(t.gaps, gap{What: what, Flag: "--other-body"})
+		t.omit(what, "--other-body")
 	}
 	if len(ignored) > 0 {
 		observed := fmt.Sprintf("a request with a reused key and a changed %s returned the first request's success: %s",
 			strings.Join(ignored, " or "), example)
-		return &finding{severity: check.Error, observed: observed, flag: ignoreFlag(shapes)}
+		stop(&finding{severity: check.Error, observed: observed, flag: ignoreFlag(shapes)})
 	}
-	if len(detected) == 0 || !t.overlaps() {
-		return nil
+	if len(detected) > 0 && t.overlaps() {
+		reuseKeyConcurrently(t, detected[0])
 	}
-
-	return reuseKeyConcurrently(ctx, t, detected[0])
 }
 
 // reuseKey sends a request, then sends it again with the change v and the same idempotency key, and
 // returns the second response. If the server rejects the changed request, a retry of the original
 // must still return its result. unnoticed is true if the server reported success without executing
 // the changed request.
-func reuseKey(ctx context.Context, t *trial, v variant) (got response, unnoticed bool, err error) {
+func reuseKey(t *trial, v variant) (got response, unnoticed bool) {
 	when := "a request with a reused key and a changed " + v.name
 	r := t.request()
-	first, err := t.create(ctx, r)
-	if err == nil {
-		err = t.verify(ctx, "an ordinary request")
-	}
-	if err == nil {
-		got, err = t.attempt(ctx, v.apply(r), when)
-	}
-	if err != nil {
-		return got, false, err
-	}
+	first := t.create(r)
+	t.verify("an ordinary request")
 
+	got = t.attempt(v.apply(r), when)
 	if !got.accepted() {
 		if got.outcome == failed {
 			t.warn("the client retries a request that can never succeed", "%s returned %s", when, got)
 		}
 
 		// The rejection must leave the original's key and result intact.
-		if err := t.replay(ctx, r, first, "a retry of the original request after "+when); err != nil {
-			return got, false, err
-		}
-		return got, false, t.verify(ctx, when)
+		t.replay(r, first, "a retry of the original request after "+when)
+		t.verify(when)
+		return got, false
 	}
 
-	executed, err := t.executed(ctx, first, got)
-	switch {
-	case err != nil:
-		return got, false, err
+	switch executed := t.executed(first, got); {
 	case !executed && t.Method == http.MethodPut && !slices.Equal(first.body, got.body):
 		t.note("a PUT with a reused key and changed content updates the record")
 	case !executed:
-		return got, true, nil
+		return got, true
 	case v.query:
 		t.note("a request with a reused key is executed again if its query parameter %s differs", v.name)
-	case v.unique && ignoresKey(ctx, t, r, first):
+	case v.unique && ignoresKey(t, r, first):
 		t.warn(paidTwice, "%s was executed as a second request "+
 			"(if the changed field is the idempotency key, put the {key} placeholder in it)", when)
 	default:
-		return got, false, violation(paidTwice, "%s was executed as a second request: %s", when, got)
+		t.fail(paidTwice, "%s was executed as a second request: %s", when, got)
 	}
 
-	return got, false, t.reset(ctx)
+	t.reset()
+	return got, false
 }
 
 // ignoresKey resends the finished request r with a new idempotency key, and reports whether it
 // succeeds with no sign of a second record. If so, the server may deduplicate not by the key but by
 // the request field that holds the {unique} placeholder, such as an order number.
-func ignoresKey(ctx context.Context, t *trial, r request, first response) bool {
-	got, err := t.attempt(ctx, r.withKey(uuid.NewString()), "the same body with a new key")
+func ignoresKey(t *trial, r request, first response) bool {
+	var got response
+	err := catch(func() { got = t.attempt(r.withNewKey(), "the same body with a new key") })
 	same, known := sameRecord(first, got)
 	return err == nil && got.ok() && (same || !known)
 }
 
 // reuseKeyConcurrently sends two different requests with one idempotency key at the same time. It
 // catches a server that detects a reused key only after the first request has finished.
-func reuseKeyConcurrently(ctx context.Context, t *trial, v variant) error {
+func reuseKeyConcurrently(t *trial, v variant) {
 	for range 3 { // a busy server may not overlap them every time
 		r := t.request()
-		both, err := t.together(ctx, []request{r, v.apply(r)})
-		if err != nil {
-			return err
-		}
-
+		both := t.together(r, v.apply(r))
 		if a, b := both[0], both[1]; a.accepted() && b.accepted() {
-			return violation(notExecuted,
+			t.fail(notExecuted,
 				"two simultaneous requests with the same key but different values of %s both succeeded: %s and %s",
 				v.name, a, b)
 		}
 	}
 
-	return t.reset(ctx)
+	t.reset()
 }
 
 // overlap sends a request at the same time as a copy modified by change, and verifies that they
 // create different records if both are accepted. It catches a server that stores results correctly
 // but wrongly merges concurrent requests, for example because their bodies are equal. If counted is
 // set, it also verifies that there were two side effects.
-func overlap(ctx context.Context, t *trial, change func(request) request, counted bool, what string) error {
+func overlap(t *trial, change func(request) request, counted bool, what string) {
 	when := what + ", sent while the first request was running"
 
 	for i := 0; i < 2 && t.overlaps(); i++ { // a busy server may not overlap them every time
-		if err := t.reset(ctx); err != nil {
-			return err
-		}
-
+		t.reset()
 		r := t.request()
-		both, err := t.together(ctx, []request{r, change(r)})
-		if err != nil {
-			return err
-		}
+		both := t.together(r, change(r))
 
 		a, b := both[0], both[1]
 		if !a.accepted() || !b.accepted() {
 			continue
 		}
 		if same, _ := sameRecord(a, b); same {
-			return violation("", "%s, returned the same record as the first request: %s", when, b)
+			t.fail("", "%s, returned the same record as the first request: %s", when, b)
 		}
 
 		if counted {
 			t.expect(r)
 			t.expect(r)
-			if err := t.verify(ctx, when); err != nil {
-				return err
-			}
+			t.verify(when)
 		}
 	}
 
-	return t.reset(ctx)
+	t.reset()
 }
 
-func newKey(ctx context.Context, t *trial) error {
+func newKey(t *trial) {
 	const when = "the same body with a new key"
 
 	r := t.request()
-	first, err := t.create(ctx, r)
-	if err != nil {
-		return err
-	}
-
-	rekey := func(r request) request { return r.withKey(uuid.NewString()) }
-	got, err := t.attempt(ctx, rekey(r), when)
-	if err != nil {
-		return err
-	}
+	first := t.create(r)
+	got := t.attempt(r.withNewKey(), when)
 	if same, _ := sameRecord(first, got); got.accepted() && !same {
 		t.expect(r)
 
 		// A response that is stored under the body would now be the second request's.
-		if err := t.replay(ctx, r, first, "a retry of the original request after "+when); err != nil {
-			return err
-		}
-		if err := t.verify(ctx, when); err != nil {
-			return err
-		}
-		return overlap(ctx, t, rekey, true, when)
+		t.replay(r, first, "a retry of the original request after "+when)
+		t.verify(when)
+		overlap(t, request.withNewKey, true, when)
+		return
 	}
 
-	business, err := hasBusinessKey(ctx, t, r)
+	business := hasBusinessKey(t, r)
+	t.reset()
+
 	switch {
-	case err != nil:
-		return err
 	case business && got.accepted():
 		t.warn("", "%s returned the first request's record; "+
 			"the server appears to deduplicate by the request field that holds the {unique} placeholder", when)
@@ -290,35 +241,24 @@ func newKey(ctx context.Context, t *trial) error {
 		t.note("%s is rejected, because the server does not allow duplicate values "+
 			"in the request field that holds the {unique} placeholder", when)
 	case got.accepted():
-		return violation("", "%s returned the first request's record: %s (if that is intended, use --skip new-key)",
-			when, got)
+		t.fail("", "%s returned the first request's record: %s (if that is intended, use --skip new-key)", when, got)
 	default:
 		t.warn("the customer cannot place the same order twice", "%s returned %s", when, got)
 	}
 
-	return t.reset(ctx)
+	t.reset()
 }
 
 // hasBusinessKey reports whether the server treats the field that holds the {unique} placeholder as
 // a unique business ID, like an invoice number. It does if it rejects a different request that has
 // a new idempotency key but the same value in that field as r.
-func hasBusinessKey(ctx context.Context, t *trial, r request) (bool, error) {
+func hasBusinessKey(t *trial, r request) bool {
 	for _, v := range t.variants() {
-		if v.unique || !t.contains(uniqueMark) {
-			continue
-		}
-
-		valid, err := t.valid(ctx, v)
-		if err != nil {
-			return false, err
-		}
-		if valid {
-			got, err := t.attempt(ctx, v.apply(r).withKey(uuid.NewString()), "a different order")
-			return !got.accepted(), errors.Join(err, t.reset(ctx))
+		if !v.unique && t.contains(uniqueMark) && t.valid(v) {
+			return !t.attempt(v.apply(r).withNewKey(), "a different order").accepted()
 		}
 	}
-
-	return false, t.reset(ctx)
+	return false
 }
 
 // invalidBodies returns up to two invalid versions of the request body: one cut in half, which a
@@ -338,7 +278,7 @@ func (p *prober) invalidBodies() []string {
 	return bodies
 }
 
-func corrected(ctx context.Context, t *trial) error {
+func corrected(t *trial) {
 	const when = "a corrected request with the key of an invalid one"
 
 	tested := false
@@ -347,50 +287,31 @@ func corrected(ctx context.Context, t *trial) error {
 		invalid := r
 		invalid.body = body
 
-		first, err := t.attempt(ctx, invalid, "an invalid request")
-		if err != nil {
-			return err
-		}
+		first := t.attempt(invalid, "an invalid request")
 		if first.outcome != rejected {
-			if err := t.reset(ctx); err != nil {
-				return err
-			}
+			t.reset()
 			continue
 		}
 		tested = true
 
-		got, err := t.attempt(ctx, invalid, "an invalid request")
-		if err != nil {
-			return err
-		}
+		got := t.attempt(invalid, "an invalid request")
 		if got.accepted() || got.status < 300 && first.status >= 400 {
-			return violation(notExecuted, "the retry of an invalid request returned %s, but its first attempt returned %s", got, first)
+			t.fail(notExecuted, "the retry of an invalid request returned %s, but its first attempt returned %s", got, first)
 		}
 
-		if got, err = t.attempt(ctx, r, when); err != nil {
-			return err
-		}
-		if !got.accepted() {
+		if got = t.attempt(r, when); !got.accepted() {
 			t.warn("", "%s returned %s", when, got)
-			if err := t.reset(ctx); err != nil { // the server may record rejected requests
-				return err
-			}
+			t.reset() // the server may record rejected requests
 			continue
 		}
 
 		t.expect(r)
-		if err := t.replay(ctx, r, got, "the retry of "+when); err != nil {
-			return err
-		}
-		if err := t.verify(ctx, "an invalid request and its correction"); err != nil {
-			return err
-		}
+		t.replay(r, got, "the retry of "+when)
+		t.verify("an invalid request and its correction")
 	}
 
 	if !tested {
-		t.gaps = append(t.gaps, gap{What: "the server rejected none of the deliberately invalid bodies, " +
-			"so resending a corrected request with the same key could not be tested"})
+		t.omit("the server rejected none of the deliberately invalid bodies, "+
+			"so resending a corrected request with the same key could not be tested", "")
 	}
-
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -86,7 +87,7 @@ func (c *Command) prober(out cli.Output) (*prober, error) {
 	return &prober{
 		recipe:      r,
 		out:         out,
-		transport:   newTransport(tlsConfig, max(r.Wait, defaultWait)),
+		transport:   transport{dial: new(net.Dialer).DialContext, tls: tlsConfig, timeout: max(r.Wait, defaultWait)},
 		shell:       runShell,
 		maxRequests: int64(c.MaxRequests),
 		strict:      c.Strict,
@@ -112,7 +113,8 @@ func origin(u *url.URL) string { return u.Scheme + "://" + u.Host }
 func (p *prober) run(ctx context.Context) *report {
 	r := &report{URL: p.displayURL(), CountedBy: p.countedBy(), NotTested: []gap{}}
 
-	stopped := p.baseline(ctx)
+	p.ctx = ctx
+	stopped := catch(p.baseline)
 	collapsed, _ := errors.AsType[*finding](stopped)
 	var blocked *gap // set once every further experiment would fail for the same cause
 
@@ -126,7 +128,7 @@ func (p *prober) run(ctx context.Context) *report {
 			r.add(newResult(e, &trial{}, errNotRun))
 
 		default:
-			t, err := p.try(ctx, e)
+			t, err := p.try(e)
 			if ctx.Err() != nil {
 				err = fatalf("interrupted")
 			}

@@ -2,7 +2,6 @@ package checkurl
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"mime"
@@ -41,10 +40,10 @@ func sameRecord(first, got response) (same, known bool) {
 	return known, known
 }
 
-// checkRecord returns an error if got, the response to a retry, describes another record than first.
-func checkRecord(first, got response, when string) error {
+// checkRecord fails if got, the response to a retry, describes another record than first.
+func checkRecord(first, got response, when string) {
 	if same, known := sameRecord(first, got); same || !known {
-		return nil
+		return
 	}
 
 	var differing []string
@@ -53,28 +52,26 @@ func checkRecord(first, got response, when string) error {
 			differing = append(differing, f.shape)
 		}
 	}
-	return &finding{
+	stop(&finding{
 		severity: check.Error,
 		observed: fmt.Sprintf("%s returned a different record: %s; the first response was %s", when, got, first),
 		impact:   wrongResult,
 		flag:     ignoreFlag(differing),
-	}
+	})
 }
 
 // compare verifies that got, the response to a retry, reports the same result as the first
 // response. It may have another status or more fields, or redirect to the record. Any other difference
 // is a finding, unless --ignore-field names it.
-func (t *trial) compare(first, got response, when string) error {
-	if err := checkRecord(first, got, when); err != nil {
-		return err
-	}
+func (t *trial) compare(first, got response, when string) {
+	checkRecord(first, got, when)
 	if got.status != first.status && !got.duplicate {
 		t.note("a retry returns status %d, but the first response had status %d", got.status, first.status)
 	}
 
 	onlyLocation := len(got.body) == 0 && got.location() != ""
 	if !sameStage(first, got) || got.status >= 300 || first.status >= 300 || onlyLocation {
-		return nil
+		return
 	}
 
 	for _, shape := range t.differences(first, got) {
@@ -91,7 +88,6 @@ func (t *trial) compare(first, got response, when string) error {
 			t.alteration.severity = check.Error
 		}
 	}
-	return nil
 }
 
 // differences returns the fields of first that are missing or different in got. Array elements may be in
@@ -155,11 +151,11 @@ func trimZeros(number string) string {
 // executed reports whether the server ran the request again to produce got, instead of replaying
 // the earlier response, first. It compares record IDs, or else looks for an extra side effect, so
 // the caller must have verified the count of all earlier side effects.
-func (t *trial) executed(ctx context.Context, first, got response) (bool, error) {
+func (t *trial) executed(first, got response) bool {
 	if same, known := sameRecord(first, got); known {
-		return !same, nil
+		return !same
 	}
 
-	_, more, err := t.excess(ctx)
-	return more, err
+	_, more := t.excess()
+	return more
 }

@@ -85,7 +85,7 @@ var errUnavailable = errors.New("cannot count the records on the server under te
 
 // read queries the side effect counter (--count or --count-command), with unique substituted for
 // {unique}. It retries while the server is restarting or rate limiting.
-func (p *prober) read(ctx context.Context, unique string) (reading, error) {
+func (p *prober) read(ctx context.Context, unique string) reading {
 	patience := p.wait()
 	if p.counter.step == 0 { // it has never worked
 		patience = min(patience, startupWait)
@@ -95,10 +95,10 @@ func (p *prober) read(ctx context.Context, unique string) (reading, error) {
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		r, err := p.readOnce(ctx, unique)
 		if err == nil {
-			return r, nil
+			return r
 		}
 		if !errors.Is(err, errUnavailable) || since(began) >= patience || sleep(ctx, pause) != nil {
-			return r, fatalError{err}
+			stop(fatalError{err})
 		}
 	}
 }
@@ -187,45 +187,38 @@ func selectRecords(body any, selector string) (reading, error) {
 }
 
 // settled reads the side effect counter repeatedly until two consecutive totals are equal, and
-// returns the last reading.
-func (p *prober) settled(ctx context.Context, unique string) (reading, error) {
+// returns that total.
+func (p *prober) settled() float64 {
 	began := now()
-	last, err := p.read(ctx, unique)
-	for changes := 0; err == nil; changes++ {
+	total := p.read(p.ctx, "").total
+	for changes := 0; ; changes++ {
 		if changes > 3 && since(began) > p.wait() {
-			return last, fatalf("the number of records keeps changing while no test requests are being sent: %s", counterHint)
+			stop(fatalf("the number of records keeps changing while no test requests are being sent: %s", counterHint))
 		}
-		if err := sleep(ctx, p.quiet()); err != nil {
-			return last, err
-		}
+		p.sleep(p.quiet())
 
-		previous := last.total
-		if last, err = p.read(ctx, unique); last.total == previous {
-			break
+		previous := total
+		if total = p.read(p.ctx, "").total; total == previous {
+			return total
 		}
 	}
-
-	return last, err
 }
 
 // await polls until done returns true or the timeout patience has passed, which is not an error.
 // Callers wait for a side effect to appear, so it keeps the longest successful wait in
 // p.counter.lag.
-func (p *prober) await(ctx context.Context, patience time.Duration, done func() (bool, error)) error {
+func (p *prober) await(patience time.Duration, done func() bool) {
 	began := now()
 	for polls, pause := 0, 10*time.Millisecond; ; polls, pause = polls+1, min(pause*3/2, time.Second) {
 		// A slow read is not evidence of lag, so only a read that starts late can be the last.
 		elapsed := since(began)
-		ok, err := done()
+		ok := done()
 		if ok && polls > 0 {
 			p.counter.lag = max(p.counter.lag, elapsed)
 		}
-		if ok || err != nil || elapsed >= patience {
-			return err
+		if ok || elapsed >= patience {
+			return
 		}
-
-		if err := sleep(ctx, pause); err != nil {
-			return err
-		}
+		p.sleep(pause)
 	}
 }

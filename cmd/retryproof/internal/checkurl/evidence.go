@@ -1,7 +1,6 @@
 package checkurl
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -16,18 +15,22 @@ const maxRuns = 4
 // try runs an experiment. Before it reports a wrong number of side effects as a server defect, it
 // verifies that the counter (--count or --count-command) is reliable, and repeats the experiment if
 // other traffic or a delay could explain the number.
-func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
+func (p *prober) try(e experiment) (*trial, error) {
 	var suspects []*miscount
 	var suspected time.Time // when the first run with a miscount began
 	for run := 1; ; run++ {
 		t := &trial{prober: p, patient: suspects != nil}
 		began := now()
-		err := t.run(ctx, e)
+		err := catch(func() {
+			t.reset()
+			e.run(t)
+			t.finish()
+		})
 
 		var m *miscount
 		if !errors.As(err, &m) {
 			if err != nil || suspects == nil {
-				return t, t.confirm(ctx, err)
+				return t, t.confirm(err)
 			}
 		} else {
 			// Random traffic that disturbed a run is likely to recur within a few times its duration.
@@ -36,7 +39,7 @@ func (p *prober) try(ctx context.Context, e experiment) (*trial, error) {
 			if reproduced {
 				recurrence = max(recurrence, since(suspected))
 			}
-			if err := p.checkCounter(ctx, m, recurrence); err != nil {
+			if err := catch(func() { p.checkCounter(m, recurrence) }); err != nil {
 				return t, err
 			}
 
@@ -80,60 +83,44 @@ func (m *miscount) finding() error {
 	return violation(notExecuted, "%v", m)
 }
 
-func (t *trial) run(ctx context.Context, e experiment) error {
-	if err := t.reset(ctx); err != nil {
-		return err
-	}
-	if err := e.run(ctx, t); err != nil {
-		return err
-	}
-	return t.finish(ctx)
-}
-
 // confirm double-checks err if it describes a defect of the server under test, and returns the
 // error to report. If there were too many side effects, it adds their number to the description. A
 // failed retry is not reported as a defect if a new, ordinary request fails too, for example
 // because the bearer token has expired.
-func (t *trial) confirm(ctx context.Context, err error) error {
+func (t *trial) confirm(err error) error {
 	var f *finding
 	if !errors.As(err, &f) {
 		return err
 	}
 
-	if made, more, err := t.excess(ctx); err == nil && more {
-		f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
-		if f.flag = ""; f.impact != "" {
-			f.impact = paidTwice
+	_ = catch(func() { // the defect stands even if its side effects cannot be counted
+		if made, more := t.excess(); more {
+			f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
+			if f.flag = ""; f.impact != "" {
+				f.impact = paidTwice
+			}
+		}
+	})
+
+	if f.impact == neverLearns {
+		if err := catch(func() { t.succeed(t.request(), t.shortWait()) }); err != nil {
+			return err
 		}
 	}
-	if f.impact != neverLearns {
-		return f
-	}
-
-	got, err := t.retry(ctx, t.request(), t.shortWait())
-	if err != nil {
-		return err
-	}
-	if !got.ok() {
-		return fatalf("an ordinary request returned %s: %s", got, t.hint(got))
-	}
-
 	return f
 }
 
-// checkCounter returns an error if m, a wrong count of side effects, could be the fault of --count
+// checkCounter stops the check if m, a wrong count of side effects, could be the fault of --count
 // or --count-command and not of the server. The count must stay constant while nothing is sent, and
 // must reflect one ordinary request correctly. recurrence estimates how long to watch the idle
 // count to detect traffic from other clients.
-func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.Duration) error {
-	unreliable := func(problem string) error {
-		return fatalf("%s, but the count is unreliable, because %s: %s", m.Error(), problem, counterHint)
+func (p *prober) checkCounter(m *miscount, recurrence time.Duration) {
+	unreliable := func(problem string) {
+		stop(fatalf("%s, but the count is unreliable, because %s: %s", m.Error(), problem, counterHint))
 	}
 
 	t := &trial{prober: p}
-	if err := t.reset(ctx); err != nil {
-		return err
-	}
+	t.reset()
 	if p.counter.kind == byTotal {
 		// Short watches do not add up, because periodic traffic can fall between them.
 		watch := min(max(recurrence, 10*time.Second), 2*time.Minute)
@@ -142,36 +129,28 @@ func (p *prober) checkCounter(ctx context.Context, m *miscount, recurrence time.
 		}
 
 		p.counter.idle = max(p.counter.idle, watch)
-		if err := sleep(ctx, watch); err != nil {
-			return err
-		}
-		if err := t.verify(ctx, ""); errors.As(err, new(*miscount)) {
-			return unreliable("the number of records also changes while no test requests are being sent")
+		t.sleep(watch)
+		if err := catch(func() { t.verify("") }); errors.As(err, new(*miscount)) {
+			unreliable("the number of records also changes while no test requests are being sent")
 		}
 	}
 
-	before, err := p.read(ctx, p.sample.unique)
-	if err != nil {
-		return err
+	before := p.read(p.ctx, p.sample.unique)
+	err := catch(t.finish)
+	if errors.As(err, new(*miscount)) {
+		unreliable("the number of records is also wrong after a single valid request")
 	}
-	if err := t.finish(ctx); errors.As(err, new(*miscount)) {
-		return unreliable("the number of records is also wrong after a single valid request")
-	} else if err != nil {
-		return err
-	}
+	stop(err)
 
 	if p.counter.kind != byRecord || m.excess() {
-		return nil
+		return
 	}
 
 	// A record that is missing from a full page may be on another page, unless this page lists the
 	// newest records.
-	after, err := p.read(ctx, "")
-	if err == nil && after.total <= before.total && !t.listsNewest(after.records) {
-		return unreliable("the --count list no longer grows when a record is created")
+	if after := p.read(p.ctx, ""); after.total <= before.total && !t.listsNewest(after.records) {
+		unreliable("the --count list no longer grows when a record is created")
 	}
-
-	return err
 }
 
 // listsNewest reports whether records, one page from the --count URL, shows the newest records and

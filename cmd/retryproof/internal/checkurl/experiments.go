@@ -1,7 +1,6 @@
 package checkurl
 
 import (
-	"context"
 	"net/http"
 	"strings"
 
@@ -19,7 +18,7 @@ type experiment struct {
 	Fix    string `json:"fix"`
 	Source string `json:"source"`
 
-	run func(context.Context, *trial) error
+	run func(*trial)
 	// needs returns the reason why the user's settings do not allow this experiment to run, or nil
 	// if they do. The field is nil for an experiment that can always run.
 	needs func(*recipe) *gap

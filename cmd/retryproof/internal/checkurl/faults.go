@@ -22,17 +22,17 @@ func (p *prober) command(ctx context.Context, flag, command string) error {
 
 // duringOutage runs the --outage command, sends each request once, and then always runs the
 // --repair command. It returns the responses.
-func duringOutage(ctx context.Context, t *trial, requests ...request) (responses []response, err error) {
+func duringOutage(t *trial, requests ...request) (responses []response, err error) {
 	defer func() { // also after Ctrl-C, or an --outage that failed halfway
-		err = errors.Join(err, t.command(context.WithoutCancel(ctx), "--repair", t.Repair))
+		err = errors.Join(err, t.command(context.WithoutCancel(t.ctx), "--repair", t.Repair))
 	}()
-	if err := t.command(ctx, "--outage", t.Outage); err != nil {
+	if err := t.command(t.ctx, "--outage", t.Outage); err != nil {
 		return nil, err
 	}
 
 	for _, r := range requests {
 		// A paused database makes requests hang instead of fail.
-		bounded, cancel := context.WithTimeout(ctx, t.shortWait())
+		bounded, cancel := context.WithTimeout(t.ctx, t.shortWait())
 		got, err := t.send(bounded, r, delivery{})
 		cancel()
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -44,68 +44,48 @@ func duringOutage(ctx context.Context, t *trial, requests ...request) (responses
 	return responses, nil
 }
 
-func serverError(ctx context.Context, t *trial) error {
+func serverError(t *trial) {
 	const when = "an outage"
 
 	// Retries during the outage catch a server that skips deduplication when its key store is down.
 	earlier, r := t.request(), t.request()
-	first, err := t.create(ctx, earlier)
-	if err != nil {
-		return err
-	}
-	if err := t.verify(ctx, "an ordinary request"); err != nil {
-		return err
-	}
+	first := t.create(earlier)
+	t.verify("an ordinary request")
 
-	during, err := duringOutage(ctx, t, r, r, earlier)
-	if err != nil {
-		return err
-	}
-	if _, err := t.create(ctx, t.request()); err != nil { // waits for the server to recover
-		return err
-	}
+	during := must(duringOutage(t, r, r, earlier))
+	t.create(t.request()) // waits for the server to recover
 	if during[2].outcome == rejected {
-		return prematureRejection(during[2], "a retry during "+when)
+		t.failPremature(during[2], "a retry during "+when)
 	}
-	if err := t.agree(ctx, earlier, []response{first, during[2]}, when, t.wait()); err != nil && !isExcess(err) {
-		return err
+	if err := catch(func() { t.agree(earlier, []response{first, during[2]}, when, t.wait()) }); !isExcess(err) {
+		stop(err)
 	}
 
 	// Simultaneous retries catch a race in taking over the failed attempt's key.
 	t.expect(r)
 	var after []response
 	if t.overlaps() {
-		if after, err = t.together(ctx, slices.Repeat([]request{r}, 5)); err != nil {
-			return err
-		}
+		after = t.together(slices.Repeat([]request{r}, 5)...)
 	}
 
-	last, err := t.retry(ctx, r, t.wait())
-	if err != nil {
-		return err
-	}
+	last := t.retry(r, t.wait())
 	if last.outcome == failed && last.status != 0 {
 		// Some APIs store failures by design. That is safe unless the request was also repeated.
-		if made, more, err := t.excess(ctx); err != nil || more {
-			return cmp.Or(err, error(&miscount{when: when, made: made, want: t.want}))
-		}
+		t.checkExcess(when)
 		t.warn("", "the retry still returned %s, %v after --repair had ended the outage", last, t.wait())
-		return t.reset(ctx)
+		t.reset()
+		return
 	}
 
 	patience := time.Duration(0) // the retry above has already waited for t.wait()
 	if !last.ok() && t.Wait == 0 {
 		patience = defaultCrashWait - defaultWait // the outage may have left the key locked
 	}
-	if err := t.agree(ctx, r, slices.Concat(during[:2], after), when, max(patience, t.quiet())); err != nil {
-		return err
-	}
+	t.agree(r, slices.Concat(during[:2], after), when, max(patience, t.quiet()))
 
 	if !slices.ContainsFunc(during, func(got response) bool { return !got.ok() }) {
-		return errors.New("every request succeeded during the outage: check that --outage breaks the server")
+		stop(errors.New("every request succeeded during the outage: check that --outage breaks the server"))
 	}
-
-	return nil
 }
 
 // isExcess reports whether err means that more side effects were counted than expected. Callers
@@ -126,7 +106,7 @@ const (
 
 // serverKilled aims at the moment between a request's side effect and its response. It does not know
 // how long the --restart command takes to act, so each round narrows that down for the next.
-func serverKilled(ctx context.Context, t *trial) error {
+func serverKilled(t *trial) {
 	// These are the times of the first and the last request, relative to the start of the command.
 	from, to := -t.fraction(1.25), time.Duration(0)
 
@@ -135,14 +115,8 @@ func serverKilled(ctx context.Context, t *trial) error {
 		step := (to - from) / killBatch
 		from += step * time.Duration(kills%minKills) / minKills
 
-		requests, responses, took, err := restartAmid(ctx, t, from, step)
-		if err != nil {
-			return err
-		}
-		interrupted, err := retryAfterRestart(ctx, t, requests, responses)
-		if err != nil {
-			return err
-		}
+		requests, responses, took := restartAmid(t, from, step)
+		interrupted := retryAfterRestart(t, requests, responses)
 		landed = landed || interrupted
 
 		switch lost := slices.IndexFunc(responses, func(got response) bool { return !got.ok() }); {
@@ -158,17 +132,14 @@ func serverKilled(ctx context.Context, t *trial) error {
 	}
 
 	if !landed {
-		t.gaps = append(t.gaps, gap{
-			What: "no kill was seen to land between a request's side effect and its response",
-			Flag: "--count, a --restart command that uses kill -9, and a slower database or provider",
-		})
+		t.omit("no kill was seen to land between a request's side effect and its response",
+			"--count, a --restart command that uses kill -9, and a slower database or provider")
 	}
-	return nil
 }
 
 // restartAmid runs the --restart command, and sends new requests at from, from+step and so on,
 // relative to its start. took is how long the command ran.
-func restartAmid(ctx context.Context, t *trial, from, step time.Duration) (_ []request, _ []response, took time.Duration, _ error) {
+func restartAmid(t *trial, from, step time.Duration) (_ []request, _ []response, took time.Duration) {
 	requests, responses := make([]request, killBatch), make([]response, killBatch)
 	lead := max(-from, 0)
 
@@ -176,23 +147,24 @@ func restartAmid(ctx context.Context, t *trial, from, step time.Duration) (_ []r
 	for i := range requests {
 		requests[i] = t.request()
 		all.Go(func() (err error) {
-			if err = sleep(ctx, lead+from+step*time.Duration(i)); err == nil {
-				responses[i], err = t.send(ctx, requests[i], delivery{})
+			if err = sleep(t.ctx, lead+from+step*time.Duration(i)); err == nil {
+				responses[i], err = t.send(t.ctx, requests[i], delivery{})
 			}
 			return err
 		})
 	}
 
-	_ = sleep(ctx, lead) // the command reports a cancellation
+	_ = sleep(t.ctx, lead) // the command reports a cancellation
 	began := now()
-	err := t.command(ctx, "--restart", t.Restart)
+	err := t.command(t.ctx, "--restart", t.Restart)
 	took = since(began)
-	return requests, responses, took, cmp.Or(all.Wait(), err)
+	stop(cmp.Or(all.Wait(), err))
+	return requests, responses, took
 }
 
 // retryAfterRestart verifies that each request succeeds and takes effect once, whatever its first
 // attempt returned. It reports whether any had taken effect without returning a success.
-func retryAfterRestart(ctx context.Context, t *trial, requests []request, responses []response) (interrupted bool, _ error) {
+func retryAfterRestart(t *trial, requests []request, responses []response) (interrupted bool) {
 	const when = "a restart"
 
 	acknowledged := t.want
@@ -201,34 +173,27 @@ func retryAfterRestart(ctx context.Context, t *trial, requests []request, respon
 			acknowledged++
 		}
 	}
-	made, err := t.made(ctx)
-	if err != nil {
-		return false, err
-	}
+	made := t.made(t.ctx)
 
 	patience := cmp.Or(t.Wait, defaultCrashWait)
 	for i, r := range requests {
-		got, err := t.retry(ctx, r, patience)
-		switch {
-		case err != nil:
+		switch got := t.retry(r, patience); {
 		case got.outcome == failed && !responses[i].ok():
-			err = fmt.Errorf("%v after %s, the retry still returned %s: "+
+			stop(fmt.Errorf("%v after %s, the retry still returned %s: "+
 				"if the server needs longer to recover, raise --wait; "+
 				"if only an operator can recover the request, use --skip server-killed",
-				patience, when, got)
+				patience, when, got))
 		case !got.ok():
-			err = violation(neverLearns, "after %s, the retry returned %s "+
+			t.fail(neverLearns, "after %s, the retry returned %s "+
 				"(if the server keeps an idempotency key locked for longer than %v, raise --wait)",
 				when, got, patience)
 		case responses[i].ok():
-			err = t.compare(responses[i], got, "the retry after "+when)
+			t.compare(responses[i], got, "the retry after "+when)
 		default:
-			_, err = t.made(ctx) // before a duplicate pushes the first record off the page
-		}
-		if err != nil {
-			return false, err
+			t.made(t.ctx) // before a duplicate pushes the first record off the page
 		}
 	}
 
-	return t.counter.kind != noCounter && made > float64(acknowledged)+tolerance, t.verify(ctx, when)
+	t.verify(when)
+	return t.counter.kind != noCounter && made > float64(acknowledged)+tolerance
 }

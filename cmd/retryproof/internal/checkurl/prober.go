@@ -25,9 +25,11 @@ const (
 	defaultCrashWait = 2 * time.Minute
 )
 
-// prober sends requests to the API under test and counts their side effects.
+// prober makes one run of the check: it sends requests to the API under test and counts their side
+// effects. Its methods that return no error call [stop] instead.
 type prober struct {
 	*recipe
+	ctx         context.Context // of the run, like that of a testing.T
 	out         cli.Output
 	transport   transport
 	shell       func(ctx context.Context, command string, stdout io.Writer) error
@@ -73,9 +75,9 @@ func (p *prober) request() request {
 }
 
 // withHeaders returns a copy of r with the headers set, or removed if their value is empty.
-func (r request) withHeaders(headers map[string]string) request {
+func (r request) withHeaders(h headers) request {
 	r.header = r.header.Clone()
-	for name, value := range headers { // order: independent
+	for name, value := range h { // order: independent
 		r.header.Set(name, value)
 		if value == "" {
 			r.header.Del(name)
@@ -88,6 +90,8 @@ func (r request) withKey(key string) request {
 	r.key = key
 	return r
 }
+
+func (r request) withNewKey() request { return r.withKey(uuid.NewString()) }
 
 func (r request) build(ctx context.Context, method string) (*http.Request, error) {
 	fill := strings.NewReplacer(uniqueMark, r.unique, keyMark, r.key).Replace
@@ -136,18 +140,14 @@ func (p *prober) send(ctx context.Context, r request, how delivery) (response, e
 // retry sends a request until it succeeds, is rejected, or the duration patience has passed, and
 // returns the last response. While the server responds with 429, it keeps trying for at least
 // p.wait().
-func (p *prober) retry(ctx context.Context, r request, patience time.Duration) (response, error) {
-	return p.retryWhile(ctx, r, patience, func(got response) bool {
-		return got.outcome == inProgress || got.outcome == failed
-	})
+func (p *prober) retry(r request, patience time.Duration) response {
+	return p.retryWhile(r, patience, response.temporary)
 }
 
-func (p *prober) retryWhile(
-	ctx context.Context, r request, patience time.Duration, again func(response) bool,
-) (response, error) {
+func (p *prober) retryWhile(r request, patience time.Duration, again func(response) bool) response {
 	began, pause := now(), max(p.latency/2, 20*time.Millisecond)
 	for attempt := 1; ; attempt++ {
-		got, err := p.send(ctx, r, delivery{})
+		got := must(p.send(p.ctx, r, delivery{}))
 		if got.attempts = attempt; attempt > 1 {
 			got.latency = since(began)
 		}
@@ -158,8 +158,8 @@ func (p *prober) retryWhile(
 		}
 
 		left := limit - since(began)
-		if err != nil || !again(got) || left <= 0 && attempt > 1 {
-			return got, err
+		if !again(got) || left <= 0 && attempt > 1 {
+			return got
 		}
 
 		// Other statuses are polled faster than Retry-After asks, as an impatient client would.
@@ -167,12 +167,12 @@ func (p *prober) retryWhile(
 		if got.status == http.StatusTooManyRequests {
 			delay = max(pause, got.retryAfter())
 		}
-		if err := sleep(ctx, min(delay, max(left, pause))); err != nil {
-			return got, err
-		}
+		p.sleep(min(delay, max(left, pause)))
 		pause = min(2*pause, 2*time.Second)
 	}
 }
+
+func (p *prober) sleep(d time.Duration) { stop(sleep(p.ctx, d)) }
 
 func (r response) retryAfter() time.Duration {
 	d, _ := httpx.ParseRetryAfter(r.header.Get("Retry-After"), now())

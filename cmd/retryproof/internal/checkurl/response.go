@@ -59,6 +59,9 @@ func (r response) location() string { return r.header.Get("Location") }
 
 func (r response) ok() bool { return r.outcome == succeeded }
 
+// temporary reports whether a client would retry after r.
+func (r response) temporary() bool { return r.outcome == inProgress || r.outcome == failed }
+
 // accepted reports whether r, as the response to a new request, means that the request was
 // executed. Unlike ok, it is false for a 4xx that only identifies an earlier request's record.
 func (r response) accepted() bool { return r.ok() && (!r.duplicate || r.status < 400) }

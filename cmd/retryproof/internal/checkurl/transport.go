@@ -31,10 +31,6 @@ type transport struct {
 	timeout time.Duration // the limit for one request and its response
 }
 
-func newTransport(config *tls.Config, timeout time.Duration) transport {
-	return transport{dial: new(net.Dialer).DialContext, tls: config, timeout: timeout}
-}
-
 // delivery holds options that delay or break the sending of a request, to simulate network faults.
 // The zero value sends it normally.
 type delivery struct {

@@ -20,8 +20,8 @@ const (
 )
 
 // finding is a defect that an idempotency test (an experiment) observed in the server. A test
-// returns nil if it passed, a *finding for a defect, a *miscount for a wrong number of side
-// effects, or any other error if it is inconclusive.
+// returns if it passed. It stops with a *finding for a defect, a *miscount for a wrong number of
+// side effects, or any other error if it is inconclusive.
 type finding struct {
 	severity check.Severity
 	observed string
@@ -90,6 +90,12 @@ type trial struct {
 	gaps     []gap
 }
 
+// fail ends the run with a defect.
+func (t *trial) fail(impact, format string, args ...any) { stop(violation(impact, format, args...)) }
+
+// omit lists a part of this test under "not tested", with the flag that would let it run.
+func (t *trial) omit(what, flag string) { t.gaps = append(t.gaps, gap{What: what, Flag: flag}) }
+
 func (t *trial) warn(impact, format string, args ...any) {
 	f := &finding{severity: check.Warn, observed: fmt.Sprintf(format, args...), impact: impact}
 	t.warnings = append(t.warnings, f)
@@ -104,15 +110,11 @@ func (t *trial) note(format string, args ...any) {
 
 // reset restarts the count of expected and observed side effects from zero. Call it after requests
 // that may or may not have had a side effect.
-func (t *trial) reset(ctx context.Context) error {
+func (t *trial) reset() {
 	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, nil
-	if t.counter.kind != byTotal {
-		return nil
+	if t.counter.kind == byTotal {
+		t.base = t.settled()
 	}
-
-	r, err := t.settled(ctx, "")
-	t.base = r.total
-	return err
 }
 
 // watch includes r's side effects in the observed count. They are recognized by the random value
@@ -134,30 +136,22 @@ func (t *trial) expect(r request) {
 // made returns the number of side effects observed on the server since the last reset. The raw
 // count is divided by the amount that one request adds to it, so one execution counts as 1.
 // Without --count or --count-command, it returns the expected number.
-func (t *trial) made(ctx context.Context) (float64, error) {
+func (t *trial) made(ctx context.Context) float64 {
 	switch t.counter.kind {
 	case noCounter:
-		return float64(t.want), nil
+		return float64(t.want)
 	case byTotal:
-		r, err := t.read(ctx, "")
-		return (r.total - t.base) / t.counter.step, err
+		return (t.read(ctx, "").total - t.base) / t.counter.step
 
 	case byRecord:
-		r, err := t.read(ctx, "")
-		if err != nil {
-			return 0, err
-		}
+		r := t.read(ctx, "")
 		for unique, n := range t.seen { // order: independent
 			t.seen[unique] = max(n, r.containing(unique)) // older records may leave the page
 		}
 
 	case byFilter:
 		for _, unique := range t.unread {
-			r, err := t.read(ctx, unique)
-			if err != nil {
-				return 0, err
-			}
-			t.seen[unique] = r.total
+			t.seen[unique] = t.read(ctx, unique).total
 		}
 	}
 
@@ -166,12 +160,12 @@ func (t *trial) made(ctx context.Context) (float64, error) {
 		sum += n
 	}
 
-	return sum / t.counter.step, nil
+	return sum / t.counter.step
 }
 
-// verify waits for the server to produce the expected number of side effects, and returns a
+// verify waits for the server to produce the expected number of side effects, and stops with a
 // *miscount if it produces fewer or more. Without --count or --count-command, it always passes.
-func (t *trial) verify(ctx context.Context, when string) error {
+func (t *trial) verify(when string) {
 	patience := t.shortWait()
 	if t.patient {
 		patience = t.wait()
@@ -179,65 +173,69 @@ func (t *trial) verify(ctx context.Context, when string) error {
 
 	var made float64
 	want := float64(t.want)
-	err := t.await(ctx, patience, func() (done bool, err error) {
-		made, err = t.made(ctx)
-		return made > want-tolerance, err
+	t.await(patience, func() bool {
+		made = t.made(t.ctx)
+		return made > want-tolerance
 	})
-	if err != nil {
-		return err
-	}
 	if made < want-tolerance || made > want+tolerance {
-		return &miscount{when: when, made: made, want: t.want}
+		stop(&miscount{when: when, made: made, want: t.want})
 	}
 
 	t.unread = nil
-	return nil
 }
 
 // excess waits briefly for delayed side effects on the server. It returns the number counted since
 // the last reset, and whether that is more than the requests sent should have caused.
-func (t *trial) excess(ctx context.Context) (made float64, more bool, err error) {
+func (t *trial) excess() (made float64, more bool) {
 	if t.counter.kind == noCounter {
-		return 0, false, nil
+		return 0, false
 	}
-	if err := sleep(ctx, t.quiet()); err != nil {
-		return 0, false, err
-	}
+	t.sleep(t.quiet())
 
 	for unique := range t.seen { // order: independent
 		t.watch(request{unique: unique})
 	}
 
-	made, err = t.made(ctx)
-	return made, made > float64(t.want)+tolerance, err
+	made = t.made(t.ctx)
+	return made, made > float64(t.want)+tolerance
 }
 
-// create sends a request with a new idempotency key and returns an error unless it succeeds. It
-// raises the expected number of side effects on the server by one.
-func (t *trial) create(ctx context.Context, r request) (response, error) {
-	got, err := t.retry(ctx, r, t.wait())
-	if err != nil {
-		return got, err
+// checkExcess stops with a *miscount if there are too many side effects.
+func (t *trial) checkExcess(when string) {
+	if made, more := t.excess(); more {
+		stop(&miscount{when: when, made: made, want: t.want})
 	}
+}
+
+// succeed sends an ordinary request, and stops the whole check unless it succeeds within patience.
+func (t *trial) succeed(r request, patience time.Duration) response {
+	got := t.retry(r, patience)
 	if !got.ok() {
-		return got, fatalf("an ordinary request returned %s: %s", got, t.hint(got))
+		stop(t.unusable("an ordinary request", got))
 	}
-
-	t.expect(r)
-	return got, t.checkNew(r, got, "a request with a new key")
+	return got
 }
 
-// checkNew returns an error if the server responded to the new request r with the record that
+// create sends a request with a new idempotency key, which must succeed. It raises the expected
+// number of side effects on the server by one.
+func (t *trial) create(r request) response {
+	got := t.succeed(r, t.wait())
+	t.expect(r)
+	t.checkNew(r, got, "a request with a new key")
+	return got
+}
+
+// checkNew fails if the server responded to the new request r with the record that
 // belongs to an earlier request.
-func (t *trial) checkNew(r request, got response, when string) error {
+func (t *trial) checkNew(r request, got response, when string) {
 	for _, earlier := range t.records {
 		if same, _ := sameRecord(earlier, got); same {
-			return violation(notExecuted, "%s returned the record of another request: %s", when, got)
+			t.fail(notExecuted, "%s returned the record of another request: %s", when, got)
 		}
 	}
 	t.records = append(t.records, got)
 
-	return t.checkOwner(r, got, when)
+	stop(t.checkOwner(r, got, when))
 }
 
 // checkOwner returns an error if got, the response to r, belongs to another request of this test
@@ -258,18 +256,14 @@ func (t *trial) checkOwner(r request, got response, when string) error {
 
 // replay resends a request that has succeeded, and checks that the server's response matches first,
 // the original response.
-func (t *trial) replay(ctx context.Context, r request, first response, when string) error {
+func (t *trial) replay(r request, first response, when string) {
 	t.watch(r)
-	got, err := t.retry(ctx, r, t.shortWait())
-	if err != nil {
-		return err
-	}
+	got := t.retry(r, t.shortWait())
 	if !got.ok() {
-		return violation(neverLearns, "%s returned %s although the request had succeeded%s",
-			when, got, conventionHint(got))
+		t.fail(neverLearns, "%s returned %s although the request had succeeded%s", when, got, conventionHint(got))
 	}
 
-	return t.compare(first, got, when)
+	t.compare(first, got, when)
 }
 
 func conventionHint(got response) string {
@@ -280,39 +274,36 @@ func conventionHint(got response) string {
 }
 
 // resolve resends a request whose outcome is unknown until the server under test returns success.
-// It returns an error if that does not happen within the time limit patience.
-func (t *trial) resolve(
-	ctx context.Context, r request, when string, patience time.Duration,
-) (response, error) {
+// It fails if that does not happen within the time limit patience.
+func (t *trial) resolve(r request, when string, patience time.Duration) response {
 	t.watch(r)
-	got, err := t.retry(ctx, r, patience)
-	if err == nil && got.outcome == rejected {
+	got := t.retry(r, patience)
+	if got.outcome == rejected {
 		// It may be the server's own way to report a request that is in progress.
 		temporary := got
-		got, err = t.retryWhile(ctx, r, t.shortWait(), func(got response) bool { return !got.ok() })
+		got = t.retryWhile(r, t.shortWait(), func(got response) bool { return !got.ok() })
 		if got.ok() {
-			return got, prematureRejection(temporary, when)
+			t.failPremature(temporary, when)
 		}
 	}
 
 	switch {
-	case err != nil:
-		return got, err
 	case got.ok():
-		return got, t.checkOwner(r, got, when)
+		stop(t.checkOwner(r, got, when))
 	case got.retryAfter() > 5*time.Second && t.Wait == 0:
-		return got, fmt.Errorf("%s still returned %s with Retry-After %v: raise --wait to keep retrying for longer",
-			when, got, got.retryAfter())
+		stop(fmt.Errorf("%s still returned %s with Retry-After %v: raise --wait to keep retrying for longer",
+			when, got, got.retryAfter()))
 	case got.outcome == rejected:
-		return got, violation(neverLearns, "%s returned %s%s", when, got, conventionHint(got))
+		t.fail(neverLearns, "%s returned %s%s", when, got, conventionHint(got))
+	default:
+		t.fail(neverLearns, "%s still returned %s after %v (if the server locks keys for longer, raise --wait)",
+			when, got, patience)
 	}
-
-	return got, violation(neverLearns, "%s still returned %s after %v (if the server locks keys for longer, raise --wait)",
-		when, got, patience)
+	return got
 }
 
-func prematureRejection(got response, when string) error {
-	return violation("the customer sees a failure for an order that succeeds",
+func (t *trial) failPremature(got response, when string) {
+	t.fail("the customer sees a failure for an order that succeeds",
 		"%s returned %s, a final rejection, although the request succeeded "+
 			"(if clients retry after this response, describe it with --in-progress)", when, got)
 }
@@ -329,43 +320,31 @@ func (t *trial) overlaps() bool {
 // finish ends a test run by sending one more ordinary request and verifying the number of side
 // effects on the server. That shows that --count or --count-command still counts them, and exposes
 // duplicates that were still waiting in the server's job queue.
-func (t *trial) finish(ctx context.Context) error {
-	if t.counter.kind == noCounter {
-		return nil
-	}
-	if _, err := t.create(ctx, t.request()); err != nil {
-		return err
-	}
-
+func (t *trial) finish() {
 	const when = "after the last request"
-	if err := t.verify(ctx, when); err != nil {
-		return err
-	}
 
-	made, more, err := t.excess(ctx)
-	if err == nil && more {
-		return &miscount{when: when, made: made, want: t.want}
+	if t.counter.kind != noCounter {
+		t.create(t.request())
+		t.verify(when)
+		t.checkExcess(when)
 	}
-
-	return err
 }
 
 // attempt sends a request that the server may legitimately reject, and returns the last response.
 // It retries only after responses that appear temporary, such as 429 or 503.
-func (t *trial) attempt(ctx context.Context, r request, what string) (response, error) {
+func (t *trial) attempt(r request, what string) response {
 	t.watch(r)
 	began := now()
-	got, err := t.retryWhile(ctx, r, t.shortWait(), func(got response) bool {
+	got := t.retryWhile(r, t.shortWait(), func(got response) bool {
 		switch got.status {
 		case http.StatusConflict, http.StatusInternalServerError: // these are often final
 			return !got.ok() && got.outcome != rejected && since(began) < t.quiet()
 		}
-		return got.outcome == inProgress || got.outcome == failed
+		return got.temporary()
 	})
 
-	if err == nil && got.status == http.StatusTooManyRequests {
-		return got, fatalf("%s returned %s: %s", what, got, t.hint(got))
+	if got.status == http.StatusTooManyRequests {
+		stop(t.unusable(what, got))
 	}
-
-	return got, err
+	return got
 }
