@@ -18,16 +18,14 @@ func (s *service) routes() (_ http.Handler, err error) {
 	if s.console, err = s.system.Console(server.Console(s.tokens.Tokens, s.metrics)); err != nil {
 		return nil, err
 	}
+
+	public := s.guarded(s.inRegion(s.public(api)))
 	if s.flags.AdminListen != "" {
 		listener, err := cli.Listen("--admin-listen", s.flags.AdminListen)
 		if err != nil {
 			return nil, err
 		}
 		s.closers = append(s.closers, s.server.ServePrivate(listener, s.guarded(s.admin(api))))
-	}
-
-	public := s.guarded(s.inRegion(s.public(api)))
-	if s.flags.AdminListen != "" {
 		public = s.withoutOperators(public)
 	}
 	return s.shed(public)
@@ -46,10 +44,10 @@ func (s *service) guarded(h http.Handler) http.Handler {
 // checks. The public listener serves the health checks too.
 func (s *service) admin(api http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	for _, pattern := range []string{"/currencies", "/healthz", "/readyz"} {
-		mux.Handle(pattern, api)
-	}
-	for _, pattern := range []string{"/payments/", "/merchants/"} { // operators refund and read balances here
+	for _, pattern := range []string{
+		"/currencies", "/healthz", "/readyz",
+		"/payments/", "/merchants/", // operators refund and read balances here
+	} {
 		mux.Handle(pattern, api)
 	}
 	mux.Handle("/admin/", s.console)
@@ -103,14 +101,11 @@ func onlyCleanPaths(next http.Handler) http.Handler {
 // either dispatches to mux if it has a route for the path under any method, and to pages otherwise.
 func either(mux *http.ServeMux, pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		has := false
 		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
-			_, pattern := mux.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host})
-			has = has || pattern != ""
-		}
-		if has {
-			mux.ServeHTTP(w, r)
-			return
+			if _, pattern := mux.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host}); pattern != "" {
+				mux.ServeHTTP(w, r)
+				return
+			}
 		}
 		pages.ServeHTTP(w, r)
 	})
