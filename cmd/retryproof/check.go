@@ -55,7 +55,7 @@ func (c *checkConfigCommand) Run(out cli.Output) error {
 		return err
 	}
 
-	codes := make([]string, 0, len(failed))
+	var codes []string
 	for _, f := range failed {
 		codes = append(codes, f.Code)
 	}

@@ -125,7 +125,7 @@ type lookupSettings struct {
 
 type ruleSettings struct {
 	Status   int    `yaml:"status"`
-	Location string `yaml:"location"`
+	Location string `yaml:"location"` // a prefix of the path in the response's Location header
 	Select   string `yaml:"select"`
 	Outcome  string `yaml:"outcome"`
 }

@@ -45,17 +45,13 @@ var reports = map[outcome]error{
 // rule is one entry in a route's outcomes setting. It decides whether a request took effect if the
 // upstream's response matches its status and any Location and body conditions.
 type rule struct {
-	status int
-
-	// location, if set, limits the rule to responses whose Location header has this path prefix.
-	location string
-
+	ruleSettings
 	find    *jsonpath.Path
 	outcome outcome
 }
 
 func (c *Config) newRule(at string, s ruleSettings) rule {
-	r := rule{status: s.Status, location: s.Location, outcome: outcome(s.Outcome)}
+	r := rule{ruleSettings: s, outcome: outcome(s.Outcome)}
 	r.find = c.source.JSONPath(at+".select", s.Select)
 
 	_, valid := reports[r.outcome]
@@ -80,9 +76,9 @@ type upstreamResult struct {
 
 func (r rule) matches(result upstreamResult) bool {
 	switch {
-	case r.status != result.status:
+	case r.Status != result.status:
 		return false
-	case r.location != "" && (result.location == nil || !strings.HasPrefix(result.location.Path, r.location)):
+	case r.Location != "" && (result.location == nil || !strings.HasPrefix(result.location.Path, r.Location)):
 		return false
 	case r.find == nil || result.opaque:
 		return true

@@ -165,8 +165,14 @@ func (p *Proxy) protect() (err error) {
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Content-Type"] = nil // net/http must not add one that the upstream did not send
 
+	if r.Method == http.MethodOptions {
+		if m, ok := findRoute(p.config.routes, r.Header.Get(requestMethod), rawPath(r)); ok {
+			p.servePreflight(w, r, m.route)
+			return
+		}
+	}
 	if isSafe(r.Method) {
-		p.serveSafe(w, r)
+		p.passThrough(w, r)
 		return
 	}
 
@@ -184,16 +190,6 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.count(metricUnmatchedKeys)
 		p.warn("request has an idempotency key but matches no route; it is not deduplicated",
 			"method", r.Method, "path", r.URL.Path[:min(len(r.URL.Path), 256)])
-	}
-	p.passThrough(w, r)
-}
-
-func (p *Proxy) serveSafe(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodOptions {
-		if m, ok := findRoute(p.config.routes, r.Header.Get(requestMethod), rawPath(r)); ok {
-			p.servePreflight(w, r, m.route)
-			return
-		}
 	}
 	p.passThrough(w, r)
 }
