@@ -10,8 +10,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -21,17 +21,17 @@ import (
 // as the cardholder's browser would. After a failure, the PaymentIntent can be confirmed again.
 func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passed bool) error {
 	id, _, _ := strings.Cut(clientSecret, "_secret_")
-	return c.change(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+	return c.change(ctx, id, func(w *write) error {
 		i := w.Intent
 		switch {
 		case clientSecret != i.clientSecret():
 			return errors.New("emulator: the client secret does not match the PaymentIntent's")
 		case i.Status != statusNeedsAction:
-			return fmt.Errorf("emulator: %s has no open 3-D Secure challenge; its status is %s", id, i.status(now))
+			return fmt.Errorf("emulator: %s has no open 3-D Secure challenge; its status is %s", id, i.status(w.now))
 		case passed:
-			c.authorize(k, w, now)
+			c.authorize(w)
 		default:
-			c.decline(k, w, &decline{Code: codeAuthenticationFailure, Method: i.Method}, now)
+			c.decline(w, &decline{Code: codeAuthenticationFailure, Method: i.Method})
 		}
 		return nil
 	})
@@ -42,17 +42,17 @@ func (c *Core) CompleteChallenge(ctx context.Context, clientSecret string, passe
 // amount is in minor units and defaults to the part that is not refunded. A charge can be disputed
 // once.
 func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (id string, err error) {
-	err = c.change(ctx, c.intentOf(payment), func(k *call, w *writeRecord, now time.Time) error {
+	err = c.change(ctx, c.intentOf(payment), func(w *write) error {
 		i := w.Intent
-		amount = cmp.Or(amount, i.Amount-i.refunded(now))
+		amount = cmp.Or(amount, i.Amount-i.refunded(w.now))
 		switch {
-		case i.status(now) != statusSucceeded || i.Dispute != nil:
+		case i.status(w.now) != statusSucceeded || i.Dispute != nil:
 			return fmt.Errorf("emulator: cannot dispute %s: it has no successful charge, or is already disputed", payment)
 		case amount < 1 || amount > i.Amount:
 			return fmt.Errorf("emulator: the disputed amount must be from 1 to %d", i.Amount)
 		}
 
-		c.openDispute(k, w, dispute{Amount: amount, Reason: "fraudulent", Status: disputeOpen, Created: now})
+		c.openDispute(w, dispute{Amount: amount, Reason: "fraudulent", Status: disputeOpen, Created: w.now})
 		id = i.Dispute.ID
 		return nil
 	})
@@ -62,11 +62,11 @@ func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (i
 // MoveDisputedFunds adds a balance transaction to an open dispute. A positive amount, in minor units,
 // returns that much of the withdrawn funds, and a negative one withdraws returned funds again.
 func (c *Core) MoveDisputedFunds(ctx context.Context, id string, amount int64) error {
-	return c.changeDispute(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+	return c.changeDispute(ctx, id, func(w *write) error {
 		if d := w.Intent.Dispute; amount == 0 || amount > d.held() || amount < d.held()-d.Amount {
 			return fmt.Errorf("emulator: cannot move %d: the dispute withholds %d of %d", amount, d.held(), d.Amount)
 		}
-		c.moveFunds(k, w, amount, now)
+		c.moveFunds(w, amount, w.now)
 		return nil
 	})
 }
@@ -74,32 +74,32 @@ func (c *Core) MoveDisputedFunds(ctx context.Context, id string, amount int64) e
 // CloseDispute closes an open dispute as won or lost by the merchant. If it is won, the funds that
 // it still withholds are returned.
 func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
-	return c.changeDispute(ctx, id, func(k *call, w *writeRecord, now time.Time) error {
+	return c.changeDispute(ctx, id, func(w *write) error {
 		d := w.Intent.Dispute
 		if d.Status = disputeLost; won {
 			d.Status = disputeWon
 		}
 		if won && d.held() > 0 {
-			c.moveFunds(k, w, d.held(), now)
+			c.moveFunds(w, d.held(), w.now)
 		}
-		c.queueEvent(k, w, "charge.dispute.closed", w.Intent.renderDispute(), now)
+		c.queueEvent(w, "charge.dispute.closed", w.Intent.renderDispute(), w.now)
 		return nil
 	})
 }
 
 // changeDispute is like [Core.change] for an open dispute, of which f gets a copy.
-func (c *Core) changeDispute(ctx context.Context, id string, f func(*call, *writeRecord, time.Time) error) error {
+func (c *Core) changeDispute(ctx context.Context, id string, f func(*write) error) error {
 	c.mu.Lock()
 	intentID := cmp.Or(c.disputed[id], id)
 	c.mu.Unlock()
 
-	return c.change(ctx, intentID, func(k *call, w *writeRecord, now time.Time) error {
+	return c.change(ctx, intentID, func(w *write) error {
 		i := w.Intent
 		if i.Dispute == nil || i.Dispute.Status != disputeOpen {
 			return fmt.Errorf("emulator: %s is not an open dispute", id)
 		}
 		i.Dispute = new(*i.Dispute)
-		return f(k, w, now)
+		return f(w)
 	})
 }
 
@@ -152,12 +152,12 @@ func (c *Core) intentOf(payment string) string {
 }
 
 // change locks the PaymentIntent id and calls f, with c.mu held, to modify the copy in the
-// writeRecord's Intent field. It then commits that record to the journal.
-func (c *Core) change(ctx context.Context, id string, f func(*call, *writeRecord, time.Time) error) error {
-	k := &call{route: route{operation: OperationCharge, id: id}}
+// write's Intent field. It then commits the write to the journal.
+func (c *Core) change(ctx context.Context, id string, f func(*write) error) error {
+	k := &call{route: route{operation: OperationCharge, objectID: id}}
 	defer c.release(k)
 
-	w, now := &writeRecord{}, c.clock.Now()
+	w := &write{k, &writeRecord{}, c.clock.Now()}
 	plan := func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -169,12 +169,12 @@ func (c *Core) change(ctx context.Context, id string, f func(*call, *writeRecord
 		if w.Intent, fail = c.lockIntent(k); fail != nil {
 			return errors.New("emulator: " + fail.Message)
 		}
-		return f(k, w, now)
+		return f(w)
 	}
 	if err := plan(); err != nil {
 		return err
 	}
-	return c.commit(ctx, record{At: now, Write: w})
+	return c.commit(ctx, record{At: w.now, Write: w.writeRecord})
 }
 
 // controlBody is the JSON body of the POST /_emulator/ endpoints for challenges, disputes and
@@ -210,9 +210,6 @@ func (h *Handler) addControls() {
 	h.control("POST /_emulator/refunds", func(r *http.Request, in controlBody) (string, error) {
 		return h.core.DashboardRefund(r.Context(), in.Payment, in.Amount)
 	})
-	h.mux.HandleFunc("GET /_emulator/balance", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, http.StatusOK, encode(map[string]any{"balance": h.core.Balance()}))
-	})
 }
 
 // control registers a /_emulator/ endpoint that calls do and responds with the ID of the object
@@ -220,9 +217,7 @@ func (h *Handler) addControls() {
 func (h *Handler) control(pattern string, do func(*http.Request, controlBody) (id string, err error)) {
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		var in controlBody
-		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
-		d.DisallowUnknownFields()
-		if err := d.Decode(&in); err != nil {
+		if err := readJSON(w, r, &in); err != nil {
 			reject(w, fmt.Errorf("emulator: invalid JSON body: %w", err))
 			return
 		}
@@ -232,6 +227,6 @@ func (h *Handler) control(pattern string, do func(*http.Request, controlBody) (i
 			reject(w, err)
 			return
 		}
-		writeJSON(w, http.StatusOK, encode(map[string]string{"id": id}))
+		writeJSON(w, http.StatusOK, conv.JSON(map[string]string{"id": id}))
 	})
 }

@@ -105,21 +105,20 @@ type Core struct {
 
 	executing map[string]fingerprint // idempotency keys whose first request is still running
 	busy      map[string]bool        // PaymentIntents that a request is changing
-	counts    map[string]*keyCount
-	faults    []*armedFault
+	received  map[string]int         // how many requests each idempotency key has had
+	replays   map[string]int         // how many of them got the stored response
+	faults    []*Fault               // Count is the number of remaining uses
 }
 
 // storedKey is the stored state of an idempotency key.
 type storedKey struct {
-	FirstUse    time.Time
-	Fingerprint fingerprint
+	FirstUse    time.Time   `json:"first_use"`
+	Fingerprint fingerprint `json:"fingerprint,omitempty"`
 	// Generation starts at 1 and increases each time the key is reused after expiring.
-	Generation int
-	Status     int
-	Body       []byte
+	Generation int    `json:"generation,omitempty"`
+	Status     int    `json:"status"`
+	Body       []byte `json:"body,omitempty"`
 }
-
-type keyCount struct{ requests, replays int }
 
 type numbered struct {
 	seq int64
@@ -143,7 +142,8 @@ func New(ctx context.Context, cfg Config) (*Core, error) {
 		methods:     map[string]string{},
 		executing:   map[string]fingerprint{},
 		busy:        map[string]bool{},
-		counts:      map[string]*keyCount{},
+		received:    map[string]int{},
+		replays:     map[string]int{},
 		byReference: map[string][]numbered{},
 		refundsOf:   map[string][]numbered{},
 		disputed:    map[string]string{},

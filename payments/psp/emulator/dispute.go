@@ -89,24 +89,24 @@ func (i *intent) renderDispute() *disputeJSON {
 
 // openDispute attaches the dispute d to the PaymentIntent in w and queues the dispute's webhooks.
 // c.mu must be held.
-func (c *Core) openDispute(k *call, w *writeRecord, d dispute) {
+func (c *Core) openDispute(w *write, d dispute) {
 	i := w.Intent
 	d.ID, d.Seq = string(retrytype.Derive("dp", i.ID)), c.nextSeq()
 	i.Dispute = &d
 
-	c.queueEvent(k, w, "charge.dispute.created", i.renderDispute(), d.Created)
+	c.queueEvent(w, "charge.dispute.created", i.renderDispute(), d.Created)
 	if d.Status != disputeInquiry {
-		c.moveFunds(k, w, -d.Amount, d.Created)
+		c.moveFunds(w, -d.Amount, d.Created)
 	}
 }
 
 // moveFunds adds a balance transaction to the dispute in w and queues its webhook. c.mu must be held.
-func (c *Core) moveFunds(k *call, w *writeRecord, amount int64, now time.Time) {
+func (c *Core) moveFunds(w *write, amount int64, at time.Time) {
 	d, kind := w.Intent.Dispute, "charge.dispute.funds_reinstated"
 	if d.Moves = append(slices.Clip(d.Moves), amount); amount < 0 {
 		kind = "charge.dispute.funds_withdrawn"
 	}
-	c.queueEvent(k, w, kind, w.Intent.renderDispute(), now)
+	c.queueEvent(w, kind, w.Intent.renderDispute(), at)
 }
 
 func listDisputes(c *Core, k *call, _ time.Time) (any, *failure) {

@@ -9,6 +9,8 @@ import (
 	"io"
 	"slices"
 	"time"
+
+	"github.com/retryproof/retryproof/payments/internal/conv"
 )
 
 // Operation is the kind of API request that a [Fault] applies to.
@@ -77,11 +79,6 @@ type Fault struct {
 	DeclineCode string
 }
 
-type armedFault struct {
-	Fault
-	left int
-}
-
 var actionsOf = map[Operation][]Action{
 	OperationCharge: {
 		LoseRequest, LoseReply, Delay, RateLimited, Decline, Error500, Processing,
@@ -147,7 +144,10 @@ func (c *Core) AddFaults(faults ...Fault) error {
 	defer c.mu.Unlock()
 
 	for _, f := range faults {
-		c.faults = append(c.faults, &armedFault{Fault: f, left: max(1, f.Count)})
+		if !f.Always {
+			f.Count = max(1, f.Count)
+		}
+		c.faults = append(c.faults, &f)
 	}
 	return nil
 }
@@ -156,15 +156,7 @@ func (c *Core) AddFaults(faults ...Fault) error {
 func (c *Core) Faults() []Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	out := make([]Fault, 0, len(c.faults))
-	for _, f := range c.faults {
-		left := f.Fault
-		if !f.Always {
-			left.Count = f.left
-		}
-		out = append(out, left)
-	}
-	return out
+	return conv.Each(c.faults, func(f *Fault) Fault { return *f })
 }
 
 // ClearFaults removes all fault rules.
@@ -178,18 +170,15 @@ func (c *Core) ClearFaults() {
 // empty when matches both BeforeEffect and AfterEffect. c.mu must be held.
 func (c *Core) take(op Operation, do Action, when When) *Fault {
 	for i, f := range c.faults {
-		at := cmp.Or(f.When, BeforeEffect)
-		if f.Operation != op || f.Do != do || (when != "" && at != when) {
+		if f.Operation != op || f.Do != do || (when != "" && cmp.Or(f.When, BeforeEffect) != when) {
 			continue
 		}
 		if !f.Always {
-			if f.left--; f.left == 0 {
+			if f.Count--; f.Count == 0 {
 				c.faults = slices.Delete(c.faults, i, i+1)
 			}
 		}
-		taken := f.Fault
-		taken.When = at
-		return &taken
+		return new(*f)
 	}
 	return nil
 }
@@ -249,11 +238,10 @@ func ParseFaults(b []byte) ([]Fault, error) {
 			f.Count = *j.Count
 		}
 		if j.By != "" {
-			by, err := time.ParseDuration(j.By)
-			if err != nil {
+			var err error
+			if f.By, err = time.ParseDuration(j.By); err != nil {
 				return nil, fmt.Errorf("emulator: fault %d: the \"by\" field must be a duration like \"1.5s\"", i+1)
 			}
-			f.By = by
 		}
 		if err := f.Validate(); err != nil {
 			return nil, fmt.Errorf("emulator: fault %d: %w", i+1, err)

@@ -12,6 +12,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/retryproof/retryproof/payments/internal/conv"
 )
 
 // DefaultAPIKey is the API key that the emulator accepts if HandlerConfig.APIKey is empty.
@@ -52,12 +54,13 @@ type Handler struct {
 func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 	cfg.APIKey = cmp.Or(cfg.APIKey, DefaultAPIKey)
 	h := &Handler{core: core, cfg: cfg, mux: http.NewServeMux()}
-	h.mux.HandleFunc("GET /_emulator/faults", h.showFaults)
+	h.mux.HandleFunc("GET /_emulator/faults", show("faults", core.Faults))
 	h.mux.HandleFunc("POST /_emulator/faults", h.addFaults)
 	h.mux.HandleFunc("DELETE /_emulator/faults", h.clearFaults)
-	h.mux.HandleFunc("GET /_emulator/charges", listHandler("charges", core.Charges))
-	h.mux.HandleFunc("GET /_emulator/refunds", listHandler("refunds", core.Refunds))
-	h.mux.HandleFunc("GET /_emulator/webhooks", listHandler("webhooks", core.Webhooks))
+	h.mux.HandleFunc("GET /_emulator/charges", show("charges", core.Charges))
+	h.mux.HandleFunc("GET /_emulator/refunds", show("refunds", core.Refunds))
+	h.mux.HandleFunc("GET /_emulator/webhooks", show("webhooks", core.Webhooks))
+	h.mux.HandleFunc("GET /_emulator/balance", show("balance", core.Balance))
 	h.mux.HandleFunc("POST /_emulator/methods", h.setMethod)
 	h.addControls()
 	return h
@@ -68,8 +71,7 @@ func NewHandler(core *Core, cfg HandlerConfig) *Handler {
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	control := strings.HasPrefix(r.URL.Path, "/_emulator/")
 	if !(control && h.cfg.ControlWithoutKey) && !h.authorized(r) {
-		f := &failure{401, errorJSON{Type: "invalid_request_error", Message: "The API key is missing or wrong."}}
-		writeJSON(w, f.status, f.body())
+		requestError(401, "", "", "The API key is missing or wrong.").write(w)
 		return
 	}
 	if control {
@@ -144,8 +146,8 @@ func readForm(r *http.Request) (url.Values, *failure) {
 	}
 
 	b, err := io.ReadAll(http.MaxBytesReader(nil, cmp.Or[io.ReadCloser](r.Body, http.NoBody), maxBody))
-	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return nil, &failure{413, errorJSON{Type: "invalid_request_error", Message: "The body is larger than 1 MiB."}}
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, requestError(413, "", "", "The body is larger than 1 MiB.")
 	}
 	if err != nil {
 		return nil, invalid("", "", "The body cannot be read.")
@@ -170,8 +172,11 @@ func writeJSON(w http.ResponseWriter, status int, body []byte) {
 	_, _ = w.Write(body) // a disconnected client retries
 }
 
-func (h *Handler) showFaults(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, encode(map[string]any{"faults": h.core.Faults()}))
+// readJSON decodes the body of a request to a control endpoint, and rejects unknown fields.
+func readJSON(w http.ResponseWriter, r *http.Request, into any) error {
+	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
+	d.DisallowUnknownFields()
+	return d.Decode(into)
 }
 
 func (h *Handler) addFaults(w http.ResponseWriter, r *http.Request) {
@@ -188,43 +193,35 @@ func (h *Handler) addFaults(w http.ResponseWriter, r *http.Request) {
 		reject(w, err)
 		return
 	}
-	h.showFaults(w, r)
+	show("faults", h.core.Faults)(w, r)
 }
 
 func (h *Handler) clearFaults(w http.ResponseWriter, r *http.Request) {
 	h.core.ClearFaults()
-	h.showFaults(w, r)
+	show("faults", h.core.Faults)(w, r)
 }
 
 func (h *Handler) setMethod(w http.ResponseWriter, r *http.Request) {
-	var in struct {
-		Method      string `json:"method"`
-		DeclineCode string `json:"decline_code"`
-	}
-
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&in); err != nil || in.Method == "" {
+	var in methodRecord
+	if err := readJSON(w, r, &in); err != nil || in.Method == "" {
 		reject(w, errors.New(`emulator: the body must be JSON such as {"method": "pm_9", "decline_code": "lost_card"}; `+
 			`an empty decline_code approves charges`))
 		return
 	}
 	if err := h.core.SetMethod(context.WithoutCancel(r.Context()), in.Method, in.DeclineCode); err != nil {
-		f := internal("The emulator could not save the change to its journal; nothing changed.")
-		writeJSON(w, f.status, f.body())
+		internal("The emulator could not save the change to its journal; nothing changed.").write(w)
 		return
 	}
-	writeJSON(w, http.StatusOK, encode(in))
+	writeJSON(w, http.StatusOK, conv.JSON(in))
 }
 
-func reject(w http.ResponseWriter, err error) {
-	f := invalid("", "", err.Error())
-	writeJSON(w, f.status, f.body())
-}
+func (f *failure) write(w http.ResponseWriter) { writeJSON(w, f.status, f.body()) }
 
-// listHandler returns a handler that serves a list of records under the given JSON key.
-func listHandler[T any](name string, list func() []T) http.HandlerFunc {
+func reject(w http.ResponseWriter, err error) { invalid("", "", err.Error()).write(w) }
+
+// show returns a handler that serves the result of get under the given JSON key.
+func show[T any](name string, get func() T) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, http.StatusOK, encode(map[string]any{name: list()}))
+		writeJSON(w, http.StatusOK, conv.JSON(map[string]any{name: get()}))
 	}
 }

@@ -44,9 +44,9 @@ func checkCreate(c *Core, k *call) *failure {
 }
 
 func checkConfirm(c *Core, k *call) *failure {
-	i := c.intents[k.route.id]
+	i := c.intents[k.objectID]
 	if i == nil {
-		return missing("payment_intent", k.route.id, "intent")
+		return missing("payment_intent", k.objectID, "intent")
 	}
 	return cmp.Or(k.form.checkRedirects(i.ExplicitTypes, i.NeedsReturnURL), c.checkMethod(k.form.values["payment_method"]))
 }
@@ -71,13 +71,10 @@ func (f *form) checkRedirects(explicitTypes, needsReturnURL bool) *failure {
 
 func checkCancel(c *Core, k *call) *failure {
 	reasons := []string{"", "abandoned", "duplicate", "fraudulent", "requested_by_customer"}
-	switch {
-	case !slices.Contains(reasons, k.form.values["cancellation_reason"]):
+	if !slices.Contains(reasons, k.form.values["cancellation_reason"]) {
 		return invalid("", "cancellation_reason", "Invalid cancellation_reason.")
-	case c.intents[k.route.id] == nil:
-		return missing("payment_intent", k.route.id, "intent")
 	}
-	return nil
+	return checkIntent(c, k)
 }
 
 func (c *Core) checkMethod(method string) *failure {
@@ -89,154 +86,154 @@ func (c *Core) checkMethod(method string) *failure {
 
 // lockIntent locks the PaymentIntent against concurrent requests and returns a copy to modify.
 func (c *Core) lockIntent(k *call) (*intent, *failure) {
-	if c.busy[k.route.id] {
-		return nil, &failure{429, errorJSON{
-			Type:    "invalid_request_error",
-			Code:    "lock_timeout",
-			Message: "Another request is changing this object. Try again.",
-		}}
+	if c.busy[k.objectID] {
+		return nil, requestError(429, "lock_timeout", "", "Another request is changing this object. Try again.")
 	}
-	c.busy[k.route.id], k.busy = true, k.route.id
-	i := *c.intents[k.route.id]
-	return &i, nil
+	c.busy[k.objectID], k.locked = true, true
+	return new(*c.intents[k.objectID]), nil
 }
 
-func executeCreate(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	amount, currency, _ := k.form.price() // checkCreate has checked these
-	confirm, _ := k.form.flag("confirm")
+func executeCreate(c *Core, w *write) *failure {
+	amount, currency, _ := w.form.price() // checkCreate has checked these
+	confirm, _ := w.form.flag("confirm")
 	seq := c.nextSeq()
 	i := &intent{
-		ID:             newID("pi", k.Key, k.generation, seq, now),
+		ID:             newID("pi", w.Key, w.generation, seq, w.now),
 		Seq:            seq,
 		Amount:         amount,
 		Currency:       currency,
-		Method:         k.form.values["payment_method"],
-		Description:    k.form.values["description"],
-		Metadata:       k.form.metadata,
-		Created:        now,
+		Method:         w.form.values["payment_method"],
+		Description:    w.form.values["description"],
+		Metadata:       w.form.metadata,
+		Created:        w.now,
 		Status:         statusNeedsConfirm,
-		ExplicitTypes:  k.form.explicitTypes,
-		NeedsReturnURL: k.form.needsReturnURL(),
-		Customer:       k.form.values["customer"],
-		ReceiptEmail:   k.form.values["receipt_email"],
+		ExplicitTypes:  w.form.explicitTypes,
+		NeedsReturnURL: w.form.needsReturnURL(),
+		Customer:       w.form.values["customer"],
+		ReceiptEmail:   w.form.values["receipt_email"],
 	}
 	if i.Method == "" {
 		i.Status = statusNeedsMethod
 	}
 
 	w.Intent = i
-	if !confirm {
-		w.Status, w.Body = 200, encode(i.render(now))
-		return nil
+	if confirm {
+		c.confirm(w)
+	} else {
+		w.respond(i.render(w.now))
 	}
-	c.confirm(k, w, now)
 	return nil
 }
 
-func executeConfirm(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	i, fail := c.lockIntent(k)
+func executeConfirm(c *Core, w *write) *failure {
+	i, fail := c.lockIntent(w.call)
 	if fail != nil {
 		return fail
 	}
-	if m := k.form.values["payment_method"]; m != "" {
-		i.Method = m
-	}
+	method := w.form.values["payment_method"]
+	i.Method = cmp.Or(method, i.Method)
 	if !i.open() {
-		w.reject(i.unexpectedState(now, "", "A PaymentIntent with the status "+i.status(now)+" cannot be confirmed."))
+		w.rejectState(i, "", "A PaymentIntent with the status "+i.status(w.now)+" cannot be confirmed.")
 		return nil
 	}
-	if i.Method == "" || (i.Declined != nil && k.form.values["payment_method"] == "") {
-		w.reject(i.unexpectedState(now, "payment_method", "The PaymentIntent has no payment method. Provide payment_method."))
+	if i.Method == "" || (i.Declined != nil && method == "") {
+		w.rejectState(i, "payment_method", "The PaymentIntent has no payment method. Provide payment_method.")
 		return nil
 	}
 
 	w.Intent = i
-	c.confirm(k, w, now)
+	c.confirm(w)
 	return nil
 }
 
-// unexpectedState returns the error for a request that the PaymentIntent's state rules out.
-func (i *intent) unexpectedState(now time.Time, param, message string) *failure {
+// rejectState rejects a request that the state of the PaymentIntent i rules out.
+func (w *write) rejectState(i *intent, param, message string) {
 	f := invalid("payment_intent_unexpected_state", param, message)
-	f.PaymentIntent = i.render(now)
-	return f
+	f.PaymentIntent = i.render(w.now)
+	w.reject(f)
 }
 
 // open reports whether the PaymentIntent can still be confirmed or canceled.
 func (i *intent) open() bool { return i.Status != statusSucceeded && i.Status != statusCanceled }
 
-func executeCancel(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	i, fail := c.lockIntent(k)
+func executeCancel(c *Core, w *write) *failure {
+	i, fail := c.lockIntent(w.call)
 	if fail != nil {
 		return fail
 	}
 	if !i.open() {
-		w.reject(i.unexpectedState(now, "", "A PaymentIntent with the status "+i.status(now)+" cannot be canceled."))
+		w.rejectState(i, "", "A PaymentIntent with the status "+i.status(w.now)+" cannot be canceled.")
 		return nil
 	}
 
-	i.Status, i.Declined, i.CancellationReason = statusCanceled, nil, k.form.values["cancellation_reason"]
-	w.Intent, w.Status, w.Body = i, 200, encode(i.render(now))
-	c.queueEvent(k, w, "payment_intent.canceled", i.render(now), now)
+	i.Status, i.Declined, i.CancellationReason = statusCanceled, nil, w.form.values["cancellation_reason"]
+	w.Intent = i
+	w.respond(i.render(w.now))
+	c.queueIntentEvent(w, "payment_intent.canceled", w.now)
 	return nil
 }
 
 // confirm starts an attempt to charge the card, updating w.Intent and the response in w.
-func (c *Core) confirm(k *call, w *writeRecord, now time.Time) {
+func (c *Core) confirm(w *write) {
 	i := w.Intent
 	i.Attempts++
-	i.ChargeKey = k.Key
+	i.ChargeKey = w.Key
 
-	unattended := k.form.values["error_on_requires_action"] == "true" || k.form.values["off_session"] == "true"
+	unattended := w.form.values["error_on_requires_action"] == "true" || w.form.values["off_session"] == "true"
 	switch card, _ := c.lookupMethod(i.Method); {
 	case !card.challenge:
-		c.authorize(k, w, now)
+		c.authorize(w)
 	case unattended:
-		c.decline(k, w, declineOf(i.Method, "authentication_required"), now)
+		c.decline(w, declineOf(i.Method, "authentication_required"))
 	default:
 		i.Status, i.Declined = statusNeedsAction, nil
-		c.queueEvent(k, w, "payment_intent.requires_action", i.render(now), now)
+		c.queueIntentEvent(w, "payment_intent.requires_action", w.now)
 	}
 
 	if i.Declined == nil {
-		w.Status, w.Body = 200, encode(i.render(now))
+		w.respond(i.render(w.now))
 		return
 	}
 	f := &failure{402, *i.Declined.render()}
-	f.PaymentIntent = i.render(now)
+	f.PaymentIntent = i.render(w.now)
 	w.reject(f)
 }
 
 // authorize charges or declines the card of w.Intent.
-func (c *Core) authorize(k *call, w *writeRecord, now time.Time) {
+func (c *Core) authorize(w *write) {
 	i := w.Intent
 	card, _ := c.lookupMethod(i.Method)
-	if fault := c.take(k.route.operation, Decline, ""); fault != nil {
+	if fault := c.take(w.operation, Decline, ""); fault != nil {
 		card.decline = cmp.Or(fault.DeclineCode, defaultDecline)
 	}
 	if card.decline != "" {
-		c.decline(k, w, declineOf(i.Method, card.decline), now)
+		c.decline(w, declineOf(i.Method, card.decline))
 		return
 	}
 
-	i.Status, i.Declined, i.ChargedAt = statusSucceeded, nil, now
+	i.Status, i.Declined, i.ChargedAt = statusSucceeded, nil, w.now
 	i.ChargeID = string(retrytype.Derive("ch", i.ID, strconv.Itoa(i.Attempts)))
-	if fault := c.take(k.route.operation, Processing, ""); fault != nil {
-		i.ChargedAt = now.Add(fault.By)
-		c.queueEvent(k, w, "payment_intent.processing", i.render(now), now)
+	if fault := c.take(w.operation, Processing, ""); fault != nil {
+		i.ChargedAt = w.now.Add(fault.By)
+		c.queueIntentEvent(w, "payment_intent.processing", w.now)
 	}
-	c.queueEvent(k, w, "payment_intent.succeeded", i.render(i.ChargedAt), i.ChargedAt)
+	c.queueIntentEvent(w, "payment_intent.succeeded", i.ChargedAt)
 
 	if card.dispute != "" {
 		d := dispute{Amount: i.Amount, Reason: card.dispute, Status: disputeOpen, Created: i.ChargedAt}
 		if card.inquiry {
 			d.Status = disputeInquiry
 		}
-		c.openDispute(k, w, d)
+		c.openDispute(w, d)
 	}
 }
 
-func (c *Core) decline(k *call, w *writeRecord, d *decline, now time.Time) {
+func (c *Core) decline(w *write, d *decline) {
 	w.Intent.Status, w.Intent.Declined = statusNeedsMethod, d
-	c.queueEvent(k, w, "payment_intent.payment_failed", w.Intent.render(now), now)
+	c.queueIntentEvent(w, "payment_intent.payment_failed", w.now)
+}
+
+// queueIntentEvent queues a webhook that is due at the given time and shows w.Intent as it is then.
+func (c *Core) queueIntentEvent(w *write, kind string, at time.Time) {
+	c.queueEvent(w, kind, w.Intent.render(at), at)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/retryproof/retryproof/payments/internal/conv"
 )
 
 // Journal is an append-only log of the emulator's state changes. Records are opaque.
@@ -66,16 +68,15 @@ type record struct {
 // writeRecord is an executed API write. The changed objects, stored response and webhooks share
 // one record so that they persist atomically.
 type writeRecord struct {
-	Key         string      `json:"key,omitempty"`
-	FirstUse    time.Time   `json:"first_use"`
-	Fingerprint fingerprint `json:"fingerprint,omitempty"`
-	Generation  int         `json:"generation,omitempty"`
-	Status      int         `json:"status"`
-	Body        []byte      `json:"body,omitempty"`
-	Intent      *intent     `json:"intent,omitempty"`
-	Refund      *refund     `json:"refund,omitempty"`
-	Events      []event     `json:"events,omitempty"`
+	Key string `json:"key,omitempty"`
+	storedKey
+	Intent *intent `json:"intent,omitempty"`
+	Refund *refund `json:"refund,omitempty"`
+	Events []event `json:"events,omitempty"`
 }
+
+// respond sets the write's response to the changed object.
+func (w *writeRecord) respond(object any) { w.Status, w.Body = 200, conv.JSON(object) }
 
 // reject sets the write's response to the error f. Retries with the same idempotency key receive
 // that error too.
@@ -98,7 +99,7 @@ type methodRecord struct {
 func (c *Core) commit(ctx context.Context, r record) error {
 	r.Version = recordVersion
 	if c.cfg.Journal != nil {
-		if err := c.cfg.Journal.Append(ctx, encode(r)); err != nil {
+		if err := c.cfg.Journal.Append(ctx, conv.JSON(r)); err != nil {
 			return fmt.Errorf("emulator: append to the journal: %w", err)
 		}
 	}
@@ -149,48 +150,40 @@ func (c *Core) applyWrite(w *writeRecord) {
 	if w.Key != "" {
 		c.pruneResponses(w.FirstUse)
 		c.expiryQueue = append(c.expiryQueue, keyUse{w.Key, w.FirstUse})
-		c.keys[w.Key] = &storedKey{
-			FirstUse:    w.FirstUse,
-			Fingerprint: w.Fingerprint,
-			Generation:  w.Generation,
-			Status:      w.Status,
-			Body:        w.Body,
+		c.keys[w.Key] = new(w.storedKey)
+	}
+	if i := w.Intent; i != nil {
+		isNew, ref := c.intents[i.ID] == nil, i.Metadata[referenceKey]
+		c.intentOrder = c.insertOrdered(c.intentOrder, isNew, i.Seq, i.ID)
+		c.byReference[ref] = c.insertOrdered(c.byReference[ref], isNew && ref != "", i.Seq, i.ID)
+		c.intents[i.ID] = i
+
+		if d := i.Dispute; d != nil {
+			c.disputeOrder = c.insertOrdered(c.disputeOrder, c.disputed[d.ID] == "", d.Seq, d.ID)
+			c.disputed[d.ID] = i.ID
 		}
 	}
-	if w.Intent != nil {
-		isNew, ref := c.intents[w.Intent.ID] == nil, w.Intent.Metadata[referenceKey]
-		c.intentOrder = insertOrdered(c.intentOrder, isNew, w.Intent.Seq, w.Intent.ID)
-		c.byReference[ref] = insertOrdered(c.byReference[ref], isNew && ref != "", w.Intent.Seq, w.Intent.ID)
-		c.intents[w.Intent.ID] = w.Intent
-		c.seq = max(c.seq, w.Intent.Seq)
-	}
-	if w.Intent != nil && w.Intent.Dispute != nil {
-		d := w.Intent.Dispute
-		c.disputeOrder = insertOrdered(c.disputeOrder, c.disputed[d.ID] == "", d.Seq, d.ID)
-		c.disputed[d.ID] = w.Intent.ID
-		c.seq = max(c.seq, d.Seq)
-	}
-	if w.Refund != nil {
-		isNew, of := c.refunds[w.Refund.ID] == nil, w.Refund.Intent
-		c.refundOrder = insertOrdered(c.refundOrder, isNew, w.Refund.Seq, w.Refund.ID)
-		c.refundsOf[of] = insertOrdered(c.refundsOf[of], isNew, w.Refund.Seq, w.Refund.ID)
-		c.refunds[w.Refund.ID] = w.Refund
-		c.seq = max(c.seq, w.Refund.Seq)
+	if r := w.Refund; r != nil {
+		isNew := c.refunds[r.ID] == nil
+		c.refundOrder = c.insertOrdered(c.refundOrder, isNew, r.Seq, r.ID)
+		c.refundsOf[r.Intent] = c.insertOrdered(c.refundsOf[r.Intent], isNew, r.Seq, r.ID)
+		c.refunds[r.ID] = r
 	}
 
-	for i := range w.Events {
-		e := w.Events[i]
+	for _, e := range w.Events {
+		isNew := c.events[e.ID] == nil
 		e.next = e.Due
-		c.eventOrder = insertOrdered(c.eventOrder, c.events[e.ID] == nil, e.Seq, e.ID)
-		c.undelivered = insertOrdered(c.undelivered, c.events[e.ID] == nil, e.Seq, e.ID)
+		c.eventOrder = c.insertOrdered(c.eventOrder, isNew, e.Seq, e.ID)
+		c.undelivered = c.insertOrdered(c.undelivered, isNew, e.Seq, e.ID)
 		c.events[e.ID] = &e
-		c.seq = max(c.seq, e.Seq)
 	}
 }
 
-// insertOrdered adds id to order, which is sorted by sequence number, if isNew is set. Records for
-// different objects can reach the journal out of sequence, which must not affect list results.
-func insertOrdered(order []numbered, isNew bool, seq int64, id string) []numbered {
+// insertOrdered marks the sequence number seq as used, and adds id to order, which is sorted by it, if
+// isNew is set. Records for different objects can reach the journal out of sequence, which must not
+// affect list results.
+func (c *Core) insertOrdered(order []numbered, isNew bool, seq int64, id string) []numbered {
+	c.seq = max(c.seq, seq)
 	if !isNew {
 		return order
 	}

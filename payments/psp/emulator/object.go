@@ -1,11 +1,11 @@
 package emulator
 
 import (
-	"encoding/json"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -238,19 +238,16 @@ type failure struct {
 	errorJSON
 }
 
-func (f *failure) body() []byte { return encode(map[string]errorJSON{"error": f.errorJSON}) }
+func (f *failure) body() []byte { return conv.JSON(map[string]errorJSON{"error": f.errorJSON}) }
 
-func invalid(code, param, message string) *failure {
-	return &failure{400, errorJSON{Type: "invalid_request_error", Code: code, Param: param, Message: message}}
+func requestError(status int, code, param, message string) *failure {
+	return &failure{status, errorJSON{Type: "invalid_request_error", Code: code, Param: param, Message: message}}
 }
 
+func invalid(code, param, message string) *failure { return requestError(400, code, param, message) }
+
 func missing(kind, id, param string) *failure {
-	return &failure{404, errorJSON{
-		Type:    "invalid_request_error",
-		Code:    "resource_missing",
-		Param:   param,
-		Message: "No such " + kind + ": '" + id + "'",
-	}}
+	return requestError(404, "resource_missing", param, "No such "+kind+": '"+id+"'")
 }
 
 func internal(message string) *failure {
@@ -279,13 +276,4 @@ func nonNil(metadata map[string]string) map[string]string {
 		return map[string]string{}
 	}
 	return metadata
-}
-
-// encode marshals v. It panics on error because all of this package's types are encodable.
-func encode(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic("emulator: " + err.Error())
-	}
-	return b
 }

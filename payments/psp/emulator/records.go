@@ -38,7 +38,7 @@ func (c *Core) Charges() []ChargeRecord {
 		if i.ChargeID == "" || i.status(now) != statusSucceeded {
 			continue
 		}
-		r := ChargeRecord{
+		out = append(out, ChargeRecord{
 			ID:        i.ChargeID,
 			Intent:    i.ID,
 			Key:       i.ChargeKey,
@@ -48,11 +48,9 @@ func (c *Core) Charges() []ChargeRecord {
 			Disputed:  i.Dispute.held(),
 			Currency:  i.Currency,
 			At:        i.ChargedAt,
-		}
-		if count := c.counts[i.ChargeKey]; count != nil {
-			r.Requests, r.Replays = count.requests, count.replays
-		}
-		out = append(out, r)
+			Requests:  c.received[i.ChargeKey],
+			Replays:   c.replays[i.ChargeKey],
+		})
 	}
 	return out
 }
@@ -94,7 +92,7 @@ func (c *Core) RefundsAfter(n int) []RefundRecord {
 	out := []RefundRecord{}
 	for _, o := range c.refundOrder[min(max(n, 0), len(c.refundOrder)):] {
 		r := c.refunds[o.id]
-		record := RefundRecord{
+		out = append(out, RefundRecord{
 			ID:        r.ID,
 			Charge:    r.Charge,
 			Intent:    r.Intent,
@@ -105,11 +103,9 @@ func (c *Core) RefundsAfter(n int) []RefundRecord {
 			Currency:  r.Currency,
 			Status:    r.status(now),
 			At:        r.Created,
-		}
-		if count := c.counts[r.Key]; count != nil {
-			record.Requests, record.Replays = count.requests, count.replays
-		}
-		out = append(out, record)
+			Requests:  c.received[r.Key],
+			Replays:   c.replays[r.Key],
+		})
 	}
 	return out
 }

@@ -106,37 +106,35 @@ func checkRefund(c *Core, k *call) *failure {
 		return fail
 	}
 
-	k.route.id = k.form.values["payment_intent"]
+	k.objectID = k.form.values["payment_intent"]
 	switch {
 	case !slices.Contains([]string{"", "duplicate", "fraudulent", "requested_by_customer"}, k.form.values["reason"]):
 		return invalid("", "reason", "Reason must be duplicate, fraudulent or requested_by_customer.")
-	case k.route.id == "":
+	case k.objectID == "":
 		return invalid("parameter_missing", "payment_intent", "Missing required param: payment_intent.")
-	case c.intents[k.route.id] == nil:
-		return missing("payment_intent", k.route.id, "payment_intent")
+	case c.intents[k.objectID] == nil:
+		return missing("payment_intent", k.objectID, "payment_intent")
 	}
 	return nil
 }
 
 // executeRefund refunds up to the remaining amount of a charge. Unlike validation errors, its
 // rejections are stored under the idempotency key and replayed.
-func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
-	i, fail := c.lockIntent(k)
+func executeRefund(c *Core, w *write) *failure {
+	i, fail := c.lockIntent(w.call)
 	if fail != nil {
 		return fail
 	}
 
-	left := i.Amount - i.refunded(now)
-	amount, _ := k.form.amount() // checkRefund has checked it
-	if amount == 0 {
-		amount = left
-	}
+	left := i.Amount - i.refunded(w.now)
+	amount, _ := w.form.amount() // checkRefund has checked it
+	amount = cmp.Or(amount, left)
 
-	var rejection *failure
+	rejection := checkStep(amount, currencies[strings.ToUpper(i.Currency)]) // the cases below take precedence
 	switch {
-	case i.status(now) != statusSucceeded:
+	case i.status(w.now) != statusSucceeded:
 		rejection = invalid("payment_intent_unexpected_state", "payment_intent",
-			"A PaymentIntent with the status "+i.status(now)+" cannot be refunded.")
+			"A PaymentIntent with the status "+i.status(w.now)+" cannot be refunded.")
 	case i.Dispute.held() > 0:
 		rejection = invalid("charge_disputed", "", "The charge is disputed and cannot be refunded.")
 	case left == 0:
@@ -144,10 +142,8 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	case amount > left:
 		rejection = invalid("amount_too_large", "amount",
 			"The refund exceeds the remaining amount: "+strconv.FormatInt(left, 10)+".")
-	case checkStep(amount, currencies[strings.ToUpper(i.Currency)]) != nil:
-		rejection = checkStep(amount, currencies[strings.ToUpper(i.Currency)])
-	default:
-		if f := c.take(k.route.operation, Decline, ""); f != nil {
+	case rejection == nil:
+		if f := c.take(w.operation, Decline, ""); f != nil {
 			rejection = invalid(cmp.Or(f.DeclineCode, defaultRejection), "", "The charge cannot be refunded.")
 		}
 	}
@@ -159,26 +155,26 @@ func executeRefund(c *Core, k *call, w *writeRecord, now time.Time) *failure {
 	i.Refunded += amount
 	seq := c.nextSeq()
 	r := &refund{
-		ID:       newID("re", k.Key, k.generation, seq, now),
+		ID:       newID("re", w.Key, w.generation, seq, w.now),
 		Seq:      seq,
 		Intent:   i.ID,
 		Charge:   i.ChargeID,
-		Key:      k.Key,
+		Key:      w.Key,
 		Amount:   amount,
 		Currency: i.Currency,
-		Reason:   k.form.values["reason"],
-		Metadata: k.form.metadata,
-		Created:  now,
+		Reason:   w.form.values["reason"],
+		Metadata: w.form.metadata,
+		Created:  w.now,
 	}
 
-	c.applyRefundFault(k, r, i.Method)
+	c.applyRefundFault(w.call, r, i.Method)
 	if r.Last == statusFailed {
 		i.Returns = append(slices.Clone(i.Returns), returned{r.SettlesAt, amount})
 	}
 
 	w.Intent, w.Refund = i, r
-	w.Status, w.Body = 200, encode(r.render(now))
-	c.queueRefundEvents(k, w, now)
+	w.respond(r.render(w.now))
+	c.queueRefundEvents(w)
 	return nil
 }
 
@@ -194,7 +190,7 @@ func (c *Core) applyRefundFault(k *call, r *refund, method string) {
 		{FailPending, statusPending, statusFailed},
 		{FailLater, statusSucceeded, statusFailed},
 	} {
-		f := c.take(k.route.operation, outcome.do, "")
+		f := c.take(k.operation, outcome.do, "")
 		if f == nil && card.refunds == outcome.do {
 			f = &Fault{By: cardRefundDelay}
 		}
@@ -212,22 +208,22 @@ func (c *Core) applyRefundFault(k *call, r *refund, method string) {
 // queueRefundEvents queues the webhooks for a refund. It queues refund.created first, so that a
 // fault injected for a single webhook hits that event and not charge.refunded, which does not
 // identify the refund.
-func (c *Core) queueRefundEvents(k *call, w *writeRecord, now time.Time) {
-	c.queueEvent(k, w, "refund.created", w.Refund.render(now), now)
+func (c *Core) queueRefundEvents(w *write) {
+	c.queueEvent(w, "refund.created", w.Refund.render(w.now), w.now)
 	if at := w.Refund.SettlesAt; !at.IsZero() {
 		kind := "refund.updated"
 		if w.Refund.Last == statusFailed {
 			kind = "refund.failed"
 		}
-		c.queueEvent(k, w, kind, w.Refund.render(at), at)
+		c.queueEvent(w, kind, w.Refund.render(at), at)
 	}
-	c.queueEvent(k, w, "charge.refunded", w.Intent.renderCharge(now), now)
+	c.queueEvent(w, "charge.refunded", w.Intent.renderCharge(w.now), w.now)
 }
 
 func readRefund(c *Core, k *call, now time.Time) (any, *failure) {
-	r := c.refunds[k.route.id]
+	r := c.refunds[k.objectID]
 	if r == nil {
-		return nil, missing("refund", k.route.id, "id")
+		return nil, missing("refund", k.objectID, "id")
 	}
 	return r.render(now), nil
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -56,8 +57,8 @@ func fingerprintOf(r Request) fingerprint {
 // call holds the state of a request in progress.
 type call struct {
 	Request
-	id    string
-	route route
+	route
+	requestID string
 	// at is the arrival time. A Delay fault can make the request execute later.
 	at          time.Time
 	fingerprint fingerprint
@@ -65,8 +66,15 @@ type call struct {
 	form        *form
 	stored      *storedKey // the response stored under the idempotency key, if the request is a retry
 	reserved    bool       // the idempotency key is marked as in use by this call
-	busy        string     // ID of the PaymentIntent that this call has locked
+	locked      bool       // this call has locked its PaymentIntent
 	early       []string   // IDs of webhooks to deliver before responding
+}
+
+// write is a call that changes state, together with the journal record that it builds.
+type write struct {
+	*call
+	*writeRecord
+	now time.Time // when the call executes
 }
 
 // Do serves one API request. ctx should last as long as the emulator and must not carry the
@@ -102,22 +110,18 @@ func (c *Core) arrive(k *call) (*failure, error) {
 	defer c.mu.Unlock()
 
 	c.requests++
-	k.id = "req_" + strconv.FormatInt(c.requests, 10)
+	k.requestID = "req_" + strconv.FormatInt(c.requests, 10)
 	var fail *failure
 	if k.route, fail = findRoute(k.Request); fail != nil {
 		return fail, nil
 	}
-	if c.take(k.route.operation, LoseRequest, "") != nil {
+	if c.take(k.operation, LoseRequest, "") != nil {
 		return nil, ErrRequestLost
 	}
-	if c.take(k.route.operation, RateLimited, "") != nil {
-		return &failure{429, errorJSON{
-			Type:    "invalid_request_error",
-			Code:    "rate_limit",
-			Message: "Too many requests.",
-		}}, nil
+	if c.take(k.operation, RateLimited, "") != nil {
+		return requestError(429, "rate_limit", "", "Too many requests."), nil
 	}
-	if k.route.execute == nil {
+	if k.execute == nil {
 		k.Key = ""
 		return nil, nil
 	}
@@ -133,12 +137,7 @@ func (c *Core) claim(k *call) *failure {
 	}
 	if k.Key != "" {
 		k.fingerprint = fingerprintOf(k.Request)
-		count := c.counts[k.Key]
-		if count == nil {
-			count = &keyCount{}
-			c.counts[k.Key] = count
-		}
-		count.requests++
+		c.received[k.Key]++
 		first, running := c.executing[k.Key]
 		stored := c.lookupKey(k.Key, k.at)
 		if stored != nil && !running {
@@ -164,10 +163,9 @@ func (c *Core) claim(k *call) *failure {
 	if fail := c.parse(k); fail != nil {
 		return fail // validation errors are not stored
 	}
-	if k.Key != "" {
+	if k.reserved = k.Key != ""; k.reserved {
 		c.executing[k.Key] = k.fingerprint
 	}
-	k.reserved = true
 	return nil
 }
 
@@ -176,7 +174,7 @@ func (c *Core) claim(k *call) *failure {
 func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	defer c.release(k)
 	c.mu.Lock()
-	delay := c.take(k.route.operation, Delay, BeforeEffect)
+	delay := c.take(k.operation, Delay, BeforeEffect)
 	c.mu.Unlock()
 	if delay != nil {
 		if err := c.clock.Sleep(ctx, delay.By); err != nil {
@@ -185,7 +183,7 @@ func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	}
 
 	switch {
-	case k.route.execute == nil:
+	case k.execute == nil:
 		return c.read(k), nil
 	case k.stored != nil:
 		return c.replay(k), nil
@@ -196,11 +194,11 @@ func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 func (c *Core) release(k *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if k.reserved && k.Key != "" {
+	if k.reserved {
 		delete(c.executing, k.Key)
 	}
-	if k.busy != "" {
-		delete(c.busy, k.busy)
+	if k.locked {
+		delete(c.busy, k.objectID)
 	}
 }
 
@@ -209,18 +207,18 @@ func (c *Core) read(k *call) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.take(k.route.operation, Error500, "") != nil {
+	if c.take(k.operation, Error500, "") != nil {
 		return k.fail(internal("Injected server error."))
 	}
 	if fail := c.parse(k); fail != nil {
 		return k.fail(fail)
 	}
 
-	body, fail := k.route.read(c, k, now)
+	body, fail := k.read(c, k, now)
 	if fail != nil {
 		return k.fail(fail)
 	}
-	return Response{ID: k.id, Status: 200, Body: encode(body)}
+	return Response{ID: k.requestID, Status: 200, Body: conv.JSON(body)}
 }
 
 // replay returns the stored response that was found when the request arrived, even if the
@@ -228,8 +226,8 @@ func (c *Core) read(k *call) Response {
 func (c *Core) replay(k *call) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.counts[k.Key].replays++
-	return Response{ID: k.id, Status: k.stored.Status, Body: k.stored.Body, Replayed: true}
+	c.replays[k.Key]++
+	return Response{ID: k.requestID, Status: k.stored.Status, Body: k.stored.Body, Replayed: true}
 }
 
 // execute runs a POST request and stores its state changes and its response in one journal record.
@@ -245,7 +243,7 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 			return k.fail(internal("The emulator could not record the request; nothing happened and nothing was saved."))
 		}
 	}
-	return Response{ID: k.id, Status: w.Status, Body: w.Body}
+	return Response{ID: k.requestID, Status: w.Status, Body: w.Body}
 }
 
 // plan computes a POST request's state changes and response as a journal record, without applying
@@ -254,10 +252,10 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := &writeRecord{Key: k.Key, FirstUse: k.at, Fingerprint: k.fingerprint, Generation: k.generation}
-	fault500 := c.take(k.route.operation, Error500, "")
+	w := &writeRecord{Key: k.Key, storedKey: storedKey{FirstUse: k.at, Fingerprint: k.fingerprint, Generation: k.generation}}
+	fault500 := c.take(k.operation, Error500, "")
 	if fault500 == nil || fault500.When == AfterEffect {
-		if fail := k.route.execute(c, k, w, now); fail != nil {
+		if fail := k.execute(c, &write{k, w, now}); fail != nil {
 			return nil, fail
 		}
 	}
@@ -271,8 +269,8 @@ func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 // [ErrReplyLost].
 func (c *Core) reply(ctx context.Context, k *call, resp Response) (Response, error) {
 	c.mu.Lock()
-	delay := c.take(k.route.operation, Delay, AfterEffect)
-	lost := c.take(k.route.operation, LoseReply, "")
+	delay := c.take(k.operation, Delay, AfterEffect)
+	lost := c.take(k.operation, LoseReply, "")
 	c.mu.Unlock()
 	if delay != nil {
 		if err := c.clock.Sleep(ctx, delay.By); err != nil {
@@ -286,5 +284,5 @@ func (c *Core) reply(ctx context.Context, k *call, resp Response) (Response, err
 }
 
 func (k *call) fail(f *failure) Response {
-	return Response{ID: k.id, Status: f.status, Body: f.body()}
+	return Response{ID: k.requestID, Status: f.status, Body: f.body()}
 }

@@ -16,11 +16,11 @@ import (
 // exactly one of the two is set. All three run with Core.mu held.
 type route struct {
 	operation Operation
-	id        string
+	objectID  string // the object that the request names, such as a PaymentIntent
 	params    []string
 	check     func(*Core, *call) *failure
 	read      func(*Core, *call, time.Time) (any, *failure)
-	execute   func(*Core, *call, *writeRecord, time.Time) *failure
+	execute   func(*Core, *write) *failure
 }
 
 var (
@@ -47,7 +47,7 @@ var routes = map[string]route{
 
 	"GET payment_intents":        {operation: OperationRetrieve, params: listParams, read: listIntents},
 	"GET payment_intents/search": {operation: OperationSearch, params: searchParams, read: searchIntents},
-	"GET payment_intents/*":      {operation: OperationRetrieve, read: readIntent},
+	"GET payment_intents/*":      {operation: OperationRetrieve, check: checkIntent, read: readIntent},
 	"GET refunds":                {operation: OperationRetrieve, params: refundListParams, read: listRefunds},
 	"GET refunds/*":              {operation: OperationRetrieve, read: readRefund},
 	"GET disputes":               {operation: OperationRetrieve, params: listParams, read: listDisputes},
@@ -61,31 +61,32 @@ func findRoute(r Request) (route, *failure) {
 		id, _ := url.PathUnescape(segments[1]) // empty if malformed
 		segments[1] = "*"
 		found, ok = routes[r.Method+" "+strings.Join(segments, "/")]
-		found.id, ok = id, ok && id != ""
+		found.objectID, ok = id, ok && id != ""
 	}
 	if !versioned || !ok {
-		return route{}, &failure{404, errorJSON{
-			Type:    "invalid_request_error",
-			Message: "Unrecognized request URL (" + strconv.QuoteToASCII(r.Method+" "+r.Path) + "): not supported by the emulator.",
-		}}
+		return route{}, requestError(404, "", "",
+			"Unrecognized request URL ("+strconv.QuoteToASCII(r.Method+" "+r.Path)+"): not supported by the emulator.")
 	}
 	return found, nil
 }
 
 // parse validates the request's parameters and stores them in k.form. c.mu must be held.
 func (c *Core) parse(k *call) (fail *failure) {
-	if k.form, fail = parseForm(k.Form, k.route.params...); fail != nil || k.route.check == nil {
+	if k.form, fail = parseForm(k.Form, k.params...); fail != nil || k.check == nil {
 		return fail
 	}
-	return k.route.check(c, k)
+	return k.check(c, k)
+}
+
+func checkIntent(c *Core, k *call) *failure {
+	if c.intents[k.objectID] == nil {
+		return missing("payment_intent", k.objectID, "intent")
+	}
+	return nil
 }
 
 func readIntent(c *Core, k *call, now time.Time) (any, *failure) {
-	i := c.intents[k.route.id]
-	if i == nil {
-		return nil, missing("payment_intent", k.route.id, "intent")
-	}
-	return i.render(now), nil
+	return c.intents[k.objectID].render(now), nil
 }
 
 func listIntents(c *Core, k *call, now time.Time) (any, *failure) {

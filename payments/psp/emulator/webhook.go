@@ -2,6 +2,7 @@ package emulator
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -15,6 +16,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -45,11 +47,8 @@ func (d HTTPDeliverer) Deliver(ctx context.Context, payload []byte, signature st
 
 	req.Header.Set("Content-Type", "application/json; charset=utf-8")
 	req.Header.Set(SignatureHeader, signature)
-	client := http.Client{}
-	if d.Client != nil {
-		client = *d.Client
-	}
 
+	client := *cmp.Or(d.Client, &http.Client{})
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	resp, err := client.Do(req)
 	if err != nil {
@@ -57,7 +56,7 @@ func (d HTTPDeliverer) Deliver(ctx context.Context, payload []byte, signature st
 	}
 	defer resp.Body.Close() //nolint:errcheck // the body is unused
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<16))
-	if resp.StatusCode < 200 || resp.StatusCode > 299 {
+	if resp.StatusCode/100 != 2 {
 		return fmt.Errorf("emulator: webhook: the receiver returned %d", resp.StatusCode)
 	}
 	return nil
@@ -66,15 +65,10 @@ func (d HTTPDeliverer) Deliver(ctx context.Context, payload []byte, signature st
 // Sign returns the value of [SignatureHeader] for a payload sent at the given time.
 func Sign(secret string, payload []byte, at time.Time) string {
 	t := strconv.FormatInt(at.Unix(), 10)
-	return "t=" + t + ",v1=" + hex.EncodeToString(mac(secret, t, payload))
-}
-
-// mac returns the HMAC-SHA256 of a timestamp and payload.
-func mac(secret, t string, payload []byte) []byte {
-	m := hmac.New(sha256.New, []byte(secret))
-	m.Write([]byte(t + "."))
-	m.Write(payload)
-	return m.Sum(nil)
+	mac := hmac.New(sha256.New, []byte(secret))
+	mac.Write([]byte(t + "."))
+	mac.Write(payload)
+	return "t=" + t + ",v1=" + hex.EncodeToString(mac.Sum(nil))
 }
 
 // event is a webhook and its delivery state. Only the exported fields are journaled.
@@ -113,7 +107,7 @@ type eventJSON struct {
 
 // queueEvent adds a webhook to the journal record w, applying any webhook faults. c.mu must be
 // held.
-func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due time.Time) {
+func (c *Core) queueEvent(w *write, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
 	// Attempts, Refunded or the dispute's Moves changes with every write, which makes the ID unique
 	// per write while a retry after a journal error derives the same ID.
@@ -132,12 +126,12 @@ func (c *Core) queueEvent(k *call, w *writeRecord, kind string, object any, due 
 		Type:            kind,
 	}
 	j.Data.Object = object
-	j.Request.ID, j.Request.IdempotencyKey = k.id, optional(k.Key)
-	e.Payload = encode(j)
+	j.Request.ID, j.Request.IdempotencyKey = w.requestID, optional(w.Key)
+	e.Payload = conv.JSON(j)
 
-	op := k.route.operation
+	op := w.operation
 	if now := c.clock.Now(); !due.After(now) && c.take(op, WebhookEarly, "") != nil {
-		k.early = append(k.early, e.ID)
+		w.early = append(w.early, e.ID)
 	}
 	if f := c.take(op, WebhookLate, ""); f != nil {
 		e.Due = due.Add(f.By)
@@ -194,21 +188,15 @@ func (c *Core) due() []string {
 	}
 
 	slices.SortStableFunc(found, func(a, b *event) int { return a.next.Compare(b.next) })
-	var ids []string
-	for _, e := range found[:min(len(found), webhookBatch)] {
-		ids = append(ids, e.ID)
-	}
-	return ids
+	return conv.Each(found[:min(len(found), webhookBatch)], func(e *event) string { return e.ID })
 }
 
 func (e *event) pending() bool { return e.delivered < e.Times && !e.sending }
 
 // NextWebhook returns when the next webhook is due, and whether there is one.
-func (c *Core) NextWebhook() (time.Time, bool) {
+func (c *Core) NextWebhook() (at time.Time, found bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var at time.Time
-	found := false
 	for _, o := range c.undelivered {
 		if e := c.events[o.id]; e.pending() && (!found || e.next.Before(at)) {
 			at, found = e.next, true
