@@ -34,7 +34,7 @@ func (c *Client) Account(ctx context.Context) (psp.Account, error) {
 
 	response, err := c.http.Do(request)
 	if err != nil {
-		return account, lookupError(classify(ctx, err))
+		return account, lookupError(ctx, err)
 	}
 	defer func() { _ = response.Body.Close() }()
 

@@ -20,17 +20,14 @@ func (c *Client) Cancel(ctx context.Context, id string, reason psp.CancelReason)
 		return psp.Charge{}, err
 	}
 
-	p := &stripesdk.PaymentIntentCancelParams{}
-	if reason != "" {
-		p.CancellationReason = new(string(reason))
-	}
+	p := &stripesdk.PaymentIntentCancelParams{CancellationReason: optional(string(reason))}
 	intent, err := c.api.V1PaymentIntents.Cancel(ctx, id, p)
 	if err == nil {
-		return chargeOf(intent, false), nil
+		return chargeOf(intent), nil
 	}
 
 	if e, ok := errors.AsType[*stripesdk.Error](err); ok && e.Code == stripesdk.ErrorCodePaymentIntentUnexpectedState {
 		return c.Retrieve(ctx, id)
 	}
-	return psp.Charge{}, lookupError(classify(ctx, err))
+	return psp.Charge{}, lookupError(ctx, err)
 }

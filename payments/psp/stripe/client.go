@@ -14,6 +14,7 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -122,19 +123,19 @@ func New(cfg Config) (*Client, error) {
 
 	// Give stripe-go only the host and add the prefix in the transport: stripe-go rechecks the
 	// request path when it handles the response and fails unless the path starts with /v1.
-	host := &url.URL{Scheme: base.Scheme, Host: base.Host}
+	host := (&url.URL{Scheme: base.Scheme, Host: base.Host}).String()
 	httpClient := noRetryClient(cfg.HTTPClient, prefixOf(base))
 	backends := stripesdk.NewBackendsWithConfig(&stripesdk.BackendConfig{
 		EnableTelemetry:   new(false),
 		HTTPClient:        httpClient,
 		LeveledLogger:     &stripesdk.LeveledLogger{Level: stripesdk.LevelNull},
 		MaxNetworkRetries: stripesdk.Int64(0),
-		URL:               new(host.String()),
+		URL:               &host,
 	})
 	return &Client{
 		api:     stripesdk.NewClient(cfg.APIKey, stripesdk.WithBackends(backends)),
 		http:    httpClient,
-		host:    host.String(),
+		host:    host,
 		key:     cfg.APIKey,
 		secret:  cfg.WebhookSecret,
 		account: cfg.Account,
@@ -155,12 +156,11 @@ func noRetryClient(c *http.Client, prefix string) *http.Client {
 		*out = *c
 	}
 
-	base := out.Transport
-	if base == nil {
-		base = defaultTransport()
+	if out.Transport == nil {
+		out.Transport = defaultTransport()
 	}
 
-	out.Transport = noRetryTransport{base, prefix}
+	out.Transport = noRetryTransport{out.Transport, prefix}
 	out.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return out
 }
@@ -235,7 +235,7 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		return psp.Charge{}, err
 	}
 	p := &stripesdk.PaymentIntentCreateParams{
-		Amount:   stripesdk.Int64(r.Amount),
+		Amount:   &r.Amount,
 		Currency: new(strings.ToLower(r.Currency)),
 		Metadata: map[string]string{referenceKey: r.Reference},
 		// Without explicit types, confirming requires a return_url
@@ -252,7 +252,7 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	p.SetIdempotencyKey(r.Key)
 	intent, err := c.api.V1PaymentIntents.Create(ctx, p)
 	if err == nil {
-		return chargeOf(intent, replayed(intent.LastResponse)), nil
+		return chargeOf(intent), nil
 	}
 	if declined, ok := declineOf(err, r); ok {
 		return declined, nil
@@ -277,7 +277,7 @@ func checkDeadline(ctx context.Context) error {
 // check returns a NotDone error if the request is invalid.
 func check(r psp.ChargeRequest) error {
 	if r.Method == "" {
-		return invalid("payment method is required")
+		return errs.Invalid("payment method is required")
 	}
 	return cmp.Or(psp.CheckRequest(r.Key, r.Reference), currencies.CheckCharge(r.Amount, r.Currency))
 }
@@ -295,9 +295,9 @@ func (c *Client) Find(ctx context.Context, reference string) ([]psp.Charge, erro
 	var out []psp.Charge
 	for intent, err := range c.api.V1PaymentIntents.Search(ctx, p).All(ctx) {
 		if err != nil {
-			return nil, lookupError(classify(ctx, err))
+			return nil, lookupError(ctx, err)
 		}
-		if got := chargeOf(intent, false); got.Reference == reference { // search matches can be inexact
+		if got := chargeOf(intent); got.Reference == reference { // search matches can be inexact
 			out = append(out, got)
 		}
 	}
@@ -317,14 +317,14 @@ func (c *Client) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
 	}
 	intent, err := c.api.V1PaymentIntents.Retrieve(ctx, id, nil)
 	if err != nil {
-		return psp.Charge{}, lookupError(classify(ctx, err))
+		return psp.Charge{}, lookupError(ctx, err)
 	}
-	return chargeOf(intent, false), nil
+	return chargeOf(intent), nil
 }
 
 // chargeOf converts a Stripe PaymentIntent to a psp.Charge. One that awaits confirmation maps to
 // Processing because it may still succeed. A canceled one maps to Declined.
-func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
+func chargeOf(i *stripesdk.PaymentIntent) psp.Charge {
 	c := psp.Charge{
 		ID:        i.ID,
 		Reference: i.Metadata[referenceKey],
@@ -333,7 +333,7 @@ func chargeOf(i *stripesdk.PaymentIntent, wasReplayed bool) psp.Charge {
 		Currency:  strings.ToUpper(string(i.Currency)),
 		State:     psp.Processing,
 		Created:   time.Unix(i.Created, 0).UTC(),
-		Replayed:  wasReplayed,
+		Replayed:  replayed(i.LastResponse),
 	}
 
 	switch i.Status {

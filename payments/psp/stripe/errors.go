@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	stripesdk "github.com/stripe/stripe-go/v85"
@@ -44,7 +43,8 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 		return c, true
 	}
 
-	inside := chargeOf(e.PaymentIntent, c.Replayed)
+	inside := chargeOf(e.PaymentIntent)
+	inside.Replayed = c.Replayed
 	switch e.PaymentIntent.Status {
 	case stripesdk.PaymentIntentStatusSucceeded, stripesdk.PaymentIntentStatusProcessing, stripesdk.PaymentIntentStatusRequiresCapture:
 		return inside, true
@@ -150,19 +150,18 @@ func replayedRejection(err error) (code, requestID string) {
 
 // describe summarizes an error response, omitting fields that may contain secrets.
 func describe(e *stripesdk.Error) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "the PSP returned %d %s", e.HTTPStatusCode, e.Type)
+	text := fmt.Sprintf("the PSP returned %d %s", e.HTTPStatusCode, e.Type)
 	for _, part := range []struct{ name, value string }{
 		{"", string(e.Code)}, {"parameter ", e.Param}, {"request ", e.RequestID},
 	} {
 		if part.value != "" {
-			b.WriteString(" " + part.name + part.value)
+			text += " " + part.name + part.value
 		}
 	}
 	if replayed(e.LastResponse) {
-		b.WriteString(" (replayed)")
+		text += " (replayed)"
 	}
-	return b.String()
+	return text
 }
 
 // retryAfter parses the Retry-After header as seconds. It defaults to one second.
@@ -175,9 +174,10 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 	return time.Second
 }
 
-// lookupError sets the outcome of e, the error from reading a charge or refund, to Unknown. A
+// lookupError classifies the error from reading a charge or refund. Its outcome is Unknown, because a
 // failed read does not show whether the charge or refund happened.
-func lookupError(e *retrytype.Error) error {
+func lookupError(ctx context.Context, err error) error {
+	e := classify(ctx, err)
 	e.Outcome = retrytype.Unknown
 	if e.Code == CodeNoResponse || e.Code == retrytype.CodeUnavailable {
 		e.Hint = "retry the lookup of the charge or refund; it has no side effects"

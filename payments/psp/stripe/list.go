@@ -6,6 +6,7 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 
@@ -24,8 +25,7 @@ func (c *Client) List(ctx context.Context, from, to time.Time, after string, lim
 		return nil, "", err
 	}
 	l := c.api.V1PaymentIntents.List(ctx, &stripesdk.PaymentIntentListParams{ListParams: params, CreatedRange: window})
-	return page(ctx, l, func(i *stripesdk.PaymentIntent) psp.Charge { return chargeOf(i, false) },
-		func(c psp.Charge) string { return c.ID })
+	return page(ctx, l, chargeOf, func(c psp.Charge) string { return c.ID })
 }
 
 // ListRefunds returns a page of the refunds created in [from, to), including those created
@@ -36,8 +36,7 @@ func (c *Client) ListRefunds(ctx context.Context, from, to time.Time, after stri
 		return nil, "", err
 	}
 	l := c.api.V1Refunds.List(ctx, &stripesdk.RefundListParams{ListParams: params, CreatedRange: window})
-	return page(ctx, l, func(r *stripesdk.Refund) psp.Refund { return refundOf(r, false) },
-		func(r psp.Refund) string { return r.ID })
+	return page(ctx, l, refundOf, func(r psp.Refund) string { return r.ID })
 }
 
 // listParams returns the paging parameters and the creation-time filter of a list request. The
@@ -58,10 +57,7 @@ func listParams(ctx context.Context, from, to time.Time, after string, limit int
 		return params, nil, nil
 	}
 
-	params.Limit = stripesdk.Int64(int64(size))
-	if after != "" {
-		params.StartingAfter = new(after)
-	}
+	params.Limit, params.StartingAfter = new(int64(size)), optional(after)
 	// stripe-go omits a lower bound of 0, which is equivalent.
 	return params, &stripesdk.RangeQueryParams{GreaterThanOrEqual: first, LesserThan: end}, nil
 }
@@ -70,12 +66,9 @@ func listParams(ctx context.Context, from, to time.Time, after string, limit int
 // page, which is the last item's ID, or "" if there are no more pages.
 func page[From, To any](ctx context.Context, l *stripesdk.V1List[From], read func(From) To, id func(To) string) ([]To, string, error) {
 	if err := l.Err(); err != nil {
-		return nil, "", lookupError(classify(ctx, err))
+		return nil, "", lookupError(ctx, err)
 	}
-	out := make([]To, 0, len(l.Data()))
-	for _, from := range l.Data() {
-		out = append(out, read(from))
-	}
+	out := conv.Each(l.Data(), read)
 	if !l.Meta().HasMore || len(out) == 0 {
 		return out, "", nil
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -42,7 +41,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 
 	p := &stripesdk.RefundCreateParams{
 		PaymentIntent: new(r.ChargeID),
-		Amount:        stripesdk.Int64(r.Amount),
+		Amount:        &r.Amount,
 		Metadata:      map[string]string{refundKey: r.Reference, referenceKey: r.Payment},
 	}
 
@@ -50,7 +49,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 	p.SetIdempotencyKey(r.Key)
 	refund, err := c.api.V1Refunds.Create(ctx, p)
 	if err == nil {
-		return refundOf(refund, replayed(refund.LastResponse)), nil
+		return refundOf(refund), nil
 	}
 	if reason, requestID := replayedRejection(err); reason != "" {
 		return psp.RejectedRefund(r, reason, requestID), nil
@@ -62,7 +61,7 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 // charge's state rules out gets CodePermanent.
 func classifyRefund(ctx context.Context, err error) *retrytype.Error {
 	out := classify(ctx, err)
-	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retrytype.CodeInvalid && e.HTTPStatusCode == http.StatusBadRequest &&
+	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retrytype.CodeInvalid &&
 		(slices.Contains(permanentRefundCodes, e.Code) || e.Param == "amount") {
 		out.Code, out.Hint = retrytype.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
 	}
@@ -77,9 +76,9 @@ func (c *Client) RetrieveRefund(ctx context.Context, id string) (psp.Refund, err
 	}
 	refund, err := c.api.V1Refunds.Retrieve(ctx, id, nil)
 	if err != nil {
-		return psp.Refund{}, lookupError(classify(ctx, err))
+		return psp.Refund{}, lookupError(ctx, err)
 	}
-	return refundOf(refund, false), nil
+	return refundOf(refund), nil
 }
 
 // FindRefunds returns the charge's refunds that have the given reference, newest first. Refunds
@@ -88,11 +87,11 @@ func (c *Client) RetrieveRefund(ctx context.Context, id string) (psp.Refund, err
 //
 // Errors have the outcome Unknown, with [retrytype.CodeNotFound] if the charge does not exist.
 func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	if err := checkLookup(ctx, chargeID, "charge ID is required"); err != nil {
+	if err := cmp.Or(
+		checkLookup(ctx, chargeID, "charge ID is required"),
+		checkLookup(ctx, reference, "a refund reference is required to search for refunds"),
+	); err != nil {
 		return nil, err
-	}
-	if reference == "" {
-		return nil, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "a refund reference is required to search for refunds"}
 	}
 
 	p := &stripesdk.RefundListParams{PaymentIntent: new(chargeID)}
@@ -100,9 +99,9 @@ func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([
 	var out []psp.Refund
 	for refund, err := range c.api.V1Refunds.List(ctx, p).All(ctx) {
 		if err != nil {
-			return nil, lookupError(classify(ctx, err))
+			return nil, lookupError(ctx, err)
 		}
-		if got := refundOf(refund, false); got.Reference == reference {
+		if got := refundOf(refund); got.Reference == reference {
 			out = append(out, got)
 		}
 	}
@@ -127,7 +126,7 @@ func checkLookup(ctx context.Context, id, problem string) error {
 
 // refundOf converts a Stripe refund. One that requires action or has an unrecognized status maps
 // to Processing because it may still succeed.
-func refundOf(r *stripesdk.Refund, wasReplayed bool) psp.Refund {
+func refundOf(r *stripesdk.Refund) psp.Refund {
 	out := psp.Refund{
 		ID:        r.ID,
 		Reference: r.Metadata[refundKey],
@@ -137,7 +136,7 @@ func refundOf(r *stripesdk.Refund, wasReplayed bool) psp.Refund {
 		Currency:  strings.ToUpper(string(r.Currency)),
 		State:     psp.Processing,
 		Created:   time.Unix(r.Created, 0).UTC(),
-		Replayed:  wasReplayed,
+		Replayed:  replayed(r.LastResponse),
 	}
 	if r.PaymentIntent != nil {
 		out.ChargeID = r.PaymentIntent.ID

@@ -10,6 +10,7 @@ import (
 
 	stripesdk "github.com/stripe/stripe-go/v85"
 
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -51,7 +52,7 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		Data     json.RawMessage `json:"data"`
 	}
 	if err := json.Unmarshal(payload, &e); err != nil || e.ID == "" || e.Type == "" {
-		return psp.WebhookEvent{}, invalid("webhook payload is not a valid event")
+		return psp.WebhookEvent{}, errs.Invalid("webhook payload is not a valid event")
 	}
 
 	out := psp.WebhookEvent{ID: e.ID, Type: e.Type, At: createdAt(e.Created)}
@@ -64,24 +65,24 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 		stripesdk.EventTypePaymentIntentProcessing, stripesdk.EventTypePaymentIntentCanceled:
 		var i stripesdk.PaymentIntent
 		if err := readObject(e.Data, &i); err != nil || i.ID == "" {
-			return psp.WebhookEvent{}, invalid("the payment_intent webhook does not contain a valid PaymentIntent")
+			return psp.WebhookEvent{}, errs.Invalid("the payment_intent webhook does not contain a valid PaymentIntent")
 		}
 		if i.Metadata[referenceKey] != "" {
-			out.Charge = chargeOf(&i, false)
+			out.Charge = chargeOf(&i)
 		}
 	case stripesdk.EventTypeRefundCreated, stripesdk.EventTypeRefundUpdated, stripesdk.EventTypeRefundFailed,
 		stripesdk.EventTypeChargeRefundUpdated:
 		var r stripesdk.Refund
 		if err := readObject(e.Data, &r); err != nil || r.ID == "" {
-			return psp.WebhookEvent{}, invalid("the refund webhook does not contain a valid refund object")
+			return psp.WebhookEvent{}, errs.Invalid("the refund webhook does not contain a valid refund object")
 		}
-		out.Refund = refundOf(&r, false)
+		out.Refund = refundOf(&r)
 	case stripesdk.EventTypeChargeDisputeCreated, stripesdk.EventTypeChargeDisputeUpdated,
 		stripesdk.EventTypeChargeDisputeClosed, stripesdk.EventTypeChargeDisputeFundsWithdrawn,
 		stripesdk.EventTypeChargeDisputeFundsReinstated:
 		var d stripesdk.Dispute
 		if err := readObject(e.Data, &d); err != nil || d.ID == "" {
-			return psp.WebhookEvent{}, invalid("the dispute webhook does not contain a valid dispute object")
+			return psp.WebhookEvent{}, errs.Invalid("the dispute webhook does not contain a valid dispute object")
 		}
 		out.Dispute = disputeOf(&d)
 	}
@@ -96,8 +97,6 @@ func readObject(raw json.RawMessage, into any) error {
 	}
 	return json.Unmarshal(data.Raw, into)
 }
-
-func invalid(message string) error { return retrytype.Reject(retrytype.CodeInvalid, message, nil) }
 
 // createdAt parses an event timestamp: Unix seconds, or RFC 3339 in newer event types.
 // It returns the zero time for anything else.
