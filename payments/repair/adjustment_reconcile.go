@@ -95,13 +95,10 @@ func compareListed[T any](
 	ctx context.Context,
 	r adjustmentRun,
 	from, to time.Time,
-	list func(ctx context.Context, from, to time.Time, after string, limit int) ([]T, string, error),
+	list lister[T],
 	movementOf func(context.Context, T) (payments.Movement, error),
 ) error {
-	all := func(ctx context.Context, from, to time.Time, after string) ([]T, string, error) {
-		return list(ctx, from, to, after, 0)
-	}
-	return eachPage(ctx, r.Service, from, to, all, func(page []T) (err error) {
+	return eachPage(ctx, r.Service, from, to, list, func(page []T) (err error) {
 		for i := 0; i < len(page) && err == nil; i++ {
 			var m payments.Movement
 			if m, err = movementOf(ctx, page[i]); err == nil {

@@ -76,7 +76,7 @@ type remoteBook struct {
 // omits other installations' records, and refunds made outside this service that are already
 // recorded as an [payments.Adjustment].
 func (b *remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
-	page, next, err := b.listRemote(ctx, from, to, after)
+	page, next, err := b.listRemote(ctx, from, to, after, 0)
 	if err == nil && b.settle {
 		var rebuilt int
 		rebuilt, err = b.rebuildLost(ctx, page, "reconciliation")

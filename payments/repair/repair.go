@@ -51,18 +51,16 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 	s.keyring.DB = s.deps.DB
 
 	s.charges = &operation{
-		Operation:  system.Charges,
-		s:          s,
-		table:      payments.PaymentsTable.Schema,
-		listRemote: s.remoteCharges,
-		listLocal:  s.localPayments,
+		Operation: system.Charges,
+		s:         s,
+		table:     payments.PaymentsTable.Schema,
+		listLocal: s.localPayments,
 	}
 	s.refunds = &operation{
-		Operation:  system.Refunds,
-		s:          s,
-		table:      payments.RefundsTable.Schema,
-		listRemote: s.remoteRefunds,
-		listLocal:  s.localRefunds,
+		Operation: system.Refunds,
+		s:         s,
+		table:     payments.RefundsTable.Schema,
+		listLocal: s.localRefunds,
 	}
 	system.Charges.Restorer, system.Refunds.Restorer = s.charges, s.refunds
 
@@ -71,6 +69,8 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 		{Name: "compare", RunOnce: s.CompareOnce, Interval: 5 * time.Second, Timeout: 6 * time.Hour},
 	}
 	if s.deps.Lister != nil {
+		s.charges.listRemote = recordsOf(s.deps.Lister.List, payments.ChargeRecord)
+		s.refunds.listRemote = recordsOf(s.deps.Lister.ListRefunds, payments.RefundRecord)
 		system.Client().RequireCheck(s.check)
 		reconcile.Daily(system.Client(), s.reconcileDay)
 	}
@@ -88,20 +88,21 @@ type operation struct {
 	s     *Service
 	table *store.Schema // the payments or the refunds table, keyed by ID
 
-	// listRemote returns one page of the processor's records created in [from, to), and listLocal
-	// one page of the database's, after the one with the given ID and creation time.
-	listRemote func(ctx context.Context, from, to time.Time, after string) (_ []payments.Record, next string, _ error)
-	listLocal  func(ctx context.Context, from, to time.Time, id retrytype.ID, at time.Time) ([]reconcile.Entry, error)
+	listRemote lister[payments.Record] // nil without Deps.Lister
+
+	// listLocal returns one page of the database's records created in [from, to), after the one with
+	// the given ID and creation time.
+	listLocal func(ctx context.Context, from, to time.Time, id retrytype.ID, at time.Time) ([]reconcile.Entry, error)
 }
 
-func (s *Service) remoteCharges(ctx context.Context, from, to time.Time, after string) ([]payments.Record, string, error) {
-	page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
-	return conv.Each(page, payments.ChargeRecord), next, err
-}
+// lister returns one page of the processor's records, like the methods of [payments.Lister].
+type lister[T any] func(ctx context.Context, from, to time.Time, after string, limit int) ([]T, string, error)
 
-func (s *Service) remoteRefunds(ctx context.Context, from, to time.Time, after string) ([]payments.Record, string, error) {
-	page, next, err := s.deps.Lister.ListRefunds(ctx, from, to, after, 0)
-	return conv.Each(page, payments.RefundRecord), next, err
+func recordsOf[T any](list lister[T], convert func(T) payments.Record) lister[payments.Record] {
+	return func(ctx context.Context, from, to time.Time, after string, limit int) ([]payments.Record, string, error) {
+		page, next, err := list(ctx, from, to, after, limit)
+		return conv.Each(page, convert), next, err
+	}
 }
 
 func (s *Service) localPayments(
@@ -145,18 +146,12 @@ func (s *Service) localRefunds(
 
 // eachPage calls f for each page of the processor's records created in [from, to), until the first error.
 // It retries the later pages, so that one failed call does not waste a long listing.
-func eachPage[T any](
-	ctx context.Context,
-	s *Service,
-	from, to time.Time,
-	list func(ctx context.Context, from, to time.Time, after string) ([]T, string, error),
-	f func([]T) error,
-) error {
+func eachPage[T any](ctx context.Context, s *Service, from, to time.Time, list lister[T], f func([]T) error) error {
 	const retries = 5
 
 	for after, failures := "", 0; ; {
 		callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
-		page, next, err := list(callCtx, from, to, after)
+		page, next, err := list(callCtx, from, to, after, 0)
 		cancel()
 
 		if err != nil && after != "" && failures < retries && s.deps.Clock.Sleep(ctx, time.Second<<failures) == nil {

@@ -26,10 +26,7 @@ const (
 func (s *Service) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 	maxAge := min(replayMaxAge, s.config.HistoryRetention-time.Hour) // Replay rejects anything older
-	from, to := now.Add(-maxAge), now.Add(-replayMinAge)
-	if last := time.UnixMicro(s.replayedUntil.Load()); last.After(from) {
-		from = last
-	}
+	from, to := later(now.Add(-maxAge), time.UnixMicro(s.replayedUntil.Load())), now.Add(-replayMinAge)
 	if to.Sub(from) < replayMinAge {
 		return 0, nil
 	}
