@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -186,7 +185,7 @@ func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) 
 	charge, err := s.deps.PSP.Retrieve(ctx, m.chargeID)
 	if err != nil && !errs.IsNotFound(err) {
 		s.logProcessorError(ctx, retrytype.ID(m.chargeID), err)
-		return m, processorUnavailable(err)
+		return m, errs.Unavailable("the card processor is unavailable", err)
 	}
 
 	installation, id, ok := retrytype.CutInstallation(charge.Reference)
@@ -195,10 +194,6 @@ func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) 
 	}
 	m.Foreign = ok && m.PaymentID == ""
 	return m, nil
-}
-
-func processorUnavailable(cause error) error {
-	return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the card processor is unavailable", Err: cause}
 }
 
 // ErrNotAdjustable means that a dispute or refund cannot be recorded on a payment, because the
@@ -298,6 +293,9 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 	PaymentsTable.Put(tx, p)
 	AdjustmentsTable.Put(tx, &a)
 
+	event := p.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
+	event.AdjustmentID, event.Reason = a.ID, a.Reason
+
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
 		if refund == nil || refund.State != retrytype.StateSucceeded {
@@ -305,37 +303,21 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 		}
 		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
 		RefundsTable.Put(tx, refund)
-		if err := s.notifyReversal(ctx, tx, p, a); err != nil {
-			return err
+
+		// On the buyer's device, this replaces the refund's own notification.
+		n := s.notification(string(a.ID), a.Type, "Refund returned by your bank", event)
+		n.CreatedAt = a.CreatedAt
+		if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
+			if err := s.notifier.Add(ctx, tx, n); err != nil {
+				return err
+			}
 		}
 	}
 
 	if err := post(tx, string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency, a.CreatedAt); err != nil {
 		return err
 	}
-
-	event := p.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
-	event.AdjustmentID, event.Reason = a.ID, a.Reason
 	return s.publish(ctx, tx, a.Type, event)
-}
-
-// notifyReversal records a push notification that the bank has returned a refund. On the buyer's
-// device it replaces the refund's own notification. The notifier sends it.
-func (s *System) notifyReversal(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
-	n := notify.Record{
-		Key:       notificationKey(string(a.ID)),
-		Type:      a.Type,
-		ReplaceID: string(a.RefundID),
-		To:        p.Caller,
-		Title:     "Refund returned by your bank",
-		Body:      s.deps.Currencies.Format(a.Amount, a.Currency) + " for order " + conv.Printable(p.OrderID),
-		Retention: s.config.HistoryRetention,
-		CreatedAt: a.CreatedAt,
-	}
-	if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
-		return s.notifier.Add(ctx, tx, n)
-	}
-	return nil
 }
 
 // IsDispute reports whether a is a dispute or the reversal of one.

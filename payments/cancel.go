@@ -52,7 +52,7 @@ func (s *System) recordCancellation(ctx context.Context, id retrytype.ID) (Payme
 		return *p, nil
 	})
 	if err != nil && !errs.IsNotFound(err) { // Unknown, because an earlier request may have recorded it
-		return p, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+		return p, errs.Unavailable("the database is unavailable", err)
 	}
 	return p, err
 }

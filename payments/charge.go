@@ -31,7 +31,7 @@ func (s *System) defineCharge() error {
 // idempotency key in scope. Call it for every request, including retries.
 func (s *System) PreparePayment(ctx context.Context, scope retrytype.Scope, order Order) (Transfer, error) {
 	t := Transfer{
-		PaymentID:    s.Charges.id(scope),
+		PaymentID:    s.Charges.ID(scope),
 		Buyer:        cmp.Or(order.Buyer, scope.Caller),
 		OrderID:      order.OrderID,
 		MerchantID:   order.MerchantID,
@@ -70,7 +70,7 @@ func (t Transfer) payment(o Outcome) Payment {
 // charges cards through the card processor and records the results in the payments table.
 type charging struct{ *System }
 
-func (charging) id(scope retrytype.Scope) retrytype.ID {
+func (charging) ID(scope retrytype.Scope) retrytype.ID {
 	return retrytype.DeriveScoped("pay", scope)
 }
 
@@ -123,7 +123,7 @@ func (s charging) refresh(ctx context.Context, _ Transfer, r Record) (Record, er
 	return ChargeRecord(charge), err
 }
 
-func (s charging) find(ctx context.Context, t Transfer) ([]Record, error) {
+func (s charging) Find(ctx context.Context, t Transfer) ([]Record, error) {
 	found, err := s.deps.PSP.Find(ctx, s.Reference(t.PaymentID))
 	return conv.Each(found, ChargeRecord), err
 }

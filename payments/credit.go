@@ -126,15 +126,7 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 	}
 
 	id, now := e.id(), s.deps.Clock.Now()
-	notification := notify.Record{
-		Key:       notificationKey(id),
-		Type:      eventType,
-		ReplaceID: string(cmp.Or(e.RefundID, e.PaymentID)),
-		To:        e.Caller,
-		Title:     title,
-		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
-		Retention: s.config.HistoryRetention,
-	}
+	notification := s.notification(id, eventType, title, e)
 	if s.lost(e.At) {
 		notification.CreatedAt = e.At // tells the notifier that it may have been sent
 	}
@@ -145,6 +137,19 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 	}
 
 	return post(tx, id, transit, MerchantAccount(e.MerchantID), amount, e.Currency, cmp.Or(e.At, now))
+}
+
+// notification returns the buyer's push notification for the event e, which has the given ID and type.
+func (s *System) notification(id, eventType, title string, e eventBody) notify.Record {
+	return notify.Record{
+		Key:       notificationKey(id),
+		Type:      eventType,
+		ReplaceID: string(e.subject()),
+		To:        e.Caller,
+		Title:     title,
+		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
+		Retention: s.config.HistoryRetention,
+	}
 }
 
 // notifies reports whether the creator of a payment gets push notifications. Only buyers do, and
@@ -202,14 +207,10 @@ func (o *Operation) ReplayEvent(
 	if err != nil {
 		return false, err
 	}
-	return !posted, o.s.finishNotification(ctx, eventID)
-}
-
-func (s *System) finishNotification(ctx context.Context, eventID string) error {
-	if s.deps.Push == nil {
-		return nil
+	if o.s.deps.Push != nil {
+		err = o.s.notifier.Finish(ctx, notificationKey(eventID))
 	}
-	return s.notifier.Finish(ctx, notificationKey(eventID))
+	return !posted, err
 }
 
 func (s *System) applyLostEvent(

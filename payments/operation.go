@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -53,8 +54,8 @@ type Operation struct {
 // direction is the set of steps that differ between charging a card and refunding a charge.
 // [charging] and [refunding] implement it.
 type direction interface {
-	// id derives the payment or refund ID from a request's endpoint, caller and idempotency key.
-	id(retrytype.Scope) retrytype.ID
+	// ID returns the ID of the payment or refund that is made under the idempotency key in a scope.
+	ID(retrytype.Scope) retrytype.ID
 	// save writes the payment's or refund's row with the given outcome, or deletes the row if the
 	// outcome's state is empty.
 	save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error
@@ -66,8 +67,9 @@ type direction interface {
 	// advance takes any step that a charge needs before it can be recorded as failed or left waiting,
 	// such as canceling it or opening its 3-D Secure challenge. Refunds need none.
 	advance(ctx context.Context, t Transfer, r Record) (Record, error)
-	// find searches the processor for the charges or refunds that carry t's ID as their reference.
-	find(ctx context.Context, t Transfer) ([]Record, error)
+	// Find searches the processor for the charges or refunds that carry t's ID as their reference. An
+	// empty result does not prove that there is none, because the search index may lag.
+	Find(ctx context.Context, t Transfer) ([]Record, error)
 }
 
 // RecoveryTimeout limits one recovery attempt and is the length of its lease. It also limits other
@@ -77,7 +79,7 @@ const RecoveryTimeout = 15 * time.Second
 func (s *System) define(name string, o *Operation) (err error) {
 	o.s, o.Restorer = s, noRestorer{}
 	o.Runner, err = retryproof.Define(s.client, name, retryproof.Operation[*store.Tx, Transfer, string, []byte]{
-		ID:        o.id,
+		ID:        o.ID,
 		Prepare:   o.prepare,
 		Call:      o.call,
 		RetryFor:  s.config.PSPWindow - s.config.PSPWindowMargin,
@@ -99,13 +101,6 @@ func (s *System) define(name string, o *Operation) (err error) {
 	})
 	return err
 }
-
-// ID returns the ID of the payment or refund that is made under the idempotency key in scope.
-func (o *Operation) ID(scope retrytype.Scope) retrytype.ID { return o.id(scope) }
-
-// Find searches the processor for the charges or refunds that carry t's ID as their reference. An
-// empty result does not prove that there is none, because the search index may lag.
-func (o *Operation) Find(ctx context.Context, t Transfer) ([]Record, error) { return o.find(ctx, t) }
 
 func (o *Operation) prepare(ctx context.Context, tx *store.Tx, t Transfer) error {
 	if t.RefundID == "" && !t.rebuilt() {
@@ -188,7 +183,7 @@ func (o *Operation) firstCallError(t Transfer, err error) error {
 // exactly one successful record, or exactly one record in all. If it finds several successful
 // records, it returns a *retryproof.MismatchError.
 func (o *Operation) lookup(ctx context.Context, _ string, t Transfer) (string, error) {
-	found, err := o.find(ctx, t)
+	found, err := o.Find(ctx, t)
 	if err != nil {
 		o.s.logProcessorError(ctx, t.ID(), err)
 		return "", err
@@ -217,7 +212,7 @@ func (o *Operation) lookup(ctx context.Context, _ string, t Transfer) (string, e
 // refund t, after canceling the charge or opening its 3-D Secure challenge if needed. Its errors
 // never release the idempotency key for reuse, because the processor has received the request.
 func (o *Operation) decide(ctx context.Context, t Transfer, r Record) (string, error) {
-	if _, err := o.verify(t, r); isMismatch(err) {
+	if err := o.mismatch(t, r); err != nil {
 		return "", err
 	}
 
@@ -226,20 +221,22 @@ func (o *Operation) decide(ctx context.Context, t Transfer, r Record) (string, e
 		return "", err
 	}
 	if err != nil {
-		return "", &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the unfinished charge could not be canceled or prepared for 3-D Secure", Err: err}
+		return "", errs.Unavailable("the unfinished charge could not be canceled or prepared for 3-D Secure", err)
 	}
 	return o.verify(t, r)
-}
-
-func isMismatch(err error) bool {
-	_, ok := errors.AsType[*retryproof.MismatchError](err)
-	return ok
 }
 
 // verify returns the outcome in the processor's record r, or a *retryproof.MismatchError if its
 // payment or refund ID, amount or currency differs from t's. It is applied to every record, whether
 // from a response, a search or a webhook.
 func (o *Operation) verify(t Transfer, r Record) (string, error) {
+	if err := o.mismatch(t, r); err != nil {
+		return "", err
+	}
+	return r.reply()
+}
+
+func (o *Operation) mismatch(t Transfer, r Record) error {
 	var detail string
 	switch format := o.s.deps.Currencies.Format; {
 	case r.Reference != o.s.Reference(t.ID()):
@@ -248,9 +245,9 @@ func (o *Operation) verify(t Transfer, r Record) (string, error) {
 		detail = fmt.Sprintf("the amounts differ: the processor's record (state %s) is for %s, but the %s is for %s",
 			r.State, format(r.Amount, r.Currency), o.Kind, format(t.Amount, t.Currency))
 	default:
-		return r.reply()
+		return nil
 	}
-	return "", &retryproof.MismatchError{Reference: r.Ref, Detail: detail}
+	return &retryproof.MismatchError{Reference: r.Ref, Detail: detail}
 }
 
 // reply converts an outcome to the return values of retryproof.Operation.Call: the processor's ID

@@ -39,7 +39,7 @@ func (s *System) PrepareRefund(ctx context.Context, scope retrytype.Scope, p Pay
 		return Transfer{}, retrytype.Reject(retrytype.CodeStateChanged, message, nil)
 	}
 
-	refund := p.refundOf(s.Refunds.id(scope), amount)
+	refund := p.refundOf(s.Refunds.ID(scope), amount)
 	refund.Trace = s.deps.Tracer.Parent(ctx)
 	return refund, s.Refunds.Restorer.BeforeClaim(ctx, scope, refund)
 }
@@ -79,7 +79,7 @@ func (t Transfer) refund(o Outcome) Refund {
 // requests refunds from the card processor and records them in the refunds table.
 type refunding struct{ *System }
 
-func (refunding) id(scope retrytype.Scope) retrytype.ID {
+func (refunding) ID(scope retrytype.Scope) retrytype.ID {
 	return retrytype.DeriveScoped("ref", scope)
 }
 
@@ -150,7 +150,7 @@ func (s refunding) send(ctx context.Context, key string, t Transfer) (Record, er
 }
 
 func (s refunding) refresh(ctx context.Context, t Transfer, r Record) (Record, error) {
-	found, err := s.find(ctx, t)
+	found, err := s.Find(ctx, t)
 	if i := slices.IndexFunc(found, func(current Record) bool { return current.Ref == r.Ref }); i >= 0 {
 		r = found[i]
 	}
@@ -159,7 +159,7 @@ func (s refunding) refresh(ctx context.Context, t Transfer, r Record) (Record, e
 
 func (refunding) advance(_ context.Context, _ Transfer, r Record) (Record, error) { return r, nil }
 
-func (s refunding) find(ctx context.Context, t Transfer) ([]Record, error) {
+func (s refunding) Find(ctx context.Context, t Transfer) ([]Record, error) {
 	found, err := s.deps.PSP.FindRefunds(ctx, s.Reference(t.RefundID), t.ChargeID)
 	return conv.Each(found, RefundRecord), err
 }

@@ -86,9 +86,7 @@ func (s *System) initClient() (err error) {
 		Clock:    s.deps.Clock,
 		Rand:     s.deps.Rand,
 	})
-	if err == nil {
-		s.reader = Reader{s.deps.DB, s.client}
-	}
+	s.reader = Reader{s.deps.DB, s.client}
 	return err
 }
 

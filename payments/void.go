@@ -16,7 +16,7 @@ func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof
 	held := voids.hold(scope.Caller, now)
 	if held {
 		defer voids.release(scope.Caller)
-	} else if known, err := o.s.hasRecord(ctx, o.id(scope)); err != nil {
+	} else if known, err := o.s.hasRecord(ctx, o.ID(scope)); err != nil {
 		return retryproof.Info{}, err
 	} else if !known { // a key that has a record is not voided, so it can always be checked
 		const message = "this caller has voided too many unused idempotency keys"
@@ -24,7 +24,7 @@ func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof
 	}
 
 	var info retryproof.Info
-	err := o.Restorer.BeforeVoid(ctx, o.id(scope))
+	err := o.Restorer.BeforeVoid(ctx, o.ID(scope))
 	if err == nil {
 		_, info, err = o.Runner.Void(ctx, scope)
 	}

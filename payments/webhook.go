@@ -200,7 +200,7 @@ func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Reco
 	// Either the event is old, or an operator has wrongly recorded a failure.
 	current, err := o.refresh(ctx, stored.Input, r)
 	if err != nil {
-		return false, processorUnavailable(err)
+		return false, errs.Unavailable("the card processor is unavailable", err)
 	}
 	return current.Code != "", nil
 }

@@ -145,13 +145,12 @@ func (s *Server) findLastAction(ctx context.Context, counter sequence.CounterID)
 		}
 		for _, m := range marks {
 			body.Counter = max(body.Counter, m.Version)
-			p, found, err := s.acceptedPayment(ctx, retrytype.ID(m.Action), counter.Caller)
-			if err != nil {
+			p, err := s.reader.Payment(ctx, retrytype.ID(m.Action), counter.Caller)
+			if err != nil && !errs.IsNotFound(err) {
 				return body, err
 			}
-			if found {
-				shown := p.View()
-				body.Action, body.AcceptedAt, body.Payment = &m.Version, &m.At, &shown
+			if p.Amount > 0 { // it exists, and is not the placeholder for a voided idempotency key
+				body.Action, body.AcceptedAt, body.Payment = &m.Version, &m.At, new(p.View())
 				return body, nil
 			}
 		}
@@ -164,18 +163,4 @@ func (s *Server) findLastAction(ctx context.Context, counter sequence.CounterID)
 			return body, nil
 		}
 	}
-}
-
-// acceptedPayment reads the caller's payment with the given ID. found is false if the payment was
-// never stored, was deleted, or is only the placeholder for a voided idempotency key.
-func (s *Server) acceptedPayment(
-	ctx context.Context,
-	id retrytype.ID,
-	caller string,
-) (p payments.Payment, found bool, err error) {
-	p, err = s.reader.Payment(ctx, id, caller)
-	if errs.IsNotFound(err) {
-		return payments.Payment{}, false, nil
-	}
-	return p, err == nil && p.Amount > 0, err
 }

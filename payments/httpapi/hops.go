@@ -47,20 +47,6 @@ type HopMessage struct {
 	Replaces  string `json:"replaces,omitempty"`
 }
 
-// messages returns the delivery status of a notification on each device.
-func (s *Server) messages(ctx context.Context, id string) ([]HopMessage, error) {
-	known, ok := s.deps.Push.(Devices)
-	if !ok {
-		return nil, nil
-	}
-	sends, err := known.Sends(ctx, id)
-	var out []HopMessage
-	for _, m := range sends {
-		out = append(out, HopMessage{m.Device, m.Provider, m.State, m.MessageID, m.Replaces})
-	}
-	return out, err
-}
-
 // hops returns the rows of GET /payments/{id}/hops: for each component that the payment passes
 // through, its ID there, its state and its counters.
 func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
@@ -118,7 +104,7 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 // push provider's row, which needs I/O.
 func (s *Server) describeHops(p payments.Payment) []Hop {
 	const permanent = "as long as the payment is stored"
-	event := p.ID.Sub("SUCCEEDED")
+	event, config := p.ID.Sub("SUCCEEDED"), s.system.Config()
 	queueGuard, queueRetention := guardOf(s.deps.Queue.Features())
 
 	return []Hop{{
@@ -130,7 +116,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Hop:       hops.API,
 		ID:        string(p.ID),
 		Guard:     "one record per (endpoint, caller, idempotency key); a retry must match the first request",
-		Retention: formatDuration(s.system.Config().ResponseTTL) + " after the response",
+		Retention: formatDuration(config.ResponseTTL) + " after the response",
 	}, {
 		Hop:       hops.Ledger,
 		ID:        string(p.ID),
@@ -141,7 +127,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Hop:       hops.PSP,
 		ID:        retrytype.KeyCompact.Derive(p.Key(payments.OperationCharge)),
 		Guard:     "the idempotency key sent to the processor, then a search for the charge by payment reference",
-		Retention: formatDuration(s.system.Config().PSPWindow),
+		Retention: formatDuration(config.PSPWindow),
 		State:     p.ChargeID,
 	}, {
 		Hop:       hops.Recovery,
@@ -152,7 +138,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Hop:       hops.Webhook,
 		ID:        "the processor's event ID",
 		Guard:     "the inbox drops events already handled; invalid payment state changes are not applied",
-		Retention: formatDuration(s.system.Config().InboxRetention),
+		Retention: formatDuration(config.InboxRetention),
 	}, {
 		Hop:       hops.Relay,
 		ID:        event,
@@ -167,7 +153,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Hop:       hops.Worker,
 		ID:        event,
 		Guard:     "the inbox handles each event once per (consumer, source, event ID)",
-		Retention: formatDuration(s.system.Config().InboxRetention),
+		Retention: formatDuration(config.InboxRetention),
 	}}
 }
 
@@ -187,7 +173,14 @@ func (s *Server) pushHop(ctx context.Context, p payments.Payment) (Hop, error) {
 		hop.State = string(notification.State)
 	}
 
-	hop.Messages, err = s.messages(ctx, p.Key("SUCCEEDED"))
+	devices, ok := s.deps.Push.(Devices)
+	if !ok {
+		return hop, nil
+	}
+	sends, err := devices.Sends(ctx, p.Key("SUCCEEDED"))
+	for _, m := range sends {
+		hop.Messages = append(hop.Messages, HopMessage{m.Device, m.Provider, m.State, m.MessageID, m.Replaces})
+	}
 	return hop, err
 }
 

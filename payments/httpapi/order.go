@@ -47,13 +47,12 @@ func checkOrder(o payments.Order, merchants []string, currencies psp.Currencies)
 			return errs.Invalid(`order_id must be usable in a URL path: no empty, "." or ".." segment, backslash or %`)
 		}
 	}
-	if err := checkMerchant(o.MerchantID, merchants); err != nil {
-		return err
-	}
-	if err := checkField("payment_method", o.Method); err != nil {
-		return err
-	}
-	return cmp.Or(currencies.CheckCharge(o.Amount, o.Currency), checkOptional(o))
+	return cmp.Or(
+		checkMerchant(o.MerchantID, merchants),
+		checkField("payment_method", o.Method),
+		currencies.CheckCharge(o.Amount, o.Currency),
+		checkOptional(o),
+	)
 }
 
 func checkOptional(o payments.Order) error {

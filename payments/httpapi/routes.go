@@ -130,7 +130,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // from the database, and is reported as unavailable.
 func writeError(w http.ResponseWriter, err error) {
 	if retrytype.CodeOf(err) == "" {
-		err = &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+		err = errs.Unavailable("the database is unavailable", err)
 	}
 	idempotency.ProblemOf(err).Write(w)
 }

@@ -37,7 +37,7 @@ func (j *Job) correctExternal(ctx context.Context, journal, shown []Total) error
 	keys := conv.Each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
 	return j.db.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
 		for i, t := range journal {
-			key := []store.Value{store.S(t.MerchantID), store.S(t.Day), store.S(t.Currency)}
+			key := keys[i].Values()
 			switch current := corrections.Get(tx, key...); {
 			case t != shown[i] && (current == nil || *current != t):
 				corrections.Put(tx, &t)

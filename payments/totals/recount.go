@@ -345,10 +345,7 @@ func (j *Job) sumOfDay(ctx context.Context, day string) (map[Total]Total, error)
 	err = ledger.MerchantsBetween(ctx, j.db, from, to, func(p ledger.Posting, at time.Time) {
 		m := ledger.Change{Posting: p, At: at}
 		if key, err := count.Row(m); err == nil && key.Day == day {
-			if sums[key] == (Total{}) {
-				sums[key] = key
-			}
-			sums[key] = count.Step(sums[key], m)
+			sums[key] = count.Step(cmp.Or(sums[key], key), m)
 		}
 		renewLease()
 	})
@@ -364,10 +361,10 @@ func (j *Job) changing(ctx context.Context) (map[Total]bool, error) {
 	}
 
 	out, row := map[Total]bool{}, Program(j.config.TimeZone).Row
-	for waiting := (ledgerSource{ledger.NewFeed(j.db)}); ; {
-		page, _, err := waiting.Read(ctx, feedPage)
-		for _, e := range page {
-			if key, err := row(e.Data); err == nil {
+	for feed := ledger.NewFeed(j.db); ; {
+		page, err := feed.Read(ctx, feedPage)
+		for _, change := range page {
+			if key, err := row(*change); err == nil {
 				out[key] = true
 			}
 		}

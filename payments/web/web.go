@@ -28,8 +28,8 @@ const Policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 var static embed.FS
 
 type file struct {
-	name, etag, kind string
-	data             []byte
+	etag, kind string
+	data       []byte
 }
 
 // Handler serves the phone demo at "/", the interactive sequence diagram at "/story", their
@@ -57,7 +57,7 @@ func Handler() http.Handler {
 		h.Set("Content-Type", f.kind)
 		h.Set("Cache-Control", "no-cache")
 		h.Set("ETag", f.etag)
-		http.ServeContent(w, r, f.name, time.Time{}, bytes.NewReader(f.data))
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(f.data))
 	})
 }
 
@@ -71,18 +71,13 @@ func load() map[string]file {
 		}
 		sum := sha256.Sum256(data)
 		files[at] = file{
-			name: path.Base(name),
 			etag: `"` + hex.EncodeToString(sum[:16]) + `"`,
 			kind: contentType(name),
 			data: data,
 		}
 	}
 
-	entries, err := static.ReadDir("static")
-	if err != nil {
-		panic("web: " + err.Error())
-	}
-
+	entries, _ := static.ReadDir("static") // the build embeds it
 	for _, e := range entries {
 		at := "/" + e.Name()
 		switch e.Name() {
