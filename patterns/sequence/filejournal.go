@@ -77,10 +77,10 @@ func (j *FileJournal) create(path string) (bool, error) {
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
 	}
-	if err != nil {
-		return false, fmt.Errorf("sequence: journal: %w", err)
+	if err == nil {
+		err = errors.Join(f.Sync(), f.Close(), durable.SyncDir(j.dir))
 	}
-	if err := errors.Join(f.Sync(), f.Close(), durable.SyncDir(j.dir)); err != nil {
+	if err != nil {
 		return false, fmt.Errorf("sequence: journal: %w", err)
 	}
 	return true, nil

@@ -6,14 +6,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// markRow is the stored form of a [Mark], the latest write to one object (its subject). rank is the
-// negated version, so that the index lists the highest version first.
-type markRow struct {
-	Mark
-	rank int64
-}
-
-var marks = store.NewTable("sequence_marks", func(m *markRow, c *store.Columns) {
+var marks = store.NewTable("sequence_marks", func(m *Mark, c *store.Columns) {
 	store.Text(c, "stream", &m.Stream)
 	store.Text(c, "caller", &m.Caller)
 	store.Text(c, "device", &m.Device)
@@ -21,7 +14,7 @@ var marks = store.NewTable("sequence_marks", func(m *markRow, c *store.Columns) 
 	c.Key()
 	c.Changes()
 	store.Int(c, "version", &m.Version)
-	store.Int(c, "rank", &m.rank)
+	store.Int(c, "rank", new(-m.Version)) // so that the index lists the highest version first
 	store.Text(c, "action", &m.Action)
 	store.Text(c, "fingerprint", &m.Fingerprint)
 	c.Bytes("value", &m.Value)
@@ -56,13 +49,9 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	key := append(w.at(), store.S(w.Subject))
 	db := store.Named(r.db, "sequence.apply")
 	return store.UpdateResult(ctx, db, w.Now, func(tx *store.Tx) (Result, error) {
-		var current *Mark
-		if m := marks.Get(tx, key...); m != nil {
-			current = &m.Mark
-		}
-		out := Next(current, w)
+		out := Next(marks.Get(tx, key...), w)
 		if out.Status == Applied {
-			marks.Put(tx, &markRow{out.Mark, -out.Mark.Version})
+			marks.Put(tx, &out.Mark)
 		}
 		return out, nil
 	}, marks.At(key...))
@@ -90,16 +79,12 @@ func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int
 	rows, err := marks.Rows(ctx, r.db, q)
 	out := make([]Mark, len(rows))
 	for i, m := range rows {
-		out[i] = m.Mark
+		out[i] = *m
 	}
 	return out, err
 }
 
 // Get returns the counter's latest write to subject, or nil if there is none.
 func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
-	row, err := marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
-	if err != nil || row == nil {
-		return nil, err
-	}
-	return &row.Mark, nil
+	return marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 }

@@ -164,8 +164,7 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 
 	channel, ok := s.Channels[d.Provider]
 	if !ok || channel.Direct {
-		return retrytype.Reject(retrytype.CodeInvalid,
-			"the device's push provider is unknown or does not accept device registrations", nil)
+		return store.Invalid("the device's push provider is unknown or does not accept device registrations")
 	}
 	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
 		if err := checker.Check(d.Address); err != nil {
@@ -178,14 +177,15 @@ func (s *Sender) Register(ctx context.Context, d Device) error {
 
 // Unregister removes a device, for example when its user signs out.
 func (s *Sender) Unregister(ctx context.Context, recipient, device string) error {
-	return s.DB.Update(ctx, store.Op{
-		Name: "delivery.unregister",
-		Now:  s.Clock.Now(),
-		Decide: func(tx *store.Tx) error {
-			devices.Delete(tx, store.S(recipient), store.S(device))
-			return nil
-		},
-	})
+	return s.delete(ctx, "delivery.unregister", devices.At(store.S(recipient), store.S(device)))
+}
+
+// delete deletes one row. name describes the update, as in store.Op.
+func (s *Sender) delete(ctx context.Context, name string, key store.Key) error {
+	return s.DB.Update(ctx, store.Op{Name: name, Now: s.Clock.Now(), Decide: func(tx *store.Tx) error {
+		tx.SetRow(key, nil)
+		return nil
+	}})
 }
 
 // Sends returns the delivery record of a message for each device.
@@ -215,7 +215,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 
 	for _, name := range slices.Sorted(maps.Keys(s.Channels)) {
 		if s.Channels[name].Direct {
-			to = append(to, Device{Recipient: n.To, ID: name, Provider: name, Address: n.To})
+			to = append(to, &Device{Recipient: n.To, ID: name, Provider: name, Address: n.To})
 		}
 	}
 
@@ -237,7 +237,7 @@ func (s *Sender) Send(ctx context.Context, n push.Notification) error {
 		}
 	}
 
-	left := slices.DeleteFunc(to, func(d Device) bool { return s.finished(n, known[d.ID], d) })
+	left := slices.DeleteFunc(to, func(d *Device) bool { return s.finished(n, known[d.ID], d) })
 	now := s.Clock.Now()
 	until, offset := now.Add(s.Timeout), 0
 	if time.Duration(len(left))*minTimeout > s.Timeout { // rotate, so slow devices cannot starve others
@@ -300,7 +300,7 @@ func maybeSent(err error) error {
 
 // finished reports whether n must not be sent to the device d again, given its delivery record b:
 // it was sent or rejected, or its outcome is unknown and the policy allows no further copy.
-func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
+func (s *Sender) finished(n push.Notification, b Send, d *Device) bool {
 	if b.State == Unknown {
 		policy := s.Channels[d.Provider].policyFor(n)
 		return policy == AtMostOnce || policy == AtLeastOnce && b.copies > 0 && notify.CopyDelay(b.copies) == 0
@@ -314,7 +314,7 @@ func (s *Sender) finished(n push.Notification, b Send, d Device) bool {
 func (s *Sender) deliver(
 	ctx context.Context,
 	n push.Notification,
-	d Device,
+	d *Device,
 	before Send,
 	timeout time.Duration,
 ) (State, error) {
@@ -391,7 +391,7 @@ func (s *Sender) begin(ctx context.Context, r, before Send) error {
 func (s *Sender) recordOutcome(
 	ctx context.Context,
 	r Send,
-	d Device,
+	d *Device,
 	policy Policy,
 	cause error,
 ) (State, error) {
@@ -409,8 +409,8 @@ func (s *Sender) recordOutcome(
 	case notDone && policy == AtLeastOnce:
 		return "", cause
 
-	case notDone:
-		return "", errors.Join(cause, s.release(ctx, r))
+	case notDone: // nothing was sent, so the SENDING record must go
+		return "", errors.Join(cause, s.delete(ctx, "delivery.release", sends.At(store.S(r.Message), store.S(r.Device))))
 	case policy == AtLeastOnce && r.copies == 0:
 		return Unknown, cause
 
@@ -422,22 +422,9 @@ func (s *Sender) recordOutcome(
 	return Unknown, errors.Join(cause, s.record(ctx, r, Unknown, cause))
 }
 
-// release deletes the delivery record r, stored as SENDING before the provider call, after that
-// call definitely sent nothing.
-func (s *Sender) release(ctx context.Context, r Send) error {
-	return s.DB.Update(ctx, store.Op{
-		Name: "delivery.release",
-		Now:  s.Clock.Now(),
-		Decide: func(tx *store.Tx) error {
-			sends.Delete(tx, store.S(r.Message), store.S(r.Device))
-			return nil
-		},
-	})
-}
-
 // removeGone removes a device whose address is no longer valid. If the device has registered a new
 // address in the meantime, it returns an error so that the message is retried.
-func (s *Sender) removeGone(ctx context.Context, r Send, d Device) error {
+func (s *Sender) removeGone(ctx context.Context, r Send, d *Device) error {
 	db := store.Named(s.DB, "delivery.remove_device")
 	removed, err := store.UpdateResult(ctx, db, s.Clock.Now(), func(tx *store.Tx) (bool, error) {
 		sends.Delete(tx, store.S(r.Message), store.S(r.Device))

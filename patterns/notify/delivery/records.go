@@ -65,24 +65,21 @@ const (
 	maxAddress = 4096
 )
 
-type deviceRow struct {
-	Device
-	// digest is a short, indexed hash of the address. Registration uses it to find other devices
-	// with the same address.
-	digest string
-}
+// digest returns a short, indexed hash of the address. Registration uses it to find other devices
+// with the same address.
+func (d Device) digest() retrytype.ID { return retrytype.Derive("address", d.Provider, d.Address) }
 
 // devices is the table of registered devices. A row expires 270 days after its latest registration,
 // when Firebase considers an inactive token stale
 // (firebase.google.com/docs/cloud-messaging/manage-tokens).
-var devices = store.NewTable("devices", func(d *deviceRow, c *store.Columns) {
+var devices = store.NewTable("devices", func(d *Device, c *store.Columns) {
 	store.Text(c, "recipient", &d.Recipient)
 	store.Text(c, "device", &d.ID)
 	c.Key()
 	c.Changes()
 	store.Text(c, "provider", &d.Provider)
 	store.Text(c, "address", &d.Address)
-	store.Text(c, "digest", &d.digest)
+	store.Text(c, "digest", new(d.digest()))
 	c.Time("seen_at", &d.SeenAt)
 },
 	store.Index{Name: "addresses", By: []string{"digest"}},
@@ -108,14 +105,11 @@ var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Schema} }
 
-func (d Device) at() store.Key { return devices.At(store.S(d.Recipient), store.S(d.ID)) }
-
 // Check validates d. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (d Device) Check() error {
 	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" ||
 		len(d.Address) > maxAddress {
-		return retrytype.Reject(retrytype.CodeInvalid,
-			"a device requires a recipient, an ID, a provider and an address of at most 4096 bytes", nil)
+		return store.Invalid("a device requires a recipient, an ID, a provider and an address of at most 4096 bytes")
 	}
 	if err := retrytype.CheckIDs("the device's recipient, ID or provider", d.Recipient, d.ID, d.Provider); err != nil {
 		return err
@@ -126,26 +120,22 @@ func (d Device) Check() error {
 // register stores a device and removes earlier registrations of its address, so that a previous
 // user's messages do not appear on it.
 func register(ctx context.Context, db store.DB, d Device) error {
-	digest := string(retrytype.Derive("address", d.Provider, d.Address))
 	evicted, err := devices.Rows(ctx, db, store.List{
 		Index:  "addresses",
-		Prefix: []store.Value{store.S(digest)},
+		Prefix: []store.Value{store.S(d.digest())},
 		Limit:  100,
 	})
 	if err != nil {
 		return err
 	}
 
-	own, err := devices.Rows(ctx, db, store.List{
-		Prefix: []store.Value{store.S(d.Recipient)},
-		Limit:  maxDevices,
-	})
+	own, err := devicesOf(ctx, db, d.Recipient)
 	if err != nil {
 		return err
 	}
 	if len(own) == maxDevices &&
-		!slices.ContainsFunc(own, func(o *deviceRow) bool { return o.ID == d.ID }) {
-		evicted = append(evicted, slices.MinFunc(own, func(a, b *deviceRow) int {
+		!slices.ContainsFunc(own, func(o *Device) bool { return o.ID == d.ID }) {
+		evicted = append(evicted, slices.MinFunc(own, func(a, b *Device) int {
 			return a.SeenAt.Compare(b.SeenAt)
 		}))
 	}
@@ -155,9 +145,9 @@ func register(ctx context.Context, db store.DB, d Device) error {
 		Now:  d.SeenAt,
 		Decide: func(tx *store.Tx) error {
 			for _, old := range evicted {
-				removeDevice(tx, old.Device)
+				removeDevice(tx, old)
 			}
-			devices.Put(tx, &deviceRow{d, digest})
+			devices.Put(tx, &d)
 			return nil
 		},
 	})
@@ -165,23 +155,15 @@ func register(ctx context.Context, db store.DB, d Device) error {
 
 // removeDevice deletes the device d. If the device has registered another address since d was read,
 // it does nothing and returns false.
-func removeDevice(tx *store.Tx, d Device) bool {
-	current := devices.Get(tx, d.at().Values()...)
+func removeDevice(tx *store.Tx, d *Device) bool {
+	current := devices.Get(tx, store.S(d.Recipient), store.S(d.ID))
 	if current != nil && (current.Provider != d.Provider || current.Address != d.Address) {
 		return false
 	}
-	devices.Delete(tx, d.at().Values()...)
+	devices.Delete(tx, store.S(d.Recipient), store.S(d.ID))
 	return true
 }
 
-func devicesOf(ctx context.Context, db store.DB, recipient string) ([]Device, error) {
-	rows, err := devices.Rows(ctx, db, store.List{
-		Prefix: []store.Value{store.S(recipient)},
-		Limit:  maxDevices,
-	})
-	out := make([]Device, len(rows))
-	for i, r := range rows {
-		out[i] = r.Device
-	}
-	return out, err
+func devicesOf(ctx context.Context, db store.DB, recipient string) ([]*Device, error) {
+	return devices.Rows(ctx, db, store.List{Prefix: []store.Value{store.S(recipient)}, Limit: maxDevices})
 }
