@@ -49,10 +49,7 @@ func (d Directory) Add(ctx context.Context, name, url string) error {
 	}
 
 	return d.DB.Update(ctx, store.Op{Name: "region.add", Decide: func(tx *store.Tx) error {
-		m := members.Get(tx, store.S(name))
-		if m == nil {
-			m = &Member{Name: name}
-		}
+		m := cmp.Or(members.Get(tx, store.S(name)), &Member{Name: name})
 		m.URL = base.String()
 		members.Put(tx, m)
 		return nil

@@ -162,8 +162,7 @@ func updateHome(ctx context.Context, db store.DB, name, caller string, decide fu
 // CodeUnavailable if the caller is already moving to a different Region.
 func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	if to == "" || to == f.Here {
-		return retrytype.Reject(retrytype.CodeInvalid,
-			"region: cannot move the caller: the destination Region is empty or is this Region", nil)
+		return store.Invalid("region: cannot move the caller: the destination Region is empty or is this Region")
 	}
 
 	return updateHome(ctx, f.DB, "region.leave", caller, func(tx *store.Tx) error {

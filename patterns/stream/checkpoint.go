@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -96,10 +97,7 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 
 	db := store.Named(j.db, "stream.takeover")
 	last, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (checkpoint, error) {
-		p := checkpoints.Get(tx, job)
-		if p == nil {
-			p = &checkpoint{job: j.config.Job}
-		}
+		p := cmp.Or(checkpoints.Get(tx, job), &checkpoint{job: j.config.Job})
 		if p.generation > j.results.generation {
 			return *p, errReplaced
 		}
@@ -205,7 +203,7 @@ func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 }
 
 func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
-	j.seen, j.chunks = newSeen(), nil
+	j.seen, j.chunks = seen{marks: map[digest]mark{}}, nil
 	late := secondsOf(j.watermark.Add(-j.config.Horizon))
 	eachErr := chunks.Each(ctx, j.db, store.List{
 		Prefix: []store.Value{store.S(j.config.Job)},

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -98,10 +99,8 @@ var errReplaced = retrytype.Reject(retrytype.CodeStateChanged,
 func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now time.Time) error {
 	db := store.Named(w.db, "stream.start")
 	generation, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (int64, error) {
-		j, r := jobs.Get(tx, store.S(w.job)), runs.Get(tx, store.S(w.job), store.S(run))
-		if j == nil {
-			j = &jobRow{job: w.job}
-		}
+		j := cmp.Or(jobs.Get(tx, store.S(w.job)), &jobRow{job: w.job})
+		r := runs.Get(tx, store.S(w.job), store.S(run))
 
 		switch {
 		case r != nil && (j.run != run || attempt < r.attempt):

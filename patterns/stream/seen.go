@@ -36,8 +36,6 @@ type seen struct {
 
 const recordSize = len(digest{}) + 4 + 4
 
-func newSeen() seen { return seen{marks: map[digest]mark{}} }
-
 func (s *seen) add(id digest, at time.Time, fingerprint uint32) {
 	m := mark{secondsOf(at), fingerprint}
 	s.marks[id] = m

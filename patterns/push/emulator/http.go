@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -105,20 +106,14 @@ func (e *Emulator) serveAddFault(w http.ResponseWriter, r *http.Request) {
 
 // readJSON decodes exactly one JSON object without unknown fields, ignoring Content-Type.
 func readJSON(w http.ResponseWriter, r *http.Request, into any) error {
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes))
-	d.DisallowUnknownFields()
-	err := d.Decode(into)
-	if err == nil {
-		if _, err = d.Token(); errors.Is(err, io.EOF) {
-			return nil
-		}
-		err = errors.Join(errors.New("unexpected data after the JSON object"), err)
-	}
-
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return retrytype.Reject(retrytype.CodeTooLarge, "the body is longer than 16 KiB", nil)
 	}
-	return invalid(err.Error())
+	if err := cmp.Or(err, codec.DecodeStrict(body, into)); err != nil {
+		return invalid(err.Error())
+	}
+	return nil
 }
 
 func writeJSON(w http.ResponseWriter, status int, v any) {

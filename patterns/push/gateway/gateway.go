@@ -35,12 +35,7 @@ type Client struct {
 // Send posts a notification to the email or SMS gateway. A 2xx response without a message ID is
 // returned as an error with the outcome Unknown.
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
-	body, err := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body})
-	if err != nil {
-		return push.Receipt{}, retrytype.Reject(retrytype.CodeInvalid,
-			"the notification cannot be encoded", err)
-	}
-
+	body, _ := json.Marshal(map[string]string{"id": n.ID, "to": n.To, "title": n.Title, "body": n.Body}) // only strings
 	receipt, status, header, err := c.do(ctx, http.MethodPost, c.URL, n.ID, body)
 	switch {
 	case err != nil:

@@ -5,9 +5,11 @@ package pushtest
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -164,11 +166,7 @@ func (s *Server) Want(t *testing.T, shown, alerts int) {
 func (s *Server) Screen() []Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []Message
-	for _, m := range s.screen { // order: unspecified
-		out = append(out, m)
-	}
-	return out
+	return slices.Collect(maps.Values(s.screen)) // order: unspecified
 }
 
 // Run runs the conformance suite against the push driver that p describes.
