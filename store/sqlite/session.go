@@ -51,12 +51,17 @@ func (d *database) acquireWriter(ctx context.Context) (*sql.Conn, func(), error)
 		return nil, nil, err
 	}
 
+	// A free lock is taken without a timer, which could win the select after a pause of the process.
 	select {
 	case d.writeLock <- struct{}{}:
-	case <-ctx.Done():
-		return nil, nil, store.Unavailable(context.Cause(ctx))
-	case <-time.After(max(busySlice, d.config.BusyTimeout)):
-		return nil, nil, errWriteLock
+	default:
+		select {
+		case d.writeLock <- struct{}{}:
+		case <-ctx.Done():
+			return nil, nil, store.Unavailable(context.Cause(ctx))
+		case <-time.After(max(busySlice, d.config.BusyTimeout)):
+			return nil, nil, errWriteLock
+		}
 	}
 	unlock := func() { <-d.writeLock }
 	if d.writer != nil {
