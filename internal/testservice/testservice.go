@@ -191,12 +191,20 @@ func need(t testing.TB, env, name string) string {
 var portsTried atomic.Int64
 
 // FreePort returns an unused port on 127.0.0.1, below the ephemeral range. An ephemeral port could be
-// taken by another test before the server starts or while it restarts.
+// taken by another test before the server starts or while it restarts. The UDP port with the same number
+// is held until the test ends, so that FreePort in another process skips it.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + (os.Getpid()*101+int(portsTried.Add(1)))%10_000
-		c, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
+		address := fmt.Sprint("127.0.0.1:", port)
+		reservation, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { _ = reservation.Close() })
+
+		c, err := net.Dial("tcp", address)
 		if err != nil {
 			return port
 		}
