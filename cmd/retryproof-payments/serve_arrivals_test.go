@@ -33,11 +33,11 @@ func (s *served) stamped(key string, age time.Duration) int {
 func TestServe_ArrivalTimestampsRequireTrustedProxy(t *testing.T) {
 	t.Parallel()
 	trusting := startServe(t, t.TempDir(), "--trusted-proxies", "127.0.0.0/8",
-		"--arrival-header", "X-Request-Start", "--max-wait", "3s")
+		"--arrival-header", "X-Request-Start", "--max-wait", "20s", "--deadline", "50s")
 	if got := trusting.stamped("late", time.Minute); got != http.StatusServiceUnavailable {
 		t.Errorf("late: got %d, want 503", got)
 	}
-	if got := trusting.stamped("waited", 4*time.Second); got != http.StatusServiceUnavailable { // deadline 5 s, shed after 3
+	if got := trusting.stamped("waited", 25*time.Second); got != http.StatusServiceUnavailable { // within the deadline
 		t.Errorf("waited: got %d, want 503", got)
 	}
 

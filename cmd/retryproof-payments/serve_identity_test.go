@@ -89,7 +89,7 @@ func TestServe_IsBoundToItsProcessorAccountAndMode(t *testing.T) {
 	wantStartError(t, "the database belongs to acct_", "--data", data, "--psp", "emulator")
 
 	processor.stop()
-	startServe(t, data, "--psp", processor.url).stop() // an outage does not block a restart
+	launchServe(t, data, "--psp", processor.url).stop() // an outage does not block a restart
 
 	t.Setenv("STRIPE_API_KEY", "sk_live_second")
 	merchants := filepath.Join(t.TempDir(), "merchants.json")

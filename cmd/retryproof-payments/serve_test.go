@@ -32,15 +32,25 @@ type served struct {
 
 var readyLine = regexp.MustCompile(`^retryproof is ready: (http://127\.0\.0\.1:\d+) .*Ctrl-C`)
 
-// startServe starts a server on a free port and waits for its ready line.
+// startServe starts a server on a free port and waits until it takes payments. The ready line comes
+// before the first check of the database, and a payment waits only 4 seconds for that.
 func startServe(t *testing.T, data string, args ...string) *served {
+	t.Helper()
+	s := launchServe(t, data, args...)
+	s.eventually("/readyz", `"status":"ready"`)
+	return s
+}
+
+// launchServe starts a server and waits for its ready line. A stall of the machine can outlast the
+// default --deadline, and turn a 201 into a 202.
+func launchServe(t *testing.T, data string, args ...string) *served {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	stdout, in := io.Pipe()
 	s := &served{t: t, ctrlC: cancel, ended: make(chan int, 1), stderr: &clitest.Buffer{}}
 	go func() {
 		s.ended <- run(ctx, append([]string{
-			"serve", "--listen", "127.0.0.1:0", "--data", data,
+			"serve", "--listen", "127.0.0.1:0", "--data", data, "--deadline", "20s",
 		}, args...), in, s.stderr)
 		close(s.ended)
 		_ = in.Close()
@@ -273,8 +283,8 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", on); got.body != on {
 		t.Errorf("got %s, want %s", got.body, on)
 	}
-	// Delay the webhook, or it may resolve the payment before the request returns.
-	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"webhook_late","by":"5s"}]`); got.status != http.StatusOK {
+	// Drop the webhook, or it may resolve the payment before the request returns.
+	if got := s.do(http.MethodPost, "/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"webhook_never"}]`); got.status != http.StatusOK {
 		t.Fatalf("faults: got %+v", got)
 	}
 
@@ -282,14 +292,11 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 	if first.status != http.StatusAccepted || !strings.Contains(first.body, `"state":"PROCESSING"`) {
 		t.Errorf("got %+v, want 202 PROCESSING", first)
 	}
-	if got := s.do(http.MethodPost, "/phone/faults", "", "", `{"slow":true}`); !strings.Contains(got.body, `"slow":true`) {
-		t.Errorf("got %s, want slow", got.body)
-	}
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", off); got.body != off {
 		t.Errorf("got %s, want %s", got.body, off)
 	}
 
-	s.eventually("/merchants/m1/balance", `"balance":15000`) // resolved by the webhook or by recovery
+	s.eventually("/merchants/m1/balance", `"balance":15000`) // resolved by recovery
 	if got := s.pay("key-1", 3000); got.status != http.StatusCreated || !got.replayed {
 		t.Errorf("got %+v, want the final 201", got)
 	}
@@ -300,7 +307,7 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 		`retryproof_payments_total{result="unknown"} 1`,
 		`retryproof_outbox_events_total{result="sent"} 1`,
 		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0",
-		"retryproof_outbox_dead_letters 0", "retryproof_webhooks_total", "go_goroutines",
+		"retryproof_outbox_dead_letters 0", "go_goroutines",
 	} {
 		s.eventually("/metrics", name) // counters are updated after each commit
 	}
@@ -309,6 +316,11 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 		t.Error("a key is in /metrics")
 	}
 
+	s.pay("key-2", 3000)
+	s.eventually("/metrics", "retryproof_webhooks_total")
+	if got := s.do(http.MethodPost, "/phone/faults", "", "", `{"slow":true}`); !strings.Contains(got.body, `"slow":true`) {
+		t.Errorf("got %s, want slow", got.body)
+	}
 	s.stop()
 }
 
