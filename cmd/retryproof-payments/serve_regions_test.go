@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"database/sql"
+	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -77,13 +79,22 @@ func (i *installation) copyDatabase() string {
 	i.want(cli.ExitOK, "", "regions", "--store", "sqlite:"+path, "list")
 
 	// The second heartbeat from now is certainly newer than the copy.
+	var description string
 	for range 2 {
 		for before := i.r1.get("/region").body; ; _ = clock.System().Sleep(i.t.Context(), 50*time.Millisecond) {
-			if now := i.r1.get("/region").body; now != before && strings.Contains(now, "heartbeat") {
+			description = i.r1.get("/region").body
+			if description != before && strings.Contains(description, "heartbeat") {
 				break
 			}
 		}
 	}
+
+	// R1 omits its heartbeat whenever the next one is late, and R2 would then start. Serve this one.
+	r1 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, description)
+	}))
+	i.t.Cleanup(r1.Close)
+	i.want(cli.ExitOK, "", "regions", "--store", "sqlite:"+path, "add", "R1", r1.URL)
 	return path
 }
 

@@ -48,6 +48,13 @@ func TestDecoding_SurvivesModeChangesAndLostSlot(t *testing.T) {
 		{"decoding", false, ""},
 	} {
 		post() // while the server is down
+
+		// PostgreSQL releases the slot some time after the previous process has disconnected.
+		testservice.SQL(t, database, `DO $$ BEGIN
+			WHILE EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database() AND active) LOOP
+				PERFORM pg_sleep(0.02);
+			END LOOP;
+		END $$`)
 		if process.slotLost {
 			testservice.SQL(t, database,
 				"SELECT pg_terminate_backend(active_pid, 60000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")

@@ -87,6 +87,7 @@ func TestRegions_FormerPrimaryStopsTakingPayments(t *testing.T) {
 	go func() { _ = r2.ListenAndServe() }()
 	t.Cleanup(func() { _ = r2.Close() })
 
+	r1.eventually("/metrics", "retryproof_region_disagreements 1") // a slow probe causes a 503 too
 	w.eventually("R1 to stop", func() (string, bool) {
 		got := r1.get("/readyz")
 		return got.body, got.status == http.StatusServiceUnavailable
