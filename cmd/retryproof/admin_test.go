@@ -127,6 +127,15 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			stop := cli.Background(t.Context(), u.client.Run)
 			defer func() { u.must(stop()) }()
 			u.admin(0, "done", "redrive --wait 5m "+letter+audit)
+
+			// Actions of different kinds run in any order, so the resolution may still be queued.
+			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+				_, done, _ := runHere(t, "admin", "--store", u.url, "log", "--contains", "done")
+				if strings.Contains(done, "resolve SUCCEEDED") {
+					break
+				}
+				u.must(clock.System().Sleep(t.Context(), 50*time.Millisecond))
+			}
 			if got, err := u.pay(); got != "tea ch_1" || !u.handled.Load() {
 				t.Errorf("got result %q (%v), handled %v", got, err, u.handled.Load())
 			}
