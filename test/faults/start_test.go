@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -188,7 +189,13 @@ type fleet struct {
 	observer sender // it never runs
 
 	started int
-	stops   []arrival // each kill and freeze
+	stops   []interruption
+}
+
+// interruption is a kill or freeze.
+type interruption struct {
+	arrival
+	claimed []int // the orders that any replica was working on
 }
 
 func startFleet(t *testing.T, deduplicates bool) *fleet {
@@ -252,14 +259,27 @@ func (f *fleet) duringCall(p *process, stop func(*process)) {
 
 func (f *fleet) kill(p *process) {
 	p.stop(syscall.SIGKILL)
-	f.stops = append(f.stops, arrival{p.cmd.Process.Pid, time.Now()})
+	f.recordStop(p)
 	p.start()
+}
+
+func (f *fleet) recordStop(p *process) {
+	stop := arrival{p.cmd.Process.Pid, time.Now()}
+	rows, _ := f.db.Query(f.t.Context(), "SELECT idempotency_key::int FROM retryproof.operations WHERE state = 'PENDING'")
+	claimed, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	must(f.t, err)
+	f.stops = append(f.stops, interruption{stop, claimed})
 }
 
 // inFlight reports whether an operation's call timed out, or can have been in flight at a kill or freeze.
 func (f *fleet) inFlight(r retryproof.Record[int]) bool {
 	call := f.provider.latest[r.Input]
 	for _, stop := range f.stops {
+		// It may have waited long for its claim, or have been rejected in another replica before.
+		if slices.Contains(stop.claimed, r.Input) && (call.pid == stop.pid || f.provider.effects[r.Input] == 0) {
+			return true
+		}
+
 		sent := call.at.After(r.CreatedAt) // a call may be claimed but not sent
 		if age := stop.at.Sub(r.CreatedAt); age > 0 && age < 5*time.Second && (!sent || call.pid == stop.pid) {
 			return true
@@ -302,7 +322,7 @@ func TestStart_TakesEffectOnceUnderFaults(t *testing.T) {
 			thawed := make(chan struct{})
 			f.duringCall(b, func(p *process) {
 				p.freeze()
-				f.stops = append(f.stops, arrival{p.cmd.Process.Pid, time.Now()})
+				f.recordStop(p)
 				time.AfterFunc(takeOver, func() {
 					_ = p.cmd.Process.Signal(syscall.SIGCONT) // the last assertions fail if it stays frozen
 					close(thawed)
