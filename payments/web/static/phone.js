@@ -24,6 +24,7 @@ let notes = []; // the buyer's notifications
 let busyUntil = 0;
 let pollNow = () => {};
 let reporting = 0; // actions in progress that report their own result
+const lateResponses = []; // shown after those actions, whose results would replace them
 let unreported = []; // pending keys whose outcome has not been shown
 
 // Start from a time-based order number to avoid duplicate-order conflicts with other browsers.
@@ -200,6 +201,15 @@ async function report(work, onDone = () => {}) {
   setStatus(line);
   draw();
   reporting--;
+  showLate();
+}
+
+function showLate() {
+  if (reporting > 0) return;
+  for (const response of lateResponses.splice(0)) {
+    view.response({ ...response, reason: 'lost' });
+    setStatus(`${field('status').textContent} ${describeLate(response)}`);
+  }
 }
 
 // Scrolling could move a button just as it is tapped.
@@ -384,8 +394,8 @@ whenLost((key, { id }) => {
   if (entry && id && !isRefund(entry)) follow(id, entry);
 });
 whenLate((response) => {
-  view.response({ ...response, reason: 'lost' });
-  setStatus(`${field('status').textContent} ${describeLate(response)}`);
+  lateResponses.push(response);
+  showLate();
 });
 offer(field('notify'), (line) => view.text('notify-status', line), () => bearer(field('buyer').value))
   .then((changed) => field('buyer').addEventListener('change', changed), () => {}); // push is optional
