@@ -19,16 +19,17 @@ type fakeAPI struct {
 	URL   string
 	phone *emulator.Emulator
 
-	mu           sync.Mutex
-	changed      chan struct{} // closed and replaced on every change
-	sends        []sent
-	statusChecks []sent // status checks
-	refundsSent  []sent
-	payments     map[string]*payment // by caller and key
-	order        []*payment
-	held         chan struct{} // if non-nil, charges block until it is closed
-	pending      bool          // return 202 and leave the payment PROCESSING
-	faults       map[string]bool
+	mu            sync.Mutex
+	changed       chan struct{} // closed and replaced on every change
+	sends         []sent
+	statusChecks  []sent // status checks
+	refundsSent   []sent
+	payments      map[string]*payment // by caller and key
+	order         []*payment
+	held          chan struct{} // if non-nil, charges block until it is closed
+	pending       bool          // return 202 and leave the payment PROCESSING
+	settleOnCheck bool          // a status check finds that a PROCESSING payment has succeeded
+	faults        map[string]bool
 }
 
 type sent struct{ key, caller, body string }
@@ -37,6 +38,7 @@ type payment struct {
 	id, caller, order, state, merchant string
 	amount, refunded                   int64
 	running                            bool
+	finished                           chan struct{} // closed when running becomes false
 	requests, replayed                 int
 }
 
@@ -174,6 +176,7 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case p == nil:
 		p = &payment{id: "pay_3kf9a2r7mwx0c4te8hvq5n1bzd6yjgs0", caller: who, order: in.OrderID, amount: in.Amount, merchant: in.MerchantID, running: true, requests: 1}
+		p.finished = make(chan struct{})
 		if len(a.order) > 0 {
 			p.id += fmt.Sprint(len(a.order))
 		}
@@ -186,6 +189,7 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 	case p.running:
 		p.requests++
 		a.mu.Unlock()
+		<-p.finished // or the client could use up its attempts before the test releases the charge
 		w.Header().Set("Retry-After", "1")
 		problem(w, 409, "in-progress")
 		return
@@ -212,6 +216,7 @@ func (a *fakeAPI) pay(w http.ResponseWriter, r *http.Request) {
 
 	a.mu.Lock()
 	p.running, p.state = false, state
+	close(p.finished)
 	a.mu.Unlock()
 	n := push.Notification{To: who, ReplaceID: p.id, Title: "Payment received", Body: fmt.Sprintf("$%d.%02d for order %s", in.Amount/100, in.Amount%100, in.OrderID)}
 	_ = a.phone.Send(context.WithoutCancel(r.Context()), n) // cannot fail without a journal or faults

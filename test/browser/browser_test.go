@@ -53,6 +53,7 @@ func start(t *testing.T) context.Context {
 			return
 		}
 		options := []chromedp.ExecAllocatorOption{chromedp.ExecPath(path), chromedp.UserDataDir(profile)}
+		options = append(options, chromedp.Flag("explicitly-allowed-ports", "10080")) // in the range of FreePort
 		for _, flag := range []string{
 			"headless", "no-sandbox", "disable-gpu", "disable-quic", "no-first-run", "disable-background-networking", "disable-component-update",
 			"disable-sync", "disable-default-apps", "disable-extensions", "disable-dev-shm-usage", "disable-background-timer-throttling",
@@ -122,7 +123,7 @@ func openTab(t *testing.T, url string, actions ...action) *tab {
 	if err := chromedp.Listen(ctx, p.onEvent); err != nil {
 		t.Fatal(err)
 	}
-	p.do(append(append([]action{chromedp.EmulateViewport(1280, 900)}, actions...), chromedp.Navigate(url))...)
+	p.do(append(append([]action{chromedp.EmulateViewport(1280, 900), withoutTimeouts()}, actions...), chromedp.Navigate(url))...)
 	return p
 }
 

@@ -2,6 +2,7 @@ package browser
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -24,6 +25,9 @@ func (a *fakeAPI) resolve(w http.ResponseWriter, r *http.Request) {
 	if p == nil {
 		p = &payment{id: "pay_void" + key[:4], caller: who, state: "VOID"}
 		a.payments[who+":"+key] = p
+	}
+	if a.settleOnCheck && p.state == "PROCESSING" {
+		p.state = "SUCCEEDED"
 	}
 
 	switch {
@@ -128,6 +132,25 @@ func TestStatusCheck_VoidsLateRequest(t *testing.T) {
 	}
 }
 
+func TestStatusCheck_ShowsLateResponseThatOvertakesIt(t *testing.T) {
+	t.Parallel()
+	// The client reads the status check's body only after the page has read the late request's.
+	overtaken := onLoad(`{
+	  const { text, json } = Response.prototype, late = Promise.withResolvers();
+	  Response.prototype.text = function () { return late.promise.then(() => text.call(this)) };
+	  Response.prototype.json = function () { return json.call(this).finally(() => this.status === 409 && late.resolve()) };
+	}`)
+	p := openTab(t, newAPI(t).URL, overtaken)
+	p.click("hold", "tap")
+	p.awaitStatus("No response")
+
+	p.click("check")
+	p.awaitStatus("the key is now void")
+	if got := p.status(); !strings.Contains(got, "too late: 409 void") {
+		t.Errorf("status = %q, want the late response too", got)
+	}
+}
+
 func TestPhone_HeldRequestIsReplayed(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
@@ -168,7 +191,7 @@ func TestStatusCheck_WaitsForSendAndKeepsPendingKey(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
 	api.hold()
-	p := openTab(t, api.URL, withoutTimeout())
+	p := openTab(t, api.URL)
 	p.click("lose", "tap")
 	api.awaitSends(p.ctx, t, 1)
 	other := openTab(t, api.URL)
@@ -191,7 +214,11 @@ func TestStatusCheck_WaitsForSendAndKeepsPendingKey(t *testing.T) {
 	other.click("check")
 	other.awaitStatus("still in progress")
 	other.awaitJournal("pending", "done")
-	api.settle()
+
+	// If the payment succeeded any earlier, polling could find that first and hide the button.
+	api.mu.Lock()
+	api.settleOnCheck = true
+	api.mu.Unlock()
 	other.click("check")
 	other.awaitJournal("done", "done")
 }

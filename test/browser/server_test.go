@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/testservice"
 )
 
 // binary is the real server, built once for all tests.
@@ -63,18 +65,20 @@ func startServer(t *testing.T, flags ...string) *server {
 // startServerWith adds NAME=VALUE settings to the server's environment.
 func startServerWith(t *testing.T, env []string, flags ...string) *server {
 	t.Helper()
-	s := &server{t: t, listen: "127.0.0.1:0", data: t.TempDir(), flags: flags, env: append(os.Environ(), env...)}
-	s.start()
+	listen := fmt.Sprint("127.0.0.1:", testservice.FreePort(t))
+	s := &server{t: t, URL: "http://" + listen, listen: listen, data: t.TempDir(), flags: flags, env: append(os.Environ(), env...)}
 	t.Cleanup(s.kill)
+	s.start()
 	clearStorage(t, s.URL)
 	return s
 }
 
-// start launches the process and waits until it is ready.
+// start launches the process and waits until it takes payments. A stall of the machine can outlast the
+// default --deadline.
 func (s *server) start() {
 	s.t.Helper()
-	s.process = exec.Command(buildServer(s.t),
-		append([]string{"serve", "--listen", s.listen, "--data", s.data, "--log-level", "error"}, s.flags...)...)
+	args := []string{"serve", "--listen", s.listen, "--data", s.data, "--log-level", "error", "--deadline", "20s"}
+	s.process = exec.Command(buildServer(s.t), append(args, s.flags...)...)
 	s.process.Env, s.process.Stderr = s.env, io.MultiWriter(os.Stderr, &s.errors)
 	out, err := s.process.StdoutPipe()
 	if err != nil {
@@ -84,14 +88,16 @@ func (s *server) start() {
 		s.t.Fatal(err)
 	}
 
-	line, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
+	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		s.t.Fatalf("the server did not start: %v", err)
 	}
 
-	_, address, _ := strings.Cut(line, "http://")
-	s.listen, _, _ = strings.Cut(address, " ")
-	s.URL = "http://" + s.listen
+	ctx, cancel := context.WithTimeout(s.t.Context(), tabTimeout)
+	defer cancel()
+	await(ctx, s.t, "the server to be ready", func() bool {
+		response, err := http.Get(s.URL + "/readyz")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	})
 }
 
 // kill stops the process with SIGKILL.

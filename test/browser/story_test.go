@@ -68,7 +68,7 @@ func TestStory_StepsThroughBranches(t *testing.T) {
 
 	p.screenshot("story-first")
 	p.click("play")
-	p.awaitStep(2) // by itself
+	p.await(`document.getElementById('slider').value >= 2`) // by itself, and it does not wait for the test
 	p.click("play")
 	p.await(`document.getElementById('play').textContent === 'Play'`)
 	p.click("first", "next")

@@ -113,10 +113,16 @@ func channelIs(what string) action {
 	return onLoad(`globalThis.BroadcastChannel = ` + what)
 }
 
-// withoutTimeout disables the client's 10-second attempt timeout, so that a send lasts for as long as
-// the API holds it, however slow the machine is.
-func withoutTimeout() action {
-	return onLoad(`{ const set = setTimeout; setTimeout = (f, ms, ...rest) => ms === 10_000 ? 0 : set(f, ms, ...rest) }`)
+// withoutTimeouts disables the client's 10-second attempt timeout and those of the page's own requests,
+// so that a request lasts until the server responds, however slow the machine is.
+func withoutTimeouts() action {
+	return onLoad(`{ const set = setTimeout; setTimeout = (f, ms, ...rest) => ms === 10_000 ? 0 : set(f, ms, ...rest) }
+	  AbortSignal.timeout = () => new AbortController().signal`)
+}
+
+// inBackground makes a tab count as hidden, so that it does not poll the journal or the server.
+func inBackground() action {
+	return onLoad(`Object.defineProperty(document, 'hidden', { value: true })`)
 }
 
 // onLoad runs a script in every new document, before the page's own scripts.
@@ -133,7 +139,7 @@ func onLoad(script string) action {
 func TestTabs_StaleTabDoesNotChargeAgain(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
-	paying, idle := openTab(t, s.URL), openTab(t, s.URL, isolated())
+	paying, idle := openTab(t, s.URL), openTab(t, s.URL, isolated(), inBackground())
 	for n := range orders {
 		order := fmt.Sprintf("tabs-%d", n)
 		paying.order(order)
