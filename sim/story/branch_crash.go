@@ -59,7 +59,7 @@ func wakeConstraints(p Params) []constraint {
 
 // takeoverDoneAt returns when the phone's retry (A2), which takes over the first attempt's expired
 // lease, receives the payment provider's response.
-func takeoverDoneAt(p Params) time.Duration { return p.ClientTimeout + p.Network + 2*p.PSPLatency }
+func takeoverDoneAt(p Params) time.Duration { return p.ClientTimeout + paidAfter(p) }
 
 // crashSteps returns the steps of a scenario in which fault crashes or pauses server api-1 during
 // the first payment request. That request is followed by more, and then by the delivery of the
@@ -157,7 +157,7 @@ var crashBranches = []scenario{{
 		// The deadlines limit the checks of the route and the definition, the claim and the provider call.
 		return pauseSteps(p, sim.OpSetDeadline, 4)
 	},
-	expect: func(p Params, r *Result) { expectWake(p, r, 1) },
+	expect: expectWake(1),
 }, {
 	id:    "3c-called",
 	title: "Paused server resumes after a takeover and still calls the PSP",
@@ -167,7 +167,7 @@ var crashBranches = []scenario{{
 	steps: func(p Params) []step {
 		return pauseSteps(p, sim.OpPSPCharge, 1)
 	},
-	expect: func(p Params, r *Result) { expectWake(p, r, 2) },
+	expect: expectWake(2),
 }}
 
 // expectCharge checks that there is exactly one charge, one merchant credit and one notification.
@@ -176,7 +176,7 @@ var crashBranches = []scenario{{
 func expectCharge(p Params, r *Result, given bool, at time.Duration, attempts int) {
 	r.expectCharges(given, charge(p, "pay_7:charge", at))
 	r.check(given, "total charged", r.ChargedTotal, p.Amount)
-	r.check(given, "requests with the charge's key", chargeRequests(r), attempts)
+	r.expectRequests(given, attempts)
 	r.expectViolation("none")
 	r.expectCredits(chosen, p, 1)
 	r.expectBalance(chosen, p, 1)
@@ -196,10 +196,12 @@ func expectTakeover(p Params, r *Result, at time.Duration, attempts int) {
 // expectWake checks the outcome when a paused server resumes after losing its lease: its write is
 // rejected, and it responds with the stored result. requests is the expected number of charge
 // requests.
-func expectWake(p Params, r *Result, requests int) {
-	expectTakeover(p, r, takeoverDoneAt(p)-p.PSPLatency, requests)
-	r.expectResponse(given, "A1, after resuming", "A1", "201 SUCCEEDED", p.WakeAt)
-	from := choose(takeoverDoneAt(p)+p.KeyWindow < p.WakeAt, fromLedgerRow, fromKeyRecord)
-	r.given("source of A1's response", r.response("A1").From, from)
-	r.given("writes rejected by fencing", r.Fenced, 1)
+func expectWake(requests int) expectation {
+	return func(p Params, r *Result) {
+		expectTakeover(p, r, takeoverDoneAt(p)-p.PSPLatency, requests)
+		r.expectResponse(given, "A1, after resuming", "A1", "201 SUCCEEDED", p.WakeAt)
+		from := choose(takeoverDoneAt(p)+p.KeyWindow < p.WakeAt, fromLedgerRow, fromKeyRecord)
+		r.given("source of A1's response", r.response("A1").From, from)
+		r.given("writes rejected by fencing", r.Fenced, 1)
+	}
 }

@@ -98,14 +98,14 @@ func (n *naive) sagaWithoutKeys(s server) error {
 
 // saga runs a two-step order saga: reserve, then charge.
 func (n *naive) saga(s server, id retrytype.ID, charge func(key string) error) error {
-	n.st.names.register(string(id), string(id))
+	n.names.register(string(id), string(id))
 	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
 	pay := func(_ context.Context, c saga.Call) ([]byte, error) { return nil, charge(c.Key) }
-	r := n.st.sagaRunner(n.st.sagaClient(n.st.store, s.d), "order",
+	r := n.sagaRunner(n.sagaClient(n.store, s.d), "order",
 		saga.Step{Name: "reserve", Action: nothing, Cancel: nothing, CancelName: "release"},
 		saga.Step{Name: "charge", Action: pay, Cancel: nothing, CancelName: "refund"})
 
-	state := n.st.advanceSaga(r, saga.Start{ID: id, Name: "order", Input: []byte(order)})
+	state := n.advanceSaga(r, saga.Start{ID: id, Name: "order", Input: []byte(order)})
 	if state != saga.Completed {
 		return fmt.Errorf("the order saga did not complete; its state is %s", state)
 	}

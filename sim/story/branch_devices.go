@@ -132,7 +132,7 @@ var deviceBranches = []scenario{{
 			providerInTime(p),
 			responseBeforeWebhook(p),
 			{
-				p.ReinstallAt != p.Network+2*p.PSPLatency,
+				p.ReinstallAt != paidAfter(p),
 				"reinstall_at ≠ network + 2·psp_latency: simultaneous events have no defined order",
 			},
 		}
@@ -143,7 +143,7 @@ var deviceBranches = []scenario{{
 			send(0, request{node: "api-1", tag: "A1", lost: true}),
 			{p.ReinstallAt, (*stage).reinstall},
 			send(p.ReinstallAt, request{kind: lastAction, node: "api-2", tag: "last?"}),
-		}, deliverySteps(p, p.Network+2*p.PSPLatency)...)
+		}, deliverySteps(p, paidAfter(p))...)
 	},
 	expect: expectReinstall,
 }}
@@ -172,7 +172,7 @@ func expectLikes(p Params, r *Result) {
 }
 
 func expectReinstall(p Params, r *Result) {
-	status := choose(p.ReinstallAt > p.Network+2*p.PSPLatency, "200 SUCCEEDED", "200 PROCESSING")
+	status := choose(p.ReinstallAt > paidAfter(p), "200 SUCCEEDED", "200 PROCESSING")
 	r.expectFinal(given, "the device's last action", fmt.Sprintf("%d: pay_7", p.FirstNumber))
 	r.expectResponse(given, "status of the last action", "last?", status, p.ReinstallAt)
 	r.chosen("next sequence number", r.final("the device's next number"), p.FirstNumber+1)

@@ -34,7 +34,7 @@ func lateSteps(statusCheck requestKind) func(Params) []step {
 			snapshot(p.QueuedUntil, "after A1", done-p.QueuedUntil),
 		}
 		if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // deliver B1's event while A1 waits
-			done = p.ClientTimeout + p.Network + 2*p.PSPLatency
+			done = p.ClientTimeout + paidAfter(p)
 		}
 
 		return append(steps, deliverySteps(p, done)...)
@@ -148,7 +148,8 @@ func expectOriginal(p Params, r *Result, runs bool) {
 	charges := lateCharges(p, runs)
 	r.expectCharges(given, charges...)
 	r.expectTotal(given, p, len(charges))
-	r.given("requests at the PSP", chargeRequests(r), len(charges))
+	_, requests := sumCharges(r.Charges)
+	r.given("requests at the PSP", requests, len(charges))
 	r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
 	r.expectBalance(chosen, p, len(charges))
 	r.expectViolation(choose(runs, "double-charge", "none"))

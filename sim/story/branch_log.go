@@ -44,7 +44,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{log: &sim.Log{}},
 	steps:       logSteps(sim.CrashAfter, sim.OpLogAppend),
-	expect:      func(p Params, r *Result) { expectLog(p, r, false, false) },
+	expect:      expectLog(false, false),
 }, {
 	id:    "K-txn-committed",
 	title: "A transactional producer crashes after its commit",
@@ -53,7 +53,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       transactionalLog,
 	steps:       logSteps(sim.CrashAfter, sim.OpLogCommit),
-	expect:      func(p Params, r *Result) { expectLog(p, r, true, false) },
+	expect:      expectLog(true, false),
 }, {
 	id:    "K-txn-open",
 	title: "A transactional producer crashes before its commit",
@@ -62,7 +62,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       transactionalLog,
 	steps:       logSteps(sim.CrashBefore, sim.OpLogCommit),
-	expect:      func(p Params, r *Result) { expectLog(p, r, true, true) },
+	expect:      expectLog(true, true),
 }}
 
 // readLog records what a new consumer of the Kafka-like log reads at an isolation level. name is the
@@ -87,35 +87,37 @@ func (st *stage) readLog(name string, level topic.Isolation) {
 // expectLog checks the Kafka-like log after the outbox relay has crashed on its first run and
 // resent the event once its lease expired. transactional reports whether its producer is
 // transactional, and open whether the crash left the first log transaction uncommitted.
-func expectLog(p Params, r *Result, transactional, open bool) {
-	settled := predict(p, byID).settledAt
-	sends := choose(settled > p.RelayAt, nil, instants{p.RelayAt})
-	for _, at := range []time.Duration{p.RelayAgainAt, p.RelayLastAt} {
-		if at >= settled && (len(sends) == 0 || at > p.RelayAt+p.RelayLease) {
-			sends = append(sends, at)
-			break // this run deletes the outbox row
+func expectLog(transactional, open bool) expectation {
+	return func(p Params, r *Result) {
+		settled := predict(p, byID).settledAt
+		sends := choose(settled > p.RelayAt, nil, instants{p.RelayAt})
+		for _, at := range []time.Duration{p.RelayAgainAt, p.RelayLastAt} {
+			if at >= settled && (len(sends) == 0 || at > p.RelayAt+p.RelayLease) {
+				sends = append(sends, at)
+				break // this run deletes the outbox row
+			}
 		}
-	}
 
-	var all, committed []string
-	var deliveries instants
-	for i, at := range sends {
-		record := fmt.Sprintf("ev_7 (session %d)", i+1)
-		if transactional {
-			record = fmt.Sprintf("ev_7 (%s, epoch %d)", transactionalID, i)
+		var all, committed []string
+		var deliveries instants
+		for i, at := range sends {
+			record := fmt.Sprintf("ev_7 (session %d)", i+1)
+			if transactional {
+				record = fmt.Sprintf("ev_7 (%s, epoch %d)", transactionalID, i)
+			}
+			all = append(all, record)
+			if !open || at != p.RelayAt {
+				committed = append(committed, record)
+				deliveries = append(deliveries, choose(at > p.WorkAt, p.RelayLastAt, p.WorkAt))
+			}
 		}
-		all = append(all, record)
-		if !open || at != p.RelayAt {
-			committed = append(committed, record)
-			deliveries = append(deliveries, choose(at > p.WorkAt, p.RelayLastAt, p.WorkAt))
-		}
-	}
 
-	r.expectFinal(given, "read_uncommitted sees", strings.Join(all, ", "))
-	r.expectFinal(given, "read_committed sees", strings.Join(committed, ", "))
-	r.chosen("deliveries", r.times("receive"), deliveries)
-	r.chosen("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
-	expectEnd(p, r)
-	r.given("total charged", r.ChargedTotal, p.Amount)
-	r.expectViolation("none")
+		r.expectFinal(given, "read_uncommitted sees", strings.Join(all, ", "))
+		r.expectFinal(given, "read_committed sees", strings.Join(committed, ", "))
+		r.chosen("deliveries", r.times("receive"), deliveries)
+		r.chosen("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
+		expectEnd(p, r)
+		r.given("total charged", r.ChargedTotal, p.Amount)
+		r.expectViolation("none")
+	}
 }

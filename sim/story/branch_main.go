@@ -189,7 +189,7 @@ func expectSettlement(p Params, r *Result, q prediction) {
 		transition("PENDING", p.Network, "A1"),
 		transition("UNKNOWN", q.leaseEnd, "A1"),
 		transition("SUCCEEDED", q.settledAt, q.settledBy))
-	r.given("requests with the charge's key", chargeRequests(r), q.pspRequests)
+	r.expectRequests(given, q.pspRequests)
 	r.given("P1: requests at the PSP", p1.PSPRequests, chargedAtP1)
 	if q.pspRequests == 2 {
 		r.given("the resolver takes over", r.times("adopt"), instants{p.ResolveAt})

@@ -29,7 +29,7 @@ func (s server) randomID(prefix string) string { return prefix + "-" + entropy.T
 // as charging without an idempotency key. It simulates two servers, the payment provider and a
 // phone.
 type naive struct {
-	st      *stage
+	*stage
 	servers []server
 	// ordered reports whether the design under test created the buyer's order.
 	ordered bool
@@ -49,7 +49,7 @@ type naive struct {
 const throwawayKey = "throwaway-"
 
 func newNaive(st *stage) *naive {
-	n := &naive{st: st, log: topic.New(1, time.Minute)}
+	n := &naive{stage: st, log: topic.New(1, time.Minute)}
 	n.session = n.log.Open("")
 	for _, name := range []string{"api-1", "api-2"} {
 		p, d := st.w.AddProcess(name)
@@ -78,9 +78,9 @@ func (n *naive) chargeAs(s server, key, reference string) error {
 		key = fmt.Sprint(throwawayKey, n.calls)
 	}
 
-	ctx, cancel := s.d.Clock.WithTimeout(background, n.st.p.Deadline)
+	ctx, cancel := s.d.Clock.WithTimeout(background, n.p.Deadline)
 	defer cancel()
-	c, err := s.d.PSP.Charge(ctx, n.st.chargeRequest(key, reference))
+	c, err := s.d.PSP.Charge(ctx, n.chargeRequest(key, reference))
 	if err != nil {
 		return errPSPTimeout
 	}
@@ -105,8 +105,8 @@ func (st *stage) chargeRequest(key, reference string) psp.ChargeRequest {
 // pay sends a payment request from the buyer's phone to server s, which runs handle after the
 // network latency plus an extra delay of wait. The order is created if handle returns nil.
 func (n *naive) pay(tag string, s server, wait time.Duration, handle func(*naive, server) error) {
-	what := fmt.Sprintf("sends %s: order %s, %s, without a key", tag, order, dollars(n.st.p.Amount))
-	n.st.call(request{tag: tag, queued: wait}, s.p, what, func(a *Response) {
+	what := fmt.Sprintf("sends %s: order %s, %s, without a key", tag, order, dollars(n.p.Amount))
+	n.call(request{tag: tag, queued: wait}, s.p, what, func(a *Response) {
 		if err := handle(n, s); err != nil {
 			a.Status, a.Code, a.Lost = 504, "timeout", true
 		} else {
@@ -115,15 +115,15 @@ func (n *naive) pay(tag string, s server, wait time.Duration, handle func(*naive
 		}
 
 		if wait > 0 {
-			a.At = n.st.now()
+			a.At = n.now()
 		}
 	})
 }
 
 // finish runs the simulation until all requests have completed.
 func (n *naive) finish() {
-	n.st.runUntil(n.st.w.Now() + max(n.st.p.QueuedUntil+n.st.p.HandOver, n.st.p.ClientTimeout) +
-		n.st.p.Deadline + 5*time.Second)
+	n.runUntil(n.w.Now() + max(n.p.QueuedUntil+n.p.HandOver, n.p.ClientTimeout) +
+		n.p.Deadline + 5*time.Second)
 }
 
 // runNaive simulates a payment without idempotency keys. The first request is delayed until after

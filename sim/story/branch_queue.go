@@ -22,41 +22,40 @@ var queueBranches = []scenario{{
 	title:       "Content-based deduplication with an attempt counter in the body",
 	lesson:      "Every duplicate looks new to the queue. The inbox prevents a second credit.",
 	constraints: mainConstraints,
-	world: environment{
-		queue:  memory.Config{ContentBasedDedup: true},
-		mutant: countedBody,
-	},
-	steps:  crashAfterPush,
-	expect: func(p Params, r *Result) { expectDuplicates(p, r, never) },
+	world:       environment{byContent: true, rewrite: countedBody},
+	steps:       crashAfterPush,
+	expect:      expectDuplicates(never),
 }, {
 	id:    "group-change",
 	title: "A duplicate is sent to a different message group",
 	lesson: "The queue deduplicates only within a group, so it misses the duplicate. " +
 		"The inbox prevents a second credit.",
 	constraints: mainConstraints,
-	world:       environment{perGroup: true, mutant: changedGroup},
+	world:       environment{perGroup: true, rewrite: changedGroup},
 	steps:       crashAfterPush,
-	expect:      func(p Params, r *Result) { expectDuplicates(p, r, newGroup) },
+	expect:      expectDuplicates(newGroup),
 }}
 
 // expectDuplicates checks the outcome when the queue fails to deduplicate a resent event: it stores
 // every copy, but the merchant is credited only once.
-func expectDuplicates(p Params, r *Result, d dedup) {
-	q := predict(p, d)
-	r.given("duplicates dropped by the queue", r.Queue.Dropped, 0)
-	r.given("messages", r.Queue.Stored, len(q.sends))
-	var want []Send
-	for i, at := range q.sends {
-		group := merchant
-		if d == newGroup && i > 0 {
-			group = fmt.Sprintf("%s, try %d", merchant, i+1)
+func expectDuplicates(d dedup) expectation {
+	return func(p Params, r *Result) {
+		q := predict(p, d)
+		r.given("duplicates dropped by the queue", r.Queue.Dropped, 0)
+		r.given("messages", r.Queue.Stored, len(q.sends))
+		var want []Send
+		for i, at := range q.sends {
+			group := merchant
+			if d == newGroup && i > 0 {
+				group = fmt.Sprintf("%s, try %d", merchant, i+1)
+			}
+			want = append(want, Send{At: Seconds(at), Event: "ev_7", Group: group, New: true})
 		}
-		want = append(want, Send{At: Seconds(at), Event: "ev_7", Group: group, New: true})
-	}
 
-	r.chosen("the sends", r.Sends, want)
-	expectDelivery(p, r, q)
-	r.given("total charged", r.ChargedTotal, p.Amount)
+		r.chosen("the sends", r.Sends, want)
+		expectDelivery(p, r, q)
+		r.given("total charged", r.ChargedTotal, p.Amount)
+	}
 }
 
 var notificationBranches = []scenario{{
@@ -64,17 +63,17 @@ var notificationBranches = []scenario{{
 	title:       "No notification record and no replace ID",
 	lesson:      "Every delivery adds another notification to the screen.",
 	constraints: mainConstraints,
-	world:       environment{mutant: withoutNotificationRecords, without: "replace-id"},
+	world:       environment{rows: withoutNotificationRecords, without: "replace-id"},
 	steps:       crashAfterPush,
-	expect:      func(p Params, r *Result) { expectPushes(p, r, false) },
+	expect:      expectPushes(false),
 }, {
 	id:          "N-replace",
 	title:       "A replace ID but no notification record",
 	lesson:      "The screen shows one notification, but the phone alerts on every delivery.",
 	constraints: mainConstraints,
-	world:       environment{mutant: withoutNotificationRecords},
+	world:       environment{rows: withoutNotificationRecords},
 	steps:       crashAfterPush,
-	expect:      func(p Params, r *Result) { expectPushes(p, r, true) },
+	expect:      expectPushes(true),
 }, {
 	id:    "R",
 	title: "A redelivery is acknowledged without finishing its work",
@@ -83,57 +82,61 @@ var notificationBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{without: "finish-unfinished"},
 	steps:       crashBeforePush,
-	expect:      func(p Params, r *Result) { expectNotified(p, r, false) },
+	expect:      expectNotified(false),
 }, {
 	id:          "R-rule",
 	title:       "A redelivery finishes the pending work",
 	lesson:      "The worker crashes before its push, and the redelivery sends the notification.",
 	constraints: mainConstraints,
 	steps:       crashBeforePush,
-	expect:      func(p Params, r *Result) { expectNotified(p, r, true) },
+	expect:      expectNotified(true),
 }}
 
 // expectPushes checks the outcome when a worker sends a push notification for every delivery of the
 // event. replaced reports whether each one replaces the previous one on the screen.
-func expectPushes(p Params, r *Result, replaced bool) {
-	show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
-	want := func(at time.Duration) string {
-		n := predict(p, byID).deliveries.countUntil(at)
-		return show(Notifications{choose(replaced, min(n, 1), n), n})
-	}
+func expectPushes(replaced bool) expectation {
+	return func(p Params, r *Result) {
+		show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
+		want := func(at time.Duration) string {
+			n := predict(p, byID).deliveries.countUntil(at)
+			return show(Notifications{choose(replaced, min(n, 1), n), n})
+		}
 
-	second := p.WorkAt + p.Visibility
-	if second < p.RelayLastAt {
-		r.given("after 18: the screen", show(r.snapshot("P4").Notifications), want(second))
+		second := p.WorkAt + p.Visibility
+		if second < p.RelayLastAt {
+			r.given("after 18: the screen", show(r.snapshot("P4").Notifications), want(second))
+		}
+		r.given("after 19: the screen", show(r.Notifications), want(max(p.RelayLastAt, second)))
+		r.expectBalance(given, p, 1)
+		r.expectCredits(chosen, p, 1)
 	}
-	r.given("after 19: the screen", show(r.Notifications), want(max(p.RelayLastAt, second)))
-	r.expectBalance(given, p, 1)
-	r.expectCredits(chosen, p, 1)
 }
 
 // expectNotified checks the outcome when a worker crashes before sending its push notification. If
 // rule is true, the safeguard that retries unsent notifications ("finish-unfinished") is enabled,
 // so the redelivered message sends it; otherwise it is never sent.
-func expectNotified(p Params, r *Result, rule bool) {
-	q := predict(p, byID)
-	alerts := q.alerts
-	if q.workerCrashes {
-		alerts = choose(rule, alerts[1:], nil)
-	}
+func expectNotified(rule bool) expectation {
+	return func(p Params, r *Result) {
+		q := predict(p, byID)
+		alerts := q.alerts
+		if q.workerCrashes {
+			alerts = choose(rule, alerts[1:], nil)
+		}
 
-	count := func(at time.Duration) Notifications {
-		n := alerts.countUntil(at)
-		return Notifications{n, n}
-	}
-	second := p.WorkAt + p.Visibility
-	if second < p.RelayLastAt {
-		r.given("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
-	}
+		count := func(at time.Duration) Notifications {
+			n := alerts.countUntil(at)
+			return Notifications{n, n}
+		}
+		second := p.WorkAt + p.Visibility
+		if second < p.RelayLastAt {
+			r.given("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
+		}
 
-	r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, second)))
-	r.expectBalance(given, p, 1)
-	r.expectCredits(chosen, p, 1)
-	r.given("pushes", r.times("push"), alerts)
+		r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, second)))
+		r.expectBalance(given, p, 1)
+		r.expectCredits(chosen, p, 1)
+		r.given("pushes", r.times("push"), alerts)
+	}
 }
 
 // queueFeatures returns the features of an SQS FIFO queue with p's deduplication window and

@@ -88,7 +88,7 @@ func recoveryAt(p Params, n int64) time.Duration {
 }
 
 func refundSteps(p Params) []step {
-	steps := append([]step{pay(0, "api-1", "A1")}, deliverySteps(p, p.Network+2*p.PSPLatency)...)
+	steps := append([]step{pay(0, "api-1", "A1")}, deliverySteps(p, paidAfter(p))...)
 	for i := range p.RetryBudget + 1 {
 		steps = append(steps, runOnce(recoveryAt(p, i+1), "resolver", fmt.Sprintf("recovery %d", i+1)))
 	}
@@ -120,7 +120,7 @@ func refundConstraints(p Params) []constraint {
 				"the payment before it is refunded",
 		},
 		{
-			max(p.RelayAt, p.Network+2*p.PSPLatency+stepGap)+stepGap < p.CancelAt &&
+			max(p.RelayAt, paidAfter(p)+stepGap)+stepGap < p.CancelAt &&
 				p.WorkAt < p.CancelAt,
 			"max(relay_at + 0.45, work_at) < cancel_at: " +
 				"the merchant must be credited before the payment is refunded",

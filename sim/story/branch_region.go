@@ -70,7 +70,7 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true},
-	expect:      func(p Params, r *Result) { expectFailure(p, r, 1, 1) },
+	expect:      expectFailure(1, 1),
 }, {
 	id:          "F-attempt-key",
 	title:       "The PSP key includes the Region's name",
@@ -78,7 +78,7 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true, without: "region-free-key"},
-	expect:      func(p Params, r *Result) { expectFailure(p, r, 2, 1) },
+	expect:      expectFailure(2, 1),
 }, {
 	id:          "F-random-event",
 	title:       "Each Region generates a random event ID",
@@ -86,7 +86,7 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true, without: "derived-event-id"},
-	expect:      func(p Params, r *Result) { expectFailure(p, r, 1, 2) },
+	expect:      expectFailure(1, 2),
 }, {
 	id:    "F2",
 	title: "Two Regions claim one key",
@@ -155,41 +155,43 @@ var regionBranches = []scenario{{
 	expect:      expectWindows,
 }}
 
-// expectFailure checks the outcome of a Region failover. charges and credits are the numbers of
-// card charges and merchant credits to expect if the payment's SUCCEEDED state was not replicated
-// before the failure.
-func expectFailure(p Params, r *Result, charges, credits int) {
-	// Whether the settlement and the deletion of the outbox row reached R2.
-	settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
-	attempts := []int{3 - charges + 1, 1}
-	if settled {
-		charges, credits, attempts = 1, 1, []int{2}
-	}
+// expectFailure checks the outcome of a Region failover. lostCharges and lostCredits are the
+// numbers of card charges and merchant credits to expect if the payment's SUCCEEDED state was not
+// replicated before the failure.
+func expectFailure(lostCharges, lostCredits int) expectation {
+	return func(p Params, r *Result) {
+		// Whether the settlement and the deletion of the outbox row reached R2.
+		settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
+		charges, credits, attempts := 1, 1, []int{2}
+		if !settled {
+			charges, credits, attempts = lostCharges, lostCredits, []int{3 - lostCharges + 1, 1}
+		}
 
-	want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
-	r.expectCharges(given, want[:charges]...)
-	r.given("total charged", r.ChargedTotal, p.Amount*int64(charges))
-	requests := mapSlice(r.Charges, func(c Charge) int { return c.Requests })
-	r.given("requests with each key", requests, attempts[:charges])
-	r.given("credits", len(r.Credits), credits)
-	r.expectBalance(given, p, credits)
-	leftover := instants{p.BackAt}
-	if !deleted {
-		leftover = append(instants{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
-	}
+		want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
+		r.expectCharges(given, want[:charges]...)
+		r.given("total charged", r.ChargedTotal, p.Amount*int64(charges))
+		requests := mapSlice(r.Charges, func(c Charge) int { return c.Requests })
+		r.given("requests with each key", requests, attempts[:charges])
+		r.given("credits", len(r.Credits), credits)
+		r.expectBalance(given, p, credits)
+		leftover := instants{p.BackAt}
+		if !deleted {
+			leftover = append(instants{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
+		}
 
-	r.given("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
-	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, 1})
-	r.expectResponse(chosen, "A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
-	violation := "none"
-	switch {
-	case charges > 1:
-		violation = "double-charge"
-	case credits > 1:
-		violation = "double-credit"
-	}
+		r.given("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
+		r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, 1})
+		r.expectResponse(chosen, "A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
+		violation := "none"
+		switch {
+		case charges > 1:
+			violation = "double-charge"
+		case credits > 1:
+			violation = "double-credit"
+		}
 
-	r.expectViolation(violation)
+		r.expectViolation(violation)
+	}
 }
 
 // claimConstraints require parameters under which a duplicate request reaches the second Region
@@ -202,7 +204,7 @@ func claimConstraints(p Params) []constraint {
 			"network + 0.05 < copy_at < 2·psp_latency: the first request must still be running",
 		},
 		{
-			p.CopyAt != p.Network+p.Lag && p.CopyAt+p.Lag != p.Network+2*p.PSPLatency,
+			p.CopyAt != p.Network+p.Lag && p.CopyAt+p.Lag != paidAfter(p),
 			"copy_at ≠ network + lag and copy_at + lag ≠ network + 2·psp_latency: " +
 				"simultaneous events have no defined order",
 		},
@@ -212,7 +214,7 @@ func claimConstraints(p Params) []constraint {
 // claimSteps returns the steps that send a payment request to the first Region and its duplicate to
 // the second. Each Region's relay and worker then run promptly.
 func claimSteps(p Params) []step {
-	first, second := p.Network+2*p.PSPLatency, p.CopyAt+2*p.PSPLatency
+	first, second := paidAfter(p), p.CopyAt+2*p.PSPLatency
 	return []step{
 		pay(0, "api-1", "A1"),
 		duplicate(p.CopyAt, "api R2"),
@@ -235,7 +237,7 @@ func expectClaims(p Params, r *Result, both bool) {
 
 	// If R2's claim replicates before A1 settles, it fences A1 and there is only one credit.
 	credits, violation := 1, "none"
-	if both && p.CopyAt+p.Lag > p.Network+2*p.PSPLatency {
+	if both && p.CopyAt+p.Lag > paidAfter(p) {
 		credits, violation = 2, "double-credit"
 	}
 
@@ -244,7 +246,7 @@ func expectClaims(p Params, r *Result, both bool) {
 	r.expectCredits(given, p, credits)
 	r.given("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
 		amount(balance)+" "+amount(balance))
-	r.chosen("requests with the charge's key", chargeRequests(r), calls)
+	r.expectRequests(chosen, calls)
 	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, int64(credits)})
 	r.expectViolation(violation)
 }

@@ -165,5 +165,5 @@ func expectFlight(p Params, r *Result, state, seat string, attempts int, log str
 	r.expectFinal(chosen, "the saga's log", log)
 	r.expectCharges(chosen, charges...)
 	r.expectTotal(chosen, p, len(charges))
-	r.chosen("requests with the charge's key", chargeRequests(r), attempts)
+	r.expectRequests(chosen, attempts)
 }

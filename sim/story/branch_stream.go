@@ -40,7 +40,7 @@ func readAt(p Params) time.Duration { return predict(p, byID).settledAt + p.Stre
 // declinedReadAt returns when the stream job reads the scenario's declined payment from the
 // ledger's change stream.
 func declinedReadAt(p Params) time.Duration {
-	return p.DeclineAt + p.Network + 2*p.PSPLatency + p.StreamDelay
+	return p.DeclineAt + paidAfter(p) + p.StreamDelay
 }
 
 // nextCheckpointAt returns when the stream job's second checkpoint is due.

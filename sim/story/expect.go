@@ -36,6 +36,12 @@ func (r *Result) expectTotal(given bool, p Params, n int) {
 	r.check(given, "total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(n)))
 }
 
+// expectRequests checks how many requests the provider received with the keys of its charges.
+func (r *Result) expectRequests(given bool, want int) {
+	_, got := sumCharges(r.Charges)
+	r.check(given, "requests with the charge's key", got, want)
+}
+
 // expectTransitions checks the state changes of the first payment (pay_7).
 func (r *Result) expectTransitions(given bool, what string, want ...Transition) {
 	got := first(r.Payments, func(p Payment) bool { return p.ID == "pay_7" }).Transitions
@@ -208,11 +214,12 @@ func chargeTimes(list []Charge) string {
 	return strings.Join(mapSlice(list, func(c Charge) string { return c.At.String() }), " ")
 }
 
-// chargeRequests counts the provider requests for all charges, including replays.
-func chargeRequests(r *Result) int {
-	n := 0
-	for _, charge := range r.Charges {
-		n += charge.Requests
+// sumCharges returns the total amount of the charges, and the number of provider requests for them,
+// including replays.
+func sumCharges(list []Charge) (total int64, requests int) {
+	for _, c := range list {
+		total += c.Amount
+		requests += c.Requests
 	}
-	return n
+	return total, requests
 }

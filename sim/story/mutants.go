@@ -1,7 +1,6 @@
 package story
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -11,50 +10,24 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sendMutant returns a deliberate defect (a mutant) that calls change to rewrite each message
-// before the outbox relay sends it. n numbers the sends from 1, across restarts.
-func sendMutant(change func(m queue.Message, n int) queue.Message) sim.Mutant {
-	n := 0
-	return sim.Mutant{Deps: func(l *sim.Incarnation) { l.Queue = changedSends{l.Queue, change, &n} }}
+// countedBody is a deliberate defect that adds the attempt number to the body of each event that
+// the outbox relay sends, which defeats content-based deduplication.
+func countedBody(m *queue.Message, attempt int) {
+	m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, attempt, m.Body[1:]) // the body is a JSON object
 }
 
-type changedSends struct {
-	queue.Queue
-	change func(queue.Message, int) queue.Message
-	n      *int
-}
-
-func (c changedSends) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error {
-		*c.n++
-		return c.Queue.Send(ctx, c.change(m, *c.n))
-	})
-}
-
-// countedBody returns a deliberate defect (a mutant) that adds the attempt number to the body of
-// each event that the outbox relay sends, which defeats content-based deduplication.
-func countedBody() sim.Mutant {
-	return sendMutant(func(m queue.Message, n int) queue.Message {
-		m.Body = fmt.Appendf(nil, `{"attempt":%d,%s`, n, m.Body[1:]) // the body is a JSON object
-		return m
-	})
-}
-
-// changedGroup returns a deliberate defect (a mutant) that puts each resend of an event in a new
-// FIFO message group, which defeats a queue that deduplicates only within a group.
-func changedGroup() sim.Mutant {
-	return sendMutant(func(m queue.Message, n int) queue.Message {
-		if n > 1 {
-			m.Group = fmt.Sprintf("%s, try %d", m.Group, n)
-		}
-		return m
-	})
+// changedGroup is a deliberate defect that puts each resend of an event in a new FIFO message
+// group, which defeats a queue that deduplicates only within a group.
+func changedGroup(m *queue.Message, attempt int) {
+	if attempt > 1 {
+		m.Group = fmt.Sprintf("%s, try %d", m.Group, attempt)
+	}
 }
 
 // withoutNotificationRecords returns a deliberate defect (a mutant) that keeps push notification
 // records out of the database. A worker that receives a message again therefore finds its
 // notification still PENDING, even if it was sent.
-func withoutNotificationRecords() sim.Mutant {
+func withoutNotificationRecords(func() time.Time) sim.RowFilter {
 	pending := map[store.Key]store.Row{}
 	holdBack := func(w store.Write) bool {
 		if w.Key.Table.Name == notificationsTable && w.Insert {
@@ -63,7 +36,7 @@ func withoutNotificationRecords() sim.Mutant {
 		return pending[w.Key] != nil
 	}
 
-	filter := sim.RowFilter{
+	return sim.RowFilter{
 		Write: func(_ string, writes []store.Write) []store.Write {
 			return slices.DeleteFunc(writes, holdBack)
 		},
@@ -74,7 +47,6 @@ func withoutNotificationRecords() sim.Mutant {
 			return stored
 		},
 	}
-	return sim.Mutant{Rows: func(func() time.Time) sim.RowFilter { return filter }}
 }
 
 // without returns the deliberate defect (mutant) that disables the payment service's safeguard

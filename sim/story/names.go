@@ -96,27 +96,20 @@ func (n *names) key(key string) string {
 	return n.show(key)
 }
 
-func (n Name) isPayment() bool {
-	return strings.HasPrefix(n.ID, "pay_") && strings.HasPrefix(n.Name, "pay_")
-}
-
 // list returns all display names with their IDs: keys first, then payments, then the rest.
 func (n *names) list() []Name {
-	out := []Name{}
-	for _, k := range n.known {
-		if k.isPayment() {
-			out = append(out, k, Name{k.Name + ":charge", k.ID + ":charge"})
-		}
-	}
-
-	for _, k := range n.known {
-		if !k.isPayment() {
-			out = append(out, k)
-		}
-	}
-
+	keys := []Name{{"K1", keyK1}}
 	if n.second {
-		out = append([]Name{{"K2", keyK2}}, out...)
+		keys = append(keys, Name{"K2", keyK2})
 	}
-	return append([]Name{{"K1", keyK1}}, out...)
+
+	var payments, rest []Name
+	for _, k := range n.known {
+		if strings.HasPrefix(k.ID, "pay_") && strings.HasPrefix(k.Name, "pay_") {
+			payments = append(payments, k, Name{k.Name + ":charge", k.ID + ":charge"})
+		} else {
+			rest = append(rest, k)
+		}
+	}
+	return slices.Concat(keys, payments, rest)
 }

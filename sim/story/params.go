@@ -13,31 +13,22 @@ import (
 // Params holds the parameters of a run; [Parameters] describes each one. Fields ending in At
 // are offsets from the first request, and amounts are in minor units.
 type Params struct {
-	Amount, OtherAmount, Opening       int64
-	Seed                               int64
-	Network, PSPLatency                time.Duration
-	ClientTimeout, Deadline            time.Duration
-	Margin, KeyWindow, KeyMemory       time.Duration
-	QueueWindow, Visibility            time.Duration
-	CopyAt, ResolveAt, SweepAt         time.Duration
-	RelayAt, RelayAgainAt              time.Duration
-	RelayLastAt, RelayLease            time.Duration
-	WebhookAt, WebhookAgainAt          time.Duration
-	WorkAt, QueuedUntil                time.Duration
-	HandOver, RetryAt, WakeAt          time.Duration
-	Lag, StreamDelay, Horizon          time.Duration
-	ShedAfter, StatusCheckAt, RowAfter time.Duration
-	CancelAt, RecoveryInterval         time.Duration
-	ReconcileAt, UnlikeAt              time.Duration
-	ReinstallAt, ParseAt, MoveAt       time.Duration
-	DeleteAt, ResumeAt, LateAt         time.Duration
-	RemindAgainAt, RemindWindow        time.Duration
-	RetryBudget, FirstNumber           int64
-	FailAt, TakeoverAt, BackAt         time.Duration
-	DeclinedAmount                     int64
-	DeclineAt, CheckpointAt            time.Duration
-	CheckpointEvery, CrashAt           time.Duration
-	RestoreAt, LateCopyAt              time.Duration
+	Amount, OtherAmount, DeclinedAmount, Opening int64
+	Seed, RetryBudget, FirstNumber               int64
+
+	// Latencies, timeouts and intervals.
+	Network, PSPLatency, ClientTimeout, Deadline, Margin, HandOver, ShedAfter, RowAfter time.Duration
+	KeyWindow, KeyMemory, QueueWindow, Visibility, RelayLease, RemindWindow             time.Duration
+	RecoveryInterval, Lag, StreamDelay, Horizon, CheckpointEvery                        time.Duration
+
+	// The times of the payment's requests, recovery and event delivery.
+	CopyAt, ResolveAt, SweepAt, RetryAt, WakeAt, QueuedUntil, StatusCheckAt time.Duration
+	RelayAt, RelayAgainAt, RelayLastAt, WebhookAt, WebhookAgainAt, WorkAt   time.Duration
+
+	// The times of the other scenarios' steps.
+	CancelAt, ReconcileAt, UnlikeAt, ReinstallAt, ParseAt, MoveAt, DeleteAt time.Duration
+	ResumeAt, LateAt, RemindAgainAt, FailAt, TakeoverAt, BackAt             time.Duration
+	DeclineAt, CheckpointAt, CrashAt, RestoreAt, LateCopyAt                 time.Duration
 }
 
 // Parameter describes one field of [Params].

@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// paidAfter returns how long after the phone sends a payment request the server has the provider's
+// response, if there are no faults.
+func paidAfter(p Params) time.Duration { return p.Network + 2*p.PSPLatency }
+
 // prediction is the expected sequence of events in the main scenario, computed from the parameters
 // alone.
 type prediction struct {

@@ -43,6 +43,11 @@ func (q recordedQueue) Send(ctx context.Context, messages ...queue.Message) erro
 
 func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 	st := q.st
+	if st.env.rewrite != nil {
+		st.attempts++
+		st.env.rewrite(&m, st.attempts)
+	}
+
 	place, before, tag := st.w.Trace().Len(), st.queue(), st.tags[q.process]
 	defer func() {
 		after := st.queue()

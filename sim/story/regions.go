@@ -8,7 +8,6 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 	"github.com/retryproof/retryproof/store"
 )
@@ -77,7 +76,7 @@ func (st *stage) postCorrection() {
 // creditMerchant posts n minor units from the account from to the scenario's merchant, bypassing
 // the payment service.
 func (st *stage) creditMerchant(db store.DB, from, ref string, n int64) {
-	now := sim.Epoch.Add(st.w.Now())
+	now := st.clockTime()
 	posting := ledger.Posting{Account: payments.MerchantAccount(merchant), Currency: currency, Amount: n, Ref: ref}
 
 	st.recordErr(db.Update(background, store.Op{

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -31,8 +31,11 @@ type scenario struct {
 	// numbers holds the rules that group the timeline's lines into numbered events.
 	numbers []eventRule
 	// expect computes the expected outcome and compares the result with it.
-	expect func(Params, *Result)
+	expect expectation
 }
+
+// expectation adds to a result the checks that compare it with what the parameters predict.
+type expectation = func(Params, *Result)
 
 // constraint is a condition that a scenario's parameters must meet. formula describes it in the
 // error message if it does not hold.
@@ -43,20 +46,22 @@ type constraint struct {
 
 // environment configures the simulated infrastructure that a scenario runs on.
 type environment struct {
-	queue memory.Config
 	// log, if set, makes the relay publish to a Kafka-like log instead of the queue.
 	log *sim.Log
 	// skipPending leaves PENDING payments to the phone's retry.
 	skipPending bool
-	// perGroup limits the queue's deduplication to one message group.
-	perGroup bool
+	// perGroup limits the queue's deduplication to one message group, and byContent makes it compare
+	// message bodies instead of IDs.
+	perGroup, byContent bool
 	// separateKeys moves the idempotency key records to a second database, which all Regions share.
 	// keysDown does the same, but makes that database unreachable.
 	separateKeys, keysDown bool
-	// without names a safeguard to disable, as in "explore --without". mutant creates a deliberate
-	// defect that only the story uses. Mutants have state, so each run needs its own.
+	// without names a safeguard to disable, as in "explore --without".
 	without string
-	mutant  func() sim.Mutant
+	// rows and rewrite are deliberate defects that only the story uses. rows is a sim.Mutant.Rows
+	// function. rewrite changes each message that the relay sends; attempt counts from 1.
+	rows    func(now func() time.Time) sim.RowFilter
+	rewrite func(m *queue.Message, attempt int)
 	// twoKeys is set if the phone may abandon its first idempotency key (K1) and pay again with a
 	// second (K2).
 	twoKeys bool

@@ -16,9 +16,11 @@ import (
 // snapshot captures the current state of the ledger, the idempotency key's record, the payment
 // provider, the queue and the phone. shown is the time to display for it.
 func (st *stage) snapshot(shown time.Duration) *Snapshot {
+	charges := st.charges()
 	out := &Snapshot{
 		At:            Seconds(shown),
 		Ledger:        "no row",
+		Charges:       len(charges),
 		Credits:       len(st.credits),
 		Balances:      st.balances(),
 		Queue:         st.queue(),
@@ -28,11 +30,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 		KeyRecord:     st.keyRecord(),
 		Sends:         slices.Clone(st.sends),
 	}
-	for _, c := range st.charges() {
-		out.Charges++
-		out.ChargedTotal += c.Amount
-		out.PSPRequests += c.Requests
-	}
+	out.ChargedTotal, out.PSPRequests = sumCharges(charges)
 
 	if len(st.ids) > 0 {
 		out.Ledger = listOf(st.payments(), func(p Payment) string { return p.State })
@@ -167,9 +165,7 @@ func (st *stage) result(rules []eventRule) Result {
 		Violation:     "none",
 	}
 	slices.SortStableFunc(r.Responses, func(a, b Response) int { return cmp.Compare(a.At, b.At) })
-	for _, c := range r.Charges {
-		r.ChargedTotal += c.Amount
-	}
+	r.ChargedTotal, _ = sumCharges(r.Charges)
 
 	if h := st.w.Violation(); h != nil {
 		r.Violation = h.Rule

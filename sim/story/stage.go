@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
+	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
@@ -70,6 +71,7 @@ type stage struct {
 	changes     []change // ledger changes for the stream job to read
 	hooks       []Webhook
 	sends       []Send
+	attempts    int // number of the relay's sends, across restarts
 	// variants holds one row per design in a scenario that compares alternative designs of the
 	// payment service. baseline is the result of the unmodified service in that comparison.
 	variants     []Variant
@@ -150,8 +152,7 @@ func (s scenario) run(p Params) (Result, error) {
 // build creates the simulated world.
 func (st *stage) build() error {
 	p := st.p
-	q := st.env.queue
-	q.Features = p.queueFeatures(st.env.perGroup)
+	q := queuememory.Config{Features: p.queueFeatures(st.env.perGroup), ContentBasedDedup: st.env.byContent}
 	c := payments.Config{
 		Deadline:    p.Deadline,
 		Margin:      p.Margin,
@@ -169,10 +170,7 @@ func (st *stage) build() error {
 	}
 
 	// Instrumentation is applied first so that it records calls after mutants have changed them.
-	mutants := []sim.Mutant{{Deps: st.instrument}}
-	if st.env.mutant != nil {
-		mutants = append(mutants, st.env.mutant())
-	}
+	mutants := []sim.Mutant{{Deps: st.instrument, Rows: st.env.rows}}
 	if st.env.without != "" {
 		mutants = append(mutants, without(st.env.without))
 	}
