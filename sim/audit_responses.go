@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/json"
 	"net/http"
 	"strings"
 	"time"
@@ -101,8 +102,8 @@ func (a *auditor) checkAmount(m Message, response paymentJSON) {
 		return
 	}
 
-	request, ok := readPayment(m.Body)
-	if !ok {
+	var request paymentJSON
+	if json.Unmarshal(m.Body, &request) != nil {
 		a.violate(ViolationContradictory, "request %s was accepted with a malformed body", m.Label)
 	}
 	if request.Amount != response.Amount {

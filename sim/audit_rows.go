@@ -138,15 +138,9 @@ func (a *auditor) failover(after time.Duration) {
 	}
 
 	clear(a.alreadyNotified)
-	a.unfinished, a.w.backlog = nil, backlog{}
-	for _, table := range []*store.Schema{
-		operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable,
-	} {
-		rows, err := a.w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
-		must(err)
-		for _, row := range rows {
-			a.mirror(table.Of(row), row)
-		}
+	a.unfinished, a.w.backlog = nil, newBacklog()
+	for _, stored := range a.w.dump(operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable) {
+		a.mirror(stored.Key, stored.Row)
 	}
 
 	for _, t := range a.transfers { // a voided key that was lost cannot be rebuilt, but checkOrder still applies

@@ -23,7 +23,7 @@ func TestAuditor_DetectsViolations(t *testing.T) {
 	respond := func(route, request string, status int, response string) step {
 		m := Message{Path: "/payments/" + id + route, Token: "u1", Body: []byte(request)}
 		return func(a *auditor) {
-			a.responded(m, Reply{Status: status, Body: []byte(response), Began: 1, decoded: new(paymentJSON)})
+			a.responded(m, Reply{Status: status, Body: []byte(response), Began: 1})
 		}
 	}
 	postRefund := func(amount int64) step {

@@ -51,7 +51,7 @@ func (w *World) stamp(m *Message) {
 
 func (w *World) corruptStamp(m *Message, now time.Time) {
 	by := w.extent(20 * time.Second)
-	kinds := []func(){
+	corrupt := pick(w,
 		func() { m.stamps = []string{"t=yesterday"} },
 		func() { m.stamps = []string{stampOf(now.Add(time.Hour + by))} },
 		func() { m.stamps = nil },
@@ -59,8 +59,8 @@ func (w *World) corruptStamp(m *Message, now time.Time) {
 		// The client sent a stamp too.
 		func() { m.stamps = []string{stampOf(now.Add(-by)) + ", " + m.stamps[0]} },
 		func() { m.stamps = []string{stampOf(now.Add(by)), m.stamps[0]} },
-	}
-	kinds[w.pick(len(kinds))]()
+	)
+	corrupt()
 	w.record("lb", "stamp", "corrupted", m.Label)
 }
 

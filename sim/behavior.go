@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"time"
 )
 
@@ -52,44 +51,41 @@ type Behavior struct {
 // drawConditions randomly chooses the plan's conditions other than per-call faults, such as client
 // behavior, clock skew beyond the configured margin, and a payment processor that expires
 // idempotency keys during the simulation.
-func (p *Plan) drawConditions(r *rand.Rand) {
-	p.Behavior = Behavior{SameOrders: r.IntN(3) == 0, Late: 0.25, Restore: 0.25, Pause: 2 * time.Second}
-	if r.IntN(3) == 0 {
+func (p *Plan) drawConditions(r dice) {
+	p.Behavior = Behavior{SameOrders: r.oneIn(3), Late: 0.25, Restore: 0.25, Pause: 2 * time.Second}
+	if r.oneIn(3) {
 		p.Behavior.Pause = 15 * time.Second
 	}
-	if r.IntN(3) == 0 {
+	if r.oneIn(3) {
 		p.edit()
 	}
-	if r.IntN(2) == 0 {
+	if r.oneIn(2) {
 		p.Behavior.PayAgain = 1
 	}
 
-	if r.IntN(5) == 0 {
-		p.Chaos.Skew = time.Second + time.Duration(r.IntN(4000))*time.Millisecond
+	if r.oneIn(5) {
+		p.Chaos.Skew = r.millis(1000, 4999)
 	}
-	if r.IntN(4) == 0 {
-		p.expireProcessorKeys(100*time.Second + time.Duration(r.IntN(100))*time.Second)
+	if r.oneIn(4) {
+		p.expireProcessorKeys(r.seconds(100, 199))
 	}
-	if r.IntN(6) == 0 {
-		p.Partition = Partition{
-			From: time.Duration(r.IntN(20000)) * time.Millisecond,
-			For:  time.Duration(5+r.IntN(200)) * time.Second,
-		}
+	if r.oneIn(6) {
+		p.Partition = Partition{From: r.millis(0, 19999), For: r.seconds(5, 204)}
 	}
-	if r.IntN(6) == 0 {
+	if r.oneIn(6) {
 		p.deliverWebhooksOnly()
 	}
 
 	p.Behavior.ShortTimeout = 0.2
-	if r.IntN(2) == 0 {
+	if r.oneIn(2) {
 		p.Behavior.CheckStatus, p.Behavior.CheckStatusFirst = 0.7, 0.1
 	}
-	if r.IntN(2) == 0 {
+	if r.oneIn(2) {
 		p.Behavior.Refund = 0.7
 	}
-	p.Operator = r.IntN(3) == 0
+	p.Operator = r.oneIn(3)
 	p.Config.AlertAfter = 4
-	if r.IntN(6) == 0 {
+	if r.oneIn(6) {
 		p.trustDeadline()
 	}
 	p.Behavior.TrustNotDone = 0.3

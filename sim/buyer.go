@@ -135,7 +135,7 @@ func (b *Buyer) retryLate(w *World, p *Process, i *Intent) {
 			_, _ = w.Exchange(p, m, b.Timeout)
 		}
 	}
-	if b.ChecksLast && w.rand.IntN(2) == 0 {
+	if b.ChecksLast && w.rand.oneIn(2) {
 		b.checkStatus(w, p, i, b.MaxAttempts)
 	}
 	if i.Done == "" || b.Restores {
@@ -162,7 +162,7 @@ func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 		case b.TrustsDeadline:
 			w.sleep(sent + trustAfter - w.now)
 			b.applyStatus(w, p, i, getPayment(b, i, b.KeyOf(i, try)))
-		case b.ChecksBetween && w.rand.IntN(2) == 0, b.ChecksLast && left == 1:
+		case b.ChecksBetween && w.rand.oneIn(2), b.ChecksLast && left == 1:
 			b.checkStatus(w, p, i, try)
 		}
 		if i.Renewed > renewed {

@@ -52,7 +52,7 @@ func (b *Buyer) refund(w *World, p *Process, i *Intent) {
 	}
 	for n, x := range b.refundRequests(i) {
 		if b.Refunds == RefundTooMuch && n == 0 {
-			other := &future{w: w}
+			var other future
 			w.Go(p, 0, func() {
 				b.requestRefund(w, p, i, x)
 				other.resolve()

@@ -10,11 +10,8 @@ import (
 // derivedID returns the payment ID that the service derives from a caller and an idempotency key. A
 // client can compute it even if it never received a response.
 func derivedID(caller, key string) retrytype.ID {
-	return retrytype.DeriveScoped("pay", paymentScope(caller, key))
-}
-
-func paymentScope(caller, key string) retrytype.Scope {
-	return retrytype.Scope{Endpoint: "payments", Caller: caller, Key: retrytype.Key(key)}
+	scope := retrytype.Scope{Endpoint: "payments", Caller: caller, Key: retrytype.Key(key)}
+	return retrytype.DeriveScoped("pay", scope)
 }
 
 // resolveKey builds the request that queries the status of an idempotency key. The server voids the

@@ -2,8 +2,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -25,14 +23,14 @@ const (
 	challengeTimeout = 40 * time.Second
 )
 
-func (p *Plan) drawCardholders(r *rand.Rand) {
-	if r.IntN(4) == 0 {
+func (p *Plan) drawCardholders(r dice) {
+	if r.oneIn(4) {
 		p.Behavior.Challenge, p.Config.ChallengeTimeout = 0.6, challengeTimeout
 	}
 	if n := r.IntN(4); n == 0 || n == 1 && p.Behavior.Challenge > 0 {
 		p.Behavior.CancelEarly = 0.6
 	}
-	if r.IntN(4) == 0 {
+	if r.oneIn(4) {
 		p.Behavior.Adjust = 0.7
 	}
 }
@@ -41,11 +39,8 @@ func (p *Plan) drawCardholders(r *rand.Rand) {
 // yet. Depending on i's settings, the buyer starts the 3-D Secure challenge in the response,
 // cancels the payment, or does nothing.
 func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
-	var body struct {
-		ID     string `json:"id"`
-		Secret string `json:"client_secret"`
-	}
-	if !i.Challenged && !i.CancelsEarly || json.Unmarshal(r.Body, &body) != nil {
+	body, ok := r.payment()
+	if !ok || !i.Challenged && !i.CancelsEarly {
 		return
 	}
 
@@ -74,16 +69,16 @@ func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 func (w *World) playChallenge(secret string) {
 	w.counts.Challenges++
 	delay := func() time.Duration {
-		return w.upTo([]time.Duration{time.Second, 10 * time.Second, 2 * challengeTimeout}[w.rand.IntN(3)])
+		return w.upTo(oneOf(w.rand, time.Second, 10*time.Second, 2*challengeTimeout))
 	}
 
 	w.sleep(delay())
-	w.drawChargeFaults()
-	_ = w.core.CompleteChallenge(background, secret, w.rand.IntN(2) == 0) // fails if it was canceled
+	w.drawPSPFaults(emulator.OperationCharge)
+	_ = w.core.CompleteChallenge(background, secret, w.rand.oneIn(2)) // fails if it was canceled
 	w.auditCharges()
 	w.pumpWebhooks()
 
-	if w.rand.IntN(2) == 0 {
+	if w.rand.oneIn(2) {
 		w.sleep(delay())
 		id, _, _ := strings.Cut(secret, "_secret_")
 		_, _ = w.core.Do(background, emulator.Request{
@@ -120,37 +115,30 @@ func (w *World) auditCharges() {
 // it, or does both or neither. It ignores errors from actions that the charge's state does not
 // allow.
 func (w *World) adjustCharge(charge emulator.ChargeRecord) {
-	step := func(do func()) {
+	step := func(op emulator.Operation, do func()) {
 		w.sleep(w.upTo(10 * time.Second))
+		w.drawPSPFaults(op)
 		do()
 		w.pumpWebhooks()
 	}
 
 	for range w.rand.IntN(3) {
-		step(func() {
-			w.drawRefundFaults()
+		step(emulator.OperationRefund, func() {
 			_, _ = w.core.DashboardRefund(background, charge.Intent, 1+w.rand.Int64N(charge.Amount/2))
 		})
 	}
-	if w.rand.IntN(3) == 0 {
+	if w.rand.oneIn(3) {
 		return
 	}
 
 	id, amount := "", 1+w.rand.Int64N(charge.Amount)
-	step(func() {
-		w.drawChargeFaults()
-		id, _ = w.core.OpenDispute(background, charge.Intent, amount)
-	})
+	step(emulator.OperationCharge, func() { id, _ = w.core.OpenDispute(background, charge.Intent, amount) })
 	for range w.rand.IntN(4) { // partial returns, which are often equal, and second withdrawals
-		step(func() {
-			w.drawChargeFaults()
-			_ = w.core.MoveDisputedFunds(background, id, amount/[]int64{3, 3, 2, -3}[w.rand.IntN(4)])
+		step(emulator.OperationCharge, func() {
+			_ = w.core.MoveDisputedFunds(background, id, amount/oneOf[int64](w.rand, 3, 3, 2, -3))
 		})
 	}
-	step(func() {
-		w.drawChargeFaults()
-		_ = w.core.CloseDispute(background, id, w.rand.IntN(2) == 0)
-	})
+	step(emulator.OperationCharge, func() { _ = w.core.CloseDispute(background, id, w.rand.oneIn(2)) })
 }
 
 // cardholdersActive reports whether a 3-D Secure challenge, a dispute or a refund from the
@@ -178,7 +166,7 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 		p := w.NewProcess("reconciler")
 		p.region = w.nodes[at].region
 		in := w.incarnate(p)
-		in.Lister = faultyLister{faultyPSP{x: in.link}, w.stripe}
+		in.Lister = faultyLister{in.link, w.stripe}
 		system, err := app.New(*in.Deps, app.Config{Config: w.options.Config, API: in.API})
 		must(err)
 
@@ -223,7 +211,7 @@ func (w *World) checkBalances() {
 // faultyLister injects faults into the calls that list the payment processor's charges, refunds and
 // disputes. They get the same faults as other calls to the processor.
 type faultyLister struct {
-	faultyPSP
+	*link
 	in payments.Lister
 }
 
@@ -231,7 +219,7 @@ type listFunc[T any] = func(context.Context, time.Time, time.Time, string, int) 
 
 func callList[T any](s faultyLister, ctx context.Context, list listFunc[T], from, to time.Time, after string) ([]T, string, error) {
 	var next string
-	page, err := callPSP(s.faultyPSP, ctx, "psp list", "", func() (page []T, err error) {
+	page, err := callPSP(s.link, ctx, "psp list", "", func() (page []T, err error) {
 		page, next, err = list(background, from, to, after, 0)
 		return page, err
 	})

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math/rand/v2"
 	"time"
 )
 
@@ -64,14 +63,13 @@ type Chaos struct {
 
 // swarm returns random fault probabilities for swarm testing. Each fault is either disabled or gets
 // a random intensity, so some simulations concentrate on one fault and others combine many.
-func swarm(r *rand.Rand) Chaos {
+func swarm(r dice) Chaos {
 	draw := func(limit float64) float64 {
-		if r.IntN(2) == 0 {
+		if r.oneIn(2) {
 			return 0
 		}
 		return limit * r.Float64() * r.Float64()
 	}
-	seconds := func(limit int) time.Duration { return time.Duration(1+r.IntN(limit)) * time.Second }
 
 	c := Chaos{
 		Reject:       draw(0.15),
@@ -88,14 +86,14 @@ func swarm(r *rand.Rand) Chaos {
 		WebhookFault: draw(1),
 		Queue:        draw(0.3),
 		Stamp:        draw(0.3),
-		MaxSlow:      time.Duration(1+r.IntN(8000)) * time.Millisecond,
-		MaxLate:      seconds(30), // can outlast all of the library's retries
-		MaxPause:     seconds(20),
-		MaxOutage:    seconds(20),
-		MaxQueue:     seconds(20),
+		MaxSlow:      r.millis(1, 8000),
+		MaxLate:      r.seconds(1, 30), // can outlast all of the library's retries
+		MaxPause:     r.seconds(1, 20),
+		MaxOutage:    r.seconds(1, 20),
+		MaxQueue:     r.seconds(1, 20),
 	}
-	if r.IntN(2) == 0 {
-		c.Skew = time.Duration(r.IntN(450)) * time.Millisecond
+	if r.oneIn(2) {
+		c.Skew = r.millis(0, 449)
 		c.Drift = 1e-5 * r.Float64()
 	}
 	return c
@@ -135,11 +133,10 @@ func (w *World) extent(d time.Duration) time.Duration {
 	return time.Duration(splitmix64(w.options.Seed+w.decisions*0x632be59bd9b4e019) % uint64(d+1))
 }
 
-// pick returns a pseudo-random number in [0, n), to choose a variant of the fault that the last
-// call to [World.chance] injected. It depends only on the seed and the number of fault decisions so
-// far.
-func (w *World) pick(n int) int {
-	return int(splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25) % uint64(n))
+// pick chooses a variant of the fault that the last call to [World.chance] injected. The choice
+// depends only on the seed and the number of fault decisions so far.
+func pick[T any](w *World, variants ...T) T {
+	return variants[splitmix64(w.options.Seed^w.decisions*0x9fb21c651e98df25)%uint64(len(variants))]
 }
 
 // duplicated decides whether the network delivers a message twice.

@@ -80,19 +80,19 @@ func (w *World) Connect(p *Process, db store.DB) *DB {
 func (d *DB) ID() retrytype.InstallationID { return d.db.ID() }
 
 // begin simulates sending a call to the database, including outages and lock conflicts, and returns
-// the faults chosen for the call. If it returns an error, the call must not be executed.
-func (d *DB) begin(ctx context.Context, name, subject string) (callFaults, error) {
-	f, err := d.request(ctx, "store", name, subject)
+// the call. If it returns an error, the call must not be executed.
+func (d *DB) begin(ctx context.Context, name, subject string) (*remoteCall, error) {
+	c, err := d.request(ctx, "store", name, subject)
 	switch {
 	case err != nil:
-		return f, err
+		return c, err
 	case d.w.now < d.downUntil:
-		return f, d.reject(name, subject)
-	case f.conflict:
-		d.w.record(d.p.Name, name, OutcomeConflict, subject)
-		return f, store.Conflict(nil)
+		return c, c.rejected()
+	case c.conflict:
+		c.record(OutcomeConflict)
+		return c, store.Conflict(nil)
 	}
-	return f, nil
+	return c, nil
 }
 
 // Read implements store.DB: it reads rows by key from the underlying database, with fault
@@ -120,18 +120,18 @@ func (d *DB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 }
 
 func (d *DB) query(ctx context.Context, name, subject string, read func() ([]store.Row, error)) ([]store.Row, error) {
-	f, err := d.begin(ctx, name, subject)
+	c, err := d.begin(ctx, name, subject)
 	if err != nil {
 		return nil, err
 	}
 
 	// To the caller, a late read is the same as a lost response.
-	if f.lose = f.lose || f.late > 0; f.lose {
+	if c.lose = c.lose || c.late > 0; c.lose {
 		d.w.counts.LostReplies++
 	}
 
 	rows, err := read()
-	if err := d.respond(f, name, subject, err); err != nil {
+	if err := c.respond(err); err != nil {
 		return nil, err
 	}
 	return rows, nil
@@ -157,22 +157,20 @@ func subjectOf(keys []store.Key) string {
 // error with an unknown outcome, op may have committed or may still commit.
 func (d *DB) Update(ctx context.Context, op store.Op) error {
 	op.Name = cmp.Or(op.Name, "update")
-	subject := subjectOf(op.Reads)
-	f, err := d.begin(ctx, op.Name, subject)
+	c, err := d.begin(ctx, op.Name, subjectOf(op.Reads))
 	if err != nil {
 		return err
 	}
 
-	if f.lose || f.late > 0 {
+	if c.lose || c.late > 0 {
 		d.w.counts.LostCommits++
-		d.downUntil = d.w.now + f.outage
+		d.downUntil = d.w.now + c.outage
 	}
-	if f.late > 0 {
-		d.w.record(d.p.Name, op.Name, OutcomeNoResponse, subject)
-		d.commitLate(op, f)
-		return noResponseError(op.Name)
+	if c.late > 0 {
+		d.commitLate(op, c)
+		return c.unknown(OutcomeNoResponse)
 	}
-	return d.respond(f, op.Name, subject, d.commit(op))
+	return c.respond(d.commit(op))
 }
 
 // commit executes op and reports the rows that it accessed to the auditor and to Options.Observe.
@@ -187,7 +185,6 @@ func (d *DB) commit(op store.Op) error {
 		d.audit(committed)
 	}
 	if observe := d.w.options.Observe; observe != nil {
-		committed.Rows = slices.Clone(rows)
 		observe(committed)
 	}
 	return nil
@@ -195,7 +192,7 @@ func (d *DB) commit(op store.Op) error {
 
 // execute runs op on the driver and returns the rows that it accessed. It fails with a conflict if
 // a delayed commit holds a lock on one of them. If abort is not nil, it rolls back and returns that
-// error. The rows are valid until the next update.
+// error.
 func (d *DB) execute(op store.Op, abort error) (rows []Access, err error) {
 	blocked := func(row Access) bool { return needsLock(op, row) && d.locked(row) }
 
@@ -205,12 +202,11 @@ func (d *DB) execute(op store.Op, abort error) (rows []Access, err error) {
 			return err
 		}
 
-		rows = d.w.accessed[:0]
+		rows = rows[:0] // Decide may run again
 		tx.EachRow(func(key store.Key, before, after store.Row, read, written bool) {
 			rows = append(rows, Access{Key: key, Old: before, New: after, Read: read, Written: written})
 		})
-		d.w.accessed = rows
-		if len(d.w.locks) > 0 && slices.ContainsFunc(rows, blocked) {
+		if slices.ContainsFunc(rows, blocked) {
 			return store.Conflict(nil)
 		}
 		return abort
@@ -229,12 +225,10 @@ const (
 	lateLocked lateMode = iota
 	// lateConditional delays a commit like a conditional write in transit, as in DynamoDB. It holds
 	// no locks and fails if a row that it read has changed.
-	lateConditional //nolint:unused // drawn by number; it is the mode without special handling
+	lateConditional
 	// lateQueued delays a commit like an update waiting for group commit. Its Decide function runs
 	// after the caller has given up, and sees the rows as they are then.
 	lateQueued
-
-	lateModes
 )
 
 // rowLock is a row lock held by a transaction whose commit the simulator has delayed.
@@ -255,30 +249,29 @@ func (d *DB) locked(row Access) bool { return slices.Contains(d.w.locks, rowLock
 var errPostponed = errors.New("sim: commit postponed")
 
 // commitLate simulates a delayed commit: it runs op now without committing, and schedules the
-// commit for f.late from now.
-func (d *DB) commitLate(op store.Op, f callFaults) {
+// commit for c.late from now.
+func (d *DB) commitLate(op store.Op, c *remoteCall) {
 	rows, err := d.execute(op, errPostponed)
 	if !errors.Is(err, errPostponed) {
 		return // the update failed, so there is nothing to commit
 	}
 
-	rows = slices.Clone(rows)
 	var locks []rowLock
 	for _, row := range rows {
-		if f.lateMode == lateLocked && needsLock(op, row) && (row.Written || row.Old != nil) {
+		if c.lateMode == lateLocked && needsLock(op, row) && (row.Written || row.Old != nil) {
 			locks = append(locks, rowLock{d.db, row.Key})
 		}
 	}
 	d.w.locks = append(d.w.locks, locks...)
 
-	d.w.After(f.late, func() {
+	d.w.After(c.late, func() {
 		for _, lock := range locks {
 			d.w.locks = remove(d.w.locks, lock)
 		}
-		if f.lateMode != lateQueued || d.p.dead {
+		if c.lateMode != lateQueued || d.p.dead {
 			op.Decide = applyIfUnchanged(rows)
 		}
-		d.w.record(d.p.Name, op.Name, "late "+outcomeOf(d.commit(op)), subjectOf(op.Reads))
+		c.record("late " + outcomeOf(d.commit(op)))
 	})
 }
 

@@ -44,14 +44,6 @@ type Injection struct {
 	Do string
 }
 
-func rejectedError(op string) error {
-	return retrytype.Reject(retrytype.CodeUnavailable, op+": connection refused", nil)
-}
-
-func noResponseError(op string) error {
-	return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodeUnknown, Message: op + ": no response"}
-}
-
 // callFaults holds the faults chosen for one call to an external system.
 type callFaults struct {
 	reject, lose            bool
@@ -106,7 +98,7 @@ func (w *World) addRandomFaults(f *callFaults, database bool) {
 	case w.chance(c.Lose):
 		f.lose = true
 	case database && w.chance(c.Late):
-		f.late, f.lateMode = w.extent(c.MaxLate), lateMode(w.pick(int(lateModes)))
+		f.late, f.lateMode = w.extent(c.MaxLate), pick(w, lateLocked, lateConditional, lateQueued)
 	case database && w.chance(c.Conflict):
 		f.conflict = true
 	}
@@ -118,7 +110,7 @@ func (w *World) addRandomFaults(f *callFaults, database bool) {
 		f.slow = w.extent(c.MaxSlow)
 	}
 	if w.chance(c.Crash) {
-		f.crashBefore = w.pick(2) == 0
+		f.crashBefore = pick(w, true, false)
 		f.crashAfter = !f.crashBefore
 	}
 	if w.chance(c.Pause) {
@@ -131,87 +123,105 @@ func (w *World) upTo(d time.Duration) time.Duration {
 	return time.Duration(w.rand.Int64N(int64(d) + 1))
 }
 
-// enter begins a call and returns the faults chosen for it. It applies those that come before the
-// request is sent: a pause or a crash.
-func (x *link) enter(kind, op, subject string) callFaults {
+// remoteCall is a call to an external system that is in progress, with the faults chosen for it.
+// op and subject label it in the trace.
+type remoteCall struct {
+	*link
+	callFaults
+	op, subject string
+}
+
+// enter begins a call. It applies the faults that come before the request is sent: a pause or a
+// crash.
+func (x *link) enter(kind, op, subject string) *remoteCall {
 	x.p.resumeAfterPause()
-	f := x.w.drawFaults(kind, x.scripted(op))
-	if f.crashBefore {
+	c := &remoteCall{x, x.w.drawFaults(kind, x.scripted(op)), op, subject}
+	if c.crashBefore {
 		x.w.crash(x.p, op, subject)
 	}
-	return f
+	return c
 }
 
 // request simulates a call's trip to the server, with its latency and faults. If it returns an
 // error, the request did not arrive and the call must not be executed.
-func (x *link) request(ctx context.Context, kind, op, subject string) (callFaults, error) {
+func (x *link) request(ctx context.Context, kind, op, subject string) (*remoteCall, error) {
 	w := x.w
-	f := x.enter(kind, op, subject)
+	c := x.enter(kind, op, subject)
 
 	// With jitter, every call yields, so other tasks can run between any two calls.
-	if d := w.latency(kind) + f.slow; d > 0 || w.options.Jitter > 0 {
+	if d := w.latency(kind) + c.slow; d > 0 || w.options.Jitter > 0 {
 		if err := w.wait(waitable(ctx), d); err != nil {
-			w.record(x.p.Name, op, OutcomeTimedOut, subject)
-			return f, errors.Join(noResponseError(op), err)
+			return c, errors.Join(c.unknown(OutcomeTimedOut), err)
 		}
 	}
 
-	if f.reject {
-		return f, x.reject(op, subject)
+	if c.reject {
+		return c, c.rejected()
 	}
-	return f, nil
+	return c, nil
 }
 
-func (x *link) reject(op, subject string) error {
-	x.w.counts.Rejections++
-	x.w.record(x.p.Name, op, OutcomeRejected, subject)
-	return rejectedError(op)
+func (c *remoteCall) record(outcome string) { c.w.record(c.p.Name, c.op, outcome, c.subject) }
+
+// rejected records that the call failed without taking effect, and returns the caller's error.
+func (c *remoteCall) rejected() error {
+	c.w.counts.Rejections++
+	c.record(OutcomeRejected)
+	return retrytype.Reject(retrytype.CodeUnavailable, c.op+": connection refused", nil)
+}
+
+// unknown records why the caller gets no response, and returns an error with an unknown outcome.
+func (c *remoteCall) unknown(why string) error {
+	c.record(why)
+	return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodeUnknown, Message: c.op + ": no response"}
 }
 
 // respond simulates the response's trip back from the server, for a call whose result was err. It
 // returns the error that the caller sees, which has an unknown outcome if the response is lost.
-func (x *link) respond(f callFaults, op, subject string, err error) error {
-	x.w.record(x.p.Name, op, outcomeOf(err), subject)
-	if f.crashAfter {
-		x.w.crash(x.p, op, subject)
+func (c *remoteCall) respond(err error) error {
+	c.record(outcomeOf(err))
+	if c.crashAfter {
+		c.w.crash(c.p, c.op, c.subject)
 	}
-	if f.pause > 0 {
-		x.pause(f.pause)
+	if c.pause > 0 {
+		c.w.pause(c.p, c.pause)
 	}
-	if f.lose {
-		x.w.record(x.p.Name, op, OutcomeResponseLost, subject)
-		err = noResponseError(op)
+	if c.lose {
+		err = c.unknown(OutcomeResponseLost)
 	}
 
-	x.p.resumeAfterPause()
+	c.p.resumeAfterPause()
 	return err
 }
 
-// pause suspends the process for d.
-func (x *link) pause(d time.Duration) {
-	x.w.counts.Pauses++
-	x.w.record(x.p.Name, OpPause, d.String(), "")
-	x.p.Pause(d)
+// pause suspends process p for d.
+func (w *World) pause(p *Process, d time.Duration) {
+	w.counts.Pauses++
+	w.record(p.Name, OpPause, d.String(), "")
+	p.Pause(d)
 }
 
 // do simulates one call to an external system, with latency and faults. execute is the server's
 // work, and must not block.
 func (x *link) do(ctx context.Context, kind, op, subject string, execute func() error) error {
-	f, err := x.request(ctx, kind, op, subject)
+	c, err := x.request(ctx, kind, op, subject)
 	if err != nil {
 		return err
 	}
-	if f.lose {
+	if c.lose {
 		x.w.counts.LostReplies++
 	}
-	return x.respond(f, op, subject, execute())
+	return c.respond(execute())
 }
 
-// call is like [link.do] for a call with a result.
-func call[T any](x *link, ctx context.Context, kind, op, subject string, execute func() (T, error)) (T, error) {
+// Call runs do as a call from process p to an external system, with tracing and fault injection.
+// kind, such as "psp", selects the latency in Options.Latency. op and subject label the call in the
+// trace. The function do must not block.
+func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject string, do func() (T, error)) (T, error) {
 	var result, zero T
+	x := &link{w, p}
 	err := x.do(ctx, kind, op, subject, func() (err error) {
-		result, err = execute()
+		result, err = do()
 		return err
 	})
 	if err != nil {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"github.com/retryproof/retryproof/queue"
@@ -68,26 +67,26 @@ type logProducer struct {
 	lost            bool
 }
 
-func (p *logProducer) open() {
-	p.session, p.next, p.lost = p.x.w.log.Open(p.transactionalID), [logPartitions]int{}, false
+func (l *logProducer) open() {
+	l.session, l.next, l.lost = l.w.log.Open(l.transactionalID), [logPartitions]int{}, false
 }
 
 // Send appends the messages to the Kafka-like log. A transactional producer uses one transaction
 // per message.
-func (p *logProducer) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return p.sendOne(ctx, m) })
+func (l *logProducer) Send(ctx context.Context, messages ...queue.Message) error {
+	return queue.SendEach(messages, func(m queue.Message) error { return l.sendOne(ctx, m) })
 }
 
-func (p *logProducer) sendOne(ctx context.Context, m queue.Message) error {
-	w := p.x.w
-	if p.lost {
-		p.open()
+func (l *logProducer) sendOne(ctx context.Context, m queue.Message) error {
+	w := l.w
+	if l.lost {
+		l.open()
 	}
 
 	m.Group = localID(m.Group) // so that partitions do not depend on the installation ID
-	s, at := p.session, w.log.PartitionOf(m.Group)
-	sequence := p.next[at]
-	p.next[at]++
+	s, at := l.session, w.log.PartitionOf(m.Group)
+	sequence := l.next[at]
+	l.next[at]++
 	reach := func() error {
 		w.audit.sent(m)
 		written, err := w.log.Append(s, sequence, m, w.outside.clockNow())
@@ -101,30 +100,29 @@ func (p *logProducer) sendOne(ctx context.Context, m queue.Message) error {
 		w.After(w.extent(2*time.Second), func() {
 			_ = reach()
 			w.readLog()
-			w.record(p.x.p.Name, OpLogAppend, OutcomeDuplicate, m.ID)
+			w.record(l.p.Name, OpLogAppend, OutcomeDuplicate, m.ID)
 		})
 	}
-	if p.transactionalID != "" {
+	if l.transactionalID != "" {
 		// An abandoned transaction blocks later records until it times out.
 		w.After(2*logTimeout, w.readLog)
 	}
 
-	err := p.retry(ctx, OpLogAppend, m.ID, reach)
-	if err == nil && p.transactionalID != "" {
-		err = p.retry(ctx, OpLogCommit, m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
+	err := l.retry(ctx, OpLogAppend, m.ID, reach)
+	if err == nil && l.transactionalID != "" {
+		err = l.retry(ctx, OpLogCommit, m.ID, func() error { return w.log.Commit(s, w.outside.clockNow()) })
 	}
-	p.lost = err != nil
+	l.lost = err != nil
 	return err
 }
 
 // retry makes up to three attempts at a call, like a Kafka client's internal retries.
-func (p *logProducer) retry(ctx context.Context, op, subject string, do func() error) error {
+func (l *logProducer) retry(ctx context.Context, op, subject string, do func() error) error {
 	var err error
 	for range 3 {
-		err = p.x.do(ctx, "queue", op, subject, func() error {
-			err := do()
-			p.x.w.readLog()
-			return err
+		err = l.do(ctx, "queue", op, subject, func() error {
+			defer l.w.readLog()
+			return do()
 		})
 		if err == nil || ctx.Err() != nil {
 			break
@@ -146,25 +144,25 @@ func withoutDedup(c queuememory.Config) queuememory.Config {
 
 // drawQueue randomly chooses the queue's features, such as deduplication and ordering, and whether
 // producers write to a Kafka-like [Log]. The service must be correct with any of them.
-func (p *Plan) drawQueue(r *rand.Rand) {
-	if r.IntN(2) == 0 {
+func (p *Plan) drawQueue(r dice) {
+	if r.oneIn(2) {
 		return // an SQS FIFO queue
 	}
 	f := queuememory.SQSFIFO()
-	f.DedupWindow = []time.Duration{0, 10 * time.Second, 2 * time.Minute, 5 * time.Minute}[r.IntN(4)]
-	f.DedupScope = []queue.DedupScope{queue.DedupPerGroup, queue.DedupPerQueue}[r.IntN(2)]
-	f.DedupExtends, f.DedupEndsAtAck = r.IntN(4) == 0, r.IntN(4) == 0
+	f.DedupWindow = oneOf(r, 0, 10*time.Second, 2*time.Minute, 5*time.Minute)
+	f.DedupScope = oneOf(r, queue.DedupPerGroup, queue.DedupPerQueue)
+	f.DedupExtends, f.DedupEndsAtAck = r.oneIn(4), r.oneIn(4)
 	f.Order = queue.Order(r.IntN(3))
-	f.Visibility, f.ExtendsVisibility = time.Duration(5+r.IntN(55))*time.Second, r.IntN(2) == 0
-	if r.IntN(2) == 0 {
+	f.Visibility, f.ExtendsVisibility = r.seconds(5, 59), r.oneIn(2)
+	if r.oneIn(2) {
 		f.MaxNackDelay = 0
 	}
 	p.Queue.Features = &f
-	if r.IntN(3) > 0 {
+	if !r.oneIn(3) {
 		return
 	}
-	p.Log = &Log{Isolation: []topic.Isolation{topic.ReadUncommitted, topic.ReadCommitted}[r.IntN(2)]}
-	if r.IntN(2) == 0 {
+	p.Log = &Log{Isolation: oneOf(r, topic.ReadUncommitted, topic.ReadCommitted)}
+	if r.oneIn(2) {
 		p.Log.TransactionalID = func(process string) string { return process }
 	}
 }

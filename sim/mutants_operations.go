@@ -160,17 +160,11 @@ func recordAfterCall(in *Incarnation) {
 func replayPendingResponse(func() time.Time) RowFilter {
 	frozen := map[store.Key]store.Row{}
 	return RowFilter{
-		Write: func(op string, writes []store.Write) []store.Write {
-			pending := slices.ContainsFunc(writes, func(w store.Write) bool {
-				return w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "UNKNOWN"
-			})
-			for _, w := range writes {
-				if op == opTransition && pending && w.Key.Table == operationsTable {
-					frozen[w.Key] = w.Row
-				}
+		Write: eachWrite(operationsTable, func(op string, w *store.Write) {
+			if op == opTransition && stateOf(operationsTable, w.Row) == "UNKNOWN" {
+				frozen[w.Key] = w.Row
 			}
-			return writes
-		},
+		}),
 		Read: func(op string, key store.Key, row store.Row) store.Row {
 			if old := frozen[key]; old != nil && op == opBegin {
 				return old

@@ -63,13 +63,13 @@ func (w *World) apiNode(region int) *Node {
 	if len(alive) == 0 {
 		return nil
 	}
-	return alive[w.rand.IntN(len(alive))]
+	return oneOf(w.rand, alive...)
 }
 
 // Exchange sends m from the client process p through the faulty network and waits for the response.
 // If ok is false, there was no response within the timeout and the outcome is unknown.
 func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
-	response := &future{w: w}
+	var response future
 	send := func(m Message, duplicated bool) {
 		n := w.apiNode(-1)
 		if n == nil || w.chance(w.chaos.Reject) {
@@ -108,19 +108,15 @@ func (w *World) oneWay() time.Duration {
 
 // future lets one task wait for a response.
 type future struct {
-	w       *World
 	done    bool
 	waiting *task
 }
 
 // resolve completes the future and wakes the waiting task.
 func (f *future) resolve() {
-	if f.done {
-		return
-	}
 	f.done = true
 	if f.waiting != nil {
-		f.w.wakeEarly(f.waiting, errResolved)
+		f.waiting.process.scheduler.wakeEarly(f.waiting, errResolved)
 	}
 }
 
@@ -130,8 +126,8 @@ var errResolved = errors.New("sim: future resolved")
 // future resolved.
 func (f *future) await(ctx context.Context, p *Process, timeout time.Duration) bool {
 	if !f.done {
-		f.waiting = f.w.current
-		_ = f.w.wait(waitable(ctx), timeout)
+		f.waiting = p.scheduler.current
+		_ = p.scheduler.wait(waitable(ctx), timeout)
 		f.waiting = nil
 	}
 	p.resumeAfterPause()

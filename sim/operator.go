@@ -3,7 +3,6 @@ package sim
 import (
 	"encoding/json"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments/app"
-	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -31,7 +29,7 @@ func (w *World) startOperator() {
 	p := w.NewProcess("operator")
 	w.Go(p, w.upTo(10*time.Second), func() {
 		for {
-			if w.audit.anyUnknown() || w.rand.IntN(8) == 0 { // alerted, or a routine check
+			if w.audit.anyUnknown() || w.rand.oneIn(8) { // alerted, or a routine check
 				w.resolveUnknown(p)
 			}
 			pause := 3 * time.Second
@@ -85,7 +83,7 @@ func (w *World) resolveUnknown(p *Process) {
 		if o.State != retrytype.StateUnknown {
 			continue
 		}
-		state, reference := w.resolution(o.Operation, string(o.ID))
+		state, reference := w.resolution(string(o.ID))
 		if state == "" {
 			continue
 		}
@@ -116,31 +114,27 @@ func (w *World) resolveUnknown(p *Process) {
 
 // resolution returns the state and reference that the payment processor's records justify for an
 // unknown outcome. The state is empty if the operator cannot decide yet.
-func (w *World) resolution(operation, id string) (_ retrytype.State, reference string) {
-	if operation == "refund" {
-		all := w.core.Refunds()
-		if at := slices.IndexFunc(all, func(r emulator.RefundRecord) bool { return localID(r.Reference) == id }); at >= 0 {
-			switch all[at].Status {
-			case "succeeded":
-				return retrytype.StateSucceeded, all[at].ID
-			case "failed":
-				return retrytype.StateFailed, all[at].ID
-			}
+func (w *World) resolution(id string) (_ retrytype.State, reference string) {
+	for _, r := range w.core.Refunds() {
+		switch {
+		case localID(r.Reference) != id:
+		case r.Status == "succeeded":
+			return retrytype.StateSucceeded, r.ID
+		case r.Status == "failed":
+			return retrytype.StateFailed, r.ID
+		default:
 			return "", ""
 		}
-	} else {
-		all := w.core.Charges()
-		if at := slices.IndexFunc(all, func(c emulator.ChargeRecord) bool { return localID(c.Reference) == id }); at >= 0 {
-			return retrytype.StateSucceeded, all[at].Intent
+	}
+	for _, c := range w.core.Charges() {
+		if localID(c.Reference) == id {
+			return retrytype.StateSucceeded, c.Intent
 		}
 	}
 
 	t := w.audit.byID[id]
-	switch {
-	case !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert):
+	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert) {
 		return "", ""
-	case w.rand.IntN(2) == 0:
-		return retrytype.StateFailed, ""
 	}
-	return retrytype.StateVoid, ""
+	return oneOf(w.rand, retrytype.StateFailed, retrytype.StateVoid), ""
 }

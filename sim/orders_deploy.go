@@ -115,9 +115,9 @@ type rollout struct {
 }
 
 func newRollout(r *subjectRun) *rollout {
-	releases := []release{serveTopUps[firstInput], serveTopUps[addedInput], serveTopUps[renamedInput]}
 	w := r.w
-	d := &rollout{run: r, next: releases[w.rand.IntN(len(releases))]}
+	next := oneOf(w.rand, serveTopUps[firstInput], serveTopUps[addedInput], serveTopUps[renamedInput])
+	d := &rollout{run: r, next: next}
 
 	w.After(checkInterval+w.upTo(3*time.Second), func() {
 		if w.chance(0.75) {

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,25 +27,20 @@ type backlog struct {
 	totalsUntil time.Duration
 }
 
-// dueRows is a set of database rows that await background processing, sorted by key, each with the
-// time at which it is next due.
-type dueRows []dueRow
-
-type dueRow struct {
-	key store.Key
-	at  time.Time
+func newBacklog() backlog {
+	return backlog{events: dueRows{}, leases: dueRows{}, notifications: dueRows{}}
 }
 
+// dueRows maps each database row that awaits background processing to the time at which it is next
+// due.
+type dueRows map[store.Key]time.Time
+
 // set adds or updates a row if it is pending, and removes it otherwise.
-func (r *dueRows) set(key store.Key, at time.Time, pending bool) {
-	i, found := slices.BinarySearchFunc(*r, key, func(row dueRow, key store.Key) int {
-		return store.CompareKeys(row.key, key)
-	})
-	if found {
-		*r = slices.Delete(*r, i, i+1)
-	}
+func (r dueRows) set(key store.Key, at time.Time, pending bool) {
 	if pending {
-		*r = slices.Insert(*r, i, dueRow{key, at})
+		r[key] = at
+	} else {
+		delete(r, key)
 	}
 }
 
@@ -73,55 +69,40 @@ func (w *World) track(key store.Key, row store.Row) {
 	}
 }
 
-// eachSendable yields, for each message group in the outbox, the time at which the relay can claim
-// the group's first event.
-func (b *backlog) eachSendable(yield func(time.Time)) {
+// sendable returns the time at which the relay can claim an outbox event: when its partition's lease
+// has expired and no event of its message group is backing off.
+func (b *backlog) sendable(event store.Key) (at time.Time) {
 	const slot, group = 1, 2 // columns of the key
 
-	for i := range b.events {
-		event := &b.events[i]
-		if i > 0 && b.events[i-1].key.At[group] == event.key.At[group] {
-			continue
+	for other, due := range b.events { // order: finds the maximum
+		if other.At[group] == event.At[group] && due.After(at) {
+			at = due
 		}
-
-		at := event.at
-		for _, other := range b.events[i:] { // they are sorted by ID, and only the oldest backs off
-			if other.key.At[group] == event.key.At[group] && other.at.After(at) {
-				at = other.at
-			}
-		}
-		for _, lease := range b.leases {
-			if lease.key.At[slot] == event.key.At[slot] && lease.at.After(at) {
-				at = lease.at
-			}
-		}
-		yield(at)
 	}
+	for lease, expires := range b.leases { // order: finds the maximum
+		if lease.At[slot] == event.At[slot] && expires.After(at) {
+			at = expires
+		}
+	}
+	return at
 }
 
 // due returns the scheduler time at which the node next has work, or false if none is known.
 func (w *World) due(n *Node) (time.Duration, bool) {
-	var earliest time.Time
-	var found bool
-	consider := func(t time.Time) {
-		if !found || t.Before(earliest) {
-			earliest, found = t, true
-		}
-	}
-
+	var times []time.Time
 	switch n.Role {
 	case "relay":
-		w.backlog.eachSendable(consider)
+		for event := range w.backlog.events { // order: only the earliest time is used
+			times = append(times, w.backlog.sendable(event))
+		}
 	case "resolver":
 		for _, t := range w.audit.unfinished {
 			if t.state == retrytype.StateUnknown || !w.options.SkipPending {
-				consider(t.due)
+				times = append(times, t.due)
 			}
 		}
 	case "notifier":
-		for _, notification := range w.backlog.notifications {
-			consider(notification.at)
-		}
+		times = slices.Collect(maps.Values(w.backlog.notifications)) // order: only the earliest time is used
 	case "totals":
 		return w.now, w.now < w.backlog.totalsUntil
 	case "worker":
@@ -129,8 +110,12 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 		return at.Sub(Epoch), ok // the queue's clock is accurate
 	}
 
+	if len(times) == 0 {
+		return 0, false
+	}
+	earliest := slices.MinFunc(times, time.Time.Compare)
 	if earliest.IsZero() {
-		return 0, found
+		return 0, true
 	}
 	return n.p.trueTime(earliest.Add(2 * clock.Precision)), true
 }
@@ -169,7 +154,7 @@ func (w *World) awaitWork(n *Node, p *Process, pause time.Duration) {
 
 	// A random lag varies the winner of races between nodes, and between recovery and retries.
 	n.lag = 0
-	if w.rand.IntN(2) == 0 {
+	if w.rand.oneIn(2) {
 		n.lag = w.upTo(time.Second)
 		if n.Role == "resolver" {
 			n.lag *= 20

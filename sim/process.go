@@ -59,6 +59,13 @@ func (p *Process) Kill() {
 	}
 }
 
+// unwindIfDead ends the calling task if its process p was killed.
+func (p *Process) unwindIfDead() {
+	if p.dead {
+		panic(killed{})
+	}
+}
+
 // Pause suspends the process's tasks for d, like a long garbage collection or a VM migration. Its
 // clock keeps running.
 func (p *Process) Pause(d time.Duration) {
@@ -68,9 +75,7 @@ func (p *Process) Pause(d time.Duration) {
 // resumeAfterPause blocks the current task while its process is paused. Calls already in flight
 // still take effect.
 func (p *Process) resumeAfterPause() {
-	if p.dead {
-		panic(killed{})
-	}
+	p.unwindIfDead()
 	for p.pausedUntil > p.scheduler.now {
 		s := p.scheduler
 		s.current.wake = s.at(p.pausedUntil, s.current, nil)
@@ -88,9 +93,7 @@ func (p *Process) trueTime(shown time.Time) time.Duration {
 
 // clockNow returns the time on the process's clock.
 func (p *Process) clockNow() time.Time {
-	if p.dead {
-		panic(killed{})
-	}
+	p.unwindIfDead()
 	n := p.scheduler.now
 	return Epoch.Add((n + time.Duration(float64(n)*p.drift) + p.offset).Truncate(clock.Precision))
 }

@@ -15,8 +15,8 @@ import (
 // faultyPSP injects faults between a process and the payment processor. A request that was sent
 // arrives even if its sender crashes.
 type faultyPSP struct {
-	x  *link
-	in payments.PSP
+	*link
+	payments.PSP
 }
 
 // pspTimeout is the longest that a caller waits for a response from the payment processor or from
@@ -25,15 +25,15 @@ const pspTimeout = 30 * time.Second
 
 // callPSP sends one request to the payment processor, with fault injection, and waits for the
 // response. do is the processor's work.
-func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do func() (T, error)) (T, error) {
-	w, p := s.x.w, s.x.p
-	f := s.x.enter("psp", op, subject)
+func callPSP[T any](x *link, ctx context.Context, op, subject string, do func() (T, error)) (T, error) {
+	w, p := x.w, x.p
+	c := x.enter("psp", op, subject)
 	var response T
 	var err error
-	reply := &future{w: w}
-	latency := w.latency("psp") + f.slow
-	if f.reject {
-		err := s.x.reject(op, subject)
+	var reply future
+	latency := w.latency("psp") + c.slow
+	if c.reject {
+		err := c.rejected()
 		_ = w.wait(waitable(ctx), latency)
 		return response, err
 	}
@@ -42,7 +42,7 @@ func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do fun
 		w.Go(w.processor, after, func() {
 			got, gotErr := do()
 			w.record(ProcessorName, op, outcomeOf(gotErr), subject)
-			if duplicated || f.lose || w.partitioned() || w.loseReply(op) {
+			if duplicated || c.lose || w.partitioned() || w.loseReply(op) {
 				w.counts.LostReplies++
 				w.record(ProcessorName, op, OutcomeResponseLost, subject)
 				return
@@ -54,28 +54,27 @@ func callPSP[T any](s faultyPSP, ctx context.Context, op, subject string, do fun
 	if w.duplicated() {
 		deliver(latency+w.extent(3*time.Second), true)
 	}
-	if f.crashAfter {
+	if c.crashAfter {
 		w.crash(p, op, subject)
 	}
 
 	responded := reply.await(ctx, p, pspTimeout)
-	if f.pause > 0 {
-		s.x.pause(f.pause)
+	if c.pause > 0 {
+		w.pause(p, c.pause)
 		p.resumeAfterPause()
 	}
 	if !responded {
-		w.record(p.Name, op, OutcomeTimedOut, subject)
-		return *new(T), noResponseError(op)
+		return *new(T), c.unknown(OutcomeTimedOut)
 	}
 	return response, err
 }
 
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
-	w := s.x.w
+	w := s.w
 	w.backUpIfDue()
-	return callPSP(s, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {
-		w.drawChargeFaults()
-		c, err := s.in.Charge(background, r)
+	return callPSP(s.link, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {
+		w.drawPSPFaults(emulator.OperationCharge)
+		c, err := s.PSP.Charge(background, r)
 
 		// The processor can charge the card and still return an error.
 		if err != nil || !c.Replayed {
@@ -93,25 +92,25 @@ func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge,
 }
 
 func (s faultyPSP) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
-	return callPSP(s, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.in.Retrieve(background, id) })
+	return callPSP(s.link, ctx, "psp retrieve", id, func() (psp.Charge, error) { return s.PSP.Retrieve(background, id) })
 }
 
 func (s faultyPSP) Cancel(ctx context.Context, id string, reason psp.CancelReason) (psp.Charge, error) {
-	return callPSP(s, ctx, "psp cancel", id, func() (psp.Charge, error) {
-		defer s.x.w.pumpWebhooks()
-		return s.in.Cancel(background, id, reason)
+	return callPSP(s.link, ctx, "psp cancel", id, func() (psp.Charge, error) {
+		defer s.w.pumpWebhooks()
+		return s.PSP.Cancel(background, id, reason)
 	})
 }
 
 func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, error) {
-	return callPSP(s, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.in.Find(background, reference) })
+	return callPSP(s.link, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.PSP.Find(background, reference) })
 }
 
 func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
-	w := s.x.w
-	return callPSP(s, ctx, OpPSPRefund, r.Reference, func() (psp.Refund, error) {
-		action := w.drawRefundFaults()
-		got, err := s.in.Refund(background, r)
+	w := s.w
+	return callPSP(s.link, ctx, OpPSPRefund, r.Reference, func() (psp.Refund, error) {
+		action := w.drawPSPFaults(emulator.OperationRefund)
+		got, err := s.PSP.Refund(background, r)
 		w.audit.checkRefunds(action)
 		if code := retrytype.CodeOf(err); code == retrytype.CodeUnknown || code == retrytype.CodePermanent || code == retrytype.CodeInvalid {
 			w.audit.refund(r.Reference, r.Payment).storedError = true
@@ -122,13 +121,9 @@ func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund,
 }
 
 func (s faultyPSP) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	return callPSP(s, ctx, OpPSPFindRefunds, reference, func() ([]psp.Refund, error) {
-		return s.in.FindRefunds(background, reference, chargeID)
+	return callPSP(s.link, ctx, OpPSPFindRefunds, reference, func() ([]psp.Refund, error) {
+		return s.PSP.FindRefunds(background, reference, chargeID)
 	})
-}
-
-func (s faultyPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
-	return s.in.Webhook(payload, header, now)
 }
 
 // loseReply reports whether to drop the payment processor's response to op, as requested with
@@ -185,61 +180,34 @@ func (w *World) pumpWebhooks() {
 	})
 }
 
-// drawChargeFaults randomly chooses the faults that the payment processor injects into the next
-// charge and its webhook.
-func (w *World) drawChargeFaults() {
-	if !w.faulty {
-		return
-	}
-	w.setPSPFaults(append(w.drawFailure(emulator.OperationCharge), w.drawWebhookFault(emulator.OperationCharge)...))
-}
-
-// drawRefundFaults randomly chooses the faults that the payment processor injects into the next
-// refund. It returns the fault that keeps the refund pending or has the bank reverse it, or "" if
-// there is none.
-func (w *World) drawRefundFaults() emulator.Action {
+// drawPSPFaults randomly chooses the faults that the payment processor injects into its next charge
+// or refund, and into the webhook that reports it. For a refund, it returns the fault that keeps the
+// refund pending or has the bank reverse it, or "" if there is none.
+func (w *World) drawPSPFaults(op emulator.Operation) (action emulator.Action) {
 	if !w.faulty {
 		return ""
 	}
-	faults := w.drawFailure(emulator.OperationRefund)
-	var action emulator.Action
-	if w.chance(w.chaos.Error500) {
-		actions := []emulator.Action{emulator.Processing, emulator.FailPending, emulator.FailLater}
-		action = actions[w.pick(len(actions))]
-		delay := time.Second + w.extent(40*time.Second)
-		faults = append(faults, emulator.Fault{Operation: emulator.OperationRefund, Do: action, By: delay})
-	}
-	w.setPSPFaults(append(faults, w.drawWebhookFault(emulator.OperationRefund)...))
-	return action
-}
-
-func (w *World) setPSPFaults(faults []emulator.Fault) {
 	w.core.ClearFaults()
-	must(w.core.AddFaults(faults...))
-}
+	inject := func(f emulator.Fault) {
+		f.Operation = op
+		must(w.core.AddFaults(f))
+	}
 
-func (w *World) drawFailure(op emulator.Operation) (faults []emulator.Fault) {
 	if w.chance(w.chaos.Decline) {
-		faults = append(faults, emulator.Fault{Operation: op, Do: emulator.Decline})
+		inject(emulator.Fault{Do: emulator.Decline})
 	}
 	if w.chance(w.chaos.Error500) {
-		when := emulator.BeforeEffect
-		if w.pick(2) == 0 {
-			when = emulator.AfterEffect
-		}
-		faults = append(faults, emulator.Fault{Operation: op, Do: emulator.Error500, When: when})
+		inject(emulator.Fault{Do: emulator.Error500, When: pick(w, emulator.AfterEffect, emulator.BeforeEffect)})
 	}
-	return faults
-}
-
-func (w *World) drawWebhookFault(op emulator.Operation) []emulator.Fault {
-	if !w.chance(w.chaos.WebhookFault) {
-		return nil
+	if op == emulator.OperationRefund && w.chance(w.chaos.Error500) {
+		action = pick(w, emulator.Processing, emulator.FailPending, emulator.FailLater)
+		inject(emulator.Fault{Do: action, By: time.Second + w.extent(40*time.Second)})
 	}
-	odd := []emulator.Fault{
-		{Operation: op, Do: emulator.WebhookLate, By: time.Second + w.extent(20*time.Second)},
-		{Operation: op, Do: emulator.WebhookTwice, By: w.extent(5 * time.Second)},
-		{Operation: op, Do: emulator.WebhookNever},
+	if w.chance(w.chaos.WebhookFault) {
+		inject(pick(w,
+			emulator.Fault{Do: emulator.WebhookLate, By: time.Second + w.extent(20*time.Second)},
+			emulator.Fault{Do: emulator.WebhookTwice, By: w.extent(5 * time.Second)},
+			emulator.Fault{Do: emulator.WebhookNever}))
 	}
-	return odd[w.pick(len(odd)):][:1]
+	return action
 }

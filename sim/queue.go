@@ -9,50 +9,40 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
-// faultyQueue injects faults between a process and the queue.
+// faultyQueue injects faults between a process and the queue, in the calls that move messages.
 type faultyQueue struct {
-	x  *link
-	in queue.Queue
-}
-
-func (q faultyQueue) Features() queue.Features { return q.in.Features() }
-
-func (q faultyQueue) Subscribe(_ context.Context, name string) error {
-	return q.in.Subscribe(background, name)
-}
-
-func (q faultyQueue) Lag(_ context.Context, name string) (int64, error) {
-	return q.in.Lag(background, name)
+	*link
+	queue.Queue
 }
 
 func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error {
-	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
-}
+	w := q.w
+	return queue.SendEach(messages, func(m queue.Message) error {
+		enqueue := func() error {
+			defer w.wakeRole("worker")
+			return q.Queue.Send(background, m)
+		}
+		if w.duplicated() {
+			w.After(w.extent(2*time.Second), func() {
+				_ = enqueue()
+				w.record(q.p.Name, OpQueueSend, OutcomeDuplicate, m.ID)
+			})
+		}
 
-func (q faultyQueue) sendOne(ctx context.Context, m queue.Message) error {
-	w := q.x.w
-	if w.duplicated() {
-		w.After(w.extent(2*time.Second), func() {
-			_ = q.in.Send(background, m)
-			w.wakeRole("worker")
-			w.record(q.x.p.Name, OpQueueSend, OutcomeDuplicate, m.ID)
+		return q.do(ctx, "queue", OpQueueSend, m.ID, func() error {
+			w.audit.sent(m)
+			return enqueue()
 		})
-	}
-	return q.x.do(ctx, "queue", OpQueueSend, m.ID, func() error {
-		w.audit.sent(m)
-		err := q.in.Send(background, m)
-		w.wakeRole("worker")
-		return err
 	})
 }
 
 func (q faultyQueue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
-	w := q.x.w
-	return call(q.x, ctx, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
+	w := q.w
+	return Call(ctx, q.w, q.p, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
 		w.readLog()
-		got, err := q.in.Receive(background, name, limit, 0)
+		got, err := q.Queue.Receive(background, name, limit, 0)
 		for _, d := range got {
-			w.audit.received(q.x.p, d)
+			w.audit.received(q.p, d)
 			if d.Attempt > 1 {
 				w.counts.Redelivered++
 			}
@@ -62,38 +52,36 @@ func (q faultyQueue) Receive(ctx context.Context, name string, limit int, _ time
 }
 
 func (q faultyQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", OpQueueAck, ds[0].ID, func() (bool, error) {
-		deleted, err := q.in.Ack(background, ds...)
-		q.x.w.wakeRole("worker") // the group's next message is now deliverable
-		return deleted, err
+	return Call(ctx, q.w, q.p, "queue", OpQueueAck, ds[0].ID, func() (bool, error) {
+		defer q.w.wakeRole("worker") // the group's next message is then deliverable
+		return q.Queue.Ack(background, ds...)
 	})
 }
 
 func (q faultyQueue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
-	return q.x.do(ctx, "queue", "queue nack", d.ID, func() error {
-		err := q.in.Nack(background, d, delay)
-		q.x.w.wakeRole("worker")
-		return err
+	return q.do(ctx, "queue", "queue nack", d.ID, func() error {
+		defer q.w.wakeRole("worker")
+		return q.Queue.Nack(background, d, delay)
 	})
 }
 
 func (q faultyQueue) Extend(ctx context.Context, ds ...queue.Delivery) (bool, error) {
-	return call(q.x, ctx, "queue", "queue extend", ds[0].ID, func() (bool, error) {
-		return q.in.Extend(background, ds...)
+	return Call(ctx, q.w, q.p, "queue", "queue extend", ds[0].ID, func() (bool, error) {
+		return q.Queue.Extend(background, ds...)
 	})
 }
 
 // faultyPush injects faults between a process and the push provider.
 type faultyPush struct {
-	x  *link
+	*link
 	in notify.Sender
 }
 
 func (s faultyPush) Send(ctx context.Context, n push.Notification) error {
-	return s.x.do(ctx, "push", OpPushSend, n.ReplaceID, func() error {
+	return s.do(ctx, "push", OpPushSend, n.ReplaceID, func() error {
 		err := s.in.Send(background, n)
 		if err == nil {
-			s.x.w.audit.pushed(s.x.p, n)
+			s.w.audit.pushed(s.p, n)
 		}
 		return err
 	})

@@ -151,15 +151,15 @@ func (p *Plan) needsSingleRegion() bool {
 }
 
 // drawRegions gives one plan in 16 a second Region and a failover.
-func (p *Plan) drawRegions(r *rand.Rand) {
-	if r.IntN(16) > 0 {
+func (p *Plan) drawRegions(r dice) {
+	if !r.oneIn(16) {
 		return
 	}
-	p.twoRegions(time.Duration(r.IntN(3000)) * time.Millisecond)
-	p.Regions.FailsAt = time.Duration(1+r.Int64N(int64(p.FaultsFor/time.Millisecond))) * time.Millisecond
-	p.Regions.PromoteAfter = time.Duration(1+r.IntN(30)) * time.Second
-	p.Regions.Route = r.IntN(2) == 0
-	p.Regions.QueueDownFor = time.Duration(1+r.IntN(600)) * time.Second
+	p.twoRegions(r.millis(0, 2999))
+	p.Regions.FailsAt = r.millis(1, int(p.FaultsFor.Milliseconds()))
+	p.Regions.PromoteAfter = r.seconds(1, 30)
+	p.Regions.Route = r.oneIn(2)
+	p.Regions.QueueDownFor = r.seconds(1, 600)
 }
 
 // twoRegions adds a second Region to the plan and disables the settings under which a failover is

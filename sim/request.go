@@ -37,17 +37,13 @@ type Reply struct {
 	Body   []byte
 	// Began is when the handler started, and At is when it returned.
 	At, Began time.Duration
-
-	// decoded caches the parsed body, which both the auditor and the buyer read.
-	decoded *paymentJSON
 }
 
 // payment returns the payment or refund in the body, or false if there is none.
 func (r Reply) payment() (paymentJSON, bool) {
-	if r.decoded.ID == "" {
-		*r.decoded, _ = readPayment(r.Body)
-	}
-	return *r.decoded, r.decoded.ID != ""
+	var p paymentJSON
+	_ = json.Unmarshal(r.Body, &p) // malformed JSON leaves the ID empty
+	return p, p.ID != ""
 }
 
 // recorder is a minimal http.ResponseWriter.
@@ -93,25 +89,15 @@ func (m Message) serveWith(h http.Handler) (Reply, error) {
 
 	rec := &recorder{header: http.Header{}}
 	h.ServeHTTP(rec, r)
-	return Reply{
-		Status:  cmp.Or(rec.status, http.StatusOK),
-		Header:  rec.header,
-		Body:    rec.body,
-		decoded: new(paymentJSON),
-	}, nil
+	return Reply{Status: cmp.Or(rec.status, http.StatusOK), Header: rec.header, Body: rec.body}, nil
 }
 
-// paymentJSON holds the audited JSON fields of a payment or refund.
+// paymentJSON holds the JSON fields of a payment or refund that the auditor and the buyers read.
 type paymentJSON struct {
 	ID        string `json:"id"`
 	State     string `json:"state"`
 	OrderID   string `json:"order_id"`
 	PaymentID string `json:"payment_id"`
 	Amount    int64  `json:"amount"`
-}
-
-// readPayment parses a payment or refund and reports whether the JSON was valid.
-func readPayment(text []byte) (p paymentJSON, ok bool) {
-	err := json.Unmarshal(text, &p)
-	return p, err == nil
+	Secret    string `json:"client_secret"` // set during a 3-D Secure challenge
 }

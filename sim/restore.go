@@ -2,7 +2,6 @@ package sim
 
 import (
 	"math"
-	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -23,11 +22,11 @@ type Restore struct {
 
 // drawRestore gives one plan in 6 a restore. It disables what relies on data that cannot be rebuilt, such
 // as voided keys, and the delays that exceed a call's deadline.
-func (p *Plan) drawRestore(r *rand.Rand) {
-	if r.IntN(6) > 0 || p.Regions != nil {
+func (p *Plan) drawRestore(r dice) {
+	if !r.oneIn(6) || p.Regions != nil {
 		return
 	}
-	p.Restore = Restore{1 + r.IntN(3), time.Duration(r.IntN(20_000)) * time.Millisecond, r.IntN(2) == 0}
+	p.Restore = Restore{1 + r.IntN(3), r.millis(0, 19999), r.oneIn(2)}
 	p.ListRecords, p.SkipPending, p.Log, p.Totals = true, false, nil, Totals{}
 	p.KeyRetention, p.Config.PSPWindow, p.Config.PSPWindowMargin = 0, 0, 0
 
@@ -43,18 +42,21 @@ func (w *World) backUpIfDue() {
 		return
 	}
 
-	var backup []store.Write
-	for _, table := range app.Tables() {
+	w.outsiders++
+	backup, takenAt := w.dump(app.Tables()...), w.now
+	w.After(w.options.Restore.After, func() { w.restore(backup, takenAt) })
+}
+
+// dump returns all rows of the given tables in the primary database.
+func (w *World) dump(tables ...*store.Schema) (all []store.Write) {
+	for _, table := range tables {
 		rows, err := w.home.List(background, store.List{Table: table, Limit: math.MaxInt})
 		must(err)
 		for _, row := range rows {
-			backup = append(backup, store.Write{Key: table.Of(row), Row: row})
+			all = append(all, store.Write{Key: table.Of(row), Row: row})
 		}
 	}
-
-	w.outsiders++
-	takenAt := w.now
-	w.After(w.options.Restore.After, func() { w.restore(backup, takenAt) })
+	return all
 }
 
 func (w *World) restore(backup []store.Write, takenAt time.Duration) {

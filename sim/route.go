@@ -46,7 +46,7 @@ func (w *World) moveMerchants() {
 
 		final, to := w.homeFailed, regionNames[1]
 		if !final {
-			to = regionNames[w.rand.IntN(len(regionNames))]
+			to = oneOf(w.rand, regionNames...)
 		}
 
 		p := w.NewProcess("mover")
@@ -110,7 +110,7 @@ func (c regionTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
-	response := &future{w: w}
+	var response future
 	var reply Reply
 	w.Deliver(n, w.oneWay(), m, func(got Reply, gotErr error) {
 		if w.chance(w.chaos.Lose) {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 )
@@ -56,29 +55,29 @@ type Plan struct {
 
 // PlanOf returns the random plan for a seed.
 func PlanOf(seed uint64) Plan {
-	r := rand.New(rand.NewPCG(seed, 0x706c616e))
+	r := newDice(seed, 0x706c616e)
 	p := Plan{
 		Buyers:      1 + r.IntN(4),
 		IntentsEach: 1 + r.IntN(4),
 		APIs:        1 + r.IntN(3),
 		Relays:      1 + r.IntN(2),
 		Workers:     1 + r.IntN(3),
-		FaultsFor:   time.Duration(20+r.IntN(100)) * time.Second,
+		FaultsFor:   r.seconds(20, 119),
 		HealFor:     40 * time.Minute,
-		SameKeys:    r.IntN(3) == 0,
+		SameKeys:    r.oneIn(3),
 	}
 	p.Options = Options{
 		Seed:   seed,
 		Chaos:  swarm(r),
-		Jitter: time.Duration(1+r.IntN(40)) * time.Millisecond,
+		Jitter: r.millis(1, 40),
 		Latency: map[string]time.Duration{
 			"net": 20 * time.Millisecond,
-			"psp": time.Duration(r.IntN(400)) * time.Millisecond,
+			"psp": r.millis(0, 399),
 		},
 	}
 	p.Config.ResponseTTL, p.Config.Relays = time.Hour, 1
-	if r.IntN(3) == 0 {
-		p.SkipPending = r.IntN(2) == 0
+	if r.oneIn(3) {
+		p.SkipPending = r.oneIn(2)
 	}
 
 	p.drawConditions(r)
@@ -165,8 +164,7 @@ func (w *World) result(intents, faultyCalls int) Result {
 		r.Hits = w.hits
 	}
 	if w.options.KeepTrace {
-		trace := w.trace
-		r.Trace = &trace
+		r.Trace = new(w.trace)
 	}
 	return r
 }

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"math/rand/v2"
 	"slices"
 	"time"
 )
@@ -10,7 +9,7 @@ import (
 // Scheduler runs one task at a time in virtual time.
 type Scheduler struct {
 	now  time.Duration
-	rand *rand.Rand
+	rand dice
 	// timers holds the pending timers, sorted with the earliest last. A simulation has only a few
 	// dozen, so a slice is enough.
 	timers    []*timer
@@ -22,7 +21,7 @@ type Scheduler struct {
 
 // NewScheduler returns a scheduler at time 0 whose choices come from the seed.
 func NewScheduler(seed uint64) *Scheduler {
-	return &Scheduler{rand: rand.New(rand.NewPCG(seed, 0x7265747279))}
+	return &Scheduler{rand: newDice(seed, 0x7265747279)}
 }
 
 // Now returns the virtual time since the start of the run.
@@ -119,18 +118,14 @@ func (s *Scheduler) resume(t *task) {
 func (s *Scheduler) suspend() {
 	t := s.current
 	t.on.yield(struct{}{})
-	if t.process.dead {
-		panic(killed{})
-	}
+	t.process.unwindIfDead()
 }
 
 // wait blocks the current task for d. If the context c is not nil and is canceled or expires first,
 // wait returns the cause.
 func (s *Scheduler) wait(c *simContext, d time.Duration) error {
 	t := s.current
-	if t.process.dead {
-		panic(killed{})
-	}
+	t.process.unwindIfDead()
 	if c != nil && c.Err() != nil {
 		return c.cause()
 	}

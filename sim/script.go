@@ -53,7 +53,7 @@ func (x *link) scripted(op string) ScriptedFault {
 	f := w.script[i]
 	w.script = slices.Delete(w.script, i, i+1)
 	if f.Do == PauseBefore {
-		x.pause(f.For)
+		w.pause(x.p, f.For)
 		x.p.resumeAfterPause()
 	}
 	return f
@@ -69,13 +69,6 @@ type scriptedClock struct {
 func (c scriptedClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	c.x.scripted(OpSetDeadline)
 	return c.Clock.WithTimeout(ctx, d)
-}
-
-// Call runs do as a call from process p to an external system, with tracing and fault injection.
-// kind, such as "psp", selects the latency in Options.Latency. op and subject label the call in the
-// trace. The function do must not block.
-func Call[T any](ctx context.Context, w *World, p *Process, kind, op, subject string, do func() (T, error)) (T, error) {
-	return call(&link{w, p}, ctx, kind, op, subject, do)
 }
 
 // DisableFaults disables random faults, gives new processes accurate clocks and makes restarts

@@ -36,21 +36,16 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		return true
 	}
 
-	for _, less := range []func(*Plan){
-		func(q *Plan) { q.Buyers = 1 },
-		func(q *Plan) { q.IntentsEach = 1 },
-		func(q *Plan) { q.Workers = 1 },
-		func(q *Plan) { q.Relays = 1 },
-		func(q *Plan) { q.APIs = 1 },
-	} {
-		q := s.Plan
-		less(&q)
+	var q Plan
+	for _, size := range []*int{&q.Buyers, &q.IntentsEach, &q.Workers, &q.Relays, &q.APIs} {
+		q = s.Plan
+		*size = 1
 		same(q)
 	}
 
 	for piece := len(s.Result.Hits); piece >= 1; piece /= 2 {
 		for at := 0; at < len(s.Result.Hits); {
-			q := s.Plan
+			q = s.Plan
 			q.Suppress = with(q.Suppress, s.Result.Hits[at:min(at+piece, len(s.Result.Hits))])
 			if !same(q) {
 				at += piece
@@ -58,7 +53,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		}
 	}
 
-	q := s.Plan
+	q = s.Plan
 	q.KeepTrace = true
 	if r, err := Run(q); err == nil {
 		s.Plan, s.Result = q, r

@@ -257,7 +257,7 @@ func (r *subjectRun) serve(p *Process, h http.Handler, m Message) (Reply, error)
 // or 0 after a timeout.
 func (r *subjectRun) exchange(client *Process, m Message) (status int) {
 	w := r.w
-	response := &future{w: w}
+	var response future
 	deliver := func(after time.Duration, duplicate bool) {
 		i := w.rand.IntN(len(r.process))
 		p, h := r.process[i], r.handler[i]

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -31,11 +30,11 @@ type Totals struct {
 // payments to another day.
 var zones = []*time.Location{time.UTC, time.FixedZone("an hour west", -3600)}
 
-func (p *Plan) drawTotals(r *rand.Rand) {
-	p.Totals = Totals{Zones: r.IntN(4) == 0}
+func (p *Plan) drawTotals(r dice) {
+	p.Totals = Totals{Zones: r.oneIn(4)}
 
 	// The two faults are exclusive because late changes are recounted in the current time zone.
-	p.Totals.Redeliver = !p.Totals.Zones && r.IntN(4) == 0
+	p.Totals.Redeliver = !p.Totals.Zones && r.oneIn(4)
 }
 
 // configureTotals applies Options.Totals to a new process of the totals job.

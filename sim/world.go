@@ -118,7 +118,6 @@ type World struct {
 
 	// The simulated databases and queues.
 	home       store.DB // the current primary database, without fault injection
-	accessed   []Access // reusable buffer for the rows that an update reads or writes
 	homeFailed bool
 	sites      []*site // each Region's database and queue
 	replicas   *replicas.Database
@@ -178,6 +177,7 @@ func NewWorld(o Options) (*World, error) {
 		options:   o,
 		chaos:     o.Chaos,
 		losing:    map[string]int{},
+		backlog:   newBacklog(),
 	}
 	w.audit = newAuditor(w)
 	w.outside = w.NewProcess("outside")
@@ -252,7 +252,7 @@ func (w *World) incarnate(p *Process) *Incarnation {
 		Metrics:    &metrics{w},
 	}
 	if w.options.ListRecords {
-		deps.Lister = faultyLister{faultyPSP{x: x}, w.stripe}
+		deps.Lister = faultyLister{x, w.stripe}
 	}
 	for _, filter := range w.filters {
 		deps.DB = filter.Wrap(deps.DB)

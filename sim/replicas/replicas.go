@@ -39,7 +39,7 @@ func New(n int, lag time.Duration, now func() time.Duration, id func() rand.Sour
 			Store:  memory.NewFrom(id()),
 			of:     d,
 			region: i,
-			newest: map[store.Key]stamp{},
+			newest: map[store.Key]int{},
 		})
 	}
 	return d
@@ -54,25 +54,17 @@ type Replica struct {
 	of     *Database
 	region int
 	failed bool
-	// newest holds the commit time of the latest write applied to each row, so that an older
+	// newest holds the commit number of the latest write applied to each row, so that an older
 	// replicated write does not overwrite it.
-	newest map[store.Key]stamp
+	newest map[store.Key]int
 	// pending holds the other replicas' unapplied transactions, oldest first.
 	pending []change
 }
 
-// stamp is the position of a commit in last-writer-wins order: its time, with the commit number n
-// breaking ties.
-type stamp struct {
-	at time.Duration
-	n  int
-}
-
-func (s stamp) before(o stamp) bool { return s.at < o.at || s.at == o.at && s.n < o.n }
-
 // change holds the rows written by one transaction. A nil row is a deletion.
 type change struct {
-	stamp
+	n      int // the commit's number, from 1; the higher one is the last writer
+	at     time.Duration
 	region int
 	keys   []store.Key
 	rows   []store.Row
@@ -103,8 +95,8 @@ func (c *Replica) applyUntil(ctx context.Context, by time.Duration) error {
 		c.pending = c.pending[1:]
 		var writes []store.Write
 		for i, k := range next.keys {
-			if newest, written := c.newest[k]; !written || newest.before(next.stamp) {
-				c.newest[k] = next.stamp
+			if c.newest[k] < next.n {
+				c.newest[k] = next.n
 				writes = append(writes, store.Write{Key: k, Row: next.rows[i]})
 			}
 		}
@@ -165,10 +157,10 @@ func (s session) Write(ctx context.Context, writes []store.Write) error {
 	}
 	c := s.c
 	c.of.writes++
-	ch := change{stamp: stamp{c.of.now(), c.of.writes}, region: c.region}
+	ch := change{n: c.of.writes, at: c.of.now(), region: c.region}
 	for _, w := range writes {
 		ch.keys = append(ch.keys, w.Key)
-		c.newest[w.Key] = ch.stamp
+		c.newest[w.Key] = ch.n
 	}
 	var err error
 	ch.rows, err = s.Read(ctx, ch.keys) // sums replicate as values, not increments

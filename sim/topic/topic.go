@@ -88,7 +88,8 @@ type transaction struct {
 type state int
 
 const (
-	open state = iota
+	notStarted state = iota
+	open
 	committed
 	aborted
 )
@@ -116,8 +117,11 @@ func (t *Topic) Open(transactionalID string) Session {
 	id, known := t.named[transactionalID]
 	if !known {
 		id = len(t.producers)
-		t.producers = append(t.producers,
-			&producer{transactional: transactionalID != "", next: make([]int, len(t.partitions))})
+		t.producers = append(t.producers, &producer{
+			transactional: transactionalID != "",
+			next:          make([]int, len(t.partitions)),
+			last:          &transaction{},
+		})
 		if transactionalID != "" {
 			t.named[transactionalID] = id
 		}
@@ -131,7 +135,7 @@ func (t *Topic) Open(transactionalID string) Session {
 
 // fence ends the producer's session and aborts its open transaction.
 func (p *producer) fence() {
-	if p.last != nil && p.last.state == open {
+	if p.last.state == open {
 		p.last.state = aborted
 	}
 	p.epoch++
@@ -158,8 +162,8 @@ func (t *Topic) Append(s Session, sequence int, m queue.Message, now time.Time) 
 	p.next[at]++
 	e := entry{Record: Record{Offset: len(t.partitions[at]), Session: s, Message: m}}
 	if p.transactional {
-		if p.last == nil || p.last.state != open {
-			p.last = &transaction{began: now}
+		if p.last.state != open {
+			p.last = &transaction{began: now, state: open}
 		}
 		e.in = p.last
 	}
@@ -180,7 +184,7 @@ func (t *Topic) end(s Session, how state, now time.Time) error {
 	switch {
 	case err != nil:
 		return err
-	case p.last == nil || p.last.state != open && p.last.state != how:
+	case p.last.state != open && p.last.state != how:
 		return ErrNoTransaction
 	}
 	p.last.state = how
@@ -199,7 +203,7 @@ func (t *Topic) current(s Session, now time.Time) (*producer, error) {
 // expire aborts transactions that have timed out.
 func (t *Topic) expire(now time.Time) {
 	for _, p := range t.producers {
-		if p.last != nil && p.last.state == open && now.Sub(p.last.began) >= t.timeout {
+		if p.last.state == open && now.Sub(p.last.began) >= t.timeout {
 			p.fence()
 		}
 	}
