@@ -28,7 +28,7 @@ func pollStep(at time.Duration, tag string) step {
 func startStep(at time.Duration, tag string) step {
 	return jobStep(at, func(t *totals) {
 		t.start()
-		t.addLine("stream job", "boot", "version %d starts", t.version)
+		t.note("stream job", "boot", "version %d starts", t.version)
 		t.poll(tag)
 	})
 }
@@ -66,7 +66,7 @@ func restoreSteps(p Params) []step {
 		step{p.DeclineAt, (*stage).declineCharge},
 		send(p.DeclineAt, request{node: "api-2", tag: "B1", key: keyK2, body: declined}),
 		pollStep(declinedReadAt(p), "S2"),
-		jobStep(p.CrashAt, func(t *totals) { t.addLine("stream job", "crash", "crashes") }),
+		jobStep(p.CrashAt, func(t *totals) { t.note("stream job", "crash", "crashes") }),
 		startStep(p.RestoreAt, "S3"),
 		pollStep(p.RestoreAt+2*pollDelay, "S4"),
 	)
@@ -106,13 +106,13 @@ func restoreConstraints(p Params) []constraint {
 func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
 		startStep(p.LateCopyAt-pollDelay, "restored"),
-		jobStep(p.LateCopyAt, func(t *totals) { t.copies = []change{t.st.changes[1]} }),
+		jobStep(p.LateCopyAt, func(t *totals) { t.copies = []change{t.changes[1]} }),
 		pollStep(p.LateCopyAt+pollDelay, "after the duplicate"),
 		jobStep(p.LateCopyAt+2*pollDelay, func(t *totals) {
 			waiting, err := t.job.Recounts(background, 10)
-			t.st.recordErr(err)
+			t.recordErr(err)
 			if t.rule == "" {
-				t.st.setFinal("merchants awaiting a recount in the checkpoint", len(waiting))
+				t.setFinal("merchants awaiting a recount in the checkpoint", len(waiting))
 			}
 		}))
 }

@@ -50,26 +50,19 @@ type Parameter struct {
 type field struct {
 	name, initial string
 	given         bool
-	value
-	about string
+	value         any // a *time.Duration or an integer
+	about         string
 }
 
-// value points to the field of [Params] that a parameter sets: either a duration, or an integer
-// with a lower bound.
-type value struct {
-	seconds *time.Duration
-	number  *int64
+// integer points to an integer field of [Params], which has a lower bound.
+type integer struct {
+	at      *int64
 	minimum int64
 	unit    string
 }
 
-func seconds(at *time.Duration) value { return value{seconds: at, unit: "s"} }
-func money(at *int64, minimum int64) value {
-	return value{number: at, minimum: minimum, unit: "minor units"}
-}
-func count(at *int64, minimum int64) value {
-	return value{number: at, minimum: minimum, unit: "number"}
-}
+// The units of integer parameters.
+const minorUnits, plainNumber = "minor units", "number"
 
 // minCharge is the smallest amount the provider accepts.
 var minCharge = psp.StripeCurrencies()[currency].Min
@@ -85,118 +78,118 @@ const given, chosen = true, false
 
 func (p *Params) commonFields() []field {
 	return []field{
-		{"amount", "3000", given, money(&p.Amount, minCharge), "payment amount"},
-		{"balance", "12000", given, money(&p.Opening, 0), "opening balance of merchant m1"},
-		{"other_amount", "3500", given, money(&p.OtherAmount, minCharge),
+		{"amount", "3000", given, integer{&p.Amount, minCharge, minorUnits}, "payment amount"},
+		{"balance", "12000", given, integer{&p.Opening, 0, minorUnits}, "opening balance of merchant m1"},
+		{"other_amount", "3500", given, integer{&p.OtherAmount, minCharge, minorUnits},
 			"amount sent with a reused idempotency key (branch 3d), or of a manual balance correction (branch F2)"},
-		{"network", "0.02", given, seconds(&p.Network), "one-way latency from phone to load balancer"},
-		{"psp_latency", "0.26", chosen, seconds(&p.PSPLatency),
+		{"network", "0.02", given, &p.Network, "one-way latency from phone to load balancer"},
+		{"psp_latency", "0.26", chosen, &p.PSPLatency,
 			"one-way latency from API to payment provider (PSP)"},
-		{"client_timeout", "10", given, seconds(&p.ClientTimeout),
+		{"client_timeout", "10", given, &p.ClientTimeout,
 			"time the phone waits before retrying"},
-		{"deadline", "5", given, seconds(&p.Deadline),
+		{"deadline", "5", given, &p.Deadline,
 			"server-side request timeout, counted from the request's arrival at the load balancer"},
-		{"margin", "1", given, seconds(&p.Margin),
+		{"margin", "1", given, &p.Margin,
 			"extra wait, to allow for clock skew, before an expired lease is taken over"},
-		{"key_window", "3600", given, seconds(&p.KeyWindow),
+		{"key_window", "3600", given, &p.KeyWindow,
 			"how long the service keeps the response for an idempotency key"},
-		{"key_memory", "86400", given, seconds(&p.KeyMemory),
+		{"key_memory", "86400", given, &p.KeyMemory,
 			"how long the payment provider keeps an idempotency key"},
-		{"queue_window", "300", given, seconds(&p.QueueWindow),
+		{"queue_window", "300", given, &p.QueueWindow,
 			"how long after a send the queue drops duplicates of that message"},
-		{"visibility", "30", given, seconds(&p.Visibility),
+		{"visibility", "30", given, &p.Visibility,
 			"how long the queue waits before it redelivers an unacknowledged message (visibility timeout)"},
-		{"copy_at", "0.45", given, seconds(&p.CopyAt),
+		{"copy_at", "0.45", given, &p.CopyAt,
 			"when a network duplicate of the first payment request (A1 in the timeline) arrives"},
-		{"resolve_at", "11", given, seconds(&p.ResolveAt),
+		{"resolve_at", "11", given, &p.ResolveAt,
 			"when recovery of unknown outcomes (the resolver) runs"},
-		{"sweep_at", "8", chosen, seconds(&p.SweepAt),
+		{"sweep_at", "8", chosen, &p.SweepAt,
 			"when recovery runs after a server crash (branches 3b and 3b-sweep)"},
-		{"relay_at", "12", chosen, seconds(&p.RelayAt),
+		{"relay_at", "12", chosen, &p.RelayAt,
 			"when the outbox relay first sends the payment's event"},
-		{"relay_again_at", "14", given, seconds(&p.RelayAgainAt),
+		{"relay_again_at", "14", given, &p.RelayAgainAt,
 			"when the restarted outbox relay sends the payment's event again"},
-		{"relay_last_at", "400", chosen, seconds(&p.RelayLastAt),
+		{"relay_last_at", "400", chosen, &p.RelayLastAt,
 			"when the outbox relay sends the payment's event a third time and a worker receives it"},
-		{"relay_lease", "1.5", chosen, seconds(&p.RelayLease),
+		{"relay_lease", "1.5", chosen, &p.RelayLease,
 			"how long the outbox relay holds an event before it may be claimed and sent again"},
-		{"webhook_at", "12.5", chosen, seconds(&p.WebhookAt),
+		{"webhook_at", "12.5", chosen, &p.WebhookAt,
 			"when the payment provider's webhook arrives (10.5 in branch W)"},
-		{"webhook_again_at", "10.9", given, seconds(&p.WebhookAgainAt),
+		{"webhook_again_at", "10.9", given, &p.WebhookAgainAt,
 			"when the payment provider's webhook is redelivered (branch W)"},
-		{"work_at", "14.5", given, seconds(&p.WorkAt),
+		{"work_at", "14.5", given, &p.WorkAt,
 			"when a worker first receives the payment's event; it is redelivered after the visibility timeout"},
-		{"queued_until", "12", given, seconds(&p.QueuedUntil),
+		{"queued_until", "12", given, &p.QueuedUntil,
 			"when the delayed first request leaves the server's queue (branches naive and D-*)"},
-		{"hand_over", "0.02", chosen, seconds(&p.HandOver),
+		{"hand_over", "0.02", chosen, &p.HandOver,
 			"delay between a queued request leaving the server's queue and starting to run"},
-		{"retry_at", "7200", given, seconds(&p.RetryAt),
+		{"retry_at", "7200", given, &p.RetryAt,
 			"when the buyer sends the last retry of the payment request (A3 in the timeline)"},
-		{"wake_at", "12", chosen, seconds(&p.WakeAt),
+		{"wake_at", "12", chosen, &p.WakeAt,
 			"when the API server that paused in the middle of a request resumes (branch 3c)"},
-		{"lag", "1", given, seconds(&p.Lag), "replication lag between Regions"},
-		{"stream_delay", "4", given, seconds(&p.StreamDelay),
+		{"lag", "1", given, &p.Lag, "replication lag between Regions"},
+		{"stream_delay", "4", given, &p.StreamDelay,
 			"delay until a ledger commit reaches the stream job that sums payments by merchant"},
-		{"horizon", "7200", given, seconds(&p.Horizon),
+		{"horizon", "7200", given, &p.Horizon,
 			"age beyond which the stream job that sums payments rejects an event as late"},
 	}
 }
 
 func (p *Params) branchFields() []field {
 	return []field{
-		{"shed_after", "2", given, seconds(&p.ShedAfter),
+		{"shed_after", "2", given, &p.ShedAfter,
 			"longest queue wait before load shedding rejects a request (branch formula-2)"},
-		{"ask_at", "10", chosen, seconds(&p.StatusCheckAt),
+		{"ask_at", "10", chosen, &p.StatusCheckAt,
 			"when the phone checks the payment's status (branch D-race; other D branches use client_timeout)"},
-		{"row_after", "0.02", chosen, seconds(&p.RowAfter),
+		{"row_after", "0.02", chosen, &p.RowAfter,
 			"delay between the first request claiming its key and inserting its payment row (branch D-race)"},
-		{"cancel_at", "20", chosen, seconds(&p.CancelAt),
+		{"cancel_at", "20", chosen, &p.CancelAt,
 			"when the buyer requests the refund (branch refund)"},
-		{"ask_every", "60", chosen, seconds(&p.RecoveryInterval),
+		{"ask_every", "60", chosen, &p.RecoveryInterval,
 			"interval between retries of a refund whose outcome is unknown (branch refund)"},
-		{"retry_budget", "3", chosen, count(&p.RetryBudget, 1),
+		{"retry_budget", "3", chosen, integer{&p.RetryBudget, 1, plainNumber},
 			"retries of a refund with an unknown outcome before an operator is alerted (branch refund)"},
-		{"reconcile_at", "86400", chosen, seconds(&p.ReconcileAt),
+		{"reconcile_at", "86400", chosen, &p.ReconcileAt,
 			"when the ledger is reconciled with the payment provider's records (branch refund)"},
-		{"first_number", "41", given, count(&p.FirstNumber, 1),
+		{"first_number", "41", given, integer{&p.FirstNumber, 1, plainNumber},
 			"sequence number that the phone gives its first action (branches V and reinstall)"},
-		{"unlike_at", "3", chosen, seconds(&p.UnlikeAt),
+		{"unlike_at", "3", chosen, &p.UnlikeAt,
 			"when the user withdraws a like of a social media post (branch V)"},
-		{"reinstall_at", "8", chosen, seconds(&p.ReinstallAt),
+		{"reinstall_at", "8", chosen, &p.ReinstallAt,
 			"when the phone app is reinstalled and loses its idempotency key (branch reinstall)"},
-		{"parse_at", "1", chosen, seconds(&p.ParseAt),
+		{"parse_at", "1", chosen, &p.ParseAt,
 			"when the job that parses an email is first delivered; it is redelivered twice (branch M)"},
-		{"move_at", "10", chosen, seconds(&p.MoveAt),
+		{"move_at", "10", chosen, &p.MoveAt,
 			"when the user moves an email from the inbox to the archive (branch M)"},
-		{"delete_at", "40", chosen, seconds(&p.DeleteAt), "when the user deletes the email (branch M)"},
-		{"resume_at", "12", chosen, seconds(&p.ResumeAt),
+		{"delete_at", "40", chosen, &p.DeleteAt, "when the user deletes the email (branch M)"},
+		{"resume_at", "12", chosen, &p.ResumeAt,
 			"when a second server resumes the crashed booking saga (branch saga-crash)"},
-		{"late_at", "60", chosen, seconds(&p.LateAt),
+		{"late_at", "60", chosen, &p.LateAt,
 			"when the delayed seat reservation reaches the airline (branch saga-late)"},
-		{"remind_again_at", "21600", chosen, seconds(&p.RemindAgainAt),
+		{"remind_again_at", "21600", chosen, &p.RemindAgainAt,
 			"when the same overdue-invoice reminder is requested a second time (branch window)"},
-		{"remind_window", "86400", chosen, seconds(&p.RemindWindow),
+		{"remind_window", "86400", chosen, &p.RemindWindow,
 			"how long duplicates of an overdue-invoice reminder are dropped (branch window)"},
-		{"fail_at", "12.1", chosen, seconds(&p.FailAt),
+		{"fail_at", "12.1", chosen, &p.FailAt,
 			"when the first Region fails (branches F, F-* and windows)"},
-		{"takeover_at", "30", chosen, seconds(&p.TakeoverAt),
+		{"takeover_at", "30", chosen, &p.TakeoverAt,
 			"when the second Region takes over from the failed one"},
-		{"back_at", "60", chosen, seconds(&p.BackAt), "when the failed Region's queue is reachable again"},
-		{"declined_amount", "500", given, money(&p.DeclinedAmount, minCharge),
+		{"back_at", "60", chosen, &p.BackAt, "when the failed Region's queue is reachable again"},
+		{"declined_amount", "500", given, integer{&p.DeclinedAmount, minCharge, minorUnits},
 			"amount of a declined payment that version 1 of the stream job wrongly adds to its totals"},
-		{"decline_at", "13", chosen, seconds(&p.DeclineAt),
+		{"decline_at", "13", chosen, &p.DeclineAt,
 			"when the buyer sends a payment that is declined (stream branches)"},
-		{"checkpoint_at", "10", chosen, seconds(&p.CheckpointAt),
+		{"checkpoint_at", "10", chosen, &p.CheckpointAt,
 			"when the stream job starts and writes its first checkpoint"},
-		{"checkpoint_every", "60", chosen, seconds(&p.CheckpointEvery),
+		{"checkpoint_every", "60", chosen, &p.CheckpointEvery,
 			"interval between the stream job's checkpoints"},
-		{"crash_at", "20", chosen, seconds(&p.CrashAt),
+		{"crash_at", "20", chosen, &p.CrashAt,
 			"when the stream job that sums payments by merchant crashes"},
-		{"restore_at", "21", chosen, seconds(&p.RestoreAt),
+		{"restore_at", "21", chosen, &p.RestoreAt,
 			"when the stream job restarts from its last checkpoint, as the fixed version 2"},
-		{"late_copy_at", "7300", chosen, seconds(&p.LateCopyAt),
+		{"late_copy_at", "7300", chosen, &p.LateCopyAt,
 			"when the stream job receives a duplicate of the payment (branches horizon and no-floor)"},
-		{"seed", "1", chosen, count(&p.Seed, 0), "random seed for choices that the scenario leaves open"},
+		{"seed", "1", chosen, integer{&p.Seed, 0, plainNumber}, "random seed for choices that the scenario leaves open"},
 	}
 }
 
@@ -227,15 +220,17 @@ func ParametersOf(id string) ([]Parameter, error) {
 
 func (p Params) list() []Parameter {
 	return mapSlice(p.fields(), func(f field) Parameter {
-		return Parameter{Name: f.name, Unit: f.unit, Default: f.show(), Given: f.given, About: f.about}
+		text, unit := f.show()
+		return Parameter{Name: f.name, Unit: unit, Default: text, Given: f.given, About: f.about}
 	})
 }
 
-func (f field) show() string {
-	if f.seconds != nil {
-		return Seconds(*f.seconds).decimal()
+// show returns the field's value in the syntax of --set, and its unit.
+func (f field) show() (text, unit string) {
+	if i, ok := f.value.(integer); ok {
+		return strconv.FormatInt(*i.at, 10), i.unit
 	}
-	return strconv.FormatInt(*f.number, 10)
+	return Seconds(*f.value.(*time.Duration)).decimal(), "s"
 }
 
 // set applies overrides of the form "name=value".
@@ -260,13 +255,13 @@ func (p *Params) set(assignments ...string) error {
 }
 
 func (f field) set(text string) error {
-	if f.seconds == nil {
+	if i, ok := f.value.(integer); ok {
 		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || n < f.minimum || n > maxNumber {
-			return misuse("%s must be an integer from %d to %d (%s), got %q", f.name, f.minimum,
-				int64(maxNumber), f.unit, text)
+		if err != nil || n < i.minimum || n > maxNumber {
+			return misuse("%s must be an integer from %d to %d (%s), got %q", f.name, i.minimum,
+				int64(maxNumber), i.unit, text)
 		}
-		*f.number = n
+		*i.at = n
 		return nil
 	}
 
@@ -275,7 +270,7 @@ func (f field) set(text string) error {
 		return misuse("%s: %v", f.name, err)
 	}
 
-	*f.seconds = d
+	*f.value.(*time.Duration) = d
 	return nil
 }
 
@@ -327,8 +322,8 @@ func Longest(set ...string) (name string, longest time.Duration, err error) {
 	var p Params // the durations that set leaves out stay zero
 	err = p.set(set...)
 	for _, f := range p.fields() {
-		if f.seconds != nil && *f.seconds > longest {
-			name, longest = f.name, *f.seconds
+		if d, ok := f.value.(*time.Duration); ok && *d > longest {
+			name, longest = f.name, *d
 		}
 	}
 	return name, longest, err

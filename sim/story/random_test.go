@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 )
 
 // randomOverrides returns one to three overrides. Durations are zero, a multiple of the
@@ -15,11 +16,12 @@ func randomOverrides(r *rand.Rand) []string {
 	fields := d.fields()
 	for range 1 + r.IntN(3) {
 		f := fields[r.IntN(len(fields))]
-		if f.seconds == nil {
+		seconds, ok := f.value.(*time.Duration)
+		if !ok {
 			set = append(set, fmt.Sprintf("%s=%d", f.name, r.IntN(9000)+1))
 			continue
 		}
-		v := Seconds(*f.seconds).float() * []float64{0, 0.1, 0.5, 0.9, 1.1, 1.5, 2, 3.3, 10}[r.IntN(9)]
+		v := Seconds(*seconds).float() * []float64{0, 0.1, 0.5, 0.9, 1.1, 1.5, 2, 3.3, 10}[r.IntN(9)]
 		if r.IntN(3) == 0 {
 			v = float64(r.IntN(5000)) / 100
 		}

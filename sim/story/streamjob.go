@@ -50,7 +50,7 @@ func turnoversJob(version int) stream.Program[turnover, change] {
 // totals is a stream job that sums payments by merchant, together with its input (source) and its
 // output table (sink).
 type totals struct {
-	st *stage
+	*stage
 	// rule names the safeguard that is disabled in this job. It is empty for the correct job.
 	rule string
 	db   store.DB
@@ -77,9 +77,9 @@ func (st *stage) newTotals() {
 		{ID: "the opening balance", Merchant: merchant, Amount: st.p.Opening, Succeeded: true},
 	},
 		st.changes...)
-	st.totals = []*totals{{st: st}}
+	st.totals = []*totals{{stage: st}}
 	if rule := st.env.streamMutant; rule != "" {
-		st.totals = append(st.totals, &totals{st: st, rule: rule})
+		st.totals = append(st.totals, &totals{stage: st, rule: rule})
 	}
 
 	for _, t := range st.totals {
@@ -95,30 +95,30 @@ func (st *stage) newTotals() {
 // start starts the next version of the stream job, which resumes from the last checkpoint, if any.
 func (t *totals) start() {
 	t.version++
-	p, d := t.st.w.AddProcess("stream job")
+	p, d := t.w.AddProcess("stream job")
 	var err error
 	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{
-		Horizon:         t.st.p.Horizon,
-		CheckpointEvery: t.st.p.CheckpointEvery,
-		Lease:           2*t.st.p.CheckpointEvery + time.Second,
+		Horizon:         t.p.Horizon,
+		CheckpointEvery: t.p.CheckpointEvery,
+		Lease:           2*t.p.CheckpointEvery + time.Second,
 		SingleProcess:   true,
 		Clock:           p.Clock(),
 		Rand:            d.Rand,
 		Observe:         t.observed,
 	})
-	t.st.recordErr(err)
+	t.recordErr(err)
 }
 
-// addLine adds a timeline line for this stream job. If the scenario also runs a deliberately broken
+// note adds a timeline line for this stream job. If the scenario also runs a deliberately broken
 // job, only that job's lines are added.
-func (t *totals) addLine(where, op, format string, args ...any) {
-	if t == t.st.totals[len(t.st.totals)-1] {
-		t.st.addLine(where, op, op, format, args...)
+func (t *totals) note(where, op, format string, args ...any) {
+	if t == t.totals[len(t.totals)-1] {
+		t.addLine(where, op, op, format, args...)
 	}
 }
 
 func (t *totals) observed(what, id string) {
-	t.addLine("stream job", what, "a duplicate of %s %s", id, map[string]string{
+	t.note("stream job", what, "a duplicate of %s %s", id, map[string]string{
 		stream.ObservedDuplicate: "is detected and not counted",
 		stream.ObservedLate:      "is too late: its merchant is queued for a recount",
 	}[what])
@@ -128,16 +128,16 @@ func (t *totals) observed(what, id string) {
 // the name tag.
 func (t *totals) poll(tag string) {
 	_, err := t.job.RunOnce(background)
-	t.st.recordErr(err)
+	t.recordErr(err)
 	now := t.shown()
 	if now != t.lastShown {
 		t.lastShown = now
-		t.addLine("sink", "sink", "%s", now)
+		t.note("sink", "sink", "%s", now)
 	}
 	if t.rule != "" {
 		tag += ", without " + t.rule
 	}
-	t.st.setFinal(tag, now)
+	t.setFinal(tag, now)
 }
 
 // shown formats the stream job's output totals as readers see them. With a transactional sink,
@@ -150,10 +150,10 @@ func (t *totals) shown() string {
 		all = append(all, r.merchant+" "+amount(r.total))
 		return true
 	}
-	if t.st.env.transactionalSink {
-		t.st.recordErr(t.job.Each(background, add))
+	if t.env.transactionalSink {
+		t.recordErr(t.job.Each(background, add))
 	} else {
-		t.st.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
+		t.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
 	}
 
 	return strings.Join(all, ", ")
@@ -164,9 +164,9 @@ func (t *totals) shown() string {
 func (t *totals) Seek(_ context.Context, at stream.Position) error {
 	t.next, _ = strconv.Atoi(string(at)) // "" is the beginning
 	if t.version > 1 {
-		t.ready = t.st.w.Now() + pollDelay
+		t.ready = t.w.Now() + pollDelay
 	}
-	if t.st.env.rewindSource {
+	if t.env.rewindSource {
 		t.next = 0
 	}
 	return nil
@@ -176,7 +176,7 @@ func (t *totals) Seek(_ context.Context, at stream.Position) error {
 // ledger changes that are at least Params.StreamDelay old, and an empty event that advances the
 // job's event time.
 func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.Position, error) {
-	now := t.st.w.Now()
+	now := t.w.Now()
 	if now < t.ready {
 		return nil, stream.Position(strconv.Itoa(t.next)), nil
 	}
@@ -184,13 +184,13 @@ func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.
 	var out []stream.Event[change]
 	emit := func(c change) {
 		if t.seen[c.ID] {
-			t.addLine("stream job", "cache", "the cache already contains %s: dropped", c.ID)
+			t.note("stream job", "cache", "the cache already contains %s: dropped", c.ID)
 			return
 		}
 		if t.seen != nil {
 			t.seen[c.ID] = true
 		}
-		t.addLine("stream job", "read", "reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount))
+		t.note("stream job", "read", "reads %s: %s, %s", c.ID, c.Merchant, amount(c.Amount))
 		out = append(out, stream.Event[change]{ID: c.ID, At: sim.Epoch.Add(c.At), Data: c})
 	}
 	for _, c := range t.copies {
@@ -198,11 +198,11 @@ func (t *totals) Read(_ context.Context, _ int) ([]stream.Event[change], stream.
 	}
 
 	t.copies = nil
-	for ; t.next < len(t.st.changes) && t.st.changes[t.next].At+t.st.p.StreamDelay <= now; t.next++ {
-		emit(t.st.changes[t.next])
+	for ; t.next < len(t.changes) && t.changes[t.next].At+t.p.StreamDelay <= now; t.next++ {
+		emit(t.changes[t.next])
 	}
 
-	out = append(out, stream.Event[change]{At: sim.Epoch.Add(now - t.st.p.StreamDelay)})
+	out = append(out, stream.Event[change]{At: sim.Epoch.Add(now - t.p.StreamDelay)})
 	return out, stream.Position(strconv.Itoa(t.next)), nil
 }
 

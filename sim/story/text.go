@@ -200,7 +200,7 @@ func (r *Result) variants(w writer) {
 func (p Params) changed() string {
 	var out []string
 	for _, f := range p.fields() {
-		if got := f.show(); got != f.initial {
+		if got, _ := f.show(); got != f.initial {
 			out = append(out, f.name+" = "+got)
 		}
 	}
