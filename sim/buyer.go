@@ -43,6 +43,8 @@ type Intent struct {
 // Buyer is a simulated client. It pays its orders in sequence and retries until it has a final
 // response.
 type Buyer struct {
+	link // the buyer's phone
+
 	Name    string
 	Intents []*Intent
 
@@ -88,30 +90,42 @@ func body(i *Intent, amount int64) []byte {
 	return fmt.Appendf(nil, format, amount, i.Merchant, i.Order, method)
 }
 
-// amount returns the amount that the buyer sends in the given attempt.
-func (i *Intent) amount(try int) int64 {
+// request returns the payment request that the buyer sends for order i in the given attempt.
+func (i *Intent) request(key string, try int) Message {
+	amount := i.Amount
 	if i.Edited != 0 && try >= i.EditedFrom {
-		return i.Edited
+		amount = i.Edited
 	}
-	return i.Amount
+	return Message{Label: i.Name, Path: "/payments", Token: i.Buyer, Key: key, Body: body(i, amount)}
 }
 
-// run pays each of the buyer's orders in turn and requests its refunds, retries unfinished orders
-// after LateRetry, and then calls done.
-func (b *Buyer) run(w *World, p *Process, done func()) {
+// send makes one attempt at request m. If ok is false, the outcome is unknown.
+func (b *Buyer) send(m Message) (r Reply, ok bool) { return b.w.Exchange(b.p, m, b.Timeout) }
+
+// backOff waits before every attempt except the first.
+func (b *Buyer) backOff(try int) {
+	if try > 0 {
+		b.w.sleep(b.w.upTo(b.Pause) + 100*time.Millisecond)
+	}
+}
+
+// run pays each of the buyer's orders in turn and requests its refunds, and retries unfinished
+// orders after LateRetry.
+func (b *Buyer) run() {
+	w := b.w
 	for k, i := range b.Intents {
 		if k > 0 && k == len(b.Intents)-1 && w.options.Totals.LateOrders {
 			w.sleep(lateOrder)
 		}
-		b.pay(w, p, i)
+		b.pay(i)
 		if i.Done == "FAILED" && b.PaysAgain {
 			i.Done, i.Key = "", i.Key+"-again"
-			b.pay(w, p, i)
+			b.pay(i)
 		}
-		b.refund(w, p, i)
+		b.refund(i)
 	}
 	if w.options.Restore.AtCharge > 0 {
-		b.recheck(w, p)
+		b.recheck()
 	}
 
 	open := func(i *Intent) bool { return i.Done == "" || b.Restores }
@@ -119,51 +133,48 @@ func (b *Buyer) run(w *World, p *Process, done func()) {
 		w.sleep(b.LateRetry)
 		for _, i := range b.Intents {
 			if open(i) {
-				b.retryLate(w, p, i)
+				b.retryLate(i)
 			}
 		}
 	}
-	done()
 }
 
 // retryLate retries the payment of i once more, after Buyer.LateRetry has passed. A buyer that
 // simulates an app restored from a backup also resends its voided keys.
-func (b *Buyer) retryLate(w *World, p *Process, i *Intent) {
+func (b *Buyer) retryLate(i *Intent) {
 	if b.Restores {
 		for _, key := range i.VoidedKeys {
-			m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: key, Body: body(i, i.amount(b.MaxAttempts))}
-			_, _ = w.Exchange(p, m, b.Timeout)
+			b.send(i.request(key, b.MaxAttempts))
 		}
 	}
-	if b.ChecksLast && w.rand.oneIn(2) {
-		b.checkStatus(w, p, i, b.MaxAttempts)
+	if b.ChecksLast && b.w.rand.oneIn(2) {
+		b.checkStatus(i, b.MaxAttempts)
 	}
 	if i.Done == "" || b.Restores {
-		b.try(w, p, i, b.MaxAttempts)
+		b.try(i, b.MaxAttempts)
 	}
 }
 
 // pay sends the payment request for i until it has a final response or runs out of attempts.
 // Switching to a new idempotency key resets the attempt count.
-func (b *Buyer) pay(w *World, p *Process, i *Intent) {
+func (b *Buyer) pay(i *Intent) {
+	w := b.w
 	if b.ChecksFirst {
-		b.checkStatus(w, p, i, 0)
+		b.checkStatus(i, 0)
 	}
 
 	renewed := i.Renewed
 	for try, left := 0, b.MaxAttempts; i.Done == "" && left > 0; try, left = try+1, left-1 {
-		if try > 0 {
-			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
-		}
+		b.backOff(try)
 		sent := w.now
-		b.try(w, p, i, try)
+		b.try(i, try)
 		switch {
 		case i.Done != "" || i.Renewed > renewed:
 		case b.TrustsDeadline:
 			w.sleep(sent + trustAfter - w.now)
-			b.applyStatus(w, p, i, getPayment(b, i, b.KeyOf(i, try)))
+			b.applyStatus(i, getPayment(b, i, b.KeyOf(i, try)))
 		case b.ChecksBetween && w.rand.oneIn(2), b.ChecksLast && left == 1:
-			b.checkStatus(w, p, i, try)
+			b.checkStatus(i, try)
 		}
 		if i.Renewed > renewed {
 			renewed, left = i.Renewed, b.MaxAttempts
@@ -171,9 +182,8 @@ func (b *Buyer) pay(w *World, p *Process, i *Intent) {
 	}
 }
 
-func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
-	m := Message{Label: i.Name, Path: "/payments", Token: b.Name, Key: b.KeyOf(i, try), Body: body(i, i.amount(try))}
-	r, ok := w.Exchange(p, m, b.Timeout)
+func (b *Buyer) try(i *Intent, try int) {
+	r, ok := b.send(i.request(b.KeyOf(i, try), try))
 	if !ok || i.Done != "" {
 		return
 	}
@@ -187,7 +197,7 @@ func (b *Buyer) try(w *World, p *Process, i *Intent, try int) {
 		text, _ := r.payment() // the auditor reports malformed bodies
 		i.Done, i.PaymentID = "SUCCEEDED", text.ID
 	case 202:
-		b.whileUnresolved(w, p, i, r)
+		b.whileUnresolved(i, r)
 	case 402:
 		i.Done = "FAILED"
 	case 409:
@@ -218,33 +228,35 @@ func (i *Intent) renew() {
 // newBuyer returns a buyer with n orders to pay, whose retry behavior is chosen at random according
 // to h.
 func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
+	r := w.rand
 	b := &Buyer{
+		link:          link{w, w.NewProcess("phone-" + name)},
 		Name:          name,
 		Timeout:       10 * time.Second,
 		Pause:         cmp.Or(h.Pause, 2*time.Second),
-		MaxAttempts:   4 + w.rand.IntN(8),
+		MaxAttempts:   4 + r.IntN(8),
 		StatusRequest: resolveKey,
 		KeyOf:         func(i *Intent, _ int) string { return i.Key },
 	}
 
-	if w.rand.Float64() < h.Late {
+	if r.happens(h.Late) {
 		b.LateRetry = 70 * time.Minute // after the key record has expired
 	}
-	b.Restores = w.rand.Float64() < h.Restore
-	b.PaysAgain = w.rand.Float64() < h.PayAgain
-	if w.rand.Float64() < h.ShortTimeout {
+	b.Restores = r.happens(h.Restore)
+	b.PaysAgain = r.happens(h.PayAgain)
+	if r.happens(h.ShortTimeout) {
 		b.Timeout = time.Second + w.upTo(2*time.Second)
 	}
-	b.ChecksLast = w.rand.Float64() < h.CheckStatus
-	b.ChecksBetween = w.rand.Float64() < h.CheckStatus/2
-	b.ChecksFirst = w.rand.Float64() < h.CheckStatusFirst
-	b.TrustsNotDone = w.rand.Float64() < h.TrustNotDone
+	b.ChecksLast = r.happens(h.CheckStatus)
+	b.ChecksBetween = r.happens(h.CheckStatus / 2)
+	b.ChecksFirst = r.happens(h.CheckStatusFirst)
+	b.TrustsNotDone = r.happens(h.TrustNotDone)
 	if h.TrustDeadline {
 		b.Timeout, b.TrustsDeadline = 10*time.Second, true
 	}
-	if w.rand.Float64() < h.Refund {
+	if r.happens(h.Refund) {
 		if b.Refunds = h.Refunding; b.Refunds == 0 {
-			b.Refunds = Refunding(1 + w.rand.IntN(4))
+			b.Refunds = Refunding(1 + r.IntN(4))
 		}
 	}
 
@@ -252,19 +264,19 @@ func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 		i := &Intent{
 			Name:     fmt.Sprintf("%s-%d", name, k),
 			Buyer:    name,
-			Merchant: fmt.Sprintf("m%d", 1+w.rand.IntN(2)),
-			Amount:   100 + w.rand.Int64N(9000),
+			Merchant: fmt.Sprintf("m%d", 1+r.IntN(2)),
+			Amount:   100 + r.Int64N(9000),
 			Key:      fmt.Sprintf("key-%d-%s-%d", w.options.Seed, name, k),
 		}
 		i.Order = i.Name
 		if h.SameOrders {
 			i.Order, i.Merchant, i.Amount = fmt.Sprintf("month-%d", k), "m1", 999
 		}
-		if w.rand.Float64() < h.Edit {
-			i.Edited, i.EditedFrom = i.Amount+500, 1+w.rand.IntN(3)
+		if r.happens(h.Edit) {
+			i.Edited, i.EditedFrom = i.Amount+500, 1+r.IntN(3)
 		}
-		i.Challenged = h.Challenge > 0 && w.rand.Float64() < h.Challenge
-		i.CancelsEarly = h.CancelEarly > 0 && w.rand.Float64() < h.CancelEarly
+		i.Challenged = h.Challenge > 0 && r.happens(h.Challenge)
+		i.CancelsEarly = h.CancelEarly > 0 && r.happens(h.CancelEarly)
 		b.Intents = append(b.Intents, i)
 	}
 	return b

@@ -46,36 +46,34 @@ func (b *Buyer) refundRequests(i *Intent) []Message {
 }
 
 // refund sends the buyer's refund requests if the payment succeeded.
-func (b *Buyer) refund(w *World, p *Process, i *Intent) {
+func (b *Buyer) refund(i *Intent) {
 	if b.Refunds == 0 || i.Done != "SUCCEEDED" || i.PaymentID == "" {
 		return
 	}
 	for n, x := range b.refundRequests(i) {
 		if b.Refunds == RefundTooMuch && n == 0 {
 			var other future
-			w.Go(p, 0, func() {
-				b.requestRefund(w, p, i, x)
+			b.w.Go(b.p, 0, func() {
+				b.requestRefund(i, x)
 				other.resolve()
 			})
-			defer other.await(background, p, time.Hour)
+			defer other.await(background, b.p, time.Hour)
 			continue
 		}
-		b.requestRefund(w, p, i, x)
+		b.requestRefund(i, x)
 	}
 }
 
 // requestRefund retries one refund until it has a final response or runs out of attempts.
-func (b *Buyer) requestRefund(w *World, p *Process, i *Intent, x Message) {
+func (b *Buyer) requestRefund(i *Intent, x Message) {
 	x.Label, x.Token = i.Name+" refund", b.Name
 	for try := range b.MaxAttempts {
-		if try > 0 {
-			w.sleep(w.upTo(b.Pause) + 100*time.Millisecond)
-		}
-		r, ok := w.Exchange(p, x, b.Timeout)
+		b.backOff(try)
+		r, ok := b.send(x)
 		switch {
 		case !ok:
 		case r.Status == 422:
-			w.counts.RefundsRejected++
+			b.w.counts.RefundsRejected++
 			return
 		case r.Status == 201 || r.Status == 402, b.TrustsNotDone && reportsNotDone(r):
 			return

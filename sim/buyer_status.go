@@ -33,13 +33,13 @@ func getPayment(b *Buyer, i *Intent, key string) Message {
 
 // checkStatus queries the status of the idempotency key of attempt number try. It records a final
 // result, or switches to a new key if the old one is unused or void.
-func (b *Buyer) checkStatus(w *World, p *Process, i *Intent, try int) {
-	w.counts.StatusChecks++
-	b.applyStatus(w, p, i, b.StatusRequest(b, i, b.KeyOf(i, try)))
+func (b *Buyer) checkStatus(i *Intent, try int) {
+	b.w.counts.StatusChecks++
+	b.applyStatus(i, b.StatusRequest(b, i, b.KeyOf(i, try)))
 }
 
-func (b *Buyer) applyStatus(w *World, p *Process, i *Intent, request Message) {
-	r, ok := w.Exchange(p, request, b.Timeout)
+func (b *Buyer) applyStatus(i *Intent, request Message) {
+	r, ok := b.send(request)
 	switch {
 	case !ok || i.Done != "":
 	case r.Status == http.StatusNotFound:

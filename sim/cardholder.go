@@ -38,7 +38,8 @@ func (p *Plan) drawCardholders(r dice) {
 // whileUnresolved reacts to a 202 response, which means that the payment for order i is not final
 // yet. Depending on i's settings, the buyer starts the 3-D Secure challenge in the response,
 // cancels the payment, or does nothing.
-func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
+func (b *Buyer) whileUnresolved(i *Intent, r Reply) {
+	w := b.w
 	body, ok := r.payment()
 	if !ok || !i.Challenged && !i.CancelsEarly {
 		return
@@ -57,7 +58,7 @@ func (b *Buyer) whileUnresolved(w *World, p *Process, i *Intent, r Reply) {
 			w.sleep(w.upTo(time.Second)) // races with the cardholder
 		}
 		cancel := Message{Label: i.Name + " cancel", Path: "/payments/" + body.ID + "/cancel", Token: b.Name}
-		if r, ok := w.Exchange(p, cancel, b.Timeout); ok && r.Status == http.StatusAccepted {
+		if r, ok := b.send(cancel); ok && r.Status == http.StatusAccepted {
 			w.counts.EarlyCancels++
 			i.CancelsEarly = false
 		}
@@ -100,7 +101,7 @@ func (w *World) auditCharges() {
 		}
 		w.audit.charged(charge)
 
-		if w.adjust > 0 && w.rand.Float64() < w.adjust {
+		if w.adjust > 0 && w.rand.happens(w.adjust) {
 			w.adjusted = true
 			w.outsiders++
 			w.Go(w.processor, 0, func() {

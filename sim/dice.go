@@ -14,6 +14,9 @@ func newDice(seed, stream uint64) dice { return dice{rand.New(rand.NewPCG(seed, 
 // oneIn returns true with probability 1/n.
 func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
 
+// happens returns true with probability p.
+func (d dice) happens(p float64) bool { return d.Float64() < p }
+
 // millis returns between least and most whole milliseconds, inclusive.
 func (d dice) millis(least, most int) time.Duration {
 	return time.Duration(least+d.IntN(most-least+1)) * time.Millisecond

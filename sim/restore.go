@@ -117,16 +117,17 @@ func (d *DB) Lineage() string {
 
 // recheck looks up each paid order after a restore, as a shop does before it ships, and pays again if the
 // service does not know the payment.
-func (b *Buyer) recheck(w *World, p *Process) {
+func (b *Buyer) recheck() {
+	w := b.w
 	for w.chargeCalls >= w.options.Restore.AtCharge && w.counts.Restores == 0 {
 		w.sleep(time.Second)
 	}
 	for _, i := range b.Intents {
 		for try := 0; i.Done == "SUCCEEDED" && try < 40; try++ {
-			r, ok := w.Exchange(p, getPayment(b, i, i.Key), b.Timeout)
+			r, ok := b.send(getPayment(b, i, i.Key))
 			if ok && r.Status == http.StatusNotFound {
 				i.Done, i.Key = "", i.Key+"-unpaid"
-				b.pay(w, p, i)
+				b.pay(i)
 			}
 			if ok && r.Status < http.StatusInternalServerError {
 				break

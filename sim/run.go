@@ -240,8 +240,10 @@ func (w *World) sendBuyers(p Plan) *int {
 			}
 		}
 
-		phone := w.NewProcess("phone-" + b.Name)
-		w.Go(phone, w.upTo(3*time.Second), func() { b.run(w, phone, func() { left-- }) })
+		w.Go(b.p, w.upTo(3*time.Second), func() {
+			b.run()
+			left--
+		})
 	}
 	return &left
 }

@@ -73,12 +73,8 @@ func (s *Scheduler) at(when time.Duration, t *task, run func()) *timer {
 	return e
 }
 
-// drop cancels t if it is pending.
-func (s *Scheduler) drop(t *timer) {
-	if t != nil {
-		s.timers = remove(s.timers, t)
-	}
-}
+// drop cancels t if it is pending. t may be nil.
+func (s *Scheduler) drop(t *timer) { s.timers = remove(s.timers, t) }
 
 // remove deletes the first occurrence of x.
 func remove[T comparable](list []T, x T) []T {
