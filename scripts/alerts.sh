@@ -25,7 +25,7 @@ start() {
 start 127.0.0.1:0
 url=$(grep -o 'http://[0-9.:]*' "$dir/ready")
 
-sed -E 's/^( *for:) .*/\1 0s/; s/\[(5m|10m|15m|1h)\]/[30s]/g; s/_seconds > 60/_seconds > 3/; s/> 10$/> 2/' deploy/monitoring/alerts.yml >"$dir/alerts.yml"
+sed -E 's/^( *for:) .*/\1 0s/; s/\[(5m|10m|15m|1h)\]/[30s]/g; s/_seconds > (60|900)/_seconds > 3/; s/> 10$/> 2/' deploy/monitoring/alerts.yml >"$dir/alerts.yml"
 cat >"$dir/prometheus.yml" <<YML
 global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [alerts.yml]
