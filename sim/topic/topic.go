@@ -75,6 +75,7 @@ type entry struct {
 
 type producer struct {
 	epoch         int
+	timedOut      bool // a timeout has ended the last session, so epoch is that of the next
 	transactional bool
 	next          []int // next expected sequence number for each partition
 	last          *transaction
@@ -129,7 +130,10 @@ func (t *Topic) Open(transactionalID string) Session {
 	}
 
 	p := t.producers[id]
-	p.fence()
+	if !p.timedOut {
+		p.fence()
+	}
+	p.timedOut = false
 	return Session{ProducerID: id, Epoch: p.epoch}
 }
 
@@ -205,6 +209,7 @@ func (t *Topic) expire(now time.Time) {
 	for _, p := range t.producers {
 		if p.last.state == open && now.Sub(p.last.began) >= t.timeout {
 			p.fence()
+			p.timedOut = true
 		}
 	}
 }
