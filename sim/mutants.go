@@ -338,7 +338,7 @@ var mutants = []Mutant{
 		Name: "home-region",
 		Description: "each region writes idempotency keys and payments to its own database replica, not " +
 			"to a single primary",
-		Violations: []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked},
+		Violations: []string{ViolationDoubleCredit, ViolationUnbalanced, ViolationContradictory, ViolationStacked, ViolationStuck},
 		Deps: func(in *Incarnation) {
 			in.API.Regions = nil
 			if in.p.region > 0 {
