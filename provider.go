@@ -93,6 +93,9 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 		}
 	}
 	if last := g.LastError(); r.op.Lookup == nil && last != "" && errors.Is(callErr, errNoRepeat) {
+		if g.Interrupted() > 0 || r.client.control.Scheduler.Lost(g.CreatedAt) { // last may be an earlier rejection
+			last = "an attempt may have taken effect without recording its result"
+		}
 		const suffix = " (not repeated)" // operators still need the error of the real call
 		return f, errors.New(strings.TrimSuffix(last, suffix) + suffix)
 	}

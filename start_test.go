@@ -261,9 +261,34 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 		}
 		m.after(time.Hour, calls, want)
 
-		unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{})
+		unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{Name: "operation/mail"})
 		m.must(err)
 		equal(t, "listed as unknown", len(unknown.Items), 1-calls)
+	}
+}
+
+// An operator who reads an earlier rejection would void the operation, and send it again.
+func TestStart_UnknownOutcomeDoesNotShowEarlierRejection(t *testing.T) {
+	t.Parallel()
+	for _, crashes := range []bool{true, false} {
+		m := newMailer(newApp(t))
+		m.send = func() error { return retryproof.NoEffect(errBoom) }
+		m.must(m.start("ann"))
+		m.after(0, 1, retrytype.StateScheduled)
+
+		m.clock.Advance(time.Minute)
+		if crashes {
+			m.crash()
+		} else {
+			m.must(m.Control().Scheduler.MarkRestored(t.Context()))
+		}
+
+		for range 2 {
+			m.after(time.Hour, m.calls, retrytype.StateUnknown)
+			unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{Contains: errBoom.Error()})
+			m.must(err)
+			equal(t, "operations that show the rejection", len(unknown.Items), 0)
+		}
 	}
 }
 

@@ -262,6 +262,7 @@ func optional(want, got string) bool { return want == "" || want == got }
 // ordered by name, with those that are due first, so an operation that is rescheduled in the
 // meantime may appear again on a later page.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
+	f.Name = strings.TrimPrefix(f.Name, operationKind+"/")
 	p, err := newPager[Request](f)
 	if err != nil {
 		return Page[Request]{}, err

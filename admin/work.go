@@ -72,9 +72,12 @@ func (a *Admin) eachWork(ctx context.Context, queueID string, f func(Request) bo
 }
 
 // Work lists the unfinished background work in a stage; see Request.Stage. Filter.Name is a
-// Request.Queue. It examines about 1,000 rows per queue and stage. Pages are counted from the start, so
-// work may be skipped or repeated if the list changes between two of them.
+// Request.Queue or an operation's name. It examines about 1,000 rows per queue and stage. Pages are counted
+// from the start, so work may be skipped or repeated if the list changes between two of them.
 func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request], error) {
+	if f.Name != "" && !strings.Contains(f.Name, "/") {
+		f.Name = control.QueueID(operationKind, f.Name)
+	}
 	p, err := newPager[Request](f)
 	if err != nil {
 		return Page[Request]{}, err

@@ -49,6 +49,7 @@ func TestWork_ListsEachStage(t *testing.T) {
 
 	for stage, want := range map[string]int{"scheduled": 5, "waiting": 1, "running": 0, "retrying": 1} {
 		equal(t, stage, len(s.work(s.Admin, stage, admin.Filter{Name: "operation/pay"})), want)
+		equal(t, stage+" by its name alone", len(s.work(s.Admin, stage, admin.Filter{Name: "pay"})), want)
 		equal(t, stage+" in another queue", len(s.work(s.Admin, stage, admin.Filter{Name: "operation/x"})), 0)
 	}
 	equal(t, "invalid stage", codeOf(s.Work(t.Context(), "", admin.Filter{})), retrytype.CodeInvalid)
