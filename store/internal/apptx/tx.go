@@ -122,6 +122,14 @@ func SQLState(err error) string {
 	if e, ok := errors.AsType[stateError](err); ok {
 		return e.SQLState()
 	}
+
+	type fieldError interface { // lib/pq before 1.10.6
+		error
+		Get(field byte) string
+	}
+	if e, ok := errors.AsType[fieldError](err); ok {
+		return e.Get('C')
+	}
 	return ""
 }
 
