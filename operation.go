@@ -68,7 +68,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	Prepare func(ctx context.Context, tx Tx, in In) error
 
 	// Abort runs instead of Commit when the operation ends without success, for example to undo
-	// Prepare. failure is nil if the call never took effect and the key is being freed or voided.
+	// Prepare. failure is nil if the call never took effect and the key is being freed or voided. Its
+	// Code is "operator" if an operator resolved the operation as FAILED in the console.
 	Abort func(ctx context.Context, tx Tx, in In, failure *Failure) error
 
 	// Reference extracts the provider's ID, such as a charge ID, from a reply. If it is set, a

@@ -94,7 +94,7 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 
 	q, id, err := s.Locate(ctx, a.Target)
 	if q == nil || a.Kind == Resolve || wholeQueue != (id == "") {
-		a.end(Failed, "target not found; use an ID from one of the lists")
+		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
 		a.Name = q.ID
 	}
