@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -173,4 +176,18 @@ func TestPublish_RejectsShardKeyThatMessagesCannotCarry(t *testing.T) {
 		})
 		equal(t, key, retrytype.OutcomeOf(err), retrytype.NotDone)
 	}
+}
+
+// On a sharded database, a transaction without a shard key cannot publish.
+func TestShardKey_AppliesToRequestsWithoutIdempotencyKey(t *testing.T) {
+	t.Parallel()
+	a, key := newApp(t, shardByEndpoint), ""
+	keys := idempotency.New(a.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	route := keys.Tx(func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
+		key = core.ShardKey(r.Context())
+		return nil
+	}, idempotency.OptionalKey())
+
+	route.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders", nil))
+	equal(t, "shard key", key, "POST /orders")
 }

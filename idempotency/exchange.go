@@ -2,6 +2,7 @@ package idempotency
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,6 +69,10 @@ func (x *exchange) admit(void func() error) bool {
 	if err == nil {
 		err = x.read()
 	}
+	if err == nil && x.runtime.ShardKey != nil {
+		key := cmp.Or(x.runtime.ShardKey(x.scope), core.DefaultShardKey)
+		x.r = x.r.WithContext(core.WithShardKey(x.r.Context(), key))
+	}
 	if err == nil && x.statusCheck {
 		x.checkStatus(void)
 		return false
@@ -92,12 +97,7 @@ func (x *exchange) checkMoved() (err error) {
 		return nil
 	}
 
-	ctx := x.r.Context()
-	if x.runtime.ShardKey != nil { // Otherwise the request would depend on every shard.
-		ctx = core.WithShardKey(ctx, x.runtime.ShardKey(x.scope))
-	}
-
-	x.info.ID, x.info.State, err = x.routes.Elsewhere(ctx, x.options.owner, x.scope)
+	x.info.ID, x.info.State, err = x.routes.Elsewhere(x.r.Context(), x.options.owner, x.scope)
 	switch {
 	case x.info.State == "":
 		return err
