@@ -223,7 +223,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	}
 	request.Arrived, request.Abort = options.Arrived, r.abortHook("", nil)
 
-	call := r.resolver.Live(func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
+	call := r.resolver.Live(ctx, func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
 		return r.call(ctx, options.Values, g, repeat)
 	})
 

@@ -191,3 +191,46 @@ func TestShardKey_AppliesToRequestsWithoutIdempotencyKey(t *testing.T) {
 	route.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders", nil))
 	equal(t, "shard key", key, "POST /orders")
 }
+
+// oneShardDown cannot renew a lease without a shard key, because that would search every shard.
+type oneShardDown struct{ *memory.Store }
+
+func (db oneShardDown) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "operation.renew" && core.ShardKey(ctx) == "" {
+		return store.Unavailable(errBoom)
+	}
+	return db.Store.Update(ctx, op)
+}
+
+func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		config := retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)}
+		shardByEndpoint(&config)
+		client, newErr := retryproof.New(oneShardDown{memory.New()}, config)
+
+		var calls atomic.Int64
+		export, err := retryproof.Define(client, "export", retryproof.Operation[store.DB, int, int, int]{
+			Timeout:  2 * time.Minute,
+			RetryFor: time.Hour,
+			Call: func(context.Context, string, int) (int, error) {
+				if calls.Add(1) == 1 {
+					time.Sleep(time.Minute)
+				}
+				return 0, nil
+			},
+		})
+		if err := errors.Join(newErr, err); err != nil {
+			t.Fatal(err)
+		}
+
+		var running sync.WaitGroup
+		running.Go(func() { _ = client.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+		synctest.Wait()
+
+		_, err = export.Do(t.Context(), scope, 0)
+		equal(t, "error", err, nil)
+		equal(t, "calls", calls.Load(), 1)
+	})
+}

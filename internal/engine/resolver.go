@@ -78,10 +78,10 @@ func (r *Resolver) claimed(row *guardRow, now time.Time, lost bool) {
 
 // Live wraps the call that a request makes. It renews the request's lease, and passes successes and
 // rate limits on to the queue, so that background work leaves room for requests.
-func (r *Resolver) Live(call Call) Call {
+func (r *Resolver) Live(request context.Context, call Call) Call {
 	return func(ctx context.Context, g Guard, repeat bool) (Finding, error) {
 		q, began := &r.Queue, r.Queue.Clock.Now()
-		defer q.Renew(&guardRow{guard: g}, r.Records.Timeout)()
+		defer q.Renew(request, &guardRow{guard: g}, r.Records.Timeout)()
 
 		f, err := call(ctx, g, repeat)
 		if err == nil {

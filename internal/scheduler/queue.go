@@ -228,7 +228,7 @@ func (q *Queue[T]) attempt(ctx context.Context, row *T) Result {
 func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 	timed, cancel := q.Clock.WithTimeout(core.WithValuesOf(ctx), q.Timeout)
 	defer cancel()
-	defer q.Renew(row, q.Timeout)()
+	defer q.Renew(ctx, row, q.Timeout)()
 
 	defer func() {
 		if value := recover(); value != nil {
@@ -240,14 +240,15 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 }
 
 // Renew extends the lease on a row until stop is called or timeout has passed, if it is shorter.
-func (q *Queue[T]) Renew(row *T, timeout time.Duration) (stop func()) {
+// It uses only the shard key of ctx.
+func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
 	item := *q.Table.item(row)
 	if !q.Tasks.Running() || timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
 		return func() {}
 	}
 
 	held := *row
-	ctx, stop := q.Clock.WithTimeout(context.Background(), timeout)
+	ctx, stop = q.Clock.WithTimeout(core.WithShardKey(context.Background(), core.ShardKey(ctx)), timeout)
 	go func() {
 		for q.Clock.Sleep(ctx, maxLease/3) == nil {
 			// After an error, the next renewal may still be in time.

@@ -203,7 +203,7 @@ func (r *Runner) Advance(ctx context.Context, id retrytype.ID) (Record, error) {
 	}
 
 	q := r.queues[row.Name]
-	defer q.Renew(row, q.Timeout)()
+	defer q.Renew(ctx, row, q.Timeout)()
 	after, _, err := r.advance(ctx, row)
 	if err == nil && after.Owner != "" { // another runner took over
 		return r.found(ctx, id)
