@@ -90,7 +90,7 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 
 // shared reports whether several Regions can use a scope. Only one handles the message of a [Message.Scope].
 func (c *Client[Tx]) shared(scope retrytype.Scope) bool {
-	return c.region != "" && !strings.HasPrefix(scope.Endpoint, messageEndpoint+core.WithoutRegion(c.config.Service)+"/")
+	return c.region != "" && !c.ofMessage(scope)
 }
 
 // admit makes tx conditional on this Region being the home of the scope's caller, if there are homes.

@@ -3,7 +3,6 @@ package retryproof
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
@@ -48,7 +47,7 @@ func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.C
 	}
 
 	key := scope.Caller
-	if !strings.HasPrefix(scope.Endpoint, messageEndpoint+c.config.Service+"/") {
+	if !c.ofMessage(scope) {
 		key = c.config.ShardKey(scope)
 	}
 	return core.WithShardKey(ctx, cmp.Or(key, core.DefaultShardKey))

@@ -234,3 +234,21 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 		equal(t, "calls", calls.Load(), 1)
 	})
 }
+
+// Applying Config.ShardKey to a message's scope would map the key a second time.
+func TestShardKey_OfMessageAppliesInRegion(t *testing.T) {
+	t.Parallel()
+	a := newApp(t, shardByEndpoint, func(c *retryproof.Config) {
+		c.Service, c.KeyStore, c.StrongClaims = "shop@r1", memory.New(), true
+	})
+
+	var key string
+	a.must(a.Subscribe("receipts", func(ctx context.Context, _ store.DB, _ retryproof.Message) error {
+		key = core.ShardKey(ctx)
+		return nil
+	}, retryproof.ShardBy(func(retryproof.Message) string { return "ann" })))
+
+	a.must(a.publish(nil, retryproof.Event{}))
+	a.drain()
+	equal(t, "shard key", key, "ann")
+}

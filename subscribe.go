@@ -51,6 +51,11 @@ func (m Message) Scope() retrytype.Scope {
 
 const messageEndpoint = "subscription "
 
+// ofMessage reports whether scope is a [Message.Scope] of this service.
+func (c *Client[Tx]) ofMessage(scope retrytype.Scope) bool {
+	return strings.HasPrefix(scope.Endpoint, messageEndpoint+core.WithoutRegion(c.config.Service)+"/")
+}
+
 func newMessage(m queue.Message, attempt int) Message {
 	message := Message{
 		Source:  m.Source,
