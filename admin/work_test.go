@@ -104,6 +104,26 @@ func TestPause_NeedsOnlyTheDatabase(t *testing.T) {
 	equal(t, "commits", s.commits, 1)
 }
 
+// shardDown cannot search for an operation, like a sharded database that has lost a shard.
+type shardDown struct{ *faultyDB }
+
+func (db shardDown) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if keys[0].Table.Name == "operations" {
+		return nil, store.Unavailable(errTimeout)
+	}
+	return db.faultyDB.Read(ctx, keys...)
+}
+
+func TestPause_WorksWhileShardIsDown(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.step("admin")
+
+	tool := must(admin.Open(t.Context(), shardDown{s.db}, "shop"))
+	s.submit(tool, command(admin.Pause, "operation/pay"), admin.Done)
+	s.submit(tool, command(admin.Resume, "operation/pay"), admin.Done)
+}
+
 func TestCancel_VoidsOnlyScheduledOperations(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

@@ -80,16 +80,18 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	defer cancel()
 
 	wholeQueue := a.Kind == Pause || a.Kind == Resume
-	g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
-	if g != nil && !wholeQueue {
-		a.Name, a.seenTries = g.Name, g.Tries
-		if inFlight(g, a, a.CreatedAt) {
-			a.seenTries-- // the attempt in flight may call the provider after the operator's decision
+	if !wholeQueue { // the search for an operation needs every shard
+		g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
+		if g != nil {
+			a.Name, a.seenTries = g.Name, g.Tries
+			if inFlight(g, a, a.CreatedAt) {
+				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
+			}
+			return nil
 		}
-		return nil
-	}
-	if err != nil || a.Kind == Dismiss { // a conflict can be about a record that only the provider has
-		return err
+		if err != nil || a.Kind == Dismiss { // a conflict can be about a record that only the provider has
+			return err
+		}
 	}
 
 	q, id, err := s.Locate(ctx, a.Target)
