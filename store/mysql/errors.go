@@ -22,6 +22,8 @@ const (
 	erDuplicateKey    = 1062
 	erTableDenied     = 1142
 	erNoSuchTable     = 1146
+	erPacketTooLarge  = 1153
+	erExhausted       = 1203 // Vitess lacks some resource
 	erLockTimeout     = 1205
 	erDeadlock        = 1213
 	erWrongValue      = 1231
@@ -87,6 +89,10 @@ func notDone(err error) error {
 	case erInterrupted:
 		if strings.Contains(err.Error(), "multi-db transaction") {
 			return errSecondShard
+		}
+	case erPacketTooLarge, erExhausted:
+		if strings.Contains(err.Error(), "larger than max") {
+			return store.TooLarge("mysql: a statement or its result exceeds Vitess's --grpc-max-message-size")
 		}
 	case erXAState:
 		return errEndsTransaction

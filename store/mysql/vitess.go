@@ -143,9 +143,11 @@ func (e *executor) bind(ctx context.Context) error {
 	return nil
 }
 
-// locate finds the shard key of an update that has none, by searching every shard for its rows.
+// locate finds the shard key of an update that has none, by searching every shard for its rows. It also
+// reads those of a store.Sweep, which splits a batch that is too large: vtgate would leak the transaction
+// of each failed read.
 func (e *executor) locate(ctx context.Context, keys []store.Key) (err error) {
-	if e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == "" {
+	if e.noWait != "" || e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == "" {
 		if _, err = e.Read(ctx, store.SortedKeys(keys)); e.key == "" {
 			e.key = core.DefaultShardKey
 		}

@@ -6,9 +6,13 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -113,4 +117,31 @@ func (s *shop) startsAndServesWithoutShard(t *testing.T) {
 	for range 8 { // vtgate picks a shard at random for a query that names none.
 		newStore(t, s.db, mysql.Config{GlobalKeyspace: s.global})
 	}
+}
+
+// Vitess limits the bytes of each statement and result. The oldest keys would block pruning forever.
+func TestVitess_PrunesLargeResults(t *testing.T) { //nolint:paralleltest // see vitess_fixture_test.go
+	s, now := newShopOn(t, oneShard), &offsetClock{Clock: clock.System()}
+	client, err := newClient(s.open(), retryproof.Config{Clock: now})
+	must(t, err)
+
+	export := func(key, size int) error {
+		scope := retrytype.Scope{Endpoint: "export", Caller: "ann", Key: retrytype.Key(strconv.Itoa(key))}
+		_, err := retryproof.Once(t.Context(), client, scope, 0, func(context.Context, *sql.Tx) (string, error) {
+			return strings.Repeat("x", size), nil
+		})
+		return err
+	}
+	for key := range 20 {
+		must(t, export(key, 1<<20))
+	}
+
+	now.offset.Store(int64(100 * 24 * time.Hour))
+	runTasks(t, client, "prune@")
+
+	var open int
+	const idle = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_query IS NULL AND trx_mysql_thread_id > 0"
+	must(t, s.mysqld(s.name+"/-").QueryRow(idle).Scan(&open))
+	must(t, equal("keys", s.count("retryproof_idempotency_keys"), 0), equal("open transactions", open, 0))
+	wantNotDone(t, export(0, 9<<20), retrytype.CodeTooLarge)
 }
