@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/inbox"
@@ -167,7 +168,7 @@ func (r Records) TakeOverGuard(ctx context.Context, a TakeOverParams) (*Guard, e
 
 // ReleaseGuard frees the key of an operation that had no effect, and reports whether it is free. It
 // frees the key if the [Guard] is PENDING, held by l.Owner and has an empty audit trail. A RELEASED
-// guard remains until l.Until, so that delayed writes of l.Owner have no effect.
+// guard remains until l.Until, or forever in a Region, so that delayed writes of l.Owner have no effect.
 func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error) {
 	return update(ctx, r, opOn("operation.release", l.GuardID, l.Now), l.GuardID, l.Abort, func(c *change) (bool, error) {
 		switch {
@@ -176,6 +177,11 @@ func (r Records) ReleaseGuard(ctx context.Context, l ReleaseParams) (bool, error
 			c.hooked = &c.row.guard
 		default:
 			return false, nil
+		}
+
+		// Another Region could prune the row just as a retry replaces it, and so delete the retry's.
+		if strings.Contains(r.Service, "@") {
+			l.Until = time.Time{}
 		}
 
 		released := Guard{ID: l.GuardID, Service: r.Service, Name: r.Name, State: Released}

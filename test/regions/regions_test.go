@@ -399,3 +399,34 @@ func TestRegions_LostRegionRepeatsNoEffect(t *testing.T) {
 	w.move("ann", w.r1, w.r2)
 	must(t, w.r1.topUp("ann", "lost").replays(retried))
 }
+
+// The other Region would delete the rejected request's row, and with it the retry that has replaced it.
+func TestRegions_PruningKeepsRetryOfRejectedCall(t *testing.T) {
+	t.Parallel()
+	w, calls := newWorld(t, nil), 0
+	sms, err := retryproof.Define(w.r1.client, "sms", retryproof.Operation[pgx.Tx, int, int, int]{
+		Call: func(context.Context, string, int) (int, error) {
+			if calls++; calls == 1 {
+				return 0, retryproof.Throttled(0)
+			}
+			return calls, nil
+		},
+	})
+	must(t, err)
+
+	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
+	_, err = sms.Do(t.Context(), scope, 0)
+	wantCode(t, "the first call", err, retrytype.CodeRateLimited)
+	w.r1.exec("UPDATE retryproof.operations SET delete_at = 1, prune_at = 1 WHERE prune_at IS NOT NULL")
+	w.catchUp()
+
+	resume := w.lag()
+	first, err := sms.Do(t.Context(), scope, 0)
+	must(t, err)
+	w.r2.workOnce()
+	resume()
+	w.catchUp()
+
+	second, err := sms.Do(t.Context(), scope, 0)
+	must(t, cmp.Or(err, equal("the result of a retry", second, first)))
+}
