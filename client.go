@@ -208,7 +208,16 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	n, err := store.Prune(ctx, db, c.config.Clock.Now(), Tables(), nil)
+	now, tables := c.config.Clock.Now(), Tables()
+	var keys []store.Key
+	var keysErr error
+	if c.region != "" {
+		tables = slices.DeleteFunc(tables, func(t *store.Schema) bool { return t == engine.OnceKeys.Schema })
+		keys, keysErr = c.pruneOwnKeys(ctx, db, now)
+	}
+
+	n, err := store.Prune(ctx, db, now, tables, nil)
+	n, err = n+len(keys), errors.Join(err, keysErr)
 	if n < minPruned && err == nil {
 		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx), c.checkHomes())
 	}

@@ -144,6 +144,35 @@ func (c *Client[Tx]) reserve(ctx context.Context, id retrytype.ID, scope retryty
 	return nil
 }
 
+// pruneOwnKeys deletes the expired keys of [Once] that belong to this Region. A DELETE from another one
+// could arrive after the key has been used again, and would remove the new row.
+func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Time) ([]store.Key, error) {
+	var keys []store.Key
+	examined := 0
+	err := engine.OnceKeys.Each(ctx, db, store.List{Index: "expiry", MaxBlob: 1}, func(row *engine.OnceKey) bool {
+		if row.Expired(now) && row.Service == core.WithoutRegion(c.config.Service) {
+			examined++
+			scope := retrytype.Scope{Caller: row.Caller}
+			if _, err := c.followCaller(ctx, scope); err == nil && c.reserve(ctx, row.ID, scope) == nil {
+				keys = append(keys, engine.OnceKeys.At(store.S(row.ID)))
+			}
+		}
+		return row.Expired(now) && examined < 4*minPruned
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return store.Sweep(ctx, db, now, keys, func(tx *store.Tx, key store.Key) bool {
+		row := engine.OnceKeys.Get(tx, key.Values()...)
+		expired := row != nil && row.Expired(now)
+		if expired {
+			engine.OnceKeys.Delete(tx, key.Values()...)
+		}
+		return expired
+	})
+}
+
 // reserve is like Client.reserve, but accepts another Region's request if this one could only read it.
 func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine.Request) error {
 	err := r.client.reserve(ctx, request.GuardID, request.Scope)

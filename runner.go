@@ -43,6 +43,9 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	if err != nil {
 		return nil, err
 	}
+	if c.region != "" && op.TombstoneRetention > 0 { // another Region's DELETE could remove the key's next request
+		return nil, invalid("Operation.TombstoneRetention cannot be used in a service with a Region")
+	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
