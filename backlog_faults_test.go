@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -130,4 +131,37 @@ func TestStart_TimedOutClaimStillCalls(t *testing.T) {
 		}
 		w.run().wantDone(p, "a", time.Minute)
 	})
+}
+
+// count returns how many of a tenant's operations are in a state.
+func (w *worker) count(tenant string, state retrytype.State) (n int) {
+	for key := range w.keys {
+		record, _ := w.op.Get(w.Context(), w.op.ID(retrytype.Scope{Caller: tenant, Key: retrytype.Key(fmt.Sprint(key + 1))}))
+		if record.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+func TestStart_ResultOutlastsDatabaseOutage(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []time.Duration{time.Second, 20 * time.Second} { // the second outlasts the lease
+		synctest.Test(t, func(t *testing.T) {
+			p, from := &provider{}, time.Now().Add(latency/2)
+			w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
+			w.db.intercept = func(_ string, call func() error) error {
+				if since := time.Since(from); since > 0 && since < outage {
+					return store.Unavailable(errBoom)
+				}
+				return call()
+			}
+			w.start(20, "a", "")
+			w.run()
+
+			elapse(time.Minute)
+			equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 20)
+			p.with(func() { equal(t, "calls", p.calls, 20) })
+		})
+	}
 }

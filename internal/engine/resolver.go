@@ -164,7 +164,7 @@ func (r *Resolver) commit(ctx context.Context, g Guard, f Finding) (bool, error)
 		s.From, s.Fenced = []retrytype.State{Pending}, true
 	}
 
-	out, err := e.Transition(ctx, s)
+	out, err := r.store(ctx, s)
 	_, failed := errors.AsType[*HookError](err)
 	switch {
 	case failed:
@@ -225,8 +225,20 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	case next == Unknown && g.Tries >= r.AlertAfter && overdue && !g.Waiting(now):
 		s.Note = alert("", g.Owner, fmt.Sprintf("unresolved after %d recovery attempts", g.Tries), now)
 	}
-	_, err := e.Transition(ctx, s)
+	_, err := r.store(ctx, s)
 	return err
+}
+
+// store writes the result of an attempt. During Client.Run it keeps trying until the attempt's timeout,
+// because no caller waits, and a call whose result is dropped may need an operator.
+func (r *Resolver) store(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	for {
+		out, err := r.Engine.Transition(ctx, s)
+		_, failed := errors.AsType[*HookError](err)
+		if err == nil || failed || !r.Queue.Tasks.Running() || r.Queue.Clock.Sleep(ctx, time.Second) != nil {
+			return out, err
+		}
+	}
 }
 
 // Cancel voids an operation in records that has never been attempted. Repeating it is not an error.
