@@ -3,6 +3,7 @@ package retryproof_test
 // These tests use the fixtures of backlog_test.go.
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -164,4 +165,28 @@ func TestStart_ResultOutlastsDatabaseOutage(t *testing.T) {
 			p.with(func() { equal(t, "calls", p.calls, 20) })
 		})
 	}
+}
+
+// smallDB limits the size of a transaction, as DynamoDB does.
+type smallDB struct{ store.DB }
+
+func (d smallDB) Update(ctx context.Context, op store.Op) error {
+	if op.Name == "operation.claim" && len(op.Reads) > 3 {
+		return store.TooLarge("too many large rows")
+	}
+	return d.DB.Update(ctx, op)
+}
+
+func TestClaim_ShrinksIfTooLarge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, p := memory.New(), &provider{}
+		w := newWorker(t, db, p)
+		w.client.Control().Scheduler.DB = smallDB{db}
+		w.start(50, "a", "")
+		w.run()
+
+		elapse(2 * time.Second)
+		equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 50)
+	})
 }

@@ -16,7 +16,7 @@ import (
 
 const (
 	pageSize = 32
-	maxClaim = 48 // rows per claim, which must fit in one transaction on every store
+	maxClaim = 48 // rows per claim, which fit in one transaction on every store unless they are large
 	maxPages = 32 // queries per claim
 
 	// probeDepth is how far into a lane an open breaker looks. Every other probe takes the last item,
@@ -328,6 +328,9 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 	c := result.Load()
 	switch {
 	case err == nil:
+	case retrytype.CodeOf(err) == retrytype.CodeTooLarge && len(t.keys) > 1:
+		t.keys, t.pick, t.unseen = t.keys[:len(t.keys)/2], nil, true
+		return t.lease(ctx)
 	case retrytype.OutcomeOf(err) == retrytype.Unknown && len(c.rows) > 0 && t.committed(ctx, c.rows[0], owner):
 	default:
 		return nil, err
