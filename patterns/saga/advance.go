@@ -26,7 +26,7 @@ func (r *Runner) advance(ctx context.Context, row *sagaRow) (Record, bool, error
 	for rec.Owner != "" {
 		now := r.client.Clock.Now()
 		next := Next(d, rec, now)
-		if ctx.Err() != nil && next.Command == Act { // shutting down: start no new call
+		if next.Command == Act && r.client.Tasks.Stopping(ctx) {
 			next = Decision{Command: Wait, Until: rec.NextAt}
 		}
 

@@ -59,3 +59,29 @@ func TestRun_HangingSagasDoNotDelayOthers(t *testing.T) {
 		check(t, "calls while leases are renewed", calls.Load(), 10)
 	})
 }
+
+func TestRun_ShutdownStartsNoStep(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, err := retryproof.New(memory.New(), retryproof.Config{Service: "test"})
+		check(t, "the error", err, nil)
+
+		// Shutdown would interrupt the second step, and use up its only attempt.
+		slow := func(ctx context.Context, _ saga.Call) ([]byte, error) {
+			return nil, clock.System().Sleep(ctx, 7*time.Second)
+		}
+		steps := []saga.Step{{Name: "seat", Action: slow, Cancel: done}, {Name: "pay", Action: slow, Cancel: done, MaxAttempts: 1}}
+		r, err := saga.New(client, saga.Config{}, saga.Definition{Name: "order", Steps: steps})
+		check(t, "the error", err, nil)
+		_, err = r.Start(t.Context(), saga.Start{ID: "o_1", Name: "order"})
+		check(t, "the error", err, nil)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		check(t, "the error", client.Run(ctx), nil)
+
+		rec, err := r.Advance(t.Context(), "o_1")
+		check(t, "the error", err, nil)
+		check(t, "the state", rec.State, saga.Completed)
+	})
+}
