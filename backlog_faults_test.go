@@ -190,3 +190,34 @@ func TestClaim_ShrinksIfTooLarge(t *testing.T) {
 		equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 50)
 	})
 }
+
+func TestStart_ShutdownDuringClaimCallsNothing(t *testing.T) {
+	t.Parallel()
+	for _, direct := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &provider{}
+			w := newWorker(t, memory.New(), p)
+			w.start(1, "a", "hangs")
+
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			w.db.intercept = func(name string, call func() error) error {
+				if name == "operation.claim" {
+					defer elapse(time.Millisecond)
+					defer cancel()
+				}
+				return call()
+			}
+			if direct {
+				for _, task := range w.client.Tasks() {
+					_, _ = task.RunOnce(ctx)
+				}
+			} else {
+				equal(t, "error", w.client.Run(ctx), nil)
+			}
+
+			equal(t, "calls", p.calls, 0)
+			equal(t, "scheduled", w.count("a", retrytype.StateScheduled), 1)
+		})
+	}
+}

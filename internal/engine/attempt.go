@@ -68,7 +68,7 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	defer cancel()
 
 	// If this process was paused beyond its lease, another owner may already be making the call.
-	f, err := Finding{}, errLeaseExpired
+	f, err := Finding{}, errNotStarted
 	if !clock.TooLate(g.Until, c.Now()) {
 		f, err = call(callCtx, g, a.inherited)
 	}
@@ -76,7 +76,7 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	return f, err
 }
 
-var errLeaseExpired = errors.New("the operation's lease expired before the external call could start")
+var errNotStarted = errors.New("the external call did not start, because the lease expired or the worker was stopping")
 
 // fail ends an attempt whose external call returned an error. It releases the idempotency key if no
 // attempt can have taken effect, and otherwise marks the operation UNKNOWN.

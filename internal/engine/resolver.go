@@ -121,9 +121,10 @@ func (r *Resolver) run(ctx context.Context, row *guardRow) scheduler.Result {
 		_, _ = e.Transition(ctx, TransitionParams{ID: g.ID, Now: now, Note: note}) // the next attempt tries again
 	}
 
-	// After the lease, an operator may have resolved the operation, so no call may start.
-	f, err := Finding{}, error(&core.NoEffect{Err: errLeaseExpired})
-	if !r.Queue.Expired(row) {
+	// After the lease, an operator may have resolved the operation, so no call may start. One that
+	// started during shutdown could be interrupted, and its outcome would be unknown.
+	f, err := Finding{}, error(&core.NoEffect{Err: errNotStarted})
+	if !r.Queue.Expired(row) && !r.Queue.Tasks.Stopping(ctx) {
 		f, err = r.query(callCtx, g)
 	}
 	if err == nil && f.decisive() {
