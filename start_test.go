@@ -376,3 +376,18 @@ func TestDo_RetryMakesOverdueAttempt(t *testing.T) {
 	u.clock.Advance(11 * time.Second)
 	u.must(u.do())
 }
+
+func TestStart_RejectionsDoNotDelayTheRepeat(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = 5 * time.Minute })
+	m.must(m.start("ann"))
+	m.send = func() error { return retryproof.NoEffect(nil) }
+	for i := range 10 {
+		m.after(time.Hour, i+1, retrytype.StateScheduled)
+	}
+
+	m.send = func() error { return errBoom }
+	m.after(time.Hour, 11, retrytype.StateUnknown)
+	m.send = func() error { return nil }
+	m.after(time.Minute, 12, retrytype.StateSucceeded)
+}

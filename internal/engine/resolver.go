@@ -193,6 +193,9 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	} else {
 		e.observe(ObservedStillUnknown, g.ID)
 	}
+	if g.State == Pending && next == Unknown { // the backoff from earlier rejections could outlast RetryFor
+		g.Tries = 1
+	}
 
 	s := TransitionParams{ID: g.ID, From: []retrytype.State{g.State}, To: next, By: g.Owner, Fenced: true, Now: now, Service: f.Service}
 	s.NextAt, s.Cause, s.Halt = r.Queue.Next(&g.Item, now, cause), cause, errors.Is(cause, core.ErrEnded)
