@@ -221,3 +221,16 @@ func TestStart_ShutdownDuringClaimCallsNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestRate_ExpiryDoesNotUseIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Recovery.Rate = 2 })
+		w.start(200, "a", "", retryproof.GiveUpAt(time.Now().Add(time.Second)))
+		w.run()
+
+		elapse(time.Second)
+		w.wantDone(p, "a", 5*time.Second)
+	})
+}

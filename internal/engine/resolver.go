@@ -44,6 +44,10 @@ func (r *Resolver) Add(task string, interval time.Duration) {
 	q.Abandon = func(ctx context.Context, row *guardRow, actor, reason string) error {
 		return r.Cancel(ctx, r.Records, row.guard.ID, actor, reason)
 	}
+	q.Local = func(row *guardRow, now time.Time) bool {
+		g := &row.guard
+		return g.State == Scheduled && g.GivesUp(now) && !q.Lost(g.Due())
+	}
 	q.Backoff = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
 	q.Skip, q.Guarded = r.yields, true
 	q.Add(task, interval)

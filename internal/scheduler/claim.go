@@ -397,7 +397,7 @@ func (t *turn[T]) decide(tx *store.Tx, now time.Time, acquire func(*T)) (c claim
 		if !t.ready(row) || t.skips(row) || room[d] == 0 {
 			continue
 		}
-		if t.Shard == "" {
+		if t.Shard == "" && (t.Local == nil || !t.Local(row, now)) {
 			if c.wait = t.spend(tx, now); c.wait > 0 {
 				break
 			}

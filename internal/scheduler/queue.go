@@ -50,6 +50,10 @@ type Queue[T any] struct {
 	// their own, or they hold back the others.
 	Skip func(*T) bool
 
+	// Local, if set, reports that the next attempt at a row makes no call. On a database that is not
+	// sharded, it then does not count against Rate.
+	Local func(row *T, now time.Time) bool
+
 	// Claimed, if set, changes a row in the transaction that leases it. If lost is set, the row was due
 	// before the database lost commits, so it may lack attempts. It must have no other effect.
 	Claimed func(row *T, now time.Time, lost bool)
