@@ -5,6 +5,7 @@ package retryproof_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -232,5 +233,33 @@ func TestRate_ExpiryDoesNotUseIt(t *testing.T) {
 
 		elapse(time.Second)
 		w.wantDone(p, "a", 5*time.Second)
+	})
+}
+
+// lockedDB behaves like SKIP LOCKED while another transaction holds every due row.
+type lockedDB struct {
+	store.DB
+	claims atomic.Int64
+}
+
+func (d *lockedDB) Update(ctx context.Context, op store.Op) error {
+	if op.Pick != nil {
+		d.claims.Add(1)
+		op.Reads = nil
+	}
+	return d.DB.Update(ctx, op)
+}
+
+func TestClaim_LockedRowWaitsForThePoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := memory.New()
+		w, locked := newWorker(t, db, &provider{}), &lockedDB{DB: db}
+		w.client.Control().Scheduler.DB = locked
+		w.start(1, "a", "")
+		w.run()
+
+		elapse(10 * time.Second)
+		equal(t, "claims beyond two per second", max(locked.claims.Load()-20, 0), 0)
 	})
 }

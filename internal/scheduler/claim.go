@@ -166,13 +166,14 @@ func (t *turn[T]) search(ctx context.Context, probing bool) error {
 		}
 
 		ended := len(page) < size || t.Table.item(page[size-1]).lane == laterLane
+		consecutive := slices.IndexFunc(page, t.ready) == 0 // with clock skew, rows that are not due may come first
 		page = slices.DeleteFunc(page, func(row *T) bool { return !t.ready(row) })
 		if n := len(page); probing && n > 0 {
-			page = t.probes(page)
+			page, consecutive = t.probes(page), false
 			ended = ended && len(page) == n
 		}
 
-		left := t.choose(page, list, !probing)
+		left := t.choose(page, list, consecutive)
 		if n := len(left); n > pageSize/4 && t.Table.item(left[n-1]).lane == laterLane {
 			err = t.spread(ctx, false)
 		}
@@ -338,7 +339,7 @@ func (t *turn[T]) lease(ctx context.Context) (_ []*T, err error) {
 
 	if c.wait > 0 { // the lanes that Queue.Rate held back keep their turn
 		t.wait, t.unseen, t.cursor = c.wait, true, cmp.Or(c.lane, t.from)
-	} else if len(c.rows) == 0 { // another replica was faster
+	} else if len(c.rows) == 0 && t.unseen { // another replica was faster, or the rows are locked
 		t.wait = paceSlack / 5
 	}
 	return c.rows, nil

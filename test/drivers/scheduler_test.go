@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -167,5 +171,35 @@ func pickDisjointRows(t *testing.T, db store.DB) {
 	var second string
 	if first := pick(func() { second = pick(func() {}) }); first != "a" || second != "b" {
 		t.Errorf("picked %q and %q, want a and b", first, second)
+	}
+}
+
+func TestClaim_PassesRowFromClockThatIsAhead(t *testing.T) {
+	t.Parallel()
+	db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
+	must(t, err)
+	t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+
+	// The first operation is in its tenant's lane, and so precedes the second, which was delayed.
+	now := time.Now()
+	var client *retryproof.Client[pgx.Tx]
+	var clock *clocktest.Clock
+	for i, ahead := range []time.Duration{time.Minute, -time.Second} {
+		clock = clocktest.New(now.Add(ahead))
+		client, err = retryproof.New(db, retryproof.Config{Service: "shop", Clock: clock, Timeout: time.Hour})
+		must(t, err)
+		op, err := retryproof.Define(client, "mail", retryproof.Operation[pgx.Tx, int, int, int]{
+			Call: func(context.Context, string, int) (int, error) { return 0, nil },
+		})
+		must(t, err)
+		must(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+			return op.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, i, retryproof.At(now))
+		}))
+	}
+
+	clock.Advance(2 * time.Second)
+	i := slices.IndexFunc(client.Tasks(), func(task retryproof.Task) bool { return task.Name == "recover:mail" })
+	if n, err := client.Tasks()[i].RunOnce(t.Context()); n != 1 || err != nil {
+		t.Errorf("got %d, %v; want 1 finished operation", n, err)
 	}
 }
