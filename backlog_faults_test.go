@@ -263,3 +263,16 @@ func TestClaim_LockedRowWaitsForThePoll(t *testing.T) {
 		equal(t, "claims beyond two per second", max(locked.claims.Load()-20, 0), 0)
 	})
 }
+
+func TestBacklog_DrainsBesideHangingTenant(t *testing.T) {
+	inBothOrders(t, func(t *testing.T, hog, other string) {
+		w := newWorker(t, memory.New(), &provider{})
+		w.start(300, hog, "hangs")
+		w.run()
+
+		elapse(30 * time.Second)
+		w.start(300, other, "")
+		elapse(20 * time.Second)
+		equal(t, "succeeded", w.count(other, retrytype.StateSucceeded), 300)
+	})
+}

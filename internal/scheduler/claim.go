@@ -238,6 +238,9 @@ func (t *turn[T]) admit(tenant string) bool {
 
 	t.mu.Lock()
 	busy, crowded := t.busy[tenant], t.running+len(t.keys) >= t.Concurrency/2
+	if t.PerTenant == 0 && t.hung[laneOf(tenant, false)%hungSlots] {
+		room = (room - busy + 1) / 2 // or it would end up with all the room that the others' successes add
+	}
 	t.mu.Unlock()
 
 	// Half of the workers are kept for destinations that have none.

@@ -77,10 +77,13 @@ type Queue[T any] struct {
 	more    bool                    // due work is waiting for a free worker
 	running int                     // attempts in progress
 	busy    map[string]int          // those of each tenant
+	hung    [hungSlots]bool         // by a hash of the tenant: an attempt has timed out, and none has succeeded since
 	tenants map[string]*Destination // for PerTenant
 	sweptAt time.Time
 	failure error // the latest Result.Err that RunOnce has not returned yet
 }
+
+const hungSlots = 256
 
 // Result is the result of an attempt.
 type Result struct {
@@ -223,6 +226,12 @@ func (q *Queue[T]) attempt(ctx context.Context, row *T) Result {
 	destination.Record(began, q.Clock.Now(), result)
 	if destination.Open() && !wasOpen {
 		q.Logger.Warn("calls keep failing; slowing down until one succeeds", q.Table.Kind, q.Name, "error", result.Cause)
+	}
+
+	if hung := errors.Is(result.Cause, context.DeadlineExceeded); hung || result.Done {
+		q.mu.Lock()
+		q.hung[laneOf(work.Tenant, false)%hungSlots] = hung
+		q.mu.Unlock()
 	}
 	return result
 }
