@@ -33,14 +33,12 @@ func (d Doubling) Drawn(failures int, r entropy.Source) time.Duration {
 }
 
 // AtLeast returns a lower bound on the total delay between the first and the last of tries
-// attempts. It halves each delay to allow for jitter, and caps it at limit. Pass the lease duration
-// as limit if, after a worker crashes, the next attempt starts as soon as its lease expires.
-func (d Doubling) AtLeast(tries int, limit time.Duration) time.Duration {
+// attempts. It halves each delay to allow for jitter.
+func (d Doubling) AtLeast(tries int) time.Duration {
 	total := time.Duration(0)
 	for n := 1; n < tries; n++ {
-		whole := d.After(n)
-		wait := min(whole/2, limit)
-		if whole >= d.Max { // all further delays are equal
+		wait := d.After(n) / 2
+		if wait == d.Max/2 { // all further delays are equal
 			rest := time.Duration(tries - n)
 			if wait > 0 && rest > (math.MaxInt64-total)/wait {
 				return math.MaxInt64

@@ -46,20 +46,19 @@ func TestAtLeast_SumsHalfDelays(t *testing.T) {
 	t.Parallel()
 	d := backoff.Doubling{Min: time.Second, Max: 8 * time.Second}
 	for _, c := range []struct {
-		tries       int
-		limit, want time.Duration
+		tries int
+		want  time.Duration
 	}{
-		{0, time.Hour, 0},
-		{1, time.Hour, 0},
-		{2, time.Hour, 500 * time.Millisecond},
-		{4, time.Hour, 3500 * time.Millisecond},                  // 0.5 + 1 + 2
-		{6, time.Hour, 11500 * time.Millisecond},                 // and 4 + 4
-		{6, time.Second, 4500 * time.Millisecond},                // 0.5, and 1 four times
-		{1_000_001, time.Hour, 3_999_991_500 * time.Millisecond}, // computed without a loop
-		{math.MaxInt, time.Hour, math.MaxInt64},
+		{0, 0},
+		{1, 0},
+		{2, 500 * time.Millisecond},
+		{4, 3500 * time.Millisecond},  // 0.5 + 1 + 2
+		{6, 11500 * time.Millisecond}, // and 4 + 4
+		{1_000_001, 3_999_991_500 * time.Millisecond}, // computed without a loop
+		{math.MaxInt, math.MaxInt64},
 	} {
-		if got := d.AtLeast(c.tries, c.limit); got != c.want {
-			t.Errorf("%d tries, none longer than %v: got %v, want %v", c.tries, c.limit, got, c.want)
+		if got := d.AtLeast(c.tries); got != c.want {
+			t.Errorf("%d tries: got %v, want %v", c.tries, got, c.want)
 		}
 	}
 }

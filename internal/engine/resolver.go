@@ -219,7 +219,7 @@ func (r *Resolver) reschedule(ctx context.Context, g Guard, next retrytype.State
 	}
 
 	// Require elapsed time too, because Tries includes client retries, which do not back off.
-	overdue := now.Sub(g.CreatedAt) >= r.Queue.Backoff.AtLeast(r.AlertAfter, r.Queue.Backoff.Max)
+	overdue := now.Sub(g.CreatedAt) >= r.Queue.Backoff.AtLeast(r.AlertAfter)
 
 	switch {
 	case f.Mismatch != "":

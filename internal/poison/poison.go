@@ -42,7 +42,7 @@ func (p *Policy) Exhausted(attempts int) bool { return attempts >= cmp.Or(p.MaxA
 func (p *Policy) GivesUp(item *scheduler.Item, attempts int, waits backoff.Doubling, cause error, now time.Time) bool {
 	succeededAt := time.UnixMicro(p.succeededAt.Load())
 	bad := !IsOutage(cause) && p.succeededAt.Load() > item.History()[0].At.UnixMicro() && now.Sub(succeededAt) < recent
-	return p.Exhausted(attempts) && (bad || waits.AtLeast(attempts, waits.Max) >= maxOutage)
+	return p.Exhausted(attempts) && (bad || waits.AtLeast(attempts) >= maxOutage)
 }
 
 // IsOutage reports whether err indicates an unavailable or overloaded dependency rather than a bad

@@ -209,7 +209,7 @@ func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result 
 		return scheduler.Result{Done: err == nil, Err: err}
 	}
 
-	rejected := isPermanent(cause) || retryBackoff.AtLeast(tries, retryBackoff.Max) >= n.config.GiveUpAfter
+	rejected := isPermanent(cause) || retryBackoff.AtLeast(tries) >= n.config.GiveUpAfter
 	next := n.queue.Next(&held.item, n.queue.Clock.Now(), cause)
 
 	// The provider may have accepted a send that timed out, and nothing would replace that copy.
