@@ -127,8 +127,9 @@ type RecoveryConfig struct {
 	// with successes, and falls with timeouts and [Throttled] errors. Defaults to 100.
 	Concurrency int
 
-	// Timeout limits one recovery attempt. Operation.Call may use half of it, which
-	// leaves time for Operation.Lookup. Defaults to three times Operation.Timeout.
+	// Timeout limits one background attempt. A repeated Call may use half of it, which leaves time
+	// for Lookup. It also limits the first Call of a started operation, so keep it above
+	// Operation.Timeout. Defaults to three times Operation.Timeout.
 	Timeout time.Duration
 
 	// AlertAfter is the number of failed recovery attempts after which an error is logged and the

@@ -156,7 +156,8 @@ func (r *Runner[Tx, In, Reply, Out]) firstCall(ctx context.Context, g engine.Gua
 
 // Throttled is [NoEffect] for a provider's rate limit, such as a 429. retryAfter is the delay that the
 // provider asks for, or zero. Background calls of the operation wait that long, and then slow down to
-// the rate that the provider accepts. Lookup may return it too.
+// the rate that the provider accepts. That applies to all tenants, so for one tenant's own limit return
+// NoEffect(nil) instead. Lookup may return Throttled too.
 func Throttled(retryAfter time.Duration) error {
 	return NoEffect(&retrytype.Error{
 		Outcome:    retrytype.NotDone,
