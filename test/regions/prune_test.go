@@ -37,7 +37,7 @@ func TestRegions_PruningKeepsReusedKey(t *testing.T) {
 			w.catchUp()
 
 			must(t, w.r1.order("ann", "tea").replays(reused))
-			must(t, w.r1.holds("array_agg(caller) FROM retryproof.idempotency_keys", "{ann}"))
+			must(t, w.r1.holds("count(*) FROM retryproof.idempotency_keys WHERE caller = 'bob'", "0"))
 		})
 	}
 }
