@@ -128,8 +128,7 @@ type RecoveryConfig struct {
 	Concurrency int
 
 	// Timeout limits one background attempt. A repeated Call may use half of it, which leaves time
-	// for Lookup. It also limits the first Call of a started operation, so keep it above
-	// Operation.Timeout. Defaults to three times Operation.Timeout.
+	// for Lookup. [Runner.Start] requires at least Operation.Timeout. Defaults to three times that.
 	Timeout time.Duration
 
 	// AlertAfter is the number of failed recovery attempts after which an error is logged and the

@@ -34,7 +34,8 @@ func GiveUpAt(t time.Time) StartOption { return func(o *startOptions) { o.giveUp
 // repeated only within Operation.RetryFor.
 //
 // A second Start with the same scope does nothing, whatever its options and even if the operation was
-// canceled. With another input it returns [retrytype.CodeKeyReused].
+// canceled. With another input it returns [retrytype.CodeKeyReused], and during the first attempt of a
+// [Runner.Do] with that scope, [retrytype.CodeInProgress].
 func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope retrytype.Scope, in In, opts ...StartOption) error {
 	c := r.client
 	var options startOptions
@@ -48,6 +49,8 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 		missing,
 		err,
 		require(!c.config.StrongClaims || c.region != "", "with StrongClaims, Start requires a Region in Config.Service"),
+		require(max(options.at.Year(), options.giveUpAt.Year()) <= 9999, "At and GiveUpAt must be before the year 10000"),
+		require(r.op.Recovery.Timeout >= r.op.Timeout, "Start requires a Recovery.Timeout of at least Operation.Timeout"),
 		r.definition.Disabled(), // verifying it here could wait for tx; the background task does that
 	)
 	if err = cmp.Or(err, r.setInput(ctx, &request, in, "")); err == nil {
@@ -81,7 +84,10 @@ func (r *Runner[Tx, In, Reply, Out]) Start(ctx context.Context, tx Tx, scope ret
 	if !options.at.After(now) {
 		c.wakeAfterCommit(ctx, r.resolver.Queue.Wake())
 	}
-	return g.Accepts(request.Fingerprint)
+	if err = g.Accepts(request.Fingerprint); err == nil && g.State == engine.Pending && g.Tries == 0 {
+		return errInProgress // a rejection of that Do would free the key, and lose this request
+	}
+	return err
 }
 
 type eventTimeKey struct{}
@@ -155,9 +161,9 @@ func (r *Runner[Tx, In, Reply, Out]) firstCall(ctx context.Context, g engine.Gua
 }
 
 // Throttled is [NoEffect] for a provider's rate limit, such as a 429. retryAfter is the delay that the
-// provider asks for, or zero. Background calls of the operation wait that long, and then slow down to
-// the rate that the provider accepts. That applies to all tenants, so for one tenant's own limit return
-// NoEffect(nil) instead. Lookup may return Throttled too.
+// provider asks for, or zero. The request waits that long, up to an hour. The operation's other background
+// calls wait for up to a minute, and then slow down to the rate that the provider accepts. That applies to all
+// tenants, so for one tenant's own limit return NoEffect(nil) instead. Lookup may return Throttled too.
 func Throttled(retryAfter time.Duration) error {
 	return NoEffect(&retrytype.Error{
 		Outcome:    retrytype.NotDone,

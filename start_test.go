@@ -97,6 +97,33 @@ func TestStart_CallsOnceAfterCommit(t *testing.T) {
 	equal(t, "result", result, "sent")
 }
 
+// If that call is rejected, its key is freed, and nothing would remain of the Start.
+func TestStart_DuringDoIsInProgress(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t))
+	var started error
+	m.send = func() error {
+		started = m.start("ann")
+		return retryproof.NoEffect(errBoom)
+	}
+	m.wantError(errOf(m.op.Do(t.Context(), scope, "ann")), retrytype.NotDone, retrytype.CodeUnavailable)
+	equal(t, "Start during Do", retrytype.CodeOf(started), retrytype.CodeInProgress)
+
+	m.must(m.start("ann"))
+	m.after(0, 2, retrytype.StateScheduled)
+	equal(t, "Start during a started call", started, nil)
+}
+
+func TestStart_RejectsWhatItCannotHonor(t *testing.T) {
+	t.Parallel()
+	m, never := newMailer(newApp(t)), time.Unix(1<<62, 0)
+	m.wantError(m.start("ann", retryproof.At(never)), retrytype.NotDone, retrytype.CodeInvalid)
+	m.wantError(m.start("ann", retryproof.GiveUpAt(never)), retrytype.NotDone, retrytype.CodeInvalid)
+
+	m = newMailer(newApp(t), func(op *mailOperation) { op.Timeout, op.Recovery.Timeout = time.Minute, time.Second })
+	m.wantError(m.start("ann"), retrytype.NotDone, retrytype.CodeInvalid)
+}
+
 func TestStart_RollbackCallsNothing(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t))
