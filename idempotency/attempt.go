@@ -94,13 +94,13 @@ func (a *attempt) outcome(x *middlewareRequest) outcome {
 }
 
 // defaultStatus returns the HTTP status for a handler that returns without writing a response: 503
-// if it reported that nothing happened, 422 if it reported a failure, and otherwise 200.
-func (a *attempt) defaultStatus() int {
+// if it reported that nothing happened, 422 if it reported a failure, and otherwise 200. Without a
+// report it is also 503 once ctx has ended, because handlers take that for a disconnect and give up.
+func (a *attempt) defaultStatus(ctx context.Context) int {
 	switch reported := a.reported.Load(); {
-	case reported == nil:
-	case *reported == outcomeNotDone:
+	case reported == nil && ctx.Err() != nil, reported != nil && *reported == outcomeNotDone:
 		return http.StatusServiceUnavailable
-	case *reported == outcomeFailed:
+	case reported != nil && *reported == outcomeFailed:
 		return http.StatusUnprocessableEntity
 	}
 	return http.StatusOK

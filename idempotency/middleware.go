@@ -64,7 +64,7 @@ type External struct {
 //
 // A 202, or a status listed as "failed", leaves the outcome unknown if the response has Retry-After
 // or is a [Problem] about a key, such as "in-progress". A redirect alone does not prove success, because
-// it may lead to a login page.
+// it may lead to a login page. Nor does writing no response, once the request has timed out.
 //
 // For an unknown outcome, the first client gets the handler's 5xx or 300 to 303. Any other response
 // is replaced, because a 2xx would claim success and a 4xx would make the client abandon its key.
@@ -191,7 +191,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 
 	x.rec = newRecorder(x.w, x.config.MaxResponse)
 	x.rec.mayStream = true
-	x.rec.defaultStatus = attempt.defaultStatus
+	x.rec.defaultStatus = func() int { return attempt.defaultStatus(ctx) }
 	x.rec.record(func(w http.ResponseWriter) { x.next.ServeHTTP(w, x.request(ctx)) })
 	x.inferred = attempt.reported.Load() == nil
 

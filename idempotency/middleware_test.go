@@ -331,3 +331,16 @@ func TestFirstTimeout_IsThatOfTheFirstAttempt(t *testing.T) {
 		t.Errorf("got %v, want %v", got, timeout)
 	}
 }
+
+// Under net/http alone, a context ends only when no client is left to receive the implicit 200.
+func TestMiddleware_SilentReturnAfterTimeoutIsUnknown(t *testing.T) {
+	t.Parallel()
+	var w *fixture
+	w = newFixture(t, idempotency.Config{}, func(_ http.ResponseWriter, r *http.Request) {
+		w.clock.Advance(timeout)
+		<-r.Context().Done()
+	})
+
+	wantResponse(t, w.send(req{key: "K1"}), http.StatusServiceUnavailable, "")
+	w.wantState(retrytype.StateUnknown)
+}
