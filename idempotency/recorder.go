@@ -35,6 +35,7 @@ type recorder struct {
 	written  int64
 	body     []byte
 
+	retracted bool // the handler wrote a 5xx after its status, which net/http ignores
 	dropped   bool // the body was sent to the client without being buffered
 	sent      bool // the status and headers have been written to the client
 	clientErr error
@@ -63,6 +64,7 @@ func (r *recorder) WriteHeader(status int) {
 		panic(fmt.Sprintf("idempotency: invalid WriteHeader code %d", status)) // as net/http does
 	}
 	if r.status != 0 {
+		r.retracted = r.retracted || status >= http.StatusInternalServerError
 		return
 	}
 

@@ -28,7 +28,8 @@ import (
 //	an error        4xx, 5xx                     rolls back   the response     runs again
 //	an error        none, 2xx, 3xx               rolls back   503              runs again
 //
-// A [Problem] about a key, such as "void" from an inner Once, rolls back and becomes 503.
+// A [Problem] about a key, such as "void" from an inner Once, rolls back and becomes 503. A 5xx
+// that is written after another status also rolls back.
 // Errors are logged and never shown to the client. If a failed statement has aborted the transaction,
 // as a unique violation does in PostgreSQL, a 4xx is still sent, but it is not stored.
 //
@@ -180,7 +181,7 @@ func (t *txRequest[Tx]) attempt(ctx context.Context, tx Tx) (storedResponse, err
 		return storedResponse{}, rollback(errNoRerun)
 	case handlerErr != nil:
 		return storedResponse{}, rollback(handlerErr)
-	case failed && classify(rec, false) != outcomeFailed:
+	case rec.retracted, failed && classify(rec, false) != outcomeFailed:
 		return storedResponse{}, rollback(errRollback)
 	case t.keyless(): // it can never be replayed
 		return storedResponse{Response: Response{Status: rec.status}}, nil

@@ -276,3 +276,19 @@ func TestTx_LoserOfRaceGetsWinnersResponse(t *testing.T) {
 	wantStored(t, loser.send(req{key: "K1"}), 402, true)
 	loser.wantEvents(0)
 }
+
+// A handler that returns no error, or recovery middleware, has no other way to report a late failure.
+func TestTx_ServerErrorAfterSuccessRollsBack(t *testing.T) {
+	t.Parallel()
+	for _, m := range []mode{modeTx, modeTxMiddleware} {
+		var w *fixture
+		w = m.fixture(t, idempotency.Config{}, func(rw http.ResponseWriter, r *http.Request) {
+			w.publish(r)
+			rw.WriteHeader(http.StatusCreated)
+			http.Error(rw, "the second write failed", http.StatusInternalServerError)
+		})
+
+		wantResponse(t, w.send(req{key: "K1"}), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
+		w.wantNothingStored()
+	}
+}
