@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -152,7 +153,7 @@ func (r *Runner) call(ctx context.Context, s Step, rec Record, e Entry) (result 
 		log:         clone.Log,
 	}
 
-	ctx, cancel := r.client.Clock.WithTimeout(ctx, r.config.CallTimeout)
+	ctx, cancel := r.client.Clock.WithTimeout(core.WithValuesOf(ctx), r.config.CallTimeout)
 	defer cancel()
 	defer func() {
 		if value := recover(); value != nil {

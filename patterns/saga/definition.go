@@ -20,7 +20,8 @@ const cancelPart = "cancel"
 const MaxNameBytes = 64
 
 // Func is a step's action or compensation. It must pass the idempotency key c.Key to the service
-// that it calls, because the Func may run again, even concurrently in another process.
+// that it calls, because the Func may run again, even concurrently in another process. Its
+// context therefore has none of the caller's values; put the tenant in the input.
 //
 // Its error follows the convention of [retryproof.Operation].Call:
 //   - nil: the call succeeded, and its result is stored for later steps.

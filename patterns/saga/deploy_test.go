@@ -133,3 +133,26 @@ func TestDeploy_RenamedFromContinuesSagas(t *testing.T) {
 	l.run(0, booking(new(error)))
 	check(t, "state after a rollback", l.read("b_2").State, saga.Completed)
 }
+
+type tenantKey struct{}
+
+// Background work has none of the caller's values, and a step must not commit with the caller's transaction.
+func TestAdvance_HidesCallersContextValues(t *testing.T) {
+	t.Parallel()
+	l := newFixture(t)
+	var tenants []any
+	charge := func(ctx context.Context, _ saga.Call) ([]byte, error) {
+		if tenants = append(tenants, ctx.Value(tenantKey{})); len(tenants) == 1 {
+			return nil, unknown("")
+		}
+		return nil, nil
+	}
+	d := saga.Definition{Name: "order", Steps: []saga.Step{{Name: "charge", Action: charge}}}
+	r := l.runner(d)
+	l.start(r, "order", "o_1")
+
+	_, err := r.Advance(context.WithValue(t.Context(), tenantKey{}, "acme"), "o_1")
+	check(t, "the error", err, nil)
+	l.settle("o_1", d)
+	check(t, "the tenant at first and in recovery", tenants[0], tenants[1])
+}
