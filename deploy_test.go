@@ -263,7 +263,7 @@ func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
 			see(ctx)
 			return 0, []error{nil, errBoom, &retryproof.Failure{}}[in]
 		},
-		Lookup: func(ctx context.Context, _ string, _ int) (int, error) { see(ctx); return 0, nil },
+		Lookup: func(ctx context.Context, _ string, _ int) (int, error) { see(ctx); return 1, nil },
 		Commit: func(ctx context.Context, _ store.DB, _, _ int) (int, error) { see(ctx); return 0, nil },
 		Abort:  func(ctx context.Context, _ store.DB, _ int, _ *retryproof.Failure) error { see(ctx); return nil },
 	})

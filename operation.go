@@ -48,7 +48,8 @@ type Operation[Tx, In, Reply, Out any] struct {
 	// Lookup queries the provider for the outcome of an earlier call, without side effects.
 	// Background recovery uses it when Call may not be repeated or fails again. It returns what
 	// Call would have returned. If it finds nothing, it must return an ordinary error, not a
-	// Failure: the call may still be in flight. Without Lookup, an outcome that no repeated Call
+	// Failure: the call may still be in flight. A zero Reply, unless it is a struct{}, or an empty
+	// slice counts as such an error. Without Lookup, an outcome that no repeated Call
 	// establishes stays unknown until [Runner.Report] or [Runner.Resolve] supplies it.
 	Lookup func(ctx context.Context, key string, in In) (Reply, error)
 

@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -136,4 +137,37 @@ func TestRecovery_IdlePollDoesNotReadInputs(t *testing.T) {
 	a.must(errOf(op.Restore(t.Context(), scope, strings.Repeat("x", 200_000), start)))
 	a.wantStep("recover:pay", 0)
 	a.atMost("bytes read", int64(db.bytes), 1000)
+}
+
+// wantLookupState checks the state of an operation whose call was lost, after Lookup has returned (reply, nil).
+func wantLookupState[R any](t *testing.T, reply R, want retrytype.State) {
+	t.Helper()
+	a := newApp(t)
+	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, int, R, int]{
+		Call:   func(context.Context, string, int) (R, error) { return reply, errBoom },
+		Lookup: func(context.Context, string, int) (R, error) { return reply, nil },
+		Commit: func(ctx context.Context, tx store.DB, amount int, _ R) (int, error) {
+			return amount, credit(ctx, tx, "ann", amount)
+		},
+	})
+	a.must(err)
+	a.wantError(errOf(op.Do(t.Context(), scope, 3000)), retrytype.Unknown, retrytype.CodeUnknown)
+	_, _ = a.step("recover:pay")
+
+	record, err := op.Get(t.Context(), op.ID(scope))
+	a.must(err)
+	equal(t, fmt.Sprintf("state after the reply %#v", reply), record.State, want)
+}
+
+func TestLookup_EmptyReplyIsNotEvidence(t *testing.T) {
+	t.Parallel()
+	type charge struct{ id string }
+	wantLookupState(t, (*charge)(nil), retrytype.StateUnknown)
+	wantLookupState(t, charge{}, retrytype.StateUnknown)
+	wantLookupState(t, []charge{}, retrytype.StateUnknown)
+	wantLookupState(t, "", retrytype.StateUnknown)
+	wantLookupState(t, false, retrytype.StateUnknown)
+
+	wantLookupState(t, &charge{"ch_1"}, retrytype.StateSucceeded)
+	wantLookupState(t, struct{}{}, retrytype.StateSucceeded)
 }

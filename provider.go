@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 
 	"github.com/retryproof/retryproof/clock"
@@ -109,12 +110,21 @@ func (r *Runner[Tx, In, Reply, Out]) query(ctx context.Context, g engine.Guard) 
 	}
 	ctx, end := r.startSpan(r.withTrace(ctx, g), "lookup", g.ID)
 	reply, err := r.op.Lookup(withAttempt(ctx, g, g.State, true), r.providerKey(g.ID), in)
+	if err == nil && isEmpty(reply) {
+		err = errors.New("the reply is empty, which proves nothing")
+	}
 	end(err)
 	f, err = r.finding("lookup", reply, err)
 	if err != nil {
 		return f, fmt.Errorf("%w; lookup: %w", callErr, err)
 	}
 	return f, nil
+}
+
+// isEmpty reports whether reply is what Go code commonly returns when it finds nothing.
+func isEmpty[Reply any](reply Reply) bool {
+	v := reflect.ValueOf(&reply).Elem()
+	return v.Type().Size() > 0 && v.IsZero() || v.Kind() == reflect.Slice && v.Len() == 0
 }
 
 // finding classifies the result of Operation.Call or Operation.Lookup as a success, a permanent
