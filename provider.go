@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/codec"
@@ -161,15 +162,35 @@ func (r *Runner[Tx, In, Reply, Out]) finding(source string, reply Reply, err err
 		}
 		return f, nil
 	}
-	f.Commit = r.commitStep(reply)
-	f.Save = replySaver(reply)
+	f.Commit, f.Save = r.commitStep(reply)
 	return f, nil
 }
 
 type commitFunc = func(context.Context, engine.Guard) ([]byte, error)
 
-func (r *Runner[Tx, In, Reply, Out]) commitStep(reply Reply) commitFunc {
+// commitStep returns a function that runs Operation.Commit, and one that encodes the reply so that it
+// can be committed later. If Commit has modified the reply, step fails when it is rerun, as after a
+// deadlock, and save returns nil. So does save if the reply would not be decoded as the same value, as
+// is common for SDK types. Recovery must then query the provider again.
+func (r *Runner[Tx, In, Reply, Out]) commitStep(reply Reply) (step commitFunc, save func() []byte) {
+	data, _ := codec.Encode(reply)
+	modified := func() bool {
+		again, _ := codec.Encode(reply)
+		return !bytes.Equal(data, again)
+	}
+	save = func() []byte {
+		if data == nil || len(data) > maxValueBytes || modified() || !codec.Restores(data, reply) {
+			return nil
+		}
+		return mustJSON(savedReply{Reply: data})
+	}
+
+	var ran atomic.Bool
 	return func(ctx context.Context, g engine.Guard) ([]byte, error) {
+		if ran.Swap(true) && modified() {
+			return nil, errors.New("cannot rerun Operation.Commit, because it has modified its reply")
+		}
+
 		var out Out
 		commit := r.hook(engine.Succeeded, func(ctx context.Context, tx Tx, in In) (err error) {
 			out, err = r.op.Commit(ctx, tx, in, reply)
@@ -179,7 +200,7 @@ func (r *Runner[Tx, In, Reply, Out]) commitStep(reply Reply) commitFunc {
 			return nil, err
 		}
 		return encode("result", out)
-	}
+	}, save
 }
 
 func (r *Runner[Tx, In, Reply, Out]) prepareHook() engine.Hook {
@@ -233,19 +254,6 @@ func withResult(hook engine.Hook, result []byte) commitFunc {
 type savedReply struct {
 	Reply   []byte   `json:"reply,omitempty"`
 	Failure *Failure `json:"failure,omitempty"`
-}
-
-// replySaver returns a function that encodes a provider's reply so that it can be committed later.
-// The function returns nil if Commit has modified the reply, or if it would not be decoded as the
-// same value, as is common for SDK types. Recovery must then query the provider again.
-func replySaver[Reply any](reply Reply) func() []byte {
-	data, err := codec.Encode(reply)
-	return func() []byte {
-		if again, _ := encode("reply", reply); err != nil || again == nil || !bytes.Equal(data, again) || !codec.Restores(data, reply) {
-			return nil
-		}
-		return mustJSON(savedReply{Reply: data})
-	}
 }
 
 func (r *Runner[Tx, In, Reply, Out]) restore(data []byte) (engine.Finding, error) {

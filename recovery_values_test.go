@@ -137,3 +137,42 @@ func TestDefine_DetectsRenameAfterRetention(t *testing.T) {
 	_, _ = op.Do(t.Context(), scope, 10)
 	equal(t, "second charges after "+b.Config().Retention.String(), calls, 0)
 }
+
+// deadlocksOnce rolls back its first transaction with a conflict.
+type deadlocksOnce struct {
+	*faultyDB
+	done bool
+}
+
+func (d *deadlocksOnce) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, store.DB) error) error {
+	return d.faultyDB.Transact(ctx, opts, func(ctx context.Context, tx store.DB) error {
+		if err := fn(ctx, tx); err != nil || d.done {
+			return err
+		}
+		d.done = true
+		return store.Conflict(errBoom)
+	})
+}
+
+func TestCommit_RerunNeverGetsModifiedReply(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	var err error
+	a.Client, err = retryproof.New(&deadlocksOnce{faultyDB: a.db}, a.Config())
+	a.must(err)
+
+	type R struct{ Amount int }
+	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, int, *R, int]{
+		RetryFor: time.Hour,
+		Call:     func(_ context.Context, _ string, amount int) (*R, error) { return &R{amount}, nil },
+		Commit: func(ctx context.Context, tx store.DB, _ int, r *R) (int, error) {
+			r.Amount -= 100
+			return r.Amount, credit(ctx, tx, "ann", r.Amount)
+		},
+	})
+	a.must(err)
+	_, _ = op.Do(t.Context(), scope, 3000)
+	a.clock.Advance(time.Minute)
+	_, _ = a.step("recover:pay")
+	a.wantBalance("ann", 2900)
+}
