@@ -418,3 +418,27 @@ func TestStart_RejectionsDoNotDelayTheRepeat(t *testing.T) {
 	m.send = func() error { return nil }
 	m.after(time.Minute, 12, retrytype.StateSucceeded)
 }
+
+// An operator who reads that no call was made would void the operation, and send it again.
+func TestRecovery_SkippedAttemptDoesNotDenyEarlierCall(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t))
+	m.send = func() error { return errBoom }
+	m.must(m.start("ann"))
+	m.after(0, 1, retrytype.StateUnknown)
+
+	m.clock.Advance(time.Hour)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	m.db.on("operation.claim", func(call func() error) error { defer cancel(); return call() })
+	for _, task := range m.Tasks() {
+		if task.Name == "recover:mail" {
+			_, _ = task.RunOnce(ctx)
+		}
+	}
+
+	m.after(time.Hour, 1, retrytype.StateUnknown)
+	unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{Contains: "may have taken effect"})
+	m.must(err)
+	equal(t, "operations that show a possible effect", len(unknown.Items), 1)
+}

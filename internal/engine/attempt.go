@@ -76,7 +76,9 @@ func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Find
 	return f, err
 }
 
-var errNotStarted = errors.New("the external call did not start, because the lease expired or the worker was stopping")
+// errNotStarted can remain as the error of an unknown outcome, so it must not suggest that no call was made.
+var errNotStarted = errors.New("an attempt was skipped because the lease expired or the worker was stopping; " +
+	"if the outcome is unknown, an earlier one may have taken effect")
 
 // fail ends an attempt whose external call returned an error. It releases the idempotency key if no
 // attempt can have taken effect, and otherwise marks the operation UNKNOWN.
