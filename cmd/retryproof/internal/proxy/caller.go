@@ -236,21 +236,19 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		case err != nil:
 			return "", unauthorized("the authentication token is not valid", err)
 		}
-		if s.Issuer == "*" {
-			delete(claims, "iss")
-		}
-		return callerOfClaims(claims, s.Claims)
+		return s.callerOf(claims)
 	}, nil
 }
 
-func callerOfClaims(claims jwt.MapClaims, names []string) (string, error) {
+func (s jwtSettings) callerOf(claims jwt.MapClaims) (string, error) {
+	names := s.Claims
 	if len(names) == 0 {
 		names = []string{"sub"}
 	}
 
 	// A subject is unique only within its issuer (RFC 7519, section 4.1.2).
 	var values []string
-	if issuer := idOf(claims["iss"]); issuer != "" {
+	if issuer := idOf(claims["iss"]); issuer != "" && s.Issuer != "*" {
 		values = append(values, issuer)
 	}
 	for _, name := range names {

@@ -120,7 +120,11 @@ func TestCaller_JWTSubjectIsPerIssuer(t *testing.T) {
 	s := newShop(t)
 	wantCallers(t, s, start(t, s.URL, plainRoute+"caller: {jwt: {secret: right}}"), "Authorization", from("a"), from("a"), from("b"))
 
-	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, issuer: '*'}}")
+	s = newShop(t)
+	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, issuer: '*', claims: [iss, sub]}}")
+	wantCallers(t, s, p, "Authorization", from("a"), from("a"), from("b"))
+
+	p = start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, issuer: '*', claims: [sub]}}")
 	if first, again := p.order("k1", "Authorization", from("login")), p.order("k1", "Authorization", from("refresh")); !again.replayed() {
 		t.Errorf("one issuer with two names: got %v, then %v, want a replay", first, again)
 	}

@@ -324,8 +324,11 @@ func (c *Config) validateCaller() {
 		name("caller.jwt.cookie", j.Cookie)
 		require((j.JWKSURL == "") != (j.Secret == ""), "caller.jwt", "set either jwks_url or secret")
 		for _, claim := range j.Claims {
-			require(!tokenClaim.MatchString(claim), "caller.jwt.claims", "%q describes the token, not the user; use sub", claim)
+			require(!tokenClaim.MatchString(claim) || claim == "iss" && len(j.Claims) > 1, "caller.jwt.claims",
+				"%q describes the token, not the user; use sub", claim)
 		}
+		require(j.Issuer != "*" || len(j.Claims) > 0, "caller.jwt.issuer",
+			`"*" requires claims: [iss, sub] if each issuer has its own users, or [sub] if one issuer has several names`)
 		if j.JWKSURL != "" {
 			require(parseWebURL(j.JWKSURL) != nil, "caller.jwt.jwks_url", "expected an http or https URL")
 			require(j.Issuer != "" && j.Audience != "", "caller.jwt",

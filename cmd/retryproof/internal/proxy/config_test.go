@@ -41,6 +41,8 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"cookie: sid", "header: Authorization", "p.yaml:5:3: caller.header: Authorization holds a credential"},
 		{"cookie: sid", "jwt: {jwks_url: 'https://idp/keys'}", "p.yaml:5:3: caller.jwt: jwks_url requires issuer"},
 		{"cookie: sid", "jwt: {secret: s, claims: [sub, jti]}", `p.yaml:5:20: caller.jwt.claims: "jti" describes the token`},
+		{"cookie: sid", "jwt: {secret: s, claims: [iss]}", `p.yaml:5:20: caller.jwt.claims: "iss" describes the token`},
+		{"cookie: sid", "jwt: {secret: s, issuer: '*'}", `p.yaml:5:20: caller.jwt.issuer: "*" requires claims`},
 		{"cookie: sid", "api_key: cookie", "p.yaml:5:3: caller.api_key: other cookies change"},
 		{"cookie: sid", "forward_auth: {url: /me}", "p.yaml:5:3: caller.forward_auth: set either header or select"},
 		{"POST", "GET", "p.yaml:7:5: routes[0].match: GET is a safe method"},
