@@ -180,7 +180,7 @@ func parseWithVariables(text string, target any) (err error) {
 var (
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,58}$`)
 	headerName  = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]+$") // matches a valid header or cookie name
-	secretName  = regexp.MustCompile(`(?i)^authorization$|cookie|token|api-?key|secret|jwt`)
+	secretName  = regexp.MustCompile(`(?i)authorization$|session(-?id)?$|cookie|token|api-?key|secret|jwt`)
 
 	// tokenClaim matches the claims that RFC 7519 and OpenID Connect define for a token or its session.
 	tokenClaim = regexp.MustCompile(`^(|iss|aud|exp|nbf|iat|jti|sid|nonce|auth_time)$`)
@@ -338,6 +338,8 @@ func (c *Config) validateCaller() {
 
 	if f := s.ForwardAuth; f != nil {
 		name("caller.forward_auth.header", f.Header)
+		require(!secretName.MatchString(f.Header), "caller.forward_auth.header",
+			"%s holds a credential; use the header with the user's ID, or select", f.Header)
 		require(isTarget(f.URL) || parseWebURL(f.URL) != nil, "caller.forward_auth.url",
 			"expected a path on the upstream, such as /me, or an http or https URL")
 		require((f.Header == "") != (f.Select == ""), "caller.forward_auth",
