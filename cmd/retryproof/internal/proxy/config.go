@@ -316,8 +316,10 @@ func (c *Config) validateCaller() {
 		name("caller.header", s.Header)
 		require(!secretName.MatchString(s.Header), "caller.header",
 			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", s.Header)
-		require(c.source.Has("trusted_proxies") && len(c.TrustedProxies) > 0, "caller.header",
-			"requires trusted_proxies, the addresses of the reverse proxy that sets the %s header", s.Header)
+
+		everyone := slices.ContainsFunc(c.trusted, func(n netip.Prefix) bool { return n.Bits() == 0 })
+		require(c.source.Has("trusted_proxies") && len(c.trusted) > 0 && !everyone, "caller.header",
+			"requires trusted_proxies with only the addresses of the reverse proxy that sets the %s header", s.Header)
 	}
 
 	if j := s.JWT; j != nil {

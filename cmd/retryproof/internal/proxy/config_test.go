@@ -46,6 +46,7 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"cookie: sid", "header: X-Session-Id", "p.yaml:5:3: caller.header: X-Session-Id holds a credential"},
 		{"cookie: sid", "header: X-Forwarded-Authorization", "caller.header: X-Forwarded-Authorization holds a credential"},
 		{"cookie: sid", "forward_auth: {url: /me, header: Set-Cookie}", "caller.forward_auth.header: Set-Cookie holds a credential"},
+		{"cookie: sid", "header: X-User\ntrusted_proxies: [0.0.0.0/0]", "p.yaml:5:3: caller.header: requires trusted_proxies"},
 		{"cookie: sid", "api_key: cookie", "p.yaml:5:3: caller.api_key: other cookies change"},
 		{"cookie: sid", "forward_auth: {url: /me}", "p.yaml:5:3: caller.forward_auth: set either header or select"},
 		{"POST", "GET", "p.yaml:7:5: routes[0].match: GET is a safe method"},
