@@ -236,8 +236,11 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300) {
 		found, none, err := a.search.run(ctx)
 
+		// A client sends its request again after these, and would get the stored error every time.
+		invitesRetry := status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusTooManyRequests
+
 		switch {
-		case found != nil && (result == rejected || status == http.StatusBadRequest):
+		case found != nil && (result == rejected || invitesRetry):
 			a.found = found
 			return succeeded
 		case found != nil: // the record may be that of a declined payment

@@ -171,6 +171,8 @@ func TestOutcome_RejectionIsLookedUpBeforeKeyIsReleased(t *testing.T) {
 		want, runs     int
 	}{
 		{status: 400, commits: true, want: 200, runs: 1},
+		{status: 401, commits: true, want: 200, runs: 1},
+		{status: 429, commits: true, want: 200, runs: 1},
 		{status: 403, commits: true, want: 403, runs: 1},
 		{status: 409, commits: true, want: 409, runs: 1},
 		{status: 422, commits: true, want: 422, runs: 1},
