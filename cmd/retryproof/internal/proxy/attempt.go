@@ -267,7 +267,7 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 // same credentials and path, so it then fails too, with lookupErr.
 func denied(status int, lookupErr error) bool {
 	return status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
-		status == http.StatusTooManyRequests || status != http.StatusBadRequest && errors.Is(lookupErr, statusError(status))
+		status != http.StatusBadRequest && errors.Is(lookupErr, statusError(status))
 }
 
 // relay prepares the upstream's response to be stored and sent to the client: it saves the list of
