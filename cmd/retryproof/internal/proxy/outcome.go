@@ -88,6 +88,9 @@ func (r rule) matches(result upstreamResult) bool {
 	return err == nil && slices.ContainsFunc(r.find.Select(value), present)
 }
 
+// statusPageExpired is Laravel's response to a stale CSRF token.
+const statusPageExpired = 419
+
 // classify decides from an upstream response whether the request took effect. The first of the
 // route's configured rules that matches decides. If none does, built-in defaults cover the
 // responses whose status can mislead, such as redirects, timeouts and GraphQL errors with status
@@ -112,6 +115,8 @@ func classify(rules []rule, result upstreamResult) outcome {
 		return classifyErrors(result)
 	case status >= http.StatusMultipleChoices && status <= http.StatusSeeOther:
 		return classifyRedirect(result)
+	case status == statusPageExpired:
+		return rejected
 	case status == http.StatusRequestTimeout || status >= http.StatusInternalServerError:
 		return unknown // a timeout middleware responds while the handler keeps working
 	}

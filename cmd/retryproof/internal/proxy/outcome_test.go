@@ -32,6 +32,7 @@ routes:
 		{status: 202, want: succeeded},
 		{status: 402, want: succeeded},
 		{status: 400, want: rejected},
+		{status: 419, want: rejected},
 		{status: 422, want: rejected},
 		{status: 429, want: rejected},
 		{status: 500, want: unknown},
