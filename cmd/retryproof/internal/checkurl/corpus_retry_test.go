@@ -107,6 +107,17 @@ var retryBugs = []server{
 			c.send(s.render(o))
 		}
 	}},
+	{name: "stores the latest body for every running request", finding: "concurrent", counter: counters[1],
+		change: func(s *shop) {
+			var latest atomic.Value
+			s.render = func(o order) reply { return reply{status: 201, body: order{"id": o["id"]}} }
+			s.execute = func(c *call, e *entry) {
+				latest.Store(c.body)
+				c.pause(10)
+				c.body = latest.Load().(map[string]any)
+				s.transact(c, e)
+			}
+		}},
 
 	{name: "frees the key after a disconnect that follows the commit", finding: "lost-response", change: func(s *shop) {
 		s.execute = func(c *call, e *entry) {

@@ -322,7 +322,9 @@ func lateRetry(t *trial) {
 	r := t.sample.request
 	if t.counter.kind == byRecord || t.counter.kind == byFilter {
 		t.watch(r)
-		t.want = int(t.made(t.ctx) + tolerance)
+		for range int(t.made(t.ctx) + tolerance) {
+			t.expect(r)
+		}
 	}
 
 	when := fmt.Sprintf("a retry after %v and %d other requests", age.Round(time.Second), t.sent.Load()-1)

@@ -76,7 +76,9 @@ type trial struct {
 	// unread lists the requests sent since the number of side effects was last verified, whose side
 	// effects must be counted again. Each is identified by the value of its {unique} placeholder.
 	unread []string
+	// want is the expected number of side effects, and wantOf is each request's share of it.
 	want   int
+	wantOf map[string]int
 	// records holds the responses to new requests, to detect two that get the same record.
 	records []response
 
@@ -112,6 +114,7 @@ func (t *trial) note(format string, args ...any) {
 // that may or may not have had a side effect.
 func (t *trial) reset() {
 	t.seen, t.unread, t.want, t.records = map[string]float64{}, nil, 0, nil
+	t.wantOf = map[string]int{}
 	if t.counter.kind == byTotal {
 		t.base = t.settled()
 	}
@@ -131,6 +134,7 @@ func (t *trial) watch(r request) {
 func (t *trial) expect(r request) {
 	t.watch(r)
 	t.want++
+	t.wantOf[r.unique]++
 }
 
 // made returns the number of side effects observed on the server since the last reset. The raw
@@ -179,6 +183,13 @@ func (t *trial) verify(when string) {
 	})
 	if made < want-tolerance || made > want+tolerance {
 		stop(&miscount{when: when, made: made, want: t.want})
+	}
+
+	// In the total, a duplicate and a lost request cancel out.
+	for unique, n := range t.seen { // order: independent
+		if n != 0 && n/t.counter.step > float64(t.wantOf[unique])+tolerance {
+			stop(&miscount{when: when, made: n / t.counter.step, want: t.wantOf[unique]})
+		}
 	}
 
 	t.unread = nil
