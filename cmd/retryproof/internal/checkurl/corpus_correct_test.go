@@ -365,6 +365,8 @@ var undecidableServers = []server{
 	{name: "counts something else", finding: "did not change", counter: countURL,
 		change: countWith(func(int) int { return 5 })},
 	{name: "ignores the filter", finding: "no effect", counter: []string{"--count", "/orders?sku={unique}"}},
+	{name: "is counted by its first record", finding: "single record",
+		counter: []string{"--count", "/orders?item={unique}", "--select", "$.orders[0]"}},
 	{name: "counts constant traffic", finding: "number of records", counter: countURL, change: func(s *shop) {
 		began := now()
 		countWith(func(n int) int { return n + int(since(began)/(90*time.Millisecond)) })(s)

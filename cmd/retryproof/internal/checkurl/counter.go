@@ -168,12 +168,13 @@ func selectRecords(body any, selector string) (reading, error) {
 			nodes = nil
 		case []any:
 			nodes = v
-		case float64:
-			return reading{total: v}, nil
-		case string:
-			if total, err := strconv.ParseFloat(v, 64); err == nil {
-				return reading{total: total}, nil
+		default:
+			total, err := strconv.ParseFloat(fmt.Sprint(v), 64)
+			if err != nil {
+				err = errors.New("--count and --select yield a single record, which cannot show a duplicate: " +
+					"select a list, such as '$.orders[*]', or a number")
 			}
+			return reading{total: total}, err
 		}
 	}
 
