@@ -240,6 +240,7 @@ func (p *prober) learnID(taken []sample) error {
 // that change in a retry do not identify the record, if others remain that do and a counter can show
 // that it was not executed again.
 func (p *prober) learnReplays(taken []sample, replays []response) {
+	p.replayHasFields = len(replays[0].fields) > 0
 	p.location = cmp.Or(taken[0].got.location(), replays[0].location())
 	p.locationPrefix = p.location
 	for _, other := range []string{taken[1].got.location(), replays[0].location(), replays[1].location()} {

@@ -76,6 +76,14 @@ var correctServers = []server{
 	{name: "returns no content", change: func(s *shop) {
 		s.render = func(order) reply { return reply{status: 204} }
 	}},
+	{name: "returns no content, and errors with 200", change: func(s *shop) {
+		s.render = func(order) reply { return reply{status: 204} }
+		s.mismatch = func(c *call, _ *entry) { c.send(reply{status: 200, body: order{"error": "key reused"}}) }
+	}},
+	{name: "returns no content, except to a retry", finding: "same-key", change: func(s *shop) {
+		s.render = func(order) reply { return reply{status: 204} }
+		s.replay = func(c *call, _ *entry) { c.send(reply{status: 200, body: "already processed"}) }
+	}},
 	{name: "returns plain text", change: func(s *shop) {
 		s.render = func(o order) reply { return reply{status: 200, body: fmt.Sprint("order ", o["id"])} }
 	}},

@@ -41,6 +41,10 @@ var replayBugs = []server{
 	{name: "returns 400 while running", finding: "concurrent", change: badRequestWhileRunning},
 	{name: "declines a concurrent duplicate", finding: "concurrent",
 		change: whileRunning(reply{status: 200, body: order{"status": "declined"}})},
+	{name: "returns no content, but declines a concurrent duplicate", finding: "concurrent", change: func(s *shop) {
+		s.render = func(order) reply { return reply{status: 204} }
+		whileRunning(reply{status: 200, body: order{"status": "declined"}})(s)
+	}},
 	{name: "replays an empty body", finding: "same-key", change: replayAs(func(*entry) reply {
 		return reply{status: 201}
 	})},

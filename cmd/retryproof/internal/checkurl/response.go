@@ -83,6 +83,9 @@ type conventions struct {
 	// idFields are the paths of the response fields that tell one record from another.
 	idFields []string
 
+	// replayHasFields is set if the response to a retry is not empty, although the first may be.
+	replayHasFields bool
+
 	// location is a Location header of a success, and locationPrefix what those have in common.
 	location, locationPrefix string
 
@@ -172,7 +175,11 @@ func (p *prober) resemblesSuccess(got response) bool {
 		return len(got.id) > 0
 	}
 
-	alike := len(p.sample.fields) == 0
+	if len(p.sample.fields) == 0 {
+		return len(got.fields) == 0 || p.replayHasFields || !sameStage(p.sample.response, got)
+	}
+
+	alike := false
 	for _, f := range p.sample.fields {
 		value, ok := valueAt(got.fields, f.path)
 		if !ok && !f.null() && !p.ignores(f) {
