@@ -83,8 +83,9 @@ func (t *trial) compare(first, got response, when string) {
 			t.alteration.observed = fmt.Sprintf("%s returned %s; the first response was %s", when, got, first)
 		}
 
-		// A client that has the body can do without these headers.
-		if shape != "Content-Type" && (shape != locationField || got.location() != "") {
+		// A client that has the body can do without these headers, but not without a field of the same name.
+		optional := shape == "Content-Type" || shape == locationField && got.location() == ""
+		if !optional || first.mentions(quoteJSON(shape)) {
 			t.alteration.severity = check.Error
 		}
 	}

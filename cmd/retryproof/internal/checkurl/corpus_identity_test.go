@@ -60,6 +60,10 @@ var replayBugs = []server{
 	{name: "replays another Location", finding: "same-key", change: replayAs(func(e *entry) reply {
 		return reply{status: 201, body: e.order, location: "/orders/0"}
 	})},
+	{name: "replays another value of a field named Location", finding: "same-key", change: func(s *shop) {
+		s.render = func(o order) reply { return reply{status: 201, body: o.with(order{"Location": "Oslo"})} }
+		s.replay = func(c *call, e *entry) { c.send(reply{status: 201, body: e.order.with(order{"Location": "Bergen"})}) }
+	}},
 	{name: "redirects a retry to another order", finding: "same-key", change: replayAs(func(*entry) reply {
 		return reply{status: 303, location: "/orders/1"}
 	})},
