@@ -219,7 +219,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 		if a.identity != nil {
 			resp.Header.Del("Set-Cookie")
 		}
-	case a.lookup != nil && (result == succeeded || result == byStatus && resp.StatusCode/100 == 2):
+	case a.lookup != nil && result == succeeded:
 		a.search.verifyLater(a.busyUntil)
 	}
 
@@ -233,7 +233,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 // checkRejection returns the outcome of a response that was classified as result. A handler may commit
 // and then fail, so if the route has a lookup, that decides whether a rejected request had an effect.
 func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
-	if a.lookup != nil && (result == rejected || result == byStatus && status >= 300) {
+	if a.lookup != nil && (result == rejected || result == byStatus) {
 		found, none, err := a.search.run(ctx)
 
 		// A client sends its request again after these, and would get the stored error every time.

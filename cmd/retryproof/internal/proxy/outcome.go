@@ -107,12 +107,12 @@ func classify(rules []rule, result upstreamResult) outcome {
 	}
 
 	switch status := result.status; {
-	case status == http.StatusAccepted:
-		return succeeded // the upstream reports further progress on another endpoint
 	case status == http.StatusOK && result.graphQL && result.opaque:
 		return unknown
 	case status == http.StatusOK:
 		return classifyErrors(result)
+	case status/100 == 2:
+		return succeeded // after a 202, the upstream reports further progress on another endpoint
 	case status >= http.StatusMultipleChoices && status <= http.StatusSeeOther:
 		return classifyRedirect(result)
 	case status == statusPageExpired:
