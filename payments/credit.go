@@ -24,6 +24,10 @@ const (
 
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
+
+	// lateSuccess is the age from which a payment is credited in its own commit. Package repair looks
+	// for lost events by creation time and only once, so it may already have passed an older request.
+	lateSuccess = 5 * time.Minute
 )
 
 // errOtherInstallation rejects a message on a shared queue that was published by another

@@ -283,6 +283,11 @@ func (o *Operation) commit(ctx context.Context, tx *store.Tx, t Transfer, ref st
 
 	event := o.s.successOf(t, attempt.CreatedAt, now)
 	event.DuplicateOf = first
+	if t.RefundID == "" && now.Sub(attempt.CreatedAt) >= lateSuccess {
+		if err := o.s.credit(ctx, tx, event); err != nil {
+			return nil, err
+		}
+	}
 	return t.Result(success), o.s.publish(ctx, tx, o.eventType, event)
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -102,4 +103,71 @@ func TestReplayOnce_WorksWithShortestRetention(t *testing.T) {
 	if _, err := w.system.Repair.ReplayOnce(t.Context()); err != nil {
 		t.Error(err)
 	}
+}
+
+// loseEvents relays the outbox to a queue that then loses the messages.
+func (w *world) loseEvents() {
+	w.t.Helper()
+	w.runTask("relay")
+	w.wantOutbox(0)
+
+	lost, err := w.queue.Receive(w.t.Context(), "payments/merchant-credit", 100, 0)
+	if err == nil {
+		_, err = w.queue.Ack(w.t.Context(), lost...)
+	}
+	if err != nil || len(lost) == 0 {
+		w.t.Fatalf("lost %d messages: %v", len(lost), err)
+	}
+}
+
+// The replay checks each payment once, and this one has no outcome yet when it does.
+func TestReplay_LateSuccessSurvivesALostEvent(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		operation pspemulator.Operation
+		request   request
+		balance   int64
+	}{
+		"payment": {pspemulator.OperationCharge, sale("b", "8", "pm_1"), 6000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			w.send(sale("a", "7", "pm_1"))
+			w.deliver()
+			w.fault(pspemulator.Fault{Operation: tt.operation, Do: pspemulator.Processing, By: time.Hour})
+			want(t, w.send(tt.request), http.StatusAccepted, "")
+
+			w.clock.Advance(time.Hour)
+			w.runTask("replay")
+			w.postWebhooks()
+			w.loseEvents()
+
+			w.clock.Advance(time.Hour)
+			w.runTask("replay")
+			w.wantProcessorBalance(tt.balance)
+		})
+	}
+}
+
+// The backup has the success, but neither its event, which was relayed, nor its credit.
+func TestRestore_CreditsAChallengeThatWasPassedLate(t *testing.T) {
+	t.Parallel()
+	w, _ := guardedWorld(t)
+	secret := w.startChallenge()
+	w.clock.Advance(20 * time.Minute)
+	w.awaitCheck()
+	want(t, w.send(sale("a", "7", "pm_1")), http.StatusCreated, "")
+	w.compare()
+	w.runTask("replay")
+
+	w.endChallenge(secret, true)
+	w.postWebhooks()
+	w.loseEvents()
+	losses["failover"](w, w.backUp())
+
+	w.catchUp()
+	w.clock.Advance(time.Hour)
+	w.runTask("replay")
+	w.wantProcessorBalance(6000)
 }
