@@ -172,10 +172,6 @@ func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) erro
 		return c.begin(ctx, isolation)
 	}
 
-	if c.db.settings.variables["xa_detach_on_prepare"] == "ON" { // MySQL then rejects temporary tables.
-		c.pending = append(c.pending, "xa_detach_on_prepare = OFF")
-		c.undo = append(c.undo, "xa_detach_on_prepare = ON")
-	}
 	if err := c.begin(ctx, isolation); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ const (
 	erReadOnlyMode    = 1836
 	erLockNowait      = 3572
 	erCheckViolated   = 3819
+	erXATempTable     = 4091 // on MySQL; MariaDB uses the number for another error
 )
 
 var errReadOnly = sqltable.Reject(retrytype.CodeReadOnly,
@@ -48,6 +49,16 @@ var errReadOnly = sqltable.Reject(retrytype.CodeReadOnly,
 
 var errEndsTransaction = apptx.Aborted("a statement or stored procedure would end the transaction; " +
 	"COMMIT, ROLLBACK, START TRANSACTION, LOCK TABLES and schema changes must run outside it")
+
+// The store cannot turn xa_detach_on_prepare off itself: that takes a global privilege, even for
+// one session.
+var errTemporaryTable = apptx.Aborted("MySQL rejects temporary tables in an XA transaction; " +
+	"set the server's xa_detach_on_prepare to OFF, or set Config.DisableXA")
+
+// rejectedTemporaryTable reports whether err means that an XA transaction used a temporary table.
+func (s *settings) rejectedTemporaryTable(err error) bool {
+	return number(err) == erXATempTable && s.variables["xa_detach_on_prepare"] == "ON"
+}
 
 // number returns the server's error number, or 0 if err did not come from the server.
 func number(err error) uint16 {

@@ -18,6 +18,9 @@ import (
 // LOCK TABLES. The transaction is a one-phase XA transaction, so the server also rejects a stored
 // procedure's START TRANSACTION, COMMIT and ROLLBACK. Nothing is written in either case.
 //
+// On MySQL, f can use temporary tables only if the server's xa_detach_on_prepare is OFF or
+// [Config.DisableXA] is set.
+//
 // A constraint violation leaves the transaction usable. After a deadlock, later statements and
 // Transact fail with CodeConflict, even if f ignores the error.
 func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx context.Context, tx *sql.Tx) error) error {
@@ -100,7 +103,10 @@ func (c *conn) intercept(_ context.Context, statement string, run func() error) 
 		c.failure = apptx.Aborted("on Vitess or with Config.DisableXA, a transaction cannot run CALL, EXECUTE, SET " +
 			"or another statement that could commit")
 	default:
-		if err := c.observe(run()); number(err) != erXAState {
+		err := c.observe(run())
+		if c.db.settings.rejectedTemporaryTable(err) {
+			c.failure = errTemporaryTable
+		} else if number(err) != erXAState {
 			return err
 		}
 	}

@@ -107,7 +107,7 @@ func TestTransact_NoStatementCanEndIt(t *testing.T) {
 	execute(t, handle,
 		"CREATE PROCEDURE commits() COMMIT",
 		"CREATE PROCEDURE restarts() BEGIN ROLLBACK; START TRANSACTION; END",
-		"CREATE PROCEDURE harmless() BEGIN CREATE TEMPORARY TABLE scratch (a int); DROP TEMPORARY TABLE scratch; END")
+		"CREATE PROCEDURE harmless() BEGIN INSERT INTO orders VALUES (99); DELETE FROM orders WHERE id = 99; END")
 
 	for id, c := range []struct {
 		statement string
@@ -235,4 +235,45 @@ func TestTransact_AppliesIsolationAndRestoresSession(t *testing.T) {
 	if after := state(); after != before {
 		t.Errorf("the session changed from %v to %v", before, after)
 	}
+}
+
+func TestTransact_TemporaryTables(t *testing.T) {
+	t.Parallel()
+	for name, disableXA := range map[string]bool{"default": false, "DisableXA": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			handle := connect(t, newDSN(t))
+			s := newStore(t, handle, mysql.Config{
+				Features:  keysOnly,
+				Tables:    []*store.Schema{txtest.Events.Schema},
+				DisableXA: disableXA,
+			})
+			fx := txtest.FromSQL(s, s.Pool())
+
+			err := fx.Run(t, func(ctx context.Context, tx txtest.Tx) error {
+				must(t, tx.Exec(ctx, txtest.Insert(1)), txtest.Publish(ctx, tx, 1))
+				return tx.Exec(ctx, "CREATE TEMPORARY TABLE scratch (a int)")
+			})
+
+			if !disableXA && detachesXA(t, handle) {
+				wantNotDone(t, err, retrytype.CodePermanent)
+				fx.Want(t, "[]", "[]")
+				return
+			}
+			must(t, err)
+			fx.Want(t, "[1]", "[1]")
+		})
+	}
+}
+
+// detachesXA reports whether the server rejects temporary tables in XA transactions.
+func detachesXA(t *testing.T, handle *sql.DB) bool {
+	t.Helper()
+	var name, value string
+	err := handle.QueryRow("SHOW VARIABLES LIKE 'xa_detach_on_prepare'").Scan(&name, &value)
+	if errors.Is(err, sql.ErrNoRows) { // MariaDB
+		return false
+	}
+	must(t, err)
+	return value == "ON"
 }
