@@ -409,7 +409,7 @@ func TestServe_UnauthenticatedConnectionsDoNotBlockPayments(t *testing.T) {
 
 func TestServe_CreditsPaymentOnceOnMySQL(t *testing.T) {
 	t.Parallel()
-	data, database := t.TempDir(), clitest.FreshMySQL(t)
+	data, database := t.TempDir(), testservice.FreshMySQL(t)
 	for range 2 {
 		s := startServe(t, data, "--store", database)
 		if got := s.pay("k1", 3000); got.status != http.StatusCreated {

@@ -413,5 +413,5 @@ func killProxies(t *testing.T, store string) {
 
 func TestProxy_KilledInstancesCreateEachOrderOnceOnMySQL(t *testing.T) {
 	t.Parallel()
-	killProxies(t, clitest.FreshMySQL(t))
+	killProxies(t, testservice.FreshMySQL(t))
 }

@@ -1,11 +1,8 @@
 package orders_test
 
 import (
-	"crypto/rand"
 	"database/sql"
 	"net/http"
-	"net/url"
-	"strings"
 	"sync"
 	"testing"
 
@@ -21,20 +18,11 @@ import (
 
 func openMySQL(t *testing.T) *sql.DB {
 	t.Helper()
-	server, err := url.Parse(testservice.MySQL(t))
+	database := testservice.FreshMySQL(t)
+	handle, err := sql.Open("mysql", testservice.MySQLDSN(t, database))
 	check(t, err)
-	connect := func(database string) *sql.DB {
-		handle, err := sql.Open("mysql", server.User.String()+"@tcp("+server.Host+")/"+database)
-		check(t, err)
-		t.Cleanup(func() { _ = handle.Close() })
-		return handle
-	}
-
-	admin, name := connect(""), "test_"+strings.ToLower(rand.Text())
-	_, err = admin.Exec("CREATE DATABASE " + name)
-	check(t, err)
-	t.Cleanup(func() { _, _ = admin.Exec("DROP DATABASE " + name) })
-	return connect(name)
+	t.Cleanup(func() { _ = handle.Close() })
+	return handle
 }
 
 func TestGORM_JoinsTransactionOnMySQL(t *testing.T) {

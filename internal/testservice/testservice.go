@@ -83,19 +83,6 @@ func PgBouncer(t testing.TB) string {
 	return need(t, EnvPgBouncer, "PgBouncer")
 }
 
-// MySQL returns the mysql:// URL of a MySQL or MariaDB server. Append a database name to it.
-func MySQL(t testing.TB) string {
-	t.Helper()
-	return need(t, EnvMySQL, "MariaDB")
-}
-
-// MySQLSpare returns the mysql:// URL of a second server besides [MySQL], reserved for the one test
-// that changes global settings.
-func MySQLSpare(t testing.TB) string {
-	t.Helper()
-	return need(t, EnvMySQLSpare, "a second MariaDB server")
-}
-
 // NATS returns the nats:// URL of a NATS server with JetStream.
 func NATS(t testing.TB) string {
 	t.Helper()

@@ -1,10 +1,7 @@
 package mysql_test
 
 import (
-	"crypto/rand"
 	"database/sql"
-	"net/url"
-	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -22,18 +19,13 @@ var (
 )
 
 // newDSN creates a database with an orders table. Parameters can be appended to the result.
-func newDSN(t testing.TB) string { return newDSNOn(t, testservice.MySQL(t)) }
+func newDSN(t testing.TB) string { return newDSNOn(t, testservice.FreshMySQL(t)) }
 
-func newDSNOn(t testing.TB, server string) string {
+func newDSNOn(t testing.TB, database string) string {
 	t.Helper()
-	u, err := url.Parse(server)
-	must(t, err)
-
-	dsn, name := u.User.String()+"@tcp("+u.Host+")/", "test_"+strings.ToLower(rand.Text())
-	admin := connect(t, dsn)
-	execute(t, admin, "CREATE DATABASE "+name, "CREATE TABLE "+name+".orders (id bigint PRIMARY KEY)")
-	t.Cleanup(func() { execute(t, admin, "DROP DATABASE "+name) })
-	return dsn + name + "?parseTime=true"
+	dsn := testservice.MySQLDSN(t, database) + "?parseTime=true"
+	execute(t, connect(t, dsn), "CREATE TABLE orders (id bigint PRIMARY KEY)")
+	return dsn
 }
 
 func connect(t testing.TB, dsn string) *sql.DB {

@@ -109,7 +109,7 @@ func TestPool_RejectsConnectionLimit(t *testing.T) {
 
 func TestStore_RejectsUnsafeServer(t *testing.T) {
 	t.Parallel()
-	dsn := newDSNOn(t, testservice.MySQLSpare(t))
+	dsn := newDSNOn(t, testservice.FreshMySQLAsSuperuser(t))
 	admin, handle := connect(t, dsn), connect(t, dsn)
 	fx := newFixture(t, handle)
 

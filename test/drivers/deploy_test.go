@@ -39,7 +39,7 @@ func TestOperation_ChargesOnceAcrossReleases(t *testing.T) {
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: newMySQLDatabase(t), Tables: retryproof.Tables(), Migrate: true})
+		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
 		outliveReleases(t, db)

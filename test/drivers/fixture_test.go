@@ -2,15 +2,12 @@ package drivers
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -40,22 +37,4 @@ func runStatement(t testing.TB, address, statement string) {
 
 	_, err = conn.Exec(ctx, statement)
 	must(t, err)
-}
-
-// newMySQLDatabase creates a database, returns its URL and drops it when the test ends.
-func newMySQLDatabase(t testing.TB) string {
-	t.Helper()
-	server, err := url.Parse(testservice.MySQL(t))
-	must(t, err)
-	admin, err := sql.Open("mysql", server.User.String()+"@tcp("+server.Host+")/")
-	must(t, err)
-
-	name := uniqueName()
-	t.Cleanup(func() {
-		_, _ = admin.Exec("DROP DATABASE " + name)
-		_ = admin.Close()
-	})
-	_, err = admin.Exec("CREATE DATABASE " + name)
-	must(t, err)
-	return server.JoinPath(name).String()
 }

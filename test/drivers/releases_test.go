@@ -126,7 +126,7 @@ func sqliteDatabase(t *testing.T) emptyDatabase {
 
 func mariaDBDatabase(t *testing.T) emptyDatabase {
 	t.Helper()
-	address := newMySQLDatabase(t)
+	address := testservice.FreshMySQL(t)
 	u, _ := url.Parse(address)
 	handle := connect(t, "mysql", fmt.Sprintf("%s@tcp(%s)%s?multiStatements=true", u.User, u.Host, u.Path))
 

@@ -77,7 +77,7 @@ func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
 			return postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: tables, Migrate: true})
 		},
 		"mysql": func(t *testing.T) (database, error) {
-			return mysql.Open(t.Context(), mysql.Config{URL: newMySQLDatabase(t), Tables: tables, Migrate: true})
+			return mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: tables, Migrate: true})
 		},
 		"dynamodb": func(t *testing.T) (database, error) {
 			return newDynamoDB(t, tables)

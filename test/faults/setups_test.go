@@ -5,7 +5,6 @@ package faults
 import (
 	"context"
 	"crypto/rand"
-	"database/sql"
 	"net/url"
 	"strings"
 	"testing"
@@ -46,7 +45,7 @@ var setups = map[string]setup{
 	}},
 
 	"mysql": {"db-partition", func(d *deployment) {
-		store := newMySQLDatabase(d.t)
+		store := testservice.FreshMySQL(d.t)
 		routed, _ := d.route("db", store)
 		startReplicated(d, store, routed)
 	}},
@@ -136,25 +135,4 @@ func newDatabase(t *testing.T) string {
 
 	address.Path = "/" + name
 	return address.String()
-}
-
-// newMySQLDatabase creates a database that is dropped when the test ends, and returns its URL.
-func newMySQLDatabase(t *testing.T) string {
-	server, err := url.Parse(testservice.MySQL(t))
-	must(t, err)
-	admin, err := sql.Open("mysql", server.User.String()+"@tcp("+server.Host+")/")
-	must(t, err)
-
-	name := uniqueName()
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-
-		_, _ = admin.ExecContext(ctx, "DROP DATABASE "+name)
-		_ = admin.Close()
-	})
-
-	_, err = admin.ExecContext(t.Context(), "CREATE DATABASE "+name)
-	must(t, err)
-	return server.JoinPath(name).String()
 }
