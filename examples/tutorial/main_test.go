@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"database/sql"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -8,57 +10,102 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 func TestTutorial_EachEffectHappensOnce(t *testing.T) {
 	t.Parallel()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	db := openSQLite(t)
+	checkFlow(t, db, db.Pool())
+}
 
-	calls := make(chan string, 10)
+// checkFlow sends each of the tutorial's requests twice, and expects one charge, one payment, one
+// order and one email.
+func checkFlow(t *testing.T, db store.Transactor[*sql.Tx], pool *sql.DB) {
+	calls := make(chan string, 100)
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		calls <- r.URL.Path + " " + r.FormValue("cents") + r.FormValue("text")
 		fmt.Fprint(w, "id_1")
 	}))
 	t.Cleanup(api.Close)
 
-	db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Migrate: true})
-	check(err)
-	t.Cleanup(func() { _ = db.Close() })
-	_, err = db.Pool().Exec("CREATE TABLE orders (item); CREATE TABLE payments (charge, name, cents)")
-	check(err)
-	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
-	check(err)
-	mux, err := routes(client, provider(api.URL))
-	check(err)
+	_, err := pool.Exec("CREATE TABLE orders (item text)")
+	check(t, err)
+	_, err = pool.Exec("CREATE TABLE payments (charge text, name text, cents bigint)")
+	check(t, err)
 
-	for _, request := range [][2]string{{"/payments", `{"cents":300}`}, {"/orders?item=tea", ""}} {
-		for range 2 {
-			r, w := httptest.NewRequest(http.MethodPost, request[0], strings.NewReader(request[1])), httptest.NewRecorder()
-			r.Header.Set("Idempotency-Key", "k1")
-			if mux.ServeHTTP(w, r); w.Code/100 != 2 {
-				t.Errorf("%s: got %d %s", request[0], w.Code, w.Body)
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
+	check(t, err)
+	mux, err := routes(client, provider(api.URL))
+	check(t, err)
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var running sync.WaitGroup
+	var runErr error
+	running.Go(func() { runErr = client.Run(ctx) })
+	t.Cleanup(running.Wait)
+
+	for range 2 {
+		post(t, mux, "/payments", `{"cents":300}`, http.StatusOK)
+		post(t, mux, "/orders?item=tea", "", http.StatusCreated)
+	}
+
+	for _, want := range []string{"/charges 300", "/mail You ordered tea"} {
+		select {
+		case got := <-calls:
+			if got != want {
+				t.Errorf("got the call %q, want %q", got, want)
 			}
+		case <-ctx.Done():
+			t.Errorf("the provider never received %q", want)
 		}
 	}
 
-	var running sync.WaitGroup
-	running.Go(func() { _ = client.Run(t.Context()) })
-	t.Cleanup(running.Wait)
-	if got := <-calls + ", " + <-calls; got != "/charges 300, /mail You ordered tea" {
-		t.Errorf("got the calls %q", got)
+	stop()
+	running.Wait()
+	check(t, runErr)
+	if len(calls) > 0 {
+		t.Errorf("got the extra call %q", <-calls)
 	}
 
-	var rows int
-	check(db.Pool().QueryRow("SELECT (SELECT count(*) FROM orders) + (SELECT count(*) FROM payments)").Scan(&rows))
-	if rows != 2 {
-		t.Errorf("got %d rows, want an order and a payment", rows)
+	for _, table := range []string{"orders", "payments"} {
+		var rows int
+		check(t, pool.QueryRow("SELECT count(*) FROM "+table).Scan(&rows))
+		if rows != 1 {
+			t.Errorf("got %d rows in %s, want 1", rows, table)
+		}
+	}
+}
+
+func post(t *testing.T, handler http.Handler, target, body string, wantStatus int) {
+	t.Helper()
+	request := httptest.NewRequest(http.MethodPost, target, strings.NewReader(body))
+	request.Header.Set("Idempotency-Key", "k1")
+
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, request)
+	if response.Code != wantStatus {
+		t.Fatalf("%s: got %d %s, want %d", target, response.Code, response.Body, wantStatus)
+	}
+}
+
+func openSQLite(t *testing.T) *sqlite.Store {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "db")
+	db, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Migrate: true})
+	check(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }
