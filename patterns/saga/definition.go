@@ -27,7 +27,7 @@ const MaxNameBytes = 64
 //   - nil: the call succeeded, and its result is stored for later steps.
 //   - [*retryproof.Failure]: the call is rejected. A rejected action starts compensation. A rejected
 //     compensation is retried, because a rejection does not prove that the action was undone.
-//   - [retryproof.NoEffect]: the call had no effect, and is retried.
+//   - [retryproof.NoEffect]: the call, including an SDK's retries, had no effect, and is retried.
 //   - Anything else, including every error that the library returned: the outcome is UNKNOWN, and
 //     the call is retried with the same key. A panic is recovered and treated the same way.
 type Func func(ctx context.Context, c Call) (result []byte, err error)
