@@ -30,8 +30,6 @@ require (
 require (
 	github.com/aws/aws-sdk-go-v2/service/sns v1.49.1 // indirect
 	github.com/aws/aws-sdk-go-v2/service/sqs v1.54.1 // indirect
-	github.com/jackc/pgio v1.0.0 // indirect
-	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1 // indirect
 	github.com/jinzhu/inflection v1.0.0 // indirect
 	github.com/jinzhu/now v1.1.5 // indirect
 	github.com/standard-webhooks/standard-webhooks/libraries v1.3.0 // indirect

@@ -20,8 +20,6 @@ func FreshPostgres(t testing.TB) string {
 	name := "test_" + strings.ToLower(rand.Text())
 	SQL(t, admin, "CREATE DATABASE "+name)
 	t.Cleanup(func() {
-		SQL(t, admin,
-			"SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = '"+name+"'")
 		SQL(t, admin, "DROP DATABASE "+name+" WITH (FORCE)")
 	})
 

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/store"
@@ -38,22 +37,6 @@ func (f *Feed) Read(ctx context.Context, limit int) ([]*Change, error) {
 	f.after = list[len(list)-1].key()
 	f.read = append(f.read, list...)
 	return list, nil
-}
-
-// ChangesTable is the table that a Feed reads.
-const ChangesTable = "ledger_changes"
-
-// Take parses a row of ChangesTable that arrived through change data capture, with its columns as
-// strings. The next Confirm deletes it together with the changes returned by Read.
-func (f *Feed) Take(row map[string]string) (*Change, error) {
-	c := &Change{Posting: Posting{Account: row["account"], Currency: row["currency"], Ref: row["ref"]}}
-	var at int64
-	if _, err := fmt.Sscan(row["seq"]+" "+row["amount"]+" "+row["at"], &c.seq, &c.Amount, &at); err != nil {
-		return nil, fmt.Errorf("ledger: cannot parse a row of the ledger_changes table: %w", err)
-	}
-	c.At = time.UnixMicro(at).UTC()
-	f.read = append(f.read, c)
-	return c, nil
 }
 
 func (c *Change) key() []store.Value {

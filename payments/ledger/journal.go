@@ -57,7 +57,7 @@ type Change struct {
 // changes holds the postings to merchant accounts that a [Feed] has yet to deliver and confirm. It
 // is a separate table because a cursor into the journal would skip transactions that commit out of
 // order.
-var changes = store.NewTable(ChangesTable, func(c *Change, to *store.Columns) {
+var changes = store.NewTable("ledger_changes", func(c *Change, to *store.Columns) {
 	store.Int(to, "seq", &c.seq)
 	store.Text(to, "ref", &c.Ref)
 	store.Text(to, "account", &c.Account)

@@ -36,10 +36,6 @@ type Config struct {
 	TimeZone func(merchantID string) *time.Location
 	// Interval is how often the job polls for new postings. Defaults to 1 second.
 	Interval time.Duration
-	// Source supplies the credits and debits. Defaults to reading a [ledger.Feed]. A custom source
-	// must call [ledger.Feed.Confirm] once the totals are saved, because a recount skips any total
-	// that has unconfirmed postings.
-	Source stream.Source[ledger.Change]
 	// External indicates that another program, such as an Apache Flink job, writes the totals. The
 	// Job compares them with the ledger, and serves its own sum where they differ.
 	External bool
@@ -69,16 +65,14 @@ func New(system *payments.System, config Config) (*Job, error) {
 	if config.TimeZone == nil {
 		config.TimeZone = func(string) *time.Location { return time.UTC }
 	}
-	if config.Source == nil {
-		config.Source = ledgerSource{ledger.NewFeed(deps.DB)}
-	}
 	j := &Job{config: config, db: deps.DB, clock: deps.Clock, log: deps.Logger, metrics: deps.Metrics}
 	if j.recountKey = JobName; config.External {
 		j.recountKey = externalKey
 	}
 
+	feed := ledger.NewFeed(deps.DB)
 	var err error
-	j.stream, err = stream.New(j.db, config.Source, Program(config.TimeZone), stream.Config{
+	j.stream, err = stream.New(j.db, ledgerSource{feed}, Program(config.TimeZone), stream.Config{
 		Job:           JobName,
 		SingleProcess: config.SingleProcess,
 		Clock:         j.clock,
@@ -89,11 +83,8 @@ func New(system *payments.System, config Config) (*Job, error) {
 		return nil, err
 	}
 
-	// A source that deletes postings from the ledger's feed may do so only if the job's last
-	// checkpoint is in the database.
-	if feed, ok := config.Source.(interface{ SetFence(func(*store.Tx) error) }); ok {
-		feed.SetFence(j.stream.Fence)
-	}
+	// Postings may be deleted from the feed only if the job's last checkpoint is in the database.
+	feed.SetFence(j.stream.Fence)
 	return j, system.Client().AddTask(retryproof.Task{Name: JobName, RunOnce: j.paced, Interval: config.Interval})
 }
 

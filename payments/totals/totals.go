@@ -67,7 +67,7 @@ func Program(zone func(merchantID string) *time.Location) stream.Program[Total, 
 	}
 }
 
-// ledgerSource is the default input of the job that sums each merchant's daily totals. It reads
+// ledgerSource is the input of the job that sums each merchant's daily totals. It reads
 // from a [ledger.Feed] the credits and debits that are not in the totals yet.
 type ledgerSource struct{ *ledger.Feed }
 

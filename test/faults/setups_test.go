@@ -68,11 +68,6 @@ var setups = map[string]setup{
 
 	"strong-claims": {"etcd-leader+kill,etcd-quorum", startStrongClaims},
 
-	// In the second round, the process has outlived its predecessor's lease on the totals job.
-	"decoding": {"kill,kill", func(d *deployment) {
-		startSingle(d, d.t.TempDir(), newDatabase(d.t), "--totals", "decoding")
-	}},
-
 	"valkey": {"kill", func(d *deployment) {
 		cache, _ := d.route("cache", testservice.Valkey(d.t))
 		startSingle(d, d.t.TempDir(), "", "--keys", cache, "--window", cache)
@@ -129,7 +124,6 @@ func newDatabase(t *testing.T) string {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 
-		_, _ = admin.Exec(ctx, "SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots WHERE database = $1", name)
 		_, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
 	})
 

@@ -54,7 +54,6 @@ var metricHelp = map[string]string{
 	"retryproof_totals_differences_total":        "Merchants' daily totals that differed from a recount of the ledger and were corrected.",
 	"retryproof_totals_events_total":             "Ledger postings that were not added to merchants' daily totals, by reason. Duplicates are dropped; a later recount of the ledger adds the others.",
 	"retryproof_totals_lag_seconds":              "Age of the oldest ledger posting that is not yet included in merchants' saved daily totals; 0 if there is none.",
-	"retryproof_totals_slot_bytes":               "Bytes of WAL that PostgreSQL retains for the replication slot from which merchants' daily totals are computed (--totals=decoding).",
 	"retryproof_unauthorized_total":              "Requests with a missing or unknown bearer token, or one whose role may not use the endpoint.",
 	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
 	"retryproof_valkey_errors_total":             "Failed calls to Valkey, which caches responses (--keys) or detects orders paid twice (--window). Payments continue without it.",

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 )
 
@@ -183,17 +182,15 @@ func (c *Command) check() error {
 	p.require(c.MaxConnections >= server.MinConnections, "--max-connections %d must be %d or more", c.MaxConnections, server.MinConnections)
 	p.require(c.MaxDeclines >= 0 && c.MaxVoids >= 0, "--max-declines and --max-voids must not be negative")
 
-	p.require(c.Totals != "decoding" || open.IsPostgres(c.Store),
-		"--totals decoding uses PostgreSQL logical decoding and requires --store postgres://…")
 	p.require(c.Queue != "memory" || c.Store == "memory",
 		"--queue memory would lose events on exit that a durable --store has marked as sent: set --store memory too, or use a durable queue")
 	p.require(c.Store != "memory" || c.Queue == "memory",
 		"--store memory loses payments on exit, but a durable --queue (the default) would keep their events: set --queue memory too, or use a durable store")
 	p.require(streamName.MatchString(c.Stream), "--stream %q: use up to 75 letters, digits, '-' or '_'", c.Stream)
 
-	for _, raw := range []string{c.Store, c.Queue, c.DecodingURL} {
+	for _, raw := range []string{c.Store, c.Queue} {
 		_, err := url.Parse(raw)
-		p.require(err == nil, "--store, --queue or --decoding-url is not a valid URL: percent-encode special characters in the password")
+		p.require(err == nil, "--store or --queue is not a valid URL: percent-encode special characters in the password")
 	}
 
 	return errors.Join(append(p, c.checkProviders())...)

@@ -14,9 +14,8 @@ import (
 
 // totalsFlags configure how each merchant's daily payment totals are computed.
 type totalsFlags struct {
-	Totals      string            `group:"Daily totals:" advanced:"" enum:"serve,decoding,external" default:"serve" help:"Source of merchants' daily totals: serve (polls the database), decoding (PostgreSQL logical decoding; needs wal_level = logical and a REPLICATION role) or external (such as Apache Flink)."`
-	DecodingURL string            `group:"Daily totals:" advanced:"" name:"decoding-url" type:"address" env:"RETRYPROOF_DECODING_URL" placeholder:"URL" help:"URL of the --store database for logical decoding, to use another role or bypass a pooler. Use file:PATH to read the URL from a file."`
-	TimeZones   map[string]string `group:"Daily totals:" advanced:"" name:"time-zones" placeholder:"m1=Europe/Berlin;*=UTC" help:"Time zone by merchant; * covers all others. Default: UTC."`
+	Totals    string            `group:"Daily totals:" advanced:"" enum:"serve,external" default:"serve" help:"Source of merchants' daily totals: serve (polls the database) or external (such as Apache Flink)."`
+	TimeZones map[string]string `group:"Daily totals:" advanced:"" name:"time-zones" placeholder:"m1=Europe/Berlin;*=UTC" help:"Time zone by merchant; * covers all others. Default: UTC."`
 }
 
 // allMerchants is the --time-zones key that applies to every merchant without its own entry.
@@ -39,16 +38,10 @@ func readZones(names map[string]string) (func(merchant string) *time.Location, e
 
 // openTotals configures the merchants' daily payment totals: how they are computed (--totals), and
 // each merchant's time zone (--time-zones).
-func (s *service) openTotals(ctx context.Context) (err error) {
+func (s *service) openTotals(context.Context) (err error) {
 	if s.config.Totals.TimeZone, err = readZones(s.flags.TimeZones); err != nil {
 		return cli.Misuse(err)
 	}
 	s.config.Totals.External = s.flags.Totals == "external"
-	if s.flags.Totals == "decoding" {
-		return s.openDecoding(ctx)
-	}
-	if s.store.Kind == "postgres" {
-		s.warnUnusedSlot(ctx)
-	}
 	return nil
 }
