@@ -40,7 +40,7 @@
 // # Writing a driver
 //
 // Implement [Session], build Update on [Run], and report failures with [Conflict], [Unavailable],
-// [Unconfirmed], [Invalid] and [TooLarge]. The folder examples/store-bbolt is a complete driver.
+// [Unconfirmed], [Invalid] and [TooLarge]. Package store/memory is the shortest driver.
 // Package storetest verifies these guarantees:
 //
 //   - Atomicity: an update's writes are applied completely or not at all.
