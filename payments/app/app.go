@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/backfill"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/repair"
@@ -38,7 +37,7 @@ type App struct {
 
 // Tables returns the schemas of every table that the service uses, including the library's.
 func Tables() []*store.Schema {
-	return slices.Concat(totals.Tables(), repair.Tables(), backfill.Tables(), payments.Tables())
+	return slices.Concat(totals.Tables(), repair.Tables(), payments.Tables())
 }
 
 // New returns an App. It performs no I/O. deps.DB must have the schemas returned by [Tables].
@@ -61,10 +60,8 @@ func New(deps payments.Deps, config Config) (_ *App, err error) {
 		return nil, err
 	}
 
-	migrate := backfills(deps.DB, a.Deps().Clock)
-	err = a.Client().AddTask(retryproof.Task{Name: "backfill", RunOnce: migrate.RunOnce, Interval: time.Minute})
 	a.tasks = a.Client().Tasks()
-	return a, err
+	return a, nil
 }
 
 // closeTimeout limits the write that [App.Run] makes at shutdown.

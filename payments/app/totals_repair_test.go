@@ -9,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/totals"
-	"github.com/retryproof/retryproof/store"
 )
 
 // countFor runs the totals job every ten seconds. each runs before every step, if it is not nil.
@@ -88,21 +87,6 @@ func TestTotals_ConvergeAfterRestoreUnderRunningJob(t *testing.T) {
 	w.compare()
 	w.countFor(time.Minute, nil)
 	w.wantTotalSum(3000)
-}
-
-func TestTotals_BackfillCountsEarlierPostings(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.moved("pay_1", 100, start.AddDate(0, 0, -20))
-	w.moved("pay_2", 7, start)
-	if err := store.Empty(t.Context(), w.store, ledger.Tables()[2:]); err != nil { // a release without the feed
-		t.Fatal(err)
-	}
-	w.countFor(5*time.Minute, nil)
-	w.wantTotalSum(0)
-
-	w.countFor(5*time.Minute, func() { w.runTask("backfill") })
-	w.wantTotalSum(107)
 }
 
 func TestExternalTotals_ConvergeAfterReplay(t *testing.T) {

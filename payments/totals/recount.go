@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
@@ -86,12 +85,9 @@ func updateRecount(ctx context.Context, db store.DB, key string, now time.Time, 
 
 // MarkStale schedules a recount of every day that can have postings made at from or later.
 func (j *Job) MarkStale(ctx context.Context, from time.Time) error {
-	return markStale(ctx, j.db, j.recountKey, j.clock.Now(), from)
-}
-
-func markStale(ctx context.Context, db store.DB, key string, now, from time.Time) error {
+	now := j.clock.Now()
 	day := from.Add(-dayFirst).Truncate(dayLength)
-	_, err := updateRecount(ctx, db, key, now, func(r *Recount) {
+	_, err := updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
 		if r.staleAt = now; day.Before(r.next) {
 			r.next = day
 		}
@@ -212,7 +208,7 @@ func (j *Job) syncZone(ctx context.Context, merchant string) error {
 		return err
 	}
 	if stored != nil {
-		if err := markAll(ctx, j.db, JobName, j.clock.Now()); err != nil {
+		if err := j.markAll(ctx); err != nil {
 			return err
 		}
 		z.changedAt = j.clock.Now()
@@ -224,12 +220,12 @@ func (j *Job) syncZone(ctx context.Context, merchant string) error {
 }
 
 // markAll schedules a recount of all days that have postings.
-func markAll(ctx context.Context, db store.DB, key string, now time.Time) error {
-	first, err := ledger.FirstMerchantPosting(ctx, db, time.Unix(0, 0))
+func (j *Job) markAll(ctx context.Context) error {
+	first, err := ledger.FirstMerchantPosting(ctx, j.db, time.Unix(0, 0))
 	if err != nil || first.IsZero() {
 		return err
 	}
-	return markStale(ctx, db, key, now, first)
+	return j.MarkStale(ctx, first)
 }
 
 // markRecounting sets Total.Recounting in those of a merchant's days that may mix two time zones.
@@ -371,13 +367,5 @@ func (j *Job) changing(ctx context.Context) (map[Total]bool, error) {
 		if err != nil || len(page) == 0 {
 			return out, err
 		}
-	}
-}
-
-// Backfill returns the only step of the data migration that computes the totals of postings written
-// before the service kept totals. It schedules their recount.
-func Backfill(db store.DB, clock clock.Clock) func(context.Context, string) (string, error) {
-	return func(ctx context.Context, _ string) (string, error) {
-		return "", errors.Join(markAll(ctx, db, JobName, clock.Now()), markAll(ctx, db, externalKey, clock.Now()))
 	}
 }

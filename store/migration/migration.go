@@ -4,7 +4,7 @@
 // Each migration records in comments what it creates. Given the existing migrations, [Generate]
 // returns only what a new feature or library version adds, so applied files never change.
 //
-// Those migrations only add to the schema. Package patterns/backfill migrates data.
+// Those migrations only add to the schema.
 package migration
 
 import (

@@ -21,8 +21,6 @@ type Schema struct {
 	OptionalTables []*store.Schema
 	// Initialize, if set, runs after the tables are created.
 	Initialize func(store.DB) error
-	// Status, if set, prints further status lines for a database that has all its tables.
-	Status func(store.DB) error
 }
 
 // Flags holds the command's flags and arguments.
@@ -86,12 +84,7 @@ func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err e
 			fmt.Fprintf(out.Stdout, "missing  %s\n", step.Object)
 		}
 	}
-
-	complete := !slices.ContainsFunc(steps, func(step store.MigrationStep) bool { return !step.Applied })
-	if err != nil || c.Action != "status" || !complete || schema.Status == nil {
-		return err
-	}
-	return schema.Status(s)
+	return err
 }
 
 func (c *Flags) open(ctx context.Context, tables []*store.Schema) (migratable, error) {
