@@ -8,7 +8,6 @@
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
 #   browser   Go tests that drive Chromium
 #   interop   Go tests that download third-party libraries and frameworks
-#   mutation  Go tests that recompile the library with planted bugs
 #   race      the race detector for library packages (needs a C compiler)
 #   js        JavaScript tests (need Node.js)
 #   flink     Flink job tests (need JDK 17 and Maven)
@@ -17,7 +16,7 @@
 # The group vitess is not part of --all. It tests the MySQL driver on a sharded Vitess cluster, and needs
 # micromamba. It takes several minutes, after building Vitess once in about 8 CPU minutes.
 #
-# services, browser, interop, mutation and race imply go. scripts/services.sh installs
+# services, browser, interop and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
 # with --all and CI set, it is a failure.
 #
@@ -26,7 +25,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly ALL_GROUPS=go,services,browser,interop,mutation,race,js,flink,lint
+readonly ALL_GROUPS=go,services,browser,interop,race,js,flink,lint
 readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -70,7 +69,7 @@ parse_arguments() {
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
   [[ $groups == "$ALL_GROUPS" ]] || unset CI
-  if [[ $groups =~ services|browser|interop|mutation|race ]]; then groups+=,go; fi
+  if [[ $groups =~ services|browser|interop|race ]]; then groups+=,go; fi
 }
 
 # start_services ARG... reruns this script under services.sh if a selected group needs it.
@@ -202,7 +201,6 @@ summary() {
 parse_arguments "$@"
 export GOGC=${GOGC:-200} # trades memory for compile and link time
 start_services "$@"
-if selected mutation; then export RETRYPROOF_TEST_MUTATION=1; fi
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT

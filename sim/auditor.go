@@ -16,7 +16,6 @@ import (
 const (
 	ViolationDoubleCharge  = "double-charge"        // a payment or order was charged twice
 	ViolationDoubleCredit  = "double-credit"        // a merchant was credited or debited twice
-	ViolationDoubleEffect  = "double-effect"        // a request or event was applied twice
 	ViolationLostEffect    = "lost-effect"          // a charge or write is missing or unrecorded
 	ViolationWrongAmount   = "wrong-amount"         // the wrong amount was moved or reported
 	ViolationCrossCaller   = "cross-caller-answer"  // a caller received another caller's response
@@ -30,7 +29,6 @@ const (
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
 	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals do not sum to its balance
 	ViolationNoEvidence    = "no-evidence"          // no audit trail row explains a resolved outcome
-	ViolationInvariant     = "invariant"            // a check such as Subject.Check failed
 )
 
 // Violation is a failed invariant.
@@ -93,10 +91,6 @@ type transfer struct {
 type auditor struct {
 	w         *World
 	violation *Violation
-
-	// foreignEvents is set when a user's service (a [Subject]) is simulated instead of the payment
-	// service. The auditor then does not check the events on the queue.
-	foreignEvents bool
 
 	transfers  []*transfer
 	unfinished []*transfer // payments and refunds that are PENDING or UNKNOWN
@@ -277,7 +271,7 @@ func (a *auditor) checkRefunds(action emulator.Action) {
 
 // sent checks that an event is published only after its transaction has committed.
 func (a *auditor) sent(m queue.Message) {
-	if a.foreignEvents || isAdjustment(m.ID) {
+	if isAdjustment(m.ID) {
 		return
 	}
 

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/buffered"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -20,16 +18,14 @@ import (
 // [World.Connect].
 type DB struct {
 	link
-	db store.DB
-	// instance issues the logical timestamps (store.Tx.Stamp) of updates inside Transact.
-	instance  store.Instance
+	db        store.DB
 	downUntil time.Duration // when the injected database outage ends for this process
 
 	// audit, if set, receives each committed update before Options.Observe does.
 	audit func(StoreCall)
 }
 
-var _ store.Transactor[store.DB] = (*DB)(nil)
+var _ store.DB = (*DB)(nil)
 
 // StoreCall describes a committed database update or a completed read. It is passed to
 // [Options.Observe].
@@ -71,9 +67,7 @@ func columnIndex(table *store.Schema, name string) int {
 // Connect returns a connection from process p to db that injects faults. db's driver must not block
 // on locks.
 func (w *World) Connect(p *Process, db store.DB) *DB {
-	d := &DB{link: link{w, p}, db: db}
-	d.instance.SetID(db.ID())
-	return d
+	return &DB{link: link{w, p}, db: db}
 }
 
 // ID implements store.DB: it returns the installation ID of the underlying database.
@@ -308,34 +302,4 @@ func renumber(tx *store.Tx, rows []Access) []Access {
 		}
 	}
 	return rows
-}
-
-// Within implements store.Transactor, which converts a transaction to a store.DB. It returns tx
-// unchanged, because the simulator's transactions already have that type.
-func (d *DB) Within(tx store.DB) store.DB { return tx }
-
-// Transact implements store.Transactor with the optimistic transactions of package memory. Each
-// read is a separate call, so other tasks run while the transaction is open. The commit is an update
-// named opts.Name, or "commit", and is subject to the same faults as any other.
-func (d *DB) Transact(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
-	run := func(tx store.DB) error { return f(store.ContextWithTx(ctx, d, tx), tx) }
-
-	return buffered.Transact(d, &d.instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
-		keys := slices.SortedFunc(maps.Keys(read), store.CompareKeys)
-
-		var rows []Access
-		for _, key := range keys {
-			rows = append(rows, Access{Key: key, Old: read[key], Read: true})
-		}
-		for _, write := range writes {
-			rows = append(rows, Access{Key: write.Key, New: write.Row, Written: true})
-		}
-
-		return d.Update(ctx, store.Op{
-			Name:   cmp.Or(opts.Name, "commit"),
-			Now:    opts.Now,
-			Reads:  keys,
-			Decide: applyIfUnchanged(rows),
-		})
-	})
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -27,15 +26,6 @@ var increment = store.Op{Name: "increment", Decide: func(tx *store.Tx) error {
 	counters.Put(tx, &next)
 	return nil
 }}
-
-var incrementStyles = map[string]func(*DB) error{
-	"Update": func(db *DB) error { return db.Update(background, increment) },
-	"Transact": func(db *DB) error {
-		return db.Transact(background, store.TxOptions{Name: increment.Name}, func(ctx context.Context, tx store.DB) error {
-			return tx.Update(ctx, increment)
-		})
-	},
-}
 
 func counterValue(t *testing.T, db store.DB) int {
 	t.Helper()
@@ -67,68 +57,64 @@ func TestDB_InjectsFaults(t *testing.T) {
 		CrashAfter:   {"", "", 1, 1, true},
 	}
 
-	for style, run := range incrementStyles {
-		for fault, want := range cases {
-			t.Run(style+"/"+fault, func(t *testing.T) {
-				t.Parallel()
-				observed := 0
-				w, _ := boot(t, Options{Observe: func(c StoreCall) {
-					if c.Rows[0].Written {
-						observed++
-					}
-				}})
-				raw, p := memory.New(), w.NewProcess("app")
-				db := w.Connect(p, raw)
-				w.Script(ScriptedFault{Node: "app", Op: increment.Name, Do: fault, For: time.Minute})
-
-				var got result
-				w.Go(p, 0, func() {
-					got.first = retrytype.CodeOf(run(db))
-					got.second = retrytype.CodeOf(run(db))
-				})
-				w.Run(time.Second)
-				got.soon = counterValue(t, raw)
-				w.Run(time.Hour)
-				got.eventually, got.crashed = counterValue(t, raw), p.Dead()
-
-				if got != want || observed != want.eventually {
-					t.Errorf("got %+v with %d observed commits, want %+v", got, observed, want)
+	for fault, want := range cases {
+		t.Run(fault, func(t *testing.T) {
+			t.Parallel()
+			observed := 0
+			w, _ := boot(t, Options{Observe: func(c StoreCall) {
+				if c.Rows[0].Written {
+					observed++
 				}
+			}})
+			raw, p := memory.New(), w.NewProcess("app")
+			db := w.Connect(p, raw)
+			w.Script(ScriptedFault{Node: "app", Op: increment.Name, Do: fault, For: time.Minute})
+
+			var got result
+			w.Go(p, 0, func() {
+				got.first = retrytype.CodeOf(db.Update(background, increment))
+				got.second = retrytype.CodeOf(db.Update(background, increment))
 			})
-		}
+			w.Run(time.Second)
+			got.soon = counterValue(t, raw)
+			w.Run(time.Hour)
+			got.eventually, got.crashed = counterValue(t, raw), p.Dead()
+
+			if got != want || observed != want.eventually {
+				t.Errorf("got %+v with %d observed commits, want %+v", got, observed, want)
+			}
+		})
 	}
 }
 
 // The wrapper must keep the store contract itself, or it would cause false violations.
 func TestDB_NeverLosesUpdates(t *testing.T) {
 	t.Parallel()
-	for style, run := range incrementStyles {
-		commits, acknowledged, unknown := 0, 0, 0
-		w, _ := boot(t, Options{
-			Jitter: 10 * time.Millisecond,
-			Chaos:  Chaos{Reject: 0.1, Lose: 0.1, Late: 0.2, MaxLate: 50 * time.Millisecond},
-			Observe: func(c StoreCall) {
-				if c.Rows[0].Written {
-					commits++
-				}
-			},
+	commits, acknowledged, unknown := 0, 0, 0
+	w, _ := boot(t, Options{
+		Jitter: 10 * time.Millisecond,
+		Chaos:  Chaos{Reject: 0.1, Lose: 0.1, Late: 0.2, MaxLate: 50 * time.Millisecond},
+		Observe: func(c StoreCall) {
+			if c.Rows[0].Written {
+				commits++
+			}
+		},
+	})
+	w.faulty = true
+
+	raw, p := memory.New(), w.NewProcess("app")
+	for range 300 {
+		w.Go(p, w.upTo(3*time.Second), func() {
+			if err := w.Connect(p, raw).Update(background, increment); err == nil {
+				acknowledged++
+			} else if retrytype.OutcomeOf(err) == retrytype.Unknown {
+				unknown++
+			}
 		})
-		w.faulty = true
+	}
+	w.Run(time.Hour)
 
-		raw, p := memory.New(), w.NewProcess("app")
-		for range 300 {
-			w.Go(p, w.upTo(3*time.Second), func() {
-				if err := run(w.Connect(p, raw)); err == nil {
-					acknowledged++
-				} else if retrytype.OutcomeOf(err) == retrytype.Unknown {
-					unknown++
-				}
-			})
-		}
-		w.Run(time.Hour)
-
-		if got := counterValue(t, raw); got != commits || got <= acknowledged || got > acknowledged+unknown {
-			t.Errorf("%s: counter = %d after %d commits (%d acknowledged, %d unknown)", style, got, commits, acknowledged, unknown)
-		}
+	if got := counterValue(t, raw); got != commits || got <= acknowledged || got > acknowledged+unknown {
+		t.Errorf("counter = %d after %d commits (%d acknowledged, %d unknown)", got, commits, acknowledged, unknown)
 	}
 }

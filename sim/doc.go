@@ -1,8 +1,7 @@
 // Package sim is a deterministic simulator. It runs unmodified production code in virtual time,
 // injects faults and checks invariants. A seed produces the same trace on any machine.
 //
-// [Run] simulates the payment service or a sample order service built on the library's public API.
-// [ExploreHandler] simulates your own HTTP handler.
+// [Run] simulates the payment service.
 //
 // # Scheduling
 //

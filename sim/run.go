@@ -16,7 +16,7 @@ type Result struct {
 	Calls int
 	// FaultyCalls counts the calls made while faults were being injected.
 	FaultyCalls int
-	// Payments counts the distinct payments or, under [WorkloadOrders], the distinct requests.
+	// Payments counts the distinct payments.
 	Payments int
 	Counts   Counts
 	// Hits lists the sequence numbers of the random decisions that injected a fault. Adding one to
@@ -32,9 +32,6 @@ type Result struct {
 // Plan describes the workload, topology and faults of one simulation.
 type Plan struct {
 	Options
-	// Workload selects the service to simulate, and defaults to [WorkloadPayments]. [WorkloadOrders]
-	// runs on two processes in one Region, and ignores the fields below except Buyers and FaultsFor.
-	Workload string
 	// Buyers is the number of buyers, and IntentsEach the number of orders per buyer.
 	Buyers, IntentsEach int
 	// APIs, Relays and Workers are the numbers of API servers, outbox relays and event consumers.
@@ -93,16 +90,6 @@ func PlanOf(seed uint64) Plan {
 // stopped: all work must finish within HealFor after the last buyer does. A failed check is
 // reported in Result.Violation. Run returns an error only if the plan cannot start.
 func Run(p Plan) (Result, error) {
-	switch p.Workload {
-	case "", WorkloadPayments:
-		return runPayments(p)
-	case WorkloadOrders:
-		return runOrders(p)
-	}
-	return Result{}, fmt.Errorf("sim: unknown workload %q; use payments or orders", p.Workload)
-}
-
-func runPayments(p Plan) (Result, error) {
 	for _, m := range p.Mutants {
 		if m.Plan != nil {
 			m.Plan(&p)
@@ -145,17 +132,17 @@ func runPayments(p Plan) (Result, error) {
 	faultyCalls := w.calls
 	w.heal()
 	w.drain(p.HealFor, left)
-	return w.result(len(w.audit.intents), faultyCalls), nil
+	return w.result(faultyCalls), nil
 }
 
-func (w *World) result(intents, faultyCalls int) Result {
+func (w *World) result(faultyCalls int) Result {
 	r := Result{
 		Seed:        w.options.Seed,
 		Hash:        w.trace.Hash(),
 		Steps:       w.steps,
 		Calls:       w.calls,
 		FaultyCalls: faultyCalls,
-		Payments:    intents,
+		Payments:    len(w.audit.intents),
 		Counts:      w.counts,
 		Violation:   w.audit.violation,
 	}

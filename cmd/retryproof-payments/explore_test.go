@@ -28,19 +28,6 @@ func exploreJSON(t *testing.T, args ...string) (explore.Report, int) {
 	return r, code
 }
 
-func TestExplore_OrdersWorkload(t *testing.T) {
-	t.Parallel()
-	payments, _ := exploreJSON(t, "--seeds", "5")
-	orders, code := exploreJSON(t, "--seeds", "5", "--workload", "orders", "--twice")
-	if code != cli.ExitOK || orders.Payments == 0 || orders.Hash == payments.Hash {
-		t.Errorf("got exit %d and %+v, want a clean run with its own trace", code, orders)
-	}
-
-	if code, _, _ := runHere(t, "explore", "--workload", "orders", "--exhaustive"); code != cli.ExitMisuse {
-		t.Errorf("with --exhaustive: got exit %d, want %d", code, cli.ExitMisuse)
-	}
-}
-
 func TestExplore_SameTraceOnEveryStore(t *testing.T) {
 	t.Parallel()
 	want, code := exploreJSON(t, "--seeds", "20", "--twice")

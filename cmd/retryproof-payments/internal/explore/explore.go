@@ -1,5 +1,6 @@
-// Package explore implements "retryproof-payments explore", which simulates a service under random faults.
-// If a simulation violates a guarantee, it reduces the faults to a minimal set that still does.
+// Package explore implements "retryproof-payments explore", which simulates the payment service
+// under random faults. If a simulation violates a guarantee, it reduces the faults to a minimal set
+// that still does.
 package explore
 
 import (
@@ -24,7 +25,6 @@ import (
 
 // Command holds the flags of the explore command.
 type Command struct {
-	Workload   string   `group:"Simulation:" enum:"payments,orders" default:"payments" help:"payments, or orders (a sample service on the library). orders excludes --exhaustive, --without and --store."`
 	Seeds      *int     `group:"Simulation:" placeholder:"1000" help:"Number of simulations."`
 	From       uint64   `group:"Simulation:" default:"1" help:"First seed. Each further simulation uses the next one, and a seed always gives the same result."`
 	KeepGoing  bool     `group:"Execution:" name:"keep-going" help:"Continue after a violation."`
@@ -87,7 +87,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 // Help returns the long description for --help.
 func (c *Command) Help() string {
 	return "Exits with 1 if a simulation violates a guarantee, even if --without has disabled a safeguard. " +
-		"Also exits with 1 if 1000 or more payment simulations with all safeguards enabled " +
+		"Also exits with 1 if 1000 or more simulations with all safeguards enabled " +
 		"leave some kind of fault or recovery untested."
 }
 
@@ -99,8 +99,6 @@ func (c *Command) check() error {
 		return fmt.Errorf("--seeds %d must be 1 or more", c.seeds())
 	case c.Workers < 1:
 		return fmt.Errorf("--workers %d must be 1 or more", c.Workers)
-	case c.orders() && (c.Exhaustive || len(c.Without) > 0 || c.Store != "memory"):
-		return errors.New("--workload orders cannot be combined with --exhaustive, --without or --store")
 	case c.Exhaustive && c.Seeds != nil:
 		return errors.New("--exhaustive cannot be combined with --seeds; use --from to choose its seed")
 	case c.Exhaustive && c.Twice:
@@ -111,11 +109,9 @@ func (c *Command) check() error {
 	return nil
 }
 
-func (c *Command) orders() bool { return c.Workload == sim.WorkloadOrders }
-
 func (c *Command) plan(seed uint64, mutants []sim.Mutant) sim.Plan {
 	p := sim.PlanOf(seed)
-	p.Workload, p.Mutants = c.Workload, mutants
+	p.Mutants = mutants
 	return p
 }
 
@@ -228,13 +224,9 @@ func (c *Command) print(out cli.Output, r Report) error {
 		return out.JSON(r)
 	}
 
-	unit := "payments"
-	if c.orders() {
-		unit = "requests"
-	}
 	rate := float64(r.Payments) / max(r.Seconds, 1e-9)
-	fmt.Fprintf(out.Stdout, "%d seeds on %s: %d %s, %d steps in %.1f s (%.0f %s/s), trace %s\n",
-		r.Seeds, r.Store, r.Payments, unit, r.Steps, r.Seconds, rate, unit, r.Hash)
+	fmt.Fprintf(out.Stdout, "%d seeds on %s: %d payments, %d steps in %.1f s (%.0f payments/s), trace %s\n",
+		r.Seeds, r.Store, r.Payments, r.Steps, r.Seconds, rate, r.Hash)
 
 	counts, err := json.Marshal(r.Counts)
 	if err != nil {
@@ -246,10 +238,10 @@ func (c *Command) print(out cli.Output, r Report) error {
 
 // conclude prints an explanation for each simulation that violated a guarantee, and returns an
 // error if any did. It also returns an error for incomplete coverage: if some kind of fault never
-// occurred in 1000 or more payment simulations with all safeguards on.
+// occurred in 1000 or more simulations with all safeguards on.
 func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.Mutant, r Report) error {
 	if len(r.Violations) == 0 {
-		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 && !c.orders() {
+		if missing := r.Counts.Missing(); len(missing) > 0 && r.Seeds >= 1000 && len(mutants) == 0 {
 			return fmt.Errorf("explore: no violations, but coverage is incomplete; the simulations never exercised: %s",
 				strings.Join(missing, ", "))
 		}
@@ -273,9 +265,6 @@ func (c *Command) conclude(out cli.Output, results []sim.Result, mutants []sim.M
 // command returns the command line that repeats the simulation with the given random seed.
 func (c *Command) command(seed uint64) string {
 	s := fmt.Sprintf("retryproof-payments explore --from %d --seeds 1", seed)
-	if c.orders() {
-		s += " --workload orders"
-	}
 	if c.Store != "memory" {
 		s += " --store " + cli.Redacted(c.Store)
 	}
