@@ -278,7 +278,12 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 	// An input that defines its own fingerprint cannot be compared now. The mismatch still tells the
 	// client how the first request ended.
 	d := r.engine.Status(engine.Snapshot{Guard: g})
-	if !r.client.keyring.Forms(options.Fingerprint).Same(g.Fingerprint) {
+	forms := r.client.keyring.Forms(options.Fingerprint)
+	switch {
+	case forms.Same(g.Fingerprint):
+	case options.Fingerprint != "" && !core.Comparable(g.Fingerprint, forms):
+		d.Action = engine.Incomparable
+	default:
 		d.Action = engine.Mismatch
 	}
 	r.readFirstInput(ctx, d, info.ID, options)
