@@ -1,0 +1,343 @@
+package random
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+func (w *world) scheduleClients() {
+	available := w.only(apis)
+	span := oneOf(w, w.faultsLast, w.faultsLast, w.faultsLast/4)
+	for i := range 6 + w.rand.IntN(35) {
+		j := w.randomJob(oneOf(w, available...), nil)
+		if i < 2 {
+			j.poison = setting(w, poisonEvents, poisons...)
+		}
+		w.within(span, func() { w.runClient(j) })
+	}
+
+	w.schedule(backlog, 1, func() {
+		p, tenants := oneOf(w, w.providers...), oneOf(w, 1, 40)
+		at := time.Now().Add(oneOf(w, 0, 5*time.Second))
+		var jobs []*job
+		for i := range oneOf(w, 20, 40, 120) {
+			j := w.newJob(viaStart, fmt.Sprint("bulk", i%tenants), p)
+			j.at = at
+			w.track(j)
+			jobs = append(jobs, j)
+		}
+		w.startTogether(jobs)
+	})
+}
+
+// startTogether starts jobs in one transaction.
+func (w *world) startTogether(jobs []*job) {
+	w.onReplica(func(r *replica) {
+		_ = r.client.Transact(background, func(ctx context.Context, tx store.DB) error { // the rows tell the result
+			for _, j := range jobs {
+				if err := r.start(ctx, tx, j, j.scope); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+}
+
+// runClient is a user who wants a job done.
+func (w *world) runClient(j *job) {
+	w.track(j)
+	var others sync.WaitGroup
+	defer others.Wait()
+
+	meanwhile := func(f func()) {
+		others.Go(func() {
+			time.Sleep(w.faultDuration(oneOf(w, 10*time.Millisecond, 50*time.Millisecond, time.Second, 20*time.Second)))
+			f()
+		})
+	}
+	for w.sometimes(doubleTaps, 45) {
+		meanwhile(func() { w.send(j, j.api) })
+	}
+	if w.sometimes(statusChecks, 20) && j.api != viaOnce && j.api != viaStart {
+		meanwhile(func() { w.checkStatus(j) })
+	}
+	if j.api == viaDo && !j.moved && w.sometimes(startBesideDo, 50) {
+		meanwhile(func() { w.send(j, viaStart) })
+	}
+
+	tries := 8
+	if w.sometimes(givingUp, 50) {
+		tries = 1 + w.rand.IntN(2)
+	}
+	last := pending
+	for try := 0; try < tries && !last.final(); try++ {
+		time.Sleep(w.faultDuration(10*time.Millisecond + time.Duration(try)*2*time.Second))
+		last = w.send(j, j.api)
+	}
+
+	if last.final() && w.sometimes(keyReuse, 30) {
+		w.reuseKey(j)
+	}
+	if last == accepted && w.sometimes(cancellations, 40) {
+		meanwhile(func() { w.changeMind(j) })
+	}
+}
+
+// send sends a job's request once.
+func (w *world) send(j *job, api feature) status {
+	return w.exchange(j, string(api), func(ctx context.Context, r *replica, name string) response {
+		return r.submit(ctx, j, api, j.order, name)
+	})
+}
+
+// checkStatus asks for the outcome of a job, which voids its key if it is unused.
+func (w *world) checkStatus(j *job) status {
+	return w.exchange(j, "status check", func(ctx context.Context, r *replica, name string) response {
+		if j.api == viaDo {
+			value, _, err := r.runners[j.provider].Void(ctx, j.scope)
+			return interpret(value, err)
+		}
+		got := r.post(ctx, j, j.order, name, "?idempotency=resolve")
+		got.summary = true
+		return got
+	})
+}
+
+// exchange makes one request, and shows the response to the oracle.
+func (w *world) exchange(j *job, what string, request func(context.Context, *replica, string) response) status {
+	ctx := background
+	if w.fault(impatience, 30) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, w.upTo(oneOf(w, 10*time.Millisecond, time.Second)))
+		defer cancel()
+	}
+
+	name := fmt.Sprintf("request-%06x", w.rand.IntN(1<<24))
+	sentTo := w.database.primary.Load()
+	var got response
+	responded := w.onReplica(func(r *replica) {
+		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
+		got = request(ctx, r, name)
+	})
+	if !responded || sentTo.database != w.database.primary.Load().database {
+		got = response{status: pending}
+	}
+
+	got.request, got.at = name, time.Now()
+	w.log(j.Job, "%s: %s %s", name, got.status, got.value)
+	j.note(func(f *facts) { f.responses = append(f.responses, got) })
+	w.checkCommitted(j, got)
+	return got.status
+}
+
+// submit passes a request to the library.
+func (r *replica) submit(ctx context.Context, j *job, api feature, in order, name string) response {
+	w := r.world
+	if api == viaDo && j.moved && r.old {
+		api = viaOnce
+	}
+	wait := retryproof.WithWait(setting(w, doubleTaps, 0, 0, 3*time.Second))
+
+	var value string
+	var err error
+	switch api {
+	case viaOnce:
+		isolation := retryproof.WithIsolation(setting(w, callOptions, retryproof.RepeatableRead, retryproof.Serializable))
+		value, err = retryproof.Once(ctx, r.client, j.scope, in, func(ctx context.Context, tx store.DB) (string, error) {
+			return name, r.book(ctx, tx, j, name)
+		}, wait, isolation)
+
+	case viaDo:
+		var info retryproof.Info
+		arrival := retryproof.WithArrival(setting(w, callOptions, w.arrival()))
+		value, err = r.runners[j.provider].do(ctx, j.scope, in, wait, arrival, retryproof.WithInfo(&info))
+		j.note(func(f *facts) { f.id = max(f.id, info.ID) })
+
+	case viaStart:
+		err = r.startAlone(ctx, j, in)
+		if err == nil {
+			return response{status: accepted}
+		}
+
+	default:
+		return r.post(ctx, j, in, name, "")
+	}
+
+	if err != nil {
+		w.log(j.Job, "%s returns %q", r, err)
+	}
+	return interpret(value, err)
+}
+
+// startAlone starts a job in a transaction that does nothing else of importance.
+func (r *replica) startAlone(ctx context.Context, j *job, in order) error {
+	if in != j.order {
+		return r.client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+			return r.runners[j.provider].start(ctx, tx, j.scope, in)
+		})
+	}
+
+	if !r.world.sometimes(ownTransaction, 60) {
+		return r.client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+			if err := r.start(ctx, tx, j, j.scope); err != nil {
+				return err
+			}
+			return r.maybeBreak(ctx, tx, j, func(*facts) {})
+		})
+	}
+
+	// The shop takes "sold out" for an answer, and commits the rest of its transaction.
+	var rejection error
+	bounded, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	err := r.client.DB().Transact(bounded, store.TxOptions{}, func(_ context.Context, tx store.DB) error {
+		err := r.start(ctx, tx, j, j.scope)
+		if errors.Is(err, errSoldOut) {
+			rejection = err
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return rejection
+}
+
+// interpret reads the result of Once, Do or Void as the documentation describes it.
+func interpret(value string, err error) response {
+	if retrytype.OutcomeOf(err) == retrytype.Done {
+		return response{status: succeeded, value: value}
+	}
+
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeFailed:
+		return response{status: failed}
+	case retrytype.CodeVoid:
+		return response{status: voided}
+	case retrytype.CodeKeyReused:
+		return response{status: keyReused}
+	case retrytype.CodeInProgress:
+		return response{status: pending}
+	}
+	if retrytype.OutcomeOf(err) == retrytype.NotDone || errors.Is(err, errSoldOut) {
+		return response{status: refused}
+	}
+	return response{status: pending}
+}
+
+// reuseKey sends another order with the key of a job that the library has recorded.
+func (w *world) reuseKey(j *job) {
+	if w.has(failover, restore) || j.moved {
+		return
+	}
+	other := j.order
+	other.Amount++
+
+	w.onReplica(func(r *replica) {
+		got := r.submit(background, j, j.api, other, "reuse")
+		if got.status == succeeded || got.status == accepted || got.status == failed {
+			w.violate(wrongResponse, j, "another order with its key was %s", got.status)
+		}
+	})
+}
+
+// changeMind cancels a started job, or starts it for another time, or both.
+func (w *world) changeMind(j *job) {
+	if w.chance(80) {
+		w.onReplica(func(r *replica) {
+			err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
+				if err := r.runners[j.provider].Cancel(ctx, tx, j.scope); err != nil {
+					return err
+				}
+				return r.write(ctx, tx, j, canceled, "")
+			})
+			w.log(j.Job, "%s cancels it (%v)", r, err)
+		})
+	}
+	if w.chance(70) || w.has(failover, restore) {
+		return
+	}
+
+	at := time.Now().Add(w.upTo(w.faultsLast))
+	wasCanceled := w.view(j).count(canceled) > 0
+	w.onReplica(func(r *replica) {
+		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
+			return r.runners[j.provider].start(ctx, tx, j.scope, j.order, retryproof.At(at))
+		})
+		w.log(j.Job, "%s starts it for another time (%v)", r, err)
+		if err == nil && wasCanceled {
+			j.note(func(f *facts) { f.restarted = true })
+		}
+	})
+}
+
+// retryEverything repeats requests and messages, long after they have ended.
+func (w *world) retryEverything() {
+	w.log("", "clients retry everything")
+	age := time.Since(w.began) + time.Hour
+	turns := make(chan struct{}, 2) // more could overload a provider
+
+	for _, v := range w.observe() {
+		if v.parent != nil || len(v.responses) == 0 || v.excused() {
+			continue
+		}
+		w.actors.Go(func() {
+			turns <- struct{}{}
+			defer func() { <-turns }()
+
+			if v.provider != nil || age < w.settings.retention() {
+				w.retryLate(v)
+			} else if age > w.settings.retention()+2*day && v.count(booked) == 1 {
+				w.useExpiredKey(v.job)
+			}
+		})
+	}
+	w.actors.Wait()
+
+	if age < w.settings.inboxRetention() {
+		w.broker.redeliverAll()
+	}
+}
+
+func (w *world) retryLate(v view) {
+	last := pending
+	for try := 0; try < 5 && !last.final(); try++ {
+		time.Sleep(time.Duration(try) * time.Second)
+		if v.api != viaOnce && v.api != viaStart && w.sometimes(statusChecks, 50) {
+			last = w.checkStatus(v.job)
+		} else {
+			last = w.send(v.job, v.api)
+		}
+		if v.soldOut && last == refused {
+			return
+		}
+	}
+
+	ended := v.count(booked) > 0 || v.record.State.Final() || v.hasResponse(succeeded, failed, voided)
+	if !last.final() && (ended || v.soldOut) {
+		w.violate(withheldOutcome, v.job, "its outcome is certain, but a retry is %s", last)
+	}
+	if last.final() && w.sometimes(keyReuse, 30) {
+		w.reuseKey(v.job)
+	}
+}
+
+// useExpiredKey sends a new job with the expired key of a transaction. It too must run once.
+func (w *world) useExpiredKey(earlier *job) {
+	j := w.newJob(earlier.api, earlier.scope.Caller, w.providers[0])
+	j.scope = earlier.scope
+	w.track(j)
+
+	w.actors.Go(func() { w.send(j, j.api) })
+	w.send(j, j.api)
+	w.send(j, j.api)
+}

@@ -1,0 +1,168 @@
+package random
+
+import (
+	"slices"
+	"time"
+)
+
+// An expectedFailure is a known defect of the library. It must match nothing else, or it hides
+// other bugs. Delete it together with the defect.
+type expectedFailure struct {
+	defect  string
+	rules   []rule
+	matches func(violation) bool
+}
+
+func explain(v violation) *expectedFailure {
+	for i, e := range expectedFailures {
+		if slices.Contains(e.rules, v.rule) && e.matches(v) {
+			return &expectedFailures[i]
+		}
+	}
+	return nil
+}
+
+var expectedFailures = []expectedFailure{
+	{
+		defect: "no action sends a started call whose outcome is unknown",
+		rules:  []rule{uselessAction},
+		matches: func(v violation) bool {
+			return v.api == viaStart && len(v.effects) == 0 && v.deniedAt.IsZero()
+		},
+	},
+	{
+		defect: "Do drops a reply or refusal that it cannot store immediately",
+		rules:  []rule{needlessUnknown},
+		matches: func(v violation) bool {
+			return v.api != viaStart && v.anyCall(func(c call) bool { return c.by.hadTrouble(c.ended, c.ended.Add(time.Second)) })
+		},
+	},
+	{
+		defect: "a background attempt drops its result when its timeout ends",
+		rules:  []rule{needlessUnknown},
+		matches: func(v violation) bool {
+			return v.anyCall(func(c call) bool {
+				end := c.began.Add(min(3*v.world.timeoutOf(v.job), 15*time.Second))
+				return c.by.hadTrouble(c.ended, c.ended.Add(time.Second)) && c.by.hadTrouble(end.Add(-2*time.Second), end.Add(time.Minute))
+			})
+		},
+	},
+	{
+		defect:  "a claim that is confirmed late or never becomes unknown without a call",
+		rules:   []rule{needlessUnknown},
+		matches: violation.claimMetTrouble,
+	},
+	{
+		defect: "a reply is dropped if Abort fails, or Commit modifies it and is rolled back",
+		rules:  []rule{needlessUnknown, slow},
+		matches: func(v violation) bool {
+			return v.hookFailed && v.hasCall(callRefused) || v.world.has(modifiedReply) && v.hasCall(callReplied)
+		},
+	},
+	{
+		defect:  "a switchover makes due work unknown, although nothing was lost",
+		rules:   []rule{needlessUnknown},
+		matches: func(v violation) bool { return v.world.has(switchover) && !v.hasCall(callReplied) },
+	},
+	{
+		defect:  "Start returns nil for canceled work",
+		rules:   []rule{lost},
+		matches: func(v violation) bool { return v.restarted },
+	},
+	{
+		defect:  "a queued pause runs after a later resume",
+		rules:   []rule{staleCommand},
+		matches: func(violation) bool { return true },
+	},
+	{
+		defect:  "Serve reports an error of Prepare as an unknown outcome",
+		rules:   []rule{withheldOutcome},
+		matches: func(v violation) bool { return v.soldOut && v.api == viaServe },
+	},
+	{
+		defect:  "the SDK's last error frees a key that its earlier send has used",
+		rules:   []rule{lost, doubled, unwanted, wrongResponse},
+		matches: func(v violation) bool { return v.hasCall(callMisled) },
+	},
+	{
+		defect: "an empty struct from Lookup counts as a success",
+		rules:  []rule{unfounded, doubled, unwanted},
+		matches: func(v violation) bool {
+			return slices.Contains(v.values(booked), bookingOf(receipt{})) && v.provider.settings.emptyStruct
+		},
+	},
+	{
+		defect:  "Start leaves its record in the application's transaction after Prepare has failed",
+		rules:   []rule{unwanted, unbalanced, lost},
+		matches: func(v violation) bool { return v.soldOut && v.world.has(ownTransaction) },
+	},
+	{
+		defect:  "a key that moves from a transaction to an operation runs again",
+		rules:   []rule{doubled, wrongResponse},
+		matches: func(v violation) bool { return v.moved },
+	},
+	{
+		defect:  "a release with other hooks finishes a record",
+		rules:   []rule{unbalanced},
+		matches: func(v violation) bool { return v.world.has(addedHooks) },
+	},
+	{
+		defect: "work that a rerun hook or subscriber starts does not inherit its origin",
+		rules:  []rule{doubled, lost, unfounded, needlessOperator},
+		matches: func(v violation) bool {
+			return v.rewound && v.parent != nil && (v.parent.seen().bookingLost || v.world.has(eventIDs))
+		},
+	},
+	{
+		defect: "a subscriber's work takes its age from Event.At",
+		rules:  []rule{needlessUnknown},
+		matches: func(v violation) bool {
+			return v.world.has(failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.parent.afterEvent == v.job
+		},
+	},
+	{
+		defect:  "Start and Cancel do not wait for the check after lost commits",
+		rules:   []rule{doubled, unwanted, lost},
+		matches: func(v violation) bool { return v.vanished && v.count(started) > 0 },
+	},
+	{
+		defect: "the library's concurrency drives a provider into timeouts",
+		rules:  []rule{needlessUnknown, slow},
+		matches: func(v violation) bool {
+			return v.hasCall(callOverloaded) || v.healthy && v.provider.workers != nil && v.world.neighbour.trouble == justNumerous
+		},
+	},
+	{
+		defect:  "a graceful stop or a slow claim takes away most of a call's time",
+		rules:   []rule{needlessUnknown},
+		matches: func(v violation) bool { return v.hasCall(callCutShort) },
+	},
+	{
+		defect: "the failures of some tenants are taken for those of the provider",
+		rules:  []rule{slow},
+		matches: func(v violation) bool {
+			return slices.Contains([]trouble{alwaysHanging, alwaysFailing, alwaysRefused, alwaysThrottled}, v.world.neighbour.trouble)
+		},
+	},
+	{
+		defect: "without other traffic, a poison event outlasts its attempts",
+		rules:  []rule{stuck},
+		matches: func(v violation) bool {
+			return v.world.has(poisonEvents) && v.world.settings.quiet && !v.eventsHandled()
+		},
+	},
+}
+
+func (v violation) anyCall(f func(call) bool) bool { return slices.ContainsFunc(v.calls, f) }
+
+// claimMetTrouble reports whether the job's last claim led to no call, in a process that had trouble
+// with its database just then.
+func (v violation) claimMetTrouble() bool {
+	stored, ok := v.world.lastClaims.Load(v.record.ID)
+	if !ok {
+		return false
+	}
+	claim := stored.(call)
+	called := v.anyCall(func(c call) bool { return c.by == claim.by && !c.ended.Before(claim.began) })
+	return !called && claim.by.hadTrouble(claim.began.Add(-time.Second), claim.began.Add(time.Second))
+}

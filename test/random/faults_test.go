@@ -1,0 +1,144 @@
+package random
+
+import (
+	"context"
+	"math"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// scheduleFaults schedules the faults that strike at any time. The others are injected where they
+// occur: in connection, brokerConnection, provider and the shop's callbacks.
+func (w *world) scheduleFaults() {
+	w.schedule(kills, 3, func() { oneOf(w, w.replicas()...).kill() })
+	w.schedule(gracefulStops, 4, func() { oneOf(w, w.replicas()...).stop() })
+	w.schedule(databaseOutages, 2, func() { w.outage("the database", &w.database.down, time.Minute) })
+	w.schedule(brokerFaults, 1, func() { w.outage("the broker", &w.broker.down, 2*w.faultsLast) })
+	w.schedule(providerOutages, 2, func() {
+		p := oneOf(w, w.providers...)
+		w.outage(p.name, &p.down, 2*w.faultsLast)
+	})
+
+	w.schedule(keyStore, 2, func() {
+		if w.has(strongClaims) || w.chance(50) {
+			w.outage("the key store", &w.keyStore.down, 20*time.Second)
+			return
+		}
+		w.log("", "the key store loses its data")
+		check(store.Empty(background, w.keyStore.primary.Load(), retryproof.Tables()))
+	})
+
+	switch {
+	case w.has(restore, failover):
+		w.within(w.faultsLast, w.loseCommits)
+	case w.has(switchover):
+		w.within(w.faultsLast, func() {
+			w.log("", "SWITCHOVER")
+			w.promote(w.database.primary.Load().database)
+		})
+	}
+}
+
+func (w *world) outage(name string, down *spell, longest time.Duration) {
+	d := w.faultDuration(longest)
+	w.log("", "%s is down for %v", name, d)
+	down.last(d)
+	down.wait()
+}
+
+func (w *world) promote(db database) {
+	next := &primary{database: db, timeline: w.database.primary.Load().timeline + 1}
+	w.database.primary.Store(next)
+}
+
+// loseCommits takes a backup and later returns to it, either in a failover under the running
+// replicas or in a restore as the guide describes it.
+func (w *world) loseCommits() {
+	time.Sleep(w.upTo(5 * time.Second))
+	synctest.Wait()
+	backup, takenAt := w.backUp(), time.Now()
+	w.log("", "BACKUP")
+	time.Sleep(w.upTo(20 * time.Second))
+
+	if w.has(restore) {
+		w.killAll()
+		time.Sleep(90 * time.Second)
+	}
+
+	synctest.Wait()
+	w.log("", "BACK TO THE BACKUP")
+	w.promote(backup)
+	w.rewind(takenAt)
+
+	if w.has(restore) {
+		must(w.console().Submit(background, command(admin.Restored, "backup")))
+		w.startAll()
+	}
+}
+
+func (w *world) backUp() database {
+	source := w.database.primary.Load()
+	backup := memory.NewFrom(w.rand)
+	backup.SetID(source.ID())
+
+	for _, table := range slices.Concat(retryproof.Tables(), shopTables) {
+		var writes []store.Write
+		for _, row := range must(source.List(background, store.List{Table: table, Limit: math.MaxInt})) {
+			writes = append(writes, store.Write{Key: table.Of(row), Row: row})
+		}
+		check(backup.Session().Write(background, writes))
+	}
+	return backup
+}
+
+// rewind tells the oracle what no library can keep: the responses since the backup, and the jobs
+// of which it has no trace.
+func (w *world) rewind(takenAt time.Time) {
+	for _, v := range w.observe() {
+		v.note(func(f *facts) {
+			f.rewound = true
+			f.bookingLost = v.count(booked) == 0
+			f.vanished = v.parent == nil && v.record.ID == "" && v.count(booked) == 0
+			f.closedAt = time.Time{}
+			for i, r := range f.responses {
+				if !r.at.Before(takenAt) {
+					f.responses[i].status = pending
+				}
+			}
+		})
+	}
+}
+
+// rebuildable reports whether the shop's check recreates a job that the database has lost.
+func (w *world) rebuildable(j *job) bool {
+	if j.provider == nil || j.api == viaMiddleware {
+		return false
+	}
+	return w.has(restoreCheck) && j.provider.searchable && !j.soldOut
+}
+
+// compareWithProviders is the shop's function for Client.RequireCheck.
+func (r *replica) compareWithProviders(ctx context.Context, _ bool) error {
+	for _, j := range r.world.jobs() {
+		effects := j.seen().effects
+		if !r.world.rebuildable(j) || len(effects) == 0 || time.Since(effects[0].sentAt) > 2*day {
+			continue
+		}
+
+		first := effects[0]
+		rebuilt, err := r.runners[j.provider].restore(ctx, first.attempt.Scope, j.order, first.sentAt)
+		if err != nil {
+			return err
+		}
+		if rebuilt {
+			r.world.log(j.Job, "%s rebuilds it", r)
+		}
+	}
+	return nil
+}

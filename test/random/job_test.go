@@ -1,0 +1,221 @@
+package random
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// A job is one thing that a user wants done once: an order, a payment or an email. Its fields do
+// not change after it has been submitted, except for facts.
+type job struct {
+	order
+	api      feature
+	scope    retrytype.Scope
+	provider *provider // nil if the job only writes to the database
+
+	at, giveUpAt time.Time // for Start
+
+	declined bool // the provider or handler rejects it for good
+	soldOut  bool // Prepare rejects it
+	moved    bool // the old release runs it in a transaction, and the new one as an operation
+	healthy  bool // it is submitted after the faults, and nothing may delay it
+
+	poison  poison  // what is wrong with its event
+	trouble trouble // what is wrong with its calls, if it belongs to the bad neighbour
+
+	parent     *job
+	afterHook  *job // started by the transaction that books this job
+	afterEvent *job // started by the subscriber of this job's event
+
+	mu    sync.Mutex
+	facts facts
+}
+
+// facts is what the test has seen of a job from outside the library.
+type facts struct {
+	id        retrytype.ID
+	calls     []call
+	effects   []*effect
+	responses []response
+
+	delayedSends int // sends that have yet to reach the provider
+
+	hookFailed   bool // Commit or Abort has failed
+	eventFaults  int  // injected failures of its event
+	eventDoomed  bool // its event was rejected for good, or canceled by an operator
+	deadLettered bool
+	canceled     bool // an operator may have canceled it
+	hurried      bool // an operator may have made it due early
+	restarted    bool // Start was accepted after a cancellation or with another time
+
+	// An operator found no effect at deniedAt, and the library had recorded that by closedAt.
+	deniedAt, closedAt time.Time
+
+	rewound     bool // the database has lost commits since the job was submitted
+	bookingLost bool // they included its booking, if it had one
+	vanished    bool // they included every trace of it
+
+	took   time.Duration // for a healthy job
+	broken bool          // it has violated a rule
+}
+
+// A call is one run of Operation.Call or of a handler behind keys.Middleware.
+type call struct {
+	by           *replica
+	key          string
+	began, ended time.Time
+	result       callResult
+}
+
+// callResult is what a call has told its process.
+type callResult string
+
+const (
+	callRunning    callResult = ""
+	callReplied    callResult = "replied"
+	callRefused    callResult = "refused"
+	callInDoubt    callResult = "in doubt"   // because of an injected fault
+	callMisled     callResult = "misled"     // refused, but an earlier send of the SDK is in doubt
+	callOverloaded callResult = "overloaded" // timed out behind our other calls
+	callCutShort   callResult = "cut short"  // canceled before it had used its time
+)
+
+// A response is what one request has told the client.
+type response struct {
+	status  status
+	value   string // of a success; empty if the result is no longer stored
+	summary bool   // it comes from a status check, which has no value
+	request string // identifies the request among the job's retries
+	at      time.Time
+}
+
+type status string
+
+const (
+	succeeded status = "succeeded"
+	failed    status = "failed"
+	voided    status = "voided"
+	accepted  status = "accepted" // Start has committed
+	keyReused status = "key reused"
+	refused   status = "refused" // this request had no effect
+	pending   status = "pending" // anything else, including no response
+)
+
+func (s status) final() bool { return s != refused && s != pending }
+
+func (j *job) note(change func(*facts)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	change(&j.facts)
+}
+
+// seen returns a copy of the job's facts.
+func (j *job) seen() facts {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	f := j.facts
+	f.calls = slices.Clone(f.calls)
+	f.responses = slices.Clone(f.responses)
+	return f
+}
+
+func (j *job) root() *job {
+	if j.parent == nil {
+		return j
+	}
+	return j.parent.root()
+}
+
+func (f facts) hasCall(results ...callResult) bool {
+	return slices.ContainsFunc(f.calls, func(c call) bool { return slices.Contains(results, c.result) })
+}
+
+func (f facts) hasResponse(statuses ...status) bool {
+	return slices.ContainsFunc(f.responses, func(r response) bool { return slices.Contains(statuses, r.status) })
+}
+
+// newJob returns a plain job. Keys are numbered per tenant and endpoint, so that different jobs
+// often have the same key.
+func (w *world) newJob(api feature, tenant string, p *provider) *job {
+	j := &job{api: api, provider: p}
+	j.Amount = 100 + w.rand.IntN(900)
+	j.scope = retrytype.Scope{Caller: tenant, Endpoint: w.settings.method + " /" + string(api) + "/" + p.name}
+	if api == viaOnce || api == viaTx {
+		j.provider = nil
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.keysUsed[j.scope]++
+	j.scope.Key = retrytype.Key(fmt.Sprint("key-", w.keysUsed[j.scope]))
+	j.Job = fmt.Sprint("job", len(w.byName))
+	w.byName[j.Job] = j
+	return j
+}
+
+// randomJob returns a job that uses some of the seed's features.
+func (w *world) randomJob(api feature, parent *job) *job {
+	j := w.newJob(api, oneOf(w, "ann", "bob", "eve"), oneOf(w, w.providers...))
+	j.parent = parent
+	j.declined = api != viaOnce && w.sometimes(declines, 20)
+
+	if api == viaStart && w.sometimes(schedules, 40) {
+		j.at = time.Now().Add(w.upTo(2 * w.faultsLast))
+	}
+	if api == viaStart && w.sometimes(schedules, 40) {
+		j.giveUpAt = time.Now().Add(w.upTo(2 * w.faultsLast))
+	}
+	if parent != nil || api == viaMiddleware {
+		return j
+	}
+
+	if (api == viaDo || api == viaServe) && w.sometimes(movedRoutes, 40) {
+		j.moved = true
+		j.declined = false
+		j.scope.Endpoint += "/moved"
+		return j
+	}
+	if j.provider != nil {
+		j.soldOut = w.has(reservations) && w.sometimes(soldOut, 15)
+		j.Tip = setting(w, addedField, 0, 0, 50)
+	}
+	if w.sometimes(followUps, 30) {
+		j.afterHook = w.randomJob(viaStart, j)
+	}
+	if w.has(events) && w.sometimes(followUps, 40) {
+		j.afterEvent = w.randomJob(viaStart, j)
+	}
+	return j
+}
+
+// track shows a job and its follow-ups to the oracle.
+func (w *world) track(j *job) {
+	if j == nil {
+		return
+	}
+	w.mu.Lock()
+	w.tracked = append(w.tracked, j)
+	w.mu.Unlock()
+
+	w.byScope.Store(j.scope, j)
+	w.track(j.afterHook)
+	w.track(j.afterEvent)
+}
+
+func (w *world) jobs() []*job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.tracked)
+}
+
+func (w *world) job(name string) *job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.byName[name]
+}

@@ -1,0 +1,283 @@
+package random
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+func command(kind admin.Kind, target string) admin.Command {
+	return admin.Command{Kind: kind, Targets: []string{target}, Actor: "olga", Reason: "checked"}
+}
+
+// act submits a command through any replica, or like the CLI through the database alone. It
+// reports whether the action was seen to be done.
+func (w *world) act(c admin.Command) bool {
+	var actions []admin.Action
+	var err error
+	if !w.healed.Load() && w.chance(20) {
+		actions, err = w.console().Submit(background, c)
+	} else if !w.onReplica(func(r *replica) { actions, err = r.admin.Submit(background, c) }) {
+		err = errConnection
+	}
+
+	about := c.Targets[0]
+	if strings.Contains(about, "/") {
+		about = ""
+	}
+	if err != nil {
+		w.log(about, "the operator's %s of %s is not confirmed: %v", c.Kind, c.Targets[0], err)
+		return false
+	}
+	w.log(about, "the operator's %s %s of %s is %s %s", c.Kind, c.Outcome, c.Targets[0], actions[0].Status, actions[0].Detail)
+	return actions[0].Status == admin.Done
+}
+
+// insist repeats a command until it is done, and reports false if it never is.
+func (w *world) insist(c admin.Command) bool {
+	for range 300 {
+		if w.act(c) {
+			return true
+		}
+		time.Sleep(w.upTo(4 * time.Second))
+	}
+	return false
+}
+
+func (w *world) scheduleOperators() {
+	w.schedule(resolutions, 30, func() {
+		views := slices.DeleteFunc(w.observe(), func(v view) bool { return v.record.ID == "" || v.record.State.Final() })
+		if len(views) > 0 {
+			w.resolve(oneOf(w, views...))
+		}
+	})
+	w.schedule(steering, 30, w.steer)
+	w.schedule(steering, 10, w.redriveAll)
+
+	w.schedule(pauses, 1, func() {
+		queues := w.queues()
+		if len(queues) == 0 {
+			return // no replica has registered them yet
+		}
+		queue := oneOf(w, queues...).ID
+		w.insist(command(admin.Pause, queue))
+		time.Sleep(w.faultDuration(time.Minute))
+		w.insist(command(admin.Resume, queue))
+	})
+
+	w.schedule(erasures, 2, func() { w.act(command(admin.Erase, erasedTenant)) })
+}
+
+const erasedTenant = "eve"
+
+// resolve looks a job up at its provider, and records what it finds there. This operator is hasty,
+// and does not check first whether a call is running.
+func (w *world) resolve(v view) {
+	c := command(admin.Resolve, string(v.record.ID))
+	seen := v.seen()
+	switch {
+	case len(seen.effects) == 0:
+		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed)
+		v.note(func(f *facts) { f.deniedAt = time.Now() })
+	case v.declined:
+		c.Outcome = retrytype.StateFailed
+	case v.api == viaMiddleware:
+		c.Outcome = retrytype.StateSucceeded
+		c.Reply = must(json.Marshal(map[string]any{"status": http.StatusOK, "body": bookingOf(seen.effects[0].receipt)}))
+	default:
+		c.Outcome = retrytype.StateSucceeded
+		c.Reply = must(json.Marshal(seen.effects[0].receipt))
+	}
+
+	if !w.act(c) {
+		return
+	}
+	w.checkEnded(v.job, "the resolution")
+	if len(seen.effects) > 0 || w.has(failover, restore) {
+		return
+	}
+
+	v.note(func(f *facts) { f.closedAt = time.Now() })
+	for _, c := range v.seen().calls {
+		if c.result == callRunning && !w.realTime && c.by.undisturbedSince(c.began.Add(-20*time.Second)) {
+			w.violate(unfounded, v.job, "it was resolved as not done during a call of the healthy %s", c.by)
+		}
+	}
+}
+
+// steer retries or cancels any unfinished work.
+func (w *world) steer() {
+	stage := oneOf(w, "scheduled", "waiting", "running", "retrying", "retrying")
+	items := must(w.console().Work(background, stage, admin.Filter{})).Items
+	if len(items) == 0 {
+		return
+	}
+	item, err := w.console().Request(background, oneOf(w, items...).ID)
+	if err != nil {
+		return // it has just finished
+	}
+
+	cancels := w.chance(40)
+	for _, v := range w.observe() {
+		if v.record.ID == item.ID {
+			v.note(func(f *facts) {
+				f.canceled = f.canceled || cancels
+				f.hurried = f.hurried || !cancels
+			})
+		}
+		if v.Job == item.Input && cancels {
+			v.note(noteEventDoomed)
+		}
+	}
+	if cancels {
+		w.act(command(admin.Cancel, string(item.ID)))
+	} else {
+		w.act(command(admin.Retry, string(item.ID)))
+	}
+}
+
+func (w *world) deadLetters() []admin.DeadLetter {
+	return must(w.console().DeadLetters(background, admin.Filter{Limit: 500})).Items
+}
+
+func (w *world) redriveAll() {
+	for _, letter := range w.deadLetters() {
+		j := w.job(letter.Body)
+		j.note(func(f *facts) { f.deadLettered = true })
+		w.log(j.Job, "dead letter of %q after %d attempts: %s", letter.Subscription, letter.Attempts, letter.Reason)
+
+		// A message also uses up attempts if its process dies, or its transaction times out.
+		seen := j.seen()
+		faulty := seen.eventDoomed || seen.eventFaults > 0 || j.poison != ""
+		exhausted := letter.Attempts >= 3 && w.has(kills, freezes, slowDatabase, slowHandlers, poisonEvents, lateCommits)
+		if !faulty && !exhausted && !w.realTime {
+			w.violate(needlessOperator, j, "its event is a dead letter: %s", letter.Reason)
+		}
+		w.act(command(admin.Redrive, letter.ID))
+	}
+}
+
+// finishByHand is the operator who ends everything that the library could not. It reports false,
+// with a violation, if something remains.
+func (w *world) finishByHand() bool {
+	w.cured.Store(true)
+
+	const rounds = 12 // a resolution can start more work, or meet a running lookup
+	for round := 1; w.awaitRecovery(); round++ {
+		unknown := slices.DeleteFunc(w.observe(), func(v view) bool {
+			return v.record.State != retrytype.StateUnknown || v.broken
+		})
+		letters := w.deadLetters()
+		if len(unknown) == 0 && len(letters) == 0 {
+			return w.awaitRecovery()
+		}
+
+		if round == rounds {
+			w.violate(uselessAction, nil, "%d unknown outcomes and %d dead letters remain", len(unknown), len(letters))
+			break
+		}
+		w.redriveAll()
+		w.finishUnknown(unknown)
+		time.Sleep(time.Duration(round-1) * 2 * time.Second)
+	}
+	return false
+}
+
+func (w *world) finishUnknown(views []view) {
+	listed := must(w.console().Unknown(background, admin.Filter{Limit: 500})).Items
+
+	var unsent []view
+	for _, v := range views {
+		if !v.hasReasonToBeUnknown() && !v.recoverable() {
+			w.violate(needlessUnknown, v.job, "no fault explains why its outcome is unknown")
+		}
+		isListed := slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == v.record.ID })
+		if !isListed && !w.has(challenges) && !w.view(v.job).record.State.Final() {
+			w.violate(stuck, v.job, "its outcome is unknown, but the console does not list it")
+		}
+
+		// Nobody but the operator can have a started job done after all.
+		if v.api == viaStart && len(v.effects) == 0 && v.deniedAt.IsZero() {
+			w.act(command(admin.Retry, string(v.record.ID)))
+			unsent = append(unsent, v)
+		} else {
+			w.resolve(v)
+		}
+	}
+	if len(unsent) == 0 {
+		return
+	}
+
+	time.Sleep(5 * time.Second)
+	for _, v := range unsent {
+		if len(v.seen().effects) == 0 {
+			w.violate(uselessAction, v.job, "it was never sent, and a retry does not send it")
+			w.resolve(v)
+		}
+	}
+}
+
+type queueStatus struct {
+	ID     string
+	Paused bool
+}
+
+// queues returns the queues that the console's overview shows.
+func (w *world) queues() []queueStatus {
+	handler := must(w.console().Handler(admin.Config{Authorize: func(*http.Request) (string, error) { return "olga", nil }}))
+	recorder := httptest.NewRecorder()
+	handler.ServeHTTP(recorder, httptest.NewRequest(http.MethodGet, "/queues.json", nil))
+
+	var page struct{ Queues []queueStatus }
+	check(json.Unmarshal(recorder.Body.Bytes(), &page))
+	return page.Queues
+}
+
+// checkNotPaused verifies that the operator's last command, which is always to resume, holds.
+func (w *world) checkNotPaused() {
+	if !w.has(pauses) {
+		return
+	}
+	for _, queue := range w.queues() {
+		if !queue.Paused {
+			continue
+		}
+		if !w.has(failover, restore) {
+			w.violate(staleCommand, nil, "%s is paused again after it was resumed", queue.ID)
+		}
+		w.insist(command(admin.Resume, queue.ID))
+	}
+}
+
+// sendContradictions reports other outcomes for finished jobs. Each must open a conflict, which
+// the operator then dismisses, and change nothing.
+func (w *world) sendContradictions() {
+	for _, v := range w.observe() {
+		if !v.record.State.Final() || v.api == viaMiddleware || v.broken || !w.sometimes(webhooks, 15) {
+			continue
+		}
+
+		report := retryproof.Report[*receipt]{Source: "webhook", Reply: &receipt{Reference: "other", Amount: 1}}
+		if v.record.State == retrytype.StateSucceeded {
+			report.Err = oneOf[error](w, nil, &retryproof.Failure{Code: "declined"}, &retryproof.MismatchError{Detail: "amount"})
+		}
+		w.onReplica(func(r *replica) {
+			var err error
+			if w.chance(80) {
+				_, err = r.runners[v.provider].Report(background, v.record.ID, report)
+			} else {
+				_, err = r.client.RecordConflict(background, v.record.ID, "audit", "paid twice")
+			}
+			if err == nil && !w.act(command(admin.Dismiss, string(v.record.ID))) && !w.realTime {
+				w.violate(lost, v.job, "a contradiction (%v) has opened no conflict", report.Err)
+			}
+		})
+	}
+}

@@ -1,0 +1,295 @@
+package random
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// A rule names one way to break the contract.
+type rule string
+
+const (
+	doubled          rule = "doubled"
+	lost             rule = "lost"
+	unfounded        rule = "unfounded"          // a booking or a state without an effect to match
+	unwanted         rule = "unwanted"           // a call that should not have been made, or not then
+	unbalanced       rule = "unbalanced"         // a reservation is neither used nor released once
+	halfCommitted    rule = "half committed"     // a failed transaction has left a write
+	reordered        rule = "reordered"          // events of a group
+	wrongResponse    rule = "wrong response"     // it contradicts what happened
+	withheldOutcome  rule = "withheld outcome"   // a certain outcome is reported as pending
+	stuck            rule = "stuck"              // it neither ends nor reaches an operator
+	slow             rule = "slow"               // healthy work waits for other work
+	needlessUnknown  rule = "needless unknown"   // no fault justifies it
+	needlessOperator rule = "needless operator"  // a dead letter or conflict without a cause
+	staleCommand     rule = "stale command"      // an earlier command overrides a later one
+	uselessAction    rule = "ineffective action" // an operator's action does not do what it says
+)
+
+// clockError covers the skew of a replica's clock.
+const clockError = time.Second
+
+// checkCall judges a call as it begins.
+func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, in order) {
+	seen := j.seen()
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+
+	if in != j.order {
+		w.violate(unwanted, j, "the call has the input %v instead of %v", in, j.order)
+	}
+	if retryproof.CheckExternalCall(ctx) != nil {
+		w.violate(unwanted, j, "the call is inside a transaction")
+	}
+	if time.Until(j.at) > clockError && !seen.hurried {
+		w.violate(unwanted, j, "the call is %v early", time.Until(j.at))
+	}
+	if seen.rewound {
+		return
+	}
+
+	if len(seen.calls) > 0 && seen.calls[0].key != key {
+		w.violate(doubled, j, "its calls have different keys")
+	}
+	if !attempt.Repeat && seen.hasCall(callInDoubt, callReplied) {
+		w.violate(doubled, j, "a repeated call is presented as the first")
+	}
+
+	// The remaining rules need a process that can tell the time.
+	if w.realTime || r.hadTrouble(time.Now().Add(-time.Second), time.Now()) {
+		return
+	}
+	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError {
+		w.violate(unwanted, j, "the first call is %v after GiveUpAt", time.Since(j.giveUpAt))
+	}
+	signaled := r.stopping.Load()
+	if j.api == viaStart && signaled != nil && time.Since(*signaled) > 0 && !w.has(restoreCheck) {
+		w.violate(unwanted, j, "%s starts a background call while it shuts down", r)
+	}
+	for _, c := range seen.calls {
+		if c.result == callRunning && c.by.undisturbedSince(c.began.Add(-20*time.Second)) {
+			w.violate(doubled, j, "a call begins while that of the healthy %s is running", c.by)
+		}
+	}
+}
+
+func (r *replica) undisturbedSince(t time.Time) bool {
+	return !r.dead.Load() && !r.world.has(slowDatabase, smallPool, freezes) && !r.hadTrouble(t, time.Now())
+}
+
+// checkCommitted verifies that a success was committed before the client heard of it.
+func (w *world) checkCommitted(j *job, got response) {
+	if got.status != succeeded || j.api == viaMiddleware {
+		return
+	}
+	if v := w.view(j); v.count(booked) == 0 {
+		w.violate(wrongResponse, j, "%s succeeded before anything was booked", got.request)
+	}
+}
+
+// checkEnded verifies that a job has ended, after the library said so.
+func (w *world) checkEnded(j *job, by string) {
+	if v := w.view(j); !v.record.State.Final() && !v.rewound {
+		w.violate(uselessAction, j, "%s succeeded, but the job is %q", by, v.record.State)
+	}
+}
+
+// checkOutcomes judges a world in which all work has ended.
+func (w *world) checkOutcomes() {
+	views := w.observe()
+	for _, v := range views {
+		if v.excused() {
+			continue
+		}
+
+		// Later problems mostly follow from the first.
+		for _, judge := range []func() *problem{v.checkCounts, v.checkEffect, v.checkResponses} {
+			if p := judge(); p != nil {
+				w.violate(p.rule, v.job, "%s", p.text)
+				break
+			}
+		}
+	}
+	w.checkOrder(views)
+	w.checkConflicts(views)
+}
+
+type problem struct {
+	rule rule
+	text string
+}
+
+func broken(r rule, format string, args ...any) *problem {
+	return &problem{rule: r, text: fmt.Sprintf(format, args...)}
+}
+
+// checkCounts verifies that nothing has happened twice, or by halves.
+func (v view) checkCounts() *problem {
+	if len(v.effects) > 1 {
+		return broken(doubled, "it has %d effects at the provider", len(v.effects))
+	}
+	if v.count(booked) > 1 {
+		return broken(doubled, "it is booked %d times", v.count(booked))
+	}
+	if v.count(scrap) > 0 {
+		return broken(halfCommitted, "a write before an error has committed")
+	}
+
+	for _, kind := range v.handledKinds() {
+		if v.count(kind) > v.count(published) {
+			return broken(doubled, "%d events led to %d %s rows", v.count(published), v.count(kind), kind)
+		}
+	}
+
+	reserves := v.world.has(reservations) && v.provider != nil && v.api != viaMiddleware
+	held := v.count(reserved) - v.count(released)
+	predatesHooks := v.world.has(addedHooks, movedRoutes) && held == 0
+	if reserves && held != v.count(booked) && !predatesHooks {
+		return broken(unbalanced, "%d reserved, %d released, %d booked", v.count(reserved), v.count(released), v.count(booked))
+	}
+	return nil
+}
+
+// checkEffect verifies that the provider, the shop's rows and the library's record agree.
+func (v view) checkEffect() *problem {
+	if v.provider == nil || v.moved || v.misjudged() {
+		return nil
+	}
+	state := v.record.State
+
+	if v.restarted && len(v.calls) == 0 {
+		return broken(lost, "Start accepted it after its cancellation, but it never ran")
+	}
+	if len(v.effects) > 0 && v.count(canceled) > 0 {
+		return broken(unwanted, "it was canceled, but has an effect")
+	}
+	if len(v.calls) > 0 && v.api == viaStart && v.count(started) == 0 && !v.rewound {
+		return broken(unwanted, "it was called, although no Start has succeeded")
+	}
+	if v.charged() && state != retrytype.StateSucceeded {
+		return broken(lost, "it has an effect, but is %q", state)
+	}
+
+	expired := !v.giveUpAt.IsZero() && time.Until(v.giveUpAt) < clockError
+	denied := !v.deniedAt.IsZero()
+	switch state {
+	case retrytype.StateSucceeded:
+		if !v.charged() {
+			return broken(unfounded, "it succeeded without an effect")
+		}
+	case retrytype.StateFailed:
+		if len(v.effects) == 0 && !expired && !denied {
+			return broken(unfounded, "it failed without a decline")
+		}
+	case retrytype.StateVoid:
+		if v.api == viaStart && v.count(canceled) == 0 && !v.facts.canceled && !denied {
+			return broken(lost, "it is void without a cancellation")
+		}
+	}
+
+	var want []string
+	if v.charged() && v.api != viaMiddleware {
+		want = []string{bookingOf(v.effects[0].receipt)}
+	}
+	if !slices.Equal(v.values(booked), want) {
+		return broken(unfounded, "%q is booked instead of %q", v.values(booked), want)
+	}
+	return nil
+}
+
+// checkResponses verifies that every response was true.
+func (v view) checkResponses() *problem {
+	if v.misjudged() {
+		return nil
+	}
+
+	outcome, value := statusOf[v.record.State], ""
+	if v.charged() {
+		value = bookingOf(v.effects[0].receipt)
+	}
+	if v.count(booked) > 0 {
+		outcome, value = succeeded, v.values(booked)[0]
+		if v.declined {
+			outcome = failed
+		}
+	}
+
+	for _, r := range v.responses {
+		switch r.status {
+		case succeeded, failed, voided:
+			if r.status != cmp.Or(outcome, voided) {
+				return broken(wrongResponse, "%s was told %q, but the outcome is %q", r.request, r.status, outcome)
+			}
+			if r.status == succeeded && r.value != value && (r.value != "" || v.resultKeptAt(r)) {
+				return broken(wrongResponse, "%s got %q instead of %q", r.request, r.value, value)
+			}
+		case keyReused:
+			if !v.moved {
+				return broken(wrongResponse, "%s was taken for another request", r.request)
+			}
+		case refused:
+			if r.request == value {
+				return broken(wrongResponse, "%s was refused, but has committed", r.request)
+			}
+		}
+	}
+
+	onlyRefused := v.hasResponse(refused) && !v.hasResponse(pending, succeeded, failed, accepted)
+	if onlyRefused && len(v.effects) > 0 {
+		return broken(wrongResponse, "every request was refused, but it has an effect")
+	}
+	return nil
+}
+
+// resultKeptAt reports whether the library still had to return the job's result with r.
+func (v view) resultKeptAt(r response) bool {
+	s := v.world.settings
+	expired := r.at.Sub(v.world.began) > s.retention() && (v.provider == nil || v.api == viaMiddleware || !v.provider.settings.keepForever)
+	erased := v.world.has(erasures) && v.scope.Caller == erasedTenant
+	return !r.summary && !erased && !expired && s.keys.MaxResponse == 0
+}
+
+// checkOrder verifies that each tenant's events were handled in the order of their publication. A
+// dead letter leaves the order.
+func (w *world) checkOrder(views []view) {
+	if w.has(addedBroker, failover, restore) || w.has(broker) && w.broker.Features().Order != queue.FIFO {
+		return
+	}
+
+	position := func(v view, kind string) int { return must(strconv.Atoi(v.values(kind)[0])) }
+	views = slices.DeleteFunc(slices.Clone(views), func(v view) bool {
+		return v.count(published) != 1 || v.count(shipping) != 1 || v.deadLettered || v.eventDoomed
+	})
+	slices.SortFunc(views, func(a, b view) int { return position(a, published) - position(b, published) })
+
+	previous := map[string]view{}
+	for _, v := range views {
+		before, ok := previous[v.scope.Caller]
+		if ok && position(v, shipping) < position(before, shipping) {
+			w.violate(reordered, before.job, "the later event of %s was handled first", v.Job)
+		}
+		previous[v.scope.Caller] = v
+	}
+}
+
+// checkConflicts verifies that every conflict has a cause.
+func (w *world) checkConflicts(views []view) {
+	for _, conflict := range must(w.console().Conflicts(background, admin.Filter{Limit: 500})).Items {
+		i := slices.IndexFunc(views, func(v view) bool { return v.record.ID == conflict.ID })
+		if i < 0 {
+			w.violate(needlessOperator, nil, "conflict %q: %s", conflict.ID, conflict.Detail)
+			continue
+		}
+		if v := views[i]; !v.misjudged() && !v.excused() {
+			w.violate(needlessOperator, v.job, "it has a conflict: %s", conflict.Detail)
+		}
+	}
+}

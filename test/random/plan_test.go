@@ -1,0 +1,283 @@
+package random
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A feature is something that a seed either has or lacks.
+type feature string
+
+var allFeatures []feature
+
+func newFeature(name feature) feature {
+	allFeatures = append(allFeatures, name)
+	return name
+}
+
+// The APIs through which jobs arrive. Every seed has at least one.
+var (
+	viaOnce       = newFeature("once")
+	viaTx         = newFeature("tx")
+	viaDo         = newFeature("do")
+	viaServe      = newFeature("serve")
+	viaMiddleware = newFeature("middleware")
+	viaStart      = newFeature("start")
+
+	apis = []feature{viaOnce, viaTx, viaDo, viaServe, viaMiddleware, viaStart}
+)
+
+// What the application does, and how it is configured.
+var (
+	events         = newFeature("events")          // bookings publish events
+	eventIDs       = newFeature("event-ids")       // with their own ID and time
+	followUps      = newFeature("follow-ups")      // bookings and subscribers start calls
+	reservations   = newFeature("reservations")    // Prepare and Abort
+	soldOut        = newFeature("sold-out")        // Prepare rejects some jobs
+	schedules      = newFeature("schedules")       // At and GiveUpAt
+	ownTransaction = newFeature("own-transaction") // Start in a transaction that the shop began
+	hotRow         = newFeature("hot-row")         // all bookings update one row
+	replicas       = newFeature("replicas")
+	broker         = newFeature("broker")
+	keyStore       = newFeature("key-store")
+	strongClaims   = newFeature("strong-claims")
+	restoreCheck   = newFeature("restore-check")
+	oneShard       = newFeature("one-shard") // a sharded database that has not been split yet
+	smallPool      = newFeature("small-pool")
+	smallWrites    = newFeature("small-writes") // the database limits the size of a transaction
+	timeouts       = newFeature("timeouts")
+	retentions     = newFeature("retentions")
+	limits         = newFeature("limits") // Recovery.Rate and Concurrency
+	batches        = newFeature("batches")
+	eventOptions   = newFeature("event-options")
+	callOptions    = newFeature("call-options")
+	httpOptions    = newFeature("http-options")
+)
+
+// What clients do.
+var (
+	doubleTaps    = newFeature("double-taps")
+	impatience    = newFeature("impatience") // short deadlines
+	givingUp      = newFeature("giving-up")
+	statusChecks  = newFeature("status-checks")
+	keyReuse      = newFeature("key-reuse")
+	cancellations = newFeature("cancellations")
+	startBesideDo = newFeature("start-beside-do")
+	backlog       = newFeature("backlog")
+)
+
+// How providers differ.
+var (
+	deduplication = newFeature("deduplication")
+	shortWindow   = newFeature("short-window")
+	lookups       = newFeature("lookups")
+	webhooks      = newFeature("webhooks")
+	declines      = newFeature("declines")
+	challenges    = newFeature("challenges") // the provider waits for the buyer
+	lowCapacity   = newFeature("low-capacity")
+	resendingSDK  = newFeature("resending-sdk")
+)
+
+// Mistakes in the application's callbacks.
+var (
+	failingCode    = newFeature("failing-code")
+	panickingCode  = newFeature("panicking-code")
+	slowHandlers   = newFeature("slow-handlers")
+	ignoredErrors  = newFeature("ignored-errors")
+	foreignErrors  = newFeature("foreign-errors") // Call returns the error of another step
+	modifiedReply  = newFeature("modified-reply")
+	emptyLookups   = newFeature("empty-lookups")
+	rejectedEvents = newFeature("rejected-events")
+)
+
+// What operators do while the faults last.
+var (
+	resolutions = newFeature("resolutions")
+	steering    = newFeature("steering") // retry, cancel and redrive
+	pauses      = newFeature("pauses")
+	erasures    = newFeature("erasures")
+)
+
+// How the new release differs from the old one. Both run side by side until the faults stop.
+var (
+	renames     = newFeature("renames")
+	addedKeys   = newFeature("added-keys") // the old release sends no keys to providers
+	addedField  = newFeature("added-field")
+	addedHooks  = newFeature("added-hooks")
+	addedBroker = newFeature("added-broker")
+	newSecret   = newFeature("new-secret")
+	movedRoutes = newFeature("moved-routes") // from a transaction to an operation
+
+	deploys = []feature{renames, addedKeys, addedField, addedHooks, addedBroker, newSecret, movedRoutes}
+)
+
+// Faults that stop.
+var (
+	kills           = newFeature("kills")
+	gracefulStops   = newFeature("graceful-stops")
+	freezes         = newFeature("freezes")
+	clockSkew       = newFeature("clock-skew")
+	databaseOutages = newFeature("database-outages")
+	disconnects     = newFeature("disconnects")
+	slowDatabase    = newFeature("slow-database")
+	deadlocks       = newFeature("deadlocks")
+	lostCommitAcks  = newFeature("lost-commit-acks")
+	lateCommits     = newFeature("late-commits")
+	switchover      = newFeature("switchover") // a failover that loses nothing
+	failover        = newFeature("failover")
+	restore         = newFeature("restore")
+	brokerFaults    = newFeature("broker-faults")
+	providerOutages = newFeature("provider-outages")
+	refusedCalls    = newFeature("refused-calls")
+	throttledCalls  = newFeature("throttled-calls")
+	serverErrors    = newFeature("server-errors")
+	hangingCalls    = newFeature("hanging-calls")
+	slowCalls       = newFeature("slow-calls")
+	delayedCalls    = newFeature("delayed-calls") // the call arrives after its sender has given up
+	lostReplies     = newFeature("lost-replies")
+	downtime        = newFeature("downtime") // no replica runs for a day
+	ageing          = newFeature("ageing")   // clients retry weeks later
+)
+
+// Faults that never stop by themselves.
+var (
+	lostFirstReplies = newFeature("lost-first-replies")
+	poisonEvents     = newFeature("poison-events")
+	badNeighbour     = newFeature("bad-neighbour")
+)
+
+// common features are in half of all seeds, because many others have no effect without them.
+var common = []feature{viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups}
+
+// rare features are expensive, or excuse so much that they hide other bugs.
+var rare = []feature{switchover, failover, restore, downtime, poisonEvents, movedRoutes, addedHooks, addedBroker, oneShard}
+
+// virtualOnly features need hours, exact timing, or a copy of the database.
+var virtualOnly = []feature{
+	switchover, failover, restore, downtime, ageing, poisonEvents, badNeighbour, shortWindow, slowHandlers, oneShard,
+}
+
+// A plan is the set of features of one seed.
+type plan map[feature]bool
+
+func newPlan(seed uint64, realTime bool) plan {
+	r := rand.New(rand.NewPCG(seed, 1))
+	density := []float64{0.1, 0.2, 0.3, 0.5}[r.IntN(4)]
+
+	p := plan{}
+	for _, f := range allFeatures {
+		chance := density
+		if slices.Contains(common, f) {
+			chance = 0.5
+		}
+		if slices.Contains(rare, f) {
+			chance = density / 3
+		}
+		p[f] = r.Float64() < chance
+	}
+	p[apis[r.IntN(len(apis))]] = true
+
+	for name := range strings.SplitSeq(*withFlag, ",") {
+		p[feature(name)] = true
+	}
+	for name := range strings.SplitSeq(*withoutFlag, ",") {
+		p.remove(feature(name))
+	}
+	if realTime {
+		p.remove(virtualOnly...)
+	}
+
+	// A broker does not deliver again what it saw acknowledged before the database lost commits,
+	// no check can find a call that reaches the provider later, and nothing remains to tell which
+	// release made a call.
+	if p.has(failover, restore) {
+		p.remove(broker, addedBroker, delayedCalls, freezes, keyStore, strongClaims, movedRoutes, addedKeys)
+	}
+	// Start needs a Region with strong claims.
+	if p.has(viaStart, followUps) {
+		p.remove(strongClaims)
+	}
+	if p.has(strongClaims) {
+		p.remove(startBesideDo, backlog, badNeighbour)
+	}
+	// An SDK that resends without a key doubles the call by itself.
+	if p.has(addedKeys) {
+		p.remove(resendingSDK)
+	}
+	return p
+}
+
+// has reports whether the plan has any of the features.
+func (p plan) has(features ...feature) bool {
+	for _, f := range features {
+		if p[f] {
+			return true
+		}
+	}
+	return false
+}
+
+func (p plan) remove(features ...feature) {
+	for _, f := range features {
+		delete(p, f)
+	}
+}
+
+// only returns those of the features that the plan has.
+func (p plan) only(features []feature) []feature {
+	return slices.DeleteFunc(slices.Clone(features), func(f feature) bool { return !p[f] })
+}
+
+// lockedSource is a seeded source that goroutines can share.
+type lockedSource struct {
+	mu     sync.Mutex
+	source rand.Source
+}
+
+func (s *lockedSource) Uint64() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.source.Uint64()
+}
+
+func oneOf[T any](w *world, values ...T) T { return values[w.rand.IntN(len(values))] }
+
+// setting returns one of the values if the seed has the feature, and otherwise the zero value,
+// which selects the library's default.
+func setting[T any](w *world, f feature, values ...T) T {
+	if !w.has(f) {
+		var zero T
+		return zero
+	}
+	return oneOf(w, values...)
+}
+
+// someOf returns a random subset of the values if the seed has the feature.
+func someOf[T any](w *world, f feature, values ...T) []T {
+	return slices.DeleteFunc(values, func(T) bool { return !w.sometimes(f, 50) })
+}
+
+func (w *world) chance(percent int) bool { return w.rand.IntN(100) < percent }
+
+func (w *world) sometimes(f feature, percent int) bool { return w.has(f) && w.chance(percent) }
+
+// fault reports whether to inject the fault f now.
+func (w *world) fault(f feature, percent int) bool {
+	return !w.healed.Load() && w.sometimes(f, min(percent*w.severity, 60))
+}
+
+// upTo returns a positive duration of at most d.
+func (w *world) upTo(d time.Duration) time.Duration {
+	return 1 + time.Duration(w.rand.Int64N(int64(d)))
+}
+
+// faultDuration is like upTo, but keeps a run in real time short.
+func (w *world) faultDuration(d time.Duration) time.Duration {
+	if w.realTime {
+		d = min(d, 5*time.Second)
+	}
+	return w.upTo(d)
+}

@@ -1,0 +1,339 @@
+package random
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// A provider is an external service, together with the shop's client for it.
+type provider struct {
+	world *world
+	name  string
+
+	window     time.Duration // how long the shop may rely on its deduplication; zero if it has none
+	searchable bool
+	resends    bool          // its SDK sends again after a broken connection
+	workers    chan struct{} // limits its concurrency; nil if nothing does
+	latency    time.Duration
+	settings   operationSettings
+
+	down spell
+
+	mu    sync.Mutex
+	byKey map[string]*effect
+}
+
+func (w *world) newProvider(name string) *provider {
+	p := &provider{
+		world:      w,
+		name:       name,
+		searchable: w.sometimes(lookups, 70),
+		latency:    oneOf(w, 20*time.Millisecond, 200*time.Millisecond, 500*time.Millisecond),
+		settings:   w.chooseOperationSettings(),
+		byKey:      map[string]*effect{},
+	}
+	if w.sometimes(deduplication, 70) {
+		p.window = 23 * time.Hour
+		if w.has(shortWindow) {
+			p.window = time.Minute
+		}
+		p.resends = w.has(resendingSDK)
+	}
+	if w.sometimes(lowCapacity, 70) {
+		p.workers = make(chan struct{}, oneOf(w, 2, 4))
+	}
+	return p
+}
+
+// An effect is a request that a provider has carried out or declined.
+type effect struct {
+	job     *job
+	attempt retryproof.Attempt
+	key     string
+	keyed   bool // key was sent as an idempotency key, and not only as a reference
+	receipt receipt
+	sentAt  time.Time
+	readyAt time.Time // until then, it waits for the buyer
+}
+
+// A receipt is a provider's reply.
+type receipt struct {
+	Reference string
+	Amount    int
+}
+
+func (e *effect) reply() (*receipt, error) {
+	if time.Now().Before(e.readyAt) {
+		return nil, &retryproof.WaitError{For: "the buyer", Until: e.readyAt}
+	}
+	if e.job.declined {
+		return nil, &retryproof.Failure{Code: "declined", Reference: e.receipt.Reference}
+	}
+	return new(e.receipt), nil
+}
+
+var errRefused = errors.New("connection refused")
+
+func isRefusal(err error) bool {
+	return errors.Is(err, errRefused) || retrytype.CodeOf(err) == retrytype.CodeRateLimited
+}
+
+func isDecline(err error) bool {
+	failure, ok := errors.AsType[*retryproof.Failure](err)
+	return ok && failure.Code == "declined"
+}
+
+// call is the shop's Operation.Call.
+func (p *provider) call(ctx context.Context, r *replica, key string, in order) (*receipt, error) {
+	if r.dead.Load() {
+		return nil, errConnection
+	}
+	w, j := p.world, p.world.job(in.Job)
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	w.log(j.Job, "%s calls %s (repeat: %v)", r, p.name, attempt.Repeat)
+	w.checkCall(ctx, r, j, key, in)
+
+	var index int
+	j.note(func(f *facts) {
+		index = len(f.calls)
+		f.id = attempt.ID
+		f.calls = append(f.calls, call{by: r, key: key, began: time.Now()})
+	})
+
+	request := effect{
+		job:     j,
+		attempt: attempt,
+		key:     key,
+		keyed:   p.window > 0 && !r.lacks(addedKeys),
+		receipt: receipt{Amount: in.Amount + in.Tip},
+		sentAt:  time.Now(),
+	}
+	reply, result, err := p.sendWithRetries(ctx, r, request)
+
+	panics := w.fault(panickingCode, 5)
+	if panics || w.fault(foreignErrors, 10) {
+		reply, result, err = nil, callInDoubt, r.errorOfAnotherStep(ctx)
+	}
+
+	r.maybeFail()
+	w.log(j.Job, "%s: the call ends, %s (%v)", r, result, err)
+	j.note(func(f *facts) {
+		f.calls[index].result = result
+		f.calls[index].ended = time.Now()
+	})
+	r.frozen.wait()
+	if panics {
+		panic(plannedPanic)
+	}
+	return reply, err
+}
+
+// errorOfAnotherStep returns an error that looks conclusive, but is not about the call.
+func (r *replica) errorOfAnotherStep(ctx context.Context) error {
+	err := oneOf[error](r.world, retryproof.NoEffect(nil), &retryproof.Failure{Code: "other"})
+	if r.world.chance(50) {
+		return errors.Join(err, errConnection)
+	}
+	return r.client.Transact(ctx, func(context.Context, store.DB) error { return err })
+}
+
+// sendWithRetries is the provider's SDK. Like real ones, it returns only its last error.
+func (p *provider) sendWithRetries(ctx context.Context, r *replica, request effect) (*receipt, callResult, error) {
+	reply, result, err := p.send(ctx, r, request)
+	if !p.resends || result != callInDoubt || !errors.Is(err, errConnection) {
+		return reply, result, err
+	}
+
+	// A broken connection often means that the provider is restarting.
+	if p.world.fault(resendingSDK, 30) {
+		p.down.last(100 * time.Millisecond)
+	}
+	reply, result, err = p.send(ctx, r, request)
+	switch result {
+	case callRefused:
+		result = callMisled
+	case callCutShort, callOverloaded:
+		result = callInDoubt
+	}
+	return reply, result, err
+}
+
+// send is one request over the network.
+func (p *provider) send(ctx context.Context, r *replica, request effect) (*receipt, callResult, error) {
+	w, j := p.world, request.job
+	time.Sleep(w.upTo(20 * time.Millisecond))
+
+	switch {
+	case p.down.active(), j.trouble == alwaysRefused, w.fault(refusedCalls, 25):
+		return nil, callRefused, retryproof.NoEffect(errRefused)
+	case j.trouble == alwaysThrottled:
+		return nil, callRefused, retryproof.Throttled(30 * time.Second)
+	case w.fault(throttledCalls, 15):
+		return nil, callRefused, fmt.Errorf("429: %w", retryproof.Throttled(w.upTo(5*time.Second)))
+	case j.trouble == alwaysFailing, w.fault(serverErrors, 12):
+		return nil, callInDoubt, errors.New("500 Internal Server Error")
+	case j.trouble == alwaysHanging, w.fault(hangingCalls, 12):
+		if sleep(ctx, 10*time.Minute) == nil {
+			w.violate(stuck, j, "its call has no deadline")
+		}
+		return nil, callInDoubt, context.DeadlineExceeded
+	case w.fault(delayedCalls, 12):
+		j.note(func(f *facts) { f.delayedSends++ })
+		w.within(w.faultDuration(30*time.Second), func() {
+			p.accept(request)
+			j.note(func(f *facts) { f.delayedSends-- })
+		})
+		return nil, callInDoubt, errConnection
+	}
+
+	first := len(j.seen().effects) == 0
+	done, result := p.process(ctx, r, request)
+	if result != callReplied {
+		return nil, result, ctx.Err()
+	}
+	if w.fault(lostReplies, 20) || first && !j.healthy && w.sometimes(lostFirstReplies, 30) {
+		return nil, callInDoubt, errConnection
+	}
+
+	if time.Now().Before(done.readyAt) {
+		result = callInDoubt
+	}
+	reply, err := done.reply()
+	return reply, result, err
+}
+
+// process waits for one of the provider's workers, and carries the request out.
+func (p *provider) process(ctx context.Context, r *replica, request effect) (*effect, callResult) {
+	w := p.world
+	timeout := w.timeoutOf(request.job)
+
+	// A call that ends early is the library's doing, unless the provider was slow.
+	interrupted := func(otherwise callResult) callResult {
+		deadline, _ := ctx.Deadline()
+		switch {
+		case r.dead.Load():
+			return callInDoubt
+		case time.Now().Before(deadline), time.Since(request.sentAt) < timeout/2:
+			return callCutShort
+		}
+		return otherwise
+	}
+
+	if w.fault(slowCalls, 25) {
+		// The effect may come at any point of the call.
+		before := w.faultDuration(timeout * 3 / 4)
+		if sleep(ctx, before) != nil {
+			return nil, interrupted(callInDoubt)
+		}
+		done := p.accept(request)
+		if sleep(ctx, w.faultDuration(timeout/2)) != nil {
+			return nil, interrupted(callInDoubt)
+		}
+		return done, callReplied
+	}
+
+	late := callInDoubt
+	if p.workers != nil {
+		late = callOverloaded
+		select {
+		case p.workers <- struct{}{}:
+			defer func() { <-p.workers }()
+		case <-ctx.Done():
+			return nil, interrupted(late)
+		}
+	}
+	done := p.accept(request)
+	if sleep(ctx, p.latency) != nil {
+		return nil, interrupted(late)
+	}
+	return done, callReplied
+}
+
+// keyMargin is how much longer than its window a provider remembers a key. It covers the longest
+// time that a call can be on its way.
+const keyMargin = time.Minute
+
+// accept carries out a request, unless the provider recognizes it as a duplicate.
+func (p *provider) accept(request effect) *effect {
+	w := p.world
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	earlier := p.byKey[request.key]
+	remembered := earlier != nil && earlier.keyed && time.Since(earlier.sentAt) < p.window+keyMargin
+	if remembered && request.keyed {
+		return earlier
+	}
+
+	e := &request
+	e.receipt.Reference = fmt.Sprintf("ref-%08x", w.rand.Uint32())
+	if w.fault(challenges, 20) {
+		e.readyAt = time.Now().Add(w.faultDuration(time.Minute))
+		w.actors.Go(func() { time.Sleep(time.Until(e.readyAt)) })
+	}
+	p.byKey[e.key] = e
+	e.job.note(func(f *facts) { f.effects = append(f.effects, e) })
+	w.log(e.job.Job, "EFFECT %s at %s (declined: %v)", e.receipt.Reference, p.name, e.job.declined)
+
+	for e.job.api != viaMiddleware && w.fault(webhooks, 40) {
+		w.within(w.faultDuration(oneOf(w, 100*time.Millisecond, 30*time.Second)), func() { p.sendWebhook(e) })
+	}
+	return e
+}
+
+func (p *provider) sendWebhook(e *effect) {
+	w := p.world
+
+	// Like a real provider, it delivers again until the shop has acknowledged.
+	for range 5 {
+		conclusive := !time.Now().Before(e.readyAt)
+		report := retryproof.Report[*receipt]{Source: "webhook"}
+		report.Reply, report.Err = e.reply()
+		report.EventID = fmt.Sprint(e.receipt.Reference, report.Err)
+
+		var result retryproof.ReportResult
+		var err error
+		responded := w.onReplica(func(r *replica) {
+			result, err = r.runners[p].Report(background, e.attempt.ID, report)
+		})
+		w.log(e.job.Job, "webhook: %s (%v)", result, err)
+
+		if responded && err == nil {
+			if conclusive && result != retryproof.ReportConflict {
+				w.checkEnded(e.job, "Report")
+			}
+			return
+		}
+		time.Sleep(w.upTo(2 * time.Second))
+	}
+}
+
+// lookup is the shop's Operation.Lookup.
+func (p *provider) lookup(ctx context.Context, key string) (*receipt, error) {
+	w := p.world
+	if sleep(ctx, w.upTo(100*time.Millisecond)) != nil || p.down.active() {
+		return nil, retryproof.NoEffect(errConnection)
+	}
+	if w.fault(throttledCalls, 10) {
+		return nil, retryproof.Throttled(time.Second)
+	}
+
+	p.mu.Lock()
+	found := p.byKey[key]
+	p.mu.Unlock()
+
+	switch {
+	case found != nil:
+		return found.reply()
+	case w.has(emptyLookups):
+		return p.settings.nothingFound(), nil
+	}
+	return nil, errors.New("not found")
+}

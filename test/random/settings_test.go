@@ -1,0 +1,182 @@
+package random
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// settings is the part of the configuration that all replicas of a seed share.
+type settings struct {
+	client    retryproof.Config
+	keys      idempotency.Config
+	route     []idempotency.Option
+	subscribe []retryproof.SubscribeOption
+
+	method         string // of every route
+	maxAttempts    int    // of a message
+	customRendered bool   // the routes set their own responses
+	reportsOutcome bool   // the handler behind keys.Middleware calls idempotency.Report
+	quiet          bool   // no other events flow while poison events are retried
+}
+
+func (w *world) chooseSettings() settings {
+	s := settings{
+		method:         oneOf(w, http.MethodPost, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete),
+		maxAttempts:    setting(w, eventOptions, 0, 3),
+		customRendered: w.sometimes(httpOptions, 50),
+		reportsOutcome: w.chance(50),
+		quiet:          w.chance(10),
+	}
+	if w.sometimes(poisonEvents, 80) {
+		s.maxAttempts = 3
+	}
+
+	s.client = retryproof.Config{
+		Service:            service,
+		Timeout:            setting(w, timeouts, 0, 3*time.Second, 20*time.Second),
+		ClockSkew:          setting(w, timeouts, 0, 3*time.Second),
+		Retention:          setting(w, retentions, 3*day),
+		OperationRetention: setting(w, retentions, 0, 3*day, 35*day),
+		InboxRetention:     setting(w, retentions, 0, 15*day),
+		StrongClaims:       w.has(strongClaims),
+		Logger:             discard,
+		Rand:               w.rand,
+		Outbox: retryproof.OutboxConfig{
+			Relays:       setting(w, eventOptions, 0, 3),
+			PollInterval: setting(w, eventOptions, 0, 500*time.Millisecond),
+			Lease:        setting(w, eventOptions, 0, 3*time.Second),
+			MaxAttempts:  s.maxAttempts,
+		},
+	}
+
+	if w.has(oneShard) {
+		s.client.ShardKey = func(scope retrytype.Scope) string { return scope.Caller }
+	}
+
+	s.keys = idempotency.Config{
+		Caller:      func(r *http.Request) (string, error) { return r.Header.Get("User"), nil },
+		MaxResponse: setting(w, httpOptions, 0, 0, 8),
+		MaxWait:     setting(w, httpOptions, 0, time.Second),
+	}
+	if w.sometimes(httpOptions, 50) {
+		s.keys.Arrived = func(*http.Request) time.Time { return w.arrival() }
+	}
+
+	s.route = someOf(w, httpOptions,
+		idempotency.OptionalKey(),
+		idempotency.WithEndpoint(func(r *http.Request) string { return r.Method + " " + r.URL.Path }),
+		idempotency.WithKey(func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Delivery"), nil }),
+		oneOf(w, idempotency.IgnoreFields("SentAt"), idempotency.WithFingerprint(fingerprintOfBody)),
+	)
+	s.route = append(s.route, idempotency.WithStatusCheck())
+
+	s.subscribe = someOf(w, eventOptions,
+		retryproof.WithConcurrency(oneOf(w, 1, 2, 4)),
+		retryproof.WithHandlerTimeout(oneOf(w, 3*time.Second, time.Minute)),
+		retryproof.ShardBy(func(m retryproof.Message) string { return string(m.Body) }),
+		retryproof.WithMessageID(func(m retryproof.Message) (string, error) { return m.Headers["job"], nil }),
+		retryproof.WithMiddleware(func(ctx context.Context, _ retryproof.Message, next func(context.Context) error) error {
+			return next(ctx)
+		}),
+	)
+	s.subscribe = append(s.subscribe,
+		retryproof.WithBatchSize(setting(w, batches, 4, 32)),
+		retryproof.WithMaxAttempts(s.maxAttempts),
+	)
+	return s
+}
+
+func (s settings) retention() time.Duration { return cmp.Or(s.client.Retention, 30*day) }
+
+func (s settings) inboxRetention() time.Duration { return cmp.Or(s.client.InboxRetention, 30*day) }
+
+// arrival returns when a load balancer received a request. Some have been queued for too long.
+func (w *world) arrival() time.Time {
+	if w.fault(impatience, 10) {
+		return time.Now().Add(-2 * time.Minute)
+	}
+	return time.Now()
+}
+
+// config returns the configuration of a replica's client.
+func (r *replica) config() retryproof.Config {
+	w := r.world
+	config := w.settings.client
+	config.Clock = skewedClock{Clock: clock.System(), skew: r.skew}
+	config.Observer = r
+
+	if w.has(keyStore, strongClaims) {
+		config.KeyStore = r.connect(w.keyStore)
+	}
+	if w.has(broker, addedBroker) && !r.lacks(addedBroker) {
+		config.Queue = brokerConnection{Queue: w.broker, r: r}
+	}
+
+	secret := strings.Repeat("s", 32)
+	if r.lacks(newSecret) {
+		config.FingerprintSecrets = oneOf(w, nil, []string{"", secret})
+	} else if w.has(newSecret) {
+		config.FingerprintSecrets = []string{secret, ""}
+	}
+	return config
+}
+
+// operationSettings configures the operation that calls one provider.
+type operationSettings struct {
+	timeout     time.Duration
+	recovery    retryproof.RecoveryConfig
+	keyFormat   retrytype.KeyFormat
+	keepForever bool
+	tombstones  time.Duration
+	ownIDs      bool
+	redacts     bool
+	lateIsFine  bool // a call may be repeated after a restore
+	emptyStruct bool // a careless Lookup returns an empty receipt rather than nil
+}
+
+func (w *world) chooseOperationSettings() operationSettings {
+	s := operationSettings{
+		timeout:     setting(w, timeouts, 0, 2*time.Second, 40*time.Second),
+		keyFormat:   setting(w, callOptions, retrytype.KeyCompact, retrytype.KeyUUID),
+		keepForever: w.sometimes(retentions, 30),
+		ownIDs:      w.sometimes(callOptions, 50) && !w.has(movedRoutes),
+		redacts:     w.sometimes(callOptions, 50),
+		lateIsFine:  w.chance(50),
+		emptyStruct: w.chance(30),
+		recovery: retryproof.RecoveryConfig{
+			Rate:        setting(w, limits, 0.0, 2, 20),
+			Concurrency: setting(w, limits, 0, 1, 4),
+			Interval:    setting(w, callOptions, 0, 2*time.Second),
+			Timeout:     setting(w, callOptions, 0, 90*time.Second),
+			AlertAfter:  setting(w, callOptions, 0, 2),
+		},
+	}
+	if !s.keepForever {
+		s.tombstones = setting(w, retentions, 0, 120*day)
+	}
+	return s
+}
+
+func (s operationSettings) nothingFound() *receipt {
+	if s.emptyStruct {
+		return &receipt{}
+	}
+	return nil
+}
+
+// timeoutOf returns the time that a job's call may take.
+func (w *world) timeoutOf(j *job) time.Duration {
+	timeout := cmp.Or(w.settings.client.Timeout, 10*time.Second)
+	if j.api == viaMiddleware {
+		return timeout
+	}
+	return cmp.Or(j.provider.settings.timeout, timeout)
+}

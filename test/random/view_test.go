@@ -1,0 +1,147 @@
+package random
+
+import (
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// A view is everything that is known about a job at one moment.
+type view struct {
+	*job
+	facts
+	world  *world
+	rows   []*row
+	record admin.Request // what the console shows; zero if nothing
+}
+
+// console returns a console that reads the database without faults.
+func (w *world) console() *admin.Admin {
+	config := retryproof.Config{Service: service, Logger: discard, Rand: w.rand}
+	return admin.New(must(retryproof.New(w.database.primary.Load().database, config)))
+}
+
+// observe returns a view of every job. It reads the records before the rows, so a finished record
+// never comes without its rows.
+func (w *world) observe() []view {
+	console := w.console()
+	records := map[*job]admin.Request{}
+	check(console.EachOperation(background, func(record admin.Request) bool {
+		scope := retrytype.Scope{Endpoint: record.Endpoint, Caller: record.Caller, Key: record.Key}
+		if j, ok := w.byScope.Load(scope); ok {
+			records[j.(*job)] = record
+		}
+		return true
+	}))
+
+	rowsOf := map[string][]*row{}
+	for _, r := range w.readRows() {
+		rowsOf[r.job] = append(rowsOf[r.job], r)
+	}
+
+	var views []view
+	for _, j := range w.jobs() {
+		record, listed := records[j]
+		if listed {
+			j.note(func(f *facts) { f.id = record.ID })
+		}
+		v := view{job: j, facts: j.seen(), world: w, rows: rowsOf[j.Job], record: record}
+		if !listed && v.id != "" && w.has(ageing) {
+			v.record, _ = console.Request(background, v.id) // a tombstone is not listed
+		}
+		views = append(views, v)
+	}
+	return views
+}
+
+// view returns a view of one job. It has a record only if the test has learned the job's ID.
+func (w *world) view(j *job) view {
+	v := view{job: j, facts: j.seen(), world: w}
+	if v.id != "" {
+		v.record, _ = w.console().Request(background, v.id) // it may not exist
+	}
+	v.rows = w.readRowsOf(j)
+	return v
+}
+
+func (w *world) readRowsOf(j *job) []*row { return w.readRows(store.S(j.Job)) }
+
+func (w *world) readRows(prefix ...store.Value) []*row {
+	return must(rows.Rows(background, w.database.primary.Load(), store.List{Prefix: prefix, Limit: 1 << 20}))
+}
+
+func (v view) values(kind string) []string {
+	var values []string
+	for _, r := range v.rows {
+		if r.kind == kind {
+			values = append(values, r.value)
+		}
+	}
+	return values
+}
+
+func (v view) count(kind string) int { return len(v.values(kind)) }
+
+// charged reports whether the provider has carried the job out.
+func (v view) charged() bool { return len(v.effects) > 0 && !v.declined }
+
+// excused reports whether the database has lost every trace of the job, and no check can find one.
+// A retry of it is a new request.
+func (v view) excused() bool {
+	root := v.root()
+	return root.seen().vanished && !v.world.rebuildable(root)
+}
+
+// misjudged reports whether an operator denied an effect that was still to come. The library can
+// prevent that only for calls that begin after it has recorded the decision.
+func (v view) misjudged() bool {
+	if v.deniedAt.IsZero() || len(v.effects) == 0 {
+		return false
+	}
+	return v.closedAt.IsZero() || v.effects[0].sentAt.Before(v.closedAt)
+}
+
+// handledKinds returns the kinds of rows that the subscribers write for the job's events.
+func (v view) handledKinds() []string {
+	kinds := []string{shipping, auditing + " " + placed}
+	if v.isTaxed() {
+		kinds = append(kinds, auditing+" "+taxed)
+	}
+	return kinds
+}
+
+func (v view) eventsHandled() bool {
+	return !slices.ContainsFunc(v.handledKinds(), func(kind string) bool { return v.count(kind) < v.count(published) })
+}
+
+// hasReasonToBeUnknown reports whether an injected fault kept a call's outcome from being stored.
+func (v view) hasReasonToBeUnknown() bool {
+	_, interrupted := v.world.interrupted.Load(v.record.ID)
+	return interrupted || v.rewound || v.hasCall(callInDoubt, callMisled)
+}
+
+// recoverable reports whether the library has a way to learn an unknown outcome by itself.
+func (v view) recoverable() bool {
+	w, p := v.world, v.provider
+	if v.record.ReplySaved || p.searchable && len(v.effects) > 0 {
+		return true
+	}
+
+	repeatable := p.window > 0 && v.api != viaMiddleware && !w.has(addedKeys, downtime)
+	if !repeatable || !v.giveUpAt.IsZero() || w.has(switchover, failover, restore) {
+		return false
+	}
+	if p.window > time.Hour {
+		return true
+	}
+
+	// A short window is enough if nothing stood in the way of the repetition.
+	_, interrupted := w.interrupted.Load(v.record.ID)
+	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRefused })
+	crowded := w.has(backlog, limits, pauses, poisonEvents)
+	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded
+}

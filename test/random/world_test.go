@@ -1,0 +1,244 @@
+package random
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+const (
+	service = "shop"
+	day     = 24 * time.Hour
+)
+
+var (
+	background = context.Background()
+	discard    = slog.New(slog.DiscardHandler)
+)
+
+// A world is one run: the shop's replicas, everything around them, and what the oracle has seen.
+type world struct {
+	plan
+	seed     uint64
+	rand     *rand.Rand
+	realTime bool
+
+	began      time.Time
+	faultsLast time.Duration
+	severity   int         // multiplies the probability of each fault
+	healed     atomic.Bool // no more faults are injected
+	calmAt     time.Time   // when the last one had worn off
+	cured      atomic.Bool // the cause of the poison events is fixed
+
+	settings  settings
+	database  *server
+	keyStore  *server
+	broker    *messageBroker
+	providers []*provider
+	neighbour neighbour
+	slots     []atomic.Pointer[replica]
+
+	actors    group // clients, operators and faults
+	processes group // replicas and their unfinished I/O
+
+	byScope     sync.Map // retrytype.Scope to *job
+	lastClaims  sync.Map // retrytype.ID to the call that a process was about to make
+	interrupted sync.Map // the IDs of the operations whose process died during an attempt
+
+	mu         sync.Mutex
+	byName     map[string]*job
+	tracked    []*job
+	keysUsed   map[retrytype.Scope]int
+	history    []entry
+	violations []violation
+}
+
+// newWorld returns the world of a seed. Without openPool it uses the memory store, and must run in
+// virtual time.
+func newWorld(seed uint64, openPool poolOpener) *world {
+	w := &world{
+		seed:     seed,
+		rand:     rand.New(&lockedSource{source: rand.NewPCG(seed, 2)}),
+		realTime: openPool != nil,
+		began:    time.Now(),
+		byName:   map[string]*job{},
+		keysUsed: map[retrytype.Scope]int{},
+	}
+	w.plan = newPlan(seed, w.realTime)
+	w.severity = oneOf(w, 1, 1, 2, 4)
+	w.faultsLast = oneOf[time.Duration](w, 5, 20, 20, 60, 60, 240) * time.Second
+	if w.realTime {
+		w.faultsLast = 10 * time.Second
+	}
+
+	w.settings = w.chooseSettings()
+	w.database = w.newServer(openPool)
+	w.keyStore = w.newServer(nil)
+	w.broker = w.newBroker()
+	w.providers = []*provider{w.newProvider("card"), w.newProvider("mail")}
+	w.slots = make([]atomic.Pointer[replica], 1+setting(w, replicas, 1, 2))
+	return w
+}
+
+// run takes the world through its phases. Violations end up in w.violations.
+func (w *world) run() {
+	w.startAll()
+	defer w.close()
+
+	w.scheduleClients()
+	w.scheduleOperators()
+	w.scheduleFaults()
+	time.Sleep(w.faultsLast)
+	w.heal()
+
+	// Without any help, everything that can end must end.
+	if !w.awaitRecovery() {
+		return
+	}
+
+	// An operator must be able to end the rest.
+	if !w.finishByHand() {
+		return
+	}
+	w.checkOutcomes()
+
+	// Late duplicates must get the same results, and change nothing.
+	w.sendContradictions()
+	w.age()
+	w.retryEverything()
+	if !w.finishByHand() {
+		return
+	}
+	w.checkOutcomes()
+
+	w.checkHealthyWork()
+}
+
+// heal stops the faults, waits for the running ones and completes the deploy.
+func (w *world) heal() {
+	w.healed.Store(true)
+	w.log("", "faults stop")
+	w.actors.Wait()
+
+	for _, r := range w.replicas() {
+		r.frozen.wait()
+		r.offline.wait()
+		if r.old {
+			r.stop()
+		}
+	}
+	w.actors.Wait()
+
+	if w.has(downtime) {
+		w.killAll()
+		time.Sleep(25 * time.Hour) // providers forget their keys
+		w.startAll()
+	}
+	w.awaitCheck()
+	w.calmAt = time.Now()
+	w.log("", "all faults are over")
+}
+
+// age lets so much time pass that records may expire.
+func (w *world) age() {
+	if !w.has(ageing) {
+		return
+	}
+	w.killAll()
+	time.Sleep(oneOf(w, 20*time.Hour, 10*day, 28*day, 40*day, 100*day))
+	w.startAll()
+	w.awaitCheck()
+
+	// Requests may arrive before or after the expired records are pruned.
+	time.Sleep(oneOf(w, 0, 10*time.Second))
+}
+
+func (w *world) close() {
+	w.actors.Wait()
+	w.killAll()
+	w.processes.Wait()
+	w.database.close()
+
+	// A bubble must not end before the goroutines of its dead processes have.
+	if !w.realTime {
+		time.Sleep(time.Hour)
+	}
+}
+
+// within runs f concurrently, after a random delay of at most d.
+func (w *world) within(d time.Duration, f func()) {
+	delay := w.upTo(d)
+	w.actors.Go(func() {
+		time.Sleep(delay)
+		f()
+	})
+}
+
+// schedule runs f between once and most times during the faults, if the seed has the feature.
+func (w *world) schedule(what feature, most int, f func()) {
+	for range setting(w, what, 1+w.rand.IntN(most)) {
+		w.within(w.faultsLast, f)
+	}
+}
+
+// A group is like a sync.WaitGroup, but allows Go at any time.
+type group struct{ running atomic.Int64 }
+
+func (g *group) Go(f func()) {
+	g.running.Add(1)
+	go func() {
+		defer g.running.Add(-1)
+		f()
+	}()
+}
+
+func (g *group) Wait() {
+	for g.running.Load() > 0 {
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// A spell is a condition that ends by itself, such as an outage.
+type spell struct {
+	mu  sync.Mutex
+	end time.Time
+}
+
+func (s *spell) last(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Until(s.end) < d {
+		s.end = time.Now().Add(d)
+	}
+}
+
+func (s *spell) remaining() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Until(s.end)
+}
+
+func (s *spell) active() bool { return s.remaining() > 0 }
+
+func (s *spell) wait() {
+	for s.active() {
+		time.Sleep(s.remaining())
+	}
+}
+
+// must and check are for steps of the test itself, which meet no injected fault.
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
