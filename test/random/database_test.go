@@ -64,7 +64,7 @@ func (r *replica) connect(s *server) *connection {
 	c := &connection{r: r, server: s, slots: make(chan struct{}, 1000)}
 	c.last.Store(s.primary.Load())
 
-	size := oneOf(w, 2, 4)
+	size := oneOf(w, 3, 4)
 	if s.openPool != nil {
 		c.pool, r.closePool = s.openPool(size, false)
 	} else if w.has(smallPool) {
@@ -302,8 +302,11 @@ func (t *watcher) Update(ctx context.Context, op store.Op) error {
 	op.Decide = func(tx *store.Tx) error {
 		err := decide(tx)
 		var rows []store.Row
-		tx.EachRow(func(key store.Key, _, row store.Row, _, changed bool) {
-			if changed && row != nil && key.Table.Name == operationsTable {
+		tx.EachRow(func(key store.Key, before, row store.Row, _, changed bool) {
+			if !changed || row == nil || key.Table.Name != operationsTable {
+				return
+			}
+			if stillPending := stateOf(before) == retrytype.StatePending && stateOf(row) == stateOf(before); !stillPending {
 				rows = append(rows, row)
 			}
 		})

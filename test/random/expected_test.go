@@ -3,6 +3,8 @@ package random
 import (
 	"slices"
 	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An expectedFailure is a known defect of the library. It must match nothing else, or it hides
@@ -85,10 +87,18 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool { return v.hasCall(callMisled) },
 	},
 	{
-		defect: "an empty struct from Lookup counts as a success",
-		rules:  []rule{unfounded, doubled, unwanted},
+		defect: "the check takes a key that the SDK's last error has freed for a lost commit",
+		rules:  []rule{stuck, needlessUnknown},
 		matches: func(v violation) bool {
-			return slices.Contains(v.values(booked), bookingOf(receipt{})) && v.provider.settings.emptyStruct
+			misled := slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.seen().hasCall(callMisled) })
+			return misled && v.world.has(restoreCheck) && v.record.State == retrytype.StateUnknown
+		},
+	},
+	{
+		defect: "an empty struct from Lookup counts as a success",
+		rules:  []rule{unfounded, doubled, unwanted, needlessOperator},
+		matches: func(v violation) bool {
+			return v.gotEmptyReply && v.provider.settings.emptyStruct
 		},
 	},
 	{
@@ -98,7 +108,7 @@ var expectedFailures = []expectedFailure{
 	},
 	{
 		defect:  "a key that moves from a transaction to an operation runs again",
-		rules:   []rule{doubled, wrongResponse},
+		rules:   []rule{doubled, wrongResponse, withheldOutcome},
 		matches: func(v violation) bool { return v.moved },
 	},
 	{
@@ -156,13 +166,14 @@ var expectedFailures = []expectedFailure{
 func (v violation) anyCall(f func(call) bool) bool { return slices.ContainsFunc(v.calls, f) }
 
 // claimMetTrouble reports whether the job's last claim led to no call, in a process that had trouble
-// with its database just then.
+// with its database just then, or may have had to check it.
 func (v violation) claimMetTrouble() bool {
 	stored, ok := v.world.lastClaims.Load(v.record.ID)
 	if !ok {
 		return false
 	}
 	claim := stored.(call)
-	called := v.anyCall(func(c call) bool { return c.by == claim.by && !c.ended.Before(claim.began) })
-	return !called && claim.by.hadTrouble(claim.began.Add(-time.Second), claim.began.Add(time.Second))
+	called := v.anyCall(func(c call) bool { return !c.repeat && !c.began.Before(claim.began) })
+	troubled := claim.by.hadTrouble(claim.began.Add(-time.Second), claim.began.Add(time.Second))
+	return !called && (troubled || v.world.has(restoreCheck))
 }

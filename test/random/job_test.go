@@ -44,13 +44,14 @@ type facts struct {
 
 	delayedSends int // sends that have yet to reach the provider
 
-	hookFailed   bool // Commit or Abort has failed
-	eventFaults  int  // injected failures of its event
-	eventDoomed  bool // its event was rejected for good, or canceled by an operator
-	deadLettered bool
-	canceled     bool // an operator may have canceled it
-	hurried      bool // an operator may have made it due early
-	restarted    bool // Start was accepted after a cancellation or with another time
+	gotEmptyReply bool // Commit has run without a receipt
+	hookFailed    bool // Commit or Abort has failed
+	eventFaults   int  // injected failures of its event
+	eventDoomed   bool // its event was rejected for good, or canceled by an operator
+	deadLettered  bool
+	canceled      bool // an operator may have canceled it
+	hurried       bool // an operator may have made it due early
+	restarted     bool // Start was accepted after a cancellation or with another time
 
 	// An operator found no effect at deniedAt, and the library had recorded that by closedAt.
 	deniedAt, closedAt time.Time
@@ -67,6 +68,7 @@ type facts struct {
 type call struct {
 	by           *replica
 	key          string
+	repeat       bool
 	began, ended time.Time
 	result       callResult
 }

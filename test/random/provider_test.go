@@ -104,7 +104,7 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 	j.note(func(f *facts) {
 		index = len(f.calls)
 		f.id = attempt.ID
-		f.calls = append(f.calls, call{by: r, key: key, began: time.Now()})
+		f.calls = append(f.calls, call{by: r, key: key, repeat: attempt.Repeat, began: time.Now()})
 	})
 
 	request := effect{

@@ -149,6 +149,7 @@ func (w *world) age() {
 	if !w.has(ageing) {
 		return
 	}
+	time.Sleep(2 * time.Minute) // duplicates that are still queued would become too old to judge
 	w.killAll()
 	time.Sleep(oneOf(w, 20*time.Hour, 10*day, 28*day, 40*day, 100*day))
 	w.startAll()
