@@ -70,7 +70,10 @@ func (w *world) runClient(j *job) {
 		meanwhile(func() { w.checkStatus(j) })
 	}
 	if j.api == viaDo && !j.moved && w.sometimes(startBesideDo, 50) {
-		meanwhile(func() { w.send(j, viaStart) })
+		others.Go(func() {
+			time.Sleep(w.upTo(40 * time.Millisecond))
+			w.send(j, viaStart)
+		})
 	}
 
 	tries := 8

@@ -22,10 +22,11 @@ type poolOpener func(size int, migrate bool) (db database, closePool func() erro
 
 // A server is a database as the oracle sees it, without faults.
 type server struct {
-	primary  atomic.Pointer[primary]
-	down     spell
-	openPool poolOpener // nil for the memory store
-	close    func()
+	primary   atomic.Pointer[primary]
+	down      spell
+	committed chan struct{} // signals a commit, if a fault is waiting for one
+	openPool  poolOpener    // nil for the memory store
+	close     func()
 }
 
 // A primary is the database between two failovers.
@@ -35,7 +36,7 @@ type primary struct {
 }
 
 func (w *world) newServer(openPool poolOpener) *server {
-	s := &server{openPool: openPool, close: func() {}}
+	s := &server{openPool: openPool, committed: make(chan struct{}), close: func() {}}
 	if openPool == nil {
 		s.primary.Store(&primary{database: memory.NewFrom(w.rand)})
 		return s
@@ -211,6 +212,11 @@ func (c *connection) acknowledge(ctx context.Context, name string, watched *watc
 	}
 
 	watched.report(c.r, name)
+	select {
+	case c.server.committed <- struct{}{}:
+	default:
+	}
+
 	c.r.maybeFail()
 	if c.cross(ctx) != nil || c.r.world.fault(lostCommitAcks, 6) {
 		watched.log(c.r, "gets no acknowledgement of "+name)

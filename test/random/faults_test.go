@@ -36,7 +36,7 @@ func (w *world) scheduleFaults() {
 
 	switch {
 	case w.has(restore, failover):
-		w.within(w.faultsLast, w.loseCommits)
+		w.within(w.faultsLast/2, w.loseCommits)
 	case w.has(switchover):
 		w.within(w.faultsLast, func() {
 			w.log("", "SWITCHOVER")
@@ -60,7 +60,14 @@ func (w *world) promote(db database) {
 // loseCommits takes a backup and later returns to it, either in a failover under the running
 // replicas or in a restore as the guide describes it.
 func (w *world) loseCommits() {
-	time.Sleep(w.upTo(5 * time.Second))
+	// A backup is most interesting in the middle of some work.
+	time.Sleep(time.Second)
+	for range 1 + w.rand.IntN(4) {
+		select {
+		case <-w.database.committed:
+		case <-time.After(5 * time.Second):
+		}
+	}
 	synctest.Wait()
 	backup, takenAt := w.backUp(), time.Now()
 	w.log("", "BACKUP")

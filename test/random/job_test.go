@@ -19,6 +19,8 @@ type job struct {
 
 	at, giveUpAt time.Time // for Start
 
+	refusedUntil time.Time // the provider refuses this one job for a long time
+
 	declined bool // the provider or handler rejects it for good
 	soldOut  bool // Prepare rejects it
 	moved    bool // the old release runs it in a transaction, and the new one as an operation
@@ -172,6 +174,9 @@ func (w *world) randomJob(api feature, parent *job) *job {
 	}
 	if api == viaStart && w.sometimes(schedules, 40) {
 		j.giveUpAt = time.Now().Add(w.upTo(2 * w.faultsLast))
+	}
+	if api == viaStart && !w.realTime && w.sometimes(refusedCalls, 10) {
+		j.refusedUntil = time.Now().Add(w.upTo(5 * time.Minute))
 	}
 	if parent != nil || api == viaMiddleware {
 		return j

@@ -171,7 +171,7 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 	time.Sleep(w.upTo(20 * time.Millisecond))
 
 	switch {
-	case p.down.active(), j.trouble == alwaysRefused, w.fault(refusedCalls, 25):
+	case p.down.active(), time.Now().Before(j.refusedUntil), j.trouble == alwaysRefused, w.fault(refusedCalls, 25):
 		return nil, callRefused, retryproof.NoEffect(errRefused)
 	case j.trouble == alwaysThrottled:
 		return nil, callRefused, retryproof.Throttled(30 * time.Second)
@@ -198,7 +198,8 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 	if result != callReplied {
 		return nil, result, ctx.Err()
 	}
-	if w.fault(lostReplies, 20) || first && !j.healthy && w.sometimes(lostFirstReplies, 30) {
+	unlucky := !j.refusedUntil.IsZero() || !j.healthy && w.sometimes(lostFirstReplies, 30)
+	if first && unlucky || w.fault(lostReplies, 20) {
 		return nil, callInDoubt, errConnection
 	}
 

@@ -159,11 +159,19 @@ func (w *world) moveIn(p *provider) {
 		j.trouble = w.neighbour.trouble
 		if j.trouble == alreadyExpired {
 			j.giveUpAt = time.Now().Add(-time.Minute)
+			w.track(j)
 		}
 		jobs = append(jobs, j)
 	}
 	w.startTogether(jobs)
-	time.Sleep(w.upTo(30 * time.Second))
+	time.Sleep(15*time.Second + w.upTo(15*time.Second))
+
+	// Giving up needs no call, so no limit on calls may delay it. A shard cannot tell that in time.
+	for _, v := range w.observe() {
+		if v.trouble == alreadyExpired && !v.record.State.Final() && !w.has(oneShard) {
+			w.violate(stuck, v.job, "it has expired, but is still %s", v.record.State)
+		}
+	}
 }
 
 // promptBound returns how long n healthy jobs and their events may take.
