@@ -64,7 +64,7 @@ var expectedFailures = []expectedFailure{
 	{
 		defect:  "a switchover makes due work unknown, although nothing was lost",
 		rules:   []rule{needlessUnknown},
-		matches: func(v violation) bool { return v.world.has(switchover) && !v.hasCall(callReplied) },
+		matches: func(v violation) bool { return v.world.has(switchover) && v.doubted && !v.hasCall(callReplied) },
 	},
 	{
 		defect:  "Start returns nil for canceled work",
@@ -127,7 +127,7 @@ var expectedFailures = []expectedFailure{
 		defect: "a subscriber's work takes its age from Event.At",
 		rules:  []rule{needlessUnknown},
 		matches: func(v violation) bool {
-			return v.world.has(failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.parent.afterEvent == v.job
+			return v.world.has(switchover, failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.parent.afterEvent == v.job
 		},
 	},
 	{
@@ -151,7 +151,11 @@ var expectedFailures = []expectedFailure{
 		defect: "the failures of some tenants are taken for those of the provider",
 		rules:  []rule{slow},
 		matches: func(v violation) bool {
-			return slices.Contains([]trouble{alwaysHanging, alwaysFailing, alwaysRefused, alwaysThrottled}, v.world.neighbour.trouble)
+			n := v.world.neighbour
+			if n.trouble == alwaysHanging { // a single tenant is contained, but only with the default limits
+				return n.tenants > 1 || v.world.has(limits, timeouts)
+			}
+			return n.trouble == alwaysFailing || n.trouble == alwaysRefused || n.trouble == alwaysThrottled
 		},
 	},
 	{

@@ -41,6 +41,7 @@ func (w *world) scheduleFaults() {
 		w.within(w.faultsLast, func() {
 			w.log("", "SWITCHOVER")
 			w.promote(w.database.primary.Load().database)
+			w.awaitDiscovery()
 		})
 	}
 }
@@ -86,6 +87,21 @@ func (w *world) loseCommits() {
 	if w.has(restore) {
 		must(w.console().Submit(background, command(admin.Restored, "backup")))
 		w.startAll()
+	}
+	w.awaitDiscovery()
+}
+
+// awaitDiscovery waits until a replica must have noticed a failover. The library cannot know when
+// that happened, so it has to doubt all work that was submitted until then.
+func (w *world) awaitDiscovery() {
+	for noticed := false; !noticed; {
+		r, since := oneOf(w, w.replicas()...), time.Now()
+		time.Sleep(4 * time.Second)
+		noticed = r.stopping.Load() == nil && !r.hadTrouble(since, time.Now()) && r.client.Checked(background) == nil
+		noticed = noticed || time.Since(w.began) > w.recoveryBound()
+	}
+	for _, j := range w.jobs() {
+		j.note(func(f *facts) { f.doubted = true })
 	}
 }
 

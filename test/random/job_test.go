@@ -58,6 +58,7 @@ type facts struct {
 	// An operator found no effect at deniedAt, and the library had recorded that by closedAt.
 	deniedAt, closedAt time.Time
 
+	doubted     bool // it was submitted before a failover or restore was discovered
 	rewound     bool // the database has lost commits since the job was submitted
 	bookingLost bool // they included its booking, if it had one
 	vanished    bool // they included every trace of it

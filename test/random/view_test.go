@@ -121,7 +121,8 @@ func (v view) eventsHandled() bool {
 // hasReasonToBeUnknown reports whether an injected fault kept a call's outcome from being stored.
 func (v view) hasReasonToBeUnknown() bool {
 	_, interrupted := v.world.interrupted.Load(v.record.ID)
-	return interrupted || v.rewound || v.hasCall(callInDoubt, callMisled)
+	mayBeLost := v.doubted && v.world.has(failover, restore)
+	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled)
 }
 
 // recoverable reports whether the library has a way to learn an unknown outcome by itself.
