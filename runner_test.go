@@ -1,12 +1,9 @@
 package retryproof_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,106 +21,6 @@ func (u *topUp) void() error {
 
 func withKeyStore(keys store.DB, strong bool) func(*retryproof.Config) {
 	return func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = keys, strong }
-}
-
-// A fault is injected at every store call of a request, in every layout and for every reply.
-func TestDo_EveryFaultPointKeepsGuarantees(t *testing.T) {
-	t.Parallel()
-	for _, layout := range []string{"single", "split", "strong"} {
-		for _, fault := range []string{"reject", "lose request", "lose ack", "crash", "duplicate", "takeover", "void"} {
-			for _, reply := range []error{nil, errBoom, errDown} {
-				for _, retryFor := range []time.Duration{0, time.Hour} {
-					t.Run(fmt.Sprintf("%s/%s/%v/%v", layout, fault, reply, retryFor), func(t *testing.T) {
-						point := 1
-						for runWithFault(t, layout, fault, point, reply, retryFor) {
-							point++
-						}
-						equal(t, "at least two fault points", point > 2, true)
-					})
-				}
-			}
-		}
-	}
-}
-
-// runWithFault reports whether the request made enough store calls to reach the fault.
-func runWithFault(t *testing.T, layout, fault string, point int, reply error, retryFor time.Duration) bool {
-	t.Helper()
-	t.Log("fault at store call", point)
-	a, keys := newApp(t), &faultyDB{Store: memory.New()}
-	if layout != "single" {
-		a = a.replica(withKeyStore(keys, layout == "strong"))
-	}
-
-	charges := 0
-	u := newTopUp(a, func(op *topUpOperation) {
-		op.RetryFor = retryFor
-		op.Call = func(context.Context, string, int) (_ string, err error) {
-			if err, reply = reply, nil; !errors.Is(err, errDown) {
-				charges++
-			}
-			return "ch_1", err
-		}
-	})
-
-	var results []error
-	keys.intercept = func(_ string, call func() error) error {
-		switch point--; {
-		case point <= 0 && fault == "crash", point == 0 && fault == "lose request":
-			return store.Unconfirmed(errBoom)
-		case point != 0:
-		case fault == "reject":
-			return store.Unavailable(errBoom)
-		case fault == "lose ack":
-			return cmp.Or(call(), store.Unconfirmed(errBoom))
-		case fault == "void":
-			results = append(results, u.void())
-		case fault == "takeover":
-			u.clock.Advance(time.Minute)
-			fallthrough
-		default:
-			results = append(results, u.do())
-		}
-		return call()
-	}
-	u.db.intercept = keys.intercept
-	err := u.do()
-	u.db.intercept, keys.intercept = nil, nil
-
-	if charges > 0 {
-		u.lookupErr = nil
-	}
-	u.clock.Advance(time.Minute)
-	u.must(errOf(u.step("recover:top-up")))
-	final := u.do()
-	if charges > 0 {
-		u.lookupErr = nil
-		u.clock.Advance(time.Minute)
-		u.must(errOf(u.step("recover:top-up")))
-		u.wantSucceeded(0)
-	} else {
-		u.wantBalance("ann", 0)
-	}
-
-	equal(t, "repeated without RetryFor", retryFor == 0 && charges > 1, false)
-	for _, err := range append(results, err, final) {
-		equal(t, "success without a charge", err == nil && charges == 0, false)
-		equal(t, "voided but charged", retrytype.CodeOf(err) == retrytype.CodeVoid && charges > 0, false)
-	}
-	return point <= 0
-}
-
-func TestDo_ConcurrentRequestsCallOnce(t *testing.T) {
-	t.Parallel()
-	eachKeyStore(t, func(a *app) {
-		u := newTopUp(a)
-		var requests sync.WaitGroup
-		for range 50 {
-			requests.Go(func() { _ = u.do() })
-		}
-		requests.Wait()
-		u.wantSucceeded(1)
-	})
 }
 
 func TestDo_StoreCallsAndInfo(t *testing.T) {

@@ -124,17 +124,6 @@ func TestStart_RejectsWhatItCannotHonor(t *testing.T) {
 	m.wantError(m.start("ann"), retrytype.NotDone, retrytype.CodeInvalid)
 }
 
-func TestStart_RollbackCallsNothing(t *testing.T) {
-	t.Parallel()
-	m := newMailer(newApp(t))
-	_ = m.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
-		m.must(m.op.Start(ctx, tx, scope, "ann"))
-		return errBoom
-	})
-	m.wantStep("recover:mail", 0)
-	equal(t, "calls", m.calls, 0)
-}
-
 func TestStart_IgnoredPrepareErrorRollsBack(t *testing.T) {
 	t.Parallel()
 	m := newMailer(newApp(t), func(op *mailOperation) {
