@@ -26,8 +26,12 @@ func findSilentSkips(r *Repo) {
 
 // findSleeps reports time.Sleep, time.Tick and <-time.After in test code. They are allowed
 // under testing/synctest, which fakes the clock, and time.After is allowed as a select timeout.
+// The sleeps of test/random are its workload: latencies, outages and the pauses of clients.
 func findSleeps(r *Repo) {
 	for _, f := range r.goFiles(func(f *File) bool { return f.Test || suite(f.Dir) }) {
+		if f.Dir == "test/random" {
+			continue
+		}
 		bounds := map[ast.Node]bool{} // receives that are cases of a select, and thus timeouts
 		ast.Inspect(f.Go, func(n ast.Node) bool {
 			switch n := n.(type) {

@@ -286,7 +286,7 @@ func (w *world) changeMind(j *job) {
 // retryEverything repeats requests and messages, long after they have ended.
 func (w *world) retryEverything() {
 	w.log("", "clients retry everything")
-	age := time.Since(w.began) + time.Hour
+	age := time.Since(w.began) + 10*time.Minute
 	turns := make(chan struct{}, 2) // more could overload a provider
 
 	for _, v := range w.observe() {
@@ -329,6 +329,10 @@ func (w *world) retryLate(v view) {
 	if !last.final() && (ended || v.soldOut) {
 		w.violate(withheldOutcome, v.job, "its outcome is certain, but a retry is %s", last)
 	}
+	runs := last.final() || len(v.seen().calls) > len(v.calls)
+	if !runs && !ended && !v.soldOut {
+		w.violate(stuck, v.job, "it does not run, although there are no more faults")
+	}
 	if last.final() && w.sometimes(keyReuse, 30) {
 		w.reuseKey(v.job)
 	}
@@ -341,6 +345,6 @@ func (w *world) useExpiredKey(earlier *job) {
 	w.track(j)
 
 	w.actors.Go(func() { w.send(j, j.api) })
-	w.send(j, j.api)
+	w.retryLate(w.view(j))
 	w.send(j, j.api)
 }

@@ -2,6 +2,7 @@ package random
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -29,7 +30,7 @@ var expectedFailures = []expectedFailure{
 		defect: "no action sends a started call whose outcome is unknown",
 		rules:  []rule{uselessAction},
 		matches: func(v violation) bool {
-			return v.api == viaStart && len(v.effects) == 0 && v.deniedAt.IsZero()
+			return v.api == viaStart && len(v.effects) == 0 && v.denials == 0
 		},
 	},
 	{
@@ -62,9 +63,11 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect:  "a switchover makes due work unknown, although nothing was lost",
-		rules:   []rule{needlessUnknown},
-		matches: func(v violation) bool { return v.world.has(switchover) && v.doubted && !v.hasCall(callReplied) },
+		defect: "a switchover makes due work unknown, although nothing was lost",
+		rules:  []rule{needlessUnknown},
+		matches: func(v violation) bool {
+			return v.world.has(switchover) && v.doubted && v.count(started) > 0 && !v.hasCall(callReplied)
+		},
 	},
 	{
 		defect:  "Start returns nil for canceled work",
@@ -107,14 +110,18 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool { return v.soldOut && v.world.has(ownTransaction) },
 	},
 	{
-		defect:  "a key that moves from a transaction to an operation runs again",
-		rules:   []rule{doubled, wrongResponse, withheldOutcome},
-		matches: func(v violation) bool { return v.moved },
+		defect: "a key that moves from a transaction to an operation runs again",
+		rules:  []rule{doubled, wrongResponse, withheldOutcome},
+		matches: func(v violation) bool {
+			return v.moved && len(v.effects) <= 1 && slices.ContainsFunc(v.values(booked), isRequestName) || v.moved && v.hasResponse(voided)
+		},
 	},
 	{
-		defect:  "a release with other hooks finishes a record",
-		rules:   []rule{unbalanced},
-		matches: func(v violation) bool { return v.world.has(addedHooks) },
+		defect: "a release with other hooks finishes a record",
+		rules:  []rule{unbalanced},
+		matches: func(v violation) bool {
+			return v.world.has(addedHooks) && v.count(reserved) <= 1 && v.count(released) <= 1
+		},
 	},
 	{
 		defect: "work that a rerun hook or subscriber starts does not inherit its origin",
@@ -159,13 +166,28 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
+		defect: "an attempt at a message whose end could not be stored counts as a crash",
+		rules:  []rule{needlessOperator},
+		matches: func(v violation) bool {
+			return strings.Contains(v.text, "the process terminated") && v.world.has(disconnects, lostCommitAcks, databaseOutages, deadlocks, brokerFaults)
+		},
+	},
+	{
+		defect:  "an operator's action runs again if the database has lost its end",
+		rules:   []rule{unfounded, lost, wrongResponse, needlessOperator},
+		matches: func(v violation) bool { return v.rewound && v.denialRejected },
+	},
+	{
 		defect: "without other traffic, a poison event outlasts its attempts",
 		rules:  []rule{stuck},
 		matches: func(v violation) bool {
-			return v.world.has(poisonEvents) && v.world.settings.quiet && !v.eventsHandled()
+			blocked := slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.poison != "" && j.scope.Caller == v.scope.Caller })
+			return blocked && v.world.settings.quiet && !v.eventsHandled()
 		},
 	},
 }
+
+func isRequestName(value string) bool { return strings.HasPrefix(value, "request") }
 
 func (v violation) anyCall(f func(call) bool) bool { return slices.ContainsFunc(v.calls, f) }
 

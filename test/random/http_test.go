@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -79,6 +80,9 @@ func (r *replica) handleOrder(out http.ResponseWriter, request *http.Request, tx
 		out.WriteHeader(status)
 	}
 	fmt.Fprint(out, name)
+	if !j.declined && w.fault(failingCode, 5) {
+		return errors.Join(errPlanned, r.write(request.Context(), tx, j, scrap, ""))
+	}
 	return nil
 }
 
@@ -125,7 +129,7 @@ func (r *replica) middleware(keys *idempotency.Keys[store.DB], p *provider) http
 		case external.TrustRejections:
 			out.WriteHeader(http.StatusBadGateway)
 		default:
-			out.WriteHeader(oneOf(r.world, http.StatusBadGateway, http.StatusBadRequest, http.StatusFailedDependency))
+			out.WriteHeader(oneOf(r.world, 502, 400, 401, 424, 429))
 		}
 	}
 	return must(keys.Middleware("legacy-"+p.name, external, s.route...)).Handler(http.HandlerFunc(handle))
@@ -191,7 +195,7 @@ func interpretHTTP(recorder *httptest.ResponseRecorder) response {
 	case http.StatusTooManyRequests, http.StatusLocked, http.StatusBadRequest, http.StatusInternalServerError:
 		return response{status: refused}
 	}
-	return response{status: pending}
+	return response{status: pending, promised: recorder.Code == http.StatusAccepted}
 }
 
 var statusOf = map[retrytype.State]status{

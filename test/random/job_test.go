@@ -55,16 +55,18 @@ type facts struct {
 	hurried       bool // an operator may have made it due early
 	restarted     bool // Start was accepted after a cancellation or with another time
 
-	// An operator found no effect at deniedAt, and the library had recorded that by closedAt.
-	deniedAt, closedAt time.Time
+	// denials counts an operator's statements that it had no effect, except those that the library
+	// has rejected. One was recorded by closedAt.
+	denials        int
+	denialRejected bool
+	closedAt       time.Time
 
 	doubted     bool // it was submitted before a failover or restore was discovered
 	rewound     bool // the database has lost commits since the job was submitted
 	bookingLost bool // they included its booking, if it had one
 	vanished    bool // they included every trace of it
 
-	took   time.Duration // for a healthy job
-	broken bool          // it has violated a rule
+	broken bool // it has violated a rule
 }
 
 // A call is one run of Operation.Call or of a handler behind keys.Middleware.
@@ -91,11 +93,12 @@ const (
 
 // A response is what one request has told the client.
 type response struct {
-	status  status
-	value   string // of a success; empty if the result is no longer stored
-	summary bool   // it comes from a status check, which has no value
-	request string // identifies the request among the job's retries
-	at      time.Time
+	status   status
+	value    string // of a success; empty if the result is no longer stored
+	promised bool   // it is a 202, so the request must be on record
+	summary  bool   // it comes from a status check, which has no value
+	request  string // identifies the request among the job's retries
+	at       time.Time
 }
 
 type status string

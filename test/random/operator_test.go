@@ -18,8 +18,8 @@ func command(kind admin.Kind, target string) admin.Command {
 }
 
 // act submits a command through any replica, or like the CLI through the database alone. It
-// reports whether the action was seen to be done.
-func (w *world) act(c admin.Command) bool {
+// returns the status that the operator sees.
+func (w *world) act(c admin.Command) admin.ActionStatus {
 	var actions []admin.Action
 	var err error
 	if !w.healed.Load() && w.chance(20) {
@@ -34,16 +34,16 @@ func (w *world) act(c admin.Command) bool {
 	}
 	if err != nil {
 		w.log(about, "the operator's %s of %s is not confirmed: %v", c.Kind, c.Targets[0], err)
-		return false
+		return admin.Unconfirmed
 	}
 	w.log(about, "the operator's %s %s of %s is %s %s", c.Kind, c.Outcome, c.Targets[0], actions[0].Status, actions[0].Detail)
-	return actions[0].Status == admin.Done
+	return actions[0].Status
 }
 
 // insist repeats a command until it is done, and reports false if it never is.
 func (w *world) insist(c admin.Command) bool {
 	for range 300 {
-		if w.act(c) {
+		if w.act(c) == admin.Done {
 			return true
 		}
 		time.Sleep(w.upTo(4 * time.Second))
@@ -85,7 +85,7 @@ func (w *world) resolve(v view) {
 	switch {
 	case len(seen.effects) == 0:
 		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed)
-		v.note(func(f *facts) { f.deniedAt = time.Now() })
+		v.note(func(f *facts) { f.denials++ })
 	case v.declined:
 		c.Outcome = retrytype.StateFailed
 	case v.api == viaMiddleware:
@@ -96,7 +96,14 @@ func (w *world) resolve(v view) {
 		c.Reply = must(json.Marshal(seen.effects[0].receipt))
 	}
 
-	if !w.act(c) {
+	status := w.act(c)
+	if status == admin.Failed && len(seen.effects) == 0 {
+		v.note(func(f *facts) {
+			f.denials--
+			f.denialRejected = true
+		})
+	}
+	if status != admin.Done {
 		return
 	}
 	w.checkEnded(v.job, "the resolution")
@@ -164,30 +171,30 @@ func (w *world) redriveAll() {
 	}
 }
 
-// finishByHand is the operator who ends everything that the library could not. It reports false,
-// with a violation, if something remains.
-func (w *world) finishByHand() bool {
+// finishByHand is the operator who ends everything that the library could not.
+func (w *world) finishByHand() {
 	w.cured.Store(true)
 
 	const rounds = 12 // a resolution can start more work, or meet a running lookup
-	for round := 1; w.awaitRecovery(); round++ {
+	for round := 1; ; round++ {
+		w.awaitRecovery()
 		unknown := slices.DeleteFunc(w.observe(), func(v view) bool {
 			return v.record.State != retrytype.StateUnknown || v.broken
 		})
 		letters := w.deadLetters()
 		if len(unknown) == 0 && len(letters) == 0 {
-			return w.awaitRecovery()
+			w.awaitRecovery()
+			return
 		}
 
 		if round == rounds {
 			w.violate(uselessAction, nil, "%d unknown outcomes and %d dead letters remain", len(unknown), len(letters))
-			break
+			return
 		}
 		w.redriveAll()
 		w.finishUnknown(unknown)
 		time.Sleep(time.Duration(round-1) * 2 * time.Second)
 	}
-	return false
 }
 
 func (w *world) finishUnknown(views []view) {
@@ -199,12 +206,13 @@ func (w *world) finishUnknown(views []view) {
 			w.violate(needlessUnknown, v.job, "no fault explains why its outcome is unknown")
 		}
 		isListed := slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == v.record.ID })
-		if !isListed && !w.has(challenges) && !w.view(v.job).record.State.Final() {
+		challenged := len(v.effects) > 0 && !v.effects[0].readyAt.IsZero()
+		if !isListed && !challenged && !w.view(v.job).record.State.Final() {
 			w.violate(stuck, v.job, "its outcome is unknown, but the console does not list it")
 		}
 
 		// Nobody but the operator can have a started job done after all.
-		if v.api == viaStart && len(v.effects) == 0 && v.deniedAt.IsZero() {
+		if v.api == viaStart && len(v.effects) == 0 && v.denials == 0 {
 			w.act(command(admin.Retry, string(v.record.ID)))
 			unsent = append(unsent, v)
 		} else {
@@ -275,7 +283,7 @@ func (w *world) sendContradictions() {
 			} else {
 				_, err = r.client.RecordConflict(background, v.record.ID, "audit", "paid twice")
 			}
-			if err == nil && !w.act(command(admin.Dismiss, string(v.record.ID))) && !w.realTime {
+			if err == nil && w.act(command(admin.Dismiss, string(v.record.ID))) != admin.Done && !w.realTime {
 				w.violate(lost, v.job, "a contradiction (%v) has opened no conflict", report.Err)
 			}
 		})

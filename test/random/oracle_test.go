@@ -179,7 +179,7 @@ func (v view) checkEffect() *problem {
 	}
 
 	expired := !v.giveUpAt.IsZero() && time.Until(v.giveUpAt) < clockError
-	denied := !v.deniedAt.IsZero()
+	denied := v.denials > 0
 	switch state {
 	case retrytype.StateSucceeded:
 		if !v.charged() {
@@ -230,6 +230,10 @@ func (v view) checkResponses() *problem {
 			}
 			if r.status == succeeded && r.value != value && (r.value != "" || v.resultKeptAt(r)) {
 				return broken(wrongResponse, "%s got %q instead of %q", r.request, r.value, value)
+			}
+		case pending:
+			if r.promised && outcome == "" && !v.rewound {
+				return broken(lost, "%s got 202, but the job has no record", r.request)
 			}
 		case keyReused:
 			if !v.moved {

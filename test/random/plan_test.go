@@ -186,6 +186,9 @@ func newPlan(seed uint64, realTime bool) plan {
 	for name := range strings.SplitSeq(*withoutFlag, ",") {
 		p.remove(feature(name))
 	}
+	if !p.has(apis...) {
+		p[viaOnce] = true
+	}
 	if realTime {
 		p.remove(virtualOnly...)
 	}

@@ -86,6 +86,9 @@ func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64)
 		})
 	}
 	running.Wait()
+	if failures.Load() >= *stopFlag {
+		t.Logf("stopped after %d failed seeds; raise -stop to go on", failures.Load())
+	}
 
 	for _, defect := range slices.Sorted(maps.Keys(expected)) {
 		t.Logf("expected failure, %d times: %s", expected[defect], defect)

@@ -35,9 +35,8 @@ func (w *world) awaitCheck() {
 	}
 }
 
-// awaitRecovery waits until every job has ended or needs an operator. It reports false, with a
-// violation, if that takes too long.
-func (w *world) awaitRecovery() bool {
+// awaitRecovery waits until every job has ended or needs an operator, but no longer than it may take.
+func (w *world) awaitRecovery() {
 	began := time.Now()
 	for {
 		elapsed := time.Since(began)
@@ -47,14 +46,14 @@ func (w *world) awaitRecovery() bool {
 		letters := w.deadLetters()
 		views := slices.DeleteFunc(w.observe(), func(v view) bool { return v.waitsFor(letters, elapsed) == "" })
 		if len(views) == 0 {
-			return true
+			return
 		}
 
 		if elapsed > w.recoveryBound() {
 			for _, v := range views {
 				w.violate(stuck, v.job, "after %v, %s", w.recoveryBound(), v.waitsFor(letters, elapsed))
 			}
-			return false
+			return
 		}
 
 		// The library tells a poison event from an outage by the success of others.
@@ -197,7 +196,7 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 	for _, j := range jobs {
 		for time.Since(began) < bound+time.Minute {
 			v := view{job: j, rows: w.readRowsOf(j)}
-			if v.count(booked) == v.count(started) && v.eventsHandled() {
+			if v.count(booked) > 0 && v.eventsHandled() {
 				break
 			}
 			last = j
@@ -206,7 +205,6 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 	}
 
 	took := time.Since(began)
-	last.note(func(f *facts) { f.took = took })
 	if took > bound {
 		w.violate(slow, last, "%d healthy jobs took %v or more, beside %+v", len(jobs), took, w.neighbour)
 	}

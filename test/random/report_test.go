@@ -54,8 +54,12 @@ func (v violation) shortHistory() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s: %s %s\nfeatures: %v\n", v.rule, v.Job, v.text, w.only(allFeatures))
 
+	if v.expected != nil {
+		fmt.Fprintln(&text, "known defect:", v.expected.defect)
+	}
+
 	related := []string{""}
-	for j := v.job; j != nil; j = j.parent {
+	for j := v.job; j != nil && j.Job != ""; j = j.parent {
 		related = append(related, j.Job, string(j.seen().id))
 		fmt.Fprintf(&text, "%s: via %s for %q, %s\n", j.Job, j.api, j.scope.Caller, j.poison)
 		if p := j.provider; p != nil {
@@ -63,6 +67,7 @@ func (v violation) shortHistory() string {
 		}
 	}
 	fmt.Fprintf(&text, "record: %s %s %s\n\n", v.record.ID, v.record.State, v.record.LastError)
+	fmt.Fprintln(&text, "   seconds about    event (r1-3f is a process in the second slot)")
 
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -50,7 +50,7 @@ func TestContract_HoldsOnMySQL(t *testing.T) {
 func TestContract_HoldsOnSQLite(t *testing.T) {
 	t.Parallel()
 	if *seedsFlag == 0 && os.Getenv(testservice.EnvPostgres) == "" {
-		t.Skip("it runs in real time, so only together with the other databases or with -seeds")
+		t.Skip("it runs in real time, so only together with the other databases; or set -seeds")
 	}
 
 	runInRealTime(t, func(t *testing.T) poolOpener {

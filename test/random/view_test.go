@@ -99,7 +99,7 @@ func (v view) excused() bool {
 // misjudged reports whether an operator denied an effect that was still to come. The library can
 // prevent that only for calls that begin after it has recorded the decision.
 func (v view) misjudged() bool {
-	if v.deniedAt.IsZero() || len(v.effects) == 0 {
+	if v.denials == 0 || len(v.effects) == 0 {
 		return false
 	}
 	return v.closedAt.IsZero() || v.effects[0].sentAt.Before(v.closedAt)

@@ -97,26 +97,25 @@ func (w *world) run() {
 	w.heal()
 
 	// Without any help, everything that can end must end.
-	if !w.awaitRecovery() {
-		return
-	}
+	w.awaitRecovery()
 
 	// An operator must be able to end the rest.
-	if !w.finishByHand() {
-		return
-	}
+	w.finishByHand()
 	w.checkOutcomes()
 
 	// Late duplicates must get the same results, and change nothing.
 	w.sendContradictions()
 	w.age()
 	w.retryEverything()
-	if !w.finishByHand() {
-		return
-	}
+	w.finishByHand()
 	w.checkOutcomes()
 
 	w.checkHealthyWork()
+	for _, v := range w.observe() {
+		if v.healthy && max(len(v.effects), v.count(booked)) > 1 {
+			w.violate(doubled, v.job, "it has %d effects and %d bookings", len(v.effects), v.count(booked))
+		}
+	}
 }
 
 // heal stops the faults, waits for the running ones and completes the deploy.
@@ -151,7 +150,8 @@ func (w *world) age() {
 	}
 	time.Sleep(2 * time.Minute) // duplicates that are still queued would become too old to judge
 	w.killAll()
-	time.Sleep(oneOf(w, 20*time.Hour, 10*day, 28*day, 40*day, 100*day))
+	almostExpired := w.settings.retention() - time.Since(w.began) - 15*time.Minute
+	time.Sleep(oneOf(w, almostExpired, 10*day, 28*day, 40*day, 100*day))
 	w.startAll()
 	w.awaitCheck()
 
