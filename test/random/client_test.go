@@ -315,7 +315,9 @@ func (w *world) retryLate(v view) {
 	last := pending
 	for try := 0; try < 5 && !last.final(); try++ {
 		time.Sleep(time.Duration(try) * time.Second)
-		if v.api != viaOnce && v.api != viaStart && w.sometimes(statusChecks, 50) {
+		// A status check on a reused key is about its earlier job, and it never takes over a claim.
+		mayCheck := v.api != viaOnce && v.api != viaStart && len(v.responses) > 0 && try < 2
+		if mayCheck && w.sometimes(statusChecks, 50) {
 			last = w.checkStatus(v.job)
 		} else {
 			last = w.send(v.job, v.api)
@@ -344,7 +346,8 @@ func (w *world) useExpiredKey(earlier *job) {
 	j.scope = earlier.scope
 	w.track(j)
 
+	unsent := w.view(j)
 	w.actors.Go(func() { w.send(j, j.api) })
-	w.retryLate(w.view(j))
+	w.retryLate(unsent)
 	w.send(j, j.api)
 }

@@ -178,6 +178,27 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool { return v.rewound && v.denialRejected },
 	},
 	{
+		defect: "a rerun Commit publishes its events under new IDs",
+		rules:  []rule{doubled},
+		matches: func(v violation) bool {
+			return v.bookingLost && len(v.effects) == 1 && v.count(booked) == 1 && !v.world.has(eventIDs)
+		},
+	},
+	{
+		defect: "with strong claims, a key is voided while its record commits late",
+		rules:  []rule{wrongResponse},
+		matches: func(v violation) bool {
+			return v.world.has(strongClaims) && v.world.has(lateCommits) && v.hasResponse(voided)
+		},
+	},
+	{
+		defect: "on a shard, a tenant that Recovery.Rate holds back loses its turn",
+		rules:  []rule{slow},
+		matches: func(v violation) bool {
+			return v.world.has(oneShard) && v.provider.settings.recovery.Rate > 0 && v.world.neighbour.trouble != ""
+		},
+	},
+	{
 		defect: "without other traffic, a poison event outlasts its attempts",
 		rules:  []rule{stuck},
 		matches: func(v violation) bool {
