@@ -108,7 +108,7 @@ func TestStart_AfterIdleFailoverIsCalled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
-		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Repeat = retryproof.Never() })
 		w.db.timeline.Store(1)
 		w.run()
 		elapse(time.Minute)
@@ -123,7 +123,7 @@ func TestStart_TimedOutClaimStillCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{}
-		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Repeat = retryproof.Never() })
 		w.db.intercept = func(name string, call func() error) error {
 			if err := call(); err != nil || name != "operation.claim" {
 				return err
@@ -151,7 +151,7 @@ func TestStart_ResultOutlastsDatabaseOutage(t *testing.T) {
 	for _, outage := range []time.Duration{time.Second, 20 * time.Second} { // the second outlasts the lease
 		synctest.Test(t, func(t *testing.T) {
 			p, from := &provider{}, time.Now().Add(latency/2)
-			w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
+			w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Repeat = retryproof.Never() })
 			w.db.intercept = func(_ string, call func() error) error {
 				if since := time.Since(from); since > 0 && since < outage {
 					return store.Unavailable(errBoom)

@@ -94,7 +94,7 @@ func newWorker(t *testing.T, db *memory.Store, p *provider, configure ...func(*m
 	t.Helper()
 	p.doneAt = map[string]time.Time{}
 	w := &worker{T: t, db: &faultyDB{Store: db}}
-	op := mailOperation{Call: p.call, RetryFor: time.Hour}
+	op := mailOperation{Call: p.call, Repeat: retryproof.Within(time.Hour), SendsOnce: true}
 	for _, f := range configure {
 		f(&op)
 	}
@@ -241,7 +241,7 @@ func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
-		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.RetryFor = 0 })
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Repeat = retryproof.Never() })
 		w.start(2000, "a", "")
 		w.run()
 

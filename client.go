@@ -113,8 +113,8 @@ func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db }
 // subscriptions, recovers operations and deletes expired rows. Operations and subscriptions may be
 // added before or after it starts. Call it in every replica.
 //
-// Failed steps are logged and retried. On cancellation, running steps get 10 seconds to finish,
-// and Run returns nil. It returns an error if it is already running.
+// Failed steps are logged and retried. On cancellation, running calls may use their timeout and
+// store their results, and other steps get 10 seconds. Then Run returns nil. It returns an error if it is already running.
 func (c *Client[Tx]) Run(ctx context.Context) error {
 	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Logger: c.config.Logger})
 }
@@ -130,6 +130,7 @@ type Task struct {
 	//	relay                   sends outbox events
 	//	queue                   finds the messages that wait in the database
 	//	poll:<kind>             wakes the tasks that have due work, during Run
+	//	results:<operation>     stores the results of calls that the database did not take at first
 	//	recover:<operation>     runs started operations and resolves unknown outcomes
 	//	consume:<subscription>  handles messages
 	//

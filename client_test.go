@@ -44,7 +44,7 @@ func TestDefine_NamesEveryInvalidField(t *testing.T) {
 	})
 	u.wantInvalid(err, "a:b", "Call", "Commit", "Timeout", "Rate", "Concurrency", "input", "result")
 
-	op := topUpOperation{Call: func(context.Context, string, int) (string, error) { return "", nil }}
+	op := topUpOperation{Repeat: retryproof.Never(), Call: func(context.Context, string, int) (string, error) { return "", nil }}
 	u.wantInvalid(errOf(retryproof.Define(u.Client, "top-up", op)), "top-up")
 }
 

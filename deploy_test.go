@@ -42,7 +42,7 @@ func deploy[In any](a *app) *release[In] {
 	r := &release[In]{app: a.replica()}
 	var err error
 	r.op, err = retryproof.Define(r.Client, "charge", retryproof.Operation[store.DB, In, string, string]{
-		RetryFor: month,
+		Repeat: retryproof.Within(month),
 		Call: func(context.Context, string, In) (string, error) {
 			if !r.up {
 				return "", errBoom
@@ -257,8 +257,8 @@ func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
 	}
 
 	op := a.define("charge", retryproof.Operation[store.DB, int, int, int]{
-		RetryFor: time.Hour,
-		Prepare:  func(ctx context.Context, _ store.DB, _ int) error { see(ctx); return nil },
+		Repeat:  retryproof.Within(time.Hour),
+		Prepare: func(ctx context.Context, _ store.DB, _ int) error { see(ctx); return nil },
 		Call: func(ctx context.Context, _ string, in int) (int, error) {
 			see(ctx)
 			return 0, []error{nil, errBoom, &retryproof.Failure{}}[in]
@@ -282,15 +282,15 @@ func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
 	}
 }
 
-func TestRecovery_NewRetryForDoesNotRepeatOlderCalls(t *testing.T) {
+func TestRecovery_NewWindowDoesNotRepeatOlderCalls(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ before, after time.Duration }{{0, month}, {time.Minute, month}, {month, time.Minute}} {
 		a, calls := newApp(t), 0
 		define := func(retryFor time.Duration) (*app, *retryproof.Runner[store.DB, int, int, int]) {
 			b := a.replica()
 			op, err := retryproof.Define(b.Client, "charge", retryproof.Operation[store.DB, int, int, int]{
-				RetryFor: retryFor,
-				Call:     func(context.Context, string, int) (int, error) { calls++; return 0, errBoom },
+				Repeat: repeatFor(retryFor),
+				Call:   func(context.Context, string, int) (int, error) { calls++; return 0, errBoom },
 			})
 			a.must(err)
 			return b, op
@@ -302,7 +302,7 @@ func TestRecovery_NewRetryForDoesNotRepeatOlderCalls(t *testing.T) {
 		a.clock.Advance(time.Hour)
 		b, _ := define(tt.after)
 		_, _ = b.step("recover:charge")
-		equal(t, fmt.Sprintf("calls after RetryFor changed from %v to %v", tt.before, tt.after), calls, 1)
+		equal(t, fmt.Sprintf("calls after the window changed from %v to %v", tt.before, tt.after), calls, 1)
 	}
 }
 
@@ -310,6 +310,7 @@ func TestRecovery_NeverCommitsLossyReply(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	newer, err := retryproof.Define(a.Client, "charge", retryproof.Operation[store.DB, int, withCurrency, int]{
+		Repeat: retryproof.Never(),
 		Call:   func(context.Context, string, int) (withCurrency, error) { return withCurrency{3000, "JPY"}, nil },
 		Commit: func(context.Context, store.DB, int, withCurrency) (int, error) { return 0, errBoom },
 	})
@@ -318,6 +319,7 @@ func TestRecovery_NeverCommitsLossyReply(t *testing.T) {
 
 	b := a.replica()
 	_, err = retryproof.Define(b.Client, "charge", retryproof.Operation[store.DB, int, amountOnly, int]{
+		Repeat: retryproof.Never(),
 		Call:   func(context.Context, string, int) (amountOnly, error) { return amountOnly{}, errBoom },
 		Commit: func(context.Context, store.DB, int, amountOnly) (int, error) { return 0, nil },
 	})

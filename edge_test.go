@@ -229,7 +229,8 @@ func TestDo_UnstorableInputCallsNothing(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	op, err := retryproof.Define(a.Client, "send", retryproof.Operation[store.DB, any, int, int]{
-		Call: func(context.Context, string, any) (int, error) { return 0, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, any) (int, error) { return 0, nil },
 	})
 	a.must(err)
 
@@ -250,10 +251,10 @@ func TestRecovery_UndecodableInputRunsNothing(t *testing.T) {
 		return 0, nil
 	}
 	op, err := retryproof.Define(b.Client, "top-up", retryproof.Operation[store.DB, bool, int, int]{
-		RetryFor: time.Hour,
-		Call:     call,
-		Lookup:   call,
-		Commit:   func(ctx context.Context, _ store.DB, in bool, _ int) (int, error) { return call(ctx, "", in) },
+		Repeat: retryproof.Within(time.Hour),
+		Call:   call,
+		Lookup: call,
+		Commit: func(ctx context.Context, _ store.DB, in bool, _ int) (int, error) { return call(ctx, "", in) },
 	})
 	b.must(err)
 
@@ -271,9 +272,9 @@ func recoverReply[Reply comparable](t *testing.T, want Reply, lookupErr error) {
 	var got []Reply
 	a.Control().SetInline("charge")
 	op, err := retryproof.Define(a.Client, "charge", retryproof.Operation[store.DB, int, Reply, int]{
-		RetryFor: time.Hour,
-		Call:     func(context.Context, string, int) (Reply, error) { return want, nil },
-		Lookup:   func(context.Context, string, int) (Reply, error) { return want, lookupErr },
+		Repeat: retryproof.Within(time.Hour),
+		Call:   func(context.Context, string, int) (Reply, error) { return want, nil },
+		Lookup: func(context.Context, string, int) (Reply, error) { return want, lookupErr },
 		Commit: func(_ context.Context, _ store.DB, _ int, reply Reply) (int, error) {
 			if got = append(got, reply); len(got) == 1 {
 				return 0, errBoom

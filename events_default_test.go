@@ -125,7 +125,8 @@ func TestRun_IdleClientMakesFewCalls(t *testing.T) {
 		for i := range 35 {
 			a.must(a.Subscribe("s"+strconv.Itoa(i), counting("ann")))
 			a.must(errOf(retryproof.Define(a.Client, "op"+strconv.Itoa(i), retryproof.Operation[store.DB, int, int, int]{
-				Call: func(context.Context, string, int) (int, error) { return 0, nil },
+				Repeat: retryproof.Never(),
+				Call:   func(context.Context, string, int) (int, error) { return 0, nil },
 			})))
 		}
 		a.background()

@@ -57,6 +57,7 @@ func ExampleDefine() {
 	client := newClient(retryproof.Config{Service: "wallet"})
 
 	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[store.DB, int, string, string]{
+		Repeat: retryproof.Never(),
 		Call: func(_ context.Context, _ string, amount int) (string, error) {
 			fmt.Println("charging", amount)
 			return "", errors.New("connection reset")
@@ -138,8 +139,9 @@ func ExampleRunner_Start() {
 	ctx, stop := context.WithCancel(context.Background())
 	client := newClient(retryproof.Config{Service: "shop"})
 
-	// Without RetryFor, a call whose outcome is unknown is never repeated.
+	// A call whose outcome is unknown is never repeated.
 	email, err := retryproof.Define(client, "email", retryproof.Operation[store.DB, string, bool, bool]{
+		Repeat: retryproof.Never(),
 		Call: func(_ context.Context, _, to string) (bool, error) {
 			defer stop()
 			fmt.Println("receipt sent to", to)

@@ -41,6 +41,7 @@ var innerErrors = map[string]func(context.Context, *app) error{
 	},
 	"failure in Prepare": func(ctx context.Context, a *app) error {
 		return errOf(a.define("inner", retryproof.Operation[store.DB, int, int, int]{
+			Repeat:  retryproof.Never(),
 			Prepare: func(context.Context, store.DB, int) error { return &retryproof.Failure{} },
 			Call:    failWith(nil),
 		}).Do(ctx, scope, 1))
@@ -55,7 +56,7 @@ var innerErrors = map[string]func(context.Context, *app) error{
 
 func innerOperation(result error) func(context.Context, *app) error {
 	return func(ctx context.Context, a *app) error {
-		inner := a.define("inner", retryproof.Operation[store.DB, int, int, int]{Call: failWith(result)})
+		inner := a.define("inner", retryproof.Operation[store.DB, int, int, int]{Repeat: retryproof.Never(), Call: failWith(result)})
 		return errOf(inner.Do(ctx, scope, 1))
 	}
 }
@@ -67,6 +68,7 @@ func TestCall_InnerErrorLeavesOutcomeUnknown(t *testing.T) {
 			t.Parallel()
 			a, charges := newApp(t), 0
 			op := a.define("charge", retryproof.Operation[store.DB, int, int, int]{
+				Repeat: retryproof.Never(),
 				Call: func(ctx context.Context, _ string, _ int) (int, error) {
 					if charges++; charges > 1 {
 						return 0, nil

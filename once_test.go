@@ -235,6 +235,7 @@ func TestPrepare_ErrorIsNotMistakenForKeyState(t *testing.T) {
 	for inner, want := range keyErrors {
 		a := newApp(t)
 		op, err := retryproof.Define(a.Client, "op", retryproof.Operation[store.DB, int, int, int]{
+			Repeat:  retryproof.Never(),
 			Prepare: func(context.Context, store.DB, int) error { return inner },
 			Call:    func(context.Context, string, int) (int, error) { return 1, nil },
 		})

@@ -130,7 +130,8 @@ func TestRecovery_IdlePollDoesNotReadInputs(t *testing.T) {
 	a.Client, err = retryproof.New(db, a.Config())
 	a.must(err)
 	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, string, string, string]{
-		Call: func(context.Context, string, string) (string, error) { return "", errBoom },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "", errBoom },
 	})
 	a.must(err)
 
@@ -144,6 +145,7 @@ func wantLookupState[R any](t *testing.T, reply R, want retrytype.State) {
 	t.Helper()
 	a := newApp(t)
 	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, int, R, int]{
+		Repeat: retryproof.Never(),
 		Call:   func(context.Context, string, int) (R, error) { return reply, errBoom },
 		Lookup: func(context.Context, string, int) (R, error) { return reply, nil },
 		Commit: func(ctx context.Context, tx store.DB, amount int, _ R) (int, error) {

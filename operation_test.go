@@ -32,7 +32,8 @@ func newTopUp(a *app, configure ...func(*topUpOperation)) *topUp {
 	a.Helper()
 	u := &topUp{app: a, lookupErr: errors.New("not found")}
 	op := topUpOperation{
-		RetryFor: time.Hour,
+		Repeat:    retryproof.Within(time.Hour),
+		SendsOnce: true,
 		Call: func(_ context.Context, key string, _ int) (string, error) {
 			u.keys = append(u.keys, key)
 			if call := u.call; call != nil {
@@ -64,7 +65,15 @@ func newTopUp(a *app, configure ...func(*topUpOperation)) *topUp {
 	return u
 }
 
-func neverRepeat(op *topUpOperation) { op.RetryFor = 0 }
+// repeatFor returns the rule with a window, which may be zero.
+func repeatFor(window time.Duration) retryproof.Repeat {
+	if window == 0 {
+		return retryproof.Never()
+	}
+	return retryproof.Within(window)
+}
+
+func neverRepeat(op *topUpOperation) { op.Repeat = retryproof.Never() }
 
 // eachKeyStore runs a test with claims in the main database, in a cache and in a strong key store.
 func eachKeyStore(t *testing.T, test func(*app)) {
@@ -258,7 +267,7 @@ func TestDo_InsideTransactionIsRejected(t *testing.T) {
 	equal(t, "calls", len(u.keys), 0)
 }
 
-func TestRecovery_RepeatsCallOnlyWithinRetryFor(t *testing.T) {
+func TestRecovery_RepeatsCallOnlyWithinWindow(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
 	u.wantUnknown(u.doWith(errBoom))

@@ -132,7 +132,7 @@ func TestRecovery_FastRetriesDoNotAlertEarly(t *testing.T) {
 func TestRecovery_AlertsImmediatelyIfItCannotQuery(t *testing.T) {
 	t.Parallel()
 	for retryFor, want := range map[time.Duration]string{0: "alert", time.Hour: ""} {
-		u := newUnknown(t, func(op *topUpOperation) { op.Lookup, op.RetryFor = nil, retryFor })
+		u := newUnknown(t, func(op *topUpOperation) { op.Lookup, op.Repeat = nil, repeatFor(retryFor) })
 		u.call = func() error { panic(errBoom) }
 		u.recoverAfter(0, 0)
 		u.wantEvidence(want)

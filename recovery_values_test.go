@@ -16,8 +16,8 @@ func wantSameReply[R any](t *testing.T, reply func() R, amount func(R) int) {
 	a := newApp(t)
 	var saw []int
 	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, int, R, int]{
-		RetryFor: time.Hour,
-		Call:     func(context.Context, string, int) (R, error) { return reply(), nil },
+		Repeat: retryproof.Within(time.Hour),
+		Call:   func(context.Context, string, int) (R, error) { return reply(), nil },
 		Commit: func(ctx context.Context, tx store.DB, _ int, r R) (int, error) {
 			n := amount(r)
 			if saw = append(saw, n); len(saw) == 1 {
@@ -61,6 +61,7 @@ func TestOperation_GivesEachFunctionItsOwnInput(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		a := newApp(t)
 		op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, In, int, int]{
+			Repeat: retryproof.Never(),
 			Call: func(_ context.Context, _ string, in In) (int, error) {
 				in.Lines[0] *= 100
 				if crash {
@@ -92,19 +93,20 @@ func TestDefine_RejectsFieldsThatShareAName(t *testing.T) {
 	}
 	a := newApp(t)
 	_, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, In, int, int]{
-		Call: func(context.Context, string, In) (int, error) { return 0, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, In) (int, error) { return 0, nil },
 	})
 	equal(t, "code", retrytype.CodeOf(err), retrytype.CodeInvalid)
 }
 
 func acrossDeploy[A, B any](t *testing.T, in A, check func(B)) {
 	a := newApp(t)
-	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, A, int, int]{RetryFor: time.Hour,
+	op, err := retryproof.Define(a.Client, "pay", retryproof.Operation[store.DB, A, int, int]{Repeat: retryproof.Within(time.Hour),
 		Call: func(context.Context, string, A) (int, error) { return 0, errBoom }})
 	a.must(err)
 	_, _ = op.Do(t.Context(), scope, in)
 	b := a.replica()
-	_, err = retryproof.Define(b.Client, "pay", retryproof.Operation[store.DB, B, int, int]{RetryFor: time.Hour,
+	_, err = retryproof.Define(b.Client, "pay", retryproof.Operation[store.DB, B, int, int]{Repeat: retryproof.Within(time.Hour),
 		Call: func(_ context.Context, _ string, in B) (int, error) { check(in); return 1, nil }})
 	a.must(err)
 	a.clock.Advance(time.Minute)
@@ -131,7 +133,8 @@ func TestDefine_DetectsRenameAfterRetention(t *testing.T) {
 	b := u.replica()
 	calls := 0
 	op, err := retryproof.Define(b.Client, "topup", retryproof.Operation[store.DB, int, int, int]{
-		Call: func(context.Context, string, int) (int, error) { calls++; return 1, nil }})
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { calls++; return 1, nil }})
 	b.must(err)
 	b.clock.Advance(b.Config().Retention + 16*time.Minute)
 	_, _ = op.Do(t.Context(), scope, 10)

@@ -29,7 +29,13 @@ type Record[In any] struct {
 	CreatedAt time.Time
 	UpdatedAt time.Time
 
-	// NextAttemptAt is when the next background attempt is due. It is zero once the state is final.
+	// Reason is one sentence on why the state is UNKNOWN. Held reports that the request would go on
+	// if an operator stated that the database has lost no commits.
+	Reason string
+	Held   bool
+
+	// NextAttemptAt is when the next background attempt is due. It is zero if the state is final,
+	// or if only evidence or an operator can advance the request.
 	NextAttemptAt time.Time
 
 	// WaitUntil is when the provider expects a pending step, such as 3-D Secure authentication, to
@@ -47,7 +53,9 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 		Attempts:      g.Tries,
 		CreatedAt:     g.CreatedAt,
 		UpdatedAt:     g.UpdatedAt,
-		NextAttemptAt: g.NextAt,
+		NextAttemptAt: g.NextAttemptAt(),
+		Reason:        g.Explain(),
+		Held:          g.Held,
 		WaitUntil:     g.WaitUntil,
 	}
 	if g.Input != nil {
@@ -127,10 +135,16 @@ const (
 
 // Report finishes a PENDING or UNKNOWN operation with an outcome that the provider announced, in a
 // webhook for example. It runs Operation.Commit for a success and Operation.Abort for a failure. It
-// returns [retrytype.CodeNotFound], and records nothing, if there is no such operation.
+// returns [retrytype.CodeNotFound], and records nothing, if there is no such operation. It returns
+// [retrytype.CodeInvalid] for an incomplete reply; see Operation.CheckReply.
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
 		return "", err
+	}
+	if report.Err == nil {
+		if err := r.checkReplyFor(ctx, id, report.Reply); err != nil {
+			return "", err
+		}
 	}
 	f, err := r.finding(report.Source, report.Reply, report.Err)
 	if err != nil && report.Err == nil {
@@ -202,6 +216,9 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	var f engine.Finding
 	switch resolution.State {
 	case retrytype.StateSucceeded:
+		if err := r.checkReplyFor(ctx, id, resolution.Reply); err != nil {
+			return err
+		}
 		f, err = r.finding("operator", resolution.Reply, nil)
 	case retrytype.StateFailed:
 		f, err = r.finding("operator", resolution.Reply, cmp.Or(resolution.Failure, &Failure{}))
@@ -217,6 +234,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
 // backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
 // is running, and [retrytype.CodeNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
+// It also returns the latter if an attempt could neither repeat the call nor look it up.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err

@@ -33,7 +33,7 @@ func (c *Client[Tx]) Checked(ctx context.Context) error { return c.control.Sched
 // Restore stores the input and runs Operation.Prepare, but does not call the provider. Finish the
 // operation with [Runner.Report], or leave it to background recovery. createdAt is when the
 // provider first received the request. The period in which the call may be retried
-// (Operation.RetryFor) starts then, so the call is not repeated after the provider has expired its
+// ([Within]) starts then, so the call is not repeated after the provider has expired its
 // idempotency key.
 //
 // It reports false, and changes nothing, if the request has a record. Otherwise it also records that
@@ -48,6 +48,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	}
 
 	begin := engine.BeginParams{
+		API:     engine.APIRestore,
 		Scope:   request.Scope,
 		GuardID: request.GuardID,
 		Prepare: r.prepareHook(),

@@ -57,7 +57,7 @@ func TestRestore_ErrorLeavesNoRecord(t *testing.T) {
 
 func TestRequireCheck_HoldsRequestsAndNeverRepeatsAnOlderCall(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = month })
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(month) })
 	m.db.timeline.Store(1)
 	var failure error
 	var losses int

@@ -56,7 +56,7 @@ func TestStrongClaims_VoidOverridesUncommittedSuccess(t *testing.T) {
 	equal(t, "code", retrytype.CodeOf(u.do()), retrytype.CodeVoid)
 }
 
-func TestRecovery_SlowClockDoesNotRepeatCallWithoutRetryFor(t *testing.T) {
+func TestRecovery_SlowClockDoesNotRepeatCallWithoutWindow(t *testing.T) {
 	t.Parallel()
 	fast := newTopUp(newApp(t), neverRepeat)
 	fast.wantUnknown(fast.doWith(errBoom))

@@ -21,7 +21,6 @@ type Runner[Tx, In, Reply, Out any] struct {
 	client     *Client[Tx]
 	name       string // the name in stored requests
 	label      string // the name in logs and metrics, which differs after a rename
-	rerun      engine.Rerun
 	definition *engine.Definition
 	op         Operation[Tx, In, Reply, Out]
 	records    engine.Records
@@ -54,12 +53,13 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	}
 	c.operations[name], c.operations[stored] = true, true
 
-	r := &Runner[Tx, In, Reply, Out]{client: c, name: stored, label: name, rerun: op.rerun(c.control.IsInline(name))}
-	op.applyDefaults(c.config, r.rerun)
+	r := &Runner[Tx, In, Reply, Out]{client: c, name: stored, label: name}
+	op.applyDefaults(c.config)
 	r.op = op
 	r.build()
 
 	c.control.Register(stored, r.controls())
+	c.tasks.Add(r.engine.ResultsTask("results:" + name))
 	r.resolver.Add("recover:"+name, op.Recovery.Interval)
 	return r, nil
 }
@@ -79,7 +79,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	c, op := r.client, &r.op
 	r.records = c.records(r.name)
 	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
-	r.records.RetryFor = op.RetryFor
+	r.records.Repeat, r.records.Version, r.records.CheckRules = op.Repeat.rule, op.Version, r.checkRules
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}
@@ -90,24 +90,27 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		r.records.Redact = r.redact
 	}
 
-	r.engine = engine.New(c.withKeyStore(r.records), engine.Config{
-		Deadline:     op.Timeout,
-		Margin:       c.config.ClockSkew,
-		ResponseTTL:  c.config.Retention,
-		WriteTimeout: max(c.config.Timeout, minWriteTimeout),
-		Rerun:        r.rerun,
-		Clock:        c.config.Clock,
-		Rand:         c.config.Rand,
-		Logger:       c.config.Logger.With("operation", r.label),
-		Observe:      func(event string, id retrytype.ID) { c.observe("operation", r.label, event, string(id)) },
+	r.engine = engine.New(c.withKeyStore(r.records), r.provider(), engine.Config{
+		Deadline:        op.Timeout,
+		Margin:          c.config.ClockSkew,
+		ResponseTTL:     c.config.Retention,
+		WriteTimeout:    max(c.config.Timeout, minWriteTimeout),
+		RecoveryTimeout: op.Recovery.Timeout,
+		AlertAfter:      op.Recovery.AlertAfter,
+		Repeat:          op.Repeat.rule,
+		Inline:          c.control.IsInline(r.label),
+		StrongClaims:    c.config.StrongClaims,
+		Clock:           c.config.Clock,
+		Rand:            c.config.Rand,
+		Logger:          c.config.Logger.With("operation", r.label),
+		Observe:         func(event string, id retrytype.ID) { c.observe("operation", r.label, event, string(id)) },
 	})
 
 	r.resolver = &engine.Resolver{
-		Engine:     r.engine,
-		Records:    r.records,
-		Query:      r.query,
-		Abort:      r.abortHook(engine.Void, nil),
-		AlertAfter: op.Recovery.AlertAfter,
+		Engine:  r.engine,
+		Records: r.records,
+		Call:    r.call,
+		Abort:   r.abortHook(engine.Void, nil),
 	}
 	q := &r.resolver.Queue
 	q.Scheduler, q.Check = c.control.Scheduler, func(context.Context) error { return r.verify() }
@@ -224,10 +227,13 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if err = r.setInput(ctx, &request, in, options.Fingerprint); err != nil {
 		return zero, err
 	}
-	request.Arrived, request.Abort = options.Arrived, r.abortHook("", nil)
+	request.Arrived = options.Arrived
 
 	call := r.resolver.Live(ctx, func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
-		return r.call(ctx, options.Values, g, repeat)
+		if options.Values != nil {
+			ctx = core.WithValuesOf(ctx, ctx, options.Values)
+		}
+		return r.call(ctx, g, repeat)
 	})
 
 	var d engine.Decision

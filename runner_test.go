@@ -135,7 +135,7 @@ func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
 	a := newApp(t)
 	a.Control().SetInline("echo")
 	op, err := retryproof.Define(a.Client, "echo", retryproof.Operation[store.DB, order, string, string]{
-		RetryFor: time.Hour,
+		Repeat: retryproof.Within(time.Hour),
 		Call: func(ctx context.Context, _ string, in order) (string, error) {
 			if attempt, _ := retryproof.AttemptFromContext(ctx); !attempt.Repeat {
 				return "", errors.Join(errBoom, &retryproof.Failure{})
@@ -172,7 +172,8 @@ func TestReport_UnstorableReplyIsAnError(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	op, err := retryproof.Define(a.Client, "any", retryproof.Operation[store.DB, int, any, any]{
-		Call: func(context.Context, string, int) (any, error) { return func() {}, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (any, error) { return func() {}, nil },
 	})
 	a.must(err)
 	a.wantError(errOf(op.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnknown)

@@ -100,6 +100,7 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 		var mu sync.Mutex
 		var emailed []string
 		email, defineErr := retryproof.Define(client, "email", retryproof.Operation[*store.Tx, string, int, int]{
+			Repeat: retryproof.Never(),
 			Call: func(_ context.Context, _, to string) (int, error) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -211,8 +212,8 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 
 		var calls atomic.Int64
 		export, err := retryproof.Define(client, "export", retryproof.Operation[store.DB, int, int, int]{
-			Timeout:  2 * time.Minute,
-			RetryFor: time.Hour,
+			Timeout: 2 * time.Minute,
+			Repeat:  retryproof.Within(time.Hour),
 			Call: func(context.Context, string, int) (int, error) {
 				if calls.Add(1) == 1 {
 					time.Sleep(time.Minute)

@@ -26,6 +26,7 @@ type mailer struct {
 func newMailer(a *app, configure ...func(*mailOperation)) *mailer {
 	m := &mailer{app: a, send: func() error { return nil }}
 	op := mailOperation{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, string) (string, error) {
 			m.calls++
 			return "sent", m.send()
@@ -195,7 +196,7 @@ func TestStart_RetriesRejectionsUntilItGivesUp(t *testing.T) {
 
 func TestStart_CrashWhileGivingUpCallsNothing(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = month })
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(month) })
 	m.must(m.start("ann", retryproof.GiveUpAt(start.Add(time.Minute))))
 
 	m.db.on("operation.transition", func(func() error) error { return store.Unavailable(errBoom) })
@@ -224,9 +225,9 @@ func TestStart_UnknownOutcomeIsNeverRepeated(t *testing.T) {
 	}
 }
 
-func TestStart_RetryForCountsFromFirstAttempt(t *testing.T) {
+func TestStart_WindowCountsFromFirstAttempt(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = time.Hour })
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(time.Hour) })
 	m.send = func() error { return errBoom }
 	m.must(m.start("ann", retryproof.At(start.Add(month))))
 
@@ -246,7 +247,7 @@ func TestStart_UnacknowledgedClaimStillCalls(t *testing.T) {
 
 func TestStart_CrashingWorkBacksOffAlertsAndCanBeResolved(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = month })
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(month) })
 	m.must(m.start("ann"))
 	for range 3600 {
 		m.clock.Advance(time.Second)
@@ -395,7 +396,7 @@ func TestDo_RetryMakesOverdueAttempt(t *testing.T) {
 
 func TestStart_RejectionsDoNotDelayTheRepeat(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.RetryFor = 5 * time.Minute })
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(5 * time.Minute) })
 	m.must(m.start("ann"))
 	m.send = func() error { return retryproof.NoEffect(nil) }
 	for i := range 10 {

@@ -86,7 +86,8 @@ func TestRunner_RejectsValuesThatDoNotSurviveStorage(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	op, err := retryproof.Define(a.Client, "quote", retryproof.Operation[store.DB, quote, float64, float64]{
-		Call: func(context.Context, string, quote) (float64, error) { return 0, errBoom },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, quote) (float64, error) { return 0, errBoom },
 	})
 	a.must(err)
 

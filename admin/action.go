@@ -28,7 +28,7 @@ const (
 
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.
 	// Running attempts finish, and requests such as Runner.Do are not affected. A pause does not extend
-	// Operation.RetryFor.
+	// the window of retryproof.Within.
 	Pause Kind = control.Pause
 
 	// Resume is the action that ends a pause.

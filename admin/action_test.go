@@ -15,7 +15,7 @@ import (
 
 const reply = `{"id":"ch_9"}`
 
-func repeatable(_ *retryproof.Config, op *operation) { op.RetryFor = day }
+func repeatable(_ *retryproof.Config, op *operation) { op.Repeat = retryproof.Within(day) }
 
 func TestResolve_CommitsOnce(t *testing.T) {
 	t.Parallel()
@@ -237,7 +237,7 @@ func TestResolve_RejectsVoidQueuedDuringRepeatedCall(t *testing.T) {
 	t.Parallel()
 	during := func() {}
 	s := newShop(t, func(_ *retryproof.Config, op *operation) {
-		op.RetryFor = day
+		op.Repeat = retryproof.Within(day)
 		op.Call = func(context.Context, string, string) (charge, error) {
 			during() // the provider receives the call after this
 			return charge{}, errTimeout

@@ -86,6 +86,7 @@ func openShop(t *testing.T, db *memory.Store, options ...option) *shop {
 		Logger:  slog.New(slog.DiscardHandler),
 	}
 	op := operation{
+		Repeat:    retryproof.Never(),
 		Reference: func(c charge) string { return c.ID },
 		Call: func(context.Context, string, string) (charge, error) {
 			s.calls++

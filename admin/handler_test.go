@@ -170,7 +170,7 @@ func TestResolve_SuppliesMiddlewareResponse(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	gateway := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
-	route := must(s.keys().Middleware("legacy", idempotency.External{})).Handler(gateway)
+	route := must(s.keys().Middleware("legacy", idempotency.External{Repeat: retryproof.Never()})).Handler(gateway)
 	send(route, "POST /orders", "", "Idempotency-Key", "k")
 
 	id := string(all(s, s.Unknown, admin.Filter{})[0].ID)

@@ -17,7 +17,8 @@ func resolveWith[Reply any](t *testing.T, replies ...string) {
 	t.Helper()
 	s := newShop(t)
 	op := must(retryproof.Define(s.client, "other", retryproof.Operation[store.DB, string, Reply, Reply]{
-		Call: func(context.Context, string, string) (reply Reply, _ error) { return reply, errTimeout },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (reply Reply, _ error) { return reply, errTimeout },
 	}))
 	equal(t, "code", codeOf(op.Do(t.Context(), scope("ann", "k"), "")), retrytype.CodeUnknown)
 	s.acceptsOnlyLast(string(op.ID(scope("ann", "k"))), replies...)
@@ -52,7 +53,7 @@ func TestResolve_RejectsPlaceholderResponse(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	failing := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
-	send(must(s.keys().Middleware("legacy", idempotency.External{})).Handler(failing), "POST /orders", "", "Idempotency-Key", "k")
+	send(must(s.keys().Middleware("legacy", idempotency.External{Repeat: retryproof.Never()})).Handler(failing), "POST /orders", "", "Idempotency-Key", "k")
 
 	id := string(all(s, s.Unknown, admin.Filter{})[0].ID)
 	s.acceptsOnlyLast(id, `{"status": 200, "content_type": "", "body": ""}`, `{}`, `{"status": 204}`)

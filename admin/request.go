@@ -93,7 +93,7 @@ func requestOfGuard(g *engine.Guard) Request {
 		LastError:     g.LastError(),
 		ReplySaved:    g.SavedReply != nil,
 		CreatedAt:     g.CreatedAt,
-		NextAttemptAt: g.NextAt,
+		NextAttemptAt: g.NextAttemptAt(),
 		ExpiresAt:     g.ExpiresAt,
 	}
 }

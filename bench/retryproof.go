@@ -54,8 +54,8 @@ func retryproofCall(t *trial) (requestFunc, error) {
 	}
 
 	runner, err := retryproof.Define(client, "call", retryproof.Operation[pgx.Tx, charge, int64, int64]{
-		Call:     callProvider,
-		RetryFor: time.Hour,
+		Call:   callProvider,
+		Repeat: retryproof.Within(time.Hour),
 		Commit: func(ctx context.Context, tx pgx.Tx, _ charge, id int64) (int64, error) {
 			_, err := tx.Exec(ctx, insertApplied, id, "")
 			return id, err

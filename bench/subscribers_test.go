@@ -141,7 +141,7 @@ func BenchmarkIdle(b *testing.B) {
 		}
 
 		for i := range 20 {
-			_, failed := retryproof.Define(client, fmt.Sprint("call-", i), retryproof.Operation[pgx.Tx, charge, int64, int64]{Call: callProvider})
+			_, failed := retryproof.Define(client, fmt.Sprint("call-", i), retryproof.Operation[pgx.Tx, charge, int64, int64]{Repeat: retryproof.Never(), Call: callProvider})
 			err = errors.Join(err, failed)
 		}
 		for i := range 15 {

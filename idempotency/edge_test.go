@@ -140,7 +140,7 @@ func TestLookup_InconclusiveResultKeepsOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for _, found := range []*idempotency.Response{nil, {Status: 102}} {
 		lookup := func(context.Context, string, string) (*idempotency.Response, error) { return found, nil }
-		w := newExternal(t, idempotency.External{Lookup: lookup}, withStatus(500))
+		w := newExternal(t, idempotency.External{Repeat: retryproof.Never(), Lookup: lookup}, withStatus(500))
 
 		w.send(req{key: "K1"})
 		w.runTasks(time.Minute)
@@ -150,7 +150,7 @@ func TestLookup_InconclusiveResultKeepsOutcomeUnknown(t *testing.T) {
 
 func TestResolve_RejectsFieldsItWouldIgnore(t *testing.T) {
 	t.Parallel()
-	w := newExternal(t, idempotency.External{}, withStatus(500))
+	w := newExternal(t, idempotency.External{Repeat: retryproof.Never()}, withStatus(500))
 	w.send(req{key: "K1"})
 
 	for _, resolution := range []retryproof.Resolution[idempotency.Response]{
@@ -167,7 +167,7 @@ func TestResolve_RejectsFieldsItWouldIgnore(t *testing.T) {
 
 func TestMiddleware_FailureAsCauseIsNotFinal(t *testing.T) {
 	t.Parallel()
-	w := newExternal(t, idempotency.External{}, ok("done"))
+	w := newExternal(t, idempotency.External{Repeat: retryproof.Never()}, ok("done"))
 	w.db.fail("", store.Unavailable(errDeclined))
 	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
 }

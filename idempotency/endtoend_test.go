@@ -43,7 +43,7 @@ func TestClient_RetryReturnsSoonAfterFirstAttempt(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				keys, err := idempotency.New(rp, idempotency.Config{Caller: bearer}).Middleware("test", idempotency.External{})
+				keys, err := idempotency.New(rp, idempotency.Config{Caller: bearer}).Middleware("test", idempotency.External{Repeat: retryproof.Never()})
 				if err != nil {
 					t.Fatal(err)
 				}

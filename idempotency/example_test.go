@@ -55,7 +55,7 @@ func ExampleServe() {
 
 	type TopUp struct{ Amount int64 }
 	topUp, _ := retryproof.Define(client, "top-up", retryproof.Operation[store.DB, TopUp, string, string]{
-		RetryFor: 23 * time.Hour,
+		Repeat: retryproof.Within(23 * time.Hour),
 		Call: func(ctx context.Context, key string, in TopUp) (string, error) {
 			fmt.Println("charging", in.Amount) // send key to the provider
 			return "ch_1", nil
@@ -79,7 +79,7 @@ func ExampleServe() {
 func ExampleKeys_Middleware() {
 	client, _ := retryproof.New(memory.New(), retryproof.Config{Service: "orders"})
 	keys := idempotency.New(client, idempotency.Config{Caller: userID})
-	middleware, _ := keys.Middleware("checkout", idempotency.External{})
+	middleware, _ := keys.Middleware("checkout", idempotency.External{Repeat: retryproof.Never()})
 
 	existing := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Println("charging the card")

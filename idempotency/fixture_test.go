@@ -29,7 +29,7 @@ const (
 )
 
 // rerun lets retries run a handler again after an unknown outcome.
-var rerun = idempotency.External{RetryFor: time.Hour}
+var rerun = idempotency.External{Repeat: retryproof.Within(time.Hour)}
 
 // faultyDB is an in-memory database with injectable faults.
 type faultyDB struct {
@@ -206,11 +206,12 @@ func (m mode) wrap(w *fixture, name string, next http.Handler, opts ...idempoten
 	case modeTxMiddleware:
 		return w.keys.TxMiddleware(convert[idempotency.TxOption](opts)...)(next)
 	case modeMiddleware:
-		return w.middleware(name, idempotency.External{}, opts...).Handler(next)
+		return w.middleware(name, idempotency.External{Repeat: retryproof.Never()}, opts...).Handler(next)
 	}
 
 	type response = idempotency.Response
 	op, err := retryproof.Define(w.rp, name, retryproof.Operation[store.DB, string, response, response]{
+		Repeat: retryproof.Never(),
 		Call: func(ctx context.Context, _, body string) (response, error) {
 			rec := httptest.NewRecorder()
 			next.ServeHTTP(rec, req{ctx: ctx, body: body}.request())

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -288,7 +289,7 @@ func TestHeaders_NewlyPrivateHeaderIsNotReplayed(t *testing.T) {
 	before.send(req{key: "K1"})
 
 	after := newBase(t, before.db, idempotency.Config{PrivateHeaders: []string{"*pin*"}})
-	after.next = after.middleware("test", idempotency.External{}).Handler(ok(""))
+	after.next = after.middleware("test", idempotency.External{Repeat: retryproof.Never()}).Handler(ok(""))
 
 	resp := after.send(req{key: "K1"})
 	wantStored(t, resp, 200, true)

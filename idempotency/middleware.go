@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
@@ -16,13 +15,13 @@ import (
 )
 
 // External configures what a [Middleware] does when it cannot tell whether a handler's call to an
-// external service took effect, as after a crash. With the zero value, the handler does not run
-// again for that key, and an operator must record the outcome manually.
+// external service took effect, as after a crash.
 type External struct {
-	// RetryFor lets a client's retry run the handler again after a crash or an unknown outcome, for
-	// this long after the first attempt. Set it only if every side effect of the handler, including
-	// its database writes, is deduplicated by [DerivedKey] for at least as long.
-	RetryFor time.Duration
+	// Repeat says whether a client's retry runs the handler again after an unknown outcome. Required.
+	// Use [retryproof.Within] only if every side effect of the handler, including its database writes,
+	// is deduplicated by [DerivedKey] for at least as long. With [retryproof.Never], Lookup or an
+	// operator must supply the outcome.
+	Repeat retryproof.Repeat
 
 	// KeyFormat is the form of [DerivedKey]. Defaults to 26 letters and digits.
 	KeyFormat retrytype.KeyFormat
@@ -43,7 +42,8 @@ type External struct {
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
 	// attempt, even after the handler has obtained the key for its external call from
 	// [DerivedKey]. It does not apply to a rerun. Set it if the handler only forwards the
-	// request to a service that rejects requests before doing any work.
+	// request to a service that rejects requests before doing any work, and never sends twice.
+	// With [retryproof.Within], a [retryproof.NoEffect] that is passed to [Report] needs it too.
 	TrustRejections bool
 }
 
@@ -61,6 +61,8 @@ type External struct {
 //	307 308 400 401 403 405 406 411 413
 //	414 415 417 421 425 426 428 429 431    key is released  unknown
 //	anything else, including 408 and 5xx   unknown          unknown
+//
+// On a rerun, a failure other than 402 is final only once External.Lookup confirms it.
 //
 // A 202, or a status listed as "failed", leaves the outcome unknown if the response has Retry-After
 // or is a [Problem] about a key, such as "in-progress". A redirect alone does not prove success, because
@@ -98,7 +100,8 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 
 	op := retryproof.Operation[Tx, handlerInput, storedResponse, storedResponse]{
 		Call:      m.call,
-		RetryFor:  external.RetryFor,
+		Repeat:    external.Repeat,
+		SendsOnce: true, // attempt.outcome decides which rejections to trust
 		KeyFormat: external.KeyFormat,
 	}
 	if external.Lookup != nil {
@@ -147,7 +150,6 @@ var (
 	errInconclusive = errors.New("the handler's response does not show whether the request took effect")
 	errNoRequest    = errors.New("cannot run the handler: no HTTP request is being served, " +
 		"or the handler already ran for it")
-	errNotFound = errors.New("found no result for the idempotency key that was sent to the external service")
 )
 
 func (x *middlewareRequest) serve() {
@@ -204,7 +206,20 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	}
 
 	x.own = x.toStore(x.rec.response(), result == outcomeFailed)
-	return x.own.asReply()
+	if !x.own.failed {
+		return x.own, nil
+	}
+
+	// On a rerun, a status such as 409 or 404 may be due to the first run's success, so it needs a
+	// lookup. A decline does not, and neither does a failure for which the handler has a reference.
+	failure := x.own.asFailure()
+	if reported := attempt.failure.Load(); reported != nil {
+		failure.Reference = reported.Reference
+	}
+	if attempt.rerun && x.own.Status == http.StatusPaymentRequired {
+		failure.Reference = cmp.Or(failure.Reference, key)
+	}
+	return storedResponse{}, failure
 }
 
 // lookup calls External.Lookup to find the outcome of an earlier attempt, as the
@@ -215,7 +230,7 @@ func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (st
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
 	if err != nil || found == nil {
 		// The wrapper's outcome is Unknown, whatever the outcome of err.
-		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: cmp.Or(err, errNotFound)}
+		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: cmp.Or(err, retryproof.ErrNotFound)}
 	}
 
 	response := found.orStatus(http.StatusOK)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -200,8 +201,8 @@ func TestConstructors_PanicNamesMistake(t *testing.T) {
 		}()
 	}
 
-	if _, err := w.keys.Middleware("test", idempotency.External{RetryFor: -1}); err == nil {
-		t.Error("a negative RetryFor was accepted")
+	if _, err := w.keys.Middleware("test", idempotency.External{Repeat: retryproof.Within(-1)}); err == nil {
+		t.Error("a negative window was accepted")
 	}
 }
 

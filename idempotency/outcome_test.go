@@ -48,7 +48,7 @@ func TestOutcome_EveryStatusFollowsDocumentedTable(t *testing.T) {
 		}
 
 		for i, variant := range variants {
-			external := idempotency.External{TrustRejections: variant == "TrustRejections"}
+			external := idempotency.External{Repeat: retryproof.Never(), TrustRejections: variant == "TrustRejections"}
 			w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 				if variant == "Retry-After" {
 					rw.Header().Set("Retry-After", "1")
@@ -139,7 +139,7 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 	t.Parallel()
 	var attempts []retryproof.Attempt
 	var keys []string
-	external := idempotency.External{RetryFor: time.Hour, TrustRejections: true}
+	external := idempotency.External{Repeat: retryproof.Within(time.Hour), TrustRejections: true}
 	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 		attempt, _ := retryproof.AttemptFromContext(r.Context())
 		attempts, keys = append(attempts, attempt), append(keys, derivedKey(r))
@@ -164,7 +164,7 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 
 func TestExternal_PendingOptsInTo202(t *testing.T) {
 	t.Parallel()
-	w := newExternal(t, idempotency.External{Pending: func(id retrytype.ID) idempotency.Response {
+	w := newExternal(t, idempotency.External{Repeat: retryproof.Never(), Pending: func(id retrytype.ID) idempotency.Response {
 		return idempotency.Response{Header: http.Header{"Location": {string(id)}}}
 	}}, withStatus(408))
 
@@ -213,7 +213,7 @@ func TestExternal_LookupProvidesResponse(t *testing.T) {
 			searched = key + " " + endpoint
 			return c.found, c.err
 		}
-		w := newExternal(t, idempotency.External{Lookup: lookup}, func(rw http.ResponseWriter, r *http.Request) {
+		w := newExternal(t, idempotency.External{Repeat: retryproof.Never(), Lookup: lookup}, func(rw http.ResponseWriter, r *http.Request) {
 			used = derivedKey(r)
 			rw.WriteHeader(http.StatusBadGateway)
 		})
@@ -262,7 +262,7 @@ func TestReplay_ExpiredLargeResultKeepsOutcome(t *testing.T) {
 
 func TestOutcome_UnrecordedSuccessIsNeitherRedirectNorPending(t *testing.T) {
 	t.Parallel()
-	external := idempotency.External{Pending: func(retrytype.ID) idempotency.Response { return idempotency.Response{} }}
+	external := idempotency.External{Repeat: retryproof.Never(), Pending: func(retrytype.ID) idempotency.Response { return idempotency.Response{} }}
 	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 		derivedKey(r)
 		rw.WriteHeader(http.StatusSeeOther)

@@ -37,7 +37,8 @@ func TestServe_RejectedRetryWithFingerprinterLearnsFirstState(t *testing.T) {
 	t.Parallel()
 	w := newBase(t, newDB(), idempotency.Config{})
 	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, ownCharge, int, int]{
-		Call: func(context.Context, string, ownCharge) (int, error) { return 1, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, ownCharge) (int, error) { return 1, nil },
 	})
 	if err != nil {
 		t.Fatal(err)

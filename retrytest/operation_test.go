@@ -136,9 +136,9 @@ func (c chargeCase) build() testCase {
 		bind := func(f providerFunc) func(context.Context, string, string) (string, error) {
 			return func(ctx context.Context, key, _ string) (string, error) { return f(ctx, sdk{p, fake}, key) }
 		}
-		op := retryproof.Operation[store.DB, string, string, string]{Call: bind(c.call), RetryFor: time.Hour}
+		op := retryproof.Operation[store.DB, string, string, string]{Call: bind(c.call), Repeat: retryproof.Within(time.Hour)}
 		if c.lookup != nil {
-			op.Lookup, op.RetryFor = bind(c.lookup), 0
+			op.Lookup, op.Repeat = bind(c.lookup), retryproof.Never()
 		}
 		runner, err := retryproof.Define(p.Client, "charge", op)
 

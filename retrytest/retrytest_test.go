@@ -38,6 +38,7 @@ func mailCase(respond func(http.ResponseWriter)) testCase {
 	var sent atomic.Int64
 	start := func(p *process) (http.Handler, error) {
 		send, err := retryproof.Define(p.Client, "mail", retryproof.Operation[store.DB, string, bool, bool]{
+			Repeat: retryproof.Never(),
 			Call: func(ctx context.Context, _, _ string) (bool, error) {
 				return true, p.Call(ctx, "send mail", func() error { sent.Add(1); return nil })
 			},

@@ -223,7 +223,7 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 	}
 	hint := "the handler fails even without a fault; if that status is expected, set Case.Status"
 	if len(s.plan) > 0 {
-		hint = "an operation recovers through RetryFor, or through a Lookup that finds the call by its key; " +
+		hint = "an operation recovers through Repeat, or through a Lookup that finds the call by its key; " +
 			"if the provider supports neither, set Case.AllowUnknown"
 	}
 	return cmp.Or(s.checkCounts(false), hinted(problem, hint))

@@ -55,7 +55,7 @@ func TestRun_StartedOperations(t *testing.T) {
 			retrytest.Run(v, memory.New(), retrytest.Case[store.DB]{
 				Start: func(p *retrytest.Process[store.DB]) (http.Handler, error) {
 					email, err := retryproof.Define(p.Client, "email", retryproof.Operation[store.DB, string, bool, bool]{
-						RetryFor: tt.retryFor,
+						Repeat: retryproof.Within(tt.retryFor),
 						Call: func(ctx context.Context, key, _ string) (bool, error) {
 							return true, p.Call(ctx, "send", func() error { return send(key) })
 						},

@@ -59,6 +59,7 @@ func storing(value any) release {
 func defining[In, Reply, Out any](names ...string) release {
 	return func(t *testing.T, client *retryproof.Client[store.DB]) map[string]any {
 		_, err := retryproof.Define(client, names[len(names)-1], retryproof.Operation[store.DB, In, Reply, Out]{
+			Repeat:      retryproof.Never(),
 			RenamedFrom: strings.Join(names[:len(names)-1], ""),
 			Call:        func(context.Context, string, In) (reply Reply, err error) { return reply, nil },
 			Commit:      func(context.Context, store.DB, In, Reply) (out Out, err error) { return out, nil },

@@ -90,8 +90,8 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 func (a *auditor) transitioned(by *Process, row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
-		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "ran_by")
-		t.needsEvidence = !byCaller || roleOf(by.Name) != "api"
+		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
+		t.needsEvidence = !byCaller || stateOf(operationsTable, row.Old) != retrytype.StatePending
 	}
 	a.becomes(t, t.state)
 }

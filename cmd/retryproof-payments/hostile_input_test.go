@@ -361,7 +361,7 @@ func FuzzRequest_DeduplicatedOrRejected(f *testing.F) {
 			keys := idempotency.New(client, idempotency.Config{
 				Caller: func(*http.Request) (string, error) { return caller, nil },
 			})
-			keyed, err := keys.Middleware("echo", idempotency.External{})
+			keyed, err := keys.Middleware("echo", idempotency.External{Repeat: retryproof.Never()})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -65,6 +65,7 @@ func newLibraryUser(t *testing.T, url string) *libraryUser {
 		return nil
 	}))
 	op, err := retryproof.Define(u.client, "pay", retryproof.Operation[*store.Tx, string, string, string]{
+		Repeat: retryproof.Never(),
 		Prepare: func(ctx context.Context, tx *store.Tx, _ string) error {
 			return u.client.Publish(ctx, tx, retryproof.Event{})
 		},

@@ -146,7 +146,7 @@ func TestCaller_MayReadAndRestoreBody(t *testing.T) {
 func TestMiddleware_StoresRenderedError(t *testing.T) {
 	t.Parallel()
 	f, router := newFixture(t), echo.New()
-	m, err := f.keys.Middleware("charge", idempotency.External{})
+	m, err := f.keys.Middleware("charge", idempotency.External{Repeat: retryproof.Never()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -159,7 +159,7 @@ func TestMiddleware_ReportIsNeverIgnored(t *testing.T) {
 	t.Parallel()
 	for want, router := range map[int]*gin.Engine{500: gin.New(), 503: newRouter()} {
 		f := newFixture(t)
-		m, err := f.keys.Middleware("charge", idempotency.External{})
+		m, err := f.keys.Middleware("charge", idempotency.External{Repeat: retryproof.Never()})
 		if err != nil {
 			t.Fatal(err)
 		}

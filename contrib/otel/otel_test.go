@@ -85,7 +85,8 @@ func newShop(t *testing.T) *shop {
 	s.must(err)
 
 	s.pay, err = retryproof.Define(s.client, "pay", retryproof.Operation[*store.Tx, int, int, int]{
-		Call: func(context.Context, string, int) (int, error) { return 0, errors.New("secret") },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 0, errors.New("secret") },
 	})
 	s.must(err)
 	s.must(s.client.Subscribe("billing", func(context.Context, *store.Tx, retryproof.Message) error { return nil }))

@@ -163,11 +163,11 @@ func (s *buggyShop) find(ctx context.Context, key string, in orders.TopUp) (orde
 
 func (s *buggyShop) routes() (http.Handler, error) {
 	type operation = retryproof.Operation[*sql.Tx, orders.TopUp, orders.Charge, orders.Charge]
-	topUp, err := retryproof.Define(s.client, "top-up", operation{Call: s.charge, RetryFor: time.Hour})
+	topUp, err := retryproof.Define(s.client, "top-up", operation{Call: s.charge, Repeat: retryproof.Within(time.Hour)})
 	if err != nil {
 		return nil, err
 	}
-	lookupOnly, err := retryproof.Define(s.client, "lookup-only", operation{Call: s.charge, Lookup: s.find})
+	lookupOnly, err := retryproof.Define(s.client, "lookup-only", operation{Repeat: retryproof.Never(), Call: s.charge, Lookup: s.find})
 	if err != nil {
 		return nil, err
 	}

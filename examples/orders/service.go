@@ -62,9 +62,9 @@ func New(client *retryproof.Client[pgx.Tx], config Config) (*Service, error) {
 	}
 
 	topUp, err := retryproof.Define(client, "top-up", retryproof.Operation[pgx.Tx, TopUp, Charge, Receipt]{
-		Call:     config.Cards.Charge,
-		RetryFor: 23 * time.Hour, // the processor deduplicates for 24 hours
-		Lookup:   config.Cards.Find,
+		Call:   config.Cards.Charge,
+		Repeat: retryproof.Within(23 * time.Hour), // the processor deduplicates for 24 hours
+		Lookup: config.Cards.Find,
 		Commit: func(ctx context.Context, tx pgx.Tx, in TopUp, charge Charge) (Receipt, error) {
 			balance, err := credit(ctx, tx, in.Account, in.Amount)
 			return Receipt{Charge: charge.ID, Balance: balance}, err

@@ -44,7 +44,7 @@ func newKeys(t *testing.T) *idempotency.Middleware {
 	check(t, err)
 
 	keys := idempotency.New(client, idempotency.Config{Caller: ann})
-	middleware, err := keys.Middleware("payments", idempotency.External{})
+	middleware, err := keys.Middleware("payments", idempotency.External{Repeat: retryproof.Never()})
 	check(t, err)
 	return middleware
 }

@@ -29,9 +29,9 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 	}))
 
 	pay, err := retryproof.Define(client, "pay", retryproof.Operation[*sql.Tx, Payment, string, string]{
-		Call:     p.charge,
-		RetryFor: 23 * time.Hour, // the provider deduplicates by key for 24 hours
-		Lookup:   p.findCharge,
+		Call:   p.charge,
+		Repeat: retryproof.Within(23 * time.Hour), // the provider deduplicates by key for 24 hours
+		Lookup: p.findCharge,
 		Commit: func(ctx context.Context, tx *sql.Tx, in Payment, charge string) (string, error) {
 			_, err := tx.ExecContext(ctx, "INSERT INTO payments VALUES ($1, $2, $3)", charge, in.User, in.Cents)
 			return charge, err
@@ -49,7 +49,7 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 	}))
 
 	// There is no RetryFor, because the mail server does not deduplicate.
-	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{Call: p.mail})
+	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{Repeat: retryproof.Never(), Call: p.mail})
 	if err != nil {
 		return nil, err
 	}

@@ -296,7 +296,7 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 	}
 
 	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
-		repeatable := g.RetryFor > 0 && a.CreatedAt.Before(g.CreatedAt.Add(g.RetryFor+time.Minute))
+		repeatable := g.Repeat.Calls+g.Granted > 0 || g.MayBeCalled(a.CreatedAt.Add(-time.Minute))
 		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
 			return errors.New("the provider may have been called again since this manual resolution was submitted; " +
 				"check the outcome at the provider and resubmit")

@@ -3,28 +3,39 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// attempt is the in-memory state of one request that tries to acquire an operation's lease and make
-// its external call.
-type attempt struct {
-	request Request
-	owner   string
-	until   time.Time // when this attempt's lease on the operation ends
+// Provider is the application's side of an operation, without its types.
+type Provider struct {
+	// Gate returns an error while the database may have lost commits and has not been checked.
+	Gate func(context.Context) error
 
-	// unconfirmed is set when the database did not acknowledge one of this attempt's writes, so that
-	// the write may have committed, or still may.
-	unconfirmed bool
-	// inherited is set when this attempt took over from an earlier one that may have made the external
-	// call. The operation's record (its [Guard]) must then never be deleted, since the call may have
-	// taken effect.
-	inherited bool
+	// UnsafeAfterLoss reports that g must not be repeated, because the database may have lost its
+	// end. It performs no I/O.
+	UnsafeAfterLoss func(g *Guard) bool
+
+	// Ready returns an error if this process cannot work on g. The finding may then name the
+	// service that can.
+	Ready func(ctx context.Context, g Guard) (Finding, error)
+
+	// Lookup, if set, searches the provider for the outcome of an earlier call.
+	Lookup func(ctx context.Context, g Guard) (Finding, error)
+
+	// Saved decodes Guard.SavedReply.
+	Saved func(reply []byte) (Finding, error)
+
+	// Expired returns the failure of an operation that was not called before Guard.GiveUpAt.
+	Expired func() Finding
+
+	// Abort, if set, runs in the transaction that frees the key of an operation without an effect.
+	Abort Hook
 }
 
 // Call makes an operation's call to an external service and returns the outcome that the service
@@ -32,267 +43,252 @@ type attempt struct {
 // have made the call.
 type Call func(ctx context.Context, g Guard, repeat bool) (Finding, error)
 
-// Do runs a request. If the request becomes the operation's owner, Do makes the external call and
-// records its outcome. Otherwise it returns a [Decision] on how to respond to the duplicate.
-//
-// If the first call fails with core.NoEffect, the idempotency key is released and that error is returned.
-// Any other error, or a panic, leaves the operation UNKNOWN; the error is then Decision.Cause.
-func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
-	d, a, err := e.begin(ctx, r)
-	if err != nil || a == nil {
-		return d, err
-	}
+// An attempt is one turn at an operation: claim the record, call the provider, store the result. A
+// request takes it immediately, and the scheduler takes it for everything else.
+type attempt struct {
+	id       retrytype.ID
+	owner    string    // the lease token
+	until    time.Time // when the provider must have replied
+	dueAt    time.Time // when the record was due before the claim
+	shardKey string
 
-	f, err := e.call(ctx, a, *d.Guard, call)
-	if err != nil {
-		d, err = e.fail(ctx, a, f, err)
-	} else {
-		d, err = e.finish(ctx, a, f)
-	}
-	d.Ran = true
-	return d, err
+	request *Request // nil in the background
+
+	// unconfirmed is set when the database did not acknowledge the claim, so that it may have
+	// committed, or still may.
+	unconfirmed bool
+
+	// inherited is set when a request has taken over from an earlier attempt.
+	inherited bool
 }
 
-// call makes the external call with the end of the lease as its deadline. Its context is
-// unrelated to ctx: recovery has no request, and aborting the call would only leave its outcome unknown.
-func (e *Engine) call(ctx context.Context, a *attempt, g Guard, call Call) (Finding, error) {
+// A result is what an attempt has learned.
+type result struct {
+	Finding
+	err error // why there is no outcome, if the attempt tried to get one
+	at  time.Time
+
+	sent      bool   // its call may have had an effect
+	reason    Reason // why that call's outcome is unknown
+	contacted bool   // it has made a call or a lookup
+	unstarted bool   // it gives its claim back untouched
+	gated     bool   // the reason is that the database has to be checked
+}
+
+func (r *result) conclusive() bool { return r.err == nil && r.decisive() }
+
+// attempt takes a claimed record through the rest of an attempt. If the result cannot be stored
+// now, it returns an error and stores the result later.
+func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (result, stored, error) {
+	// A request's panic goes on to its server, after the record has been marked.
 	returned := false
 	defer func() {
 		if !returned {
-			_, _ = e.end(ctx, a, e.unknown(a)) // on failure, recovery finds the expired lease
+			_, _ = e.storeOrKeep(ctx, a, result{sent: true, reason: ReasonError, err: errors.New("the call panicked")})
 		}
 	}()
 
+	// The context is unrelated to ctx. Recovery has no request, and aborting a call would only
+	// leave its outcome unknown.
 	c := e.config.Clock
-	callCtx, cancel := c.WithTimeout(context.Background(), a.until.Sub(c.Now()))
+	timed, cancel := c.WithTimeout(context.Background(), a.until.Sub(c.Now()))
 	defer cancel()
 
-	// If this process was paused beyond its lease, another owner may already be making the call.
-	f, err := Finding{}, errNotStarted
-	if !clock.TooLate(g.Until, c.Now()) {
-		f, err = call(callCtx, g, a.inherited)
-	}
+	r := e.consult(timed, a, g, call)
 	returned = true
-	return f, err
+
+	out, err := e.storeOrKeep(ctx, a, r)
+	return r, out, err
 }
 
-// errNotStarted can remain as the error of an unknown outcome, so it must not suggest that no call was made.
-var errNotStarted = errors.New("an attempt was skipped because the lease expired or the worker was stopping; " +
-	"if the outcome is unknown, an earlier one may have taken effect")
+// consult gets the outcome from the best source that the record allows.
+func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) result {
+	// The claim may have been the first write after a failover.
+	if err := e.provider.Gate(ctx); err != nil {
+		return result{err: err, unstarted: true, gated: true}
+	}
 
-// fail ends an attempt whose external call returned an error. It releases the idempotency key if no
-// attempt can have taken effect, and otherwise marks the operation UNKNOWN.
-func (e *Engine) fail(ctx context.Context, a *attempt, f Finding, cause error) (Decision, error) {
-	if core.IsStated[*core.NoEffect](cause) && !a.inherited {
-		gone, err := e.release(ctx, a)
-		if _, kept := errors.AsType[*HookError](err); err != nil && !kept || gone && a.unconfirmed {
-			return Decision{}, perhapsRecorded(err)
+	// The transaction of a request's first claim has checked the same.
+	if a.request == nil || a.inherited {
+		if f, err := e.provider.Ready(ctx, g); err != nil {
+			return result{Finding: f, err: err}
 		}
-		if gone {
-			e.observe(ObservedReleased, a.request.GuardID)
-			return Decision{}, cause
-		}
-		// The guard remains: the Abort hook failed, another owner took over, or there is evidence that
-		// the call had an effect.
 	}
 
-	unknown := e.unknown(a)
-	unknown.Cause, unknown.WaitUntil = cause, f.WaitUntil
-	unknown.NextAt = unknown.Now.Add(scheduler.RetryAfter(cause))
-	d, err := e.end(ctx, a, unknown)
-	d.Cause = cause
-	return d, err
-}
-
-// finish records f, the outcome that the attempt's external call reported. The operation becomes
-// UNKNOWN if f is inconclusive or the application's Operation.Commit callback fails.
-func (e *Engine) finish(ctx context.Context, a *attempt, f Finding) (Decision, error) {
-	unknown := e.unknown(a)
-	unknown.Note = f.conflict(a.owner, unknown.Now)
-	if !f.decisive() {
-		return e.end(ctx, a, unknown)
-	}
-
-	s := f.transition(a.request.GuardID, a.owner, unknown.Now)
-	s.Fenced, s.Complete, s.Evidence = true, unknown.Complete, nil
-	d, err := e.end(ctx, a, s)
-
-	if _, failed := errors.AsType[*HookError](err); failed {
-		// Keep the reply, so that recovery can repeat the commit step without the provider.
-		cause := err
-		if unknown.Halt = errors.Is(cause, core.ErrEnded); !unknown.Halt {
-			e.config.Logger.Error("Operation.Commit failed; background recovery will retry it", "id", s.ID, "error", err)
-		}
-		unknown.SavedState, unknown.SavedReply, unknown.Cause = f.State, f.Save(), cause
-		d, err = e.end(ctx, a, unknown)
-		d.Cause = cause
-		return d, err
-	}
-	if err != nil || d.State != Unknown {
-		return d, err
-	}
-
-	// A later owner also ended without a result. This attempt's result is late, but still evidence.
-	late := f.transition(s.ID, a.owner, e.config.Clock.Now())
-	late.From = []retrytype.State{Unknown}
-	out, err := e.Transition(ctx, late)
-	if err != nil || !out.Moved {
-		return d, err
-	}
-	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
-	return replayOf(out.Guard), nil
-}
-
-// unknown returns the parameters of the state change that marks the attempt's operation UNKNOWN and
-// makes it due for background recovery immediately.
-func (e *Engine) unknown(a *attempt) TransitionParams {
-	now := e.config.Clock.Now()
-	return TransitionParams{
-		ID:     a.request.GuardID,
-		From:   []retrytype.State{Pending, Unknown},
-		To:     Unknown,
-		By:     a.owner,
-		Fenced: true,
-		Now:    now,
-		NextAt: now,
-		Complete: &Completion{
-			Scope:     a.request.Scope,
-			Owner:     a.owner,
-			ExpiresAt: now.Add(e.config.ResponseTTL),
-		},
-	}
-}
-
-// end stores s, the operation's state change at the end of attempt a, and returns how to respond to
-// the request. If s no longer applies, because another attempt has taken over or finished the
-// operation, the response is based on the stored state instead.
-func (e *Engine) end(ctx context.Context, a *attempt, s TransitionParams) (Decision, error) {
-	out, err := e.Transition(ctx, s)
 	switch {
-	case err != nil:
-		return Decision{}, err
-	case !out.Moved:
-		e.observe(ObservedFenced, s.ID)
-		return e.fromRecord(ctx, a)
-	case s.To == Unknown:
-		e.observe(ObservedUnknown, s.ID)
-		return Decision{Action: NotFinal, State: Unknown, Guard: out.Guard}, nil
+	case g.State == Scheduled: // it was claimed too late for a call
+		return result{Finding: e.provider.Expired()}
+
+	case g.SavedReply != nil:
+		f, err := e.provider.Saved(g.SavedReply)
+		if err != nil {
+			return e.lookUp(ctx, g, result{err: err})
+		}
+		return result{Finding: f}
+
+	case !g.counts(a.owner):
+		if a.request != nil {
+			return result{} // lookups are paced in the background
+		}
+		return e.lookUp(ctx, g, result{})
+
+	case g.Calls == 1:
+		return e.send(ctx, a, g, call)
+
+	case g.deduplicated(g.Repeat, e.config.Clock.Now()):
+		return e.repeat(ctx, a, g, call)
 	}
-	e.observe(ObservedCommitted, s.ID)
-	return replayOf(out.Guard), nil
+	return e.sendCopy(ctx, a, g, call)
 }
 
-func replayOf(g *Guard) Decision { return Decision{Action: Replay, State: g.State, Guard: g} }
+// send makes the call, if there is still time for it.
+func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) result {
+	c := e.config.Clock
+	began, first := c.Now(), g.Calls == 1
 
-func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
-	var snapshot Snapshot
-	if err := e.read(ctx, a, &snapshot); err != nil {
-		return Decision{}, notRecorded(err)
+	// After the lease, another attempt may be calling, or an operator may have ended the operation.
+	if clock.TooLate(g.Until, began) || first && g.GivesUp(began) {
+		return result{unstarted: true}
 	}
 
-	d := Next(snapshot, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
-	switch d.Action {
-	case Run, Takeover, Abandon, Broken: // another owner is between two writes
-		d.Action, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
-	}
-	e.finishClaim(ctx, a, d)
-	return d, nil
-}
-
-// Transition applies the state change s to a stored operation, retrying after transaction conflicts
-// and unacknowledged commits. The result's Moved field is also true if a retry finds, from
-// Guard.ChangedBy, that an unacknowledged commit applied s. Every error has the outcome Unknown.
-func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
-	s.Keep = e.config.ResponseTTL
-
-	var out TransitionResult
-	unconfirmed := false
-	err := e.retry(ctx, s.ID, func(ctx context.Context) (err error) {
-		out, err = e.store.Transition(ctx, s)
-		unconfirmed = unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
-		return err
-	})
-	if errors.Is(err, core.ErrEnded) {
-		e.observe(ObservedConflict, s.ID)
-		e.config.Logger.Error(errHalted.Error(), "id", s.ID)
-	}
-	if err != nil {
-		return TransitionResult{}, notRecorded(err)
+	// A call that starts with little time left would probably end as unknown.
+	if a.until.Sub(began) < min(e.config.Deadline, e.config.RecoveryTimeout)/2 && g.Repeat.Window == 0 {
+		return result{unstarted: true}
 	}
 
-	out.Moved = out.Moved || unconfirmed && s.landed(out.Guard)
-	if out.Note != nil && (out.Noted || unconfirmed) {
-		e.announce(s.ID, out.Note)
-	}
-	return out, nil
-}
-
-// announce logs an audit trail entry of operation id that needs an operator's attention: a conflict
-// with the provider's record, or an outcome that has stayed unknown. It also reports the entry to
-// Config.Observe.
-func (e *Engine) announce(id retrytype.ID, note *Evidence) {
-	switch note.Kind {
-	case EvidenceConflict:
-		e.observe(ObservedConflict, id)
-		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
-	case EvidenceAlert:
-		e.observe(ObservedStuck, id)
-		e.config.Logger.Error("operation is stuck; manual resolution required", "id", id, "detail", note.Detail)
-	}
-}
-
-// lease takes over an operation whose previous lease has expired: it marks g UNKNOWN and leases it
-// to owner for d. It returns the operation's stored record, whose Owner is not owner if the
-// takeover failed.
-func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
-	var snapshot Snapshot
-	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
-		now := e.config.Clock.Now()
-		snapshot, err = e.store.TakeOver(ctx, TakeOverParams{
-			BeginParams: BeginParams{
-				Scope:   g.Scope,
-				GuardID: g.ID,
-				Owner:   owner,
-				Now:     now,
-				Until:   now.Add(d),
-			},
-			GuardFrom: g.Owner,
-			Margin:    e.config.Margin,
-			To:        Unknown,
-			GuardOnly: true,
-		})
-		return err
-	})
-	return snapshot.Guard.unlessReleased(), err
-}
-
-// cacheResult copies the result of a finished operation from its permanent record g to its
-// idempotency key's record (the [Claim]), where retries look first. It does nothing if the key's
-// owner still holds a lease, because that owner will copy the result itself.
-func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
-	ctx, cancel := e.writeContext(ctx)
-	defer cancel()
-
-	now := e.config.Clock.Now()
-	c, _ := e.store.FindClaim(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now}) // only a cache
-	if c == nil || !c.Fingerprint.Same(g.Fingerprint) {
-		return nil
+	if a.request == nil {
+		timeout := e.config.Deadline
+		if !first {
+			timeout = e.config.RecoveryTimeout / 2 // the rest is for a lookup
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = c.WithTimeout(ctx, timeout)
+		defer cancel()
 	}
 
-	done := Completion{Scope: g.Scope, Owner: c.Owner, ExpiresAt: c.ExpiresAt}
+	f, err := call(ctx, g, !first)
+	r := result{Finding: f, err: err, contacted: true, sent: !core.IsStated[*core.NoEffect](err)}
+	r.reason = reasonOf(f, err)
+
+	// Work that keeps failing says nothing about the provider, so only new work and last calls count.
 	switch {
-	case c.State == Complete && (c.Response == nil || c.Response.Body == nil):
-	case c.State == InProgress && clock.Stale(c.Until, now, e.config.Margin):
-		done.ExpiresAt = now.Add(e.config.ResponseTTL)
+	case r.conclusive():
+		e.lastCalls.succeeded(began)
+	case r.sent && (first || g.Calls == g.Repeat.Calls):
+		e.lastCalls.failed(c.Now())
+	}
+	return r
+}
+
+func reasonOf(f Finding, err error) Reason {
+	switch {
+	case f.Mismatch != "":
+		return ReasonMismatch
+	case !f.WaitUntil.IsZero():
+		return ReasonWaiting
+	case errors.Is(err, ErrResent):
+		return ReasonResent
+	case errors.Is(err, context.DeadlineExceeded):
+		return ReasonTimeout
+	}
+	return ReasonError
+}
+
+// repeat repeats a call that the provider deduplicates, and falls back to a lookup.
+func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) result {
+	r := e.send(ctx, a, g, call)
+	switch {
+	case r.State == Failed && !r.CoversEarlierCalls:
+		return e.confirmFailure(ctx, g, r)
+	case r.err == nil, a.request != nil:
+		return r
+	case r.reason == ReasonWaiting, retrytype.CodeOf(r.err) == retrytype.CodeRateLimited:
+		return r // a lookup would add nothing, or be rejected too
+	}
+	return e.lookUp(ctx, g, r)
+}
+
+// searchLag is how long after a call the provider may still be working on it, or its search may
+// not show it.
+const searchLag = time.Minute
+
+// confirmFailure checks the failure of a repeated call. It may be the replay of a decline, or only
+// mean that the provider objects to the repetition, as with a 409.
+func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) result {
+	found := e.lookUp(ctx, g, unconfirmedFailure(failure))
+	switch {
+	case found.err == nil && found.State != Failed, !found.WaitUntil.IsZero():
+		return found
+	case found.err == nil:
+		return failure
+	case failure.Reference != "": // the provider has a record of the failed call
+		return failure
+	case errors.Is(found.err, ErrNotAtProvider) && e.config.Clock.Now().Sub(g.CreatedAt) > g.Timeout+searchLag:
+		return failure
+	}
+	return found
+}
+
+func unconfirmedFailure(failure result) result {
+	err := fmt.Errorf("the provider rejected the repeated call: %s", failure.Summary)
+	return result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed}
+}
+
+// sendCopy makes a call that may take effect in addition to an earlier one.
+func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
+	granted := g.Calls <= g.Granted
+	if !granted && g.Calls > g.Repeat.Calls {
+		return result{unstarted: true} // the provider's window has closed since the claim
+	}
+
+	// An operator who asks for the call has accepted a copy, even if the search is down.
+	found := e.lookUp(ctx, g, result{})
+	switch {
+	case !found.contacted, errors.Is(found.err, ErrNotAtProvider):
+	case found.err == nil, !found.WaitUntil.IsZero(), !granted:
+		return found
+	}
+
+	if !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls {
+		end, ok := e.lastCalls.begin(g.CreatedAt, e.config.Clock.Now())
+		if !ok {
+			return found
+		}
+		defer end()
+	}
+
+	r := e.send(ctx, a, g, call)
+	if r.State == Failed {
+		return unconfirmedFailure(r)
+	}
+	return r
+}
+
+// lookUp adds the provider's search, if it has one, to what the attempt has learned so far.
+func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
+	if e.provider.Lookup == nil {
+		return r
+	}
+
+	f, err := withoutPanic(func() (Finding, error) { return e.provider.Lookup(ctx, g) })
+	switch {
+	case err == nil:
+	case r.err == nil:
+		err = fmt.Errorf("lookup: %w", err)
 	default:
-		return nil
+		err = fmt.Errorf("%w; lookup: %w", r.err, err)
 	}
-	_, err := e.store.Complete(ctx, done.from(&g))
-	return err
+	r.Finding, r.err, r.contacted = f, err, true
+	return r
 }
 
-// writeContext returns the context for a store call. It ignores the cancellation of ctx and expires
-// after Config.WriteTimeout.
-func (e *Engine) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return e.config.Clock.WithTimeout(context.WithoutCancel(ctx), e.config.WriteTimeout)
+// withoutPanic turns a panic into an error. The input is stored, so in the background the panic
+// would recur after every restart.
+func withoutPanic(f func() (Finding, error)) (_ Finding, err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = errors.New("panic: " + clip.Panic(value))
+		}
+	}()
+	return f()
 }

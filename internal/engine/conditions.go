@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -24,19 +23,37 @@ func newClaim(b BeginParams) Claim {
 	return Claim{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: core.StoredForm(b.Fingerprint), State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
 }
 
-func newGuard(b BeginParams) Guard {
-	g := Guard{ID: b.GuardID, Scope: b.Scope, CreatedAt: micro(b.Now), UpdatedAt: micro(b.Now)}
+func (r Records) newGuard(b BeginParams) Guard {
+	g := Guard{
+		ID:           b.GuardID,
+		Installation: r.DB.ID(),
+		Service:      r.Service,
+		Name:         r.Name,
+		Scope:        b.Scope,
+		API:          b.API,
+		KeyFormat:    r.KeyFormat,
+		CreatedAt:    micro(b.Now),
+		UpdatedAt:    micro(b.Now),
+	}
 	if b.Void {
 		g.State, g.ChangedBy = Void, b.Owner
 		return g
 	}
 
 	g.Input, g.Trace, g.Fingerprint = b.Input, b.Trace, core.StoredForm(b.Fingerprint)
+	g.Timeout, g.Repeat = r.Timeout, r.Repeat
+	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" {
-		g.State, g.NextAt, g.GiveUpAt = Scheduled, micro(b.DueAt), b.GiveUpAt
-	} else {
-		g.State, g.Owner, g.RanBy, g.Until = Pending, b.Owner, b.Owner, micro(b.Until)
+		g.State, g.NextAt = Scheduled, micro(b.DueAt)
+		g.StartAt, g.GiveUpAt = micro(b.StartAt), b.GiveUpAt
+		return g
 	}
+
+	g.State, g.Owner, g.Until = Pending, b.Owner, micro(b.Until)
+	if b.Called {
+		g.Calls, g.Reason = 1, ReasonLostCommits
+	}
+	g.count(b.Owner)
 	return g
 }
 
@@ -69,14 +86,13 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 		return false
 	}
 
-	if g.State == Pending {
-		g.State = a.To
-	}
 	g.Owner, g.Until, g.UpdatedAt = a.Owner, micro(a.Until), micro(a.Now)
-	if a.Run {
-		g.RanBy = a.Owner
-	}
 	g.Tries++
+	if a.Claim != nil {
+		a.Claim(g, a.Now)
+	} else if g.State == Pending {
+		g.State, g.Reason = Unknown, ReasonInterrupted
+	}
 	return true
 }
 
@@ -84,31 +100,41 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 // first check with s.Moves that the change is allowed.
 func (g *Guard) move(s TransitionParams) {
 	g.State, g.ChangedBy, g.UpdatedAt = s.To, s.By, micro(s.Now)
-	g.Service = cmp.Or(s.Service, g.Service)
-	g.Release(s.Now, s.NextAt, s.Cause)
+	g.Release(s.Now, s.NextAt, nil)
 	g.Halted = g.Halted && !s.Manual
-	if !s.WaitUntil.IsZero() {
-		g.WaitUntil = micro(s.WaitUntil)
+	if !s.To.Final() {
+		return
 	}
-	if s.To.Final() {
-		g.Reference, g.Result = s.Reference, s.Result
-		g.SavedState, g.SavedReply = "", nil
 
-		// These matter only to another attempt.
-		g.Trace, g.RanBy, g.Timeout, g.RetryFor, g.GiveUpAt = "", "", 0, 0, time.Time{}
-		g.Finish()
+	g.Reference, g.Result = s.Reference, s.Result
+	g.Finish()
+
+	// A second success is no conflict if the application or an operator has accepted a copy.
+	acceptsCopies := g.Repeat.Calls > 0 || g.Granted > 0
+	if g.Calls == 1 || !acceptsCopies || s.To != Succeeded {
+		g.Calls = 0
 	}
+
+	// The rest matters only to another attempt.
+	g.SavedState, g.SavedReply = "", nil
+	g.Trace, g.callers, g.Reason = "", "", ""
+	g.Timeout, g.Repeat, g.Granted, g.Held, g.GiveUpAt = 0, Repeat{}, 0, false, time.Time{}
+
+	// An operator may have a failed call made again, under the same rules.
+	if s.To != Failed || g.API == APIDo {
+		g.Version, g.Prepared = 0, false
+		return
+	}
+	g.Aborted = s.Commit != nil
+	g.NeedsReview = g.API == APIStart && !g.Aborted && !s.Manual
 }
 
-// saveReply copies the provider's reply from s to the operation record g, and reports whether g
-// changed. Background recovery uses the saved reply to retry the application's Operation.Commit
-// after it has failed. A saved success is replaced only by another success.
-func (g *Guard) saveReply(s TransitionParams) bool {
-	if s.SavedState == "" || g.State.Final() || g.savedSuccessRefutes(s.SavedState) {
-		return false
+// saveReply keeps the provider's reply, with which recovery runs the application's Operation.Commit
+// again after it has failed. A saved success is replaced only by another success.
+func (g *Guard) saveReply(state retrytype.State, reply []byte) {
+	if state != "" && !g.savedSuccessRefutes(state) {
+		g.SavedState, g.SavedReply = state, reply
 	}
-	g.SavedState, g.SavedReply = s.SavedState, s.SavedReply
-	return true
 }
 
 // savedSuccessRefutes reports whether state, a proposed outcome, is FAILED or VOID and so

@@ -24,7 +24,19 @@ type Config struct {
 	// WriteTimeout limits each call to the [Store], including its retries.
 	WriteTimeout time.Duration
 
-	Rerun Rerun
+	// RecoveryTimeout limits an attempt in the background.
+	RecoveryTimeout time.Duration
+
+	// AlertAfter is the number of inconclusive attempts before an operator is alerted.
+	AlertAfter int
+
+	Repeat Repeat
+
+	// Inline reports that the call needs the client's request, so that only a retry can repeat it.
+	Inline bool
+
+	// StrongClaims reports that the [Store] is [Strong].
+	StrongClaims bool
 
 	Clock   clock.Clock
 	Rand    rand.Source

@@ -6,18 +6,24 @@
 // is also a claim, which caches the owner and the result, and expires. [Next] decides what to do about
 // the two, and [Engine] performs the I/O.
 //
+// There is one kind of attempt, which a request takes immediately and the scheduler takes later:
+//
+//  1. Claim the record, and count the call if one is allowed (calls.go).
+//  2. Call the provider, or look the outcome up (attempt.go).
+//  3. Store the result (result.go), however long the database takes to accept it (unstored.go).
+//
 // Guarantees:
 //   - The call starts only after the guard has committed, and only under a live lease.
-//   - Every write by an owner is conditional on its token, so a superseded owner changes nothing,
-//     except that its late result counts as evidence, which can resolve an UNKNOWN operation.
+//   - A superseded owner cannot disturb its successor, but what it knows still counts: its reply is
+//     evidence, and if it made no call, it is no longer counted.
 //   - A retry with another fingerprint runs nothing.
 //   - The application's commit step and the final state are one transaction, which commits once.
-//   - An unknown outcome stays UNKNOWN until there is evidence. A final state never changes;
-//     evidence that contradicts it is recorded as a conflict.
+//   - An unknown outcome stays UNKNOWN until there is evidence. Only an operator can reopen a
+//     final state, with [CallAgain]. Evidence that contradicts one is recorded as a conflict.
 //   - If a separate key store is down, the guard alone decides, except under [Strong]. If the
 //     guard's database is down, nothing runs.
 //
-// The call itself may be repeated, with the same derived key, where [Config.Rerun] allows it.
+// The call itself may be repeated, with the same derived key, where [Repeat] allows it.
 //
 // Crash points:
 //   - After the claim and before the guard (separate key store only): nothing has run, and a retry

@@ -7,23 +7,33 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Engine runs the requests for one named operation, such as a charge, so that the external call
-// takes effect once per idempotency key. It keeps no state in memory and is safe for concurrent
-// use.
+// Engine runs the attempts of one named operation, such as a charge, so that the external call takes
+// effect once per idempotency key. It is safe for concurrent use.
 type Engine struct {
-	store  Store
-	config Config
-	policy Policy
+	store    Store
+	provider Provider
+	config   Config
+	policy   Policy
+
+	unstored  unstored
+	lastCalls lastCalls
 }
 
 // New returns an engine that keeps its operations' records in store.
-func New(store Store, config Config) *Engine {
-	policy := Policy{Rerun: config.Rerun, Margin: config.Margin, Deadline: config.Deadline}
-	return &Engine{store: store, config: config, policy: policy}
+func New(store Store, provider Provider, config Config) *Engine {
+	policy := Policy{Margin: config.Margin, Deadline: config.Deadline, StrongClaims: config.StrongClaims}
+	switch {
+	case config.Inline && config.Repeat != Repeat{}:
+		policy.Rerun = RerunAlways
+	case config.Repeat.Window > 0:
+		policy.Rerun = RerunPending
+	}
+	return &Engine{store: store, provider: provider, config: config, policy: policy}
 }
 
 // Request is a validated request to run an operation.
@@ -37,40 +47,88 @@ type Request struct {
 	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
 	Prepare Hook
 
-	// Abort, if set, runs in the transaction that releases the [Guard] of an operation that had no
-	// effect.
-	Abort Hook
-
 	// Arrived is when the request was received, which is when its lease on the operation starts. A
 	// zero or future time is replaced with the current time.
 	Arrived time.Time
 }
 
-// begin tries to make the request the operation's owner. It returns an attempt only if the request
-// may make the external call ([Run]).
+// Do runs a request. If the request becomes the operation's owner, Do takes an attempt and waits for
+// it. Otherwise it returns a [Decision] on how to respond to the duplicate.
 //
-// An error means that this request made no external call. The error's outcome is retrytype.NotDone (no
-// effect) only if no other request with the same key can have made one either.
-func (e *Engine) begin(ctx context.Context, r Request) (Decision, *attempt, error) {
+// If the provider refuses the first call, the idempotency key is freed and that error is returned.
+// The error of a call with an unknown outcome is Decision.Cause.
+func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
+	e.unstored.requests.Add(1)
+	defer e.unstored.requests.Add(-1)
+
 	if now := e.config.Clock.Now(); r.Arrived.IsZero() || r.Arrived.After(now) {
 		r.Arrived = now
 	}
 	a := &attempt{
-		request: r,
-		owner:   entropy.Token(e.config.Rand),
-		until:   r.Arrived.Add(e.config.Deadline),
+		id:       r.GuardID,
+		owner:    entropy.Token(e.config.Rand),
+		until:    r.Arrived.Add(e.config.Deadline),
+		dueAt:    r.Arrived,
+		shardKey: core.ShardKey(ctx),
+		request:  &r,
 	}
 
 	var snapshot Snapshot
-	if err := e.claim(ctx, a, &snapshot); err != nil {
-		return Decision{}, nil, e.giveUp(ctx, a, err)
+	if err := e.begin(ctx, a, &snapshot); err != nil {
+		return Decision{}, e.giveUp(ctx, a, err)
 	}
-
 	d, err := e.decide(ctx, a, snapshot)
 	if err != nil || d.Action != Run {
-		return d, nil, err
+		return d, err
 	}
-	return d, a, nil
+
+	_, out, err := e.attempt(ctx, a, *d.Guard, call)
+	if err != nil {
+		return Decision{Ran: true}, err
+	}
+	d, err = e.respondTo(ctx, a, out)
+	d.Ran = true
+	return d, err
+}
+
+// respondTo returns the response to a request whose attempt has been stored.
+func (e *Engine) respondTo(ctx context.Context, a *attempt, out stored) (Decision, error) {
+	switch {
+	case out.freed && a.unconfirmed: // a delayed copy of its claim may still arrive
+		return Decision{}, perhapsRecorded(nil)
+	case out.freed && out.cause != nil:
+		return Decision{}, out.cause
+	case out.freed:
+		return Decision{}, e.tooLate(a)
+
+	case !out.Moved:
+		e.observe(ObservedFenced, a.id)
+		d, err := e.fromRecord(ctx, a)
+		d.Cause = out.cause
+		return d, err
+
+	case out.Guard.State.Final():
+		e.observe(ObservedCommitted, a.id)
+		return Decision{Action: Replay, State: out.Guard.State, Guard: out.Guard}, nil
+	}
+	e.observe(ObservedUnknown, a.id)
+	return Decision{Action: NotFinal, State: out.Guard.State, Guard: out.Guard, Cause: out.cause}, nil
+}
+
+// fromRecord returns the response to a request whose attempt has been overtaken.
+func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
+	var snapshot Snapshot
+	if err := e.read(ctx, a, &snapshot); err != nil {
+		return Decision{}, notRecorded(err)
+	}
+
+	d := Next(snapshot, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
+	switch d.Action {
+	case Run, Takeover, Abandon, Broken: // another owner is between two writes
+		d.Action, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
+	}
+	e.finishClaim(ctx, a, d)
+	return d, nil
 }
 
 // maxSteps limits how many writes, such as takeovers of an expired lease, [Engine.decide] tries for
@@ -93,7 +151,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 		case wouldRun && clock.TooLate(a.until, now):
 			return e.expire(ctx, a, d, now)
 		case d.Action == Run:
-			e.observe(start, a.request.GuardID)
+			e.observe(start, a.id)
 			return d, nil
 		case d.Action == Takeover:
 			start = ObservedTakeover
@@ -101,7 +159,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 		case d.Action == Abandon:
 			err = e.abandon(ctx, a, d, &snapshot)
 		case d.Action == Broken && snapshot.Key == nil: // both records were deleted meanwhile
-			err = e.claim(ctx, a, &snapshot)
+			err = e.begin(ctx, a, &snapshot)
 		case d.Action == Broken:
 			err = errors.New("the idempotency key refers to an operation whose record is missing from the database")
 		default:
@@ -116,7 +174,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 }
 
 // recoveryWait is how long a client's retry waits for background recovery to release its lease on
-// the same operation, if Config.Rerun is [RerunAlways]. That lease is usually brief, and the retry
+// the same operation, if Policy.Rerun is [RerunAlways]. That lease is usually brief, and the retry
 // should not fail merely because the two overlap.
 const recoveryWait = 2 * time.Second
 
@@ -127,7 +185,7 @@ func (e *Engine) MaxWait(d Decision, requested time.Duration) time.Duration {
 	case d.Ran:
 	case d.Action == Busy:
 		return requested
-	case d.Action == NotFinal && e.policy.Rerun == RerunAlways && d.Guard.Owner != d.Guard.RanBy:
+	case d.Action == NotFinal && e.policy.Rerun == RerunAlways && !d.Guard.counts(d.Guard.Owner):
 		return max(requested, recoveryWait)
 	}
 	return 0
@@ -136,14 +194,14 @@ func (e *Engine) MaxWait(d Decision, requested time.Duration) time.Duration {
 // expire ends a request whose deadline passed before it could make the external call. A later retry
 // may make the call instead.
 func (e *Engine) expire(ctx context.Context, a *attempt, d Decision, now time.Time) (Decision, error) {
-	switch {
-	case d.Action == Run && !a.inherited:
-		err := e.tooLate(a)
-		if !e.undo(ctx, a) || a.unconfirmed {
-			err = perhapsRecorded(err)
+	if d.Action == Run {
+		out, err := e.storeOrKeep(ctx, a, result{unstarted: true})
+		if err != nil {
+			return Decision{}, err
 		}
-		return Decision{}, err
-	case d.Guard == nil && d.Key == nil:
+		return e.respondTo(ctx, a, out)
+	}
+	if d.Guard == nil && d.Key == nil {
 		return Decision{}, unavailable(e.tooLate(a))
 	}
 
@@ -153,7 +211,7 @@ func (e *Engine) expire(ctx context.Context, a *attempt, d Decision, now time.Ti
 }
 
 func (e *Engine) tooLate(a *attempt) error {
-	e.observe(ObservedTooLate, a.request.GuardID)
+	e.observe(ObservedTooLate, a.id)
 	return &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeTooLate,
@@ -163,9 +221,15 @@ func (e *Engine) tooLate(a *attempt) error {
 }
 
 func (e *Engine) beginParams(a *attempt) BeginParams {
+	api := APIDo
+	if e.config.Inline {
+		api = APIMiddleware
+	}
+
 	return BeginParams{
+		API:         api,
 		Scope:       a.request.Scope,
-		GuardID:     a.request.GuardID,
+		GuardID:     a.id,
 		Fingerprint: a.request.Fingerprint,
 		Input:       a.request.Input,
 		Trace:       a.request.Trace,
@@ -177,10 +241,13 @@ func (e *Engine) beginParams(a *attempt) BeginParams {
 	}
 }
 
-// claim inserts the operation's [Claim] and [Guard] if they are absent, and sets *snapshot to the
+// begin inserts the operation's [Claim] and [Guard] if they are absent, and sets *snapshot to the
 // stored records. It fails if the request's deadline has passed.
-func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) error {
-	return e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
+func (e *Engine) begin(ctx context.Context, a *attempt, snapshot *Snapshot) error {
+	if err := e.checkRoom(); err != nil {
+		return err
+	}
+	return e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		params := e.beginParams(a)
 		if clock.TooLate(a.until, params.Now) {
 			return e.tooLate(a)
@@ -195,39 +262,44 @@ func (e *Engine) claim(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 // takeOver makes the attempt a the owner of an operation whose previous owner has released it or
 // let its lease expire. It has no effect if the owner has changed since the decision d was made.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
-	params := TakeOverParams{Margin: e.config.Margin, To: Pending, Run: true, Insert: d.Guard == nil, GuardFrom: d.ReleasedBy}
+	params := TakeOverParams{Margin: e.config.Margin, Insert: d.Guard == nil, GuardFrom: d.ReleasedBy}
+	params.Claim = func(g *Guard, now time.Time) { e.claim(g, now, true, false) }
 	if c := snapshot.Key; c != nil {
 		params.ClaimFrom = c.Owner
 		params.GuardOnly = d.Key == nil && c.State != ClaimReleased // the claim is a different request's
 	}
 	if d.Guard != nil {
-		params.GuardFrom, params.To = d.Guard.Owner, d.Guard.State
+		params.GuardFrom = d.Guard.Owner
 	}
 
 	// An owner that neither inserted a guard nor completed its claim has not made the call.
-	a.inherited = a.inherited || d.Guard != nil || awaitsResult(d.Key)
+	a.inherited = a.inherited || d.Guard != nil || e.policy.guardIsMissing(d)
 
-	return e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
+	return e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		params.BeginParams = e.beginParams(a)
+		params.Called = e.policy.guardIsMissing(d)
 		*snapshot, err = e.store.TakeOver(ctx, params)
 		a.unconfirmed = a.unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
 		return err
 	})
 }
 
-// abandon marks an operation UNKNOWN after its owner's lease has expired. It leaves Guard.RanBy and
-// Claim.Owner unchanged, so an owner that was merely slow can still record its result.
+// abandon marks an operation UNKNOWN after its owner's lease has expired. An owner that was merely
+// slow can still store its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) (err error) {
 	snapshot.Guard, err = e.lease(ctx, *d.Guard, a.owner, 0)
 	if err != nil || snapshot.Guard == nil || snapshot.Guard.Owner != a.owner {
 		return err
 	}
-	e.observe(ObservedAbandon, a.request.GuardID)
+	e.observe(ObservedAbandon, a.id)
 
-	s := e.unknown(a)
-	if d.Key == nil {
-		s.Complete = nil
-	} else {
+	now := e.config.Clock.Now()
+	s := TransitionParams{ID: a.id, From: []retrytype.State{Unknown}, To: Unknown, By: a.owner, Fenced: true, Now: now, NextAt: now}
+	if e.config.Repeat.Calls > 0 { // after a database outage, that owner is about to make a copy needless
+		s.NextAt = now.Add(recheckPause / 2)
+	}
+	if d.Key != nil {
+		s.Complete = e.completion(a)
 		s.Complete.Owner = d.Key.Owner
 	}
 
@@ -237,45 +309,43 @@ func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *
 }
 
 func (e *Engine) read(ctx context.Context, a *attempt, snapshot *Snapshot) error {
-	return e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
-		params := GetParams{Scope: a.request.Scope, GuardID: a.request.GuardID, Now: e.config.Clock.Now()}
+	return e.retry(ctx, a.id, func(ctx context.Context) (err error) {
+		params := GetParams{Scope: a.request.Scope, GuardID: a.id, Now: e.config.Clock.Now()}
 		*snapshot, err = e.store.Get(ctx, params)
 		return err
 	})
 }
 
 // giveUp ends a request after a store error. If one of the request's writes may have committed,
-// giveUp tries to undo it so that it does not block a retry. The returned error still reports an
+// giveUp gives that claim back, so that it cannot become unknown. The returned error still reports an
 // unknown outcome, because a delayed write may commit after the undo.
 func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 	if !a.unconfirmed {
 		return unavailable(err)
 	}
-	e.undo(ctx, a)
+	_, _ = e.storeOrKeep(ctx, a, result{unstarted: true})
 	return perhapsRecorded(err)
 }
 
-// undo releases the attempt's [Claim] and [Guard], unless an earlier owner may have made the
-// external call, and reports whether the guard is gone. If the release fails, a retry must wait for
-// the attempt's lease to expire.
-func (e *Engine) undo(ctx context.Context, a *attempt) bool {
-	if a.inherited {
-		return false
+// undo releases the [Claim] of a request that turns out not to own the operation. If that fails, a
+// retry must wait for the claim's lease to expire.
+func (e *Engine) undo(ctx context.Context, a *attempt) {
+	if !a.inherited {
+		_, _ = e.release(ctx, a)
 	}
-	gone, err := e.release(ctx, a)
-	return err == nil && gone
 }
 
 func (e *Engine) release(ctx context.Context, a *attempt) (gone bool, err error) {
-	err = e.retry(ctx, a.request.GuardID, func(ctx context.Context) (err error) {
+	err = e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		now := e.config.Clock.Now()
 		gone, err = e.store.Release(ctx, ReleaseParams{
-			Scope:   a.request.Scope,
-			GuardID: a.request.GuardID,
-			Owner:   a.owner,
-			Now:     now,
-			Until:   now.Add(e.config.ResponseTTL),
-			Abort:   a.request.Abort,
+			Scope:         a.request.Scope,
+			GuardID:       a.id,
+			Owner:         a.owner,
+			Now:           now,
+			Until:         now.Add(e.config.ResponseTTL),
+			Abort:         e.provider.Abort,
+			EvenIfUnknown: e.needsRequest(),
 		})
 		return err
 	})
@@ -300,7 +370,7 @@ func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 		e.undo(ctx, a)
 	}
 	e.finishClaim(ctx, a, d)
-	e.observe(eventOfAction[d.Action], a.request.GuardID)
+	e.observe(eventOfAction[d.Action], a.id)
 	return d
 }
 

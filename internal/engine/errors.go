@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -37,3 +38,13 @@ func unavailable(err error) error {
 	}
 	return retryable(retrytype.CodeUnavailable, "the database is unavailable", err)
 }
+
+// ErrUnreadable is wrapped by the error of a release that cannot decode an operation's record, or
+// would finish it under other rules than it began with.
+var ErrUnreadable = errors.New("this release cannot read the stored operation")
+
+// ErrNotAtProvider is the error of a lookup that has worked and found nothing.
+var ErrNotAtProvider = errors.New("the provider has no record of the call")
+
+// ErrResent is wrapped by the error of a call that was refused, but may have been sent before that.
+var ErrResent = errors.New("an earlier send may have taken effect")

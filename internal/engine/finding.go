@@ -17,6 +17,10 @@ type Finding struct {
 	State     retrytype.State // the reported outcome; Unknown if the provider has not decided yet
 	Reference string          // the provider's ID for the call, such as a charge ID, if known
 
+	// Summary describes a failure. CoversEarlierCalls reports that it is also theirs.
+	Summary            string
+	CoversEarlierCalls bool
+
 	WaitUntil time.Time // if set, when the provider expects to have decided
 	Service   string    // if set, the service in another Region that must continue the operation
 
@@ -77,7 +81,7 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider earlier reported a success", f)
 	case f.Mismatch != "":
 		return f.Reference, fmt.Sprintf("%s reported %s: %s", f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
-	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference:
+	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference && g.Calls <= 1:
 		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s", f, g.Reference)
 	}
 	return "", ""

@@ -66,7 +66,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 		if row := guards.Get(tx, store.S(id)); row != nil && row.belongsTo(service) && !row.foreign(service) {
 			conflict.Operation = row.guard.Name
 			if isNew = addEvidence(tx, id, e); isNew {
-				row.noted = true
+				row.contested = true
 				guards.Put(tx, row)
 			}
 		}

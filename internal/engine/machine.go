@@ -65,9 +65,22 @@ const (
 // Policy holds the fields of [Config] that [Next] uses to decide when a request may take over an
 // operation whose lease has expired.
 type Policy struct {
-	Rerun    Rerun
-	Margin   time.Duration
-	Deadline time.Duration
+	Rerun        Rerun
+	Margin       time.Duration
+	Deadline     time.Duration
+	StrongClaims bool
+}
+
+// guardIsMissing reports whether a claim tells of a call for which this database has no guard. The
+// guard was lost, or has not arrived from another Region.
+func (p Policy) guardIsMissing(d Decision) bool {
+	if d.Guard != nil || !awaitsResult(d.Key) {
+		return false
+	}
+	if p.StrongClaims {
+		return d.ReleasedBy != d.Key.Owner
+	}
+	return d.ReleasedBy == ""
 }
 
 // Decision is the result of [Next]: what a request must do, and the stored records that led to it.
@@ -206,8 +219,7 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
 		d.Action, d.RetryAfter = Busy, retryDelay(c.Until, now, p.Deadline, p.Margin)
-	case c == nil && d.ReleasedBy == "", awaitsResult(c) && p.Rerun == RerunNever:
-		// The guard was lost or has not arrived from another Region, and the call may have been made.
+	case c == nil && d.ReleasedBy == "", p.guardIsMissing(d) && p.Rerun == RerunNever:
 		d.Action = Broken
 	default:
 		d.Action = Takeover
@@ -243,7 +255,7 @@ func unknownGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	repeats := p.Rerun == RerunAlways || p.Rerun == RerunPending && overdue
 
 	switch {
-	case g.Owner == owner && (p.Rerun == RerunAlways || g.RanBy == owner):
+	case g.Owner == owner:
 		d.Action = Run
 	case repeats && clock.Stale(g.Until, now, p.Margin) && !claimedByOther(d.Key, owner, now, p):
 		d.Action = Takeover

@@ -51,7 +51,8 @@ func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapsho
 	if err == nil {
 		return Snapshot{Key: claim, Guard: guard}, nil
 	}
-	if claim != nil {
+	// If the guard may yet commit, the claim must keep a status check from voiding the key.
+	if claim != nil && retrytype.OutcomeOf(err) == retrytype.NotDone {
 		_ = s.keys.ReleaseKey(ctx, b.release(b.Owner))
 	}
 	return Snapshot{}, err

@@ -39,6 +39,17 @@ func CanMove(from, to retrytype.State) bool {
 	return false
 }
 
+// API names what has written a record. The values are stored.
+type API string
+
+// The values of [API].
+const (
+	APIDo         API = ""
+	APIStart      API = "start"
+	APIMiddleware API = "middleware"
+	APIRestore    API = "restore" // it was rebuilt from the provider's record
+)
+
 // ClaimState is the state of a [Claim].
 type ClaimState string
 
@@ -103,8 +114,14 @@ type Guard struct {
 	Trace        string        // W3C traceparent of the first request, kept until the state is final
 	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
-	RetryFor     time.Duration // how long the call may be repeated, as configured for the first attempt
+	Repeat       Repeat        // as configured for the first attempt
 	KeyFormat    retrytype.KeyFormat
+
+	// API is what has written the record. Version and Prepared describe the release that did: its
+	// Operation.Version, and whether it ran Operation.Prepare.
+	API      API
+	Version  int
+	Prepared bool
 
 	State     retrytype.State
 	UpdatedAt time.Time
@@ -117,7 +134,28 @@ type Guard struct {
 	// a [Resolver] or an operator, and Tries counts the leases after that of the first request.
 	scheduler.Item
 
-	RanBy    string    // lease token of the last attempt that was allowed to make the external call
+	// Calls is the number of calls that may have had an effect, and callers names the latest of their
+	// attempts; see calls.go. Once the state is final, it is kept only if there may be copies.
+	Calls   int
+	callers string
+
+	// Granted is the value up to which an operator has allowed Calls to grow.
+	Granted int
+
+	// Reason is why the outcome is unknown.
+	Reason Reason
+
+	// Held is set if an UNKNOWN operation would be called, had the database not possibly lost commits.
+	Held bool
+
+	// NeedsReview is set if a started operation has failed without Operation.Abort to handle that,
+	// until an operator dismisses it.
+	NeedsReview bool
+
+	// Aborted and Redacted report that Operation.Abort and Redact have run for a failed operation.
+	Aborted, Redacted bool
+
+	StartAt  time.Time // the time that the application has asked for, if any
 	GiveUpAt time.Time // if set, a SCHEDULED operation fails instead of starting after this time
 
 	// Halted is set if the application's Operation.Commit function wrongly committed or rolled back

@@ -68,6 +68,7 @@ type Guards interface {
 
 // BeginParams are the parameters of Store.Begin, which inserts the records of a new operation.
 type BeginParams struct {
+	API         API
 	Scope       retrytype.Scope
 	GuardID     retrytype.ID
 	Fingerprint retrytype.Fingerprint
@@ -83,7 +84,9 @@ type BeginParams struct {
 
 	Replace bool // replace a RELEASED guard
 
-	DueAt, GiveUpAt time.Time // for [Records.Schedule], whose guard has no Owner
+	Called bool // an attempt of which this database has no record may have called
+
+	DueAt, StartAt, GiveUpAt time.Time // for [Records.Schedule], whose guard has no Owner
 }
 
 func (b BeginParams) get() GetParams {
@@ -111,10 +114,12 @@ type TakeOverParams struct {
 	GuardFrom string
 	Margin    time.Duration
 
-	To        retrytype.State // the state that a PENDING [Guard] moves to: Pending or Unknown
-	Run       bool            // the new owner may make the external call, and is recorded in Guard.RanBy
-	GuardOnly bool            // transfer only the [Guard] and leave the [Claim] unchanged
-	Insert    bool            // insert the [Guard] if it is absent, or was released by GuardFrom
+	// Claim, if set, decides whether the new owner may call. Otherwise it may not, and a PENDING
+	// [Guard] becomes UNKNOWN.
+	Claim func(g *Guard, now time.Time)
+
+	GuardOnly bool // transfer only the [Guard] and leave the [Claim] unchanged
+	Insert    bool // insert the [Guard] if it is absent, or was released by GuardFrom
 }
 
 // TransitionParams describe a compare-and-set that moves a [Guard] from one of the states in From
@@ -124,30 +129,19 @@ type TransitionParams struct {
 	From   []retrytype.State
 	To     retrytype.State
 	By     string // ID of the request attempt, [Resolver] or operator that makes the change
-	Fenced bool   // require By to hold the lease, or to be reporting the outcome of its own call
+	Fenced bool   // require By to hold the lease
 	Now    time.Time
 
-	// Service, if set, hands the operation over to that service in another Region.
-	Service string
+	// End, if set, ends the attempt By without an outcome. From is then empty.
+	End *Ending
 
 	// Manual marks an operator's decision, which clears Guard.Halted. Halt sets that flag, even if the
 	// state change is rejected, so that only an operator can run the application's Commit function
 	// again.
 	Manual, Halt bool
 
-	// NextAt and Cause are stored unless To is final: the time of the next attempt, and the error
-	// of this one.
+	// NextAt is the time of the next attempt, unless To is final.
 	NextAt time.Time
-	Cause  error
-
-	// WaitUntil, if set, replaces Guard.WaitUntil.
-	WaitUntil time.Time
-
-	// SavedState and SavedReply hold the provider's reply after the application's Commit function has
-	// failed, so that recovery can retry it. They are stored even if the writer has lost its lease,
-	// unless the operation is already final.
-	SavedState retrytype.State
-	SavedReply []byte
 
 	// Reference (the provider's ID for the call) and Result are stored if To is a final state. A
 	// result larger than maxSmallResult is kept only for the duration Keep.
@@ -172,8 +166,7 @@ type TransitionParams struct {
 }
 
 // Moves reports whether the conditions for the state change s hold for g. If s.Fenced is set, s.By
-// must hold g's lease, with one exception: the last attempt that made the external call may still
-// finish an UNKNOWN operation, since it knows the outcome.
+// must hold g's lease.
 func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
@@ -181,27 +174,22 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	if g.savedSuccessRefutes(s.To) && (!s.Manual || s.To == Void) {
 		return false
 	}
-	return !s.Fenced || g.Owner == s.By || g.RanBy == s.By && g.State == Unknown && s.To.Final()
+	return !s.Fenced || g.Owner == s.By
 }
 
 // landed reports whether the transition s has already been applied, as g's latest state change.
 func (s *TransitionParams) landed(g *Guard) bool {
-	return g != nil && g.ChangedBy == s.By && g.State == s.To
+	return g != nil && g.ChangedBy == s.By && (g.State == s.To || s.End != nil)
 }
 
-// withoutMove returns a copy of s that leaves the operation's state unchanged. It keeps only what
-// is stored even without a state change: the inbox entry, the audit trail note, the provider's
-// reply and the Halt flag.
+// withoutMove returns a copy of s that does not finish the operation, or clear it of a call. It
+// keeps the inbox entry, the audit trail note, the provider's reply and the Halt flag.
 func (s *TransitionParams) withoutMove() TransitionParams {
-	return TransitionParams{
-		ID:         s.ID,
-		Now:        s.Now,
-		Inbox:      s.Inbox,
-		Note:       s.Note,
-		SavedState: s.SavedState,
-		SavedReply: s.SavedReply,
-		Halt:       s.Halt,
+	rest := TransitionParams{ID: s.ID, By: s.By, Now: s.Now, Inbox: s.Inbox, Note: s.Note, Halt: s.Halt}
+	if s.End != nil && s.End.Sent {
+		rest.End = s.End
 	}
+	return rest
 }
 
 // TransitionResult is the result of Store.Transition.
@@ -224,7 +212,8 @@ type Completion struct {
 
 // from returns c with its Response set to the result of g, if that operation succeeded or failed.
 func (c Completion) from(g *Guard) Completion {
-	if g.State == Succeeded || g.State == Failed {
+	// The failure of a started operation is not cached, because an operator may call it again.
+	if g.State == Succeeded || g.State == Failed && g.API != APIStart {
 		c.Response = &Response{State: g.State, Body: g.Result}
 	}
 	return c
@@ -239,6 +228,9 @@ type ReleaseParams struct {
 	Now     time.Time
 	Until   time.Time // when the [Claim], left as a tombstone, expires; zero deletes it immediately
 	Abort   Hook      // optional; runs in the transaction that releases the [Guard]
+
+	// EvenIfUnknown frees the key even if others have seen the operation as UNKNOWN.
+	EvenIfUnknown bool
 }
 
 // GetParams identify the operation whose records Store.Get reads.

@@ -53,7 +53,7 @@ func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 // TakeOver transfers the [Claim] to the new owner before the [Guard], because the claim is shared
 // by all cloud regions and so determines who may run the operation.
 func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
-	if a.GuardOnly && !a.Run {
+	if a.GuardOnly && a.Claim == nil {
 		guard, err := s.guards.TakeOverGuard(ctx, a)
 		return Snapshot{Guard: guard}, err
 	}

@@ -21,9 +21,11 @@ type guardRow struct {
 	guard    Guard
 	shardKey string
 
-	noted    bool      // the operation has audit trail entries, so its key must not be released
-	deleteAt time.Time // when the row is deleted; zero means never
-	prune    time.Time // when [pruneGuard] next changes the row
+	wasDue time.Time // Guard.Due before this process claimed the row; not stored
+
+	contested bool      // the operation has had a conflict, so its key must not be released
+	deleteAt  time.Time // when the row is deleted; zero means never
+	prune     time.Time // when [pruneGuard] next changes the row
 }
 
 // maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for the full
@@ -39,7 +41,11 @@ var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "
 
 func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	g := &r.guard
-	return &g.Item, scheduler.Work{Service: g.Service, Queue: g.Name, Tenant: g.Scope.Caller, Input: g.Input, Done: g.State.Final()}
+	work := scheduler.Work{Service: g.Service, Queue: g.Name, Tenant: g.Scope.Caller, Input: g.Input, Done: g.State.Final()}
+	if g.NeedsReview {
+		work.Service, work.Done = failedOf(g.Service), false
+	}
+	return &g.Item, work
 }
 
 // guardColumns lays the row out for the tombstone that it becomes, which is kept for years: every
@@ -79,20 +85,32 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "saved_state", &g.SavedState)
 	store.Raw(c, "key_format", &g.KeyFormat)
 	store.Raw(c, "trace", &g.Trace)
-	store.Raw(c, "ran_by", &g.RanBy)
+	store.Raw(c, "api", &g.API)
+	store.Raw(c, "callers", &g.callers)
+	store.Raw(c, "reason", &g.Reason)
 	store.Raw(c, "changed_by", &g.ChangedBy)
 
 	c.Time("created_at", &g.CreatedAt)
 	c.Time("updated_at", &g.UpdatedAt)
+	c.Time("start_at", &g.StartAt)
 	c.Time("give_up_at", &g.GiveUpAt)
 	c.Time("wait_until", &g.WaitUntil)
 	c.Time("expires_at", &g.ExpiresAt)
 	c.Time("delete_at", &r.deleteAt)
 	c.Time("prune_at", &r.prune)
 	store.Int(c, "timeout_ns", &g.Timeout)
-	store.Int(c, "retry_for_ns", &g.RetryFor)
+	store.Int(c, "repeat_within_ns", &g.Repeat.Window)
+	store.Int(c, "repeat_up_to", &g.Repeat.Calls)
+	store.Int(c, "calls", &g.Calls)
+	store.Int(c, "granted_calls", &g.Granted)
+	store.Int(c, "operation_version", &g.Version)
+	c.Bool("prepared", &g.Prepared)
+	c.Bool("held", &g.Held)
+	c.Bool("needs_review", &g.NeedsReview)
+	c.Bool("aborted", &g.Aborted)
+	c.Bool("redacted", &g.Redacted)
 	c.Bool("halted", &g.Halted)
-	c.Bool("has_evidence", &r.noted)
+	c.Bool("contested", &r.contested)
 	g.Columns(c)
 }
 

@@ -138,5 +138,18 @@ func (i *Item) Release(now, next time.Time, cause error) {
 	i.setHistory(attempts)
 }
 
+// Return undoes the bookkeeping of a claim whose attempt has done nothing. Call [Item.Release] next.
+func (i *Item) Return() {
+	i.Tries = max(0, i.Tries-1)
+	attempts := i.History()
+	if n := len(attempts); n > 0 && attempts[n-1].Error == "" {
+		i.setHistory(attempts[:n-1])
+	}
+}
+
+// Never is the due time of work that gets no further attempt until something changes it. Such work
+// is last in the index.
+var Never = time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)
+
 // Finish ends the lease and clears the timeline, whose errors may quote personal data.
 func (i *Item) Finish() { *i = Item{Tries: i.Tries} }

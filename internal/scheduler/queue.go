@@ -58,6 +58,10 @@ type Queue[T any] struct {
 	// before the database lost commits, so it may lack attempts. It must have no other effect.
 	Claimed func(row *T, now time.Time, lost bool)
 
+	// Unconfirmed, if set, receives each row of a claim that the database may have committed. No
+	// attempt follows. Otherwise their leases expire, as after a crash.
+	Unconfirmed func(row *T)
+
 	// Run makes an attempt at a leased row, and stores its result, for example with [Queue.Update].
 	Run func(ctx context.Context, row *T) Result
 

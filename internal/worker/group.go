@@ -66,6 +66,13 @@ func (g *Group) Run(ctx context.Context, config Config) error {
 	g.mu.Unlock()
 	loops.Wait()
 
+	for _, l := range g.Loops() {
+		if l.Drain != nil {
+			loops.Go(func() { l.Drain(context.WithoutCancel(ctx)) })
+		}
+	}
+	loops.Wait()
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running = false

@@ -58,6 +58,9 @@ type Loop struct {
 
 	// Wake, if set, interrupts the pause between calls of Step when it is notified of new work.
 	Wake *Signal
+
+	// Drain, if set, is called when all loops of a [Group] have stopped. It must limit its own time.
+	Drain func(ctx context.Context)
 }
 
 // Config configures [Run]. The zero value is valid.

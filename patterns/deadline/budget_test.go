@@ -67,6 +67,7 @@ func TestBudget_FollowsOperationDeadline(t *testing.T) {
 	}
 
 	op, err := retryproof.Define(client, "charge", retryproof.Operation[store.DB, time.Duration, time.Duration, time.Duration]{
+		Repeat:  retryproof.Never(),
 		Timeout: 5 * time.Second,
 		Call: func(ctx context.Context, _ string, budget time.Duration) (time.Duration, error) {
 			until, _ := deadline.Budget(deadline.WithBudget(ctx, start.Add(budget)))

@@ -151,6 +151,7 @@ func TestArrived_LateRequestDoesNotRun(t *testing.T) {
 	}
 
 	op, err := retryproof.Define(client, "charge", retryproof.Operation[store.DB, int, int, int]{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, int) (int, error) {
 			t.Error("the provider was called")
 			return 0, nil

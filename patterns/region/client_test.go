@@ -90,7 +90,7 @@ func TestFenced_NewHomeFinishesOperationWithSameKey(t *testing.T) {
 	var keys []string
 	commits := 0
 	charge := retryproof.Operation[store.DB, string, string, string]{
-		RetryFor: time.Hour,
+		Repeat: retryproof.Within(time.Hour),
 		Call: func(ctx context.Context, key, _ string) (string, error) {
 			keys = append(keys, key)
 			if len(keys) == 1 { // the caller moves while the call is in flight

@@ -320,8 +320,9 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	}
 
 	next, err := retryproof.Define(client, "charge", retryproof.Operation[*store.Tx, nextOrder, []byte, []byte]{
-		ID:   func(s retrytype.Scope) retrytype.ID { return retrytype.DeriveScoped("pay", s) },
-		Call: func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },
+		Repeat: retryproof.Never(),
+		ID:     func(s retrytype.Scope) retrytype.ID { return retrytype.DeriveScoped("pay", s) },
+		Call:   func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,8 @@ func TestOperation_HidesRequestFromPool(t *testing.T) {
 	client, err := retryproof.New(newStore(t, handle, mysql.Config{}), retryproof.Config{Service: "shop"})
 	must(t, err)
 	op, err := retryproof.Define(client, "pay", retryproof.Operation[*sql.Tx, int, int, bool]{
-		Call: func(context.Context, string, int) (int, error) { return 1, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 1, nil },
 		Commit: func(ctx context.Context, tx *sql.Tx, _, _ int) (asTenant bool, err error) {
 			err = tx.QueryRowContext(ctx, "SELECT @tenant IS NOT NULL").Scan(&asTenant)
 			return asTenant, err

@@ -23,7 +23,8 @@ func TestOperation_ProcedureThatCommitsWritesNothing(t *testing.T) {
 	client, err := retryproof.New(newStore(t, handle, mysql.Config{}), config)
 	must(t, err)
 	op, err := retryproof.Define(client, "pay", retryproof.Operation[*sql.Tx, int, string, string]{
-		Call: func(context.Context, string, int) (string, error) { return "ch_1", nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (string, error) { return "ch_1", nil },
 		Commit: func(ctx context.Context, tx *sql.Tx, _ int, charge string) (string, error) {
 			_, err := tx.ExecContext(ctx, "CALL credit()")
 			return charge, err

@@ -51,7 +51,8 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", ShardKey: key})
 		must(t, err)
 		sms, err := retryproof.Define(client, "sms", retryproof.Operation[*sql.Tx, int, int, int]{
-			Call: func(context.Context, string, int) (int, error) { effects++; return 0, nil },
+			Repeat: retryproof.Never(),
+			Call:   func(context.Context, string, int) (int, error) { effects++; return 0, nil },
 		})
 		must(t, err)
 
@@ -74,7 +75,8 @@ func (s *shop) deadLettersSharedID(t *testing.T) {
 	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", ShardKey: byCaller, Logger: s.logger()})
 	must(t, err)
 	notify, err := retryproof.Define(client, "notify", retryproof.Operation[*sql.Tx, int, int, int]{
-		Call: func(context.Context, string, int) (int, error) { return 0, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 0, nil },
 	})
 	must(t, err, client.Subscribe("log", func(ctx context.Context, tx *sql.Tx, m retryproof.Message) error {
 		return notify.Start(ctx, tx, m.Scope(), 0) // The conflict then arises inside the handler.

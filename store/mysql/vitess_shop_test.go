@@ -73,7 +73,7 @@ func newShop(db *mysql.Store, provider string, logger *slog.Logger) (*retryproof
 
 	call := func(kind string) retryproof.Operation[*sql.Tx, delivery, string, string] {
 		return retryproof.Operation[*sql.Tx, delivery, string, string]{
-			RetryFor: time.Hour,
+			Repeat: retryproof.Within(time.Hour),
 			Call: func(ctx context.Context, key string, in delivery) (string, error) {
 				_, _, err := post(ctx, provider+"/"+kind, in.Tenant, key, in.Item)
 				return key, err

@@ -200,7 +200,8 @@ func TestVitess_OperatorsAndPruningCoverAllShards(t *testing.T) { //nolint:paral
 	console := admin.New(client)
 
 	charge, err := retryproof.Define(client, "charge", retryproof.Operation[*sql.Tx, string, string, string]{
-		Call: func(context.Context, string, string) (string, error) { return "", errors.New("timeout") },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "", errors.New("timeout") },
 		Commit: func(ctx context.Context, tx *sql.Tx, tenant, reply string) (string, error) {
 			return reply, errors.Join(addEntry(ctx, tx, "credit", tenant, reply), client.Publish(ctx, tx, retryproof.Event{}))
 		},
@@ -286,6 +287,7 @@ func TestVitess_BrokerAndRateLimitSpanShards(t *testing.T) { //nolint:parallelte
 	const rate = 10
 	calls := make(chan time.Time, len(tenants))
 	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{
+		Repeat:   retryproof.Never(),
 		Recovery: retryproof.RecoveryConfig{Rate: rate},
 		Call: func(context.Context, string, string) (string, error) {
 			calls <- time.Now()

@@ -103,7 +103,8 @@ func defineCharge(t *testing.T, s *postgres.Store, before string) (do func(id in
 	client, err := retryproof.New(s, retryproof.Config{Service: "orders"})
 	must(t, err)
 	op, err := retryproof.Define(client, "charge", retryproof.Operation[pgx.Tx, int, int, int]{
-		Call: func(_ context.Context, _ string, id int) (int, error) { return id, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(_ context.Context, _ string, id int) (int, error) { return id, nil },
 		Commit: func(ctx context.Context, tx pgx.Tx, id, _ int) (int, error) {
 			_, err := tx.Exec(ctx, before+txtest.Insert(id))
 			return id, err

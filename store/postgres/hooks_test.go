@@ -68,6 +68,7 @@ func wantHiddenTenant[Tx any](t *testing.T, db store.Transactor[Tx], seen *atomi
 	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
 	must(t, err)
 	op, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, int, int, int]{
+		Repeat:  retryproof.Never(),
 		Prepare: func(context.Context, Tx, int) error { return nil },
 		Call:    func(context.Context, string, int) (int, error) { return 1, nil },
 		Commit:  func(context.Context, Tx, int, int) (int, error) { return 1, nil },

@@ -66,12 +66,14 @@ func newShop(t *testing.T) *shop {
 	s.must(err)
 
 	s.topUp, err = retryproof.Define(s.client, "top-up", retryproof.Operation[store.DB, map[string]int, cardCharge, cardCharge]{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, map[string]int) (cardCharge, error) {
 			return cardCharge{}, errors.New("POST /v1/charges: 504 <img src=x onerror=alert(1)>")
 		},
 	})
 	s.must(err)
 	s.receipt, err = retryproof.Define(s.client, "send-receipt", retryproof.Operation[store.DB, map[string]string, string, string]{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, map[string]string) (string, error) {
 			if s.mailDown.Load() {
 				return "", retryproof.NoEffect(errors.New("dial tcp 10.0.4.7:587: connection refused"))

@@ -64,7 +64,7 @@ func newRecordedShop(t *testing.T, db store.Transactor[*sql.Tx], now time.Time, 
 	must(t, err)
 
 	r.charge, err = retryproof.Define(r.client, "charge", retryproof.Operation[*sql.Tx, purchase, string, string]{
-		RetryFor: 23 * time.Hour,
+		Repeat: retryproof.Within(23 * time.Hour),
 		Call: func(_ context.Context, key string, in purchase) (string, error) {
 			if earlier, known := providerKeys[in.Name]; known {
 				r.want("provider key of "+in.Name, key, earlier)

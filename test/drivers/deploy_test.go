@@ -110,7 +110,7 @@ func deploy[In, Tx any](s *shop[Tx], name, renamedFrom string) release[Tx, In] {
 
 	op, err := retryproof.Define(client, name, retryproof.Operation[Tx, In, string, string]{
 		RenamedFrom: renamedFrom,
-		RetryFor:    time.Hour,
+		Repeat:      retryproof.Within(time.Hour),
 		Call: func(_ context.Context, key string, _ In) (string, error) {
 			if s.keys = append(s.keys, key); len(s.keys) == 1 {
 				return "", context.DeadlineExceeded

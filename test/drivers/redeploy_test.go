@@ -104,11 +104,12 @@ func deployRoute[Tx any](t *testing.T, db store.Transactor[Tx], config retryproo
 	t.Helper()
 	client, keys := newKeys(t, db, config)
 	op, err := retryproof.Define(client, config.Service+".charge", retryproof.Operation[Tx, int, int, int]{
-		Call: func(context.Context, string, int) (int, error) { *runs++; return 1, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { *runs++; return 1, nil },
 	})
 	must(t, err)
 	check := idempotency.WithStatusCheck()
-	middleware, err := keys.Middleware(config.Service+".legacy", idempotency.External{}, check)
+	middleware, err := keys.Middleware(config.Service+".legacy", idempotency.External{Repeat: retryproof.Never()}, check)
 	must(t, err)
 
 	handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { *runs++ })

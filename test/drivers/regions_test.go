@@ -77,7 +77,7 @@ func startService(b *testing.B, claims store.DB, c region.Config) *httptest.Serv
 
 	c.Caller = func(*http.Request) (string, error) { return "ann", nil }
 	keys := idempotency.New(client, idempotency.Config{Caller: c.Caller})
-	middleware, err := keys.Middleware("order", idempotency.External{})
+	middleware, err := keys.Middleware("order", idempotency.External{Repeat: retryproof.Never()})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -83,6 +83,7 @@ func runStarted[Tx any](t *testing.T, db store.Transactor[Tx]) {
 		must(t, err)
 		var calls atomic.Int32
 		op, err = retryproof.Define(replica, "mail", retryproof.Operation[Tx, int, int, int]{
+			Repeat: retryproof.Never(),
 			Call: func(_ context.Context, _ string, n int) (int, error) {
 				if calls.Add(1) <= 8 { // an outage opens this replica's breaker
 					return 0, retryproof.NoEffect(nil)
@@ -189,7 +190,8 @@ func TestClaim_PassesRowFromClockThatIsAhead(t *testing.T) {
 		client, err = retryproof.New(db, retryproof.Config{Service: "shop", Clock: clock, Timeout: time.Hour})
 		must(t, err)
 		op, err := retryproof.Define(client, "mail", retryproof.Operation[pgx.Tx, int, int, int]{
-			Call: func(context.Context, string, int) (int, error) { return 0, nil },
+			Repeat: retryproof.Never(),
+			Call:   func(context.Context, string, int) (int, error) { return 0, nil },
 		})
 		must(t, err)
 		must(t, client.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {

@@ -81,7 +81,8 @@ func routeOfEachKind[Tx any](t *testing.T, db store.Transactor[Tx]) http.Handler
 	keys := idempotency.New(client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
 
 	op, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, time.Time, int, int]{
-		Call: func(context.Context, string, time.Time) (int, error) { return 1, nil },
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, time.Time) (int, error) { return 1, nil },
 	})
 	must(t, err)
 	stamp := func(*http.Request, retrytype.Scope, []byte) (time.Time, error) { return time.Now(), nil }
@@ -90,7 +91,7 @@ func routeOfEachKind[Tx any](t *testing.T, db store.Transactor[Tx]) http.Handler
 		return idempotency.Response{Body: fmt.Append(nil, at.UnixNano())}
 	}
 
-	middleware, err := keys.Middleware("legacy", idempotency.External{}, idempotency.WithStatusCheck())
+	middleware, err := keys.Middleware("legacy", idempotency.External{Repeat: retryproof.Never()}, idempotency.WithStatusCheck())
 	must(t, err)
 
 	mux := http.NewServeMux()

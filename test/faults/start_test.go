@@ -65,6 +65,7 @@ func openSender(ctx context.Context, store, provider string, deduplicates bool) 
 	}
 
 	op := retryproof.Operation[pgx.Tx, int, int, int]{
+		Repeat: retryproof.Never(),
 		Call: func(ctx context.Context, key string, order int) (int, error) {
 			r, err := request{url: fmt.Sprint(provider, "?order=", order, "&pid=", os.Getpid()), key: key, body: "{}"}.send(ctx)
 			if err = cmp.Or(err, equal("status", r.status, http.StatusOK)); r.status == http.StatusServiceUnavailable && !deduplicates {
@@ -78,7 +79,7 @@ func openSender(ctx context.Context, store, provider string, deduplicates bool) 
 		},
 	}
 	if deduplicates {
-		op.RetryFor = time.Hour
+		op.Repeat = retryproof.Within(time.Hour)
 	}
 	s.op, err = retryproof.Define(s.client, "send", op)
 	return s, err

@@ -69,6 +69,7 @@ func define[In input[In]](r *replica, p *provider) runner {
 	jobOf := func(in In) *job { return w.job(in.toOrder().Job) }
 
 	op := retryproof.Operation[store.DB, In, *receipt, string]{
+		Repeat: retryproof.Never(),
 		Call: func(ctx context.Context, key string, in In) (*receipt, error) {
 			return p.call(ctx, r, key, in.toOrder())
 		},
@@ -82,8 +83,8 @@ func define[In input[In]](r *replica, p *provider) runner {
 		TombstoneRetention: p.settings.tombstones,
 		Recovery:           p.settings.recovery,
 	}
-	if !r.lacks(addedKeys) {
-		op.RetryFor = p.window
+	if p.window > 0 && !r.lacks(addedKeys) {
+		op.Repeat = retryproof.Within(p.window)
 	}
 	if p.searchable {
 		op.Lookup = func(ctx context.Context, key string, _ In) (*receipt, error) { return p.lookup(ctx, key) }

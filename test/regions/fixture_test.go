@@ -168,6 +168,7 @@ func (w *world) serve(s *site, client *retryproof.Client[pgx.Tx]) http.Handler {
 	must(w.t, err)
 
 	email, err := retryproof.Define(client, "confirmation", retryproof.Operation[pgx.Tx, string, struct{}, struct{}]{
+		Repeat: retryproof.Never(),
 		Call: func(_ context.Context, _, subject string) (struct{}, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()

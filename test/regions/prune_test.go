@@ -45,6 +45,7 @@ func TestRegions_PruningKeepsReusedKey(t *testing.T) {
 func TestRegions_ExpiringTombstonesAreRejected(t *testing.T) {
 	t.Parallel()
 	_, err := retryproof.Define(newWorld(t, nil).r1.client, "sms", retryproof.Operation[pgx.Tx, int, int, int]{
+		Repeat:             retryproof.Never(),
 		Call:               func(context.Context, string, int) (int, error) { return 0, nil },
 		TombstoneRetention: time.Hour,
 	})

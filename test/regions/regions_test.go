@@ -405,6 +405,7 @@ func TestRegions_PruningKeepsRetryOfRejectedCall(t *testing.T) {
 	t.Parallel()
 	w, calls := newWorld(t, nil), 0
 	sms, err := retryproof.Define(w.r1.client, "sms", retryproof.Operation[pgx.Tx, int, int, int]{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, int) (int, error) {
 			if calls++; calls == 1 {
 				return 0, retryproof.Throttled(0)

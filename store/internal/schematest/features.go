@@ -66,6 +66,7 @@ func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	calls := 0
 	charge, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, int, string, string]{
+		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, int) (string, error) {
 			calls++
 			return "", errors.New("connection reset")

@@ -113,6 +113,7 @@ func charge(context.Context, string, int) ([]byte, error) { return awkward, nil 
 
 func (s service[T]) unrelatedOperations(t *testing.T) {
 	op, err := retryproof.Define(s.Client, "unrelated", operation[T]{
+		Repeat:  retryproof.Never(),
 		Prepare: func(ctx context.Context, _ T, id int) error { return s.insert(ctx, id) },
 		Call:    charge,
 		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
@@ -140,7 +141,7 @@ func (s service[T]) unrelatedOperations(t *testing.T) {
 }
 
 // keepsReply tests that an external call's response is kept when the transaction that records it
-// (Operation.Commit) fails. For an operation that can neither be retried (RetryFor) nor looked up
+// (Operation.Commit) fails. For an operation that can neither be repeated nor looked up
 // (Lookup), that response is the only evidence that the call succeeded.
 func (s service[T]) keepsReply(t *testing.T) {
 	faults := []func(context.Context) error{
@@ -153,6 +154,7 @@ func (s service[T]) keepsReply(t *testing.T) {
 
 	faulty := true
 	op, err := retryproof.Define(s.Client, "faulty", operation[T]{
+		Repeat:   retryproof.Never(),
 		Call:     charge,
 		Recovery: retryproof.RecoveryConfig{Rate: 1000},
 		Commit: func(ctx context.Context, _ T, id int, reply []byte) ([]byte, error) {
@@ -185,6 +187,7 @@ func (s service[T]) racingReports(t *testing.T) {
 	var runs atomic.Int64
 
 	op, err := retryproof.Define(s.Client, "racing", retryproof.Operation[T, int, int, int]{
+		Repeat: retryproof.Never(),
 		Call: func(_ context.Context, _ string, id int) (int, error) {
 			for range 2 {
 				reports.Go(func() {

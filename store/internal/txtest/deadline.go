@@ -112,6 +112,7 @@ func inHandler[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 
 func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	wantFailure(t, c, operation[T]{
+		Repeat:  retryproof.Never(),
 		Prepare: func(ctx context.Context, tx T, _ int) error { return f(ctx, tx) },
 		Call:    charge,
 		Commit:  func(context.Context, T, int, []byte) ([]byte, error) { return nil, nil },
@@ -120,6 +121,7 @@ func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 
 func inCommit[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	wantFailure(t, c, operation[T]{
+		Repeat: retryproof.Never(),
 		Call:   charge,
 		Commit: func(ctx context.Context, tx T, _ int, _ []byte) ([]byte, error) { return nil, f(ctx, tx) },
 	})

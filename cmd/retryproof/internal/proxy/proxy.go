@@ -143,7 +143,7 @@ func (p *Proxy) protect() (err error) {
 
 	// Every retry of an unknown outcome reaches serveAttempt, which applies the route's policy.
 	external := idempotency.External{
-		RetryFor:        c.Retention,
+		Repeat:          retryproof.Within(c.Retention),
 		Lookup:          p.recoverInBackground,
 		KeyFormat:       retrytype.KeyFormat(c.Upstream.KeyFormat),
 		TrustRejections: true,

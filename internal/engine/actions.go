@@ -1,0 +1,136 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Resolve records an operator's decision on the outcome of an UNKNOWN operation, or of a PENDING
+// one whose lease has expired. Repeating the decision is not an error.
+//
+// For FAILED and VOID it first acquires the operation's lease, because a running recovery attempt
+// may be repeating the external call.
+func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, f Finding, by, reason string) error {
+	e := r.Engine
+	if g, _ := r.Records.Find(ctx, id); g != nil && g.State == Scheduled && f.State == Void { // an error recurs below
+		return r.Cancel(ctx, r.Records, id, by, reason)
+	}
+	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
+		return err
+	}
+
+	s := f.transition(id, by, e.config.Clock.Now())
+	s.From, s.Fenced, s.Manual = []retrytype.State{Unknown}, f.State != Succeeded, true
+	s.Evidence = NewEvidence(EvidenceResolution, "", by, reason, s.Now)
+	s.Note = func(g *Guard) *Evidence {
+		if !s.Moves(g) || !g.savedSuccessRefutes(f.State) {
+			return nil
+		}
+		return f.conflict(by, s.Now)(g)
+	}
+
+	out, err := e.Transition(ctx, s)
+	switch {
+	case err != nil:
+		return err
+	case s.landed(out.Guard):
+	case out.Guard != nil && f.State == Void && out.Guard.savedSuccessRefutes(Void):
+		return errVoidAfterSuccess
+	default:
+		return notUnknown(out.Guard)
+	}
+	if g := out.Guard; f.Reference != "" && f.Reference != g.Reference {
+		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed", g.State, g.Reference)
+		return retrytype.Reject(retrytype.CodeStateChanged, message, nil)
+	}
+
+	if out.Moved {
+		e.observe(ObservedResolved, id)
+	}
+	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
+	return nil
+}
+
+var errVoidAfterSuccess = &retrytype.Error{
+	Outcome: retrytype.NotDone,
+	Code:    retrytype.CodeStateChanged,
+	Message: "cannot void the operation: the provider has reported a success, and only Operation.Commit is failing",
+	Hint:    "fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED",
+}
+
+// RetryNow schedules an immediate recovery attempt for an UNKNOWN operation, or a PENDING one whose
+// lease has expired, on an operator's request. The parameter by names that operator.
+func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) error {
+	g, err := r.Records.Find(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case g == nil || g.State.Final():
+		return notUnknown(g)
+	case g.State == Scheduled:
+		return r.Queue.Retry(ctx, url.PathEscape(string(id)))
+	case !r.retryHelps(ctx, *g):
+		return stateChanged("another attempt could neither repeat the call nor look it up", "record the outcome, or call again")
+	}
+	if err := r.leaseFor(ctx, id, by, true); err != nil {
+		return err
+	}
+
+	now := r.Engine.config.Clock.Now()
+	s := TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: by, Fenced: true, Manual: true, Now: now, NextAt: now}
+	defer r.Queue.Wake().Notify()
+	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
+	out, err := r.Engine.Transition(ctx, s)
+	if err == nil && !out.Moved {
+		err = notUnknown(out.Guard)
+	}
+	return err
+}
+
+// retryHelps reports whether an attempt that an operator asks for could advance g.
+func (r *Resolver) retryHelps(ctx context.Context, g Guard) bool {
+	e := r.Engine
+	g.Halted = false // the operator has checked its writes
+	if e.canAdvance(&g, g.Repeat.and(e.config.Repeat), e.config.Clock.Now()) {
+		return true
+	}
+
+	// It may have to follow its caller to another Region.
+	f, _ := e.provider.Ready(ctx, g)
+	return f.Service != ""
+}
+
+// leaseFor gives an operator the lease on an operation before a manual action, provided that the
+// previous lease has expired. A PENDING operation is leased and becomes UNKNOWN. An UNKNOWN one is
+// leased only if exclusive is set. For a finished operation it does nothing, and the caller must
+// reject the action.
+func (r *Resolver) leaseFor(ctx context.Context, id retrytype.ID, by string, exclusive bool) error {
+	e := r.Engine
+	ctx, cancel := e.writeContext(ctx)
+	defer cancel()
+
+	g, err := r.Records.Find(ctx, id)
+	if err == nil && g != nil && (g.State == Pending || g.State == Unknown && exclusive) {
+		g, err = e.lease(ctx, *g, by, r.Queue.Timeout)
+	}
+	if err != nil || !exclusive || g == nil || g.State != Unknown || g.Owner == by {
+		return err
+	}
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeInProgress,
+		Message:    "a recovery attempt for this operation is in progress",
+		Hint:       "nothing was changed; try again",
+		RetryAfter: retryDelay(g.Until, e.config.Clock.Now(), r.Queue.Timeout, e.config.Margin),
+	}
+}
+
+func notUnknown(g *Guard) error {
+	if g == nil {
+		return ErrNotFound
+	}
+	return retrytype.Reject(retrytype.CodeStateChanged, fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
+}

@@ -1,0 +1,168 @@
+package engine
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+// A record counts the calls that may have reached the provider. An attempt is counted in the
+// transaction that claims the record, before it calls. If it then makes no call, or the provider
+// refuses it, the attempt withdraws itself. A record whose count returns to zero was never in doubt,
+// whatever happened to its lease in the meantime.
+
+// lostCommits stands for the attempts that a restore or failover may have erased.
+const lostCommits = "lost"
+
+const (
+	// maxCallers is how many of the latest counted attempts can still withdraw.
+	maxCallers = 4
+
+	// callerLength is how much of a lease token identifies an attempt within one record.
+	callerLength = 10
+)
+
+func callerOf(owner string) string { return owner[max(0, len(owner)-callerLength):] }
+
+// counts reports whether the attempt with this lease token is counted, and so may call.
+func (g *Guard) counts(owner string) bool {
+	return slices.Contains(strings.Fields(g.callers), callerOf(owner))
+}
+
+func (g *Guard) count(owner string) {
+	callers := append(strings.Fields(g.callers), callerOf(owner))
+	g.callers = strings.Join(callers[max(0, len(callers)-maxCallers):], " ")
+	g.Calls++
+}
+
+// withdraw records that an attempt has had no effect, and reports whether that is news.
+func (g *Guard) withdraw(owner string) bool {
+	callers := strings.Fields(g.callers)
+	i := slices.Index(callers, callerOf(owner))
+	if i < 0 {
+		return false
+	}
+	g.callers = strings.Join(slices.Delete(callers, i, i+1), " ")
+	g.Calls--
+	return true
+}
+
+// countsOnly reports whether no attempt but the given one can have called.
+func (g *Guard) countsOnly(owner string) bool { return g.Calls == 1 && g.counts(owner) }
+
+// Repeat says when a call with an unknown outcome may be made again. The zero value means never.
+type Repeat struct {
+	Window time.Duration // any number of times, for this long after the first
+	Calls  int           // until this many calls may have had an effect
+}
+
+// and returns what both r and other allow.
+func (r Repeat) and(other Repeat) Repeat {
+	return Repeat{Window: min(r.Window, other.Window), Calls: min(r.Calls, other.Calls)}
+}
+
+// deduplicated reports whether the provider would still recognize another call as a duplicate.
+func (g *Guard) deduplicated(r Repeat, now time.Time) bool {
+	return r.Window > 0 && !clock.TooLate(g.CreatedAt.Add(r.Window), now)
+}
+
+// providerHasIt reports whether the provider is known to have received a call, although the
+// operation has not finished.
+func (g *Guard) providerHasIt() bool {
+	return g.SavedState != "" || !g.WaitUntil.IsZero() || g.Reason == ReasonMismatch || g.API == APIRestore
+}
+
+// repeatable reports whether r or an operator allows another call, now or later.
+func (g *Guard) repeatable(r Repeat, now time.Time) bool {
+	switch {
+	case g.SavedReply != nil, g.Halted:
+		return false
+	case g.Calls < g.Granted:
+		return true
+	case g.Held:
+		return false
+	case g.deduplicated(r, now):
+		return true
+	}
+
+	// A copy is a new effect, so it is as unwelcome after GiveUpAt as a first call.
+	return g.Calls < r.Calls && !g.providerHasIt() && !g.GivesUp(now)
+}
+
+// MayBeCalled reports whether an attempt may yet call the provider for an unknown outcome.
+func (g *Guard) MayBeCalled(now time.Time) bool {
+	return g.repeatable(g.Repeat, now) || g.counts(g.Owner)
+}
+
+// claim decides whether the attempt that has just leased g may call the provider, and counts it if
+// so. Requests and background work both decide here. lost reports that g was due before the
+// database lost commits.
+func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
+	g.UpdatedAt = micro(now)
+
+	if g.State == Scheduled {
+		g.Timeout, g.Repeat = e.config.Deadline, e.config.Repeat
+	}
+	if g.State == Scheduled && !lost {
+		if !g.GivesUp(now) {
+			g.State, g.CreatedAt = Pending, micro(now)
+			g.count(g.Owner)
+		}
+		return
+	}
+
+	interrupted := g.State == Pending
+	switch {
+	case g.State == Scheduled:
+		g.CreatedAt, g.Reason = g.Due(), ReasonLostCommits
+		g.count(lostCommits)
+	case lost && !g.deduplicated(g.Repeat, now) && g.repeatable(g.Repeat, now):
+		g.count(lostCommits) // the next call that it is allowed may have been made
+	}
+	if interrupted {
+		g.Reason = ReasonInterrupted
+	}
+	if !live {
+		g.State = Unknown
+	}
+
+	g.Held = e.holds(*g, now)
+	if e.callsNow(g, now, live, interrupted) {
+		g.count(g.Owner)
+	}
+}
+
+// holds reports whether only the possible loss of commits keeps g from being called.
+func (e *Engine) holds(g Guard, now time.Time) bool {
+	g.Held = false
+	if g.Calls < g.Granted {
+		return false
+	}
+	if g.repeatable(g.Repeat, now) && e.provider.UnsafeAfterLoss(&g) {
+		return true
+	}
+	return g.countsOnly(lostCommits) && (g.GivesUp(now) || !g.repeatable(g.Repeat, now))
+}
+
+// callsNow reports whether this attempt repeats the call of g.
+func (e *Engine) callsNow(g *Guard, now time.Time, live, interrupted bool) bool {
+	// An earlier release may not have sent the key, so the record's own rule counts too.
+	repeat := g.Repeat.and(e.config.Repeat)
+
+	switch {
+	case !g.repeatable(repeat, now):
+		return false
+	case e.config.Inline && !live:
+		return false
+	case g.Calls < g.Granted, g.deduplicated(repeat, now):
+		return true
+	case interrupted:
+		// After a database outage, the former owner is about to store its reply.
+		return false
+	case g.Calls+1 == repeat.Calls:
+		return e.lastCalls.allows(g.CreatedAt, now)
+	}
+	return true
+}

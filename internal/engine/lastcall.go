@@ -1,0 +1,81 @@
+package engine
+
+import (
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+)
+
+// lastCalls decides when work may use the last call that Repeat.Calls allows it. In an outage in
+// which calls return plain errors, all waiting work would otherwise use up its calls and need an
+// operator. So the last one is made only while the provider is succeeding or, if no new work shows
+// whether it is, as a single probe.
+type lastCalls struct {
+	mu           sync.Mutex
+	succeededAt  time.Time // when the latest successful call began
+	failedAt     time.Time // when the latest failed call ended
+	failing      bool      // the latest call has failed
+	failedProbes int       // since the latest success
+	running      int
+}
+
+// probePause is the time between a failure and the next probe. Each failed probe leaves one
+// operation to an operator.
+var probePause = backoff.Doubling{Min: 30 * time.Second, Max: 10 * time.Minute}
+
+// successLasts is how long a success shows that the provider is healthy.
+const successLasts = time.Minute
+
+// allows reports whether work whose first call began at firstAt may make its last one.
+func (l *lastCalls) allows(firstAt, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.succeeding(firstAt, now) || l.mayProbe(firstAt, now)
+}
+
+// succeeding ignores a success from before the work's own call, since every outage follows one.
+func (l *lastCalls) succeeding(firstAt, now time.Time) bool {
+	return !l.failing && l.succeededAt.Sub(firstAt) > time.Second && now.Sub(l.succeededAt) < successLasts
+}
+
+func (l *lastCalls) mayProbe(firstAt, now time.Time) bool {
+	if l.running > 0 || now.Sub(firstAt) < probePause.Min {
+		return false
+	}
+	return now.Sub(l.failedAt) >= probePause.After(l.failedProbes+1)
+}
+
+// begin is like allows, but counts the call as running until end is called.
+func (l *lastCalls) begin(firstAt, now time.Time) (end func(), ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	probe := !l.succeeding(firstAt, now)
+	if probe && !l.mayProbe(firstAt, now) {
+		return nil, false
+	}
+
+	l.running++
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+
+		l.running--
+		if probe && l.failing {
+			l.failedProbes++
+		}
+	}, true
+}
+
+func (l *lastCalls) succeeded(began time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.succeededAt, l.failing, l.failedProbes = began, false, 0
+}
+
+func (l *lastCalls) failed(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.failedAt, l.failing = now, true
+}

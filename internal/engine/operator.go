@@ -1,0 +1,152 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The actions in this file need none of the application's code, so any tool can carry them out.
+
+// Idle reports whether the record gets no more attempts until there is evidence or an operator acts.
+func (g *Guard) Idle() bool { return g.NextAt.Equal(scheduler.Never) }
+
+// NextAttemptAt returns when the next attempt is due, or the zero time if there will be none.
+func (g *Guard) NextAttemptAt() time.Time {
+	if g.Idle() || g.State.Final() {
+		return time.Time{}
+	}
+	return g.NextAt
+}
+
+// CheckCallAgain returns the reason why an operator cannot have the call made again, or nil.
+func (g *Guard) CheckCallAgain(now time.Time) error {
+	// A client that waited for the result has moved on, and may have paid in another way.
+	allowsCopy := g.API == APIDo && g.Repeat.Calls > 0 && g.State != Failed
+
+	switch {
+	case g.State == Succeeded:
+		return stateChanged("the operation has succeeded", "")
+	case g.State == Void:
+		return stateChanged("the operation is void", "the application must start it with a new key")
+	case g.State == Scheduled:
+		return stateChanged("the operation is waiting for its first call", "")
+	case g.API != APIStart && !allowsCopy:
+		return stateChanged("the operation belongs to a client's request", "record its outcome instead")
+	case g.Aborted:
+		return stateChanged("Operation.Abort has undone the operation", "the application must start it with a new key")
+	case g.Input == nil || g.Redacted:
+		return stateChanged("the operation's input is no longer stored", "the application must start it with a new key")
+	case g.SavedState != "" || g.Halted:
+		return stateChanged("the provider has replied, and only recording that fails", "fix Operation.Commit or Abort")
+	case g.counts(g.Owner) && g.Leased(now, 0):
+		return retrytype.Reject(retrytype.CodeInProgress, "a call is in progress", nil)
+	}
+	return nil
+}
+
+// MayDuplicate reports whether another call could take effect in addition to an earlier one.
+func (g *Guard) MayDuplicate(now time.Time) bool {
+	return !g.State.Final() && g.Calls > 0 && !g.deduplicated(g.Repeat, now)
+}
+
+// CallAgain has the call of an unknown or failed operation made once more, with the same key. It
+// adds action to the audit trail, and does nothing if that has it already. It reports whether the
+// call may be a duplicate.
+func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) (bool, error) {
+	return act(ctx, db, service, "operation.again", id, action, func(row *guardRow) (bool, error) {
+		g, now := &row.guard, action.At
+		if err := g.CheckCallAgain(now); err != nil {
+			return false, err
+		}
+		mayDuplicate := g.MayDuplicate(now)
+
+		switch g.State {
+		case Failed:
+			g.State, g.Reference, g.Result, g.NeedsReview = Scheduled, "", nil, false
+			g.ExpiresAt, row.prune, row.deleteAt = time.Time{}, time.Time{}, time.Time{}
+		case Pending:
+			g.Reason = ReasonInterrupted
+			fallthrough
+		default:
+			g.State, g.Granted, g.Held = Unknown, g.Calls+1, false
+		}
+
+		g.GiveUpAt, g.Tries = time.Time{}, 0
+		g.Release(now, now, nil)
+		return mayDuplicate, nil
+	})
+}
+
+// DismissFailure takes a failed operation off the list of [EachFailed]. action is as in [CallAgain].
+func DismissFailure(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) error {
+	_, err := act(ctx, db, service, "operation.dismiss", id, action, func(row *guardRow) (bool, error) {
+		if !row.guard.NeedsReview {
+			return false, retrytype.Reject(retrytype.CodeNotFound, "the operation has no failure to dismiss", nil)
+		}
+		row.guard.NeedsReview = false
+		row.guard.Finish()
+		return true, nil
+	})
+	return err
+}
+
+// act applies an operator's action to a record once.
+func act(
+	ctx context.Context, db store.DB, service, name string, id retrytype.ID, action *Evidence, apply func(*guardRow) (bool, error),
+) (bool, error) {
+	records := Records{DB: db, Service: service}
+	return update(ctx, records, opOn(name, id, action.At), id, nil, func(c *change) (bool, error) {
+		switch {
+		case c.row == nil || !c.row.belongsTo(service):
+			return false, ErrNotFound
+		case c.row.foreign(service):
+			return false, errForeign
+		case !c.note(action):
+			return false, nil
+		}
+
+		result, err := apply(c.row)
+		if err != nil {
+			return false, err
+		}
+		c.put()
+		return result, nil
+	})
+}
+
+// failedOf returns the name under which the scheduler's index lists a service's failures. No
+// service has that name, so nothing claims them.
+func failedOf(service string) string { return service + " failed" }
+
+// EachFailed is like [EachUnresolved] for the operations with Guard.NeedsReview.
+func EachFailed(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
+	return EachUnresolved(ctx, db, failedOf(service), name, after, f)
+}
+
+// ReleaseHeld lets a held operation go on, because an operator states that the database has lost
+// nothing. It reports false if the operation is not held. action is as in [CallAgain].
+func ReleaseHeld(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) (bool, error) {
+	records := Records{DB: db, Service: service}
+	return update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
+		if c.row == nil || c.row.foreign(service) || !c.row.guard.Held {
+			return false, nil
+		}
+
+		g := &c.row.guard
+		g.Held = false
+		g.withdraw(lostCommits)
+		if c.uncalled() {
+			g.unclaim()
+		}
+
+		g.Tries = 0
+		g.Release(action.At, action.At, nil)
+		c.note(action)
+		c.put()
+		return true, nil
+	})
+}

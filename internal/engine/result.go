@@ -1,0 +1,368 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// stored is what storing an attempt's result has done to the record.
+type stored struct {
+	TransitionResult
+	freed bool  // the key is unused again
+	cause error // why the operation has not finished, if the attempt knows
+
+	// replyUnsaved reports that the application's transaction has failed, and that the provider's
+	// reply exists only in this process.
+	replyUnsaved bool
+}
+
+// storeResult writes an attempt's result. It may be called again after an error.
+func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
+	if r.conclusive() {
+		return e.finish(ctx, a, r)
+	}
+
+	if a.request != nil && !r.sent && e.mayFreeKey(a, r) {
+		freed, err := e.release(ctx, a)
+		if freed && err == nil {
+			e.observe(ObservedReleased, a.id)
+			return stored{freed: true, cause: r.err}, nil
+		}
+
+		// If Abort fails, the operation stays, and the scheduler makes the call after all.
+		if err != nil && (!isHookError(err) || e.needsRequest()) {
+			return stored{}, perhapsRecorded(err)
+		}
+	}
+	return e.postpone(ctx, a, r)
+}
+
+// needsRequest reports whether the scheduler cannot make the first call for a request: the call
+// needs the request itself, or the claim that only a request takes.
+func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.StrongClaims }
+
+// mayFreeKey reports whether a request without an effect should try to free its key. After lost
+// commits, its record may be all that the database has of an earlier call.
+func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
+	return e.needsRequest() || !a.inherited && !r.gated
+}
+
+func isHookError(err error) bool {
+	_, ok := errors.AsType[*HookError](err)
+	return ok
+}
+
+// finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
+// is evidence, so it counts even if the attempt has lost its lease.
+func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
+	s := r.transition(a.id, a.owner, e.config.Clock.Now())
+	s.Complete = e.completion(a)
+	expired := r.Source == ""
+	if expired { // this holds only while no other attempt has begun
+		s.From, s.Fenced, s.Evidence = []retrytype.State{Scheduled}, true, nil
+	}
+
+	out, err := e.Transition(ctx, s)
+	if err == nil && !out.Moved && s.Complete != nil && out.Guard != nil && !out.Guard.State.Final() {
+		s.Complete = nil // a later request holds the claim
+		out, err = e.Transition(ctx, s)
+	}
+
+	switch {
+	case isHookError(err), isPermanent(err):
+		return e.saveReply(ctx, a, r, err)
+	case err != nil:
+		return stored{}, err
+	case out.Guard == nil:
+		e.config.Logger.Error("the database has lost the record of a call", "id", a.id, "outcome", r.State)
+	case out.Moved && (s.Complete == nil || out.Guard.Tries > 0):
+		_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
+	case out.Guard.savedSuccessRefutes(r.State):
+		refuted := *r
+		refuted.Finding = Finding{}
+		refuted.err = errors.New("the provider now reports a failure for a call that it earlier reported as successful")
+		return e.postpone(ctx, a, &refuted)
+	}
+	return stored{TransitionResult: out}, nil
+}
+
+// saveReply keeps an outcome whose transaction has failed, so that recovery can run that again
+// without the provider.
+func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause error) (stored, error) {
+	failed := *r
+	failed.err = cause
+	if r.Source == "" {
+		failed.Finding = Finding{} // the next attempt finds it expired again
+	}
+
+	halted := errors.Is(cause, core.ErrEnded)
+	if halted {
+		*r = failed // some of its writes may have committed, so it must not run again
+	} else {
+		e.config.Logger.Error("Operation.Commit or Abort failed; it will be retried", "id", a.id, "error", cause)
+	}
+
+	out, err := e.postpone(ctx, a, &failed)
+	if isPermanent(err) { // the reply is too large
+		failed.Save = nil
+		out, err = e.postpone(ctx, a, &failed)
+	}
+	if g := out.Guard; g != nil && isHookError(cause) && !g.Halted {
+		out.replyUnsaved = g.SavedState != "" && g.SavedReply == nil
+	}
+	return out, err
+}
+
+// postpone ends an attempt that has not finished the operation.
+func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
+	end := Ending{
+		Sent:        r.sent,
+		Reason:      r.reason,
+		Cause:       r.err,
+		WaitUntil:   r.WaitUntil,
+		Service:     r.Service,
+		Unconfirmed: a.unconfirmed,
+	}
+	if r.Mismatch != "" {
+		end.Cause, end.Reason = errors.New(r.Mismatch), ReasonMismatch
+	}
+	if r.unstarted {
+		end.Cause = nil
+	}
+	if r.decisive() {
+		end.SavedState = r.State
+	}
+	if r.decisive() && r.Save != nil {
+		end.SavedReply = r.Save()
+	}
+
+	// The update may outlive this call, so it gets copies.
+	ended, learned, jitter := *a, *r, entropy.Fraction(e.config.Rand)
+	end.Plan = func(g *Guard) (time.Time, *Evidence) {
+		next := e.nextAttempt(g, &ended, &learned, jitter)
+		return next, e.alertFor(g, &ended, &learned, next)
+	}
+
+	now := e.config.Clock.Now()
+	out, err := e.Transition(ctx, TransitionParams{
+		ID:       a.id,
+		To:       Unknown,
+		By:       a.owner,
+		Now:      now,
+		End:      &end,
+		Halt:     errors.Is(r.err, core.ErrEnded) && r.decisive(),
+		Note:     r.conflict(a.owner, now),
+		Complete: e.completion(a),
+	})
+	return stored{TransitionResult: out, cause: r.err}, err
+}
+
+// completion returns how a request's attempt completes its [Claim].
+func (e *Engine) completion(a *attempt) *Completion {
+	if a.request == nil {
+		return nil
+	}
+	expiresAt := e.config.Clock.Now().Add(e.config.ResponseTTL)
+	return &Completion{Scope: a.request.Scope, Owner: a.owner, ExpiresAt: expiresAt}
+}
+
+// retryPause is the time between two attempts at one operation.
+var retryPause = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
+
+// recheckPause is the longest delay of an operation that waits for something other than its own
+// backoff: a replica that can read it, or a healthy provider for its last call.
+const recheckPause = 30 * time.Second
+
+// nextAttempt returns when g is due after an attempt, or scheduler.Never if no attempt could
+// advance it. jitter is between 0 and 1.
+//
+// It counts from the end of the attempt and not from the write, which may come much later. A due
+// time that is earlier than a loss of commits is what shows that the record may lack a call.
+func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) time.Time {
+	if r.unstarted {
+		return a.dueAt
+	}
+
+	now := r.at
+	elsewhere := r.Service != "" || errors.Is(r.err, ErrUnreadable)
+	if g.State == Unknown && !elsewhere && !e.canAdvance(g, g.Repeat, now) {
+		if g.Waiting(now) {
+			return g.WaitUntil.Add(waitGrace) // for the alert
+		}
+		return scheduler.Never
+	}
+
+	pause := retryPause.After(g.Tries)
+	switch {
+	case a.request != nil:
+		pause = 0
+	case r.sent && g.Calls == 1: // the backoff from earlier refusals could outlast the window
+		pause = retryPause.Min
+	case elsewhere:
+		pause = min(pause, recheckPause)
+	case r.err == nil && !r.contacted:
+		pause = recheckPause
+	case g.State == Unknown && g.Calls < g.Repeat.Calls && errors.Is(r.err, ErrNotAtProvider):
+		pause = min(pause, recheckPause)
+	}
+	pause = max(time.Duration(float64(pause)*(1+jitter)/2), scheduler.RetryAfter(r.err))
+
+	if g.Waiting(now) { // the backoff has grown during the wait, but a check should follow its end
+		pause = min(pause, max(g.WaitUntil.Sub(now), waitGrace/10))
+	}
+	if g.State == Scheduled && g.GiveUpAt.After(now) {
+		pause = min(pause, g.GiveUpAt.Sub(now))
+	}
+	return now.Add(pause)
+}
+
+// canAdvance reports whether background attempts have any way to learn the unknown outcome of g.
+func (e *Engine) canAdvance(g *Guard, repeat Repeat, now time.Time) bool {
+	switch {
+	case g.Halted:
+		return false
+	case g.SavedReply != nil, e.provider.Lookup != nil:
+		return true
+	}
+	return !e.config.Inline && g.repeatable(repeat, now)
+}
+
+// alertRefused is the number of first calls that the provider has refused before an alert.
+const alertRefused = 10
+
+// alertFor returns the alert that g needs after an attempt, or nil. The audit trail keeps one alert
+// of each name, for ever, so the text must not quote an error.
+func (e *Engine) alertFor(g *Guard, a *attempt, r *result, next time.Time) *Evidence {
+	alert := func(name, detail string) *Evidence { return NewEvidence(EvidenceAlert, name, a.owner, detail, r.at) }
+
+	// Tries includes the retries of clients, which do not back off.
+	overdue := g.Tries >= e.config.AlertAfter && r.at.Sub(g.CreatedAt) >= retryPause.AtLeast(e.config.AlertAfter)
+
+	switch {
+	case errors.Is(r.err, ErrUnreadable):
+		return alert("unreadable", ErrUnreadable.Error()+"; deploy one that can")
+	case g.State == Scheduled && g.Tries >= alertRefused:
+		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", g.Tries))
+	case g.State == Scheduled, g.Waiting(r.at), r.unstarted:
+		return nil
+	case g.Held, g.Halted, r.Mismatch != "": // these have alerts of their own
+		return nil
+	case next.Equal(scheduler.Never):
+		return alert("", g.Explain())
+	case overdue:
+		return alert("", fmt.Sprintf("unresolved after %d recovery attempts", g.Tries))
+	}
+	return nil
+}
+
+// Ending describes the end of an attempt that has not finished its operation.
+type Ending struct {
+	// Sent reports that the attempt's call may have had an effect, and Reason why that is unknown.
+	Sent   bool
+	Reason Reason
+
+	// Cause is the error for the timeline. An attempt without one leaves no trace there.
+	Cause error
+
+	// Unconfirmed reports that the attempt's claim may yet commit.
+	Unconfirmed bool
+
+	WaitUntil time.Time // if set, it replaces Guard.WaitUntil
+	Service   string    // if set, that service in another Region takes the operation over
+
+	// SavedState and SavedReply are the provider's outcome, if its transaction has failed.
+	SavedState retrytype.State
+	SavedReply []byte
+
+	// Plan returns when the changed record is due, and an alert or nil. It has no side effects.
+	Plan func(*Guard) (time.Time, *Evidence)
+}
+
+// end applies the end of the attempt by to an unfinished record. What the attempt knows counts even
+// if it has lost its lease, but it then leaves a running attempt alone. end reports whether it has
+// scheduled the record, and returns the alert that it has added, if any.
+func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
+	g := &c.row.guard
+	holder := g.Owner == by
+	if !holder && !g.counts(by) && end.SavedState == "" {
+		if end.Unconfirmed { // a claim that has read the row must fail to commit
+			g.UpdatedAt = g.UpdatedAt.Add(time.Microsecond)
+			c.put()
+		}
+		return false, nil
+	}
+
+	if end.Sent || end.Reason == ReasonMismatch {
+		g.Reason = end.Reason
+	}
+	if !end.Sent {
+		g.withdraw(by)
+	}
+	if !end.WaitUntil.IsZero() {
+		g.WaitUntil = micro(end.WaitUntil)
+	}
+	g.saveReply(end.SavedState, end.SavedReply)
+
+	uncalled := c.uncalled()
+	if !holder && g.Owner != "" && !uncalled {
+		c.put()
+		return false, nil
+	}
+
+	g.State, g.ChangedBy, g.UpdatedAt = Unknown, by, micro(c.now)
+	if uncalled {
+		g.unclaim()
+	}
+	if end.Service != "" {
+		g.Service = end.Service
+	}
+	if end.Cause == nil && g.Owner != "" {
+		g.Return()
+	}
+
+	next, alert := end.Plan(g)
+	g.Release(c.now, next, end.Cause)
+	if !c.note(alert) {
+		alert = nil
+	}
+	c.put()
+	return true, alert
+}
+
+// uncalled reports whether every attempt has withdrawn, so that the record can wait for its first
+// call again. If it cannot, one call stays counted.
+func (c *change) uncalled() bool {
+	g := &c.row.guard
+	switch {
+	case g.Calls > 0:
+		return false
+	case g.State == Scheduled:
+		return true
+	case c.row.contested:
+		g.Reason = ReasonMismatch
+	case g.API == APIMiddleware:
+		g.Reason = ReasonInterrupted
+	case !g.providerHasIt():
+		return true
+	}
+	g.Calls = 1
+	return false
+}
+
+// unclaim returns a record that was never called to the state SCHEDULED.
+func (g *Guard) unclaim() {
+	g.State, g.Reason, g.Held, g.Granted = Scheduled, "", false, 0
+
+	// A client that waited for the result would not expect it later than a repeated call.
+	if g.API == APIDo && g.Repeat.Window > 0 && g.GiveUpAt.IsZero() {
+		g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)
+	}
+}

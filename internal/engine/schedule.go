@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The updates in this file run in the application's transaction, which may commit even after an
+// error. So the application's hook runs first, and the record changes only if that has succeeded.
+
+// Schedule inserts a SCHEDULED [Guard]. If one exists, it returns nil only if that will do, or has
+// done, what b asks for. b.Owner is empty.
+func (r Records) Schedule(ctx context.Context, b BeginParams) error {
+	prepared, err := r.prepare(ctx, b)
+	if err != nil {
+		return err
+	}
+
+	_, err = update(ctx, r, store.Op{Name: "operation.start", Now: b.Now}, b.GuardID, nil, func(c *change) (bool, error) {
+		absent := c.row == nil || c.row.guard.State == Released
+		switch {
+		case !absent && !r.owns(c.row):
+			return false, errIDTaken
+		case b.Prepare != nil && prepared != absent:
+			return false, store.Conflict(errors.New("another transaction has used the operation's key"))
+		case absent:
+			c.insert(b)
+			return true, nil
+		}
+		return false, c.startAgain(b)
+	})
+	return err
+}
+
+// prepare runs b.Prepare unless the operation exists, and reports whether it did.
+func (r Records) prepare(ctx context.Context, b BeginParams) (bool, error) {
+	if b.Prepare == nil {
+		return false, nil
+	}
+	row, err := guards.Find(ctx, r.DB, store.S(b.GuardID))
+	if err != nil || row.out().unlessReleased() != nil {
+		return false, err
+	}
+
+	return true, r.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ store.DB) error {
+		return hookFailed(b.Prepare(ctx, r.newGuard(b)))
+	})
+}
+
+// startAgain handles a Start whose key has a record.
+func (c *change) startAgain(b BeginParams) error {
+	g := &c.row.guard
+	if err := g.Accepts(b.Fingerprint); err != nil {
+		return err
+	}
+
+	// The database lost the first Start, and the check has rebuilt the operation from its call.
+	if g.API == APIRestore && !c.row.foreign(c.Service) {
+		g.API, g.StartAt = APIStart, micro(b.StartAt)
+		g.NeedsReview = g.State == Failed && !g.Aborted
+		c.put()
+		return nil
+	}
+
+	inFuture := b.StartAt.After(b.Now) || g.StartAt.After(b.Now)
+	switch {
+	case g.State == Void:
+		return stateChanged("the operation was canceled", "start it with a new key; to move it, use Reschedule instead of Cancel")
+	case g.State == Failed:
+		return stateChanged("the operation has failed", "start it with a new key, or call it again in the console")
+	case g.API != APIStart && g.Calls == 1 && g.State != Succeeded:
+		// If the provider refuses that call, the key is freed, and this request would be lost with it.
+		return Decision{Action: Busy, RetryAfter: time.Second}.Err()
+	case inFuture && !micro(b.StartAt).Equal(g.StartAt):
+		return stateChanged("the operation was started for another time", "use Reschedule, or a new key")
+	}
+	return nil
+}
+
+func stateChanged(message, hint string) error {
+	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeStateChanged, Message: message, Hint: hint}
+}
+
+var errAttempted = stateChanged("the operation may have been called already", "")
+
+// checkUncalled returns an error unless the record waits for its first call. Work that was due
+// before lost may lack calls.
+func (c *change) checkUncalled(lost time.Time) error {
+	switch {
+	case !c.owns(c.row) || c.row.guard.State == Released:
+		return ErrNotFound
+	case c.row.guard.State == Void:
+		return errCanceled
+	case c.row.foreign(c.Service):
+		return errForeign
+	case c.row.guard.State != Scheduled || c.row.guard.Due().Before(lost):
+		return errAttempted
+	}
+	return nil
+}
+
+var errCanceled = stateChanged("the operation was canceled", "start it with a new key")
+
+// Cancel voids an operation in records that has never been called. Repeating it is not an error.
+func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID, by, reason string) error {
+	lost, err := r.Queue.LostBefore(ctx, records.DB)
+	if err != nil {
+		return err
+	}
+
+	now := r.Queue.Clock.Now()
+	op := opOn("operation.cancel", id, now)
+	check := func(c *change) (*Guard, error) {
+		if err := c.checkUncalled(lost); err != nil {
+			return nil, err
+		}
+		if r.Abort != nil {
+			c.hooked = c.row.out()
+		}
+		return c.row.out(), c.checkRules()
+	}
+
+	opts := store.TxOptions{Name: op.Name, Now: now, Reads: op.Reads}
+	err = records.Transact(ctx, opts, func(ctx context.Context, db store.DB) error {
+		within := records
+		within.DB = db
+
+		if r.Abort != nil {
+			g, err := update(ctx, within, op, id, nil, check) // this locks the record
+			if err != nil {
+				return err
+			}
+			if err := r.Abort(ctx, *g); err != nil {
+				return hookFailed(err)
+			}
+		}
+
+		_, err := update(ctx, within, op, id, nil, func(c *change) (bool, error) {
+			if _, err := check(c); err != nil {
+				return false, err
+			}
+			c.move(TransitionParams{To: Void, By: by, Now: now, Evidence: NewEvidence(EvidenceResolution, "", by, reason, now)})
+			c.put()
+			return true, nil
+		})
+		return err
+	})
+	if errors.Is(err, errCanceled) && !isHookError(err) {
+		return nil
+	}
+	return err
+}
+
+// Reschedule replaces the times of an operation in records that has never been called.
+func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParams) error {
+	lost, err := r.Queue.LostBefore(ctx, records.DB)
+	if err != nil {
+		return err
+	}
+
+	_, err = update(ctx, records, opOn("operation.reschedule", b.GuardID, b.Now), b.GuardID, nil, func(c *change) (bool, error) {
+		if err := c.checkUncalled(lost); err != nil {
+			return false, err
+		}
+
+		g := &c.row.guard
+		g.StartAt, g.GiveUpAt, g.UpdatedAt = micro(b.StartAt), b.GiveUpAt, micro(b.Now)
+		g.Release(b.Now, b.DueAt, nil)
+		c.put()
+		return true, nil
+	})
+	return err
+}

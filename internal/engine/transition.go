@@ -1,0 +1,111 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Transition applies the state change s to a stored operation, retrying after transaction conflicts
+// and unacknowledged commits. The result's Moved field is also true if a retry finds, from
+// Guard.ChangedBy, that an unacknowledged commit applied s. Every error has the outcome Unknown.
+func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	s.Keep = e.config.ResponseTTL
+
+	var out TransitionResult
+	unconfirmed := false
+	err := e.retry(ctx, s.ID, func(ctx context.Context) (err error) {
+		out, err = e.store.Transition(ctx, s)
+		unconfirmed = unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
+		return err
+	})
+	if errors.Is(err, core.ErrEnded) {
+		e.observe(ObservedConflict, s.ID)
+		e.config.Logger.Error(errHalted.Error(), "id", s.ID)
+	}
+	if err != nil {
+		return TransitionResult{}, notRecorded(err)
+	}
+
+	out.Moved = out.Moved || unconfirmed && s.landed(out.Guard)
+	if out.Moved && s.To == Failed && out.Guard.API == APIStart && !s.Manual {
+		e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
+	}
+	if out.Note != nil && (out.Noted || unconfirmed) {
+		e.announce(s.ID, out.Note)
+	}
+	return out, nil
+}
+
+// announce logs an audit trail entry of operation id that needs an operator's attention: a conflict
+// with the provider's record, or an outcome that has stayed unknown. It also reports the entry to
+// Config.Observe.
+func (e *Engine) announce(id retrytype.ID, note *Evidence) {
+	switch note.Kind {
+	case EvidenceConflict:
+		e.observe(ObservedConflict, id)
+		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
+	case EvidenceAlert:
+		e.observe(ObservedStuck, id)
+		e.config.Logger.Error("operation is stuck; manual resolution required", "id", id, "detail", note.Detail)
+	}
+}
+
+// lease takes over an operation whose previous lease has expired: it marks g UNKNOWN and leases it
+// to owner for d. It returns the operation's stored record, whose Owner is not owner if the
+// takeover failed.
+func (e *Engine) lease(ctx context.Context, g Guard, owner string, d time.Duration) (*Guard, error) {
+	var snapshot Snapshot
+	err := e.retry(ctx, g.ID, func(ctx context.Context) (err error) {
+		now := e.config.Clock.Now()
+		snapshot, err = e.store.TakeOver(ctx, TakeOverParams{
+			BeginParams: BeginParams{
+				Scope:   g.Scope,
+				GuardID: g.ID,
+				Owner:   owner,
+				Now:     now,
+				Until:   now.Add(d),
+			},
+			GuardFrom: g.Owner,
+			Margin:    e.config.Margin,
+			GuardOnly: true,
+		})
+		return err
+	})
+	return snapshot.Guard.unlessReleased(), err
+}
+
+// cacheResult copies the result of a finished operation from its permanent record g to its
+// idempotency key's record (the [Claim]), where retries look first. It does nothing if the key's
+// owner still holds a lease, because that owner will copy the result itself.
+func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
+	ctx, cancel := e.writeContext(ctx)
+	defer cancel()
+
+	now := e.config.Clock.Now()
+	c, _ := e.store.FindClaim(ctx, GetParams{Scope: g.Scope, GuardID: g.ID, Now: now}) // only a cache
+	if c == nil || !c.Fingerprint.Same(g.Fingerprint) {
+		return nil
+	}
+
+	done := Completion{Scope: g.Scope, Owner: c.Owner, ExpiresAt: c.ExpiresAt}
+	switch {
+	case c.State == Complete && (c.Response == nil || c.Response.Body == nil):
+	case c.State == InProgress && clock.Stale(c.Until, now, e.config.Margin):
+		done.ExpiresAt = now.Add(e.config.ResponseTTL)
+	default:
+		return nil
+	}
+	_, err := e.store.Complete(ctx, done.from(&g))
+	return err
+}
+
+// writeContext returns the context for a store call. It ignores the cancellation of ctx and expires
+// after Config.WriteTimeout.
+func (e *Engine) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return e.config.Clock.WithTimeout(context.WithoutCancel(ctx), e.config.WriteTimeout)
+}

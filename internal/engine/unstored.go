@@ -1,0 +1,186 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// What a live process knows, it stores. A reply, a refusal or the fact that it never called stays in
+// memory until the database takes it. Otherwise a database restart would make every running call
+// unknown.
+
+const (
+	// maxUnstored is the number of waiting results at which an operation starts no new calls.
+	maxUnstored = 1000
+
+	// storeBatch is the number of results that one step tries to store, storeWorkers at a time.
+	storeBatch   = 100
+	storeWorkers = 2
+
+	// storePause is the time between two steps while results are waiting.
+	storePause = 250 * time.Millisecond
+)
+
+// hookPause is the time between two runs of an application's transaction that keeps failing.
+var hookPause = backoff.Doubling{Min: time.Second, Max: time.Minute}
+
+// unstored holds the results that wait for the database.
+type unstored struct {
+	wake     worker.Signal
+	requests atomic.Int64 // in progress
+	count    atomic.Int64 // includes those that a step is storing
+
+	mu      sync.Mutex
+	waiting []*keptResult
+}
+
+type keptResult struct {
+	attempt      attempt
+	result       result
+	hookFailures int
+	notBefore    time.Time
+}
+
+func (u *unstored) add(k *keptResult) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.waiting = append(u.waiting, k)
+}
+
+// take removes and returns the oldest results that are due.
+func (u *unstored) take(now time.Time) []*keptResult {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	var due []*keptResult
+	u.waiting = slices.DeleteFunc(u.waiting, func(k *keptResult) bool {
+		if len(due) == storeBatch || k.notBefore.After(now) {
+			return false
+		}
+		due = append(due, k)
+		return true
+	})
+	return due
+}
+
+var errTooManyUnstored = errors.New("too many results of earlier calls are waiting to be stored")
+
+// checkRoom returns an error if no new call may start.
+func (e *Engine) checkRoom() error {
+	if e.unstored.count.Load() >= maxUnstored {
+		return errTooManyUnstored
+	}
+	return nil
+}
+
+// storeOrKeep stores an attempt's result or, if that fails, keeps it for [Engine.StoreResults].
+func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored, error) {
+	r.at = e.config.Clock.Now()
+	out, err := e.storeResult(ctx, a, &r)
+	if out.replyUnsaved || err != nil && !isPermanent(err) {
+		e.keep(a, r)
+	}
+	return out, err
+}
+
+func (e *Engine) keep(a *attempt, r result) {
+	e.unstored.count.Add(1)
+	e.unstored.add(&keptResult{attempt: *a, result: r})
+	e.unstored.wake.Notify()
+}
+
+// isPermanent reports whether the database has rejected a write that it will never accept.
+func isPermanent(err error) bool {
+	switch retrytype.CodeOf(errors.Unwrap(err)) {
+	case retrytype.CodeTooLarge, retrytype.CodeInvalid, retrytype.CodeOtherRegion:
+		return !isHookError(err)
+	}
+	return false
+}
+
+// ResultsTask returns the task that stores the results that are waiting.
+func (e *Engine) ResultsTask(name string) worker.Loop {
+	return worker.Loop{
+		Name:       name,
+		Step:       e.StoreResults,
+		Idle:       storePause,
+		MaxBackoff: storePause,
+		Passive:    true,
+		Wake:       &e.unstored.wake,
+		Drain:      e.drain,
+	}
+}
+
+// StoreResults tries once to store some of the waiting results, and returns how many it stored.
+func (e *Engine) StoreResults(ctx context.Context) (int, error) {
+	u := &e.unstored
+	var done atomic.Int64
+	var outage atomic.Pointer[error]
+
+	worker.Each(ctx, u.take(e.config.Clock.Now()), storeWorkers, func(k *keptResult) {
+		if outage.Load() != nil {
+			u.add(k)
+			return
+		}
+
+		out, err := e.storeResult(core.WithShardKey(core.WithValuesOf(ctx), k.attempt.shardKey), &k.attempt, &k.result)
+		switch {
+		case out.replyUnsaved, isHookError(err):
+			k.hookFailures++
+			k.notBefore = e.config.Clock.Now().Add(hookPause.After(k.hookFailures))
+			u.add(k)
+			return
+		case isPermanent(err):
+			e.config.Logger.Error("the database rejects the result of a call", "id", k.attempt.id, "error", err)
+		case err != nil:
+			// The others go first next time, in case the fault lies with this one.
+			k.notBefore = e.config.Clock.Now().Add(4 * storePause)
+			outage.Store(&err)
+			u.add(k)
+			return
+		}
+		u.count.Add(-1)
+		done.Add(1)
+	})
+
+	if u.count.Load() > 0 {
+		u.wake.Expect(storePause)
+	}
+	if err := outage.Load(); err != nil {
+		return int(done.Load()), *err
+	}
+	return int(done.Load()), nil
+}
+
+// drain runs at shutdown. It waits for the requests in progress, and then gives the database some
+// time to take the remaining results.
+func (e *Engine) drain(ctx context.Context) {
+	c, u := e.config.Clock, &e.unstored
+
+	requestsEnd := c.Now().Add(e.config.Deadline + e.config.WriteTimeout)
+	for u.requests.Load() > 0 && c.Now().Before(requestsEnd) {
+		_ = c.Sleep(ctx, storePause/10)
+	}
+
+	progressAt := c.Now()
+	for u.count.Load() > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
+		if n, _ := e.StoreResults(ctx); n > 0 {
+			progressAt = c.Now()
+		} else {
+			_ = c.Sleep(ctx, storePause)
+		}
+	}
+
+	if n := u.count.Load(); n > 0 {
+		e.config.Logger.Error("stopping with results that the database has not taken; their outcomes will be unknown", "results", n)
+	}
+}
