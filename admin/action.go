@@ -22,6 +22,10 @@ const (
 	// Retry is the action that makes the next attempt at an operation or other work due immediately.
 	Retry Kind = control.Retry
 
+	// CallAgain is the action that has the call of an unknown, held or failed operation made once more,
+	// with the same key. If that may repeat the effect of an earlier call, Action.Detail says so.
+	CallAgain Kind = control.CallAgain
+
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, and
 	// becomes VOID. An event or message becomes a dead letter.
 	Cancel Kind = control.Cancel
@@ -96,7 +100,7 @@ const (
 	maxTarget = 8 << 10
 )
 
-var kinds = []Kind{Retry, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored}
+var kinds = []Kind{Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored}
 
 func (c Command) validate() error {
 	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0

@@ -35,6 +35,12 @@ type Request struct {
 	Paused bool   `json:"paused,omitempty"`
 	Stage  string `json:"stage,omitempty"`
 
+	// Reason is one sentence on why the work has not succeeded.
+	Reason string `json:"reason,omitempty"`
+
+	// Held reports that the call is not made because the database may have lost commits.
+	Held bool `json:"held,omitempty"`
+
 	// ProviderKey is the idempotency key that is sent to the provider. Search the provider's
 	// records for it to find the call.
 	ProviderKey string `json:"provider_key,omitempty"`
@@ -87,6 +93,8 @@ func requestOfGuard(g *engine.Guard) Request {
 		Operation:     g.Name,
 		Endpoint:      g.Scope.Endpoint,
 		Key:           g.Scope.Key,
+		Reason:        g.Explain(),
+		Held:          g.Held,
 		ProviderKey:   g.ProviderKey(),
 		Reference:     g.Reference,
 		Attempts:      g.Tries,

@@ -15,6 +15,8 @@ import (
 
 // The kinds of operator action, stored in Action.Kind. Package admin describes each one.
 const (
+	CallAgain = "call-again"
+
 	Retry    = "retry"
 	Resolve  = "resolve"
 	Dismiss  = "dismiss"

@@ -95,7 +95,7 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	}
 
 	q, id, err := s.Locate(ctx, a.Target)
-	if q == nil || a.Kind == Resolve || wholeQueue != (id == "") {
+	if q == nil || a.Kind == Resolve || a.Kind == CallAgain || wholeQueue != (id == "") {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
 		a.Name = q.ID
@@ -165,7 +165,7 @@ func (s *Service) cannotRun(a *Action) bool {
 		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
 	case Erase:
 		return s.Detached
-	case Dismiss, Discard, Pause, Resume, Restored:
+	case CallAgain, Dismiss, Discard, Pause, Resume, Restored:
 		return false
 	}
 	return true // a newer release has submitted it
@@ -174,6 +174,7 @@ func (s *Service) cannotRun(a *Action) bool {
 // attempt executes a leased action, and updates *held if it has stored the result.
 func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 	a := *held
+	a.Detail = ""
 	a.unsure = a.unsure || a.item.Interrupted() > 0
 	err, now := s.execute(ctx, &a), s.Clock.Now()
 	a.item.Release(now, s.actions.Next(&a.item, now, err), err)
@@ -199,7 +200,7 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 // temporary or work remains.
 func (a *Action) settle(err error) {
 	if err == nil {
-		a.Detail, a.item = "", scheduler.Item{}
+		a.item = scheduler.Item{}
 		if a.Kind == Erase {
 			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)", a.erased, a.kept)
 		}
@@ -245,6 +246,8 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	switch a.Kind {
 	case Retry, Cancel:
 		return s.steer(ctx, a)
+	case CallAgain:
+		return s.callAgain(ctx, a)
 	case Pause, Resume:
 		kind, name, _ := strings.Cut(a.Name, "/")
 		name, _ = url.PathUnescape(name) // QueueID has escaped it
@@ -269,6 +272,22 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return s.Discard(ctx, a.Name, letter)
 	}
 	return s.Redrive(ctx, a.Name, letter)
+}
+
+// callAgain has an operation's call made once more.
+func (s *Service) callAgain(ctx context.Context, a *Action) error {
+	note := engine.NewAction(a.Actor, "requested another call: "+a.Reason, s.Clock.Now())
+	note.Name = a.ID // the same in every run
+
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, retrytype.ID(a.Target), note)
+	if err != nil {
+		return err
+	}
+	if mayDuplicate {
+		a.Detail = "an earlier call may have taken effect, so this one may be a duplicate"
+	}
+	s.Scheduler.Signal("operation", a.Name).Notify()
+	return nil
 }
 
 // steer retries or cancels an operation, or the work in another queue.

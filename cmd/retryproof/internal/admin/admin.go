@@ -34,6 +34,7 @@ type Command struct {
 	Find        findCommand    `group:"Inspect:" cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
 	Show        showCommand    `group:"Inspect:" cmd:"" help:"Print a stored request or other work, with its history, as JSON."`
 	Retry       actionCommand  `group:"Repair:" cmd:"" help:"Make the next attempt at operations or other work now."`
+	CallAgain   actionCommand  `group:"Repair:" cmd:"" help:"Make the call of unknown, held or failed operations once more. It may be a duplicate."`
 	Cancel      actionCommand  `group:"Repair:" cmd:"" help:"End work without another attempt. Operations must be SCHEDULED."`
 	Pause       actionCommand  `group:"Repair:" cmd:"" help:"Stop queues in all replicas; 'admin status' lists them."`
 	Resume      actionCommand  `group:"Repair:" cmd:"" help:"Restart paused queues."`
