@@ -120,14 +120,14 @@ func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer)
 	return s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
 }
 
-// chargeUnlessCanceled sends a charge request to the processor. On a retry for a payment that may have
-// been canceled, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
+// chargeUnlessCanceled sends a charge request to the processor. If the payment may have been canceled
+// since its request, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
 // without charging the card. If the processor reports that an earlier attempt already used the key,
 // it resends the original request to get that attempt's stored result.
 func (s *System) chargeUnlessCanceled(ctx context.Context, id retrytype.ID, r psp.ChargeRequest) (_ psp.Charge, err error) {
 	afterRestore := ctx.Value(afterRestoreKey{}) != nil
 	r.Unconfirmed = afterRestore
-	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat && !afterRestore {
+	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Later && !afterRestore {
 		if r.Unconfirmed, err = s.cancelRequested(ctx, id); err != nil {
 			return psp.Charge{}, fmt.Errorf("payments: check for a cancellation: %w", err)
 		}

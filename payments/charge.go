@@ -88,6 +88,7 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 		if old.ClientSecret != "" && o.State != retrytype.StateSucceeded {
 			return errChallengeOpen
 		}
+		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
 		row.Refunded, row.Disputed, row.CancelRequested = old.Refunded, old.Disputed, old.CancelRequested
 	}
 	PaymentsTable.Put(tx, &row)

@@ -19,7 +19,8 @@ import (
 )
 
 // PSP is the payment service provider, or card processor. Its errors are *retrytype.Error, and
-// are NotDone only if the call certainly did not and will not move money.
+// are NotDone only if the call certainly did not and will not move money. Charge and Refund
+// must not retry, because their error would then describe only the last request.
 type PSP interface {
 	// Charge charges a card, or replays the result of an earlier call with the same key. A decline
 	// is a charge in state Declined, not an error.

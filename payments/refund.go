@@ -92,6 +92,9 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcom
 
 	row := t.refund(o)
 	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
+	if old != nil {
+		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
+	}
 	RefundsTable.Put(tx, &row)
 	if o.State == retrytype.StateSucceeded {
 		if err := refundOrder(tx, t); err != nil {

@@ -32,7 +32,7 @@ func (w *World) settled() bool {
 // inProgress reports whether the payment service still has work to do on the payment or refund t.
 func (a *auditor) inProgress(t *transfer) bool {
 	switch t.state {
-	case retrytype.StatePending:
+	case retrytype.StatePending, retrytype.StateScheduled:
 		return true
 	case retrytype.StateUnknown:
 		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)

@@ -23,7 +23,7 @@ func (a *auditor) committed(c StoreCall) {
 		switch {
 		case row.New == nil:
 		case row.Key.Table == operationsTable:
-			a.transitioned(c.Process, row)
+			a.transitioned(row)
 		case row.Key.Table == postingsTable:
 			a.posted(row.New)
 		case c.Name == opNotifyClaim:
@@ -87,11 +87,11 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 // transitioned audits a write to an operation's row. If the write makes the state final, it notes
 // whether the service must also store an audit trail row that records how the outcome was
 // determined.
-func (a *auditor) transitioned(by *Process, row *Access) {
+func (a *auditor) transitioned(row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
 	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
-		t.needsEvidence = !byCaller || stateOf(operationsTable, row.Old) != retrytype.StatePending
+		t.needsEvidence = !byCaller || stateOf(operationsTable, row.Old) != "PENDING"
 	}
 	a.becomes(t, t.state)
 }

@@ -93,7 +93,7 @@ type auditor struct {
 	violation *Violation
 
 	transfers  []*transfer
-	unfinished []*transfer // payments and refunds that are PENDING or UNKNOWN
+	unfinished []*transfer // payments and refunds that are not final
 	byID       map[string]*transfer
 
 	intents []*Intent

@@ -97,7 +97,7 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 		}
 	case "resolver":
 		for _, t := range w.audit.unfinished {
-			if t.state == retrytype.StateUnknown || !w.options.SkipPending {
+			if t.state != retrytype.StatePending || !w.options.SkipPending {
 				times = append(times, t.due)
 			}
 		}
@@ -187,6 +187,23 @@ func (n *Node) Step() func(context.Context) (int, error) {
 	return nil
 }
 
+// storeResults stores the results that a request or recovery attempt has left in the node's memory.
+// No row shows whether there are any, but a step that finds none makes no call.
+func (w *World) storeResults(n *Node) {
+	const first, afterError = 250 * time.Millisecond, 1250 * time.Millisecond // longer than a result backs off
+
+	step, p := n.System.StoreResultsOnce, n.p
+	w.Go(p, first, func() {
+		for {
+			p.resumeAfterPause()
+			if _, err := step(background); err == nil {
+				return
+			}
+			w.sleep(afterError)
+		}
+	})
+}
+
 // startLoop starts the node's background loop, which calls the function from [Node.Step] repeatedly
 // until the process dies.
 func (w *World) startLoop(n *Node) {
@@ -198,6 +215,9 @@ func (w *World) startLoop(n *Node) {
 		for {
 			w.awaitWork(n, p, pause)
 			done, err := step(background)
+			if n.Role == "resolver" {
+				w.storeResults(n)
+			}
 
 			due, ok := w.due(n)
 			switch {

@@ -45,6 +45,26 @@ func TestCancel_BeforeAnUnsentChargePreventsIt(t *testing.T) {
 	w.wantCharges(0)
 }
 
+// The key cannot be freed, so the first call that the processor accepts is made in the background.
+func TestCancel_DuringARefusedChargePreventsIt(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	refused := false
+	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
+		if refused {
+			return next(ctx, r)
+		}
+		refused = true
+		want(t, w.send(cancelK1), http.StatusAccepted, "")
+		return psp.Charge{}, retrytype.Reject(retrytype.CodeRateLimited, "too many requests", nil)
+	})
+	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+
+	w.recoverFor(time.Minute)
+	wantFields(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, map[string]any{"decline_code": "canceled"})
+	w.wantCharges(0)
+}
+
 func TestCancel_NeverRefunds(t *testing.T) {
 	t.Parallel()
 	cancelAfterLostReply := func(w *world) {

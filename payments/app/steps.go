@@ -32,6 +32,10 @@ func (a *App) WorkOnce(ctx context.Context) (int, error) { return a.runTasks(ctx
 // interrupted or have an unknown outcome. It returns how many it finished.
 func (a *App) ResolveOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "recover:") }
 
+// StoreResultsOnce stores one batch of the processor's replies that this process has kept because
+// the database did not take them. Every process that serves requests or resolves must call it.
+func (a *App) StoreResultsOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "results:") }
+
 // ReconcileOnce reconciles the next day that is due with the processor, and returns 1 if there was one.
 func (a *App) ReconcileOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "reconcile") }
 
