@@ -158,7 +158,8 @@ func (h *outage) checkRate(t *testing.T) {
 	}
 }
 
-// The processor replays the stored decline when recovery retries with the same key.
+// The processor replays the stored decline when recovery retries with the same key. That has no
+// refund ID, so it counts once the search has had time to show a refund and does not.
 func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	t.Parallel()
 	w := paid(t)
@@ -166,8 +167,7 @@ func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.wantRefunds(1000, map[retrytype.State]int64{retrytype.StateUnknown: 1})
-	w.clock.Advance(10 * time.Second)
-	w.resolve(1)
+	w.recoverFor(3 * time.Minute)
 	w.wantRefunds(0, map[retrytype.State]int64{retrytype.StateFailed: 1})
 	if got := w.shownRefunds().Refunds[0]; got.State != "FAILED" || got.FailureCode != "charge_disputed" {
 		t.Errorf("got %+v, want FAILED with the processor's reason", got)

@@ -26,7 +26,8 @@ func (p *pausing) WithTimeout(ctx context.Context, d time.Duration) (context.Con
 	return ctx, cancel
 }
 
-// After a pause between the claim and the call, another process may have taken over.
+// After a pause between the claim and the call, another process may have taken over. If none has,
+// the key is freed.
 func TestCall_DoesNotStartAfterLeaseExpires(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -52,7 +53,7 @@ func TestCall_DoesNotStartAfterLeaseExpires(t *testing.T) {
 			pauseAfterClaim(w)
 			got := w.send(request{key: keyK1})
 			w.wantCalls(c.calls)
-			if wanted := map[int]int{0: http.StatusAccepted, 1: http.StatusCreated}[c.calls]; got.status != wanted {
+			if wanted := map[int]int{0: http.StatusServiceUnavailable, 1: http.StatusCreated}[c.calls]; got.status != wanted {
 				t.Errorf("a payment: got %d %s, want %d", got.status, got.body, wanted)
 			}
 			w = paid(t)
@@ -61,7 +62,7 @@ func TestCall_DoesNotStartAfterLeaseExpires(t *testing.T) {
 			if calls := w.psp.count("refund"); calls != c.calls {
 				t.Errorf("refund calls: got %d, want %d", calls, c.calls)
 			}
-			if wanted := map[int]int{0: http.StatusAccepted, 1: http.StatusCreated}[c.calls]; got.status != wanted {
+			if wanted := map[int]int{0: http.StatusServiceUnavailable, 1: http.StatusCreated}[c.calls]; got.status != wanted {
 				t.Errorf("a refund: got %d %s, want %d", got.status, got.body, wanted)
 			}
 		})

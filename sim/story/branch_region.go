@@ -235,9 +235,9 @@ func expectClaims(p Params, r *Result, both bool) {
 		calls, response, balance = 2, "201 SUCCEEDED", p.Opening+p.Amount
 	}
 
-	// If R2's claim replicates before A1 settles, it fences A1 and there is only one credit.
+	// Each Region books the PSP's reply, even if the other's claim has replicated by then.
 	credits, violation := 1, "none"
-	if both && p.CopyAt+p.Lag > paidAfter(p) {
+	if both {
 		credits, violation = 2, "double-credit"
 	}
 
