@@ -35,7 +35,7 @@ func (a *auditor) inProgress(t *transfer) bool {
 	case retrytype.StatePending, retrytype.StateScheduled:
 		return true
 	case retrytype.StateUnknown:
-		return a.w.hasOperator || !a.unprovable(t) || !t.has(engine.EvidenceAlert)
+		return a.w.hasOperator || !a.unprovable(t) || !t.alerted()
 	case retrytype.StateSucceeded:
 		return t.credits == 0
 	}
@@ -45,6 +45,9 @@ func (a *auditor) inProgress(t *transfer) bool {
 // has reports whether the audit trail of this payment or refund has a row of the given kind, such
 // as an alert to an operator or a record of how its outcome was resolved.
 func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
+
+// alerted reports whether an operator knows that t needs attention. Held work shares one alert.
+func (t *transfer) alerted() bool { return t.held || t.has(engine.EvidenceAlert) }
 
 // unprovable reports whether the payment or refund t is right to stay UNKNOWN because no retry can
 // establish its outcome: the payment processor never executed it, and either replays an error for
@@ -166,7 +169,7 @@ func (a *auditor) checkTransfer(t *transfer) {
 			t.id, state, t.executions[0])
 	case a.unprovable(t) && !a.w.hasOperator:
 		a.w.counts.Unprovable++
-		if !t.has(engine.EvidenceAlert) {
+		if !t.alerted() {
 			a.violate(ViolationStuck, "the outcome of payment or refund %s is still UNKNOWN, but no operator was alerted", t.id)
 		}
 	case !state.Final():

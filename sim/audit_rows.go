@@ -70,6 +70,7 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 
 	t.state = retrytype.State(stateOf(operationsTable, row))
 	t.createdAt = timeColumn(operationsTable, row, "created_at")
+	t.held = Column(operationsTable, row, "held").Int != 0
 
 	a.unfinished = remove(a.unfinished, t)
 	if row == nil || t.state.Final() {

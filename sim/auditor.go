@@ -66,6 +66,7 @@ type transfer struct {
 	state         retrytype.State // the stored state, or empty if there is no operation row
 	createdAt     time.Time
 	due           time.Time       // when background recovery may take over the unfinished payment or refund
+	held          bool            // it is not repeated, because the database may have lost commits
 	evidence      []string        // kinds of its audit trail rows, such as "alert" or "resolution"
 	settledAs     retrytype.State // first final state that was committed
 	settledAt     time.Duration

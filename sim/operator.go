@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -133,7 +132,7 @@ func (w *World) resolution(id string) (_ retrytype.State, reference string) {
 	}
 
 	t := w.audit.byID[id]
-	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.has(engine.EvidenceAlert) {
+	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.alerted() {
 		return "", ""
 	}
 	return oneOf(w.rand, retrytype.StateFailed, retrytype.StateVoid), ""

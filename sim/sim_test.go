@@ -17,7 +17,7 @@ func TestRun_NoViolations(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.Violation != nil {
-			t.Fatalf("%v", r.Violation)
+			t.Error(r.Violation)
 		}
 		counts.Add(r.Counts)
 	}
