@@ -1,6 +1,7 @@
 package retryproof_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -201,6 +202,7 @@ func counted(a *app, name string, calls *int, op retryproof.Operation[store.DB, 
 		}
 		return *calls, nil
 	}
+	op.Repeat = cmp.Or(op.Repeat, retryproof.Never())
 	return a.define(name, op)
 }
 

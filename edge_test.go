@@ -166,7 +166,7 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 		_, _, void := u.op.Void(ctx, scope)
 		return []error{
 			void,
-			errOf(u.op.Report(ctx, u.id, retryproof.Report[string]{Source: "webhook"})),
+			errOf(u.op.Report(ctx, u.id, retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})),
 			errOf(u.RecordConflict(ctx, u.id, "ann", "paid twice")),
 			u.op.Resolve(ctx, u.id, retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "ann", Reason: "checked"}),
 			u.op.RetryNow(ctx, u.id, "ann"),
@@ -260,7 +260,7 @@ func TestRecovery_UndecodableInputRunsNothing(t *testing.T) {
 
 	b.clock.Advance(time.Minute)
 	_, _ = b.step("recover:top-up")
-	u.wantUnknown(errOf(op.Report(t.Context(), u.id, retryproof.Report[int]{Source: "webhook"})))
+	u.wantUnknown(errOf(op.Report(t.Context(), u.id, retryproof.Report[int]{Source: "webhook", Reply: 1})))
 	equal(b, "runs", runs, 0)
 }
 

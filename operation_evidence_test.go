@@ -35,7 +35,7 @@ func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
 }
 
 func (u *topUp) resolveAs(state retrytype.State) error {
-	return u.op.Resolve(u.Context(), u.id, retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"})
+	return u.op.Resolve(u.Context(), u.id, retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"})
 }
 
 func TestOperation_SavedSuccessOutweighsVoidAndReportedFailure(t *testing.T) {
@@ -94,7 +94,7 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 
 	u.clock.Advance(time.Hour)
 	_, _ = u.step("recover:top-up")
-	_, _ = u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook"})
+	_, _ = u.op.Report(t.Context(), u.id, retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})
 	equal(t, "runs of Commit", runs, 1)
 	equal(t, "conflicts", u.stats().Conflicts, 1)
 	u.wantEvent("operation conflict")

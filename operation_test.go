@@ -350,7 +350,7 @@ func TestResolve_FinishesUnknownOutcome(t *testing.T) {
 		u := newTopUp(newApp(t))
 		u.wantUnknown(u.doWith(errBoom))
 
-		resolution := retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"}
+		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"}
 		u.must(u.op.Resolve(t.Context(), u.id, resolution))
 		u.must(u.op.Resolve(t.Context(), u.id, resolution))
 		equal(t, "code of a retry", retrytype.CodeOf(u.do()), code)

@@ -225,7 +225,7 @@ func TestResolve_SuccessDuringRecoveryRecordsContradiction(t *testing.T) {
 	u.call = func() error {
 		u.db.loseAck("operation.transition", false)
 		u.must(u.resolve(retrytype.StateSucceeded))
-		return &retryproof.Failure{}
+		return &retryproof.Failure{Reference: "ch_1"}
 	}
 	u.recoverAfter(0, 0)
 	u.wantSucceeded(2)

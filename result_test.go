@@ -30,7 +30,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 		u.wantUnknown(u.do())
 		u.db.intercept, u.commitErr = nil, nil
 
-		resolution := retryproof.Resolution[string]{State: state, Actor: "olga", Reason: "checked"}
+		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"}
 		u.must(u.op.Resolve(t.Context(), u.id, resolution))
 
 		var info retryproof.Info

@@ -26,7 +26,8 @@ type mailer struct {
 func newMailer(a *app, configure ...func(*mailOperation)) *mailer {
 	m := &mailer{app: a, send: func() error { return nil }}
 	op := mailOperation{
-		Repeat: retryproof.Never(),
+		Repeat:    retryproof.Never(),
+		SendsOnce: true,
 		Call: func(context.Context, string, string) (string, error) {
 			m.calls++
 			return "sent", m.send()
@@ -165,7 +166,7 @@ func TestStart_WaitsAndCanBeCanceled(t *testing.T) {
 
 	m.must(m.cancel())
 	m.must(m.cancel())
-	m.must(m.start("ann"))
+	m.wantError(m.start("ann"), retrytype.NotDone, retrytype.CodeStateChanged)
 	m.after(time.Hour, 0, retrytype.StateVoid)
 	equal(t, "aborts", len(m.aborted), 1)
 }
@@ -200,8 +201,8 @@ func TestStart_CrashWhileGivingUpCallsNothing(t *testing.T) {
 	m.must(m.start("ann", retryproof.GiveUpAt(start.Add(time.Minute))))
 
 	m.db.on("operation.transition", func(func() error) error { return store.Unavailable(errBoom) })
-	m.after(time.Hour, 0, retrytype.StatePending)
-	m.after(time.Hour, 0, retrytype.StateUnknown)
+	m.after(time.Hour, 0, retrytype.StateScheduled)
+	m.after(time.Hour, 0, retrytype.StateFailed)
 }
 
 func TestStart_UnknownOutcomeIsNeverRepeated(t *testing.T) {
@@ -412,7 +413,7 @@ func TestStart_RejectionsDoNotDelayTheRepeat(t *testing.T) {
 // An operator who reads that no call was made would void the operation, and send it again.
 func TestRecovery_SkippedAttemptDoesNotDenyEarlierCall(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t))
+	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(time.Minute) })
 	m.send = func() error { return errBoom }
 	m.must(m.start("ann"))
 	m.after(0, 1, retrytype.StateUnknown)
@@ -428,7 +429,7 @@ func TestRecovery_SkippedAttemptDoesNotDenyEarlierCall(t *testing.T) {
 	}
 
 	m.after(time.Hour, 1, retrytype.StateUnknown)
-	unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{Contains: "may have taken effect"})
+	unknown, err := admin.New(m.Client).Unknown(t.Context(), admin.Filter{Contains: errBoom.Error()})
 	m.must(err)
-	equal(t, "operations that show a possible effect", len(unknown.Items), 1)
+	equal(t, "operations that show the error of the call", len(unknown.Items), 1)
 }

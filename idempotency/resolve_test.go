@@ -38,8 +38,8 @@ func TestMiddlewareResolve_SetsResponseOfRetries(t *testing.T) {
 		if err != nil || len(records) != 1 || records[0].Scope != firstScope || records[0].State != unknown {
 			t.Fatalf("Unresolved = %+v, %v", records, err)
 		}
-		if records[0].Name == "" || records[0].NextAttemptAt.IsZero() {
-			t.Errorf("got %+v, want a name and the time of the next attempt", records[0])
+		if records[0].Name == "" || records[0].Reason == "" {
+			t.Errorf("got %+v, want a name and a reason", records[0])
 		}
 
 		resolution := retryproof.Resolution[response]{State: c.state, Reply: c.reply, Actor: "ann", Reason: "checked"}

@@ -28,7 +28,8 @@ func newCharges(t *testing.T, route chargeRoute, errs ...error) (*fixture, *char
 	w := newBase(t, newDB(), idempotency.Config{})
 
 	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, charge, receipt, receipt]{
-		Repeat: retryproof.Within(time.Hour),
+		Repeat:    retryproof.Within(time.Hour),
+		SendsOnce: true,
 		Prepare: func(_ context.Context, _ store.DB, in charge) error {
 			return pick[error](in.Amount == 0, errDeclined, nil)
 		},
@@ -142,8 +143,9 @@ func TestServe_RejectionIsNeverSuccess(t *testing.T) {
 // The provider returns w.callErr.
 func serveInput[In any](w *fixture, convert func(charge) In, opts ...idempotency.Option) {
 	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, In, int64, int64]{
-		Repeat: retryproof.Within(time.Hour),
-		Call:   func(context.Context, string, In) (int64, error) { return w.runs.Add(1), w.callErr },
+		Repeat:    retryproof.Within(time.Hour),
+		SendsOnce: true,
+		Call:      func(context.Context, string, In) (int64, error) { return w.runs.Add(1), w.callErr },
 	})
 	if err != nil {
 		w.t.Fatal(err)

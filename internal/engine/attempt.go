@@ -83,7 +83,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 	// A request's panic goes on to its server, after the record has been marked.
 	returned := false
 	defer func() {
-		if !returned {
+		if !returned && a.request != nil {
 			_, _ = e.storeOrKeep(ctx, a, result{sent: true, reason: ReasonError, err: errors.New("the call panicked")})
 		}
 	}()
@@ -230,7 +230,7 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 }
 
 func unconfirmedFailure(failure result) result {
-	err := fmt.Errorf("the provider rejected the repeated call: %s", failure.Summary)
+	err := fmt.Errorf("the provider rejected the repeated call (%s), and no lookup or Failure.Reference ties that to the first", failure.Summary)
 	return result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed}
 }
 

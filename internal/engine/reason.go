@@ -40,3 +40,13 @@ func (g *Guard) Explain() string {
 	}
 	return reasonTexts[g.Reason]
 }
+
+// LastError returns the error of the latest attempt. It omits the refusal of an earlier call, which
+// would suggest that a later, unrecorded one had no effect either.
+func (g *Guard) LastError() string {
+	unrecorded := g.Reason == ReasonInterrupted || g.Reason == ReasonLostCommits
+	if unrecorded && g.Idle() {
+		return ""
+	}
+	return g.Item.LastError()
+}

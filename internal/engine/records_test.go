@@ -53,8 +53,7 @@ func TestTakeOver_RequiresExpiredLeaseAndUnchangedOwners(t *testing.T) {
 				ClaimFrom:   test.claimFrom,
 				GuardFrom:   test.guardFrom,
 				Margin:      time.Second,
-				To:          engine.Pending,
-				Run:         true,
+				Claim:       func(*engine.Guard, time.Time) {},
 			}))
 			if got.Key.Owner != test.want || got.Guard.Owner != test.want || got.Guard.Tries > 1 {
 				t.Errorf("%+v: got owners %s and %s after %d takeovers", test, got.Key.Owner, got.Guard.Owner, got.Guard.Tries)
@@ -107,7 +106,7 @@ func TestTakeOver_OfReleasedKeyRequiresSameRelease(t *testing.T) {
 		must(r.Release(t.Context(), engine.ReleaseParams{Scope: scope, GuardID: "op_1", Owner: owner, Until: start.Add(time.Hour)}))
 	}
 	takeOver := func() retrytype.State {
-		params := engine.TakeOverParams{BeginParams: begin("b", start), GuardFrom: "a", Insert: true, Run: true}
+		params := engine.TakeOverParams{BeginParams: begin("b", start), GuardFrom: "a", Insert: true, Claim: func(*engine.Guard, time.Time) {}}
 		return must(r.TakeOver(t.Context(), params)).Guard.State
 	}
 

@@ -52,7 +52,10 @@ func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.Strong
 // mayFreeKey reports whether a request without an effect should try to free its key. After lost
 // commits, its record may be all that the database has of an earlier call.
 func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
-	return e.needsRequest() || !a.inherited && !r.gated
+	if a.inherited {
+		return false
+	}
+	return e.needsRequest() || !r.gated
 }
 
 func isHookError(err error) bool {
@@ -71,7 +74,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	}
 
 	out, err := e.Transition(ctx, s)
-	if err == nil && !out.Moved && s.Complete != nil && out.Guard != nil && !out.Guard.State.Final() {
+	if err == nil && !out.Moved && s.Complete != nil && out.Guard != nil && out.Guard.State == Unknown {
 		s.Complete = nil // a later request holds the claim
 		out, err = e.Transition(ctx, s)
 	}
@@ -213,7 +216,10 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	case g.State == Unknown && g.Calls < g.Repeat.Calls && errors.Is(r.err, ErrNotAtProvider):
 		pause = min(pause, recheckPause)
 	}
-	pause = max(time.Duration(float64(pause)*(1+jitter)/2), scheduler.RetryAfter(r.err))
+	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
+	if !r.decisive() {
+		pause = max(pause, scheduler.RetryAfter(r.err))
+	}
 
 	if g.Waiting(now) { // the backoff has grown during the wait, but a check should follow its end
 		pause = min(pause, max(g.WaitUntil.Sub(now), waitGrace/10))

@@ -193,7 +193,7 @@ func (r *replica) startAlone(ctx context.Context, j *job, in order) error {
 			if err := r.start(ctx, tx, j, j.scope); err != nil {
 				return err
 			}
-			return r.maybeBreak(ctx, tx, j, func(*facts) {})
+			return r.maybeBreak(ctx, tx, j, noteNothing)
 		})
 	}
 
@@ -228,6 +228,8 @@ func interpret(value string, err error) response {
 		return response{status: voided}
 	case retrytype.CodeKeyReused:
 		return response{status: keyReused}
+	case retrytype.CodeStateChanged:
+		return response{status: tooLate}
 	case retrytype.CodeInProgress:
 		return response{status: pending}
 	}
@@ -253,8 +255,13 @@ func (w *world) reuseKey(j *job) {
 	})
 }
 
-// changeMind cancels a started job, or starts it for another time, or both.
+// changeMind reschedules a started job, or cancels it and tries to start it for another time.
 func (w *world) changeMind(j *job) {
+	if w.chance(30) && !w.has(failover, restore) {
+		w.reschedule(j)
+		return
+	}
+
 	if w.chance(80) {
 		w.onReplica(func(r *replica) {
 			err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
@@ -270,15 +277,29 @@ func (w *world) changeMind(j *job) {
 		return
 	}
 
-	at := time.Now().Add(w.upTo(w.faultsLast))
-	wasCanceled := w.view(j).count(canceled) > 0
+	at := retryproof.At(time.Now().Add(10*time.Minute + w.upTo(time.Minute)))
 	w.onReplica(func(r *replica) {
 		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
-			return r.runners[j.provider].start(ctx, tx, j.scope, j.order, retryproof.At(at))
+			return r.runners[j.provider].start(ctx, tx, j.scope, j.order, at)
 		})
-		w.log(j.Job, "%s starts it for another time (%v)", r, err)
-		if err == nil && wasCanceled {
-			j.note(func(f *facts) { f.restarted = true })
+		if err == nil {
+			w.violate(lost, j, "Start has accepted another time, at which it will not run")
+		}
+	})
+}
+
+// reschedule moves a started job to another time.
+func (w *world) reschedule(j *job) {
+	at := time.Now().Add(w.upTo(w.faultsLast))
+	j.note(func(f *facts) { f.notBefore = time.Time{} }) // until the result is known
+
+	w.onReplica(func(r *replica) {
+		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
+			return r.runners[j.provider].Reschedule(ctx, tx, j.scope, retryproof.At(at), retryproof.GiveUpAt(j.giveUpAt))
+		})
+		w.log(j.Job, "%s reschedules it (%v)", r, err)
+		if err == nil {
+			j.note(func(f *facts) { f.notBefore = at })
 		}
 	})
 }

@@ -3,9 +3,6 @@ package random
 import (
 	"slices"
 	"strings"
-	"time"
-
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An expectedFailure is a known defect of the library. It must match nothing else, or it hides
@@ -27,52 +24,11 @@ func explain(v violation) *expectedFailure {
 
 var expectedFailures = []expectedFailure{
 	{
-		defect: "no action sends a started call whose outcome is unknown",
-		rules:  []rule{uselessAction},
-		matches: func(v violation) bool {
-			return v.api == viaStart && len(v.effects) == 0 && v.denials == 0
-		},
-	},
-	{
-		defect: "Do drops a reply or refusal that it cannot store immediately",
-		rules:  []rule{needlessUnknown},
-		matches: func(v violation) bool {
-			return v.api != viaStart && v.anyCall(func(c call) bool { return c.by.hadTrouble(c.ended, c.ended.Add(time.Second)) })
-		},
-	},
-	{
-		defect: "a background attempt drops its result when its timeout ends",
-		rules:  []rule{needlessUnknown},
-		matches: func(v violation) bool {
-			return v.anyCall(func(c call) bool {
-				end := c.began.Add(min(3*v.world.timeoutOf(v.job), 15*time.Second))
-				return c.by.hadTrouble(c.ended, c.ended.Add(time.Second)) && c.by.hadTrouble(end.Add(-2*time.Second), end.Add(time.Minute))
-			})
-		},
-	},
-	{
-		defect:  "a claim that is confirmed late or never becomes unknown without a call",
-		rules:   []rule{needlessUnknown},
-		matches: violation.claimMetTrouble,
-	},
-	{
-		defect: "a reply is dropped if Abort fails, or Commit modifies it and is rolled back",
-		rules:  []rule{needlessUnknown, slow},
-		matches: func(v violation) bool {
-			return v.hookFailed && v.hasCall(callRefused) || v.world.has(modifiedReply) && v.hasCall(callReplied)
-		},
-	},
-	{
 		defect: "a switchover makes due work unknown, although nothing was lost",
 		rules:  []rule{needlessUnknown},
 		matches: func(v violation) bool {
 			return v.world.has(switchover) && v.doubted && v.count(started) > 0 && !v.hasCall(callReplied)
 		},
-	},
-	{
-		defect:  "Start returns nil for canceled work",
-		rules:   []rule{lost},
-		matches: func(v violation) bool { return v.restarted },
 	},
 	{
 		defect:  "a queued pause runs after a later resume",
@@ -85,42 +41,10 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool { return v.soldOut && v.api == viaServe },
 	},
 	{
-		defect:  "the SDK's last error frees a key that its earlier send has used",
-		rules:   []rule{lost, doubled, unwanted, wrongResponse},
-		matches: func(v violation) bool { return v.hasCall(callMisled) },
-	},
-	{
-		defect: "the check takes a key that the SDK's last error has freed for a lost commit",
-		rules:  []rule{stuck, needlessUnknown},
-		matches: func(v violation) bool {
-			misled := slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.seen().hasCall(callMisled) })
-			return misled && v.world.has(restoreCheck) && v.record.State == retrytype.StateUnknown
-		},
-	},
-	{
-		defect: "an empty struct from Lookup counts as a success",
-		rules:  []rule{unfounded, doubled, unwanted, needlessOperator},
-		matches: func(v violation) bool {
-			return v.gotEmptyReply && v.provider.settings.emptyStruct
-		},
-	},
-	{
-		defect:  "Start leaves its record in the application's transaction after Prepare has failed",
-		rules:   []rule{unwanted, unbalanced, lost},
-		matches: func(v violation) bool { return v.soldOut && v.world.has(ownTransaction) },
-	},
-	{
 		defect: "a key that moves from a transaction to an operation runs again",
 		rules:  []rule{doubled, wrongResponse, withheldOutcome},
 		matches: func(v violation) bool {
 			return v.moved && len(v.effects) <= 1 && slices.ContainsFunc(v.values(booked), isRequestName) || v.moved && v.hasResponse(voided)
-		},
-	},
-	{
-		defect: "a release with other hooks finishes a record",
-		rules:  []rule{unbalanced},
-		matches: func(v violation) bool {
-			return v.world.has(addedHooks) && v.count(reserved) <= 1 && v.count(released) <= 1
 		},
 	},
 	{
@@ -148,11 +72,6 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool {
 			return v.hasCall(callOverloaded) || v.healthy && v.provider.workers != nil && v.world.neighbour.trouble == justNumerous
 		},
-	},
-	{
-		defect:  "a graceful stop or a slow claim takes away most of a call's time",
-		rules:   []rule{needlessUnknown},
-		matches: func(v violation) bool { return v.hasCall(callCutShort) },
 	},
 	{
 		defect: "the failures of some tenants are taken for those of the provider",
@@ -185,13 +104,6 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect: "with strong claims, a key is voided while its record commits late",
-		rules:  []rule{wrongResponse},
-		matches: func(v violation) bool {
-			return v.world.has(strongClaims) && v.world.has(lateCommits) && v.hasResponse(voided)
-		},
-	},
-	{
 		defect: "on a shard, a tenant that Recovery.Rate holds back loses its turn",
 		rules:  []rule{slow},
 		matches: func(v violation) bool {
@@ -209,18 +121,3 @@ var expectedFailures = []expectedFailure{
 }
 
 func isRequestName(value string) bool { return strings.HasPrefix(value, "request") }
-
-func (v violation) anyCall(f func(call) bool) bool { return slices.ContainsFunc(v.calls, f) }
-
-// claimMetTrouble reports whether the job's last claim led to no call, in a process that had trouble
-// with its database just then, or may have had to check it.
-func (v violation) claimMetTrouble() bool {
-	stored, ok := v.world.lastClaims.Load(v.record.ID)
-	if !ok {
-		return false
-	}
-	claim := stored.(call)
-	called := v.anyCall(func(c call) bool { return !c.repeat && !c.began.Before(claim.began) })
-	troubled := claim.by.hadTrouble(claim.began.Add(-time.Second), claim.began.Add(time.Second))
-	return !called && (troubled || v.world.has(restoreCheck))
-}

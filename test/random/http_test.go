@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -98,10 +97,7 @@ func (r *replica) handleOrderPlainly(out http.ResponseWriter, request *http.Requ
 // middleware returns a handler that calls a provider itself, behind keys.Middleware.
 func (r *replica) middleware(keys *idempotency.Keys[store.DB], p *provider) http.Handler {
 	s := r.world.settings
-	external := idempotency.External{Repeat: retryproof.Never(), KeyFormat: p.settings.keyFormat, TrustRejections: s.customRendered}
-	if p.window > 0 && !r.lacks(addedKeys) {
-		external.Repeat = retryproof.Within(p.window)
-	}
+	external := idempotency.External{Repeat: p.repeat(r), KeyFormat: p.settings.keyFormat, TrustRejections: p.sendsOnce()}
 	if p.searchable {
 		external.Lookup = func(ctx context.Context, key, _ string) (*idempotency.Response, error) {
 			return finalResponse(p.lookup(ctx, key)), nil

@@ -44,16 +44,16 @@ type facts struct {
 	effects   []*effect
 	responses []response
 
-	delayedSends int // sends that have yet to reach the provider
+	notBefore    time.Time // the time for which it is scheduled
+	callsOwed    int       // how many calls it must have, because of calledAgain
+	calledAgain  int       // by an operator
+	delayedSends int       // sends that have yet to reach the provider
 
-	gotEmptyReply bool // Commit has run without a receipt
-	hookFailed    bool // Commit or Abort has failed
-	eventFaults   int  // injected failures of its event
-	eventDoomed   bool // its event was rejected for good, or canceled by an operator
-	deadLettered  bool
-	canceled      bool // an operator may have canceled it
-	hurried       bool // an operator may have made it due early
-	restarted     bool // Start was accepted after a cancellation or with another time
+	eventFaults  int  // injected failures of its event
+	eventDoomed  bool // its event was rejected for good, or canceled by an operator
+	deadLettered bool
+	canceled     bool // an operator may have canceled it
+	hurried      bool // an operator may have made it due early
 
 	// denials counts an operator's statements that it had no effect, except those that the library
 	// has rejected. One was recorded by closedAt.
@@ -73,7 +73,6 @@ type facts struct {
 type call struct {
 	by           *replica
 	key          string
-	repeat       bool
 	began, ended time.Time
 	result       callResult
 }
@@ -108,6 +107,7 @@ const (
 	failed    status = "failed"
 	voided    status = "voided"
 	accepted  status = "accepted" // Start has committed
+	tooLate   status = "too late" // for Start, because the job was canceled, has failed or was moved
 	keyReused status = "key reused"
 	refused   status = "refused" // this request had no effect
 	pending   status = "pending" // anything else, including no response
@@ -214,6 +214,7 @@ func (w *world) track(j *job) {
 	w.tracked = append(w.tracked, j)
 	w.mu.Unlock()
 
+	j.note(func(f *facts) { f.notBefore = j.at })
 	w.byScope.Store(j.scope, j)
 	w.track(j.afterHook)
 	w.track(j.afterEvent)

@@ -53,6 +53,7 @@ type runner interface {
 	serve(*idempotency.Keys[store.DB], settings) http.Handler
 
 	Void(context.Context, retrytype.Scope) (string, retryproof.Info, error)
+	Reschedule(context.Context, store.DB, retrytype.Scope, ...retryproof.StartOption) error
 	Cancel(context.Context, store.DB, retrytype.Scope) error
 	Report(context.Context, retrytype.ID, retryproof.Report[*receipt]) (retryproof.ReportResult, error)
 	Resolve(context.Context, retrytype.ID, retryproof.Resolution[*receipt]) error
@@ -69,7 +70,8 @@ func define[In input[In]](r *replica, p *provider) runner {
 	jobOf := func(in In) *job { return w.job(in.toOrder().Job) }
 
 	op := retryproof.Operation[store.DB, In, *receipt, string]{
-		Repeat: retryproof.Never(),
+		Repeat:    p.repeat(r),
+		SendsOnce: p.sendsOnce(),
 		Call: func(ctx context.Context, key string, in In) (*receipt, error) {
 			return p.call(ctx, r, key, in.toOrder())
 		},
@@ -83,8 +85,16 @@ func define[In input[In]](r *replica, p *provider) runner {
 		TombstoneRetention: p.settings.tombstones,
 		Recovery:           p.settings.recovery,
 	}
-	if p.window > 0 && !r.lacks(addedKeys) {
-		op.Repeat = retryproof.Within(p.window)
+	if p.settings.checksReply {
+		op.CheckReply = func(in In, reply *receipt) error {
+			if o := in.toOrder(); reply.Amount != o.Amount+o.Tip {
+				return errors.New("the amounts differ")
+			}
+			return nil
+		}
+	}
+	if w.has(addedHooks) && !r.old {
+		op.Version, op.OtherVersions = 1, []int{0}
 	}
 	if p.searchable {
 		op.Lookup = func(ctx context.Context, key string, _ In) (*receipt, error) { return p.lookup(ctx, key) }

@@ -94,6 +94,9 @@ func (w *world) resolve(v view) {
 	default:
 		c.Outcome = retrytype.StateSucceeded
 		c.Reply = must(json.Marshal(seen.effects[0].receipt))
+		if w.fault(resolutions, 20) {
+			c.Reply = must(json.Marshal(receipt{Reference: seen.effects[0].receipt.Reference})) // without the amount
+		}
 	}
 
 	status := w.act(c)
@@ -200,7 +203,6 @@ func (w *world) finishByHand() {
 func (w *world) finishUnknown(views []view) {
 	listed := must(w.console().Unknown(background, admin.Filter{Limit: 500})).Items
 
-	var unsent []view
 	for _, v := range views {
 		if !v.hasReasonToBeUnknown() && !v.recoverable() {
 			w.violate(needlessUnknown, v.job, "no fault explains why its outcome is unknown")
@@ -211,24 +213,31 @@ func (w *world) finishUnknown(views []view) {
 			w.violate(stuck, v.job, "its outcome is unknown, but the console does not list it")
 		}
 
+		if v.record.Reason == "" {
+			w.violate(needlessUnknown, v.job, "its record states no reason")
+		}
+
 		// Nobody but the operator can have a started job done after all.
-		if v.api == viaStart && len(v.effects) == 0 && v.denials == 0 {
-			w.act(command(admin.Retry, string(v.record.ID)))
-			unsent = append(unsent, v)
+		if v.api == viaStart && len(v.effects) == 0 && v.denials == 0 && v.calledAgain == 0 {
+			w.callAgain(v)
 		} else {
 			w.resolve(v)
 		}
 	}
-	if len(unsent) == 0 {
+}
+
+// callAgain has a job's call made again, which awaitRecovery then waits for.
+func (w *world) callAgain(v view) {
+	v.note(func(f *facts) { f.calledAgain++ })
+	before := len(v.seen().calls)
+	if w.act(command(admin.CallAgain, string(v.record.ID))) == admin.Done {
+		v.note(func(f *facts) { f.callsOwed = before + 1 })
 		return
 	}
 
-	time.Sleep(5 * time.Second)
-	for _, v := range unsent {
-		if len(v.seen().effects) == 0 {
-			w.violate(uselessAction, v.job, "it was never sent, and a retry does not send it")
-			w.resolve(v)
-		}
+	now := w.view(v.job)
+	if now.record.State == retrytype.StateUnknown && now.record.NextAttemptAt.IsZero() && !w.realTime {
+		w.violate(uselessAction, v.job, "it was never sent, and the operator cannot have it sent")
 	}
 }
 
@@ -270,6 +279,9 @@ func (w *world) sendContradictions() {
 	for _, v := range w.observe() {
 		if !v.record.State.Final() || v.api == viaMiddleware || v.broken || !w.sometimes(webhooks, 15) {
 			continue
+		}
+		if v.provider == nil || v.provider.maxCalls+v.calledAgain > 0 {
+			continue // another success may be an accepted copy
 		}
 
 		report := retryproof.Report[*receipt]{Source: "webhook", Reply: &receipt{Reference: "other", Amount: 1}}

@@ -49,8 +49,8 @@ func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, i
 	if retryproof.CheckExternalCall(ctx) != nil {
 		w.violate(unwanted, j, "the call is inside a transaction")
 	}
-	if time.Until(j.at) > clockError && !seen.hurried {
-		w.violate(unwanted, j, "the call is %v early", time.Until(j.at))
+	if time.Until(seen.notBefore) > clockError && !seen.hurried {
+		w.violate(unwanted, j, "the call is %v early", time.Until(seen.notBefore))
 	}
 	if seen.rewound {
 		return
@@ -67,7 +67,7 @@ func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, i
 	if w.realTime || r.hadTrouble(time.Now().Add(-time.Second), time.Now()) {
 		return
 	}
-	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError {
+	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError && seen.calledAgain == 0 {
 		w.violate(unwanted, j, "the first call is %v after GiveUpAt", time.Since(j.giveUpAt))
 	}
 	signaled := r.stopping.Load()
@@ -133,7 +133,7 @@ func broken(r rule, format string, args ...any) *problem {
 
 // checkCounts verifies that nothing has happened twice, or by halves.
 func (v view) checkCounts() *problem {
-	if len(v.effects) > 1 {
+	if len(v.effects) > v.allowedEffects() {
 		return broken(doubled, "it has %d effects at the provider", len(v.effects))
 	}
 	if v.count(booked) > 1 {
@@ -165,9 +165,6 @@ func (v view) checkEffect() *problem {
 	}
 	state := v.record.State
 
-	if v.restarted && len(v.calls) == 0 {
-		return broken(lost, "Start accepted it after its cancellation, but it never ran")
-	}
 	if len(v.effects) > 0 && v.count(canceled) > 0 {
 		return broken(unwanted, "it was canceled, but has an effect")
 	}
@@ -179,6 +176,9 @@ func (v view) checkEffect() *problem {
 	}
 
 	expired := !v.giveUpAt.IsZero() && time.Until(v.giveUpAt) < clockError
+	if w := v.provider.window; v.api != viaStart && w > 0 { // a request that was never called ends with its window
+		expired = time.Since(v.world.began) > w
+	}
 	denied := v.denials > 0
 	switch state {
 	case retrytype.StateSucceeded:
@@ -195,12 +195,9 @@ func (v view) checkEffect() *problem {
 		}
 	}
 
-	var want []string
-	if v.charged() && v.api != viaMiddleware {
-		want = []string{bookingOf(v.effects[0].receipt)}
-	}
-	if !slices.Equal(v.values(booked), want) {
-		return broken(unfounded, "%q is booked instead of %q", v.values(booked), want)
+	books := v.charged() && v.api != viaMiddleware
+	if books != (v.count(booked) > 0) || books && !v.isBooking(v.values(booked)[0]) {
+		return broken(unfounded, "%q is booked for %d effects", v.values(booked), len(v.effects))
 	}
 	return nil
 }
@@ -212,8 +209,8 @@ func (v view) checkResponses() *problem {
 	}
 
 	outcome, value := statusOf[v.record.State], ""
-	if v.charged() {
-		value = bookingOf(v.effects[0].receipt)
+	if i := slices.IndexFunc(v.responses, func(r response) bool { return v.isBooking(r.value) }); i >= 0 {
+		value = v.responses[i].value // keys.Middleware books nothing, so the first response stands for that
 	}
 	if v.count(booked) > 0 {
 		outcome, value = succeeded, v.values(booked)[0]
@@ -228,7 +225,7 @@ func (v view) checkResponses() *problem {
 			if r.status != cmp.Or(outcome, voided) {
 				return broken(wrongResponse, "%s was told %q, but the outcome is %q", r.request, r.status, outcome)
 			}
-			if r.status == succeeded && r.value != value && (r.value != "" || v.resultKeptAt(r)) {
+			if r.status == succeeded && !v.hasValue(r, value) {
 				return broken(wrongResponse, "%s got %q instead of %q", r.request, r.value, value)
 			}
 		case pending:
@@ -251,6 +248,13 @@ func (v view) checkResponses() *problem {
 		return broken(wrongResponse, "every request was refused, but it has an effect")
 	}
 	return nil
+}
+
+func (v view) hasValue(r response, value string) bool {
+	if r.value == "" {
+		return !v.resultKeptAt(r)
+	}
+	return r.value == value
 }
 
 // resultKeptAt reports whether the library still had to return the job's result with r.

@@ -71,14 +71,16 @@ var (
 
 // How providers differ.
 var (
-	deduplication = newFeature("deduplication")
-	shortWindow   = newFeature("short-window")
-	lookups       = newFeature("lookups")
-	webhooks      = newFeature("webhooks")
-	declines      = newFeature("declines")
-	challenges    = newFeature("challenges") // the provider waits for the buyer
-	lowCapacity   = newFeature("low-capacity")
-	resendingSDK  = newFeature("resending-sdk")
+	deduplication   = newFeature("deduplication")
+	shortWindow     = newFeature("short-window")
+	copies          = newFeature("copies")           // the shop prefers a copy to a loss
+	rejectedRepeats = newFeature("rejected-repeats") // a duplicate may get 409
+	lookups         = newFeature("lookups")
+	webhooks        = newFeature("webhooks")
+	declines        = newFeature("declines")
+	challenges      = newFeature("challenges") // the provider waits for the buyer
+	lowCapacity     = newFeature("low-capacity")
+	resendingSDK    = newFeature("resending-sdk")
 )
 
 // Mistakes in the application's callbacks.

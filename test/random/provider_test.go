@@ -18,6 +18,7 @@ type provider struct {
 	name  string
 
 	window     time.Duration // how long the shop may rely on its deduplication; zero if it has none
+	maxCalls   int           // the shop accepts this many effects; zero if it accepts no copy
 	searchable bool
 	resends    bool          // its SDK sends again after a broken connection
 	workers    chan struct{} // limits its concurrency; nil if nothing does
@@ -45,12 +46,28 @@ func (w *world) newProvider(name string) *provider {
 			p.window = time.Minute
 		}
 		p.resends = w.has(resendingSDK)
+	} else {
+		p.maxCalls = setting(w, copies, 2, 2, 3)
 	}
 	if w.sometimes(lowCapacity, 70) {
 		p.workers = make(chan struct{}, oneOf(w, 2, 4))
 	}
 	return p
 }
+
+// repeat returns the rule that a replica's release has for the provider.
+func (p *provider) repeat(r *replica) retryproof.Repeat {
+	switch {
+	case p.maxCalls > 0:
+		return retryproof.UpTo(p.maxCalls)
+	case p.window > 0 && !r.lacks(addedKeys):
+		return retryproof.Within(p.window)
+	}
+	return retryproof.Never()
+}
+
+// sendsOnce reports whether the shop declares that a refusal is about the call's only send.
+func (p *provider) sendsOnce() bool { return p.settings.sendsOnce && !p.resends }
 
 // An effect is a request that a provider has carried out or declined.
 type effect struct {
@@ -104,7 +121,7 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 	j.note(func(f *facts) {
 		index = len(f.calls)
 		f.id = attempt.ID
-		f.calls = append(f.calls, call{by: r, key: key, repeat: attempt.Repeat, began: time.Now()})
+		f.calls = append(f.calls, call{by: r, key: key, began: time.Now()})
 	})
 
 	request := effect{
@@ -194,6 +211,9 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 	}
 
 	first := len(j.seen().effects) == 0
+	if !first && w.fault(rejectedRepeats, 40) {
+		return nil, callInDoubt, &retryproof.Failure{Code: "conflict"}
+	}
 	done, result := p.process(ctx, r, request)
 	if result != callReplied {
 		return nil, result, ctx.Err()
@@ -336,5 +356,5 @@ func (p *provider) lookup(ctx context.Context, key string) (*receipt, error) {
 	case w.has(emptyLookups):
 		return p.settings.nothingFound(), nil
 	}
-	return nil, errors.New("not found")
+	return nil, retryproof.ErrNotFound
 }

@@ -80,6 +80,9 @@ func (v view) waitsFor(letters []admin.DeadLetter, elapsed time.Duration) string
 	case retrytype.StateScheduled, retrytype.StatePending:
 		return "it is still " + string(v.record.State)
 	case retrytype.StateUnknown:
+		if len(v.calls) < v.callsOwed {
+			return "the operator has asked for a call that is not made"
+		}
 		if v.recoverable() || v.hasCall(callRunning) {
 			return "its outcome is unknown, although it can be found out"
 		}

@@ -182,9 +182,6 @@ func (r *replica) noteClaim(id retrytype.ID, claimed bool) {
 	defer r.mu.Unlock()
 
 	r.claims[id] = claimed
-	if claimed {
-		r.world.lastClaims.Store(id, call{by: r, began: time.Now()})
-	}
 	if claimed && r.dead.Load() { // the commit has outlived its process
 		r.world.interrupted.Store(id, true)
 	}

@@ -136,6 +136,8 @@ type operationSettings struct {
 	keyFormat   retrytype.KeyFormat
 	keepForever bool
 	tombstones  time.Duration
+	sendsOnce   bool // declared only if it is true
+	checksReply bool
 	ownIDs      bool
 	redacts     bool
 	lateIsFine  bool // a call may be repeated after a restore
@@ -149,6 +151,8 @@ func (w *world) chooseOperationSettings() operationSettings {
 		keepForever: w.sometimes(retentions, 30),
 		ownIDs:      w.sometimes(callOptions, 50) && !w.has(movedRoutes),
 		redacts:     w.sometimes(callOptions, 50),
+		sendsOnce:   w.chance(60),
+		checksReply: w.sometimes(callOptions, 50),
 		lateIsFine:  w.chance(50),
 		emptyStruct: w.chance(30),
 		recovery: retryproof.RecoveryConfig{

@@ -132,7 +132,7 @@ func (r *replica) maybeBreak(ctx context.Context, tx store.DB, j *job, note func
 	return nil
 }
 
-func noteHookFailed(f *facts) { f.hookFailed = true }
+func noteNothing(*facts) {}
 
 // book records a job as done, and sets off what follows from it.
 func (r *replica) book(ctx context.Context, tx store.DB, j *job, value string) error {
@@ -151,11 +151,10 @@ func (r *replica) book(ctx context.Context, tx store.DB, j *job, value string) e
 	}
 	if j.afterHook != nil {
 		if err := r.start(ctx, tx, j.afterHook, j.afterHook.scope); err != nil {
-			j.note(noteHookFailed)
 			return err
 		}
 	}
-	return r.maybeBreak(ctx, tx, j, noteHookFailed)
+	return r.maybeBreak(ctx, tx, j, noteNothing)
 }
 
 // start stores a job's call for later, and records that the library has accepted it.
@@ -176,9 +175,6 @@ func bookingOf(reply receipt) string { return fmt.Sprint(reply.Reference, "/", r
 
 func (r *replica) commit(ctx context.Context, tx store.DB, j *job, reply *receipt) (string, error) {
 	reply = cmp.Or(reply, &receipt{})
-	if reply.Reference == "" {
-		j.note(func(f *facts) { f.gotEmptyReply = true })
-	}
 	booking := bookingOf(*reply)
 	if r.world.has(modifiedReply) {
 		reply.Amount -= fee
@@ -201,8 +197,11 @@ func (r *replica) prepare(ctx context.Context, tx store.DB, j *job) error {
 }
 
 func (r *replica) abort(ctx context.Context, tx store.DB, j *job) error {
+	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Version == 0 && r.world.has(addedHooks) {
+		return nil // the old release has reserved nothing
+	}
 	if err := r.write(ctx, tx, j, released, ""); err != nil {
 		return err
 	}
-	return r.maybeBreak(ctx, tx, j, noteHookFailed)
+	return r.maybeBreak(ctx, tx, j, noteNothing)
 }

@@ -89,6 +89,20 @@ func (v view) count(kind string) int { return len(v.values(kind)) }
 // charged reports whether the provider has carried the job out.
 func (v view) charged() bool { return len(v.effects) > 0 && !v.declined }
 
+func (v view) isBooking(value string) bool {
+	return slices.ContainsFunc(v.effects, func(e *effect) bool { return bookingOf(e.receipt) == value })
+}
+
+// allowedEffects returns how many effects the shop or an operator has accepted for the job. Even
+// then, a copy needs a fault that kept the first reply from being stored in time.
+func (v view) allowedEffects() int {
+	late := slices.ContainsFunc(v.calls, func(c call) bool { return c.by.hadTrouble(c.began.Add(15*time.Second), c.ended.Add(45*time.Second)) })
+	if v.provider == nil || !v.hasReasonToBeUnknown() && !late && !v.hasCall(callOverloaded) {
+		return 1
+	}
+	return max(1, v.provider.maxCalls) + v.calledAgain
+}
+
 // excused reports whether the database has lost every trace of the job, and no check can find one.
 // A retry of it is a new request.
 func (v view) excused() bool {
@@ -122,7 +136,12 @@ func (v view) eventsHandled() bool {
 func (v view) hasReasonToBeUnknown() bool {
 	_, interrupted := v.world.interrupted.Load(v.record.ID)
 	mayBeLost := v.doubted && v.world.has(failover, restore)
-	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled)
+	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt()
+}
+
+// refusalInDoubt reports whether a call was refused through an SDK that may send several times.
+func (v view) refusalInDoubt() bool {
+	return v.hasCall(callRefused) && v.provider.window > 0 && !v.provider.sendsOnce()
 }
 
 // recoverable reports whether the library has a way to learn an unknown outcome by itself.
@@ -132,8 +151,14 @@ func (v view) recoverable() bool {
 		return true
 	}
 
-	repeatable := p.window > 0 && v.api != viaMiddleware && !w.has(addedKeys, downtime)
-	if !repeatable || !v.giveUpAt.IsZero() || w.has(switchover, failover, restore) {
+	if v.api == viaMiddleware || !v.giveUpAt.IsZero() || w.has(switchover, failover, restore) {
+		return false
+	}
+	if p.maxCalls > 0 {
+		used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused }))
+		return used < p.maxCalls && !w.has(kills, gracefulStops, poisonEvents, downtime, challenges)
+	}
+	if p.window == 0 || w.has(addedKeys, downtime) {
 		return false
 	}
 	if p.window > time.Hour {
@@ -144,5 +169,5 @@ func (v view) recoverable() bool {
 	_, interrupted := w.interrupted.Load(v.record.ID)
 	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRefused })
 	crowded := w.has(backlog, limits, pauses, poisonEvents)
-	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded
+	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded && !v.refusalInDoubt()
 }

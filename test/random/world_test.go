@@ -47,7 +47,6 @@ type world struct {
 	processes group // replicas and their unfinished I/O
 
 	byScope     sync.Map // retrytype.Scope to *job
-	lastClaims  sync.Map // retrytype.ID to the call that a process was about to make
 	interrupted sync.Map // the IDs of the operations whose process died during an attempt
 
 	mu         sync.Mutex
