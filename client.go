@@ -132,6 +132,7 @@ type Task struct {
 	//	poll:<kind>             wakes the tasks that have due work, during Run
 	//	results:<operation>     stores the results of calls that the database did not take at first
 	//	recover:<operation>     runs started operations and resolves unknown outcomes
+	//	lookups:<operation>     resumes the unknown outcomes of a release that had no Lookup
 	//	consume:<subscription>  handles messages
 	//
 	// On a sharded database, most have a copy for each shard, such as "relay@shop:-80".

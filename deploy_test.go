@@ -227,6 +227,7 @@ func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
 	b := a.replica()
 	lookup := func(context.Context, string, int) (int, error) { return 7, nil }
 	renamed := counted(b, "pay", &calls, operation{RenamedFrom: "charge", Lookup: lookup})
+	b.wantStep("lookups:pay", 1)
 	b.wantStep("recover:pay", 1)
 	if got, err := renamed.Do(t.Context(), scope, 1); got != 7 || err != nil || calls != 1 {
 		t.Errorf("after a declared rename: got %d, %v and %d calls, want the first call's result", got, err, calls)

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -61,6 +62,9 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	c.control.Register(stored, r.controls())
 	c.tasks.Add(r.engine.ResultsTask("results:" + name))
 	r.resolver.Add("recover:"+name, op.Recovery.Interval)
+	if op.Lookup != nil {
+		c.tasks.Add(worker.Loop{Name: "lookups:" + name, Idle: 10 * time.Minute, Step: r.resolver.WakeIdle})
+	}
 	return r, nil
 }
 

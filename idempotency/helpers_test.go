@@ -148,7 +148,7 @@ func withStatus(status int) http.HandlerFunc {
 var (
 	errUnknown  = errors.New("connection lost")
 	errNotDone  = retryproof.NoEffect(nil)
-	errDeclined = &retryproof.Failure{Code: "declined"}
+	errDeclined = &retryproof.Failure{Code: "declined", Reference: "ch_1"}
 )
 
 func report(r *http.Request, err error) { idempotency.Report(r.Context(), err) }

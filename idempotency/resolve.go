@@ -26,6 +26,8 @@ func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Re
 			CreatedAt:     r.CreatedAt,
 			UpdatedAt:     r.UpdatedAt,
 			NextAttemptAt: r.NextAttemptAt,
+			Reason:        r.Reason,
+			Held:          r.Held,
 			WaitUntil:     r.WaitUntil,
 		}
 	}

@@ -17,17 +17,10 @@ var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged, "the operation's 
 // Transition implements [Guards]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
 func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
+	defer recoverHook(&err)
 	if s.Commit == nil {
 		return r.transition(ctx, s)
 	}
-
-	// Recover from a panic in the commit step: the input is stored, so it would recur after every
-	// restart. This happens outside the transaction because store.Tx uses panics for control flow.
-	defer func() {
-		if value := recover(); value != nil {
-			err = hookFailed(errors.New("panic: " + clip.Panic(value)))
-		}
-	}()
 
 	var result TransitionResult
 	var ran atomic.Bool // the store may call the function below on another goroutine
@@ -53,6 +46,15 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		return TransitionResult{}, err
 	}
 	return result, nil
+}
+
+// recoverHook turns a panic of the application's code into its error. The input is stored, so the
+// panic would recur after every restart. Defer it outside the transaction, because store.Tx uses
+// panics for control flow.
+func recoverHook(err *error) {
+	if value := recover(); value != nil {
+		*err = hookFailed(errors.New("panic: " + clip.Panic(value)))
+	}
 }
 
 var errHalted = errors.New("the operation's Commit function must not commit or roll back the transaction " +

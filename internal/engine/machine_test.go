@@ -48,16 +48,16 @@ func TestNext_DecisionTable(t *testing.T) {
 		want  string
 		claim *Claim
 	}{
-		{"XXX RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", nil},
-		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(ClaimReleased, other, stale)},
-		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, me, live)},
-		{"BBB RRR BBB BBB NNR NNN NNN PPP PPP VVV MMM", claim(InProgress, other, live)},
-		{"TTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(InProgress, other, stale)},
-		{"BBB RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Complete, other, live)},
-		{"XTT RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", claim(Complete, other, stale)},
+		{"XXX RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", nil},
+		{"TTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(ClaimReleased, other, stale)},
+		{"TTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(InProgress, me, live)},
+		{"BBB RRR BBB BBB RRR NNN NNN PPP PPP VVV MMM", claim(InProgress, other, live)},
+		{"TTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(InProgress, other, stale)},
+		{"BBB RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(Complete, other, live)},
+		{"XTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(Complete, other, stale)},
 		{"PPP PPP PPP PPP PPP PPP PPP PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: same, Response: cached}},
-		{"MMM RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: different, Response: cached}},
-		{"MMM RRR BBB ATT NNR NNN NNT PPP PPP VVV MMM", &Claim{State: InProgress, Fingerprint: different, Until: live}},
+		{"MMM RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: different, Response: cached}},
+		{"MMM RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", &Claim{State: InProgress, Fingerprint: different, Until: live}},
 		{"VVV VVV VVV VVV VVV VVV VVV VVV VVV VVV VVV", &Claim{State: ClaimVoid}},
 	} {
 		for i, cell := range strings.Fields(row.want) {

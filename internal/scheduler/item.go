@@ -151,5 +151,8 @@ func (i *Item) Return() {
 // is last in the index.
 var Never = time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)
 
+// BeforeIdle is the position in a queue after which all work is due [Never].
+var BeforeIdle = Cursor{Lane: laterLane, Due: Never.Add(-time.Second), ID: "-"}
+
 // Finish ends the lease and clears the timeline, whose errors may quote personal data.
 func (i *Item) Finish() { *i = Item{Tries: i.Tries} }
