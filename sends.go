@@ -42,6 +42,11 @@ func (s *sends) judge(err error, sendsOnce bool, repeat Repeat) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	// A resend may get a 409 because the first send is running or has succeeded.
+	if failure, ok := core.Stated[*Failure](err); ok && failure.Reference == "" && s.answered < s.written {
+		return fmt.Errorf("%w: the last send failed with: %s", engine.ErrResent, failure.Error())
+	}
+
 	refusal, refused := core.Stated[*core.NoEffect](err)
 	if !refused {
 		if sendsOnce && s.written == 0 && isDialError(err) {

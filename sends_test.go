@@ -28,11 +28,13 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		sendsOnce  bool
 		sends      []string
 		plainError bool
+		failure    bool
 		want       retrytype.Outcome
 	}{
 		"one 429":                       {repeat: never, sends: []string{answers}, want: retrytype.NotDone},
 		"only refused connections":      {repeat: never, sends: []string{refuses, refuses}, want: retrytype.NotDone},
 		"dropped, then refused":         {repeat: never, sends: []string{drops, refuses}, want: retrytype.Unknown},
+		"dropped, then 409":             {repeat: within, sends: []string{drops, answers}, failure: true, want: retrytype.Unknown},
 		"answered, then 429":            {repeat: never, sends: []string{answers, answers}, want: retrytype.Unknown},
 		"an SDK without the context":    {repeat: within, want: retrytype.Unknown},
 		"sends once, after a login":     {repeat: within, sendsOnce: true, sends: []string{answers, answers}, want: retrytype.NotDone},
@@ -50,6 +52,9 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 						request, _ := http.NewRequestWithContext(context.WithoutCancel(ctx), http.MethodPost, url, nil)
 						request.Close = true
 						_, err = server.Client().Do(request)
+					}
+					if tt.failure {
+						return "", &retryproof.Failure{Code: "409"}
 					}
 					if tt.plainError {
 						return "", err

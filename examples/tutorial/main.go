@@ -63,11 +63,15 @@ func run(handle *sql.DB) error {
 		stop()
 	}()
 
-	err = client.Run(ctx) // returns after SIGTERM, once the running steps have finished
-
-	drain, cancel := context.WithTimeout(context.Background(), 15*time.Second)
-	defer cancel()
-	return errors.Join(err, server.Shutdown(drain))
+	// After SIGTERM, the requests end first, so that Run can still store their results.
+	running, stopRunning := context.WithCancel(context.Background())
+	context.AfterFunc(ctx, func() {
+		defer stopRunning()
+		drain, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+		defer cancel()
+		_ = server.Shutdown(drain)
+	})
+	return client.Run(running)
 }
 
 // operator stands for your staff's login. It returns the name for the audit log.

@@ -48,8 +48,10 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 		return Payment{User: scope.Caller, Cents: body.Cents}, nil
 	}))
 
-	// There is no RetryFor, because the mail server does not deduplicate.
-	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{Repeat: retryproof.Never(), Call: p.mail})
+	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{
+		Call:   p.mail,
+		Repeat: retryproof.UpTo(2), // a rare copy is better than a lost email
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -35,7 +35,8 @@ func (w *world) chooseSettings() settings {
 		reportsOutcome: w.chance(50),
 		quiet:          w.chance(10),
 	}
-	if w.sometimes(poisonEvents, 80) {
+	// Behind a new broker, the database's queue gets one attempt a minute, so 20 would take too long.
+	if w.sometimes(poisonEvents, 80) || w.has(addedBroker) {
 		s.maxAttempts = 3
 	}
 
