@@ -125,6 +125,7 @@ type Task struct {
 	//
 	//	admin                   runs the actions that operators have queued
 	//	check                   runs the function of RequireCheck
+	//	heartbeat               watches the database for Config.LosslessFailovers
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events

@@ -84,6 +84,14 @@ type Config struct {
 	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
 	StrongClaims bool
 
+	// LosslessFailovers declares that the database only promotes standbys that have every commit, as
+	// with synchronous replication. A failover then holds no work. Set it in every replica.
+	//
+	// It never covers a restore. To tell the two apart, [Client.Run] writes a heartbeat every two
+	// seconds. A failover counts as lossless only if it takes less than a minute, and the first process
+	// to notice it finds every heartbeat that it saw on the former primary.
+	LosslessFailovers bool
+
 	// ShardKey returns the value by which a sharded database places the application's rows for a request,
 	// usually its tenant. The library's rows get the same value, and so do the request's events. It is
 	// required on a sharded database. Keys are unique only within a shard, so it must depend on nothing
@@ -205,6 +213,7 @@ type Observation struct {
 	//	recovery_attempt  a background recovery attempt started
 	//	recovered         recovery stored a final outcome
 	//	rejected          the provider did not accept a started operation, which will be tried again
+	//	held              the first operation is held after a possible loss of commits
 	//	still_unknown     recovery found no outcome, and will try again
 	//	superseded        another attempt took over or finished the operation before recovery could
 	//	stuck             recovery has failed RecoveryConfig.AlertAfter times

@@ -43,6 +43,9 @@ func (c *Client[Tx]) initControl() {
 		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
 	}
 	c.control.AddTask()
+	if c.config.LosslessFailovers {
+		c.control.Scheduler.TrustFailovers()
+	}
 }
 
 // inspect returns a source for a queue that this process need not run, or nil if another module

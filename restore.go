@@ -36,8 +36,8 @@ func (c *Client[Tx]) Checked(ctx context.Context) error { return c.control.Sched
 // ([Within]) starts then, so the call is not repeated after the provider has expired its
 // idempotency key.
 //
-// It reports false, and changes nothing, if the request has a record. Otherwise it also records that
-// the database has lost commits. It is safe to repeat.
+// It reports false if the request has a record. Unless that record shows an attempt, it also records
+// that the database has lost commits, which an operator then cannot rule out. It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
 	if err != nil {
@@ -67,8 +67,12 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	ctx, cancel := r.client.bound(r.client.route(ctx, request.Scope))
 	defer cancel()
 
-	if g, err := r.records.Find(ctx, request.GuardID); g != nil || err != nil {
+	existing, err := r.records.Find(ctx, request.GuardID)
+	if err != nil {
 		return false, err
+	}
+	if existing != nil && !existing.NeverAttempted() {
+		return false, nil
 	}
 	if err := r.client.control.Scheduler.FoundLost(ctx, createdAt); err != nil {
 		return false, err

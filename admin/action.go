@@ -42,6 +42,12 @@ const (
 	// operations that were due by then count as UNKNOWN, because the backup may lack their calls.
 	Restored Kind = control.Restored
 
+	// NothingLost is the action with which an operator states that the failovers and restarts so far have
+	// lost no commits. Held operations then go on, or expire if they are past retryproof.GiveUpAt. Its
+	// target is any label. It fails if there is proof of the latest loss, or if that was noticed after
+	// the action was submitted. Work that an earlier restore holds stays held.
+	NothingLost Kind = control.NothingLost
+
 	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN
 	// operation, and runs its Commit or Abort function. The outcomes FAILED and VOID are rejected
 	// if the provider may have been called again while this action was queued, because that call
@@ -100,7 +106,7 @@ const (
 	maxTarget = 8 << 10
 )
 
-var kinds = []Kind{Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored}
+var kinds = []Kind{Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored, NothingLost}
 
 func (c Command) validate() error {
 	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0

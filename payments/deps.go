@@ -80,6 +80,9 @@ type Deps struct {
 	// while it is down; see [retryproof.Config]. Optional.
 	KeyStore     store.DB
 	StrongClaims bool
+
+	// LosslessFailovers declares that a failover of DB loses no commits; see retryproof.Config.
+	LosslessFailovers bool
 	// Region is the name of this process's Region, if there are several that share DB. The process
 	// then writes only the payments and refunds of the merchants whose home it is. Optional.
 	Region string

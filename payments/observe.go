@@ -71,7 +71,7 @@ func (s *System) observeOperation(o retryproof.Observation) {
 	switch o.Event {
 	case "conflict":
 		s.deps.Metrics.Add("retryproof_psp_conflicts_total", 1)
-	case "stuck":
+	case "stuck", "held":
 		s.deps.Metrics.Add("retryproof_unknown_alerts_total", 1)
 	case "recovery_attempt", "recovered", "still_unknown", "superseded", "resolved":
 		s.deps.Metrics.Add(recoveries, 1, "result", o.Event)

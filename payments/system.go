@@ -66,14 +66,15 @@ func New(deps Deps, config Config) (*System, error) {
 
 func (s *System) initClient() (err error) {
 	s.client, err = retryproof.New(store.Portable(s.fencedDB()), retryproof.Config{
-		Service:        ServiceName,
-		Queue:          tracedQueue{s.deps.Queue, s.deps.Tracer},
-		Retention:      s.config.ResponseTTL,
-		InboxRetention: s.config.InboxRetention,
-		Timeout:        s.config.Deadline,
-		ClockSkew:      s.config.Margin,
-		KeyStore:       s.deps.KeyStore,
-		StrongClaims:   s.deps.StrongClaims,
+		Service:           ServiceName,
+		Queue:             tracedQueue{s.deps.Queue, s.deps.Tracer},
+		Retention:         s.config.ResponseTTL,
+		InboxRetention:    s.config.InboxRetention,
+		Timeout:           s.config.Deadline,
+		ClockSkew:         s.config.Margin,
+		KeyStore:          s.deps.KeyStore,
+		StrongClaims:      s.deps.StrongClaims,
+		LosslessFailovers: s.deps.LosslessFailovers,
 
 		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{

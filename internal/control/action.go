@@ -15,7 +15,8 @@ import (
 
 // The kinds of operator action, stored in Action.Kind. Package admin describes each one.
 const (
-	CallAgain = "call-again"
+	NothingLost = "nothing-lost"
+	CallAgain   = "call-again"
 
 	Retry    = "retry"
 	Resolve  = "resolve"
@@ -63,7 +64,7 @@ type Action struct {
 	// unsure is set after an execution with an unknown outcome.
 	unsure bool
 
-	// cursor is where an Erase action resumes its scan. erased and kept count the matching records
+	// cursor is where Erase or NothingLost resumes its scan. erased and kept count the matching records
 	// that it has erased and left unchanged so far.
 	cursor       string
 	erased, kept int

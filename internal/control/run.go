@@ -73,7 +73,7 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 
 // aim sets a.Name to the operation or queue of a new action's target.
 func (s *Service) aim(ctx context.Context, a *Action) error {
-	if slices.Contains([]string{Redrive, Discard, Erase, Restored}, a.Kind) {
+	if slices.Contains([]string{Redrive, Discard, Erase, Restored, NothingLost}, a.Kind) {
 		return nil
 	}
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
@@ -165,7 +165,7 @@ func (s *Service) cannotRun(a *Action) bool {
 		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
 	case Erase:
 		return s.Detached
-	case CallAgain, Dismiss, Discard, Pause, Resume, Restored:
+	case CallAgain, Dismiss, Discard, Pause, Resume, Restored, NothingLost:
 		return false
 	}
 	return true // a newer release has submitted it
@@ -252,6 +252,8 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		kind, name, _ := strings.Cut(a.Name, "/")
 		name, _ = url.PathUnescape(name) // QueueID has escaped it
 		return s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
+	case NothingLost:
+		return s.releaseHeld(ctx, a)
 	case Restored:
 		return s.Scheduler.MarkRestored(ctx)
 	case Resolve:

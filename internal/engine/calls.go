@@ -134,18 +134,6 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 	}
 }
 
-// holds reports whether only the possible loss of commits keeps g from being called.
-func (e *Engine) holds(g Guard, now time.Time) bool {
-	g.Held = false
-	if g.Calls < g.Granted {
-		return false
-	}
-	if g.repeatable(g.Repeat, now) && e.provider.UnsafeAfterLoss(&g) {
-		return true
-	}
-	return g.countsOnly(lostCommits) && (g.GivesUp(now) || !g.repeatable(g.Repeat, now))
-}
-
 // callsNow reports whether this attempt repeats the call of g.
 func (e *Engine) callsNow(g *Guard, now time.Time, live, interrupted bool) bool {
 	// An earlier release may not have sent the key, so the record's own rule counts too.

@@ -74,6 +74,7 @@ const (
 	ObservedRecovered       = "recovered"
 	ObservedStillUnknown    = "still_unknown"
 	ObservedSuperseded      = "superseded"
+	ObservedHeld            = "held"
 	ObservedStuck           = "stuck"
 	ObservedResolved        = "resolved"
 )

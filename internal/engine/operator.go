@@ -72,6 +72,11 @@ func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID
 			g.Reason = ReasonInterrupted
 			fallthrough
 		default:
+			// The operator has accepted the calls that may be lost. If they could still be
+			// withdrawn, the grant would then allow more than one call.
+			calls := g.Calls
+			g.withdrawLost()
+			g.Calls = calls
 			g.State, g.Granted, g.Held = Unknown, g.Calls+1, false
 		}
 
@@ -125,28 +130,4 @@ func failedOf(service string) string { return service + " failed" }
 // EachFailed is like [EachUnresolved] for the operations with Guard.NeedsReview.
 func EachFailed(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
 	return EachUnresolved(ctx, db, failedOf(service), name, after, f)
-}
-
-// ReleaseHeld lets a held operation go on, because an operator states that the database has lost
-// nothing. It reports false if the operation is not held. action is as in [CallAgain].
-func ReleaseHeld(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) (bool, error) {
-	records := Records{DB: db, Service: service}
-	return update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
-		if c.row == nil || c.row.foreign(service) || !c.row.guard.Held {
-			return false, nil
-		}
-
-		g := &c.row.guard
-		g.Held = false
-		g.withdraw(lostCommits)
-		if c.uncalled() {
-			g.unclaim()
-		}
-
-		g.Tries = 0
-		g.Release(action.At, action.At, nil)
-		c.note(action)
-		c.put()
-		return true, nil
-	})
 }

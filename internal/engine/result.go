@@ -195,6 +195,10 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	}
 
 	now := r.at
+	if g.Held && a.request != nil {
+		return now // a background attempt confirms the loss, and alerts
+	}
+
 	elsewhere := r.Service != "" || errors.Is(r.err, ErrUnreadable)
 	if g.State == Unknown && !elsewhere && !e.canAdvance(g, g.Repeat, now) {
 		if g.Waiting(now) {

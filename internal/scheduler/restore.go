@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -9,83 +8,10 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
 )
 
-// A restore or an asynchronous failover loses commits. One row of settings records that for all replicas.
-// A loss shows in one of four ways:
-//
-//   - The driver reports another lineage.
-//   - A running process sees the heartbeat counter go back.
-//   - A new process finds no recent heartbeat, so no witness was left. That may be mere downtime.
-//   - An operator reports it, or the provider has a request that the database lacks.
-//
-// The second and third need [Scheduler.RequireCheck], because they cost a write every few seconds.
-
-// MarkRestored records that the database has lost commits. Work that was due before now may then
-// have been attempted, whatever its row says.
-func (s *Scheduler) MarkRestored(ctx context.Context) error {
-	now := s.Clock.Now()
-	return s.configureDatabase(ctx, func(row *settings) { row.restoredAt, row.closedAt = now, now })
-}
-
-// FoundLost is like MarkRestored for a missing request that began at t, unless a known loss explains it.
-// It does not restart a recent check, which may be the caller. One that follows a silence is restarted,
-// because it has not waited for the calls in flight.
-func (s *Scheduler) FoundLost(ctx context.Context, t time.Time) error {
-	if s.Lost(t) {
-		return nil
-	}
-	now := s.Clock.Now()
-	return s.configureDatabase(ctx, func(row *settings) {
-		row.restoredAt = now
-		if now.Sub(row.closedAt) > maxSilence {
-			row.closedAt = now
-		}
-	})
-}
-
-// Lost reports whether the database may have lost changes to work that began at t. It performs no I/O.
-func (s *Scheduler) Lost(t time.Time) bool { return t.UnixMicro() < s.lost.Load() }
-
-// lineage returns a value that changes when the database may have lost commits, as in a failover, or
-// "" if the driver cannot tell.
-func (s *Scheduler) lineage() string { return core.Lineage(s.DB) }
-
-// recordLineage stores a new lineage without waiting for work. Every later backup then has it, and work
-// that becomes due long after a failover does not count as lost in it.
-func (s *Scheduler) recordLineage(ctx context.Context, id queueID) error {
-	if lineage := s.lineage(); lineage == "" || lineage == s.recorded.Load() {
-		return nil
-	}
-	known, err := s.refresh(ctx, id)
-	s.recorded.Store(known.database.lineage)
-	return err
-}
-
-// current reports whether the driver has seen no failover since known was read.
-func (s *Scheduler) current(known shared) bool {
-	lineage := s.lineage()
-	return lineage == "" || lineage == known.database.lineage
-}
-
-// LostBefore returns the time before which due work may lack attempts, as for Queue.Claimed. db may be
-// a transaction.
-func (s *Scheduler) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
-	if s.Sharded() {
-		db = s.DB // the settings are not on the transaction's shard
-	}
-	rows, err := db.Read(ctx, s.settingsKey(queueID{}))
-	if err != nil {
-		return time.Time{}, err
-	}
-
-	known := s.decode(queueID{}, rows[0])
-	if lineage := s.lineage(); lineage != "" && known.lineage != "" && lineage != known.lineage {
-		return s.Clock.Now(), nil // no queue has recorded the failover yet
-	}
-	return known.restoredAt, nil
-}
+// checkID is the queue that is read along with the row that describes the database.
+var checkID = queueID{kind: "check"}
 
 const (
 	beatEvery  = 2 * time.Second
@@ -100,6 +26,9 @@ type guard struct {
 	check  func(ctx context.Context, lost bool) error
 	settle time.Duration // the longest call
 	view   view
+
+	lossless bool // see [Scheduler.TrustFailovers]
+	stopped  bool // Client.Run has ended in good order
 }
 
 // view is what a process knows about its database.
@@ -135,8 +64,38 @@ func (s *Scheduler) AllowCall(d time.Duration) {
 // RequireCheck implements retryproof.Client.RequireCheck.
 func (s *Scheduler) RequireCheck(check func(ctx context.Context, lost bool) error) {
 	s.guard.update(func(g *guard) { g.check = check })
-	s.Tasks.Add(worker.Loop{Name: "check", Idle: time.Second, Timeout: 6 * time.Hour, Step: func(ctx context.Context) (int, error) {
-		return 0, s.runCheck(ctx)
+	s.Tasks.Add(worker.Loop{
+		Name:    "check",
+		Idle:    time.Second,
+		Timeout: 6 * time.Hour,
+		Drain:   s.recordStop,
+		Step: func(ctx context.Context) (int, error) {
+			s.guard.update(func(g *guard) { g.stopped = false })
+			return 0, s.runCheck(ctx)
+		},
+	})
+}
+
+// recordStop marks the last heartbeat, so that the silence that follows is not taken for a loss. The
+// next process still runs the check, because a backup may have been taken during that silence.
+func (s *Scheduler) recordStop(ctx context.Context) {
+	v := s.look(ctx)
+	if v.failed || !s.passed(v) {
+		return
+	}
+
+	s.guard.update(func(g *guard) { g.stopped = true })
+	if err := s.configureDatabase(ctx, func(*settings) {}); err != nil {
+		s.Logger.Warn("cannot record the shutdown; the next start may take it for a loss of commits", "error", err)
+	}
+}
+
+// TrustFailovers implements retryproof.Config.LosslessFailovers.
+func (s *Scheduler) TrustFailovers() {
+	s.guard.update(func(g *guard) { g.lossless = true })
+	s.Tasks.Add(worker.Loop{Name: "heartbeat", Idle: time.Second, Step: func(ctx context.Context) (int, error) {
+		s.look(ctx)
+		return 0, nil
 	}})
 }
 
@@ -215,8 +174,14 @@ func (s *Scheduler) runCheck(ctx context.Context) error {
 	s.guard.update(func(g *guard) { g.view.trusted = true })
 	now := s.Clock.Now()
 	return s.configureDatabase(ctx, func(row *settings) {
-		if !closedAt.IsZero() && row.closedAt.Equal(closedAt) {
-			row.closedAt, row.checkedAt = time.Time{}, now
+		if closedAt.IsZero() || !row.closedAt.Equal(closedAt) {
+			return
+		}
+		row.closedAt = time.Time{}
+
+		followsLoss := row.status != lossRuledOut && !row.recordedAt.Before(closedAt)
+		if followsLoss {
+			row.checkedAt = now
 		}
 	})
 }
@@ -227,10 +192,13 @@ func (s *Scheduler) configureDatabase(ctx context.Context, change func(*settings
 	defer cancel()
 	defer s.guard.update(func(g *guard) { g.view.at = g.view.at.Add(-viewLasts) })
 
+	var stopped bool
+	s.guard.update(func(g *guard) { stopped = g.stopped })
+
 	now := s.Clock.Now()
 	return s.configure(ctx, queueID{}, func(row *settings) {
 		change(row)
-		row.beats, row.beatAt = row.beats+1, now
+		row.beats, row.beatAt, row.stopped = row.beats+1, now, stopped
 	})
 }
 
@@ -244,25 +212,29 @@ func (s *Scheduler) look(ctx context.Context) view {
 	ctx, cancel := s.Clock.WithTimeout(core.WithValuesOf(ctx), beatEvery)
 	defer cancel()
 
-	id := queueID{kind: "check"}
-	read, err := s.refresh(ctx, id)
+	read, err := s.refresh(ctx, checkID)
 	row, first := read.database, known.database.service == ""
 	rewound := err == nil && row.beats < known.database.beats
 	doubt := first || rewound || known.outdated(now)
 
 	var change func(*settings)
 	switch silence := now.Sub(row.beatAt); {
-	case rewound && row.restoredAt.Before(known.at): // otherwise another process has recorded it
-		change = func(row *settings) { row.restoredAt, row.closedAt = now, now }
-	case err != nil || !row.closedAt.IsZero():
-	case first && row.beats > 0 && silence > maxSilence:
-		change = func(row *settings) { row.closedAt = cmp.Or(row.closedAt, row.beatAt) }
+	case err != nil:
+	case rewound && row.restoredAt.Before(known.at):
+		change = func(row *settings) { row.lose(lossProven, now) }
+	case rewound: // it has been recorded, but perhaps only as a new lineage
+		change = func(row *settings) { row.status = lossProven }
+	case first && row.closedAt.IsZero() && row.beats > 0 && silence > maxSilence:
+		change = func(row *settings) { row.closeAfterSilence(now) }
+	case !s.RequiresCheck() && silence >= beatEvery:
+		change = func(*settings) {}
+	case !row.closedAt.IsZero():
 	case known.trusted && !doubt && silence >= beatEvery:
 		change = func(*settings) {}
 	}
 	if change != nil {
 		if err = s.configureDatabase(ctx, change); err == nil {
-			read, err = s.refresh(ctx, id)
+			read, err = s.refresh(ctx, checkID)
 		}
 	}
 
@@ -277,4 +249,15 @@ func (s *Scheduler) look(ctx context.Context) view {
 			v.trusted = true
 		}
 	})
+}
+
+// closeAfterSilence requires a check of a database that no process has watched for some time.
+func (s *settings) closeAfterSilence(now time.Time) {
+	if !s.closedAt.IsZero() {
+		return
+	}
+	s.closedAt = s.beatAt
+	if !s.stopped {
+		s.notice(lossPossible, now)
+	}
 }

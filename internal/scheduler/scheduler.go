@@ -34,9 +34,8 @@ type Scheduler struct {
 	whole  *Scheduler
 	shards sync.Map // name -> *Scheduler; never iterated
 
-	recorded atomic.Value // the lineage that this process last found in the database
-	lost     atomic.Int64 // the bound of [Scheduler.Lost], in Unix microseconds
-	guard    guard
+	latest atomic.Pointer[shared] // what this process has last read
+	guard  guard
 
 	mu      sync.Mutex
 	sources []Source
@@ -123,14 +122,14 @@ type settings struct {
 	paused bool
 	rateAt time.Time // when Queue.Rate allows the next attempt
 
-	lineage    string    // the latest value that the driver has reported; see [Scheduler.lineage]
-	restoredAt time.Time // when the database was last found to have lost commits
+	lineage string // the latest value that the driver has reported; see [Scheduler.lineage]
+	Loss
 
 	// These are used with [Scheduler.RequireCheck].
-	closedAt  time.Time // when the database began to need a check, or zero if it needs none
-	checkedAt time.Time // when it last passed that check
-	beats     int64     // a counter that only lost commits can decrease
-	beatAt    time.Time // when that was last increased
+	closedAt time.Time // when the database began to need a check, or zero if it needs none
+	beats    int64     // a counter that only lost commits can decrease
+	beatAt   time.Time // when that was last increased
+	stopped  bool      // the process that increased it was shutting down
 }
 
 var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
@@ -142,11 +141,11 @@ var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
 	c.Bool("paused", &s.paused)
 	c.Time("rate_at", &s.rateAt)
 	store.Text(c, "lineage", &s.lineage)
-	c.Time("restored_at", &s.restoredAt)
+	s.columns(c)
 	c.Time("closed_at", &s.closedAt)
-	c.Time("checked_at", &s.checkedAt)
 	store.Int(c, "beats", &s.beats)
 	c.Time("beat_at", &s.beatAt)
+	c.Bool("stopped", &s.stopped)
 })
 
 // Tables returns the scheduler's own table.
@@ -216,16 +215,11 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 	}
 	now, lineage := s.Clock.Now(), s.lineage()
 	if known := (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
-		s.lost.Store(max(known.database.restoredAt.UnixMicro(), known.database.checkedAt.UnixMicro()))
+		s.latest.Store(&known)
 		return known, nil
 	}
 
-	err = s.configure(ctx, queueID{}, func(row *settings) {
-		if row.lineage != "" && row.lineage != lineage {
-			row.restoredAt, row.closedAt = now, now
-		}
-		row.lineage = lineage
-	})
+	err = s.configure(ctx, queueID{}, func(row *settings) { s.followLineage(row, lineage, now) })
 	if err != nil {
 		return shared{}, err
 	}

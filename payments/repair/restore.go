@@ -177,7 +177,11 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		return err
 	}
 	if known == nil {
-		if err := o.s.system.Client().Control().Scheduler.MarkRestored(ctx); err != nil {
+		scheduler := o.s.system.Client().Control().Scheduler
+		if err := scheduler.MarkRestored(ctx); err != nil {
+			return err
+		}
+		if err := scheduler.FoundLost(ctx, r.CreatedAt); err != nil {
 			return err
 		}
 	}

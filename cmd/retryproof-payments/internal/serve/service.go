@@ -68,6 +68,8 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		Logger:     s.log,
 		Metrics:    s.metrics,
 		Currencies: psp.StripeCurrencies(), // every --psp is Stripe-compatible
+
+		LosslessFailovers: s.flags.Lossless,
 	}
 
 	s.config.API = httpapi.Config{

@@ -1,0 +1,83 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
+)
+
+// One execution of a NothingLost action ends at the first of these limits.
+const (
+	releaseScan = 2000 // unfinished operations examined
+	releaseTime = runTimeout / 6
+)
+
+// releaseHeld rules out the latest loss of commits, and releases the operations that it holds. It
+// continues from a.cursor, which is empty afterwards if the scan is complete.
+func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
+	loss, err := s.Scheduler.RuleOutLoss(ctx, a.CreatedAt)
+	if err != nil {
+		return err
+	}
+
+	var position scheduler.Cursor
+	if a.cursor != "" {
+		if err := json.Unmarshal([]byte(a.cursor), &position); err != nil {
+			return err
+		}
+	}
+
+	began := s.Clock.Now()
+	examined, complete := 0, true
+	var failure error
+	err = engine.EachUnresolved(ctx, s.DB, s.Name, "", position, func(g *engine.Guard, at scheduler.Cursor) bool {
+		if failure = s.releaseOne(ctx, a, g, loss); failure != nil {
+			return false
+		}
+		position = at
+		examined++
+		complete = examined < releaseScan && s.Clock.Now().Sub(began) < releaseTime
+		return complete
+	})
+
+	position.Due = position.Due.UTC()
+	cursor, _ := json.Marshal(position) // its time is before the year 10000
+	a.cursor = string(cursor)
+	if err != nil {
+		return err
+	}
+	if failure != nil {
+		return failure
+	}
+
+	if complete {
+		a.cursor = ""
+	}
+	if a.kept > 0 {
+		a.Detail = fmt.Sprintf("%d operations stay held because of an earlier loss", a.kept)
+	}
+	return nil
+}
+
+func (s *Service) releaseOne(ctx context.Context, a *Action, g *engine.Guard, loss scheduler.Loss) error {
+	if !g.MarkedByLoss() {
+		return nil
+	}
+	if !loss.RuledOut(g.CreatedAt) {
+		if g.Held {
+			a.kept++
+		}
+		return nil
+	}
+
+	note := engine.NewAction(a.Actor, "stated that nothing was lost: "+a.Reason, s.Clock.Now())
+	note.Name = a.ID // the same in every run
+	if err := engine.ReleaseHeld(ctx, s.DB, s.Name, g.ID, loss, note); err != nil {
+		return err
+	}
+	s.Scheduler.Signal("operation", g.Name).Notify()
+	return nil
+}

@@ -1,0 +1,103 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// An operator who rules out a loss first records that, and then scans for the records that it has
+// marked. An attempt first marks its record, and then reads whether the loss still stands. So one of
+// the two releases the record, however late the claim commits.
+
+// MarkedByLoss reports whether a possible loss of commits holds g, or has used up one of its calls.
+func (g *Guard) MarkedByLoss() bool { return g.Held || g.counts(lostCommits) }
+
+// withdrawLost stops counting the calls that the database may have lost.
+func (g *Guard) withdrawLost() {
+	for g.counts(lostCommits) {
+		g.withdraw(lostCommits)
+	}
+}
+
+// holds reports whether only the possible loss of commits keeps g from being called.
+func (e *Engine) holds(g Guard, now time.Time) bool {
+	g.Held = false
+	if g.Calls < g.Granted {
+		return false
+	}
+
+	intact := g
+	intact.withdrawLost()
+	neverCalled := intact.Calls == 0
+
+	if !g.repeatable(g.Repeat, now) {
+		return neverCalled || intact.repeatable(g.Repeat, now)
+	}
+	tooLateForFirstCall := neverCalled && g.GivesUp(now)
+	return tooLateForFirstCall || e.provider.UnsafeAfterLoss(&g)
+}
+
+// ReleaseHeld lets an operation go on if the losses that have marked it are ruled out. It adds
+// action to the audit trail.
+func ReleaseHeld(
+	ctx context.Context, db store.DB, service string, id retrytype.ID, loss scheduler.Loss, action *Evidence,
+) error {
+	records := Records{DB: db, Service: service}
+	_, err := update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
+		if c.row == nil || c.row.foreign(service) {
+			return false, nil
+		}
+		g := &c.row.guard
+		if !g.MarkedByLoss() || !loss.RuledOut(g.CreatedAt) {
+			return false, nil
+		}
+
+		g.Held = false
+		g.withdrawLost()
+		if c.uncalled() {
+			g.unclaim()
+		}
+
+		// An attempt that may be calling keeps its lease. Other work is due since it began, so that
+		// it is held again if the loss turns out to be real.
+		if !g.counts(g.Owner) {
+			g.Tries = 0
+			g.Release(action.At, g.CreatedAt, nil)
+		}
+		c.note(action)
+		c.put()
+		return true, nil
+	})
+	return err
+}
+
+// confirmLoss reports whether the loss that has marked g still stands. If it does not, g is released.
+func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
+	loss, err := r.Queue.ReadLoss(ctx)
+	if err != nil {
+		return false, err
+	}
+
+	if loss.RuledOut(g.CreatedAt) {
+		note := NewAction(g.Owner, "released, because an operator has stated that nothing was lost", r.Queue.Clock.Now())
+		err := ReleaseHeld(ctx, r.Records.DB, r.Records.Service, g.ID, loss, note)
+		r.Queue.Wake().Notify()
+		return false, err
+	}
+	if !g.Held {
+		return true, nil
+	}
+
+	return true, r.Queue.AlertOnce(ctx, func() {
+		r.Engine.observe(ObservedHeld, g.ID)
+		r.Engine.config.Logger.Error("operations are held because the database may have lost commits; "+
+			"if it has not, run 'retryproof admin nothing-lost'", "first", g.ID)
+	})
+}
+
+// NeverAttempted reports whether g was started, and shows no attempt since.
+func (g *Guard) NeverAttempted() bool { return g.State == Scheduled && g.ChangedBy == "" }
