@@ -133,7 +133,11 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 		return e.lookUp(ctx, g, result{})
 
 	case g.Calls == 1:
-		return e.send(ctx, a, g, call)
+		r := e.send(ctx, a, g, call)
+		if r.State == Failed && r.MayBeResent && e.provider.Lookup != nil {
+			return e.confirmFailure(ctx, g, r)
+		}
+		return r
 
 	case g.deduplicated(g.Repeat, e.config.Clock.Now()):
 		return e.repeat(ctx, a, g, call)
@@ -223,7 +227,11 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 		return failure
 	case failure.Reference != "": // the provider has a record of the failed call
 		return failure
-	case errors.Is(found.err, ErrNotAtProvider) && e.config.Clock.Now().Sub(g.CreatedAt) > g.Timeout+searchLag:
+	case !errors.Is(found.err, ErrNotAtProvider):
+		return found
+	case g.Calls == 1: // nothing suggests an earlier send
+		return failure
+	case e.config.Clock.Now().Sub(g.CreatedAt) > g.Timeout+searchLag:
 		return failure
 	}
 	return found

@@ -21,6 +21,9 @@ type Finding struct {
 	Summary            string
 	CoversEarlierCalls bool
 
+	// MayBeResent reports that a failure may be the response to a resend of the SDK.
+	MayBeResent bool
+
 	WaitUntil time.Time // if set, when the provider expects to have decided
 	Service   string    // if set, the service in another Region that must continue the operation
 

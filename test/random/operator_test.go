@@ -208,7 +208,7 @@ func (w *world) finishUnknown(views []view) {
 			w.violate(needlessUnknown, v.job, "no fault explains why its outcome is unknown")
 		}
 		isListed := slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == v.record.ID })
-		challenged := len(v.effects) > 0 && !v.effects[0].readyAt.IsZero()
+		challenged := slices.ContainsFunc(v.effects, func(e *effect) bool { return !e.readyAt.IsZero() })
 		if !isListed && !challenged && !w.view(v.job).record.State.Final() {
 			w.violate(stuck, v.job, "its outcome is unknown, but the console does not list it")
 		}

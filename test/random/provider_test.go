@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"sync"
 	"time"
 
@@ -166,6 +167,11 @@ func (p *provider) sendWithRetries(ctx context.Context, r *replica, request effe
 	reply, result, err := p.send(ctx, r, request)
 	if !p.resends || result != callInDoubt || !errors.Is(err, errConnection) {
 		return reply, result, err
+	}
+
+	// If the SDK drops the context, only a lookup can reveal the first send.
+	if trace := httptrace.ContextClientTrace(ctx); !p.searchable {
+		trace.WroteHeaders()
 	}
 
 	// A broken connection often means that the provider is restarting.
