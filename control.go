@@ -75,31 +75,37 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {
 			return r.resolver.Cancel(ctx, r.records, id, actor, reason)
 		},
-		Resolve:       r.resolveAction,
-		ReplyTemplate: codec.Template[Reply],
+		Resolve:     r.resolveAction,
+		ReplyFields: codec.Fields[Reply],
+		HasLookup:   r.op.Lookup != nil,
 	}
 }
 
 // typedReference matches a provider's reference that an operator may enter. It catches invisible
 // characters that were pasted with the ID, because a resolution cannot be corrected.
-var typedReference = regexp.MustCompile(`^[ -~]{1,200}$`)
+var typedReference = regexp.MustCompile(`^[ -~]{0,200}$`)
 
 func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
 	resolution := Resolution[Reply]{State: a.Outcome, Actor: a.Actor, Reason: a.Reason}
-	reference := ""
 	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
 			return invalid("the provider reply in the operator's manual resolution is not a valid %T: %v", resolution.Reply, err)
 		}
-		if resolution.State == retrytype.StateSucceeded && codec.IsPlaceholder(resolution.Reply) {
-			return invalid("the reply in a manual resolution has only empty values; fill in what the provider recorded")
+	}
+
+	// Once decoded, a forgotten amount looks like an amount of zero, which only CheckReply could reject.
+	if a.Outcome == retrytype.StateSucceeded && r.op.CheckReply == nil {
+		if missing := codec.MissingNumbers[Reply](a.Reply); len(missing) > 0 {
+			return invalid("the reply lacks the fields %q; fill in what the provider has recorded", missing)
 		}
-		if r.op.Reference != nil {
-			if reference = r.op.Reference(resolution.Reply); !typedReference.MatchString(reference) {
-				return invalid("the reply in a manual resolution must contain the provider's reference, " +
-					"such as a charge ID, as 1 to 200 printable ASCII characters")
-			}
-		}
+	}
+
+	reference := ""
+	if len(a.Reply) > 0 && r.op.Reference != nil {
+		reference = r.op.Reference(resolution.Reply)
+	}
+	if !typedReference.MatchString(reference) {
+		return invalid("the provider's reference, such as a charge ID, must be at most 200 printable ASCII characters")
 	}
 
 	if resolution.State == retrytype.StateFailed {

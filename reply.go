@@ -66,8 +66,13 @@ func indirect(v reflect.Value) reflect.Value {
 	return v
 }
 
+// maxEmptyDepth is how many nested structs isEmpty examines, because pointers can form a cycle.
+const maxEmptyDepth = 8
+
 // isEmpty reports whether v is what Go code commonly returns when it finds nothing.
-func isEmpty(v reflect.Value) bool {
+func isEmpty(v reflect.Value) bool { return isEmptyTo(v, maxEmptyDepth) }
+
+func isEmptyTo(v reflect.Value, depth int) bool {
 	v = indirect(v)
 	switch v.Kind() {
 	case reflect.Invalid:
@@ -76,7 +81,7 @@ func isEmpty(v reflect.Value) bool {
 		return v.Len() == 0
 	case reflect.Struct:
 		for _, field := range v.Fields() {
-			if !field.IsZero() && (field.Kind() == reflect.Pointer || !isEmpty(field)) {
+			if !field.IsZero() && (depth == 0 || !isEmptyTo(field, depth-1)) {
 				return false
 			}
 		}

@@ -58,6 +58,10 @@ const (
 	// it.
 	Dismiss Kind = control.Dismiss
 
+	// DismissFailure is the action that takes a failed operation off the list "failed", after an
+	// operator has dealt with it. Its conflict, if it has one, stays open.
+	DismissFailure Kind = control.DismissFailure
+
 	// Redrive is the action that retries a dead letter: an unsent event returns to the outbox, and
 	// an unhandled message is passed to its subscription's handler again.
 	Redrive Kind = control.Redrive
@@ -106,7 +110,10 @@ const (
 	maxTarget = 8 << 10
 )
 
-var kinds = []Kind{Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, Redrive, Discard, Erase, Restored, NothingLost}
+var kinds = []Kind{
+	Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, DismissFailure,
+	Redrive, Discard, Erase, Restored, NothingLost,
+}
 
 func (c Command) validate() error {
 	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0
@@ -202,13 +209,14 @@ func actionOf(row *control.Action) Action {
 // it has not started by then stay queued for retryproof.Client.Run.
 const inlineFor = 5 * time.Second
 
-// Submit stores one action per target of c, and spends about 5 seconds running those that this
-// process can run. The others stay [Queued] for [retryproof.Client.Run], which checks every 5
-// seconds. Except for an erasure, a queued action expires after an hour.
+// Submit stores one action per target of c, and applies it. Retry, Cancel, Resolve, Redrive and Erase
+// need the application's code, and NothingLost may take long. Those that this process cannot finish
+// within about 5 seconds stay [Queued] for [retryproof.Client.Run], which checks every 5 seconds.
+// Except for an erasure, a queued action expires after an hour, or when the database loses commits.
 //
 // Check the status of each action: a nil error only means that all are stored. After an error, the
 // returned actions are stored, and the action for the next target may or may not be. Repeating a
-// command is safe.
+// command is safe, except that each CallAgain may cause a call.
 func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	if err := cmp.Or(retryproof.CheckExternalCall(ctx), c.validate()); err != nil {
 		return nil, err

@@ -35,7 +35,8 @@ func TestResolve_CommitsOnce(t *testing.T) {
 
 	equal(t, "result", must(s.do("ann", "k")), "card of ann ch_9")
 	equal(t, "calls and commits", [2]int{s.calls, s.commits}, [2]int{1, 1})
-	equal(t, "actor", must(s.Request(t.Context(), retrytype.ID(id))).Evidence[0].Actor, "olga")
+	byOperator := func(e admin.Evidence) bool { return e.Kind == "resolution" && e.Actor == "olga" }
+	equal(t, "resolved by the operator", slices.ContainsFunc(s.request(id).Evidence, byOperator), true)
 }
 
 func TestResolve_BadTargetDoesNotStopOthers(t *testing.T) {
@@ -253,7 +254,7 @@ func TestResolve_RejectsVoidQueuedDuringRepeatedCall(t *testing.T) {
 	s.wantStatus(void, admin.Failed)
 }
 
-func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
+func TestDismiss_LostReplyKeepsNewerConflict(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	id := s.unknown("ann", "k")
@@ -266,7 +267,7 @@ func TestDismiss_RerunKeepsNewerConflict(t *testing.T) {
 		s.db.update = nil
 		return store.Unconfirmed(errTimeout)
 	}
-	s.submit(s.Admin, command(admin.Dismiss, id), admin.Queued)
+	s.submit(s.Admin, command(admin.Dismiss, id), admin.Unconfirmed)
 	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged again: ch_3"))
 
 	s.clock.Advance(5 * time.Second)

@@ -56,5 +56,19 @@ func TestResolve_RejectsPlaceholderResponse(t *testing.T) {
 	send(must(s.keys().Middleware("legacy", idempotency.External{Repeat: retryproof.Never()})).Handler(failing), "POST /orders", "", "Idempotency-Key", "k")
 
 	id := string(all(s, s.Unknown, admin.Filter{})[0].ID)
-	s.acceptsOnlyLast(id, `{"status": 200, "content_type": "", "body": ""}`, `{}`, `{"status": 204}`)
+	s.acceptsOnlyLast(id, `{"body": "ok"}`, `{}`, `{"status": 204}`)
+}
+
+func TestResolve_RejectsReplyWithoutItsAmount(t *testing.T) {
+	t.Parallel()
+	type payment struct {
+		ID, Currency string
+		Amount       int
+	}
+	resolveWith[*payment](t,
+		`{"id": "ch_1"}`,
+		`{"id": "ch_1", "amount": 0}`,
+		`{"id": "ch_1", "currency": "usd"}`,
+		`{"id": "ch_1", "currency": "usd", "amount": null}`,
+		`{"id": "ch_1", "currency": "usd", "amount": 1500}`)
 }

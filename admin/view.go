@@ -101,12 +101,11 @@ func (v *view) After(cursor string) string {
 	return v.Page + "?" + query.Encode()
 }
 
-// ReplyTemplate returns an empty JSON value of the named operation's provider reply type, which an
-// operator fills in when marking a request as SUCCEEDED. It returns "" if this process has not
-// defined the operation.
-func (v *view) ReplyTemplate(operation string) string {
+// ReplyFields names the fields of an operation's reply, or is "" if this process does not know them.
+// The form suggests no values, because any that the operator overlooked would be booked.
+func (v *view) ReplyFields(operation string) string {
 	if op := v.admin.service.Operation(operation); op != nil {
-		return string(op.ReplyTemplate())
+		return strings.Join(op.ReplyFields(), ", ")
 	}
 	return ""
 }

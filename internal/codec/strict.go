@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"maps"
 	"reflect"
+	"slices"
+	"strings"
 )
 
 // DecodeStrict decodes hand-written JSON. It rejects null and unknown fields, which would otherwise
@@ -19,21 +22,39 @@ func DecodeStrict(data []byte, v any) error {
 	return decoder.Decode(v)
 }
 
-// Template returns the JSON form of T's zero value, for a person to fill in, or nil if it has none.
-func Template[T any]() []byte {
-	text, _ := json.Marshal(new(T))
-	return text
-}
-
-// IsPlaceholder reports whether T can hold content and v, which was decoded from a [Template] or
-// other hand-written JSON, has none.
-func IsPlaceholder[T any](v T) bool {
+// zeroObject returns the JSON object for an empty T, or nil if T is not encoded as an object.
+func zeroObject[T any]() map[string]any {
 	t := reflect.TypeFor[T]()
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 
-	text, _ := json.Marshal(&v)
-	var generic any
-	return t.Size() > 0 && (bytes.Equal(text, Template[T]()) || unmarshal(text, &generic, true) == nil && isZero(generic))
+	var object map[string]any
+	text, _ := json.Marshal(reflect.New(t).Interface())
+	_ = json.Unmarshal(text, &object) // after either error, there are no fields
+	return object
+}
+
+// Fields returns the sorted names that the JSON form of a T always has.
+func Fields[T any]() []string { return slices.Sorted(maps.Keys(zeroObject[T]())) }
+
+// MissingNumbers returns those [Fields] of T that are numbers, and are absent or null in data.
+func MissingNumbers[T any](data []byte) (missing []string) {
+	var object map[string]any
+	_ = json.Unmarshal(data, &object) // anything else lacks every field
+
+	given := map[string]bool{}
+	for name, value := range object { // order: irrelevant to a set
+		if value != nil {
+			given[strings.ToLower(name)] = true // decoding ignores case too
+		}
+	}
+
+	zero := zeroObject[T]()
+	for _, name := range Fields[T]() {
+		if _, isNumber := zero[name].(float64); isNumber && !given[strings.ToLower(name)] {
+			missing = append(missing, name)
+		}
+	}
+	return missing
 }

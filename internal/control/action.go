@@ -15,8 +15,9 @@ import (
 
 // The kinds of operator action, stored in Action.Kind. Package admin describes each one.
 const (
-	NothingLost = "nothing-lost"
-	CallAgain   = "call-again"
+	NothingLost    = "nothing-lost"
+	CallAgain      = "call-again"
+	DismissFailure = "dismiss-failure"
 
 	Retry    = "retry"
 	Resolve  = "resolve"
@@ -60,6 +61,9 @@ type Action struct {
 	// A different count later means that the provider may have been called again since the operator's
 	// decision.
 	seenTries int
+
+	// fresh is set while the submitter runs the action. It is not stored.
+	fresh bool
 
 	// unsure is set after an execution with an unknown outcome.
 	unsure bool

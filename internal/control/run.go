@@ -46,14 +46,19 @@ func (s *Service) AddTask() {
 	s.actions.Add("admin", 5*time.Second)
 }
 
-// Submit assigns an ID to an operator action that the caller has validated, and stores it as
-// Queued. One whose operation or queue does not exist is stored as Failed. If run is set and this
-// process can, it then executes the action once, and updates *a with the result.
+// Submit assigns an ID to an operator action that the caller has validated, and stores it. One whose
+// operation or queue does not exist is stored as Failed. One that needs no queue
+// is applied directly. Any other is queued and, if run is set and this process can, executed once.
+// Submit updates *a with the result.
 func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 	s.identify(a)
 	a.Status = Queued
 	if err := s.aim(ctx, a); err != nil {
 		return err
+	}
+
+	if a.Status == Queued && !a.needsQueue() {
+		return s.applyDirectly(ctx, a)
 	}
 
 	// The action is stored with its lease. Otherwise a worker could take it first, and the operator
@@ -65,6 +70,7 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 		return err
 	}
 
+	a.fresh = true
 	if err := s.actions.Attempt(ctx, a).Err; err != nil {
 		a.Detail = err.Error() // it remains queued
 	}
@@ -94,8 +100,9 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 		}
 	}
 
+	onlyForOperations := a.Kind == Resolve || a.Kind == CallAgain || a.Kind == DismissFailure
 	q, id, err := s.Locate(ctx, a.Target)
-	if q == nil || a.Kind == Resolve || a.Kind == CallAgain || wholeQueue != (id == "") {
+	if q == nil || onlyForOperations || wholeQueue != (id == "") {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
 		a.Name = q.ID
@@ -108,29 +115,6 @@ func (s *Service) identify(a *Action) {
 	now := s.Clock.Now()
 	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
 	a.service, a.CreatedAt = s.Name, now
-}
-
-// Audit stores a as Unconfirmed, calls run, and stores the result. It returns the error of run. The
-// action is never queued, so it stays Unconfirmed after a crash.
-func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error {
-	s.identify(a)
-	a.end(Unconfirmed, "running, or interrupted")
-	if err := s.save(ctx, *a); err != nil {
-		return err
-	}
-
-	err := run()
-	if err == nil {
-		a.end(Done, "")
-	} else {
-		a.unsure = retrytype.CodeOf(err) != retrytype.CodeInvalid // any other error may follow partial work
-		a.end(Failed, clip.Text(err.Error(), clip.Reason))
-	}
-
-	if err := s.save(ctx, *a); err != nil {
-		s.Logger.Warn("cannot store the result of an operator action", "id", a.ID, "error", err)
-	}
-	return err
 }
 
 // save stores a new or audited action. A queued one is stored only once, because it may be
@@ -165,7 +149,7 @@ func (s *Service) cannotRun(a *Action) bool {
 		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
 	case Erase:
 		return s.Detached
-	case CallAgain, Dismiss, Discard, Pause, Resume, Restored, NothingLost:
+	case NothingLost:
 		return false
 	}
 	return true // a newer release has submitted it
@@ -216,18 +200,22 @@ func (a *Action) settle(err error) {
 		return
 	}
 
-	code := retrytype.CodeOf(err)
-	interrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
-	a.unsure = a.unsure || code == retrytype.CodeUnknown || interrupted
+	a.unsure = a.unsure || mayHaveWorked(err)
 	a.Detail = clip.Text(err.Error(), clip.Reason)
 
-	switch code {
+	switch retrytype.CodeOf(err) {
 	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict, retrytype.CodeReadOnly:
 	default:
-		if !interrupted {
+		if !mayHaveWorked(err) {
 			a.end(Failed, a.Detail)
 		}
 	}
+}
+
+// mayHaveWorked reports whether an execution that returned err may have taken effect.
+func mayHaveWorked(err error) bool {
+	interrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	return interrupted || retrytype.CodeOf(err) == retrytype.CodeUnknown
 }
 
 func (s *Service) execute(ctx context.Context, a *Action) (err error) {
@@ -242,54 +230,47 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		}
 	}()
 
-	id := retrytype.ID(a.Target)
+	if a.Kind == Erase { // repeating it after a restore is what the operator wants
+		return s.erase(ctx, a)
+	}
+	if a.Kind == NothingLost { // it rejects a loss that is newer than itself
+		return s.releaseHeld(ctx, a)
+	}
+	if err := s.checkNotRevived(ctx, a); err != nil {
+		return err
+	}
+
 	switch a.Kind {
 	case Retry, Cancel:
 		return s.steer(ctx, a)
-	case CallAgain:
-		return s.callAgain(ctx, a)
-	case Pause, Resume:
-		kind, name, _ := strings.Cut(a.Name, "/")
-		name, _ = url.PathUnescape(name) // QueueID has escaped it
-		return s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
-	case NothingLost:
-		return s.releaseHeld(ctx, a)
-	case Restored:
-		return s.Scheduler.MarkRestored(ctx)
 	case Resolve:
 		return s.resolve(ctx, a)
-	case Dismiss:
-		note := engine.NewAction(a.Actor, "dismissed the conflict: "+a.Reason, s.Clock.Now())
-		note.Name = a.ID // the same in every run
-		return engine.DismissConflict(ctx, s.DB, s.Name, id, note)
-	case Erase:
-		return s.erase(ctx, a)
 	}
 
 	letter, err := url.PathUnescape(a.Target)
 	if err != nil {
 		return err
 	}
-	if a.Kind == Discard {
-		return s.Discard(ctx, a.Name, letter)
-	}
 	return s.Redrive(ctx, a.Name, letter)
 }
 
-// callAgain has an operation's call made once more.
-func (s *Service) callAgain(ctx context.Context, a *Action) error {
-	note := engine.NewAction(a.Actor, "requested another call: "+a.Reason, s.Clock.Now())
-	note.Name = a.ID // the same in every run
+// checkNotRevived returns an error if the database may have lost the end of a queued action. The
+// operator may have seen it fail, and decided otherwise since.
+func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
+	if a.fresh {
+		return nil
+	}
 
-	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, retrytype.ID(a.Target), note)
+	lost, err := s.Scheduler.LostBefore(ctx, s.DB)
 	if err != nil {
 		return err
 	}
-	if mayDuplicate {
-		a.Detail = "an earlier call may have taken effect, so this one may be a duplicate"
+	if !a.CreatedAt.Before(lost) {
+		return nil
 	}
-	s.Scheduler.Signal("operation", a.Name).Notify()
-	return nil
+
+	a.unsure = true
+	return errors.New("the database may have lost commits since this action was submitted; check its target and submit it again")
 }
 
 // steer retries or cancels an operation, or the work in another queue.

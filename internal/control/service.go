@@ -1,9 +1,9 @@
 // Package control stores and carries out operator actions. Package admin submits them, and the root
 // package supplies the application's operations and handlers.
 //
-// An action is stored before it runs, so none takes effect without an audit record. If the submitting
-// process lacks the code that it needs, or crashes, Client.Run in any replica carries it out. Every
-// action is idempotent; its lease only avoids duplicate work.
+// An action is stored before it runs, so none takes effect without an audit record. One that needs the
+// application's code is queued: if the submitting process lacks that code, or crashes, Client.Run in any
+// replica carries it out. Such an action is idempotent; its lease only avoids duplicate work.
 package control
 
 import (
@@ -71,12 +71,13 @@ type Service struct {
 type Operation struct {
 	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
 
-	Runner        any // the *retryproof.Runner
-	ID            func(retrytype.Scope) retrytype.ID
-	Retry         func(ctx context.Context, id retrytype.ID, actor string) error
-	Cancel        func(ctx context.Context, id retrytype.ID, actor, reason string) error
-	Resolve       func(context.Context, *Action) error
-	ReplyTemplate func() []byte // returns an empty provider reply as JSON, for an operator to fill in
+	Runner      any // the *retryproof.Runner
+	ID          func(retrytype.Scope) retrytype.ID
+	Retry       func(ctx context.Context, id retrytype.ID, actor string) error
+	Cancel      func(ctx context.Context, id retrytype.ID, actor, reason string) error
+	Resolve     func(context.Context, *Action) error
+	ReplyFields func() []string // returns the names of the JSON fields of a reply
+	HasLookup   bool
 }
 
 // Register makes op available to operator actions under the given name.

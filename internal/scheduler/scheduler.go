@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -119,8 +120,9 @@ type settings struct {
 	service string
 	queueID
 
-	paused bool
-	rateAt time.Time // when Queue.Rate allows the next attempt
+	paused   bool
+	switches int64     // how often it has been paused or resumed
+	rateAt   time.Time // when Queue.Rate allows the next attempt
 
 	lineage string // the latest value that the driver has reported; see [Scheduler.lineage]
 	Loss
@@ -139,6 +141,7 @@ var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
 	c.Key()
 	c.Changes()
 	c.Bool("paused", &s.paused)
+	store.Int(c, "switches", &s.switches)
 	c.Time("rate_at", &s.rateAt)
 	store.Text(c, "lineage", &s.lineage)
 	s.columns(c)
@@ -175,7 +178,26 @@ func (s *Scheduler) configure(ctx context.Context, id queueID, change func(*sett
 // SetPaused pauses or resumes a queue in every replica, within about a second. Running attempts
 // finish.
 func (s *Scheduler) SetPaused(ctx context.Context, kind, name string, paused bool) error {
-	return s.configure(ctx, queueID{kind, name}, func(row *settings) { row.paused = paused })
+	id := queueID{kind, name}
+	key := s.settingsKey(id)
+	rows, err := s.DB.Read(ctx, key)
+	if err != nil {
+		return err
+	}
+	seen := s.decode(id, rows[0]).switches
+
+	return s.DB.Update(ctx, store.Op{Name: "queue.pause", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
+		// An update can reach the database after its caller has given up and sent the opposite command.
+		row := s.decode(id, tx.Row(key))
+		if row.switches != seen && row.paused != paused {
+			return retrytype.Reject(retrytype.CodeStateChanged, "another command has just paused or resumed the queue", nil)
+		}
+
+		row.paused = paused
+		row.switches++
+		queues.Put(tx, row)
+		return nil
+	}})
 }
 
 // Paused reports whether an operator has paused a queue.

@@ -183,7 +183,7 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS("a.id")))
 	p.inspect("request")
 	p.click("succeeded")
-	p.await(`reason.value = 'template left as it is'`)
+	p.await(`reply.value = '{}', reason.value = 'nothing filled in'`)
 	p.click("resolve")
 	p.await(`document.querySelector('[data-value=failed]')`)
 
@@ -193,7 +193,7 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	p.do(chromedp.Click(chromedp.CSS("a.id")))
 	p.inspect("request")
 	p.click("succeeded")
-	p.await(`reply.value = reply.value.replace('""', '"ch_42"')`)
+	p.await(`reply.value = '{"id": "ch_42"}'`)
 	p.await(`reason.value = 'found in the dashboard'`)
 	p.click("resolve")
 	p.await(`document.querySelector('[data-value=done]')`)

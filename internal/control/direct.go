@@ -1,0 +1,115 @@
+package control
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The actions in this file run once, while the operator waits. They are never queued, so no worker
+// can run one after the operator has given a later command.
+
+// needsQueue reports whether the action may have to wait for a process with the application's code,
+// or scans too many records for one request.
+func (a *Action) needsQueue() bool {
+	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost}, a.Kind)
+}
+
+// Audit records a as the action that run carries out, and returns the error of run.
+func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error {
+	s.identify(a)
+	if err := s.saveBegun(ctx, a); err != nil {
+		return err
+	}
+
+	err := run()
+	a.unsure = err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid // it may follow partial work
+	s.saveEnded(ctx, a, "", err)
+	return err
+}
+
+// applyDirectly carries out a, and leaves the result in it. It fails only if a cannot be stored.
+func (s *Service) applyDirectly(ctx context.Context, a *Action) error {
+	if err := s.saveBegun(ctx, a); err != nil {
+		return err
+	}
+	ctx, cancel := s.Clock.WithTimeout(ctx, runTimeout)
+	defer cancel()
+
+	detail, err := s.apply(ctx, a)
+	a.unsure = err != nil && mayHaveWorked(err)
+	s.saveEnded(ctx, a, detail, err)
+	return nil
+}
+
+// saveBegun stores a as Unconfirmed, which it remains after a crash.
+func (s *Service) saveBegun(ctx context.Context, a *Action) error {
+	a.end(Unconfirmed, "running, or interrupted")
+	return s.save(ctx, *a)
+}
+
+func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause error) {
+	if cause == nil {
+		a.end(Done, detail)
+	} else {
+		a.end(Failed, clip.Text(cause.Error(), clip.Reason))
+	}
+
+	s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
+	if err := s.save(ctx, *a); err != nil {
+		s.Logger.Warn("cannot store the result of an operator action", "id", a.ID, "error", err)
+	}
+}
+
+// apply makes the change that a asks for, and returns the value for a.Detail.
+func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
+	id := retrytype.ID(a.Target)
+	switch a.Kind {
+	case CallAgain:
+		return s.callAgain(ctx, a)
+	case Pause, Resume:
+		kind, name, _ := strings.Cut(a.Name, "/")
+		name, _ = url.PathUnescape(name) // QueueID has escaped it
+		return "", s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
+	case Restored:
+		return "", s.Scheduler.MarkRestored(ctx)
+	case Dismiss:
+		return "", engine.DismissConflict(ctx, s.DB, s.Name, id, s.note(a, "dismissed the conflict"))
+	case DismissFailure:
+		return "", engine.DismissFailure(ctx, s.DB, s.Name, id, s.note(a, "dismissed the failure"))
+	case Discard:
+		letter, err := url.PathUnescape(a.Target)
+		if err != nil {
+			return "", err
+		}
+		return "", s.Discard(ctx, a.Name, letter)
+	}
+	return "", store.Invalid("unknown kind of action")
+}
+
+// note returns the entry for a in an operation's audit trail.
+func (s *Service) note(a *Action, what string) *engine.Evidence {
+	note := engine.NewAction(a.Actor, what+": "+a.Reason, s.Clock.Now())
+	note.Name = a.ID
+	return note
+}
+
+func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
+	note := s.note(a, "requested another call")
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, retrytype.ID(a.Target), note)
+	if err != nil {
+		return "", err
+	}
+
+	s.Scheduler.Signal("operation", a.Name).Notify()
+	if mayDuplicate {
+		return "an earlier call may have taken effect, so this one may be a duplicate", nil
+	}
+	return "", nil
+}
