@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"regexp"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
@@ -25,6 +26,7 @@ func (c *Client[Tx]) initControl() {
 		Rand:     c.config.Rand,
 		Logger:   c.config.Logger,
 
+		Retentions:      []time.Duration{c.config.Retention, c.config.OperationRetention},
 		WakeAfterCommit: c.wakeAfterCommit,
 		InjectTrace:     c.injectTrace,
 

@@ -19,7 +19,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -96,12 +95,17 @@ func selectService(ctx context.Context, db store.DB, service string) (string, er
 type Status struct {
 	Service string `json:"service"`
 
-	// Unknown is the number of operations with an unknown outcome, except those still within an
-	// expected wait (see [retryproof.WaitError]). Only the first 1,000 unresolved operations are
-	// examined, and Truncated reports whether there were more.
+	// Held, Unknown and Failed are the numbers of operations in those stages; see [Admin.Work]. Each queue's
+	// idle work, failures, retries, later work and backlog are counted up to 1,000 each, and Truncated
+	// reports whether there were more.
+	Held            int64     `json:"held"`
 	Unknown         int64     `json:"unknown"`
+	Failed          int64     `json:"failed"`
 	Truncated       bool      `json:"truncated,omitempty"`
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
+
+	// OldestWaitingAt is the earliest due time of the counted operations that wait for a call.
+	OldestWaitingAt time.Time `json:"oldest_waiting_at,omitzero"`
 
 	Conflicts         int64     `json:"conflicts"`
 	OutboxDeadLetters int64     `json:"outbox_dead_letters"`
@@ -119,17 +123,21 @@ type Status struct {
 	FailingTasks []string `json:"failing_tasks,omitempty"`
 }
 
-const maxCounted = 1000
-
 // Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
 // waiting events.
 func (a *Admin) Status(ctx context.Context) (Status, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
+	s, _, err := a.status(ctx)
+	return s, err
+}
+
+// status also returns the result of [Admin.countOperations].
+func (a *Admin) status(ctx context.Context) (Status, map[string]*control.Queue, error) {
 	stats, err := a.client.Stats(ctx)
 	if err != nil {
-		return Status{}, err
+		return Status{}, nil, err
 	}
 	s := Status{
 		Service:           a.service.Name,
@@ -145,24 +153,14 @@ func (a *Admin) Status(ctx context.Context) (Status, error) {
 		s.ConsumerLag = -1
 	}
 
-	seen := 0
-	err = engine.EachUnresolved(ctx, a.service.DB, s.Service, "", scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
-		seen++
-		s.Truncated = seen > maxCounted
-		if !s.Truncated && a.unknown(g) {
-			if s.Unknown++; s.Unknown == 1 || g.CreatedAt.Before(s.OldestUnknownAt) {
-				s.OldestUnknownAt = g.CreatedAt
-			}
-		}
-		return !s.Truncated
-	})
-	return s, err
+	queues, err := a.countOperations(ctx, &s)
+	return s, queues, err
 }
 
 // EachOperation calls f with the stored record of every request to one of the service's operations,
 // in order of ID, until f returns false. It is meant for audits, so it has no timeout except ctx's.
 func (a *Admin) EachOperation(ctx context.Context, f func(Request) bool) error {
-	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(requestOfGuard(g)) })
+	return engine.EachGuard(ctx, a.service.DB, a.service.Name, "", func(g *engine.Guard) bool { return f(a.requestOfGuard(g)) })
 }
 
 func (a *Admin) bound(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -43,8 +43,8 @@ type Config struct {
 //	GET  overview.json                               (also queues)
 //	GET  find.json?key=&caller=&endpoint=&after=
 //	GET  request.json?id=                            (also action)
-//	GET  unknown.json?name=&contains=&after=&limit=  (also conflicts, dead-letters and actions)
-//	GET  retrying.json?name=&contains=&after=&limit= (also scheduled, waiting and running)
+//	GET  unknown.json?name=&contains=&after=&limit=  (also the other stages of Admin.Work)
+//	GET  actions.json?name=&contains=&after=&limit=  (also conflicts and dead-letters)
 //	POST actions.json                                (a Command; returns a Page of Action)
 //
 // Cross-origin POST requests are rejected, and an Access-Control-Allow-Origin header from earlier
@@ -107,8 +107,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case extension.Name != "" && extension.Load == nil: // likewise
 	case file == "action.json":
 		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
-	default:
+	case api:
 		v.Data, err = h.load(r.Context(), v.Page, v.Query)
+	default:
+		err = v.loadPage(r.Context())
 	}
 	respond(w, r, v, api, err)
 }
@@ -171,15 +173,13 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 		return h.admin.overview(ctx)
 	case "queues":
 		return h.admin.summarize(ctx)
-	case "scheduled", "waiting", "running", "retrying":
+	case "held", "unknown", "failed", "retrying", "running", "waiting", "scheduled", "finished":
 		return h.admin.Work(ctx, page, f)
 	case "find":
 		key := strings.TrimSpace(q.Get("key"))
 		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})
 	case "request":
 		return h.admin.Request(ctx, retrytype.ID(q.Get("id")))
-	case "unknown":
-		return h.admin.Unknown(ctx, f)
 	case "conflicts":
 		return h.admin.Conflicts(ctx, f)
 	case "dead-letters":
@@ -213,6 +213,9 @@ func readCommand(r *http.Request, api bool) (c Command, err error) {
 
 	form, err := readForm(r)
 	c = Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
+	if kind := form.Get("all"); kind != "" {
+		c.Kind, c.Targets = Kind(kind), form["all-"+kind]
+	}
 	if c.Kind == Resolve {
 		c.Outcome = retrytype.State(form.Get("outcome"))
 	}

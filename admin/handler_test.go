@@ -123,6 +123,10 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	s.deadLetters(retryproof.Event{ID: markup, Type: markup, Group: markup, Body: []byte(markup + "\xff")})
 	s.submit(s.Admin, admin.Command{Kind: admin.Retry, Targets: []string{markup}, Actor: markup, Reason: markup}, admin.Failed)
 
+	s.callErr = retryproof.NoEffect(s.callErr)
+	s.start("refused", 0)
+	s.step("recover:pay")
+
 	query := "?" + url.Values{"id": {id}, "key": {markup}}.Encode()
 	for _, page := range []string{"overview", "retrying", "unknown", "conflicts", "dead-letters", "find", "request", "actions"} {
 		for _, suffix := range []string{"", ".json"} {
@@ -141,7 +145,7 @@ func FuzzHandler_Query(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string) {
 		values, _ := url.ParseQuery(query)
 		h := newShop(t).console()
-		for _, page := range []string{"", "queues", "retrying", "work", "unknown", "conflicts", "dead-letters", "find", "request", "actions", "layout"} {
+		for _, page := range append([]string{"", "queues", "work", "conflicts", "dead-letters", "find", "request", "actions", "layout"}, stages...) {
 			if w := send(h, "GET /"+page+"?"+values.Encode(), ""); w.Code >= 500 {
 				t.Errorf("%s: got %d: %s", page, w.Code, w.Body)
 			}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
 // Filter selects a page of a list. The zero value selects the first 50 items.
@@ -49,6 +51,23 @@ type cursor struct {
 	Offset int `json:"o,omitempty"` // for a list that has no stable order
 }
 
+func cursorAt(at scheduler.Cursor) cursor {
+	return cursor{Name: at.Queue, Lane: at.Lane, At: at.Due.UTC(), ID: at.ID}
+}
+
+// position is the inverse of [cursorAt].
+func (c cursor) position() scheduler.Cursor {
+	if c.Lane == 0 || c.At.IsZero() {
+		return scheduler.Cursor{}
+	}
+	return scheduler.Cursor{Queue: c.Name, Lane: c.Lane, Due: c.At, ID: c.ID}
+}
+
+func (c cursor) encode() string {
+	data, _ := json.Marshal(c) // stored times are always encodable
+	return base64.RawURLEncoding.EncodeToString(data)
+}
+
 // pager builds one Page from the rows of a database scan, applying a Filter.
 type pager[T any] struct {
 	Page[T]
@@ -81,8 +100,7 @@ func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
 	matches := (p.filter.Name == "" || p.filter.Name == at.Name) && slices.ContainsFunc(texts, contains)
 
 	if matches && len(p.Items) == p.filter.Limit || p.examined == maxExamined {
-		data, _ := json.Marshal(p.last) // stored times are always encodable
-		p.Next = base64.RawURLEncoding.EncodeToString(data)
+		p.Next = p.last.encode()
 		return false
 	}
 

@@ -29,11 +29,17 @@ type Request struct {
 	Key       retrytype.Key   `json:"key,omitempty"`
 
 	// Queue identifies the queue of unfinished work, such as "operation/charge", and Paused reports
-	// whether an operator has paused it. Stage is "scheduled" (not due yet), "waiting" (for a worker),
-	// "running" or "retrying". They are set by [Admin.Work] and [Admin.Request].
+	// whether an operator has paused it. They are set by [Admin.Work] and [Admin.Request].
 	Queue  string `json:"queue,omitempty"`
 	Paused bool   `json:"paused,omitempty"`
-	Stage  string `json:"stage,omitempty"`
+
+	// Stage names the one list of [Admin.Work] that the work belongs to.
+	Stage string `json:"stage,omitempty"`
+
+	// Actions lists what an operator can do with the work now. MayDuplicate reports that [CallAgain]
+	// could take effect in addition to an earlier call.
+	Actions      []Kind `json:"actions,omitempty"`
+	MayDuplicate bool   `json:"may_duplicate,omitempty"`
 
 	// Reason is one sentence on why the work has not succeeded.
 	Reason string `json:"reason,omitempty"`
@@ -59,7 +65,8 @@ type Request struct {
 	ReplySaved bool `json:"reply_saved,omitempty"`
 
 	CreatedAt     time.Time `json:"created_at,omitzero"`
-	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
+	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"` // zero for an operation that gets no further attempt
+	FinishedAt    time.Time `json:"finished_at,omitzero"`
 	ExpiresAt     time.Time `json:"expires_at,omitzero"` // when the stored input and result expire
 
 	// Input, Result and Evidence are set only by [Admin.Request], not in lists. Input and Result
@@ -85,25 +92,25 @@ type Evidence struct {
 	At     time.Time `json:"at"`
 }
 
-func requestOfGuard(g *engine.Guard) Request {
-	return Request{
-		ID:            g.ID,
-		State:         g.State,
-		Caller:        g.Scope.Caller,
-		Operation:     g.Name,
-		Endpoint:      g.Scope.Endpoint,
-		Key:           g.Scope.Key,
-		Reason:        g.Explain(),
-		Held:          g.Held,
-		ProviderKey:   g.ProviderKey(),
-		Reference:     g.Reference,
-		Attempts:      g.Tries,
-		LastError:     g.LastError(),
-		ReplySaved:    g.SavedReply != nil,
-		CreatedAt:     g.CreatedAt,
-		NextAttemptAt: g.NextAttemptAt(),
-		ExpiresAt:     g.ExpiresAt,
+func (a *Admin) requestOfGuard(g *engine.Guard) Request {
+	r := Request{
+		ID:          g.ID,
+		State:       g.State,
+		Caller:      g.Scope.Caller,
+		Operation:   g.Name,
+		Endpoint:    g.Scope.Endpoint,
+		Key:         g.Scope.Key,
+		Held:        g.Held,
+		ProviderKey: g.ProviderKey(),
+		Reference:   g.Reference,
+		Attempts:    g.Tries,
+		LastError:   g.LastError(),
+		ReplySaved:  g.SavedReply != nil,
+		CreatedAt:   g.CreatedAt,
+		ExpiresAt:   g.ExpiresAt,
 	}
+	a.advise(&r, g)
+	return r
 }
 
 func requestOfKey(k *engine.OnceKey) Request {
@@ -123,7 +130,7 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return a.otherRequest(ctx, id)
 	}
 
-	r := requestOfGuard(g)
+	r := a.requestOfGuard(g)
 	r.Input, r.Result = codec.Display(g.Input), codec.Display(g.Result)
 	if r.Evidence, err = a.Evidence(ctx, id); err != nil || g.State.Final() {
 		return r, err
@@ -133,7 +140,7 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	if retrytype.CodeOf(err) == retrytype.CodeNotFound { // it has just finished, or no process has run its queue
 		return r, nil
 	}
-	r.Queue, r.Paused, r.Stage, r.Evidence = work.Queue, work.Paused, work.Stage, append(work.Evidence, r.Evidence...)
+	r.Queue, r.Paused, r.Evidence = work.Queue, work.Paused, append(work.Evidence, r.Evidence...)
 	slices.SortStableFunc(r.Evidence, func(a, b Evidence) int { return a.At.Compare(b.At) })
 	return r, err
 }
@@ -247,7 +254,7 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 			return page, err
 		}
 		for _, g := range batch.Guards {
-			add(requestOfGuard(g))
+			add(a.requestOfGuard(g))
 		}
 		for _, key := range batch.Keys {
 			add(requestOfKey(key))
@@ -265,10 +272,10 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 
 func optional(want, got string) bool { return want == "" || want == got }
 
-// Unknown lists the operations whose outcome is unknown, including PENDING ones whose lease has
-// expired. It omits those that are still expected to wait (see [retryproof.WaitError]). The list is
-// ordered by name, with those that are due first, so an operation that is rescheduled in the
-// meantime may appear again on a later page.
+// Unknown lists every operation whose outcome is unknown, including PENDING ones whose lease has
+// expired. Unlike the stage "unknown" of [Admin.Work], it includes those that are held or about to be
+// called again, and skips no part of a backlog. It omits those that are still expected to wait (see
+// [retryproof.WaitError]). An operation that is rescheduled in the meantime may appear on two pages.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	f.Name = strings.TrimPrefix(f.Name, operationKind+"/")
 	p, err := newPager[Request](f)
@@ -278,20 +285,25 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	after := scheduler.Cursor{Queue: p.last.Name, Lane: p.last.Lane, Due: p.last.At, ID: p.last.ID}
-	err = engine.EachUnresolved(ctx, a.service.DB, a.service.Name, f.Name, after, func(g *engine.Guard, at scheduler.Cursor) bool {
-		var texts []string // without any, a running operation never matches
-		if a.unknown(g) {
-			texts = []string{string(g.ID), g.Scope.Caller, g.Scope.Endpoint, g.LastError()}
+	survey := engine.Survey{Service: a.service.Name, Name: f.Name, After: p.last.position()}
+	_, err = survey.Run(ctx, a.service.DB, func(g *engine.Guard, at scheduler.Cursor) scheduler.Visit {
+		r := a.requestOfGuard(g)
+
+		var texts []string // without any, an operation never matches
+		if r.Stage == string(engine.StageUnknown) || g.State == engine.Unknown && !g.Waiting(a.now()) {
+			texts = r.texts()
 		}
-		return p.offer(requestOfGuard(g), cursor{Name: at.Queue, Lane: at.Lane, At: at.Due, ID: at.ID}, texts...)
+		if !p.offer(r, cursorAt(at), texts...) {
+			return scheduler.Stop
+		}
+		return scheduler.Wanted
 	})
 	return p.Page, err
 }
 
-func (a *Admin) unknown(g *engine.Guard) bool {
-	now := a.now()
-	return g.State == engine.Unknown && !g.Waiting(now) || g.State == engine.Pending && g.Until.Before(now)
+// texts returns the fields that Filter.Contains searches.
+func (r Request) texts() []string {
+	return []string{string(r.ID), string(r.State), r.Caller, r.Endpoint, r.Reference, r.Reason, r.LastError}
 }
 
 // Conflict reports that a provider's evidence contradicts an operation's record: for example, a

@@ -38,6 +38,11 @@ type view struct {
 	Actor string
 	Query url.Values
 	Data  any
+
+	// Buttons apply to the first Matches items of the list.
+	Buttons     []button
+	Matches     int
+	MoreMatches bool
 }
 
 func (v *view) render(w http.ResponseWriter, status int) {
@@ -61,6 +66,9 @@ var titles = map[string]string{
 	"running":      "Running",
 	"retrying":     "Retrying",
 	"unknown":      "Unknown outcomes",
+	"held":         "Held",
+	"failed":       "Failed",
+	"finished":     "Finished",
 	"conflicts":    "Conflicts",
 	"dead-letters": "Dead letters",
 	"find":         "Look up",
@@ -70,7 +78,10 @@ var titles = map[string]string{
 }
 
 func (*view) Menu() []string {
-	return []string{"overview", "queues", "scheduled", "waiting", "running", "retrying", "unknown", "conflicts", "dead-letters", "find", "actions"}
+	return []string{
+		"overview", "held", "unknown", "failed", "conflicts", "dead-letters",
+		"queues", "retrying", "running", "waiting", "scheduled", "finished", "find", "actions",
+	}
 }
 
 func (*view) Stages() []scheduler.State { return control.Stages }

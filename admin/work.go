@@ -5,19 +5,19 @@ import (
 	"context"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
 const operationKind = "operation"
 
-func requestOfWork(q *control.Queue, e scheduler.Entry) Request {
+func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry) Request {
 	r := Request{
 		ID:            retrytype.ID(q.ID + "/" + e.ID),
 		Caller:        e.Tenant,
@@ -27,10 +27,7 @@ func requestOfWork(q *control.Queue, e scheduler.Entry) Request {
 		Attempts:      e.Attempts,
 		NextAttemptAt: e.NextAt,
 	}
-	if q.Kind == operationKind {
-		id, _ := url.PathUnescape(e.ID) // the scheduler has escaped it
-		r.ID, r.Operation = retrytype.ID(id), q.Name
-	}
+	a.adviseWork(&r, e)
 	for _, attempt := range e.History {
 		r.LastError = cmp.Or(attempt.Error, r.LastError)
 	}
@@ -48,7 +45,7 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 		return Request{}, err
 	}
 
-	r := requestOfWork(q, e)
+	r := a.requestOfWork(q, e)
 	r.Input = codec.Display(e.Input)
 	for _, attempt := range e.History {
 		r.Evidence = append(r.Evidence, Evidence{Kind: "attempt", Detail: attempt.Error, At: attempt.At})
@@ -57,119 +54,160 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 }
 
 // eachWork calls f for the work of one queue, or of all if queueID is empty, until f returns false.
+// It leaves operations out.
 func (a *Admin) eachWork(ctx context.Context, queueID string, f func(Request) bool) error {
 	queues, err := a.service.Queues(ctx)
-	more := true
+	if err != nil {
+		return err
+	}
+
 	for _, q := range queues {
-		if more && err == nil && optional(queueID, q.ID) {
-			err = q.Each(ctx, func(e scheduler.Entry) bool {
-				more = f(requestOfWork(q, e))
-				return more
-			})
+		if q.Kind == operationKind || !optional(queueID, q.ID) {
+			continue
+		}
+
+		more := true
+		err := q.Each(ctx, func(e scheduler.Entry) bool {
+			more = f(a.requestOfWork(q, e))
+			return more
+		})
+		if err != nil || !more {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
-// Work lists the unfinished background work in a stage; see Request.Stage. Filter.Name is a
-// Request.Queue or an operation's name. It examines about 1,000 rows per queue and stage. Pages are counted
-// from the start, so work may be skipped or repeated if the list changes between two of them.
+// Work lists the work in a stage. Each piece of work is in exactly one:
+//
+//	held       not called, because the database may have lost commits
+//	unknown    a call may or may not have taken effect
+//	failed     a started operation has failed, and nothing has handled that
+//	retrying   an attempt had no effect, and another will follow
+//	running    a worker or the provider is working on it
+//	waiting    due, and waiting for a worker
+//	scheduled  not due yet
+//	finished   operations of the last 7 days, newest first, except those with KeepForever
+//
+// Filter.Name is a Request.Queue or an operation's name. Work that only an operator can advance comes
+// first, and is always listed. Other work may be left out while it is behind 1,000 rows of another stage.
+// Work may be skipped or repeated if it changes between two pages.
 func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request], error) {
-	if f.Name != "" && !strings.Contains(f.Name, "/") {
-		f.Name = control.QueueID(operationKind, f.Name)
+	queueID := f.Name
+	if queueID != "" && !strings.Contains(queueID, "/") {
+		queueID = control.QueueID(operationKind, queueID)
 	}
+	f.Name = "" // the scans below select the queue
+
 	p, err := newPager[Request](f)
 	if err != nil {
 		return Page[Request]{}, err
 	}
-	if !slices.Contains(control.Stages, scheduler.State(stage)) {
-		return p.Page, invalid("the stage must be one of %q", control.Stages)
-	}
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
+	switch state := scheduler.State(stage); {
+	case state == engine.StageFinished:
+		err = a.addFinished(ctx, p, queueID)
+	case slices.Contains(control.Stages, state):
+		if err := a.addOperations(ctx, p, state, queueID); err != nil {
+			return p.Page, err
+		}
+		err = a.addOtherWork(ctx, p, state, queueID)
+	default:
+		err = invalid("the stage must be %q or one of %q", engine.StageFinished, control.Stages)
+	}
+	return p.Page, err
+}
+
+func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
+	name, isOperation := strings.CutPrefix(queueID, operationKind+"/")
+	pastOperations := p.last.Offset > 0
+	if pastOperations || queueID != "" && !isOperation {
+		return nil
+	}
+	name, err := url.PathUnescape(name)
+	if err != nil {
+		return invalid("the queue's name is not valid: %v", err)
+	}
+
+	queues, err := a.service.Queues(ctx)
+	if err != nil {
+		return err
+	}
+	paused := map[string]bool{}
+	for _, q := range queues {
+		paused[q.ID] = q.Paused
+	}
+
+	survey := engine.Survey{Service: a.service.Name, Name: name, Failed: stage == engine.StageFailed, After: p.last.position()}
+	_, err = survey.Run(ctx, a.service.DB, func(g *engine.Guard, at scheduler.Cursor) scheduler.Visit {
+		r := a.requestOfGuard(g)
+		r.Queue = control.QueueID(operationKind, g.Name)
+		r.Paused = paused[r.Queue]
+
+		var texts []string // without any, an operation never matches
+		switch {
+		case r.Stage == string(stage):
+			texts = r.texts()
+		case !g.Idle() || !needsOperator(stage):
+			return scheduler.Passed
+		}
+		if !p.offer(r, cursorAt(at), texts...) {
+			return scheduler.Stop
+		}
+		return scheduler.Wanted
+	})
+	return err
+}
+
+// needsOperator reports whether work can remain in a stage until an operator acts.
+func needsOperator(stage scheduler.State) bool {
+	return stage == engine.StageHeld || stage == engine.StageUnknown || stage == engine.StageFailed
+}
+
+func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
+	if p.Next != "" || needsOperator(stage) { // such work becomes a dead letter instead
+		return nil
+	}
+
 	seen := 0
-	err = a.eachWork(ctx, f.Name, func(r Request) bool {
-		if r.Stage != stage {
+	return a.eachWork(ctx, queueID, func(r Request) bool {
+		if r.Stage != string(stage) {
 			return true
 		}
 		seen++
-		return seen <= p.last.Offset || p.offer(r, cursor{Name: r.Queue, Offset: seen}, string(r.ID), r.Caller, r.LastError)
+		return seen <= p.last.Offset || p.offer(r, cursor{Offset: seen}, r.texts()...)
 	})
-	return p.Page, err
+}
+
+// recent is how far back finished work is listed.
+const recent = 7 * 24 * time.Hour
+
+func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID string) error {
+	now, after := a.now(), p.last
+	until := cmp.Or(after.At, now.Add(a.service.Scheduler.Skew)) // another process's clock may be ahead
+
+	finished := engine.Finished{DB: a.service.DB, Service: a.service.Name, Retentions: a.service.Retentions}
+	resume, err := finished.Each(ctx, now.Add(-recent), until, func(g *engine.Guard) bool {
+		onEarlierPage := g.UpdatedAt.Equal(after.At) && string(g.ID) <= after.ID
+		selected := !g.NeedsReview && optional(queueID, control.QueueID(operationKind, g.Name))
+		if onEarlierPage || !selected {
+			return true
+		}
+
+		r := a.requestOfGuard(g)
+		return p.offer(r, cursor{At: g.UpdatedAt, ID: string(g.ID)}, r.texts()...)
+	})
+	if !resume.IsZero() {
+		p.Next = cursor{At: resume}.encode()
+	}
+	return err
 }
 
 // matches reports whether work other than an operation has the key in its ID, and belongs to the caller.
 func (q Search) matches(r Request) bool {
 	id := strings.TrimPrefix(string(r.ID), r.Queue)
-	return r.Operation == "" && q.Endpoint == "" && optional(q.Caller, r.Caller) &&
+	return q.Endpoint == "" && optional(q.Caller, r.Caller) &&
 		(strings.Contains(id, q.Key) || strings.Contains(id, url.PathEscape(q.Key)))
-}
-
-// summary holds all counts of a service.
-type summary struct {
-	Status Status           `json:"status"`
-	Queues []*control.Queue `json:"queues"`
-
-	total control.Queue
-	at    time.Time
-}
-
-// summarize counts the service's work, and keeps the result for the console's navigation.
-func (a *Admin) summarize(ctx context.Context) (s summary, err error) {
-	ctx, cancel := a.bound(ctx)
-	defer cancel()
-
-	s.at, s.total.Counts = a.now(), map[scheduler.State]int{}
-	if s.Status, err = a.Status(ctx); err == nil {
-		s.Queues, err = a.service.Queues(ctx)
-	}
-	for _, q := range s.Queues {
-		if err != nil || q.Source == nil {
-			continue
-		}
-
-		q.Counts = map[scheduler.State]int{}
-		seen := 0
-		err = q.Each(ctx, func(e scheduler.Entry) bool {
-			seen++
-			q.Counts[e.State]++
-			s.total.Counts[e.State]++
-			return true
-		})
-		q.Truncated = seen >= scheduler.MaxListed
-		s.total.Truncated = s.total.Truncated || q.Truncated
-	}
-
-	if err != nil {
-		s = summary{at: s.at}
-	}
-	a.latest.Store(&s)
-	return s, err
-}
-
-// Counts returns the number beside each page in the navigation. They are up to 10 seconds old, and
-// left out if they cannot be read quickly.
-func (v *view) Counts() map[string]string {
-	s := v.admin.latest.Load()
-	if s == nil || v.admin.now().Sub(s.at) > 10*time.Second {
-		ctx, cancel := v.admin.service.Clock.WithTimeout(context.Background(), 2*time.Second)
-		defer cancel()
-
-		fresh, _ := v.admin.summarize(ctx) // the overview reports the error
-		s = &fresh
-	}
-
-	counts := map[string]string{
-		"unknown":      strconv.FormatInt(s.Status.Unknown, 10),
-		"conflicts":    strconv.FormatInt(s.Status.Conflicts, 10),
-		"dead-letters": strconv.FormatInt(s.Status.OutboxDeadLetters+s.Status.InboxDeadLetters, 10),
-	}
-	if s.Status.Truncated {
-		counts["unknown"] += "+"
-	}
-	for _, stage := range control.Stages {
-		counts[string(stage)] = s.total.Count(stage)
-	}
-	return counts
 }

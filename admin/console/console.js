@@ -25,7 +25,7 @@ async function refresh() {
       .catch(() => null);
 
     document.getElementById('stale').hidden = Boolean(fresh?.getElementById('live'));
-    for (const id of ['live', 'nav']) {
+    for (const id of ['summary', 'live', 'nav']) {
       const [old, part] = [document.getElementById(id), fresh?.getElementById(id)];
       if (part && !inUse(old)) old.replaceWith(part);
     }

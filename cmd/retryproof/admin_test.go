@@ -116,7 +116,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(2, `"shop"`, "status --service shpo")
 			id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
 			u.admin(0, "done", "restored monday.dump"+audit)
-			u.admin(0, id, "work")
+			u.admin(0, "next attempt", "work")
 			u.admin(0, "next attempt", "work scheduled")
 			u.admin(0, id, "find k1")
 			u.admin(0, "tea", "show "+id)
@@ -141,6 +141,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 				t.Errorf("got result %q (%v), handled %v", got, err, u.handled.Load())
 			}
 			u.admin(0, "resolve SUCCEEDED", "log --contains done")
+			u.admin(0, id, "work finished")
 			u.admin(0, "done", "pause operation/pay"+audit)
 			u.admin(0, "true", "status")
 			u.admin(0, "done", "resume operation/pay"+audit)
@@ -169,7 +170,7 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.admin(2, "--store", "console")
 	u.admin(1, "failed", "redrive --reason r "+letter)
 
-	for _, args := range []string{"status", "work", "unknown", "conflicts", "dead-letters", "log", "find k1", "show " + id} {
+	for _, args := range []string{"status", "unknown", "conflicts", "dead-letters", "log", "find k1", "show " + id} {
 		code, remote, _ := runHere(t, strings.Fields("admin --api "+u.api+" "+args)...)
 		_, local, _ := runHere(t, append([]string{"admin", "--store", u.url}, strings.Fields(args)...)...)
 		if code != 0 || remote != local || strings.Count(remote, "\n") < 2 {
@@ -180,10 +181,56 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.fixed.Store(true)
 	u.admin(0, "olga", "redrive --by eve --reason r "+letter)
 	u.admin(0, "done", `resolve --state SUCCEEDED --reply "ch_1" --reason r `+id)
-	u.admin(0, "done", "dismiss --reason r "+id)
+	u.admin(0, "done", "dismiss --reason r --all conflicts")
 
 	t.Setenv(adminapi.TokenVariable, "guess")
 	u.admin(1, adminapi.TokenVariable, "status")
+}
+
+func TestAdmin_CallsAgainByFilter(t *testing.T) {
+	t.Parallel()
+	u := newLibraryUser(t, "sqlite:"+filepath.Join(t.TempDir(), "shop.db"))
+	var sent atomic.Int64
+	mail, err := retryproof.Define(u.client, "mail", retryproof.Operation[*store.Tx, string, string, string]{
+		Repeat: retryproof.Never(),
+		Call: func(_ context.Context, _, to string) (string, error) {
+			if !u.fixed.Load() {
+				return "", &retryproof.Failure{Message: "blocked: " + to}
+			}
+			return fmt.Sprint(sent.Add(1)), nil
+		},
+	})
+	u.must(err)
+	for _, to := range []string{"ann@a.example", "bob@a.example", "cy@b.example"} {
+		u.must(u.client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+			return mail.Start(ctx, tx, retrytype.Scope{Caller: "shop", Key: retrytype.Key(to)}, to)
+		}))
+	}
+	work := func() {
+		for _, task := range u.client.Tasks() {
+			for n := 1; n > 0 && task.Name == "recover:mail"; {
+				n, err = task.RunOnce(t.Context())
+				u.must(err)
+			}
+		}
+	}
+	work()
+	u.fixed.Store(true)
+
+	const again = "call-again --by olga --reason unblocked "
+	id := u.admin(0, "call-again", "failed --contains b.example")
+	u.admin(2, "--all", again)
+	u.admin(2, "--all", again+"--all failed "+id)
+	u.admin(2, "--max", again+"--all failed --max 2")
+	u.admin(1, "nothing", again+"--all unknown") // a client's payment
+	u.admin(0, "done", again+"--all failed --name mail --contains a.example")
+	work()
+	if got := sent.Load(); got != 2 {
+		t.Errorf("got %d mails, want 2", got)
+	}
+
+	u.admin(0, id, "dismiss-failure --by olga --reason gone --all failed")
+	u.admin(0, `"failed": 0`, "status --format json")
 }
 
 func statusWithPassword(t *testing.T, url, password string) int {

@@ -8,11 +8,15 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
-// Stages lists the stages of unfinished work, in the order in which operators see them.
-var Stages = []scheduler.State{scheduler.Scheduled, scheduler.Waiting, scheduler.Running, scheduler.Retrying}
+// sourceStages lists the stages that every scheduler.Source has.
+var sourceStages = []scheduler.State{scheduler.Retrying, scheduler.Running, scheduler.Waiting, scheduler.Scheduled}
+
+// Stages lists the stages in which work is counted, in the order in which operators see them.
+var Stages = append([]scheduler.State{engine.StageHeld, engine.StageUnknown, engine.StageFailed}, sourceStages...)
 
 // Queue describes the background work of one operation, subscription or the like to operators.
 type Queue struct {
@@ -48,7 +52,7 @@ func (q *Queue) Count(stage scheduler.State) string {
 // Each calls f for the queue's work, until f returns false. It examines a bounded number of rows.
 func (q *Queue) Each(ctx context.Context, f func(scheduler.Entry) bool) (err error) {
 	more := q.Source != nil
-	for _, stage := range Stages {
+	for _, stage := range sourceStages {
 		if more && err == nil {
 			err = q.Source.Each(ctx, stage, func(e scheduler.Entry) bool {
 				more = f(restage(e))
@@ -68,8 +72,7 @@ func (q *Queue) Find(ctx context.Context, id string) (scheduler.Entry, error) {
 	return restage(e), err
 }
 
-// restage shows failed work as retrying even when it is due, as it is throughout an outage, or when
-// its only attempt was made by a request.
+// restage shows failed work as retrying even when it is due, as it is throughout an outage.
 func restage(e scheduler.Entry) scheduler.Entry {
 	if e.State != scheduler.Running && e.Attempts+len(e.History) > 0 {
 		e.State = scheduler.Retrying

@@ -37,6 +37,9 @@ type Service struct {
 
 	Scheduler *scheduler.Scheduler
 
+	// Retentions are the periods after which finished operations are pruned.
+	Retentions []time.Duration
+
 	// WakeAfterCommit wakes a task when the transaction in ctx, which has given it work, ends.
 	WakeAfterCommit func(ctx context.Context, task *worker.Signal)
 

@@ -108,6 +108,7 @@ type Work struct {
 func (w Work) entry(f *failure) scheduler.Entry {
 	e := scheduler.Entry{
 		ID: f.id, State: scheduler.Retrying, Tenant: f.group, Input: f.body, Attempts: f.Tries, History: f.History(), NextAt: f.NextAt,
+		CanCancel: true,
 	}
 	if f.Leased(w.Scheduler.Clock.Now(), 0) {
 		e.State = scheduler.Running

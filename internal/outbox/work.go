@@ -55,6 +55,7 @@ func (w Work) entry(row *Row) scheduler.Entry {
 	i := &row.retries
 	e := scheduler.Entry{
 		ID: row.position(), State: scheduler.Waiting, Tenant: row.Group, Input: row.Body, Attempts: i.Tries, History: i.History(), NextAt: i.NextAt,
+		CanCancel: w.table == events,
 	}
 	if i.Tries > 0 || i.NextAt.After(w.Scheduler.Clock.Now()) {
 		e.State = scheduler.Retrying

@@ -28,6 +28,8 @@ type Entry struct {
 	Attempts int
 	History  []Attempt
 	NextAt   time.Time
+
+	CanCancel bool
 }
 
 // Source lets operators inspect and steer a queue. Errors have CodeNotFound if the work is missing or
@@ -62,7 +64,7 @@ func (q *Queue[T]) Names() (kind, name string) { return q.Table.Kind, q.Name }
 
 func (q *Queue[T]) entry(row *T, now time.Time) Entry {
 	i, work := q.Table.Describe(row)
-	e := Entry{q.Table.id(row), Retrying, work.Tenant, work.Input, i.Tries, i.History(), i.due}
+	e := Entry{q.Table.id(row), Retrying, work.Tenant, work.Input, i.Tries, i.History(), i.due, q.Abandon != nil}
 	switch {
 	case i.Leased(now, 0):
 		e.State = Running

@@ -85,8 +85,11 @@ func (t *Table[T]) Unfinished(ctx context.Context, db store.DB, service, queue s
 	if after.Lane != 0 {
 		list.After = []store.Value{blob(service), blob(after.Queue), store.N(after.Lane)}
 	}
-	if key := t.parse(after.ID); after.ID != "" {
-		list.After = append(append(list.After, store.N(after.Due.UnixMicro())), key...)
+	if !after.Due.IsZero() {
+		list.After = append(list.After, store.N(after.Due.UnixMicro()))
+	}
+	if after.ID != "" {
+		list.After = append(list.After, t.parse(after.ID)...)
 	}
 
 	return t.Each(ctx, db, list, func(row *T) bool {

@@ -39,10 +39,11 @@ type shop struct {
 
 	receipt *retryproof.Runner[store.DB, map[string]string, string, string]
 
-	broken   atomic.Bool
-	mailDown atomic.Bool
-	mailed   atomic.Int64
-	shipped  atomic.Int64
+	broken    atomic.Bool
+	mailDown  atomic.Bool
+	mailHangs atomic.Bool
+	mailed    atomic.Int64
+	shipped   atomic.Int64
 }
 
 func (s *shop) must(err error) {
@@ -75,6 +76,9 @@ func newShop(t *testing.T) *shop {
 	s.receipt, err = retryproof.Define(s.client, "send-receipt", retryproof.Operation[store.DB, map[string]string, string, string]{
 		Repeat: retryproof.Never(),
 		Call: func(context.Context, string, map[string]string) (string, error) {
+			if s.mailHangs.Load() {
+				return "", errors.New("read tcp 10.0.4.7:587: i/o timeout")
+			}
 			if s.mailDown.Load() {
 				return "", retryproof.NoEffect(errors.New("dial tcp 10.0.4.7:587: connection refused"))
 			}
@@ -266,4 +270,59 @@ func TestAdmin_PausesResumesAndCancelsWork(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
+	s := newShop(t)
+	s.mailHangs.Store(true)
+	for order := range 200 {
+		s.startReceipt(order, 0)
+		s.clock.Advance(2 * time.Minute) // longer than the queue waits for a failing provider
+		s.run("recover:")
+	}
+	s.mailHangs.Store(false)
+
+	// This unknown outcome is no email, and must be left alone.
+	topUp := retrytype.Scope{Caller: "ann", Key: "k1"}
+	s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return s.topUp.Start(ctx, tx, topUp, map[string]int{"cents": 2500})
+	}))
+	s.run("recover:")
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	p := openTab(t, server.URL+"/staff/retries/overview")
+	p.inspect("overview")
+
+	p.follow(`#needs [href="unknown?name=send-receipt"]`) // the first click
+	p.inspect("unknown")
+	if got := p.text("duplicates"); !strings.HasPrefix(got, "200 ") {
+		t.Fatalf("got the warning %q, want one about 200 duplicates", got)
+	}
+	p.click("reason") // the second
+	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the mail server is back"))
+	p.docsScreenshot("admin-unknown", 1280, 800, chromedp.CaptureScreenshot())
+	p.await(`window.confirm = () => true`)
+	p.click("all-call-again") // the third, and its confirmation is the fourth
+	p.inspect("actions")
+	if got, _ := evaluate[string](p, `document.querySelector('nav [href=unknown] .badge').textContent`); got != "1" {
+		t.Errorf("got %q unknown outcomes, want only the top-up", got)
+	}
+
+	for range 10 {
+		s.clock.Advance(time.Minute)
+		s.run("recover:")
+	}
+	if got := s.mailed.Load(); got != 200 {
+		t.Errorf("got %d mails, want 200", got)
+	}
+
+	p.follow("nav [href=finished]")
+	p.inspect("finished")
+	p.await(`document.querySelectorAll('main [data-value=SUCCEEDED]').length === 50`)
+	p.follow("nav [href=unknown]")
+	p.inspect("unknown")
+	p.follow("a.id")
+	p.inspect("request")
+	p.await(`document.getElementById('call-again') && !document.getElementById('retry')`)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -18,20 +19,25 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// actionCommand implements the subcommands that submit an operator action, except resolve.
-// The subcommand's name is used as the action's admin.Kind.
+// submission holds the flags of every subcommand that submits operator actions.
+type submission struct {
+	Reason string        `required:"" help:"Why you are doing this, for the audit log."`
+	Wait   time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
+}
+
+// actionCommand implements the actions whose targets are in no list. The subcommand's name is used as
+// the action's admin.Kind.
 type actionCommand struct {
-	Targets []string      `arg:"" name:"target" sep:"none" help:"IDs from the first column of a list, callers for 'admin erase', or any name of the backup for 'admin restored'."`
-	Reason  string        `required:"" help:"Why you are doing this, for the audit log."`
-	Wait    time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
+	Targets []string `arg:"" name:"target" sep:"none" help:"Queues, callers for 'admin erase', or any name for the restore or failover."`
+	submission
 }
 
 func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {
-	return x.submit(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name)})
+	return x.submit(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name), Targets: x.Targets})
 }
 
 type resolveCommand struct {
-	actionCommand
+	bulkCommand
 	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"Outcome to record: SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
 	Reply string `placeholder:"JSON" help:"The result that Operation.Call would return; required for SUCCEEDED."`
 }
@@ -40,14 +46,17 @@ func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if x.Reply != "" && !json.Valid([]byte(x.Reply)) {
 		return cli.Misusef(`--reply is not JSON; write a plain ID as '"ch_42"'`)
 	}
-	return x.submit(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retrytype.State(x.State), Reply: []byte(x.Reply)})
+	if x.Reply != "" && x.All != "" {
+		return cli.Misusef("--reply belongs to one operation; give its ID instead of --all")
+	}
+	return x.run(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retrytype.State(x.State), Reply: []byte(x.Reply)})
 }
 
 // submit submits command as one action per target, waits up to --wait for the results and prints
 // them. It returns an error if any action failed, is unconfirmed or is still queued.
-func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
-	command.Targets, command.Reason = x.Targets, x.Reason
-	if err := retrytype.CheckText("a target", x.Targets...); err != nil {
+func (x *submission) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
+	command.Reason = x.Reason
+	if err := retrytype.CheckText("a target", command.Targets...); err != nil {
 		return cli.Misuse(err) // JSON would change it into another target
 	}
 	if c.API == "" && c.Store != "" && c.By == "" {
@@ -56,8 +65,16 @@ func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, 
 
 	return c.with(ctx, func(api *adminapi.Client) error {
 		var page admin.Page[admin.Action]
-		if err := api.Post(ctx, "actions", command, &page); err != nil {
-			return err
+		for batch := range slices.Chunk(command.Targets, batchSize) {
+			var submitted admin.Page[admin.Action]
+			command.Targets = batch
+			if err := api.Post(ctx, "actions", command, &submitted); err != nil {
+				if len(page.Items) > 0 {
+					return errors.Join(actions.print(c, out, page), err)
+				}
+				return err
+			}
+			page.Items = append(page.Items, submitted.Items...)
 		}
 
 		x.await(ctx, api, page.Items)
@@ -66,13 +83,13 @@ func (x *actionCommand) submit(ctx context.Context, c *Command, out cli.Output, 
 }
 
 // await updates each action in list, until none is queued or --wait has passed.
-func (x *actionCommand) await(ctx context.Context, api *adminapi.Client, list []admin.Action) {
+func (x *submission) await(ctx context.Context, api *adminapi.Client, list []admin.Action) {
 	ctx, cancel := context.WithTimeout(ctx, x.Wait)
 	defer cancel()
 
 	for i := 0; i < len(list) && ctx.Err() == nil; {
 		var current admin.Action
-		if api.Get(ctx, "action", url.Values{"id": {list[i].ID}}, &current) == nil {
+		if list[i].Status == admin.Queued && api.Get(ctx, "action", url.Values{"id": {list[i].ID}}, &current) == nil {
 			list[i] = current
 		}
 		if list[i].Status == admin.Queued {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/alecthomas/kong"
 
@@ -22,6 +23,13 @@ var (
 		[]any{"id", "state", "operation", "caller", "attempts", "since", "last error"},
 		func(r admin.Request) []any {
 			return []any{string(r.ID), cmp.Or(string(r.State), r.Stage), r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), r.LastError}
+		},
+	}
+	needs = table[admin.Request]{
+		[]any{"id", "state", "operation", "caller", "since", "actions", "reason", "last error"},
+		func(r admin.Request) []any {
+			kinds := strings.Trim(fmt.Sprint(r.Actions), "[]")
+			return []any{string(r.ID), string(r.State), r.Operation, r.Caller, stamp(r.CreatedAt), kinds, r.Reason, r.LastError}
 		},
 	}
 	work = table[admin.Request]{
@@ -49,11 +57,15 @@ var (
 	}
 )
 
+type filter struct {
+	Name     string `help:"Take only items of this operation or subscription, or for 'admin work' this queue."`
+	Contains string `help:"Take only items with this text in a field such as the ID or error, ignoring case."`
+}
+
 type listCommand struct {
-	Name     string `help:"List only items of this operation or subscription, or for 'admin work' this queue."`
-	Contains string `help:"List only items with this text in a field such as the ID or error, ignoring case."`
-	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
-	Limit    int    `help:"Items per page, at most 500." default:"50"`
+	filter
+	After string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
+	Limit int    `help:"Items per page, at most 500." default:"50"`
 }
 
 // list prints the first page of a list that has a match. One request examines a limited number of
@@ -77,8 +89,8 @@ func (t table[T]) list(ctx context.Context, c *Command, out cli.Output, name str
 func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context, out cli.Output) error {
 	query := url.Values{"name": {f.Name}, "contains": {f.Contains}, "after": {f.After}, "limit": {strconv.Itoa(f.Limit)}}
 	switch name := parsed.Selected().Name; name {
-	case "unknown":
-		return requests.list(ctx, c, out, name, query)
+	case "held", "unknown", "failed":
+		return needs.list(ctx, c, out, name, query)
 	case "conflicts":
 		return conflicts.list(ctx, c, out, name, query)
 	case "dead-letters":
@@ -87,6 +99,9 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 		return actions.list(ctx, c, out, "actions", query)
 	}
 
+	if c.Work.Stage == "finished" {
+		return requests.list(ctx, c, out, c.Work.Stage, query)
+	}
 	if c.API == "" {
 		fmt.Fprintln(out.Stderr, "webhooks, notifications and sagas are listed only with --api")
 	}
@@ -94,7 +109,7 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 }
 
 type workCommand struct {
-	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,retrying" help:"scheduled, waiting, running or retrying (the default)."`
+	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,finished,retrying" help:"scheduled, waiting, running, finished or retrying (the default)."`
 	listCommand
 }
 
@@ -139,14 +154,18 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 			}{s, overview.Queues})
 		}
 
-		unknown := strconv.FormatInt(s.Unknown, 10)
-		if s.Truncated {
-			unknown += "+"
+		count := func(n int64) string {
+			if s.Truncated {
+				return fmt.Sprint(n, "+")
+			}
+			return strconv.FormatInt(n, 10)
 		}
 
 		t := cli.NewTable(out.Stdout)
 		t.Row(s.Service, "count", "oldest")
-		t.Row("unknown outcomes", unknown, stamp(s.OldestUnknownAt))
+		t.Row("held", count(s.Held), "-")
+		t.Row("unknown outcomes", count(s.Unknown), stamp(s.OldestUnknownAt))
+		t.Row("failed", count(s.Failed), "-")
 		t.Row("unsent events", s.OutboxEvents, stamp(s.OldestEventAt))
 		t.Row("conflicts", s.Conflicts)
 		t.Row("dead letters", s.OutboxDeadLetters+s.InboxDeadLetters)
@@ -157,7 +176,7 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 func printQueues(out cli.Output, queues []*control.Queue) error {
 	fmt.Fprintln(out.Stdout)
 	t := cli.NewTable(out.Stdout)
-	t.Row("queue", "scheduled", "waiting", "running", "retrying", "paused")
+	t.Row("queue", "held", "unknown", "failed", "retrying", "running", "waiting", "scheduled", "paused")
 	for _, q := range queues {
 		row := []any{q.ID}
 		for _, stage := range control.Stages {

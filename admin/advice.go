@@ -1,0 +1,99 @@
+package admin
+
+import (
+	"encoding/json"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
+)
+
+// advise sets the fields that tell an operator where an operation stands, and what to do about it.
+func (a *Admin) advise(r *Request, g *engine.Guard) {
+	now := a.now()
+	stage := g.Stage(now)
+	r.Stage = string(stage)
+	if g.State.Final() {
+		r.FinishedAt = g.UpdatedAt
+	} else if !g.Idle() {
+		r.NextAttemptAt = g.Due()
+	}
+
+	var failure retryproof.Failure
+	if g.State == engine.Failed && json.Unmarshal(g.Result, &failure) == nil {
+		r.LastError = failure.Error()
+	}
+	r.Reason = reasonFor(g, stage, failure.Code)
+
+	inDoubt := stage == engine.StageHeld || stage == engine.StageUnknown
+	if (inDoubt || g.State == engine.Failed) && g.CheckCallAgain(now) == nil {
+		r.Actions = append(r.Actions, CallAgain)
+		r.MayDuplicate = g.MayDuplicate(now)
+	}
+	if a.retryHelps(g) {
+		r.Actions = append(r.Actions, Retry)
+	}
+
+	switch {
+	case inDoubt, g.State == engine.Unknown:
+		r.Actions = append(r.Actions, Resolve)
+	case stage == engine.StageFailed:
+		r.Actions = append(r.Actions, DismissFailure)
+	case g.State == engine.Scheduled:
+		r.Actions = append(r.Actions, Cancel)
+	}
+}
+
+func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) string {
+	switch {
+	case stage == engine.StageFailed && failureCode == "expired":
+		return "The work expired before the provider accepted a call."
+	case stage == engine.StageFailed:
+		return "The provider rejected the call, and the application has no Abort function to handle that."
+	case stage == scheduler.Retrying:
+		return "The last attempt had no effect, and another will follow."
+	case stage == scheduler.Waiting && g.State == engine.Unknown:
+		return "An operator has requested another call."
+	case stage == engine.StageUnknown && g.State == engine.Pending:
+		return "The process that made this call has not recorded its result."
+	}
+	return g.Explain()
+}
+
+// retryHelps reports whether [Retry] would bring forward an attempt that can advance g.
+func (a *Admin) retryHelps(g *engine.Guard) bool {
+	now := a.now()
+	op := a.service.Operation(g.Name)
+
+	switch {
+	case g.State.Final(), g.Leased(now, 0), !g.Due().After(now):
+		return false
+	case g.State == engine.Scheduled, g.Calls < g.Granted:
+		return true
+	case g.Halted, g.SavedReply != nil: // it runs Commit again
+		return true
+	case op != nil && op.HasLookup:
+		return true
+	}
+
+	// The last copy that retryproof.UpTo allows waits for a healthy provider, however often it is retried.
+	awaitsLastCopy := g.Calls+1 == g.Repeat.Calls
+	return !g.Idle() && !g.Waiting(now) && !awaitsLastCopy
+}
+
+// adviseWork is like [Admin.advise] for work that is not an operation.
+func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
+	if e.State == scheduler.Running {
+		return
+	}
+
+	if e.State == scheduler.Retrying {
+		r.Reason = "The last attempt did not finish the work, and another will follow."
+	}
+	if e.NextAt.After(a.now()) {
+		r.Actions = append(r.Actions, Retry)
+	}
+	if e.CanCancel {
+		r.Actions = append(r.Actions, Cancel)
+	}
+}

@@ -1,0 +1,158 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
+)
+
+// countOperations adds the service's operations to s, and returns their counts by queue ID.
+func (a *Admin) countOperations(ctx context.Context, s *Status) (map[string]*control.Queue, error) {
+	now, queues := a.now(), map[string]*control.Queue{}
+	count := func(g *engine.Guard, _ scheduler.Cursor) scheduler.Visit {
+		id := control.QueueID(operationKind, g.Name)
+		if queues[id] == nil {
+			queues[id] = &control.Queue{ID: id, Kind: operationKind, Name: g.Name, Counts: map[scheduler.State]int{}}
+		}
+		queues[id].Counts[g.Stage(now)]++
+		s.add(g, now)
+		return scheduler.Passed
+	}
+
+	for _, failed := range []bool{false, true} {
+		survey := engine.Survey{Service: a.service.Name, Failed: failed}
+		truncated, err := survey.Run(ctx, a.service.DB, count)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range truncated {
+			queues[control.QueueID(operationKind, name)].Truncated = true
+			s.Truncated = true
+		}
+	}
+	return queues, nil
+}
+
+func (s *Status) add(g *engine.Guard, now time.Time) {
+	switch g.Stage(now) {
+	case engine.StageHeld:
+		s.Held++
+	case engine.StageFailed:
+		s.Failed++
+	case engine.StageUnknown:
+		s.Unknown++
+		s.OldestUnknownAt = earliest(s.OldestUnknownAt, g.CreatedAt)
+	case scheduler.Waiting, scheduler.Retrying:
+		if !g.Due().After(now) {
+			s.OldestWaitingAt = earliest(s.OldestWaitingAt, g.Due())
+		}
+	}
+}
+
+// earliest returns the earlier of two times. soFar is zero at first.
+func earliest(soFar, t time.Time) time.Time {
+	if soFar.IsZero() || t.Before(soFar) {
+		return t
+	}
+	return soFar
+}
+
+// summary holds all counts of a service.
+type summary struct {
+	Status Status           `json:"status"`
+	Queues []*control.Queue `json:"queues"`
+
+	total control.Queue
+	at    time.Time
+}
+
+// summarize counts the service's work, and keeps the result for the console's navigation.
+func (a *Admin) summarize(ctx context.Context) (summary, error) {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	s, err := a.countAll(ctx)
+	s.at = a.now()
+	a.latest.Store(&s)
+	return s, err
+}
+
+func (a *Admin) countAll(ctx context.Context) (summary, error) {
+	status, counted, err := a.status(ctx)
+	if err != nil {
+		return summary{}, err
+	}
+	registered, err := a.service.Queues(ctx)
+	if err != nil {
+		return summary{}, err
+	}
+
+	for _, q := range registered {
+		if operations := counted[q.ID]; operations != nil {
+			operations.Paused = q.Paused
+			continue
+		}
+		if err := countOtherWork(ctx, q); err != nil {
+			return summary{}, err
+		}
+		counted[q.ID] = q
+	}
+
+	s := summary{Status: status, total: control.Queue{Counts: map[scheduler.State]int{}}}
+	for _, q := range counted { // order: sorted below
+		s.Queues = append(s.Queues, q)
+		s.total.Truncated = s.total.Truncated || q.Truncated
+		for _, stage := range control.Stages {
+			s.total.Counts[stage] += q.Counts[stage]
+		}
+	}
+	slices.SortFunc(s.Queues, func(a, b *control.Queue) int { return strings.Compare(a.ID, b.ID) })
+	return s, nil
+}
+
+// countOtherWork sets the counts of a queue in which [Admin.countOperations] has found nothing.
+func countOtherWork(ctx context.Context, q *control.Queue) error {
+	if q.Source == nil {
+		return nil
+	}
+	q.Counts = map[scheduler.State]int{}
+	if q.Kind == operationKind {
+		return nil
+	}
+
+	seen := 0
+	return q.Each(ctx, func(e scheduler.Entry) bool {
+		seen++
+		q.Counts[e.State]++
+		q.Truncated = seen >= scheduler.MaxListed
+		return true
+	})
+}
+
+// Counts returns the number beside each page in the navigation. They are up to 10 seconds old, and
+// left out if they cannot be read quickly.
+func (v *view) Counts() map[string]string {
+	s := v.admin.latest.Load()
+	if s == nil || v.admin.now().Sub(s.at) > 10*time.Second {
+		ctx, cancel := v.admin.service.Clock.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+
+		fresh, _ := v.admin.summarize(ctx) // the overview reports the error
+		s = &fresh
+	}
+
+	counts := map[string]string{
+		"conflicts":    strconv.FormatInt(s.Status.Conflicts, 10),
+		"dead-letters": strconv.FormatInt(s.Status.OutboxDeadLetters+s.Status.InboxDeadLetters, 10),
+	}
+	for _, stage := range control.Stages {
+		counts[string(stage)] = s.total.Count(stage)
+	}
+	return counts
+}

@@ -1,0 +1,166 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/store"
+)
+
+// The stages that only operations have, besides those of all work.
+const (
+	StageHeld     scheduler.State = "held"
+	StageUnknown  scheduler.State = "unknown"
+	StageFailed   scheduler.State = "failed"
+	StageFinished scheduler.State = "finished"
+)
+
+// Stage returns the one list in which operators find the record.
+func (g *Guard) Stage(now time.Time) scheduler.State {
+	calling := g.counts(g.Owner) && g.Leased(now, 0)
+	awaitsCall := g.State == Scheduled || g.Calls < g.Granted && g.repeatable(g.Repeat, now)
+
+	switch {
+	case g.NeedsReview:
+		return StageFailed
+	case g.State.Final():
+		return StageFinished
+	case g.Held:
+		return StageHeld
+	case g.State != Unknown && g.Leased(now, 0), calling && g.Calls == g.Granted, g.Waiting(now):
+		return scheduler.Running
+	case !awaitsCall:
+		return StageUnknown
+	case g.Tries > 0, g.State == Scheduled && g.LastError() != "":
+		return scheduler.Retrying
+	case g.Due().After(now):
+		return scheduler.Scheduled
+	}
+	return scheduler.Waiting
+}
+
+// A Survey selects operations for an operator.
+type Survey struct {
+	Service string
+	Name    string // of one operation, or empty for all
+	Failed  bool   // those with Guard.NeedsReview, instead of the unfinished ones
+	After   scheduler.Cursor
+}
+
+// Run calls f for the operations, as [scheduler.Table.Survey] does.
+func (s Survey) Run(ctx context.Context, db store.DB, f func(*Guard, scheduler.Cursor) scheduler.Visit) (truncated []string, _ error) {
+	if s.Failed {
+		s.Service = failedOf(s.Service)
+	}
+	return work.Survey(ctx, db, s.Service, s.Name, s.After, func(row *guardRow, at scheduler.Cursor) scheduler.Visit {
+		return f(&row.guard, at)
+	})
+}
+
+// Finished reads a service's operations by the time at which they finished. An index on that time
+// would slow every request down. The index "prune" has the same order, shifted by the retention.
+type Finished struct {
+	DB         store.DB
+	Service    string
+	Retentions []time.Duration
+}
+
+const (
+	maxWindowRows   = 500
+	maxFinishedRows = 20_000
+)
+
+// Each calls f for the operations that finished after since and no later than until, newest first,
+// until f returns false. If it has read too many rows, it returns the value of until that continues.
+func (r Finished) Each(ctx context.Context, since, until time.Time, f func(*Guard) bool) (time.Time, error) {
+	if err := r.addStoredRetentions(ctx); err != nil {
+		return time.Time{}, err
+	}
+
+	// An index can only be read forward, so step back in windows that are small enough to sort.
+	span, budget := time.Minute, maxFinishedRows
+	for until.After(since) {
+		if budget <= 0 {
+			return until, nil
+		}
+		span = min(span, until.Sub(since))
+		found, read, err := r.window(ctx, until, span)
+		if err != nil {
+			return time.Time{}, err
+		}
+
+		budget -= read
+		if tooWide(span, read) {
+			span /= 8
+			continue
+		}
+		for _, g := range found {
+			if !f(g) {
+				return time.Time{}, nil
+			}
+		}
+
+		until = until.Add(-span)
+		if read < maxWindowRows/4 {
+			span *= 4
+		}
+	}
+	return time.Time{}, nil
+}
+
+func tooWide(span time.Duration, rows int) bool { return rows > maxWindowRows && span > time.Second }
+
+// window returns the operations that finished in the span before until, newest first, and the number of
+// rows that it has read. It stops early if the span is [tooWide].
+func (r Finished) window(ctx context.Context, until time.Time, span time.Duration) (found []*Guard, read int, _ error) {
+	for _, retention := range r.Retentions {
+		end := until.Add(retention)
+		list := store.List{Index: "prune", After: []store.Value{store.N(end.Add(-span).UnixMicro())}, Limit: ScanPage}
+
+		err := guards.Each(ctx, r.DB, list, func(row *guardRow) bool {
+			if row.prune.After(end) {
+				return false
+			}
+			if r.retentionOf(row) == retention {
+				found = append(found, &row.guard)
+			}
+			read++
+			return !tooWide(span, read)
+		})
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+
+	slices.SortFunc(found, func(a, b *Guard) int { return cmp.Or(b.UpdatedAt.Compare(a.UpdatedAt), cmp.Compare(a.ID, b.ID)) })
+	return found, read, nil
+}
+
+// retentionOf returns how long after its end a row is pruned, or 0 if it is not one to list.
+func (r Finished) retentionOf(row *guardRow) time.Duration {
+	if g := &row.guard; g.State.Final() && sameService(g.Service, r.Service) {
+		return row.prune.Sub(g.UpdatedAt)
+	}
+	return 0
+}
+
+// addStoredRetentions adds the retentions of the oldest rows, for a tool that lacks the service's configuration.
+func (r *Finished) addStoredRetentions(ctx context.Context) error {
+	rows, err := guards.Rows(ctx, r.DB, store.List{Index: "prune", Limit: ScanPage})
+	if err != nil {
+		return err
+	}
+
+	retentions := slices.Clone(r.Retentions)
+	for _, row := range rows {
+		if retention := r.retentionOf(row); retention > 0 {
+			retentions = append(retentions, retention)
+		}
+	}
+	slices.Sort(retentions)
+	r.Retentions = slices.Compact(retentions)
+	return nil
+}
