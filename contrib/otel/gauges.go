@@ -29,8 +29,12 @@ func (o *observer) gauges(s admin.Status) []gauge {
 
 	return []gauge{
 		{"retryproof.status.up", "", "1 if the other retryproof gauges could be read from the database, else 0.", 1},
-		{"retryproof.unknown.outcomes", "", "External calls whose outcome is unknown, counted up to 1,000.", s.Unknown},
+		{"retryproof.unknown.outcomes", "", "External calls whose outcome is unknown; a lower bound above 1,000.", s.Unknown},
 		{"retryproof.unknown.oldest_age", "s", "Age of the oldest external call whose outcome is unknown, or 0.", age(s.OldestUnknownAt)},
+		{"retryproof.work.held", "", "External calls that are not made because the database may have lost commits.", s.Held},
+		{"retryproof.work.failed", "", "Started operations that have failed and await an operator's review.", s.Failed},
+		{"retryproof.work.oldest_waiting_age", "s", "How long the most overdue external call has been due, or 0.", age(s.OldestWaitingAt)},
+		{"retryproof.tasks.failing", "", "Background tasks of this process that have failed for a minute.", int64(len(s.FailingTasks))},
 		{"retryproof.conflicts", "", "External calls whose recorded outcome is contradicted by other evidence and " +
 			"awaits an operator's review.", s.Conflicts},
 		{"retryproof.outbox.waiting", "", "Outbox events that are committed but not yet sent to the queue.", s.OutboxEvents},

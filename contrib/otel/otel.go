@@ -6,6 +6,10 @@
 //	retryproof_status_up                        1 if the following gauges could be read, else 0
 //	retryproof_unknown_outcomes
 //	retryproof_unknown_oldest_age_seconds
+//	retryproof_work_held
+//	retryproof_work_failed
+//	retryproof_work_oldest_waiting_age_seconds
+//	retryproof_tasks_failing                    of this process only
 //	retryproof_conflicts
 //	retryproof_outbox_waiting
 //	retryproof_outbox_oldest_event_age_seconds

@@ -164,6 +164,40 @@ func TestMetrics_HaveBoundedLabels(t *testing.T) {
 	}
 }
 
+func TestGauges_CoverWorkThatNeedsAnOperator(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	refund, err := retryproof.Define(s.client, "refund", retryproof.Operation[*store.Tx, int, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 0, &retryproof.Failure{} },
+	})
+	s.must(err)
+	start := func(key retrytype.Key) {
+		s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+			return refund.Start(ctx, tx, retrytype.Scope{Caller: "ann", Key: key}, 1)
+		}))
+		s.clock.Advance(time.Minute)
+	}
+
+	start("held")
+	s.must(s.client.Control().Scheduler.MarkRestored(t.Context()))
+	s.clock.Advance(time.Minute)
+	start("failed")
+	start("failed too")
+	for _, task := range slices.Repeat(s.client.Tasks(), 3) {
+		_, err := task.RunOnce(t.Context())
+		s.must(err)
+	}
+	start("waiting")
+
+	got := s.collect()
+	for name, want := range map[string]float64{"work.held": 1, "work.failed": 2, "work.oldest_waiting_age": 60, "unknown.outcomes": 0} {
+		if got := got["retryproof."+name]; got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestGauges_OutageDoesNotLookHealthy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

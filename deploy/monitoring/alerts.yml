@@ -35,6 +35,38 @@ groups:
           summary: "The outcome of an external call is still unknown"
           runbook_url: docs/runbooks/RetryproofOutcomeUnknown.md
 
+      - alert: RetryproofWorkHeld
+        expr: max by (job) (retryproof_work_held) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} calls are held after a failover or restore"
+          runbook_url: docs/runbooks/RetryproofWorkHeld.md
+
+      - alert: RetryproofWorkFailed
+        expr: max by (job) (retryproof_work_failed) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} started operations have failed and need review"
+          runbook_url: docs/runbooks/RetryproofWorkFailed.md
+
+      - alert: RetryproofWorkWaiting
+        expr: max by (job) (retryproof_work_oldest_waiting_age_seconds) > 600
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "A call has been due for {{ $value | humanizeDuration }}"
+          runbook_url: docs/runbooks/RetryproofWorkWaiting.md
+
+      - alert: RetryproofTaskFailing
+        expr: retryproof_tasks_failing > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "A background task of {{ $labels.instance }} keeps failing"
+          runbook_url: docs/runbooks/RetryproofTaskFailing.md
+
       - alert: RetryproofConflict
         expr: |
           retryproof_conflicts > 0

@@ -172,3 +172,25 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="RetryproofMetricsMissing"}', value: 1}
+
+  - name: work that needs an operator alerts, and a passing backlog or error does not
+    interval: 1m
+    input_series:
+      - {series: 'retryproof_status_up{job="shop"}', values: '1x20'}
+      - {series: 'retryproof_work_held{job="shop",instance="a"}', values: '3x20'}
+      - {series: 'retryproof_work_held{job="shop",instance="b"}', values: '3x20'}
+      - {series: 'retryproof_work_failed{job="shop"}', values: '1x20'}
+      - {series: 'retryproof_work_oldest_waiting_age_seconds{job="shop"}', values: '0+60x20'}
+      - {series: 'retryproof_tasks_failing{job="shop"}', values: '1x20'}
+      - {series: 'retryproof_work_held{job="busy"}', values: '0x20'}
+      - {series: 'retryproof_work_failed{job="busy"}', values: '0x20'}
+      - {series: 'retryproof_work_oldest_waiting_age_seconds{job="busy"}', values: '120x20'}
+      - {series: 'retryproof_tasks_failing{job="busy"}', values: '0x17 1x2'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RetryproofWorkHeld",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofWorkFailed",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofWorkWaiting",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofTaskFailing",job="shop"}', value: 1}
