@@ -36,7 +36,7 @@ func (s *shop) request(id string) admin.Request {
 
 func TestWork_ListsEachStage(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, repeatable)
+	s := newShop(t)
 	s.callErr = retryproof.NoEffect(errTimeout)
 	failing := s.start("failing", 0)
 	s.step("recover:pay")
