@@ -50,6 +50,8 @@ func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) strin
 		return "The work expired before the provider accepted a call."
 	case stage == engine.StageFailed:
 		return "The provider rejected the call, and the application has no Abort function to handle that."
+	case stage == scheduler.Retrying && g.State == engine.Unknown:
+		return "An earlier call may have taken effect, and the one that an operator requested is being retried."
 	case stage == scheduler.Retrying:
 		return "The last attempt had no effect, and another will follow."
 	case stage == scheduler.Waiting && g.State == engine.Unknown:

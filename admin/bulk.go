@@ -67,6 +67,14 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 		return err
 	}
 
+	if v.Page == "held" {
+		loss, err := v.admin.service.Scheduler.ReadLoss(ctx)
+		if err != nil {
+			return err
+		}
+		v.LossProven = loss.Proven()
+	}
+
 	targets, more := targetsOf(v.Data)
 	if more {
 		query := maps.Clone(v.Query)

@@ -156,3 +156,14 @@ func TestWork_PagesThroughFinishedWorkNewestFirst(t *testing.T) {
 	}
 	equal(t, "listed", len(seen), 701)
 }
+
+func TestHeld_OffersReleaseUnlessLossIsProven(t *testing.T) {
+	t.Parallel()
+	s, _ := oneOfEach(t)
+	h := s.console()
+	offered := func() bool { return strings.Contains(send(h, "GET /held", "").Body.String(), `value="nothing-lost"`) }
+
+	equal(t, "offered", offered(), true)
+	equal(t, "FoundLost", s.client.Control().Scheduler.FoundLost(t.Context(), s.clock.Now()), nil)
+	equal(t, "offered after proof", offered(), false)
+}

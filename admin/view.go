@@ -43,6 +43,8 @@ type view struct {
 	Buttons     []button
 	Matches     int
 	MoreMatches bool
+
+	LossProven bool // on the page "held": NothingLost would fail
 }
 
 func (v *view) render(w http.ResponseWriter, status int) {

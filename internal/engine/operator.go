@@ -86,7 +86,7 @@ func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID
 	})
 }
 
-// DismissFailure takes a failed operation off the list of [EachFailed]. action is as in [CallAgain].
+// DismissFailure takes a failed operation out of [StageFailed]. action is as in [CallAgain].
 func DismissFailure(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) error {
 	_, err := act(ctx, db, service, "operation.dismiss", id, action, func(row *guardRow) (bool, error) {
 		if !row.guard.NeedsReview {
@@ -126,8 +126,3 @@ func act(
 // failedOf returns the name under which the scheduler's index lists a service's failures. No
 // service has that name, so nothing claims them.
 func failedOf(service string) string { return service + " failed" }
-
-// EachFailed is like [EachUnresolved] for the operations with Guard.NeedsReview.
-func EachFailed(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
-	return EachUnresolved(ctx, db, failedOf(service), name, after, f)
-}

@@ -72,6 +72,9 @@ func (l Loss) RuledOut(t time.Time) bool {
 	return l.status == lossRuledOut && !t.Before(l.end()) && !t.After(l.recordedAt)
 }
 
+// Proven reports whether there is proof of the latest loss, so that no operator can rule it out.
+func (l Loss) Proven() bool { return l.status == lossProven }
+
 // notice begins a new loss. Ruling that out must not release the work of an earlier restore.
 func (l *Loss) notice(status lossStatus, now time.Time) {
 	if l.status == lossProven || l.status == lossReported {

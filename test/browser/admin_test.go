@@ -326,3 +326,28 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 	p.inspect("request")
 	p.await(`document.getElementById('call-again') && !document.getElementById('retry')`)
 }
+
+func TestAdmin_ReleasesHeldWorkWithOneAction(t *testing.T) {
+	s := newShop(t)
+	for order := range 3 {
+		s.startReceipt(order, 0)
+	}
+	s.clock.Advance(time.Minute)
+	s.must(s.client.Control().Scheduler.MarkRestored(t.Context()))
+	s.clock.Advance(time.Minute)
+	s.run("recover:")
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	p := openTab(t, server.URL+"/staff/retries/held")
+	p.inspect("held")
+	p.await(`window.confirm = () => true, document.getElementById('loss-reason').value = 'planned switchover'`)
+	p.click("nothing-lost")
+	p.await(`document.querySelector('main [data-value=done]')`)
+
+	s.clock.Advance(time.Minute)
+	s.run("recover:")
+	if got := s.mailed.Load(); got != 3 {
+		t.Errorf("got %d mails, want 3", got)
+	}
+}
