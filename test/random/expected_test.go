@@ -31,11 +31,6 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect:  "a queued pause runs after a later resume",
-		rules:   []rule{staleCommand},
-		matches: func(violation) bool { return true },
-	},
-	{
 		defect:  "Serve reports an error of Prepare as an unknown outcome",
 		rules:   []rule{withheldOutcome},
 		matches: func(v violation) bool { return v.soldOut && v.api == viaServe },
@@ -90,11 +85,6 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool {
 			return strings.Contains(v.text, "the process terminated") && v.world.has(disconnects, lostCommitAcks, databaseOutages, deadlocks, brokerFaults)
 		},
-	},
-	{
-		defect:  "an operator's action runs again if the database has lost its end",
-		rules:   []rule{unfounded, lost, wrongResponse, needlessOperator},
-		matches: func(v violation) bool { return v.rewound && v.denialRejected },
 	},
 	{
 		defect: "a rerun Commit publishes its events under new IDs",

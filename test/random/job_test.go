@@ -57,9 +57,8 @@ type facts struct {
 
 	// denials counts an operator's statements that it had no effect, except those that the library
 	// has rejected. One was recorded by closedAt.
-	denials        int
-	denialRejected bool
-	closedAt       time.Time
+	denials  int
+	closedAt time.Time
 
 	doubted     bool // it was submitted before a failover or restore was discovered
 	rewound     bool // the database has lost commits since the job was submitted

@@ -101,10 +101,7 @@ func (w *world) resolve(v view) {
 
 	status := w.act(c)
 	if status == admin.Failed && len(seen.effects) == 0 {
-		v.note(func(f *facts) {
-			f.denials--
-			f.denialRejected = true
-		})
+		v.note(func(f *facts) { f.denials-- })
 	}
 	if status != admin.Done {
 		return
@@ -124,7 +121,7 @@ func (w *world) resolve(v view) {
 
 // steer retries or cancels any unfinished work.
 func (w *world) steer() {
-	stage := oneOf(w, "scheduled", "waiting", "running", "retrying", "retrying")
+	stage := oneOf(w, "scheduled", "waiting", "running", "retrying", "retrying", "unknown", "held")
 	items := must(w.console().Work(background, stage, admin.Filter{})).Items
 	if len(items) == 0 {
 		return
