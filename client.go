@@ -215,7 +215,7 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	var keys []store.Key
 	var keysErr error
 	if c.region != "" {
-		tables = slices.DeleteFunc(tables, func(t *store.Schema) bool { return t == engine.OnceKeys.Schema })
+		tables = slices.DeleteFunc(tables, func(t *store.Schema) bool { return t == engine.RecordsTable() })
 		keys, keysErr = c.pruneOwnKeys(ctx, db, now)
 	}
 

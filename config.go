@@ -92,6 +92,11 @@ type Config struct {
 	// to notice it finds every heartbeat that it saw on the former primary.
 	LosslessFailovers bool
 
+	// IDPrefixes replaces the "op" with which request IDs begin, for services that show them to
+	// customers. It maps a prefix to a [path.Match] pattern of endpoints, as in
+	// {"ref": "POST /payments/*/refunds"}. It cannot be changed after the first release. Optional.
+	IDPrefixes map[string]string
+
 	// ShardKey returns the value by which a sharded database places the application's rows for a request,
 	// usually its tenant. The library's rows get the same value, and so do the request's events. It is
 	// required on a sharded database. Keys are unique only within a shard, so it must depend on nothing
@@ -163,6 +168,7 @@ func (c Config) validate() error {
 		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
 		require(!slices.ContainsFunc(c.FingerprintSecrets, isWeakSecret),
 			"each of Config.FingerprintSecrets must have at least 32 bytes"),
+		checkIDPrefixes(c.IDPrefixes),
 		c.Outbox.validate(),
 	)
 }

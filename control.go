@@ -2,6 +2,7 @@ package retryproof
 
 import (
 	"context"
+	"maps"
 	"reflect"
 	"regexp"
 	"time"
@@ -20,6 +21,7 @@ func (c *Client[Tx]) Control() *control.Service { return c.control }
 func (c *Client[Tx]) initControl() {
 	c.control = &control.Service{
 		Name:     c.config.Service,
+		IDs:      engine.IDs{Service: c.config.Service, Prefixes: maps.Clone(c.config.IDPrefixes)},
 		DB:       c.db,
 		KeyStore: c.config.KeyStore,
 		Clock:    c.config.Clock,
@@ -69,7 +71,6 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
 		Runner: r,
-		ID:     r.ID,
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},

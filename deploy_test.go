@@ -212,9 +212,8 @@ func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
 	a, calls := newApp(t), 0
 	_, _ = counted(a, "charge", &calls, operation{}).Do(t.Context(), scope, 1)
 
-	otherID := operation{ID: func(s retrytype.Scope) retrytype.ID { return s.ID() }}
-	for i, op := range []operation{{}, otherID, {KeyFormat: retrytype.KeyUUID}} {
-		name := []string{"pay", "charge", "charge"}[i]
+	for i, op := range []operation{{}, {KeyFormat: retrytype.KeyUUID}} {
+		name := []string{"pay", "charge"}[i]
 		b := a.replica()
 		runner := counted(b, name, &calls, op)
 		b.wantError(errOf(runner.Do(t.Context(), scope, 1)), retrytype.Unknown, retrytype.CodeUnavailable)
@@ -238,7 +237,7 @@ func TestDefine_RemovedOperationReportsUnfinishedWork(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t)
 	b, calls := u.replica(func(c *retryproof.Config) { c.OtherOperations = []string{"top-up"} }), 1
-	b.must(errOf(counted(b, "email", &calls, retryproof.Operation[store.DB, int, int, int]{}).Do(t.Context(), scope, 1)))
+	b.must(errOf(counted(b, "email", &calls, retryproof.Operation[store.DB, int, int, int]{}).Do(t.Context(), retrytype.Scope{Key: "k"}, 1)))
 
 	b.wantStep("prune", 0)
 	u.wantConflicts(0)

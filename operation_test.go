@@ -119,7 +119,7 @@ func (u *topUp) wantSucceeded(calls int) {
 	equal(u, "replayed", info.Replayed, true)
 	equal(u, "calls", len(u.keys), calls)
 	for _, key := range u.keys {
-		equal(u, "provider key", key, retrytype.KeyCompact.Derive(u.db.ID().Name(u.id.Sub("top-up"))))
+		equal(u, "provider key", key, u.db.ID().ProviderKey(u.id, retrytype.KeyCompact))
 	}
 	u.wantBalance("ann", 10)
 	u.wantBalance("reserved", 0)

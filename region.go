@@ -144,32 +144,13 @@ func (c *Client[Tx]) reserve(ctx context.Context, id retrytype.ID, scope retryty
 	return nil
 }
 
-// pruneOwnKeys deletes the expired keys of [Once] that belong to this Region. A DELETE from another one
-// could arrive after the key has been used again, and would remove the new row.
+// pruneOwnKeys prunes the records of operations, and the keys of [Once] that belong to this Region.
 func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Time) ([]store.Key, error) {
-	var keys []store.Key
-	examined := 0
-	err := engine.OnceKeys.Each(ctx, db, store.List{Index: "expiry", MaxBlob: 1}, func(row *engine.OnceKey) bool {
-		if row.Expired(now) && row.Service == core.WithoutRegion(c.config.Service) {
-			examined++
-			scope := retrytype.Scope{Caller: row.Caller}
-			if _, err := c.followCaller(ctx, scope); err == nil && c.reserve(ctx, row.ID, scope) == nil {
-				keys = append(keys, engine.OnceKeys.At(store.S(row.ID)))
-			}
+	return engine.PruneInRegion(ctx, db, c.config.Service, now, func(g *engine.Guard) bool {
+		if _, err := c.followCaller(ctx, g.Scope); err != nil {
+			return false
 		}
-		return row.Expired(now) && examined < 4*minPruned
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	return store.Sweep(ctx, db, now, keys, func(tx *store.Tx, key store.Key) bool {
-		row := engine.OnceKeys.Get(tx, key.Values()...)
-		expired := row != nil && row.Expired(now)
-		if expired {
-			engine.OnceKeys.Delete(tx, key.Values()...)
-		}
-		return expired
+		return c.reserve(ctx, g.ID, g.Scope) == nil
 	})
 }
 
@@ -177,7 +158,10 @@ func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Tim
 func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine.Request) error {
 	err := r.client.reserve(ctx, request.GuardID, request.Scope)
 	if err != nil {
-		if g, _ := r.find(ctx, request.GuardID); g != nil && (g.State.Final() || g.State == engine.Scheduled) {
+		ctx, cancel := r.client.bound(ctx)
+		defer cancel()
+
+		if g, _ := engine.ReadRecord(ctx, r.client.db, request.GuardID); g != nil && (g.State.Final() || g.State == engine.Scheduled) {
 			return nil
 		}
 	}

@@ -24,9 +24,9 @@ func TestRegion_KeysFromBeforeStayValid(t *testing.T) {
 	before := newApp(t)
 	after := before.replica(inRegion("east", memory.New()))
 
-	runs := 0
+	runs, report := 0, retrytype.Scope{Endpoint: "report", Key: "k"}
 	for _, a := range []*app{before, after} {
-		_, err := retryproof.Once(t.Context(), a.Client, scope, 1, func(context.Context, store.DB) (int, error) {
+		_, err := retryproof.Once(t.Context(), a.Client, report, 1, func(context.Context, store.DB) (int, error) {
 			runs++
 			return runs, nil
 		})
@@ -85,7 +85,7 @@ func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
 			return a.Publish(ctx, tx, retryproof.Event{ID: "order-1"})
 		},
 		"operation": func(a *app, ctx context.Context, tx store.DB) error {
-			return counted(a, "mail", new(1), intOperation{}).Start(ctx, tx, scope, 1)
+			return counted(a, "mail", new(1), intOperation{}).Start(ctx, tx, retrytype.Scope{Key: "k"}, 1)
 		},
 	} {
 		before := newApp(t)

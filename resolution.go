@@ -66,10 +66,12 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 
 // Get returns the record with the given ID, or [retrytype.CodeNotFound]. A missing record does not prove that
 // the request will not arrive later; use [Runner.Void] to ensure that it can never run.
+//
+// Here and in the other methods of Runner, id may also be the key that Operation.Call has received.
 func (r *Runner[Tx, In, Reply, Out]) Get(ctx context.Context, id retrytype.ID) (Record[In], error) {
-	g, err := r.find(ctx, id)
-	if g == nil {
-		return Record[In]{}, cmp.Or(err, engine.ErrNotFound)
+	g, err := r.locate(ctx, id)
+	if err != nil {
+		return Record[In]{}, err
 	}
 	return newRecord[In](g)
 }
@@ -137,10 +139,22 @@ const (
 // webhook for example. It runs Operation.Commit for a success and Operation.Abort for a failure. It
 // returns [retrytype.CodeNotFound], and records nothing, if there is no such operation. It returns
 // [retrytype.CodeInvalid] for an incomplete reply; see Operation.CheckReply.
+//
+// id is the request's ID, or the key that Operation.Call has received, as in retrytype.ID(key).
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
 		return "", err
 	}
+
+	var result ReportResult
+	err := r.withRecord(id, func(id retrytype.ID) (err error) {
+		result, err = r.report(ctx, id, report)
+		return err
+	})
+	return result, err
+}
+
+func (r *Runner[Tx, In, Reply, Out]) report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if report.Err == nil {
 		if err := r.checkReplyFor(ctx, id, report.Reply); err != nil {
 			return "", err
@@ -212,7 +226,10 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	if err != nil {
 		return err
 	}
+	return r.withRecord(id, func(id retrytype.ID) error { return r.resolve(ctx, id, resolution) })
+}
 
+func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.ID, resolution Resolution[Reply]) (err error) {
 	var f engine.Finding
 	switch resolution.State {
 	case retrytype.StateSucceeded:
@@ -239,7 +256,7 @@ func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err
 	}
-	return r.resolver.RetryNow(ctx, id, actor)
+	return r.withRecord(id, func(id retrytype.ID) error { return r.resolver.RetryNow(ctx, id, actor) })
 }
 
 func checkLimit(limit int) error {

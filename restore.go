@@ -36,6 +36,8 @@ func (c *Client[Tx]) Checked(ctx context.Context) error { return c.control.Sched
 // ([Within]) starts then, so the call is not repeated after the provider has expired its
 // idempotency key.
 //
+// scope is the Attempt.Scope of the call. Keep its Parent too: the enclosing request may also be lost.
+//
 // It reports false if the request has a record. Unless that record shows an attempt, it also records
 // that the database has lost commits, which an operator then cannot rule out. It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
@@ -67,7 +69,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	ctx, cancel := r.client.bound(r.client.route(ctx, request.Scope))
 	defer cancel()
 
-	existing, err := r.records.Find(ctx, request.GuardID)
+	existing, err := r.findRestored(ctx, &begin)
 	if err != nil {
 		return false, err
 	}
@@ -84,4 +86,24 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 		return false, asInner(hook.Err)
 	}
 	return err == nil && guard.Owner == begin.Owner, err
+}
+
+// findRestored returns the record of a request that is being restored, or nil. If another request has
+// its scope, the call was started inside that one, so it changes begin to the child.
+func (r *Runner[Tx, In, Reply, Out]) findRestored(ctx context.Context, begin *engine.BeginParams) (*engine.Guard, error) {
+	existing, err := r.locate(ctx, begin.GuardID)
+	if err == nil {
+		begin.GuardID = existing.ID
+	}
+	if !errors.Is(err, engine.ErrNotFound) {
+		return existing, err
+	}
+
+	_, err = r.records.ReadGuard(ctx, begin.GuardID)
+	if _, taken := engine.TakenState(err); !taken {
+		return nil, err
+	}
+	begin.Scope.Parent = begin.GuardID
+	begin.GuardID = r.ID(begin.Scope)
+	return nil, nil
 }

@@ -112,14 +112,6 @@ func TestOperationRetention_MustCoverRetention(t *testing.T) {
 	}
 }
 
-func TestDo_EmptyCustomIDIsRejected(t *testing.T) {
-	t.Parallel()
-	u := newTopUp(newApp(t), func(op *topUpOperation) {
-		op.ID = func(retrytype.Scope) retrytype.ID { return "" }
-	})
-	u.wantError(u.do(), retrytype.NotDone, retrytype.CodeInvalid)
-}
-
 func TestDo_InlineRetryWaitsForRecoveryLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

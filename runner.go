@@ -205,7 +205,8 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 //   - [retrytype.CodeFailed]: the error is a [*Failure].
 //   - [retrytype.CodeInProgress], [retrytype.CodeUnknown], [retrytype.CodeUnavailable], [retrytype.CodeTooLate]: the operation may still
 //     succeed. Retry with the same key.
-//   - [retrytype.CodeKeyReused]: the key was used with a different input.
+//   - [retrytype.CodeKeyReused]: the key was used with a different input, or by [Once] or another
+//     operation. Info.State is the state of that request.
 //   - [retrytype.CodeVoid]: the key was voided.
 //   - [retrytype.CodeResultExpired]: it succeeded, but the result has expired or was erased.
 func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Scope, in In, opts ...DoOption) (_ Out, err error) {
@@ -249,7 +250,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return zero, asInner(rolledBack(hook.Err))
 	}
 	if err != nil {
-		return zero, asInner(err)
+		return zero, asInner(orCollision(err, info))
 	}
 	r.readFirstInput(ctx, d, info.ID, options)
 	return r.result(ctx, d, info)
@@ -277,11 +278,17 @@ func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engi
 // replayOrReject answers an HTTP request that has no valid input. What was valid at first may no
 // longer be, often because of the operation itself, and rejecting a retry would invite a new key.
 func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *Info, options core.Options) (zero Out, _ error) {
-	g, err := r.find(ctx, info.ID)
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+
+	g, err := r.records.ReadGuard(ctx, info.ID)
+	if _, taken := engine.TakenState(err); taken {
+		return zero, orCollision(err, info)
+	}
 	if err != nil {
 		return zero, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
 	}
-	if g == nil {
+	if g == nil || g.State == engine.Released {
 		return zero, options.Rejection
 	}
 
@@ -332,20 +339,12 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.S
 
 	ctx = r.client.route(ctx, request.Scope)
 	d, err := r.engine.Void(ctx, request)
-	if err == nil {
-		out, err = r.result(ctx, d, &info)
+	if err != nil {
+		err = orCollision(err, &info)
+		return out, info, err
 	}
+	out, err = r.result(ctx, d, &info)
 	return out, info, err
-}
-
-// ID computes the operation ID for the endpoint, caller and idempotency key in scope, whether or
-// not that request has run yet.
-func (r *Runner[Tx, In, Reply, Out]) ID(scope retrytype.Scope) retrytype.ID {
-	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
-	if r.op.ID != nil {
-		return r.op.ID(scope)
-	}
-	return engine.OperationID(r.client.config.Service, r.name, scope)
 }
 
 // fingerprintOf returns the forms of a request's fingerprint. ofRequest, if set, is that of the HTTP
@@ -358,19 +357,18 @@ func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In, ofRequest retrytype.Fi
 	return f, err
 }
 
-func (r *Runner[Tx, In, Reply, Out]) identify(scope retrytype.Scope) (engine.Request, error) {
+func (r *Runner[Tx, In, Reply, Out]) identify(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
+	scope = withParent(ctx, scope, r.name)
 	id := r.ID(scope)
 	return engine.Request{Scope: scope, GuardID: id}, cmp.Or(
 		scope.Valid(),
-		require(id != "", "Operation.ID returned an empty ID"),
-		retrytype.CheckIDs("the operation's ID", string(id)),
 		r.client.checkPlacement(),
 	)
 }
 
 func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
-	request, err := r.identify(scope)
+	request, err := r.identify(ctx, scope)
 	if ctx.Err() != nil {
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}

@@ -155,19 +155,6 @@ func TestDo_RepeatUsesStoredInputAndLargeResultExpires(t *testing.T) {
 	a.wantError(errOf(op.Do(t.Context(), scope, order{10, "a"})), retrytype.Done, retrytype.CodeResultExpired)
 }
 
-func TestDo_CustomIDMustBeUnique(t *testing.T) {
-	t.Parallel()
-	withID := func(id retrytype.ID) func(*topUpOperation) {
-		return func(op *topUpOperation) { op.ID = func(retrytype.Scope) retrytype.ID { return id } }
-	}
-	u := newTopUp(newApp(t), withID("a"))
-	u.must(u.do())
-	u.clock.Advance(2 * month)
-
-	u.wantInvalid(newTopUp(u.replica(), withID("")).do(), "Operation.ID")
-	u.wantInvalid(newTopUp(u.replica(asOtherService), withID("a")).do(), "Operation.ID")
-}
-
 func TestReport_UnstorableReplyIsAnError(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)

@@ -24,7 +24,7 @@ func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
 		s.callErr = nil
 		for _, caller := range []string{"ann", "bob"} {
 			must(s.do(caller, "k"))
-			must(s.once(caller, "k"))
+			must(s.once(caller, "order"))
 		}
 
 		erase := s.submit(s.tool(), command(admin.Erase, "ann"), admin.Queued)
@@ -33,8 +33,8 @@ func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
 
 		equal(t, "operation", codeOf(s.do("ann", "k")), retrytype.CodeResultExpired)
 		equal(t, "decline", codeOf(s.do("ann", "declined")), retrytype.CodeFailed)
-		equal(t, "once", codeOf(s.once("ann", "k")), retrytype.CodeResultExpired)
-		equal(t, "another caller", must(s.do("bob", "k"))+must(s.once("bob", "k")), "card of bob ch_1card of bob")
+		equal(t, "once", codeOf(s.once("ann", "order")), retrytype.CodeResultExpired)
+		equal(t, "another caller", must(s.do("bob", "k"))+must(s.once("bob", "order")), "card of bob ch_1card of bob")
 		equal(t, "calls", s.calls, 3)
 		equal(t, "copies", s.copies(s.db, "card of ann"), 0)
 		if keyStore != nil {
@@ -47,7 +47,7 @@ func TestErase_ContinuesInBackground(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.unknown("ann", "k")
-	must(s.neighbour("other").once("ann", "k"))
+	must(s.neighbour("other").once("ann", "order"))
 	for i := range 2000 {
 		must(s.once("ann", strconv.Itoa(i)))
 	}
@@ -87,7 +87,7 @@ func TestRetention_ClearsFinishedOperations(t *testing.T) {
 	s.unknown("bob", "k")
 	s.callErr = nil
 	must(s.do("ann", "k"))
-	must(s.once("ann", "k"))
+	must(s.once("ann", "order"))
 	must(s.pay.Do(t.Context(), scope("ann", "large"), "card of ann"+strings.Repeat(".", 9000)))
 
 	s.clock.Advance(89 * day)
@@ -116,7 +116,7 @@ func TestKeepForever_SurvivesRetentionAndErasure(t *testing.T) {
 func TestErase_FailsWithoutAMatch(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	must(s.once("ann", "k"))
+	must(s.once("ann", "order"))
 	s.submit(s.Admin, command(admin.Erase, "Ann"), admin.Failed)
 }
 

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -10,11 +9,9 @@ import (
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
-	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
 )
 
 // Request is the stored record of the request with one idempotency key. For [retryproof.Once] and
@@ -109,20 +106,19 @@ func (a *Admin) requestOfGuard(g *engine.Guard) Request {
 		CreatedAt:   g.CreatedAt,
 		ExpiresAt:   g.ExpiresAt,
 	}
-	a.advise(&r, g)
+	if g.API != engine.APIOnce {
+		a.advise(&r, g)
+	}
 	return r
 }
 
-func requestOfKey(k *engine.OnceKey) Request {
-	return Request{ID: k.ID, State: k.State, Caller: k.Caller, ExpiresAt: k.ExpiresAt}
-}
-
-// Request returns a request with its input, result and history, or CodeNotFound.
+// Request returns a request with its input, result and history, or CodeNotFound. id may also be the key
+// that was sent to the provider.
 func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	g, err := engine.FindGuard(ctx, a.service.DB, a.service.Name, id)
+	g, err := a.findRecord(ctx, id)
 	if err != nil {
 		return Request{}, err
 	}
@@ -130,8 +126,12 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return a.otherRequest(ctx, id)
 	}
 
+	id = g.ID
 	r := a.requestOfGuard(g)
 	r.Input, r.Result = codec.Display(g.Input), codec.Display(g.Result)
+	if g.API == engine.APIOnce {
+		return r, nil
+	}
 	if r.Evidence, err = a.Evidence(ctx, id); err != nil || g.State.Final() {
 		return r, err
 	}
@@ -157,20 +157,24 @@ func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Eviden
 	return history, err
 }
 
-// otherRequest returns a request of retryproof.Once, or work that is not an operation.
+// findRecord returns the record with the given ID or provider's key, or nil.
+func (a *Admin) findRecord(ctx context.Context, ref retrytype.ID) (*engine.Guard, error) {
+	s := a.service
+	for _, id := range append(s.IDs.OfProviderKey(s.DB.ID(), string(ref)), ref) {
+		g, err := engine.ReadRecord(ctx, s.DB, id)
+		if err != nil || g.OfService(s.Name) {
+			return g, err
+		}
+	}
+	return nil, nil
+}
+
+// otherRequest returns work that has no record, such as a message.
 func (a *Admin) otherRequest(ctx context.Context, id retrytype.ID) (Request, error) {
 	if strings.Contains(string(id), "/") {
 		return a.findWork(ctx, string(id))
 	}
-
-	key, err := engine.OnceKeys.Find(ctx, a.service.DB, store.S(id))
-	if key == nil || key.Service != core.WithoutRegion(a.service.Name) {
-		return Request{}, cmp.Or(err, notFound("request not found; it may have expired or not arrived yet"))
-	}
-
-	r := requestOfKey(key)
-	r.Result = codec.Display(key.Result)
-	return r, nil
+	return Request{}, notFound("request not found; it may have expired or not arrived yet")
 }
 
 // Search holds the criteria for [Admin.Find]. Key or Caller is required.
@@ -211,17 +215,18 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 }
 
 // candidates returns the request IDs that q could refer to: q.Key, which may itself be an ID, and
-// the IDs that retryproof.Once and each operation would derive from q's key, caller and endpoint.
+// the IDs of the request with q's key, caller and endpoint and of the work started inside it.
 func (a *Admin) candidates(q Search) []retrytype.ID {
 	if q.Key == "" {
 		return nil
 	}
 
 	scope := retrytype.Scope{Endpoint: q.Endpoint, Caller: q.Caller, Key: retrytype.Key(q.Key)}
-	ids := []retrytype.ID{retrytype.ID(q.Key), engine.OnceID(a.service.Name, scope)}
+	request := a.service.IDs.Of(scope)
+	ids := []retrytype.ID{retrytype.ID(q.Key), request}
 	if q.Endpoint != "" {
 		for _, name := range a.service.OperationNames() {
-			ids = append(ids, a.service.Operation(name).ID(scope))
+			ids = append(ids, a.service.IDs.Child(request, name))
 		}
 	}
 	return ids
@@ -256,13 +261,8 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 		for _, g := range batch.Guards {
 			add(a.requestOfGuard(g))
 		}
-		for _, key := range batch.Keys {
-			add(requestOfKey(key))
-		}
 
-		if page.Next = batch.Next; q.Key+q.Endpoint != "" && engine.PastOperations(page.Next) {
-			page.Next = ""
-		}
+		page.Next = batch.Next
 		if page.Next == "" || len(page.Items) >= defaultLimit {
 			break
 		}

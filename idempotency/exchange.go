@@ -15,7 +15,6 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -79,34 +78,12 @@ func (x *exchange) admit(void func() error) bool {
 	}
 
 	if err == nil {
-		err = x.checkMoved()
-	}
-	if err == nil {
 		err = x.readFingerprint()
 	}
 	if err != nil {
 		x.fail(err)
 	}
 	return err == nil
-}
-
-// checkMoved rejects a request whose key was used while the route had another kind or operation, and
-// sets x.info to the first request's state. That request can be neither compared nor replayed.
-func (x *exchange) checkMoved() (err error) {
-	if x.keyless() {
-		return nil
-	}
-
-	x.info.ID, x.info.State, err = x.routes.Elsewhere(x.r.Context(), x.options.owner, x.scope)
-	switch {
-	case x.info.State == "":
-		return err
-	case x.info.State == retrytype.StateVoid:
-		return engine.Decision{Action: engine.Voided}.Err()
-	case x.info.State.Final():
-		return retrytype.Reject(retrytype.CodeKeyReused, "the idempotency key was used with another version of this route", nil)
-	}
-	return engine.Decision{Action: engine.NotFinal}.Err()
 }
 
 // checkNesting rejects a request inside another idempotent route or a transaction. Two routes would

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -80,7 +79,6 @@ type server struct {
 	config         Config
 	runtime        retryproof.Config
 	privateHeaders headerSet
-	routes         *engine.Routes
 }
 
 // New returns a Keys that stores its records through client. Call [retryproof.Client.Run] to delete
@@ -101,15 +99,10 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) *Keys[Tx] {
 	config.MaxResponse = cmp.Or(config.MaxResponse, defaultMaxBytes)
 	config.MaxWait = cmp.Or(config.MaxWait, defaultMaxWait)
 
-	control := client.Control()
 	s := &server{
 		config:         config,
 		runtime:        client.Config(),
 		privateHeaders: newHeaderSet(config.PrivateHeaders...),
-		routes: &engine.Routes{
-			DB: control.DB, Service: control.Name, Clock: control.Clock,
-			Timeout: client.Config().Timeout, ID: control.RequestID,
-		},
 	}
 	return &Keys[Tx]{client: client, server: s}
 }

@@ -113,7 +113,7 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 	if err != nil {
 		return nil, err
 	}
-	m.runner, m.options.owner = runner, name
+	m.runner = runner
 	return m, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -31,14 +30,13 @@ type options struct {
 	customEndpoint bool // the endpoint may omit path parameters, so the fingerprint covers them
 	ownFingerprint bool // the operation's input defines the fingerprint, so the request needs none
 
-	owner string   // the operation that stores the route's keys, or engine.OnceOwner
 	given []string // the names of the options that were applied
 }
 
 // newOptions applies list to the default route options. It panics if one option would override
 // another.
 func newOptions[O TxOption](list []O) *options {
-	o := &options{endpoint: fingerprint.Endpoint, owner: engine.OnceOwner}
+	o := &options{endpoint: fingerprint.Endpoint}
 	for _, opt := range list {
 		opt.apply(o)
 	}

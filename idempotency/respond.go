@@ -124,7 +124,8 @@ func (x *exchange) keyReused(err error, description string) Problem {
 		hint = cmp.Or(description, "the first request succeeded") +
 			": use a new idempotency key only if you want another, separate request to take effect"
 	}
-	if x.input != "" && x.options.fingerprint == nil {
+	compared := x.input != "" && x.info.Fingerprint != ""
+	if compared && x.options.fingerprint == nil {
 		hint += "; the first request's body was compared as " + fingerprint.Format(x.info.Fingerprint)
 	}
 

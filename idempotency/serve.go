@@ -73,8 +73,7 @@ func Serve[Tx, Body, In, Reply, Out any](
 	}
 
 	options := newOptions(opts)
-	options.owner = keys.client.Control().NameOf(op)
-	require(options.owner != "", "Serve requires keys and op to belong to the same retryproof.Client")
+	require(keys.client.Control().NameOf(op) != "", "Serve requires keys and op to belong to the same retryproof.Client")
 
 	in, fingerprinter := reflect.TypeFor[In](), reflect.TypeFor[retryproof.Fingerprinter]()
 	options.ownFingerprint = in.Implements(fingerprinter) || reflect.PointerTo(in).Implements(fingerprinter)

@@ -59,9 +59,7 @@ func (x *exchange) checkStatus(void func() error) {
 	case x.keyless():
 		err = retrytype.Reject(retrytype.CodeKeyMissing, "a status check requires the original request's key", nil)
 	default:
-		if err = x.checkMoved(); err == nil {
-			err = void()
-		}
+		err = void()
 	}
 	if !x.info.State.Final() {
 		x.fail(err)

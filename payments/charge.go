@@ -70,8 +70,11 @@ func (t Transfer) payment(o Outcome) Payment {
 // charges cards through the card processor and records the results in the payments table.
 type charging struct{ *System }
 
-func (charging) ID(scope retrytype.Scope) retrytype.ID {
-	return retrytype.DeriveScoped("pay", scope)
+func (charging) ID(scope retrytype.Scope) retrytype.ID { return PaymentID(scope) }
+
+// PaymentID returns the ID of the payment that is made under the idempotency key in scope.
+func PaymentID(scope retrytype.Scope) retrytype.ID {
+	return retrytype.RequestID("pay", ServiceName, scope)
 }
 
 func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {

@@ -79,8 +79,11 @@ func (t Transfer) refund(o Outcome) Refund {
 // requests refunds from the card processor and records them in the refunds table.
 type refunding struct{ *System }
 
-func (refunding) ID(scope retrytype.Scope) retrytype.ID {
-	return retrytype.DeriveScoped("ref", scope)
+func (refunding) ID(scope retrytype.Scope) retrytype.ID { return RefundID(scope) }
+
+// RefundID returns the ID of the refund that is made under the idempotency key in scope.
+func RefundID(scope retrytype.Scope) retrytype.ID {
+	return retrytype.RequestID("ref", ServiceName, scope)
 }
 
 func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {

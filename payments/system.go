@@ -75,6 +75,7 @@ func (s *System) initClient() (err error) {
 		KeyStore:          s.deps.KeyStore,
 		StrongClaims:      s.deps.StrongClaims,
 		LosslessFailovers: s.deps.LosslessFailovers,
+		IDPrefixes:        map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
 
 		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{

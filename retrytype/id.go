@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// ID is an opaque identifier derived from a request, such as "pay_" followed by 32 base32 digits.
+// ID is an opaque identifier derived from a request, such as "pay_" followed by base32 digits.
 // It is the same in every process, Region and release.
 type ID string
 
@@ -46,6 +46,16 @@ func Derive(kind string, parts ...string) ID {
 // idempotency key in s.
 func DeriveScoped(kind string, s Scope) ID {
 	return Derive(kind, s.Endpoint, s.Caller, string(s.Key))
+}
+
+// requestDigits is the length of the hash in a [RequestID]. Its 120 bits fit in a UUID.
+const requestDigits = 24
+
+// RequestID returns the ID under which a service stores the request with the endpoint, caller and key
+// in s. prefix is "op", unless retryproof.Config.IDPrefixes has another for the endpoint.
+func RequestID(prefix, service string, s Scope) ID {
+	sum := digest("request", service, s.Endpoint, s.Caller, string(s.Key))
+	return ID(prefix + "_" + string(sum[:requestDigits]))
 }
 
 // Sub derives a related ID by appending parts with colons, as in id.Sub("cancel", "refund"). Use

@@ -133,6 +133,10 @@ type Scope struct {
 	Caller string
 	// Key is the idempotency key that the client sent.
 	Key Key
+
+	// Parent is the ID of the request that this work is part of, if any. Each operation then has its own
+	// record. The library sets it when a request passes its own scope to another operation.
+	Parent ID
 }
 
 // MarshalJSON encodes the scope with a digest in place of the key, because slog's JSON handler
@@ -148,7 +152,7 @@ func (s Scope) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON always fails, because MarshalJSON has redacted the key.
 func (s *Scope) UnmarshalJSON([]byte) error {
 	return keyError(CodeInvalid, "cannot decode a Scope from JSON, because encoding redacts its idempotency key",
-		"store Scope.Endpoint, Scope.Caller and Scope.Key separately")
+		"store the fields of the Scope separately")
 }
 
 // ID returns a deterministic identifier: a hash of the scope's endpoint, caller and idempotency

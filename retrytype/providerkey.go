@@ -2,7 +2,10 @@ package retrytype
 
 import (
 	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
 	"fmt"
+	"strings"
 )
 
 // KeyFormat is the form of the idempotency keys that are sent to a provider.
@@ -22,10 +25,13 @@ const (
 // Derive returns the key for name: the first 128 bits of its SHA-256 hash, in format f. The result
 // is the same in every release. It panics if f is not one of the constants.
 //
-// The library derives the key of an operation from "installation ID:operation ID:operation name".
 // To make several calls under one key, derive one for each, as in KeyCompact.Derive(key+":capture").
 func (f KeyFormat) Derive(name string) string {
 	sum := sha256.Sum256([]byte(name))
+	return f.encode(sum[:16])
+}
+
+func (f KeyFormat) encode(sum []byte) string {
 	switch f {
 	case KeyCompact:
 		return idEncoding.EncodeToString(sum[:16])
@@ -34,4 +40,53 @@ func (f KeyFormat) Derive(name string) string {
 		return fmt.Sprintf("%x-%x-%x-%x-%x", sum[:4], sum[4:6], sum[6:8], sum[8:10], sum[10:16])
 	}
 	panic("retryproof: invalid KeyFormat; use KeyCompact or KeyUUID")
+}
+
+// ProviderKey returns the key that a provider receives for the request id, or "" if that is not a
+// [RequestID]. It differs between installations, and [InstallationID.ParseProviderKey] reverses it.
+func (l InstallationID) ProviderKey(id ID, format KeyFormat) string {
+	_, digits, _ := strings.Cut(string(id), "_")
+	hash, err := idEncoding.DecodeString(digits)
+	if err != nil || len(hash) != hashBytes {
+		return ""
+	}
+	l.mask(hash)
+
+	// A UUID has its version and variant in the upper halves of bytes 6 and 8, so those move to the end.
+	hash = append(hash, hash[6]&0xf0|hash[8]>>4)
+	hash[6], hash[8] = hash[6]&0x0f|0x40, hash[8]&0x0f|0x80
+	return format.encode(hash)
+}
+
+// ParseProviderKey returns the ID, with the given prefix, whose [InstallationID.ProviderKey] is key in
+// either format and case. The key of another installation yields an ID that has no record.
+func (l InstallationID) ParseProviderKey(prefix, key string) (ID, bool) {
+	key = strings.ToLower(key)
+	format, decode := KeyCompact, idEncoding.DecodeString
+	if strings.Contains(key, "-") {
+		format, decode = KeyUUID, hex.DecodeString
+	}
+	raw, err := decode(strings.ReplaceAll(key, "-", ""))
+	if err != nil || len(raw) != hashBytes+1 {
+		return "", false
+	}
+
+	hash, moved := raw[:hashBytes], raw[hashBytes]
+	hash[6], hash[8] = hash[6]&0x0f|moved&0xf0, hash[8]&0x0f|moved<<4
+	l.mask(hash)
+
+	id := ID(prefix + "_" + idEncoding.EncodeToString(hash))
+	if l.ProviderKey(id, format) != key {
+		return "", false
+	}
+	return id, true
+}
+
+// hashBytes is the size of the hash in a [RequestID].
+const hashBytes = requestDigits * 5 / 8
+
+// mask makes a hash specific to the installation. A second call restores it.
+func (l InstallationID) mask(hash []byte) {
+	pad := sha256.Sum256([]byte(l.Name("provider key")))
+	subtle.XORBytes(hash, hash, pad[:])
 }

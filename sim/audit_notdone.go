@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -37,7 +38,7 @@ func requested(m Message) string {
 		return string(derivedID(m.Token, m.Key))
 	case strings.HasSuffix(m.Path, "/refunds"):
 		scope := retrytype.Scope{Endpoint: m.Path[1:], Caller: m.Token, Key: retrytype.Key(m.Key)}
-		return string(retrytype.DeriveScoped("ref", scope))
+		return string(payments.RefundID(scope))
 	}
 	return ""
 }

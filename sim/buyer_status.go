@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/http"
 
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -11,7 +12,7 @@ import (
 // client can compute it even if it never received a response.
 func derivedID(caller, key string) retrytype.ID {
 	scope := retrytype.Scope{Endpoint: "payments", Caller: caller, Key: retrytype.Key(key)}
-	return retrytype.DeriveScoped("pay", scope)
+	return payments.PaymentID(scope)
 }
 
 // resolveKey builds the request that queries the status of an idempotency key. The server voids the

@@ -7,11 +7,11 @@ type Feature string
 // These features each select a group of the library's tables for the database to include.
 // Subscribing to events without a message broker needs both FeatureOutbox and FeatureInbox.
 const (
-	// FeatureKeys selects the idempotency key tables, which retryproof.Once and transactional HTTP
+	// FeatureKeys selects the table of requests, which retryproof.Once and transactional HTTP
 	// handlers need.
 	FeatureKeys Feature = "keys"
 	// FeatureOperations selects the tables that record external calls, which retryproof.Define and
-	// handlers that call a provider need.
+	// handlers that call a provider need. It includes FeatureKeys.
 	FeatureOperations Feature = "operations"
 	// FeatureOutbox selects the tables for outgoing events, which Client.Publish needs.
 	FeatureOutbox Feature = "outbox"

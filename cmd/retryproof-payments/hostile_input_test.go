@@ -240,7 +240,7 @@ func FuzzProviderStrings_StoredIdentically(f *testing.F) {
 
 			see(name, "the response", first)
 			see(name, "the retry", r.send(http.MethodPost, "/payments", key, order))
-			id := retrytype.DeriveScoped("pay", retrytype.Scope{
+			id := payments.PaymentID(retrytype.Scope{
 				Endpoint: "payments",
 				Caller:   "u1",
 				Key:      retrytype.Key(key),

@@ -11,7 +11,7 @@ import (
 func TestMigrateGenerate_PrintsSelectedFeaturesWithoutDrops(t *testing.T) {
 	t.Parallel()
 	code, out, stderr := runHere(t, "migrate", "generate", "--dialect", "mysql", "--features", "keys,inbox")
-	if code != cli.ExitOK || !strings.Contains(out, "idempotency_keys") ||
+	if code != cli.ExitOK || !strings.Contains(out, "operations") ||
 		strings.Contains(out, "outbox_events") || strings.Contains(out, "DROP") {
 		t.Errorf("got %d, %q, %q", code, out, stderr)
 	}

@@ -346,11 +346,5 @@ func (s *Service) erasePage(ctx context.Context, a *Action) error {
 			a.kept++
 		}
 	}
-	for _, key := range batch.Keys {
-		if err == nil && key.Caller == a.Target {
-			a.erased++
-			err = key.Erase(ctx, s.DB)
-		}
-	}
 	return err
 }

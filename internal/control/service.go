@@ -28,6 +28,8 @@ import (
 // Service executes operator actions for one retryproof.Client, with that client's database,
 // operations and subscriptions.
 type Service struct {
+	IDs engine.IDs
+
 	Name     string
 	DB       store.DB
 	KeyStore store.DB // a second database that caches idempotency keys and results, or nil
@@ -75,7 +77,6 @@ type Operation struct {
 	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
 
 	Runner      any // the *retryproof.Runner
-	ID          func(retrytype.Scope) retrytype.ID
 	Retry       func(ctx context.Context, id retrytype.ID, actor string) error
 	Cancel      func(ctx context.Context, id retrytype.ID, actor, reason string) error
 	Resolve     func(context.Context, *Action) error
@@ -126,14 +127,6 @@ func (s *Service) NameOf(runner any) string {
 		}
 	}
 	return ""
-}
-
-// RequestID returns the ID of a request to the named operation, which this process need not define.
-func (s *Service) RequestID(name string, scope retrytype.Scope) retrytype.ID {
-	if op := s.Operation(name); op != nil {
-		return op.ID(scope)
-	}
-	return engine.OperationID(s.Name, name, scope)
 }
 
 // Redriver retries a dead letter, with another body unless that is nil.

@@ -27,6 +27,7 @@ var claims = store.NewTable("operation_claims", func(r *claimRow, c *store.Colum
 	store.Text(c, "endpoint", &r.claim.Scope.Endpoint)
 	store.Text(c, "caller", &r.claim.Scope.Caller)
 	store.Text(c, "idempotency_key", &r.claim.Scope.Key)
+	store.Text(c, "parent_id", &r.claim.Scope.Parent)
 
 	c.Changes()
 	store.Text(c, "operation_id", &r.claim.GuardID)
@@ -69,7 +70,7 @@ type Claims struct {
 }
 
 func (k Claims) id(s retrytype.Scope) string {
-	return string(retrytype.Derive("scope", core.WithoutRegion(k.Service), k.Name, s.Endpoint, s.Caller, string(s.Key)))
+	return string(retrytype.Derive("scope", core.WithoutRegion(k.Service), k.Name, s.Endpoint, s.Caller, string(s.Key), string(s.Parent)))
 }
 
 // updateClaim runs decide in one transaction on the row of a claim, which is nil if it is absent.

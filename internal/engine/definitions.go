@@ -183,7 +183,7 @@ var errOtherHomes = store.Invalid("Fence.Homes or Config.StrongClaims differs fr
 // AgreeOnHomes records how a service assigns keys to Regions, and returns an error if one of its Regions has
 // recorded another way. Each Region writes only its own row, and only once ready has succeeded.
 func AgreeOnHomes(ctx context.Context, db store.DB, service, homes string, ready func(context.Context) error) error {
-	own := definition{service: core.WithoutRegion(service) + " homes", name: ownerPrefix + service, sample: homes}
+	own := definition{service: core.WithoutRegion(service) + " homes", name: "/" + service, sample: homes}
 	var recorded, differs bool
 	err := definitions.Each(ctx, db, store.List{Prefix: []store.Value{store.S(own.service)}}, func(d *definition) bool {
 		recorded, differs = recorded || d.name == own.name, d.sample != homes

@@ -2,8 +2,6 @@ package engine
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/retryproof/retryproof/store"
 )
@@ -12,68 +10,45 @@ import (
 // rows include inputs and results.
 const ScanPage = 100
 
-// keysCursor is the prefix of a cursor in the second phase of [Scan], which lists the [OnceKey]
-// records after the operations.
-const keysCursor = "keys:"
-
 // Batch is one page of the stored requests that [Scan] lists.
 type Batch struct {
 	Guards []*Guard
-	Keys   []*OnceKey
 	Next   string // the cursor for the next page; empty after the last page
 }
 
-// Scan reads one page of all stored requests and returns those of the given service. It lists
-// operations first, then retryproof.Once calls ([OnceKey]). Operators' searches use it because an
-// index by caller or idempotency key would slow down every request.
+// Scan reads one page of all stored requests and returns those of the given service. Operators'
+// searches use it because an index by caller or idempotency key would slow down every request.
 func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, err error) {
 	list := store.List{Limit: ScanPage}
-	if _, id, _ := strings.Cut(cursor, ":"); id != "" {
-		list.After = []store.Value{store.S(id)}
-	}
-
-	if PastOperations(cursor) {
-		b.Keys, err = OnceKeys.Rows(ctx, db, list)
-		if len(b.Keys) == ScanPage {
-			b.Next = keysCursor + string(b.Keys[ScanPage-1].ID)
-		}
-		b.Keys = slices.DeleteFunc(b.Keys, func(k *OnceKey) bool { return !sameService(k.Service, service) })
-		return b, err
+	if cursor != "" {
+		list.After = []store.Value{store.S(cursor)}
 	}
 
 	rows, err := guards.Rows(ctx, db, list)
-	b.Next = keysCursor
 	if len(rows) == ScanPage {
-		b.Next = "operations:" + string(rows[ScanPage-1].guard.ID)
+		b.Next = string(rows[ScanPage-1].guard.ID)
 	}
 	for _, row := range rows {
-		if row.belongsTo(service) && !row.guard.Tombstone() {
+		if row.guard.OfService(service) && !row.guard.Tombstone() {
 			b.Guards = append(b.Guards, &row.guard)
 		}
 	}
 	return b, err
 }
 
-// PastOperations reports whether [Scan] has finished listing operations at cursor, so that only the
-// records of retryproof.Once calls ([OnceKey]) remain.
-func PastOperations(cursor string) bool { return strings.HasPrefix(cursor, keysCursor) }
-
-// Erase replaces the stored result of a retryproof.Once call with r.Redacted, which may be nil. The
-// record remains, so retries with the key are still deduplicated.
-func (r *OnceKey) Erase(ctx context.Context, db store.DB) error {
-	return modify(ctx, db, OnceKeys, string(r.ID), func(row *OnceKey) { row.Result = row.Redacted })
-}
-
 // Erasable reports whether the operation's input and result may be erased. They may not while the
 // operation is unfinished, since recovery needs the input, or if it is configured to keep them
 // forever.
-func (g Guard) Erasable() bool { return g.State.Final() && (!g.ExpiresAt.IsZero() || g.Input == nil) }
+func (g Guard) Erasable() bool {
+	keptForever := g.ExpiresAt.IsZero() && g.Input != nil
+	return g.API == APIOnce || g.State.Final() && !keptForever
+}
 
 // Erase deletes the operation's input and every copy of its result, in db and in the optional
 // keyStore. The caller must check [Guard.Erasable] first.
 func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	// The guard comes first, because a retry copies its result to the claim.
-	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).erase); err != nil || keyStore == nil {
+	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).erase); err != nil || keyStore == nil || g.API == APIOnce {
 		return err
 	}
 
@@ -82,7 +57,7 @@ func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	return modify(ctx, keyStore, claims, claim, dropResult)
 }
 
-func (r *guardRow) erase() { r.guard.Input, r.guard.Result = nil, nil }
+func (r *guardRow) erase() { r.guard.Input, r.guard.Result = nil, r.guard.RedactedResult }
 
 // modify applies change to a row if it exists.
 func modify[T any](ctx context.Context, db store.DB, t *store.Table[T], id string, change func(*T)) error {

@@ -11,7 +11,12 @@ import (
 
 // belongsTo reports whether the row is an operation of the service. A tombstone no longer says.
 func (r *guardRow) belongsTo(service string) bool {
-	return r.guard.State != Released && (sameService(r.guard.Service, service) || r.guard.Tombstone())
+	return r.guard.API != APIOnce && r.guard.OfService(service)
+}
+
+// OfService reports whether g, which may be nil, records a request of the service through any API.
+func (g *Guard) OfService(service string) bool {
+	return g.unlessReleased() != nil && (sameService(g.Service, service) || g.Tombstone())
 }
 
 func sameService(a, b string) bool { return core.WithoutRegion(a) == core.WithoutRegion(b) }

@@ -23,8 +23,8 @@ func (r Records) Schedule(ctx context.Context, b BeginParams) error {
 	_, err = update(ctx, r, store.Op{Name: "operation.start", Now: b.Now}, b.GuardID, nil, func(c *change) (bool, error) {
 		absent := c.row == nil || c.row.guard.State == Released
 		switch {
-		case !absent && !r.owns(c.row):
-			return false, errIDTaken
+		case r.takenByOther(c.row):
+			return false, usedByOther(c.row.guard.State, nil)
 		case b.Prepare != nil && prepared != absent:
 			return false, store.Conflict(errors.New("another transaction has used the operation's key"))
 		case absent:

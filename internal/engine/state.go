@@ -45,6 +45,7 @@ type API string
 // The values of [API].
 const (
 	APIDo         API = ""
+	APIOnce       API = "once" // also keys.Tx
 	APIStart      API = "start"
 	APIMiddleware API = "middleware"
 	APIRestore    API = "restore" // it was rebuilt from the provider's record
@@ -172,6 +173,9 @@ type Guard struct {
 	SavedState retrytype.State // the provider's reported outcome, kept until Operation.Commit succeeds
 	Result     []byte          // the encoded result; nil until the state is final, and after expiry or erasure
 
+	// RedactedResult replaces Result when an operator erases the caller's data. It may be nil.
+	RedactedResult []byte
+
 	// ExpiresAt is when the guard shrinks to a tombstone. It is zero until the state is final, and if
 	// the guard is kept forever.
 	ExpiresAt time.Time
@@ -187,7 +191,7 @@ func (g *Guard) ResultKeptUntil(now time.Time, keep time.Duration) time.Time {
 }
 
 // Tombstone reports whether only the ID, the state and a shortened fingerprint remain.
-func (g *Guard) Tombstone() bool { return g.Name == "" }
+func (g *Guard) Tombstone() bool { return g.Name == "" && g.API != APIOnce }
 
 func (g *Guard) unlessReleased() *Guard {
 	if g == nil || g.State == Released {
@@ -206,12 +210,12 @@ const waitGrace = 5 * time.Minute
 func (g *Guard) Waiting(now time.Time) bool { return now.Before(g.WaitUntil.Add(waitGrace)) }
 
 // ProviderKey derives the idempotency key that is sent to the provider. It is the same for every
-// attempt, and empty for a tombstone.
+// attempt, and empty for a tombstone and for retryproof.Once.
 func (g Guard) ProviderKey() string {
-	if g.Tombstone() {
+	if g.Name == "" {
 		return ""
 	}
-	return g.KeyFormat.Derive(g.Installation.Name(g.ID.Sub(g.Name)))
+	return g.Installation.ProviderKey(g.ID, g.KeyFormat)
 }
 
 // Format prints only the ID and state, so that neither the key nor the input reaches a log.

@@ -12,7 +12,7 @@ import (
 
 // Tables returns the tables that hold the records of operations and of retryproof.Once calls.
 func Tables() []*store.Schema {
-	return []*store.Schema{OnceKeys.Schema, claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema, definitions.Schema}
+	return []*store.Schema{claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema, definitions.Schema}
 }
 
 // guardRow is the database row of a [Guard], with the columns that index it for recovery and
@@ -20,6 +20,7 @@ func Tables() []*store.Schema {
 type guardRow struct {
 	guard    Guard
 	shardKey string
+	nameTag  string // set only in a tombstone; see [tagOf]
 
 	wasDue time.Time // Guard.Due before this process claimed the row; not stored
 
@@ -61,13 +62,11 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	// Every update changes an indexed column, so free space in the page would not make it cheaper.
 	c.ChangesRarely()
 
-	operation := strings.Trim(g.Service+"/"+g.Name, "/")
-	store.Text(c, "operation", &operation)
-	g.Service, g.Name, _ = strings.Cut(operation, "/")
+	r.writerColumns(c)
 
-	// Nearly every tombstone has succeeded, so that state is stored as an empty string.
+	// Nearly every tombstone and key of Once has succeeded, so that state is stored as an empty string.
 	state := g.State
-	if g.Tombstone() && state == Succeeded {
+	if g.Name == "" && state == Succeeded {
 		state = ""
 	}
 	store.Text(c, "state", &state)
@@ -81,11 +80,12 @@ func guardColumns(r *guardRow, c *store.Columns) {
 
 	c.Bytes("input", &g.Input)
 	c.Bytes("result", &g.Result)
+	c.Bytes("redacted_result", &g.RedactedResult)
 	c.Bytes("saved_reply", &g.SavedReply)
 	store.Raw(c, "saved_state", &g.SavedState)
 	store.Raw(c, "key_format", &g.KeyFormat)
 	store.Raw(c, "trace", &g.Trace)
-	store.Raw(c, "api", &g.API)
+	store.Raw(c, "parent_id", &g.Scope.Parent)
 	store.Raw(c, "callers", &g.callers)
 	store.Raw(c, "reason", &g.Reason)
 	store.Raw(c, "changed_by", &g.ChangedBy)
@@ -95,9 +95,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Time("start_at", &g.StartAt)
 	c.Time("give_up_at", &g.GiveUpAt)
 	c.Time("wait_until", &g.WaitUntil)
-	c.Time("expires_at", &g.ExpiresAt)
-	c.Time("delete_at", &r.deleteAt)
-	c.Time("prune_at", &r.prune)
+	r.expiryColumns(c)
 	store.Int(c, "timeout_ns", &g.Timeout)
 	store.Int(c, "repeat_within_ns", &g.Repeat.Window)
 	store.Int(c, "repeat_up_to", &g.Repeat.Calls)
@@ -114,6 +112,34 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	g.Columns(c)
 }
 
+// writerColumns maps what has written the row. The column "operation" is "service/name", or the tag
+// of a tombstone.
+func (r *guardRow) writerColumns(c *store.Columns) {
+	g := &r.guard
+	store.Raw(c, "api", &g.API)
+
+	operation := cmp.Or(r.nameTag, g.Service+"/"+g.Name)
+	store.Text(c, "operation", &operation)
+	if service, name, ok := strings.Cut(operation, "/"); ok {
+		g.Service, g.Name = service, name
+	} else {
+		r.nameTag = operation
+	}
+}
+
+func (r *guardRow) expiryColumns(c *store.Columns) {
+	g := &r.guard
+	c.Time("prune_at", &r.prune)
+	c.Time("delete_at", &r.deleteAt)
+
+	// A key of Once is pruned when it expires, so one column holds both times.
+	expiresAt := &g.ExpiresAt
+	if g.API == APIOnce {
+		g.ExpiresAt, expiresAt = r.prune, new(time.Time)
+	}
+	c.Time("expires_at", expiresAt)
+}
+
 func (r *guardRow) out() *Guard {
 	if r == nil {
 		return nil
@@ -126,12 +152,13 @@ func (r *guardRow) out() *Guard {
 func pruneGuard(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Time) bool {
 	passed := func(at time.Time) bool { return !at.IsZero() && !at.After(now) }
 	switch g := &r.guard; {
-	case passed(r.deleteAt):
+	case passed(r.deleteAt), g.API == APIOnce:
 		t.Delete(tx, store.S(g.ID))
 		return true
 	case passed(g.ExpiresAt):
 		*r = guardRow{
 			guard:    Guard{ID: g.ID, State: g.State, Fingerprint: core.Shorten(g.Fingerprint)},
+			nameTag:  tagOf(g.Name),
 			deleteAt: r.deleteAt,
 			prune:    r.deleteAt,
 		}

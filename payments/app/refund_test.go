@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
@@ -31,7 +32,7 @@ func paid(t testing.TB, tune ...func(*world)) *world {
 const keyAll = "refund-all"
 
 // idOfRefundAll is the ID of the refund that refundAll requests.
-var idOfRefundAll = retrytype.DeriveScoped("ref", retrytype.Scope{Endpoint: refundsPath()[1:], Caller: "u1", Key: keyAll})
+var idOfRefundAll = payments.RefundID(retrytype.Scope{Endpoint: refundsPath()[1:], Caller: "u1", Key: keyAll})
 
 func refundsPath() string { return "/payments/" + string(idOf("u1", keyK1)) + "/refunds" }
 
@@ -253,7 +254,7 @@ func TestRefund_UnknownOutcomeAlertsOnceAndKeepsKey(t *testing.T) {
 	w.resolveFor(time.Hour)
 	want(t, w.refundAll(), http.StatusCreated, "")
 	for _, r := range w.psp.refundRequests() {
-		if want := retrytype.KeyCompact.Derive(idOne.Name(idOfRefundAll.Sub("refund"))); r.Key != want {
+		if want := idOne.ProviderKey(idOfRefundAll, retrytype.KeyCompact); r.Key != want {
 			t.Errorf("key: got %s, want %s", r.Key, want)
 		}
 	}

@@ -249,7 +249,7 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	w := newWorld(t, withLister)
 	w.backUp()
 	id := refOf("u1", keyK1)
-	r := psp.ChargeRequest{Key: retrytype.KeyCompact.Derive(id + ":charge"), Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}
+	r := psp.ChargeRequest{Key: idOne.ProviderKey(idOf("u1", keyK1), retrytype.KeyCompact), Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"}
 	if _, err := w.psp.Client.Charge(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}

@@ -314,14 +314,17 @@ func TestFingerprint_NewFieldKeepsRetriesMatching(t *testing.T) {
 	w := newWorld(t)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 
-	client, err := retryproof.New(store.Portable(w.store), retryproof.Config{Service: "payments", Clock: w.clock})
+	client, err := retryproof.New(store.Portable(w.store), retryproof.Config{
+		Service:    "payments",
+		Clock:      w.clock,
+		IDPrefixes: map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	next, err := retryproof.Define(client, "charge", retryproof.Operation[*store.Tx, nextOrder, []byte, []byte]{
 		Repeat: retryproof.Never(),
-		ID:     func(s retrytype.Scope) retrytype.ID { return retrytype.DeriveScoped("pay", s) },
 		Call:   func(context.Context, string, nextOrder) ([]byte, error) { return nil, errNoResponse },
 	})
 	if err != nil {

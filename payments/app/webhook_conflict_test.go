@@ -166,7 +166,7 @@ func TestWebhook_EarlyEventAppliesOnRedelivery(t *testing.T) {
 	id := refOf("u1", keyK1)
 	if _, err := w.psp.Client.Charge(
 		t.Context(),
-		psp.ChargeRequest{Key: retrytype.KeyCompact.Derive(id + ":charge"), Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"},
+		psp.ChargeRequest{Key: idOne.ProviderKey(idOf("u1", keyK1), retrytype.KeyCompact), Reference: id, Amount: 3000, Currency: "USD", Method: "pm_1"},
 	); err != nil {
 		t.Fatal(err)
 	}

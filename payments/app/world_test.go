@@ -314,7 +314,7 @@ func scopeOf(caller, key string) retrytype.Scope {
 }
 
 func idOf(caller, key string) retrytype.ID {
-	return retrytype.DeriveScoped("pay", scopeOf(caller, key))
+	return payments.PaymentID(scopeOf(caller, key))
 }
 
 // source is a constant random source.

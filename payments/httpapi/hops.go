@@ -125,7 +125,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		State:     string(p.State),
 	}, {
 		Hop:       hops.PSP,
-		ID:        retrytype.KeyCompact.Derive(p.Key(payments.OperationCharge)),
+		ID:        p.Installation.ProviderKey(p.ID, retrytype.KeyCompact),
 		Guard:     "the idempotency key sent to the processor, then a search for the charge by payment reference",
 		Retention: formatDuration(config.PSPWindow),
 		State:     p.ChargeID,

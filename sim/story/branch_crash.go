@@ -154,8 +154,8 @@ var crashBranches = []scenario{{
 	lesson:      "Fencing rejects the stale owner's write, and it returns the stored response.",
 	constraints: wakeConstraints,
 	steps: func(p Params) []step {
-		// The deadlines limit the checks of the route and the definition, the claim and the provider call.
-		return pauseSteps(p, sim.OpSetDeadline, 4)
+		// The deadlines limit the check of the definition, the claim and the provider call.
+		return pauseSteps(p, sim.OpSetDeadline, 3)
 	},
 	expect: expectWake(1),
 }, {

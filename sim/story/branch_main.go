@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/sim"
 )
 
@@ -196,7 +196,7 @@ func expectSettlement(p Params, r *Result, q prediction) {
 	}
 
 	id := first(r.IDs, func(n Name) bool { return n.Name == "pay_7" }).ID
-	r.given("pay_7 is derived from the scope", id, retrytype.DeriveScoped("pay", scopeK1))
+	r.given("pay_7 is derived from the scope", id, payments.PaymentID(scopeK1))
 	r.expectViolation("none")
 }
 

@@ -83,10 +83,16 @@ func (n *names) show(text string) string {
 	return text
 }
 
-// key returns the display form of a provider's idempotency key: the name that was hashed into it,
+// key returns the display form of a provider's idempotency key: the ID that it derives from and the call,
 // such as pay_7:charge.
 func (n *names) key(key string) string {
+	installation, _, _ := retrytype.CutInstallation(n.prefix)
 	for _, k := range n.known {
+		if key != "" && key == installation.ProviderKey(retrytype.ID(k.ID), retrytype.KeyCompact) {
+			return k.Name + choose(strings.HasPrefix(k.ID, "ref_"), ":refund", ":charge")
+		}
+
+		// The steps of a saga hash their names.
 		for _, call := range []string{":charge", ":refund", ":seat", ":cancel:refund"} {
 			if key == retrytype.KeyCompact.Derive(n.prefix+k.ID+call) {
 				return k.Name + call

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/deadline"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
@@ -49,7 +50,7 @@ type request struct {
 
 // message returns the HTTP form of q and its description for the timeline.
 func (st *stage) message(q request) (sim.Message, string) {
-	id := string(retrytype.DeriveScoped("pay", scopeK1))
+	id := string(payments.PaymentID(scopeK1))
 	m := sim.Message{Label: q.tag, Path: "/payments", Token: buyer, Queued: q.queued}
 	switch q.kind {
 	case getStatus:
@@ -66,7 +67,7 @@ func (st *stage) message(q request) (sim.Message, string) {
 		m.Body = fmt.Appendf(nil, `{"amount":%d}`, st.p.Amount)
 		scope := retrytype.Scope{Endpoint: m.Path[1:], Caller: buyer, Key: retrytype.Key(m.Key)}
 		paid := st.names.payment(id)
-		st.names.register(paid+":"+m.Key, string(retrytype.DeriveScoped("ref", scope)))
+		st.names.register(paid+":"+m.Key, string(payments.RefundID(scope)))
 		return m, "cancels the order with a full refund: POST /payments/" + paid + "/refunds"
 	}
 

@@ -117,7 +117,7 @@ func (s scenario) run(p Params) (Result, error) {
 	if st.env.twoKeys {
 		st.names.second = true
 		for _, k := range []retrytype.Key{keyK1, keyK2} {
-			st.names.payment(string(retrytype.DeriveScoped("pay", scopeOf(k))))
+			st.names.payment(string(payments.PaymentID(scopeOf(k))))
 		}
 	}
 

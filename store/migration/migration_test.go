@@ -21,8 +21,8 @@ func TestGenerate_AddsOnlyWhatIsMissing(t *testing.T) {
 			feature          store.Feature
 			name, has, lacks string
 		}{
-			{store.FeatureKeys, "010_retryproof.sql", "idempotency_keys", "outbox_events"},
-			{store.FeatureOutbox, "011_retryproof.sql", "outbox_events", "idempotency_keys"},
+			{store.FeatureKeys, "010_retryproof.sql", "operations", "outbox_events"},
+			{store.FeatureOutbox, "011_retryproof.sql", "outbox_events", "operations"},
 		} {
 			config.Features = append(config.Features, step.feature)
 			files, err := migration.Generate(config)

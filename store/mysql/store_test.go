@@ -77,8 +77,8 @@ func TestNew_RejectsUnsafeTables(t *testing.T) {
 	newStore(t, handle, mysql.Config{Features: keysOnly, AllowUnsafe: []string{"orders"}})
 	wantRejected(t, dsn, "orders")
 
-	execute(t, handle, "ALTER TABLE retryproof_idempotency_keys MODIFY id varchar(255)")
-	wantRejected(t, dsn, "idempotency_keys.id")
+	execute(t, handle, "ALTER TABLE retryproof_operations MODIFY id varchar(255)")
+	wantRejected(t, dsn, "operations.id")
 }
 
 func TestNew_RejectsSelectLimit(t *testing.T) {

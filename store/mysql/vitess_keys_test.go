@@ -33,8 +33,8 @@ func byCaller(s retrytype.Scope) string { return s.Caller }
 // Such a row is on the wrong shard, so a retry of its request would run again.
 func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
 	server := s.mysqld(s.name + "/" + twoShards[1])
-	execute(t, server, "INSERT INTO retryproof_idempotency_keys (id) VALUES ('old')")
-	defer execute(t, server, "DELETE FROM retryproof_idempotency_keys")
+	execute(t, server, "INSERT INTO retryproof_operations (id) VALUES ('old')")
+	defer execute(t, server, "DELETE FROM retryproof_operations")
 
 	for range 2 {
 		_, err := mysql.New(t.Context(), s.db, mysql.Config{GlobalKeyspace: s.global})
@@ -144,6 +144,6 @@ func TestVitess_PrunesLargeResults(t *testing.T) { //nolint:paralleltest // see 
 	var open int
 	const idle = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_query IS NULL AND trx_mysql_thread_id > 0"
 	must(t, s.mysqld(s.name+"/-").QueryRow(idle).Scan(&open))
-	must(t, equal("keys", s.count("retryproof_idempotency_keys"), 0), equal("open transactions", open, 0))
+	must(t, equal("keys", s.count("retryproof_operations"), 0), equal("open transactions", open, 0))
 	wantNotDone(t, export(0, 9<<20), retrytype.CodeTooLarge)
 }

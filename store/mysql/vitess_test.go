@@ -107,9 +107,9 @@ func TestVitess_RejectsUnsafeSetups(t *testing.T) { //nolint:paralleltest // see
 	reject("GlobalKeyspace", k.dsn(k.global), sharded)
 	reject(k.name+":-80", k.dsn(k.name+":-80"), sharded)
 
-	reject("retryproof_idempotency_keys", k.dsn(k.name), sharded)
-	k.declare(`{"tables": {"retryproof_idempotency_keys": {"column_vindexes": [{"column": "id", "name": "xxhash"}]}}}`)
-	reject("retryproof_idempotency_keys", k.dsn(k.name), sharded)
+	reject("retryproof_operations", k.dsn(k.name), sharded)
+	k.declare(`{"tables": {"retryproof_operations": {"column_vindexes": [{"column": "id", "name": "xxhash"}]}}}`)
+	reject("retryproof_operations", k.dsn(k.name), sharded)
 
 	k.migrate(keysOnly)
 	_, err := retryproof.New(newStore(t, k.db, sharded), retryproof.Config{Service: "shop"})
@@ -159,7 +159,7 @@ func TestVitess_TransactionStaysOnItsShard(t *testing.T) { //nolint:paralleltest
 	wantNotDone(t, order(here[0])(retryproof.WithShardKey(t.Context(), here[0]), own), retrytype.CodeInvalid)
 	must(t, own.Rollback())
 
-	for _, table := range []string{"entries", "retryproof_idempotency_keys", "retryproof_outbox_events"} {
+	for _, table := range []string{"entries", "retryproof_operations", "retryproof_outbox_events"} {
 		must(t, equal(table, s.count(table), 0))
 	}
 

@@ -120,7 +120,7 @@ func TestHTTP_BytesPerKey(t *testing.T) {
 	}
 
 	var total int
-	row := o.db.Pool().QueryRow(t.Context(), "SELECT pg_total_relation_size('"+o.schema+".idempotency_keys')")
+	row := o.db.Pool().QueryRow(t.Context(), "SELECT pg_total_relation_size('"+o.schema+".operations')")
 	if err := row.Scan(&total); err != nil {
 		t.Fatal(err)
 	}

@@ -318,9 +318,10 @@ func (w *world) retryEverything() {
 			turns <- struct{}{}
 			defer func() { <-turns }()
 
-			if v.provider != nil || age < w.settings.retention() {
+			keyExpires := v.provider == nil || v.moved && v.count(booked) > 0 && len(v.effects) == 0
+			if !keyExpires || age < w.settings.retention() {
 				w.retryLate(v)
-			} else if age > w.settings.retention()+2*day && v.count(booked) == 1 {
+			} else if age > w.settings.retention()+2*day && v.count(booked) == 1 && !v.moved {
 				w.useExpiredKey(v.job)
 			}
 		})

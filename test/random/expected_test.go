@@ -36,13 +36,6 @@ var expectedFailures = []expectedFailure{
 		matches: func(v violation) bool { return v.soldOut && v.api == viaServe },
 	},
 	{
-		defect: "a key that moves from a transaction to an operation runs again",
-		rules:  []rule{doubled, wrongResponse, withheldOutcome},
-		matches: func(v violation) bool {
-			return v.moved && len(v.effects) <= 1 && slices.ContainsFunc(v.values(booked), isRequestName) || v.moved && v.hasResponse(voided)
-		},
-	},
-	{
 		defect: "work that a rerun hook or subscriber starts does not inherit its origin",
 		rules:  []rule{doubled, lost, unfounded, needlessOperator},
 		matches: func(v violation) bool {
@@ -53,7 +46,7 @@ var expectedFailures = []expectedFailure{
 		defect: "a subscriber's work takes its age from Event.At",
 		rules:  []rule{needlessUnknown},
 		matches: func(v violation) bool {
-			return v.world.has(switchover, failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.parent.afterEvent == v.job
+			return v.world.has(switchover, failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.followsEvent()
 		},
 	},
 	{
@@ -110,4 +103,7 @@ var expectedFailures = []expectedFailure{
 	},
 }
 
-func isRequestName(value string) bool { return strings.HasPrefix(value, "request") }
+func (j *job) followsEvent() bool {
+	first := j.parent.afterEvent
+	return first != nil && (first == j || first.sibling == j)
+}

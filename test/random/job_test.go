@@ -32,6 +32,7 @@ type job struct {
 	parent     *job
 	afterHook  *job // started by the transaction that books this job
 	afterEvent *job // started by the subscriber of this job's event
+	sibling    *job // started together with this follow-up, with the same scope
 
 	mu    sync.Mutex
 	facts facts
@@ -197,11 +198,30 @@ func (w *world) randomJob(api feature, parent *job) *job {
 	}
 	if w.sometimes(followUps, 30) {
 		j.afterHook = w.randomJob(viaStart, j)
+		if j.afterHook.provider != j.provider && w.chance(60) {
+			j.afterHook.scope = j.scope
+			w.addSibling(j.afterHook, j.provider)
+		}
 	}
 	if w.has(events) && w.sometimes(followUps, 40) {
 		j.afterEvent = w.randomJob(viaStart, j)
+		w.addSibling(j.afterEvent, nil)
 	}
 	return j
+}
+
+// addSibling may give a follow-up a sibling, which calls neither its provider nor except.
+func (w *world) addSibling(j *job, except *provider) {
+	sibling := w.randomJob(viaStart, j.parent)
+	if sibling.provider != j.provider && sibling.provider != except {
+		j.sibling = sibling
+	}
+}
+
+// startedAs identifies the record of a started job, which may share its scope with others.
+type startedAs struct {
+	scope     retrytype.Scope
+	operation string
 }
 
 // track shows a job and its follow-ups to the oracle.
@@ -214,7 +234,10 @@ func (w *world) track(j *job) {
 	w.mu.Unlock()
 
 	j.note(func(f *facts) { f.notBefore = j.at })
-	w.byScope.Store(j.scope, j)
+	if j.parent == nil {
+		w.byScope.Store(j.scope, j)
+	}
+	w.track(j.sibling)
 	w.track(j.afterHook)
 	w.track(j.afterEvent)
 }

@@ -108,11 +108,6 @@ func define[In input[In]](r *replica, p *provider) runner {
 			return r.abort(ctx, tx, jobOf(in))
 		}
 	}
-	if p.settings.ownIDs {
-		op.ID = func(s retrytype.Scope) retrytype.ID {
-			return retrytype.Derive(p.name, s.Endpoint, s.Caller, string(s.Key))
-		}
-	}
 	if p.settings.redacts {
 		op.Redact = func(in In) In { return must(in.fromOrder(order{Job: in.toOrder().Job})) }
 	}

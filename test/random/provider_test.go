@@ -325,13 +325,18 @@ func (p *provider) sendWebhook(e *effect) {
 		report.Reply, report.Err = e.reply()
 		report.EventID = fmt.Sprint(e.receipt.Reference, report.Err)
 
+		ref := oneOf(w, e.attempt.ID, retrytype.ID(e.key))
 		var result retryproof.ReportResult
 		var err error
 		responded := w.onReplica(func(r *replica) {
-			result, err = r.runners[p].Report(background, e.attempt.ID, report)
+			result, err = r.runners[p].Report(background, ref, report)
 		})
 		w.log(e.job.Job, "webhook: %s (%v)", result, err)
 
+		alwaysRecorded := !w.has(failover, restore) && !e.job.seen().hasCall(callRefused, callMisled)
+		if responded && alwaysRecorded && retrytype.CodeOf(err) == retrytype.CodeNotFound {
+			w.violate(wrongResponse, e.job, "Report does not find the call %s", ref)
+		}
 		if responded && err == nil {
 			if conclusive && result != retryproof.ReportConflict {
 				w.checkEnded(e.job, "Report")

@@ -58,6 +58,9 @@ func (w *world) chooseSettings() settings {
 		},
 	}
 
+	if w.sometimes(callOptions, 50) {
+		s.client.IDPrefixes = map[string]string{"do": "* /do/*", "moved": "* /*/*/moved"}
+	}
 	if w.has(oneShard) {
 		s.client.ShardKey = func(scope retrytype.Scope) string { return scope.Caller }
 	}
@@ -139,7 +142,6 @@ type operationSettings struct {
 	tombstones  time.Duration
 	sendsOnce   bool // declared only if it is true
 	checksReply bool
-	ownIDs      bool
 	redacts     bool
 	lateIsFine  bool // a call may be repeated after a restore
 	emptyStruct bool // a careless Lookup returns an empty receipt rather than nil
@@ -150,7 +152,6 @@ func (w *world) chooseOperationSettings() operationSettings {
 		timeout:     setting(w, timeouts, 0, 2*time.Second, 40*time.Second),
 		keyFormat:   setting(w, callOptions, retrytype.KeyCompact, retrytype.KeyUUID),
 		keepForever: w.sometimes(retentions, 30),
-		ownIDs:      w.sometimes(callOptions, 50) && !w.has(movedRoutes),
 		redacts:     w.sometimes(callOptions, 50),
 		sendsOnce:   w.chance(60),
 		checksReply: w.sometimes(callOptions, 50),

@@ -32,7 +32,11 @@ func (w *world) observe() []view {
 	records := map[*job]admin.Request{}
 	check(console.EachOperation(background, func(record admin.Request) bool {
 		scope := retrytype.Scope{Endpoint: record.Endpoint, Caller: record.Caller, Key: record.Key}
-		if j, ok := w.byScope.Load(scope); ok {
+		j, ok := w.byScope.Load(startedAs{scope, record.Operation})
+		if !ok {
+			j, ok = w.byScope.Load(scope)
+		}
+		if ok {
 			records[j.(*job)] = record
 		}
 		return true

@@ -17,9 +17,9 @@ func featureOf(t *store.Schema) store.Feature {
 	}
 
 	switch family, _, _ := strings.Cut(t.Name, "_"); family {
-	case "idempotency":
+	case "operations":
 		return store.FeatureKeys
-	case "operations", "operation", "conflicts":
+	case "operation", "conflicts":
 		return store.FeatureOperations
 	case "outbox", "queue":
 		return store.FeatureOutbox
@@ -43,6 +43,9 @@ func CheckFeatures(features []store.Feature) error {
 // Select returns the tables that a store needs: the library's tables for the given features, those
 // that are always required, and extra. A nil list selects all features.
 func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
+	if slices.Contains(features, store.FeatureOperations) { // their records are in the table of keys
+		features = append(slices.Clone(features), store.FeatureKeys)
+	}
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
 		f := featureOf(t)
 		return features != nil && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)

@@ -1,0 +1,112 @@
+package engine
+
+import (
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+const defaultPrefix = "op"
+
+// IDs derives the IDs of a service's records. An ID does not depend on the API or operation that
+// handles the request, so a retry finds its record even if a deploy has changed those.
+type IDs struct {
+	Service  string
+	Prefixes map[string]string // see retryproof.Config.IDPrefixes
+}
+
+// Of returns the ID of the request with the given scope. It ignores scope.Parent.
+func (ids IDs) Of(scope retrytype.Scope) retrytype.ID {
+	return retrytype.RequestID(ids.prefixOf(scope.Endpoint), core.WithoutRegion(ids.Service), scope)
+}
+
+func (ids IDs) prefixOf(endpoint string) string {
+	for _, prefix := range slices.Sorted(maps.Keys(ids.Prefixes)) {
+		if matches, _ := path.Match(ids.Prefixes[prefix], endpoint); matches {
+			return prefix
+		}
+	}
+	return defaultPrefix
+}
+
+// Child returns the ID of the work that the named operation does for the request parent. The name
+// of retryproof.Once is empty.
+func (ids IDs) Child(parent retrytype.ID, name string) retrytype.ID {
+	// No request has an empty endpoint, so a client cannot choose a key that has this ID.
+	scope := retrytype.Scope{Caller: string(parent), Key: retrytype.Key(name)}
+	return retrytype.RequestID(defaultPrefix, core.WithoutRegion(ids.Service), scope)
+}
+
+// OfProviderKey returns the IDs, one per prefix, of which at most one is that of the record with this
+// [Guard.ProviderKey]. It returns nil if key has another form.
+func (ids IDs) OfProviderKey(installation retrytype.InstallationID, key string) []retrytype.ID {
+	var candidates []retrytype.ID
+	for _, prefix := range append(slices.Sorted(maps.Keys(ids.Prefixes)), defaultPrefix) {
+		if id, ok := installation.ParseProviderKey(prefix, key); ok {
+			candidates = append(candidates, id)
+		}
+	}
+	return candidates
+}
+
+// takenError reports that the record of a key belongs to another operation, or to retryproof.Once.
+// Its input and result have other types, so it can be neither compared nor replayed.
+type takenError struct{ state retrytype.State }
+
+func (e *takenError) Error() string { return "the first request is " + string(e.state) }
+
+func taken(state retrytype.State) error { return usedByOther(state, &takenError{state}) }
+
+func usedByOther(state retrytype.State, cause error) error {
+	return retrytype.Reject(retrytype.CodeKeyReused, "this idempotency key was used with another operation "+
+		"or another version of this route; the state of that request is "+string(state), cause)
+}
+
+// TakenState returns the state of the record if err reports that it belongs to another operation.
+// An error from application code is about another key, and does not count.
+func TakenState(err error) (retrytype.State, bool) {
+	found, ok := errors.AsType[*takenError](err)
+	if !ok || isHookError(err) {
+		return "", false
+	}
+	return found.state, true
+}
+
+// Collision returns the error for a request whose key has another operation's record in the given
+// state. It is final only if that state is, because an unfinished request may still free the key.
+func Collision(state retrytype.State) error {
+	switch state {
+	case Succeeded, Failed:
+		return usedByOther(state, nil)
+	case Void:
+		return Decision{Action: Voided}.Err()
+	case Unknown:
+		return Decision{Action: NotFinal}.Err()
+	}
+	return Decision{Action: Busy, RetryAfter: time.Second}.Err()
+}
+
+// owns reports whether row, which may be nil, is a record of this operation.
+func (r Records) owns(row *guardRow) bool {
+	if row == nil {
+		return false
+	}
+	if row.guard.Tombstone() {
+		return row.nameTag == tagOf(r.Name)
+	}
+	return sameService(row.guard.Service, r.Service) && row.guard.Name == r.Name
+}
+
+// takenByOther reports whether row keeps this operation from using its key.
+func (r Records) takenByOther(row *guardRow) bool {
+	return row != nil && row.guard.State != Released && !r.owns(row)
+}
+
+// tagOf returns what a tombstone keeps of its operation's name: three digits of a hash, which fit
+// in the padding of a PostgreSQL row. No call depends on it, since a tombstone stops every operation.
+func tagOf(name string) string { return retrytype.KeyCompact.Derive(name)[:3] }
