@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
@@ -28,7 +29,8 @@ type Client[Tx any] struct {
 	config Config
 	tasks  worker.Group
 
-	keyring core.Keyring
+	keyring  core.Keyring
+	manifest *manifest.Keeper
 
 	region string // the part of Config.Service after "@", if any
 	fence  fence  // nil unless there is a Region and callers have homes
@@ -44,9 +46,6 @@ type Client[Tx any] struct {
 	// published is set by Publish. It is cleared when warnIfUnsent logs that events have no
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
-
-	sameShardKey atomic.Bool               // checkShardKey has passed
-	sameHomesAt  atomic.Pointer[time.Time] // when checkHomes last passed
 
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
@@ -84,6 +83,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	}
 
 	c.AddObserver(config.Observer)
+	c.initManifest()
 	c.initControl()
 	c.wakeRelay = c.control.Scheduler.Signal("outbox", config.Service)
 	c.control.Scheduler.EachShard("prune", nil, func(shard *scheduler.Scheduler) {
@@ -100,7 +100,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 
 // Tables returns the schemas of the library's tables. Drivers use it to create and check them.
 func Tables() []*store.Schema {
-	return slices.Concat(engine.Tables(), control.Tables(), outbox.Tables(), inbox.Tables())
+	return slices.Concat(engine.Tables(), control.Tables(), manifest.Tables(), outbox.Tables(), inbox.Tables())
 }
 
 // Config returns the client's configuration with defaults applied.
@@ -110,11 +110,14 @@ func (c *Client[Tx]) Config() Config { return c.config }
 func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db }
 
 // Run performs the client's background work until ctx is canceled: it relays events, handles
-// subscriptions, recovers operations and deletes expired rows. Operations and subscriptions may be
-// added before or after it starts. Call it in every replica.
+// subscriptions, recovers operations and deletes expired rows. Call it in every replica, after defining
+// the operations and subscriptions. One that is added later runs too, but until then it looks removed.
 //
 // Failed steps are logged and retried. On cancellation, running calls may use their timeout and
-// store their results, and other steps get 10 seconds. Then Run returns nil. It returns an error if it is already running.
+// store their results, and other steps get 10 seconds. Then Run returns nil.
+//
+// Run returns an error only if it is already running, or one that wraps [ErrUnsafeRelease]. The program
+// should then exit. It waits for a database that is down.
 func (c *Client[Tx]) Run(ctx context.Context) error {
 	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Logger: c.config.Logger})
 }
@@ -126,6 +129,7 @@ type Task struct {
 	//	admin                   runs the actions that operators have queued
 	//	check                   runs the function of RequireCheck
 	//	heartbeat               watches the database for Config.LosslessFailovers
+	//	manifest                compares the names with earlier releases, and marks them as running
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events
@@ -222,7 +226,7 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	n, err := store.Prune(ctx, db, now, tables, nil)
 	n, err = n+len(keys), errors.Join(err, keysErr)
 	if n < minPruned && err == nil {
-		err = errors.Join(c.warnIfUnsent(ctx), c.reportAbandoned(ctx), c.checkHomes())
+		err = errors.Join(c.warnIfUnsent(ctx), c.control.ReportAbandoned(ctx))
 	}
 	return n, err
 }

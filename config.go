@@ -21,27 +21,22 @@ import (
 type Config struct {
 	// Service names the application, such as "orders": 1 to 64 letters, digits, '.', '_' or '-'.
 	// Replicas use the same name, and services that share a database use different ones.
-	// Idempotency keys are stored under this name, so it must never change. Operations and
-	// subscriptions detect a change (see OtherServices), and retrytest.CheckTypes does so for [Once].
+	// Idempotency keys are stored under this name, so it must never change; see [ErrUnsafeRelease].
 	//
 	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
 	// Keys are then shared, and each Region runs its own background work. See docs/library/scaling-out.md.
 	Service string
 
-	// OtherServices names the services in the same database that have an operation or a subscription
-	// with the same name as one of this service. A new one does not run while an unlisted service has its
-	// name, since that may be this service renamed, and calls or events would be repeated.
-	OtherServices []string
+	// Unrelated declares that a new name is not a rename. Leave it empty until [ErrUnsafeRelease] asks for
+	// it. Each element is a name in the database that this program does not use: "service billing",
+	// "operation refund" or "subscription mail". A program whose Service can never change may
+	// use "service *".
+	Unrelated []string
 
 	// Queue is the message broker that published events are sent to. [Client.Subscribe] also
 	// receives from it, for which it must implement queue.Queue. If Queue is nil, events reach the
 	// service's own subscriptions through the database.
 	Queue Sender
-
-	// OtherSubscriptions names the service's subscriptions that this process does not define, because
-	// another program does or they are being removed. A process that adds a subscription and lacks an
-	// unlisted one neither sends nor handles events, since that may be an undeclared rename.
-	OtherSubscriptions []string
 
 	// Retention is how long results are stored for replay. It must exceed the longest time for
 	// which clients retry, because [Once] treats an expired key as new and runs again. An
@@ -53,11 +48,6 @@ type Config struct {
 	// Then only a tombstone remains, which keeps a retry from running. It must be at least Retention.
 	// Defaults to 90 days, or to Retention if that is longer.
 	OperationRetention time.Duration
-
-	// OtherOperations names the service's operations that this process does not define, because they
-	// were removed or run elsewhere. A new operation does not run while an earlier one is neither
-	// defined nor listed here, since it may be that one renamed, and a retry would call the provider again.
-	OtherOperations []string
 
 	// InboxRetention is how long the IDs of handled messages are stored. A message that the queue
 	// accepted longer ago may be a duplicate, so it is dead-lettered. Defaults to 30 days.
@@ -160,6 +150,7 @@ func (c Config) validate() error {
 	return errors.Join(
 		checkName("Config.Service", service),
 		require(!regional || namePattern.MatchString(region), "the Region in Config.Service is not a valid name"),
+		checkUnrelated(c.Unrelated),
 		notNegative("Config.InboxRetention", c.InboxRetention),
 		notNegative("Config.Timeout", c.Timeout),
 		notNegative("Config.ClockSkew", c.ClockSkew),

@@ -27,6 +27,7 @@ func (c *Client[Tx]) initControl() {
 		Clock:    c.config.Clock,
 		Rand:     c.config.Rand,
 		Logger:   c.config.Logger,
+		Manifest: c.manifest,
 
 		Retentions:      []time.Duration{c.config.Retention, c.config.OperationRetention},
 		WakeAfterCommit: c.wakeAfterCommit,
@@ -70,7 +71,8 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
-		Runner: r,
+		Runner:    r,
+		SampleKey: r.sampleKey,
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},

@@ -236,14 +236,13 @@ func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
 func TestDefine_RemovedOperationReportsUnfinishedWork(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t)
-	b, calls := u.replica(func(c *retryproof.Config) { c.OtherOperations = []string{"top-up"} }), 1
+	b, calls := u.replica(func(c *retryproof.Config) { c.Unrelated = []string{"operation top-up"} }), 1
 	b.must(errOf(counted(b, "email", &calls, retryproof.Operation[store.DB, int, int, int]{}).Do(t.Context(), retrytype.Scope{Key: "k"}, 1)))
 
 	b.wantStep("prune", 0)
 	u.wantConflicts(0)
-	u.clock.Advance(time.Hour)
-	b.wantStep("prune", 0)
-	u.wantConflicts(1)
+	idle(6*time.Minute, b)
+	equal(t, "conflicts", b.stats().Conflicts, 1)
 }
 
 type tenantKey struct{}

@@ -108,6 +108,7 @@ func TestOnce_CancellationEndsWaitsAndRetries(t *testing.T) {
 	t.Parallel()
 	for _, code := range []retrytype.Code{retrytype.CodeInProgress, retrytype.CodeConflict} {
 		a := newApp(t)
+		a.wantStep("manifest", 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 

@@ -12,8 +12,8 @@ import (
 )
 
 // redeploy returns a process of the next release, on the same database and queue.
-func (a *app) redeploy(otherSubscriptions ...string) *app {
-	return a.replica(func(c *retryproof.Config) { c.Queue, c.OtherSubscriptions = a.Config().Queue, otherSubscriptions })
+func (a *app) redeploy(unrelated ...string) *app {
+	return a.replica(func(c *retryproof.Config) { c.Queue, c.Unrelated = a.Config().Queue, unrelated })
 }
 
 // idle lets d pass while the processes run.
@@ -59,10 +59,10 @@ func TestSubscribe_UndeclaredRenameAppliesNothing(t *testing.T) {
 		a.must(a.Subscribe("email", counting("mail")))
 		a.drain()
 
-		a.must(a.publish(nil, numbered(10, "")...))
+		old.must(old.publish(nil, numbered(10, "")...))
 		idle(2*time.Minute, a, old)
 		a.wantBalance("mail", 10)
-		a.wantInvalid(errOf(a.step("consume:email")), "RenamedFrom")
+		a.wantUnsafe(errOf(a.step("consume:email")), `RenamedFrom("mail")`)
 	})
 }
 
@@ -71,7 +71,7 @@ func TestSubscribe_RenamedServiceAppliesNothing(t *testing.T) {
 		old.must(old.Subscribe("mail", counting("mail")))
 		old.drain()
 		service := func(name string, others ...string) *app {
-			a := old.replica(func(c *retryproof.Config) { c.Queue, c.Service, c.OtherServices = old.Config().Queue, name, others })
+			a := old.replica(func(c *retryproof.Config) { c.Queue, c.Service, c.Unrelated = old.Config().Queue, name, others })
 			a.must(a.Subscribe("mail", counting("mail")))
 			return a
 		}
@@ -81,10 +81,10 @@ func TestSubscribe_RenamedServiceAppliesNothing(t *testing.T) {
 		old.must(old.publish(nil, numbered(10, "")...))
 		idle(2*time.Minute, renamed, old)
 		old.wantBalance("mail", 10)
-		old.wantInvalid(errOf(renamed.step("consume:mail")), "OtherServices")
+		old.wantUnsafe(errOf(renamed.step("consume:mail")), `Service: "shop"`)
 
 		// A second service declares the first once, and the first need not declare it.
-		old.must(errOf(service("store", "shop").step("consume:mail")))
+		old.must(errOf(service("store", "service shop").step("consume:mail")))
 		old.must(errOf(service("shop").step("consume:mail")))
 	})
 }
@@ -92,7 +92,7 @@ func TestSubscribe_RenamedServiceAppliesNothing(t *testing.T) {
 func TestSubscribe_AbandonedNameIsAConflict(t *testing.T) {
 	eachQueue(t, func(old *app) {
 		old.must(old.Subscribe("mail", counting("mail")))
-		a := old.redeploy("mail")
+		a := old.redeploy("subscription mail")
 		a.must(a.Subscribe("billing", counting("billing")))
 		idle(12*time.Minute, old, a)
 		equal(a, "conflicts while both run", a.stats().Conflicts, 0)

@@ -68,7 +68,7 @@ func TestSubscribe_DatabaseKeepsEventsUntilUnsubscribed(t *testing.T) {
 	old.must(old.Subscribe("mail", counting("mail")))
 	old.drain()
 
-	a := old.replica(func(c *retryproof.Config) { c.OtherSubscriptions = []string{"mail"} })
+	a := old.replica(func(c *retryproof.Config) { c.Unrelated = []string{"subscription mail"} })
 	a.must(a.Subscribe("billing", counting("billing")))
 	a.must(a.publish(nil, numbered(150, "g")...))
 	a.drain()

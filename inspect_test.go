@@ -8,7 +8,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func asOtherService(c *retryproof.Config) { c.Service, c.OtherServices = "other", []string{"shop"} }
+func asOtherService(c *retryproof.Config) { c.Service, c.Unrelated = "other", []string{"service shop"} }
 
 func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 	t.Parallel()

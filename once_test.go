@@ -54,7 +54,7 @@ func TestOnce_ScopeAndServiceSeparateKeys(t *testing.T) {
 	} {
 		a.must(errOf(a.deposit(t.Context(), s, 10, nil)))
 	}
-	a.must(a.replica(func(c *retryproof.Config) { c.Service = "billing" }).deposit10())
+	a.must(a.replica(asOtherService).deposit10())
 	a.wantBalance("ann", 60)
 }
 
@@ -127,10 +127,7 @@ func TestOnce_UnacknowledgedCommit(t *testing.T) {
 func TestOnce_MissingRowDoesNotResolveUnknown(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
-	a.db.intercept = func(string, func() error) error {
-		a.db.intercept = nil
-		return store.Unconfirmed(errBoom)
-	}
+	a.db.on("once", func(func() error) error { return store.Unconfirmed(errBoom) })
 	a.wantError(a.deposit10(), retrytype.Unknown, retrytype.CodeUnknown)
 }
 

@@ -307,7 +307,7 @@ func TestRecovery_IgnoresOtherServices(t *testing.T) {
 	u := newTopUp(newApp(t))
 	u.wantUnknown(u.doWith(errBoom))
 
-	other := newTopUp(u.replica(func(c *retryproof.Config) { c.Service, c.OtherServices = "billing", []string{"shop"} }))
+	other := newTopUp(u.replica(func(c *retryproof.Config) { c.Service, c.Unrelated = "billing", []string{"service shop"} }))
 	other.recoverAfter(time.Minute, 0)
 	u.wantError(errOf(other.op.Get(t.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 	u.must(other.do())

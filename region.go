@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
@@ -44,34 +45,6 @@ func (c *Client[Tx]) initRegion() error {
 	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
 }
 
-// checkPlacement returns an error if a retry could look for its key on another shard or in another Region
-// than the first attempt, and so run again. Most calls perform no I/O.
-func (c *Client[Tx]) checkPlacement() error {
-	return cmp.Or(c.checkShardKey(), c.checkHomes())
-}
-
-// checkHomes returns an error unless all Regions have always assigned keys in the same way. It is
-// repeated every minute, because the record of a Region that started at the same time arrives late.
-func (c *Client[Tx]) checkHomes() error {
-	now, passed := c.config.Clock.Now(), c.sameHomesAt.Load()
-	if c.region == "" || passed != nil && now.Sub(*passed) < time.Minute {
-		return nil
-	}
-	ctx, cancel := c.bound(context.Background())
-	defer cancel()
-
-	homes := "strong claims"
-	if c.fence != nil {
-		homes = c.fence.HomesID()
-	}
-	if err := engine.AgreeOnHomes(ctx, c.db, c.config.Service, homes, c.checkFinished); err != nil {
-		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "cannot confirm that this Region may accept requests", Err: err}
-	}
-
-	c.sameHomesAt.Store(&now)
-	return nil
-}
-
 // checkFinished returns an error if the service left work behind before it named a Region, since
 // no process would run it.
 func (c *Client[Tx]) checkFinished(ctx context.Context) error {
@@ -85,7 +58,10 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 	if err = cmp.Or(err, engine.EachUnresolved(ctx, c.db, name, "", scheduler.Cursor{}, unfinished)); err != nil {
 		return err
 	}
-	return require(finished, "service "+name+" has unfinished events, operations or dead letters; finish them before adding a Region")
+	if !finished {
+		return manifest.Unsafe("service %q has unfinished events, operations or dead letters. Finish them before adding a Region", name)
+	}
+	return nil
 }
 
 // shared reports whether several Regions can use a scope. Only one handles the message of a [Message.Scope].

@@ -15,7 +15,6 @@ import (
 func inRegion(name string, keys store.DB) func(*retryproof.Config) {
 	return func(c *retryproof.Config) {
 		c.Service, c.KeyStore, c.StrongClaims = "shop@"+name, keys, true
-		c.OtherServices = []string{"shop"}
 	}
 }
 
@@ -94,7 +93,7 @@ func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
 
 		after := before.replica(inRegion("east", memory.New()))
 		equal(t, name+": request", retrytype.CodeOf(onceReturning(after, 1, 1)), retrytype.CodeUnavailable)
-		equal(t, name+": background work", retrytype.CodeOf(errOf(after.step("prune"))), retrytype.CodeUnavailable)
+		equal(t, name+": background work", retrytype.CodeOf(errOf(after.step("admin"))), retrytype.CodeUnavailable)
 
 		for range 2 {
 			for _, task := range before.Tasks() {

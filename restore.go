@@ -22,9 +22,15 @@ func (c *Client[Tx]) RequireCheck(check func(ctx context.Context, lost bool) err
 	c.control.Scheduler.RequireCheck(check)
 }
 
-// Checked returns [retrytype.CodeUnavailable] while [Client.RequireCheck] holds back operations. Use it for
-// readiness, and before and after a read that reports something as absent. It rarely performs I/O.
-func (c *Client[Tx]) Checked(ctx context.Context) error { return c.control.Scheduler.Checked(ctx) }
+// Checked returns [retrytype.CodeUnavailable] while [Client.RequireCheck] holds back operations, and for
+// [ErrUnsafeRelease]. Use it for readiness, and before and after a read that reports something as absent.
+// It rarely performs I/O.
+func (c *Client[Tx]) Checked(ctx context.Context) error {
+	if err := c.checkRelease(ctx); errors.Is(err, ErrUnsafeRelease) {
+		return err
+	}
+	return c.control.Scheduler.Checked(ctx)
+}
 
 // Restore recreates a request that reached the provider but is missing from the database, as after
 // a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -19,14 +18,13 @@ import (
 
 // Runner runs the requests of one [Operation]. It is safe for concurrent use.
 type Runner[Tx, In, Reply, Out any] struct {
-	client     *Client[Tx]
-	name       string // the name in stored requests
-	label      string // the name in logs and metrics, which differs after a rename
-	definition *engine.Definition
-	op         Operation[Tx, In, Reply, Out]
-	records    engine.Records
-	engine     *engine.Engine
-	resolver   *engine.Resolver
+	client   *Client[Tx]
+	name     string // the name in stored requests
+	label    string // the name in logs and metrics, which differs after a rename
+	op       Operation[Tx, In, Reply, Out]
+	records  engine.Records
+	engine   *engine.Engine
+	resolver *engine.Resolver
 }
 
 // Define registers an operation and adds the background task that runs and recovers its requests
@@ -60,6 +58,7 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	r.build()
 
 	c.control.Register(stored, r.controls())
+	c.manifest.Changed() // before a task can run; describing the release waits for c.mu
 	c.tasks.Add(r.engine.ResultsTask("results:" + name))
 	r.resolver.Add("recover:"+name, op.Recovery.Interval)
 	if op.Lookup != nil {
@@ -117,53 +116,9 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Abort:   r.abortHook(engine.Void, nil),
 	}
 	q := &r.resolver.Queue
-	q.Scheduler, q.Check = c.control.Scheduler, func(context.Context) error { return r.verify() }
+	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check
 	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
 	q.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
-
-	sample := retrytype.Scope{Caller: "sample", Key: "sample"}
-	r.definition = &engine.Definition{
-		Records: r.records,
-		Clock:   c.config.Clock,
-		Sample:  func() string { return r.providerKey(r.ID(sample)) },
-		Known:   c.knowsOperation,
-
-		OtherServices: c.config.OtherServices,
-		Report: func(ctx context.Context, problem string) {
-			_, _ = c.control.ReportStranded(ctx, "operation "+r.label, problem) // it logs its own failure
-		},
-	}
-}
-
-func (c *Client[Tx]) knowsOperation(name string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.operations[name] || slices.Contains(c.config.OtherOperations, name)
-}
-
-// verify checks the operation against earlier releases. It belongs to no request, so it has its own
-// context.
-func (r *Runner[Tx, In, Reply, Out]) verify() error {
-	if r.client.control.Transient {
-		return nil
-	}
-
-	ctx, cancel := r.client.bound(context.Background())
-	defer cancel()
-	return r.definition.Verify(ctx)
-}
-
-// reportAbandoned opens a conflict for each operation that has unfinished requests, but that no
-// running process defines.
-func (c *Client[Tx]) reportAbandoned(ctx context.Context) error {
-	found, err := engine.Abandoned(ctx, c.db, c.config.Service, c.config.Clock.Now())
-	for _, g := range found {
-		if err == nil && c.control.Operation(g.Name) == nil {
-			detail := "no running process defines operation " + g.Name + ", so its unfinished requests are not recovered"
-			_, err = c.RecordConflict(ctx, g.ID, "recovery", detail)
-		}
-	}
-	return err
 }
 
 // minWriteTimeout is the shortest timeout for storing the result of an external call. It keeps a
@@ -361,10 +316,7 @@ func (r *Runner[Tx, In, Reply, Out]) identify(ctx context.Context, scope retryty
 	scope.Endpoint = cmp.Or(scope.Endpoint, r.name)
 	scope = withParent(ctx, scope, r.name)
 	id := r.ID(scope)
-	return engine.Request{Scope: scope, GuardID: id}, cmp.Or(
-		scope.Valid(),
-		r.client.checkPlacement(),
-	)
+	return engine.Request{Scope: scope, GuardID: id}, scope.Valid()
 }
 
 func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
@@ -373,13 +325,18 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retry
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
 	}
-	if err = cmp.Or(CheckExternalCall(ctx), err); err == nil && !r.definition.Verified() {
-		err = r.verify()
+	if err := cmp.Or(CheckExternalCall(ctx), err); err != nil {
+		return request, err
 	}
-	if err == nil {
-		err = r.reserve(ctx, request)
+
+	err = r.client.checkRelease(ctx)
+	if errors.Is(err, ErrUnsafeRelease) {
+		return request, err
 	}
-	return request, err
+	if err != nil {
+		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+	}
+	return request, r.reserve(ctx, request)
 }
 
 // result converts the idempotency engine's decision about a request, such as to replay a stored

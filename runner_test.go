@@ -26,7 +26,7 @@ func withKeyStore(keys store.DB, strong bool) func(*retryproof.Config) {
 func TestDo_StoreCallsAndInfo(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
-	u.recoverAfter(0, 0) // records the definition
+	u.recoverAfter(0, 0)
 	calls := 0
 	u.db.intercept = func(_ string, call func() error) error {
 		calls++
@@ -37,8 +37,9 @@ func TestDo_StoreCallsAndInfo(t *testing.T) {
 		after, expires time.Duration
 		calls          int
 	}{{0, month, 2}, {month / 2, month, 1}, {month, 3 * month, 1}} {
-		calls = 0
 		u.clock.Advance(want.after)
+		u.wantStep("manifest", 0) // as Run does
+		calls = 0
 
 		var info retryproof.Info
 		u.must(errOf(u.op.Do(t.Context(), scope, 10, retryproof.WithInfo(&info))))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -224,6 +225,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	if err != nil {
 		return err
 	}
+	c.manifest.Changed() // before a task can run; describing the release waits for c.mu
 	if len(c.consumers) == 0 {
 		c.addQueueTasks()
 	}
@@ -320,6 +322,9 @@ func (c *Client[Tx]) afterSubscribing(step func(context.Context) (int, error)) f
 
 func (c *Client[Tx]) createSubscriptions(ctx context.Context) error {
 	all := c.subscriptions()
+	if err := c.manifest.Check(ctx); err != nil {
+		return err
+	}
 	if int(c.subscribed.Load()) == len(all) {
 		return nil
 	}
@@ -340,8 +345,7 @@ func (c *Client[Tx]) createSubscriptions(ctx context.Context) error {
 	return nil
 }
 
-// register marks the subscriptions as live, in one write. Until they have been created, it fails if
-// one is new and a stored one is missing. If that is a rename, both would apply the same events.
+// register marks the subscriptions as live, in one write.
 func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription) error {
 	if len(all) == 0 {
 		return nil
@@ -351,26 +355,14 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 
 	now, names, created := c.config.Clock.Now().UTC(), slices.Sorted(maps.Keys(all)), int(c.subscribed.Load()) == len(all)
 	topic := c.source().Features().TopicID
-	if !created && !c.control.Transient {
-		if err := c.local.CheckNamesakes(ctx, names, c.config.OtherServices); err != nil {
-			return err
-		}
-	}
 	if !created && topic != "" {
 		if err := c.reportReplaced(ctx, names, topic); err != nil {
 			return err
 		}
 	}
 	return c.local.Update(ctx, func(stored outbox.Subscriptions) error {
-		missing := slices.DeleteFunc(stored.Names(), func(name string) bool {
-			return all[name] != nil || slices.Contains(c.config.OtherSubscriptions, strings.TrimPrefix(name, c.config.Service+"/"))
-		})
 		for _, name := range names {
-			if !created && stored[name] == nil && len(missing) > 0 {
-				return invalid("subscription %q is new and %q is no longer defined; pass RenamedFrom to Subscribe, "+
-					"or list the old name in Config.OtherSubscriptions", name, missing[0])
-			}
-			stored.Register(name, outbox.Definition{Types: all[name].types, TopicID: topic, SeenAt: now, Transient: c.control.Transient})
+			stored.Register(name, outbox.Definition{Types: all[name].types, TopicID: topic, SeenAt: now})
 		}
 		return nil
 	})
@@ -408,13 +400,20 @@ func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	return c.local.Unsubscribe(ctx, c.inbox(name).Name())
+	if err := c.local.Unsubscribe(ctx, c.inbox(name).Name()); err != nil {
+		return err
+	}
+	return c.manifest.Remove(ctx, manifest.Subscription, name)
 }
 
 // checkSubscriptions marks this client's subscriptions as live, and records a conflict for each
 // stored one that is not.
 func (c *Client[Tx]) checkSubscriptions(ctx context.Context) (int, error) {
-	if err := c.register(ctx, c.subscriptions()); err != nil {
+	all := c.subscriptions()
+	if err := c.manifest.Check(ctx); err != nil {
+		return 0, err
+	}
+	if err := c.register(ctx, all); err != nil {
 		return 0, err
 	}
 	ctx, cancel := c.bound(ctx)

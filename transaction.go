@@ -23,6 +23,11 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
+	// Inside the transaction, the release could be compared but not stored.
+	if err := c.checkRelease(ctx); err != nil {
+		return asInner(err)
+	}
+
 	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
 	if err != nil && retrytype.OutcomeOf(err) == retrytype.Done {
 		err = rolledBack(err)
@@ -33,13 +38,17 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
 func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) { return store.TxFromContext[Tx](ctx, c.db) }
 
-// orContextTx returns tx or, if that is nil, the transaction that ctx carries.
+// orContextTx returns tx or, if that is nil, the transaction that ctx carries. Every method that works in
+// the application's transaction calls it, so it also checks the release.
 func (c *Client[Tx]) orContextTx(ctx context.Context, tx Tx) (Tx, error) {
-	if !reflect.ValueOf(&tx).Elem().IsZero() {
-		return tx, nil
+	if reflect.ValueOf(&tx).Elem().IsZero() {
+		carried, ok := c.Tx(ctx)
+		if !ok {
+			return tx, invalid("tx is nil, and the context carries no transaction of this client")
+		}
+		tx = carried
 	}
-	tx, ok := c.Tx(ctx)
-	return tx, require(ok, "tx is nil, and the context carries no transaction of this client")
+	return tx, c.checkReleaseIn(ctx, tx)
 }
 
 // wakeAfterCommit wakes a background task when the transaction that has given it work ends.

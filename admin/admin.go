@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -51,8 +52,8 @@ func New[Tx any](c *retryproof.Client[Tx]) *Admin { return &Admin{client: c, ser
 // need the service's code are queued for its [retryproof.Client.Run].
 //
 // service is the application's retryproof.Config.Service. It may be empty if exactly one service
-// has called Run on the database. If it is ambiguous or matches none of those services, the error
-// has CodeInvalid and lists them. If no service has called Run yet, any valid name is accepted.
+// has started on the database. If it is ambiguous or matches none of those services, the error
+// has CodeInvalid and lists them. If no service has started yet, any valid name is accepted.
 func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	service, err := selectService(ctx, db, service)
 	if err != nil {
@@ -71,6 +72,7 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 
 	a := New(c)
 	a.service.Detached = true
+	a.service.Manifest.Off = true
 	return a, nil
 }
 
@@ -78,7 +80,7 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 // is empty. It rejects an unregistered name, because a typo would otherwise show empty lists that
 // look like a healthy service.
 func selectService(ctx context.Context, db store.DB, service string) (string, error) {
-	names, err := control.ServiceNames(ctx, db)
+	names, err := manifest.Services(ctx, db)
 	if err != nil || len(names) == 0 && service != "" {
 		return service, err
 	}
@@ -121,6 +123,10 @@ type Status struct {
 	// FailingTasks names the background tasks of this process whose every run has failed for at
 	// least a minute.
 	FailingTasks []string `json:"failing_tasks,omitempty"`
+
+	// NotRunning lists the queues that have work, but that no process has run for five minutes. Either
+	// Client.Run is not called, or not in a program that defines them.
+	NotRunning []string `json:"not_running,omitempty"`
 }
 
 // Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
@@ -151,6 +157,10 @@ func (a *Admin) status(ctx context.Context) (Status, map[string]*control.Queue, 
 	}
 	if a.service.Detached {
 		s.ConsumerLag = -1
+	}
+	s.NotRunning, err = a.service.NotRunning(ctx, s.OutboxEvents > 0)
+	if err != nil {
+		return Status{}, nil, err
 	}
 
 	queues, err := a.countOperations(ctx, &s)

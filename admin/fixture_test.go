@@ -66,7 +66,7 @@ func newShop(t *testing.T, options ...option) *shop {
 // neighbour returns another service on the same database.
 func (s *shop) neighbour(name string) *shop {
 	return openShop(s.T, s.db.Store, func(c *retryproof.Config, _ *operation) {
-		c.Service, c.OtherServices = name, []string{"shop", "shop-a"}
+		c.Service, c.Unrelated = name, []string{"service *"}
 	})
 }
 

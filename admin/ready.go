@@ -2,10 +2,12 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -14,7 +16,11 @@ func (a *Admin) ready(ctx context.Context) error {
 	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	if err := a.service.Announce(ctx); err != nil {
+	err := a.service.Manifest.Probe(ctx)
+	if errors.Is(err, retryproof.ErrUnsafeRelease) {
+		return err
+	}
+	if err != nil {
 		return retrytype.Reject(retrytype.CodeUnavailable, "the database is not writable", err)
 	}
 	return nil
@@ -23,6 +29,7 @@ func (a *Admin) ready(ctx context.Context) error {
 // ReadyHandler is a readiness check. It responds with 200 if the database accepts a write within 2
 // seconds, or has another writer, and with 503 otherwise. It ignores the broker and providers: requests
 // are safe without them, and their outage would mark every replica as unready at the same time.
+// It also responds with 503 after [retryproof.ErrUnsafeRelease].
 //
 // It needs no authorization, because it reveals no details and checks the database at most once per second.
 func (a *Admin) ReadyHandler() http.Handler { return &readiness{admin: a} }

@@ -295,7 +295,7 @@ func (w *fixture) wantEvents(want int) {
 func (w *fixture) dump() string {
 	var out strings.Builder
 	for _, table := range retryproof.Tables() {
-		if table.Name == "operation_definitions" { // it belongs to no request
+		if table.Name == "manifests" { // it belongs to no request
 			continue
 		}
 		rows, err := w.db.List(w.t.Context(), store.List{Table: table, Limit: 100})

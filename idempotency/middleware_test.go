@@ -295,7 +295,7 @@ func TestMiddleware_StoreCallsPerRequest(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, idempotency.Config{}, ok("done"))
 
-	for _, want := range []string{"operation.define operation.begin operation.transition", "operation.begin"} {
+	for _, want := range []string{"manifest.store operation.begin operation.transition", "operation.begin"} {
 		var calls []string
 		w.db.before = func(_ context.Context, name string) error {
 			calls = append(calls, name)

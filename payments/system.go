@@ -76,6 +76,7 @@ func (s *System) initClient() (err error) {
 		StrongClaims:      s.deps.StrongClaims,
 		LosslessFailovers: s.deps.LosslessFailovers,
 		IDPrefixes:        map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
+		Unrelated:         []string{"service *"}, // the name is fixed
 
 		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{

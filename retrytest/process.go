@@ -247,7 +247,7 @@ func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
 	if d.replica.crashed() {
 		return errDetached
 	}
-	if !strings.HasPrefix(op.Name, "operation.") || op.Name == "operation.define" || op.Name == "operation.retry" {
+	if !strings.HasPrefix(op.Name, "operation.") || op.Name == "operation.retry" {
 		return d.Transactor.Update(ctx, op) // failed bookkeeping can at most cause a retry or redelivery
 	}
 

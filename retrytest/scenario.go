@@ -118,7 +118,7 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	client.Control().Transient = true
+	client.Control().Manifest.Off = true
 	client.AddObserver(r)
 	r.tasks, r.stats, r.control = client.Tasks, client.Stats, client.Control()
 
@@ -301,8 +301,8 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 }
 
 // housekeeping lists the retryproof client's background tasks that the test skips. "prune" would
-// delete other tests' rows early, because the test's clock runs ahead, and "admin" would register
-// every scenario as a service in the database.
+// delete other tests' rows early, because the test's clock runs ahead, and "admin" has no
+// operator actions to run.
 var housekeeping = []string{"prune", "admin"}
 
 // runTasks runs the background tasks whose names start with prefix until none finds more work.

@@ -181,7 +181,11 @@ func seedDeadLetters(t *testing.T, dir string) {
 	must(err)
 	q, err := memory.New(clock.System(), memory.Config{})
 	must(err)
-	client, err := retryproof.New(store.Portable(db.DB), retryproof.Config{Service: "payments", Queue: q})
+	client, err := retryproof.New(store.Portable(db.DB), retryproof.Config{
+		Service:    "payments",
+		IDPrefixes: map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
+		Queue:      q,
+	})
 	must(err)
 	must(client.Subscribe("merchant-credit", func(context.Context, *store.Tx, retryproof.Message) error {
 		return retrytype.Reject(retrytype.CodePermanent, "a fault\nof an old version", nil)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -30,8 +31,6 @@ type Queue struct {
 	Kind   string           `json:"-"`
 	Name   string           `json:"-"`
 	Source scheduler.Source `json:"-"` // nil if this process cannot read the queue
-
-	stored bool
 }
 
 // QueueID returns the value for Queue.ID.
@@ -82,22 +81,27 @@ func restage(e scheduler.Entry) scheduler.Entry {
 
 // Queues returns the queues of all of the service's processes in order of ID, without counts.
 func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
-	all := map[string]*Queue{}
-	err := s.Scheduler.EachRegistered(ctx, func(kind, name string, paused bool) {
-		id := QueueID(kind, name)
-		all[id] = &Queue{ID: id, Kind: kind, Name: name, Paused: paused, Source: s.Inspect(kind, name), stored: true}
-	})
-
-	for _, source := range s.Scheduler.Sources() {
-		kind, name := source.Names()
-		id := QueueID(kind, name)
-		if all[id] == nil {
-			all[id] = &Queue{ID: id, Kind: kind, Name: name}
-		}
-		all[id].Source = source
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return nil, err
 	}
 
-	delete(all, QueueID(s.actions.Names())) // the audit log shows these
+	all := map[string]*Queue{}
+	queue := func(kind, name string) *Queue {
+		id := QueueID(kind, name)
+		if all[id] == nil {
+			all[id] = &Queue{ID: id, Kind: kind, Name: name, Source: s.Inspect(kind, name)}
+		}
+		return all[id]
+	}
+	for _, entry := range stored.Entries {
+		queue(entry.Kind, entry.Name)
+	}
+	for _, source := range s.Sources() {
+		queue(source.Names()).Source = source
+	}
+
+	err = s.Scheduler.EachPaused(ctx, func(kind, name string) { queue(kind, name).Paused = true })
 	return slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) }), err
 }
 
@@ -122,26 +126,8 @@ func (s *Service) running(queueID string) scheduler.Source {
 	return nil
 }
 
-// register stores the names of the service and its queues for detached tools, unless it has done so.
-func (s *Service) register(ctx context.Context) error {
-	sources := int64(len(s.Scheduler.Sources()))
-	if s.registered.Load() == sources {
-		return nil
-	}
-	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-
-	queues, err := s.Queues(ctx)
-	for _, q := range queues {
-		if err == nil && !q.stored {
-			err = s.Scheduler.Register(ctx, q.Kind, q.Name)
-		}
-	}
-	if err == nil {
-		err = s.Announce(ctx)
-	}
-	if err == nil {
-		s.registered.Store(sources)
-	}
-	return err
+// Sources returns the queues of this process, except that of the actions, which the audit log shows.
+func (s *Service) Sources() []scheduler.Source {
+	actions := QueueID(s.actions.Names())
+	return slices.DeleteFunc(s.Scheduler.Sources(), func(source scheduler.Source) bool { return QueueID(source.Names()) == actions })
 }

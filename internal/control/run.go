@@ -39,7 +39,7 @@ func (s *Service) AddTask() {
 		Timeout:     runTimeout,
 		Backoff:     backoff.Doubling{Min: 2 * time.Second, Max: time.Minute},
 		Concurrency: 1,
-		Check:       s.register,
+		Check:       s.Manifest.Check,
 		Skip:        s.cannotRun,
 		Run:         s.attempt,
 	}
@@ -138,7 +138,7 @@ func (s *Service) expired(a *Action) bool {
 
 // cannotRun reports whether this process lacks what an action needs, such as its operation.
 func (s *Service) cannotRun(a *Action) bool {
-	if s.expired(a) {
+	if s.expired(a) || s.checkRunnable(a) != nil { // any process can fail it
 		return false
 	}
 
@@ -222,6 +222,9 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if s.expired(a) {
 		return errors.New("the operator action expired after an hour without finishing; " +
 			"check that the service calls Client.Run, then submit the action again")
+	}
+	if err := s.checkRunnable(a); err != nil {
+		return err
 	}
 
 	defer func() { // the action is stored, so a panic would recur in every replica

@@ -14,11 +14,11 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
@@ -38,6 +38,7 @@ type Service struct {
 	Logger   *slog.Logger
 
 	Scheduler *scheduler.Scheduler
+	Manifest  *manifest.Keeper
 
 	// Retentions are the periods after which finished operations are pruned.
 	Retentions []time.Duration
@@ -53,10 +54,6 @@ type Service struct {
 	// application also caches results in a second database (KeyStore).
 	Detached bool
 
-	// Transient is true if Name is used by one run only, so that the service has no other releases. Its
-	// operations and subscriptions are then not compared with those of other services.
-	Transient bool
-
 	// Inspect returns a source with which to read a queue that this process does not run, or nil.
 	Inspect func(kind, name string) scheduler.Source
 
@@ -64,7 +61,6 @@ type Service struct {
 	Redrive, Discard func(ctx context.Context, subscription, id string) error
 
 	actions    *scheduler.Queue[Action]
-	registered atomic.Int64 // the number of queues whose names are stored
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
@@ -82,6 +78,7 @@ type Operation struct {
 	Resolve     func(context.Context, *Action) error
 	ReplyFields func() []string // returns the names of the JSON fields of a reply
 	HasLookup   bool
+	SampleKey   func() string // as in manifest.Queue
 }
 
 // Register makes op available to operator actions under the given name.
@@ -168,48 +165,7 @@ func (s *Service) ReportStranded(ctx context.Context, name, problem string) (add
 	return added, err
 }
 
-// Tables returns the schemas of the tables that hold operator actions and service names.
+// Tables returns the schemas of the tables that hold operator actions and queue settings.
 func Tables() []*store.Schema {
-	return append(scheduler.Tables(), Actions.Schema, services.Schema)
-}
-
-type serviceRow struct {
-	name   string
-	seenAt time.Time
-}
-
-var services = store.NewTable("services", func(r *serviceRow, c *store.Columns) {
-	store.Text(c, "name", &r.name)
-	c.Key()
-	c.Changes()
-	c.Time("seen_at", &r.seenAt)
-})
-
-// Announce records the service's name in the database, for [ServiceNames]. Success also shows that
-// the database is writable.
-func (s *Service) Announce(ctx context.Context) error {
-	row := &serviceRow{s.Name, s.Clock.Now()}
-	err := s.DB.Update(ctx, store.Op{
-		Name:  "admin.announce",
-		Now:   row.seenAt,
-		Reads: []store.Key{services.At(store.S(s.Name))},
-		Wait:  store.ShortWait,
-		Decide: func(tx *store.Tx) error {
-			services.Put(tx, row)
-			return nil
-		},
-	})
-	if retrytype.CodeOf(err) == retrytype.CodeConflict {
-		return nil // another process is writing, so the database is writable
-	}
-	return err
-}
-
-// ServiceNames returns the names of the services that use db, as recorded by [Service.Announce].
-func ServiceNames(ctx context.Context, db store.DB) (names []string, err error) {
-	rows, err := services.Rows(ctx, db, store.List{Limit: 1000})
-	for _, row := range rows {
-		names = append(names, row.name)
-	}
-	return names, err
+	return append(scheduler.Tables(), Actions.Schema)
 }

@@ -12,7 +12,7 @@ import (
 
 // Tables returns the tables that hold the records of operations and of retryproof.Once calls.
 func Tables() []*store.Schema {
-	return []*store.Schema{claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema, definitions.Schema}
+	return []*store.Schema{claims.Schema, guards.Schema, evidences.Schema, conflicts.Schema}
 }
 
 // guardRow is the database row of a [Guard], with the columns that index it for recovery and

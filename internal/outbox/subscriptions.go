@@ -1,13 +1,10 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -24,9 +21,6 @@ type Definition struct {
 	Types   Types
 	TopicID string    // as in queue.Features
 	SeenAt  time.Time // when a running process last registered it
-
-	// Transient is set by a service that exists for one test, and so is no other one renamed.
-	Transient bool `json:",omitempty"`
 }
 
 // Types selects messages by type. If it is empty, it selects all.
@@ -134,29 +128,6 @@ func (q *Queue) Subscriptions(ctx context.Context) (Subscriptions, error) {
 		return nil, err
 	}
 	return t.decode()
-}
-
-// CheckNamesakes returns an error if the service has no subscriptions yet, and one that others does not
-// list has one of these names. That may be this service renamed, whose events would be applied again.
-func (q *Queue) CheckNamesakes(ctx context.Context, names, others []string) error {
-	var found error
-	err := topics.Each(ctx, q.DB, store.List{}, func(t *topic) bool {
-		seen, _ := t.decode() // another service's damaged row must not stop this one
-		if core.WithoutRegion(t.service) == core.WithoutRegion(q.Service) && len(seen) > 0 {
-			found = nil
-			return false
-		}
-
-		for _, name := range names {
-			name = strings.TrimPrefix(name, q.Service+"/")
-			if theirs := seen[t.service+"/"+name]; len(theirs) > 0 && !theirs[0].Transient && !slices.Contains(others, t.service) {
-				found = store.Invalid(fmt.Sprintf("subscription %q is new to service %q, and service %q has it; "+
-					"restore Config.Service, or list %[3]q in Config.OtherServices", name, q.Service, t.service))
-			}
-		}
-		return true
-	})
-	return cmp.Or(err, found)
 }
 
 var errLive = &retrytype.Error{

@@ -206,17 +206,12 @@ func (s *Scheduler) Paused(ctx context.Context, kind, name string) (bool, error)
 	return row != nil && row.paused, err
 }
 
-// Register stores a queue's name, so that processes without the queue can list and pause it.
-func (s *Scheduler) Register(ctx context.Context, kind, name string) error {
-	return s.configure(ctx, queueID{kind, name}, func(*settings) {})
-}
-
-// EachRegistered calls f for each of the service's queues that was registered or configured.
-func (s *Scheduler) EachRegistered(ctx context.Context, f func(kind, name string, paused bool)) error {
+// EachPaused calls f for each of the service's queues that an operator has paused.
+func (s *Scheduler) EachPaused(ctx context.Context, f func(kind, name string)) error {
 	rows, err := queues.Rows(ctx, s.DB, store.List{Prefix: []store.Value{store.S(s.Service)}, Limit: MaxListed})
 	for _, row := range rows {
-		if row.kind != "" {
-			f(row.kind, row.name, row.paused)
+		if row.paused {
+			f(row.kind, row.name)
 		}
 	}
 	return err

@@ -21,6 +21,9 @@ type Group struct {
 	// when its context is canceled, so that [Group.Add] starts no loop during shutdown.
 	start func(Loop)
 
+	cancel  context.CancelFunc // ends the latest Run
+	aborted error
+
 	failingSince sync.Map // loop name to the time.Time at which its current run of failures began
 }
 
@@ -42,17 +45,19 @@ func (g *Group) Loops() []Loop {
 	return slices.Clone(g.loops)
 }
 
-// Run runs the loops until ctx is canceled and all of them have returned.
+// Run runs the loops until ctx is canceled or [Group.Abort] is called, and all of them have returned.
 func (g *Group) Run(ctx context.Context, config Config) error {
 	config.Clock = cmp.Or(config.Clock, clock.System())
 	var loops sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 
 	g.mu.Lock()
 	if g.running {
 		g.mu.Unlock()
 		return errors.New("retryproof: Run is already running on this client; call it once")
 	}
-	g.running = true
+	g.running, g.cancel = true, cancel
 	g.start = func(l Loop) { loops.Go(func() { Run(ctx, config, g.watch(l, config.Clock)) }) }
 	for _, l := range g.loops {
 		g.start(l)
@@ -76,7 +81,18 @@ func (g *Group) Run(ctx context.Context, config Config) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running = false
-	return nil
+	return g.aborted
+}
+
+// Abort makes [Group.Run] shut down and return err.
+func (g *Group) Abort(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.aborted = err
+	if g.running {
+		g.cancel()
+	}
 }
 
 // Wake notifies the Loop.Wake signal of the loops with the given name.

@@ -29,7 +29,7 @@ func TestAdd_InsertsPendingOnce(t *testing.T) {
 
 func TestNotifier_LeavesOtherServicesAlone(t *testing.T) {
 	b := newFixture(t)
-	client, err := retryproof.New(store.Portable(b.memory), retryproof.Config{Service: "billing", Logger: slog.New(slog.DiscardHandler)})
+	client, err := retryproof.New(store.Portable(b.memory), retryproof.Config{Service: "billing", Unrelated: []string{"service *"}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

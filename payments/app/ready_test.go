@@ -24,8 +24,8 @@ func TestReady_ProbesOncePerSecond(t *testing.T) {
 	w.clock.Advance(time.Second)
 	want(t, w.get("/readyz"), http.StatusOK, "")
 
-	if got := calls.take(); got != "payments.ready payments.ready" {
-		t.Errorf("database calls: got %q, want two probes", got)
+	if got := calls.take(); got != "payments.ready list manifests manifest.store payments.ready" {
+		t.Errorf("database calls: got %q, want two probes and one check of the release", got)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestPayment_TwoDatabaseCallsAndOnePerReplay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	system, calls := w.counting()
-	const define = "list operation_definitions operation.define " // once per process
+	const define = "list manifests manifest.store " // once per process
 	for i, want := range []string{define + opBegin + " " + opTransition, opBegin, opBegin, opBegin} {
 		if got := sendTo(t, system, request{key: keyK1}); got.status != http.StatusCreated {
 			t.Errorf("request %d: got %d %s, want 201", i, got.status, got.body)

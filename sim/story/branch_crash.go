@@ -154,7 +154,7 @@ var crashBranches = []scenario{{
 	lesson:      "Fencing rejects the stale owner's write, and it returns the stored response.",
 	constraints: wakeConstraints,
 	steps: func(p Params) []step {
-		// The deadlines limit the check of the definition, the claim and the provider call.
+		// The deadlines limit the check of the release, the claim and the provider call.
 		return pauseSteps(p, sim.OpSetDeadline, 3)
 	},
 	expect: expectWake(1),

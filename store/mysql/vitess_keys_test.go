@@ -48,7 +48,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 
 	// release makes one request of each kind, and returns their codes.
 	release := func(key func(retrytype.Scope) string) [2]retrytype.Code {
-		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", ShardKey: key})
+		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", Unrelated: []string{"service *"}, ShardKey: key})
 		must(t, err)
 		sms, err := retryproof.Define(client, "sms", retryproof.Operation[*sql.Tx, int, int, int]{
 			Repeat: retryproof.Never(),
@@ -72,7 +72,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 // The second message can neither see nor insert its inbox row. Retrying it would block its group forever.
 func (s *shop) deadLettersSharedID(t *testing.T) {
 	tenants, _ := s.tenantsOn(twoShards[0], tenantNames(20))
-	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", ShardKey: byCaller, Logger: s.logger()})
+	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", Unrelated: []string{"service *"}, ShardKey: byCaller, Logger: s.logger()})
 	must(t, err)
 	notify, err := retryproof.Define(client, "notify", retryproof.Operation[*sql.Tx, int, int, int]{
 		Repeat: retryproof.Never(),

@@ -29,6 +29,7 @@ func TestOperation_ChargesOnceAcrossReleases(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
 		outliveReleases(t, db)
+		rejectRenamedService(t, db)
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
@@ -36,6 +37,7 @@ func TestOperation_ChargesOnceAcrossReleases(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
 		outliveReleases(t, db)
+		rejectRenamedService(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
@@ -43,6 +45,7 @@ func TestOperation_ChargesOnceAcrossReleases(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
 		outliveReleases(t, db)
+		rejectRenamedService(t, db)
 	})
 }
 

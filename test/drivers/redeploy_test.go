@@ -66,7 +66,7 @@ func replaceExpiredKey[Tx any](t *testing.T, db store.Transactor[Tx], service st
 	var fail error
 	var runs atomic.Int64
 	replica := func() http.Handler {
-		_, keys := newKeys(t, db, retryproof.Config{Service: service, Clock: clock})
+		_, keys := newKeys(t, db, retryproof.Config{Service: service, Unrelated: []string{"service *"}, Clock: clock})
 		return keys.Tx(func(w http.ResponseWriter, _ *http.Request, _ Tx) error {
 			_, _ = fmt.Fprint(w, runs.Add(1))
 			return fail
@@ -126,7 +126,7 @@ func moveRoute[Tx any](t *testing.T, db store.Transactor[Tx]) {
 	for _, move := range []string{"tx-serve", "tx-middleware", "serve-tx", "serve-middleware", "middleware-tx", "middleware-serve"} {
 		from, to, _ := strings.Cut(move, "-")
 		clock, runs := clocktest.New(time.Now()), 0
-		config := retryproof.Config{Service: move, Clock: clock}
+		config := retryproof.Config{Service: move, Unrelated: []string{"service *"}, Clock: clock}
 		want := func(route http.Handler, url, key string, status int, body string) {
 			t.Helper()
 			if got := post(route, url, key); got.Code != status || !strings.Contains(got.Body.String(), body) {

@@ -138,6 +138,16 @@ func Background(ctx context.Context, run func(context.Context) error) (stop func
 	}
 }
 
+// Essential is like [Background] for work without which the program must not go on. The returned
+// context ends with ctx, or when run returns.
+func Essential(ctx context.Context, run func(context.Context) error) (_ context.Context, stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	return ctx, Background(ctx, func(ctx context.Context) error {
+		defer cancel()
+		return run(ctx)
+	})
+}
+
 // ParseDuration extends [time.ParseDuration] with whole, non-negative days such as "30d".
 func ParseDuration(text string) (time.Duration, error) {
 	const day = 24 * time.Hour

@@ -63,7 +63,7 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 }
 
 func (s service[T]) liveSubscription(t *testing.T) {
-	config := retryproof.Config{Service: "live", Timeout: patience}
+	config := retryproof.Config{Service: "live", Unrelated: []string{"service *"}, Timeout: patience}
 	old, err := retryproof.New(s.Client.DB(), config)
 	Must(t, err, old.Subscribe("mail", func(context.Context, T, retryproof.Message) error { return nil }))
 	RunTasks(t, old)

@@ -249,7 +249,7 @@ func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, e
 // webhooks (while the listener is still open), waits for in-flight requests, and stops the
 // background tasks last, so that they can still process the work that those requests created.
 func (s *service) run(ctx context.Context, listener net.Listener, handler http.Handler) (err error) {
-	stopTasks := cli.Background(ctx, s.system.Run)
+	ctx, stopTasks := cli.Essential(ctx, s.system.Run)
 	stopEmulators := cli.Background(ctx, s.deliverWebhooks)
 
 	failed := make(chan error, 1)

@@ -4,15 +4,21 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
 // wantCallers checks that ann and annAgain are one caller and bob is another, and that a request
@@ -213,6 +219,21 @@ func TestKeySpace_FollowsNameAndOptionallyHost(t *testing.T) {
 	}
 	s.wantOrders(t, 3)
 	moved.wantOrders(t, 0)
+}
+
+func TestKeySpace_RenamedProxyDoesNotStart(t *testing.T) {
+	t.Parallel()
+	s, config := newShop(t), byAPIKey+plainRoute+sharedStore(t)
+	start(t, s.URL, config).stop()
+
+	command := &Command{Config: filepath.Join(t.TempDir(), "proxy.yaml"), Listen: "127.0.0.1:0"}
+	clitest.WriteFile(t, command.Config, "upstream: {url: "+s.URL+", name: store}\n"+config)
+
+	var stdout strings.Builder
+	err := command.Run(t.Context(), cli.Output{Stdout: &stdout, Stderr: &syncBuffer{}})
+	if !errors.Is(err, retryproof.ErrUnsafeRelease) || stdout.Len() > 0 {
+		t.Errorf("got %v and the output %q, want ErrUnsafeRelease and none", err, stdout.String())
+	}
 }
 
 // WSGI and CGI servers merge X_User into X-User, so a client could add a name to the trusted one.

@@ -210,6 +210,11 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 	defer p.Close()
 
+	if err := p.client.Checked(ctx); errors.Is(err, retryproof.ErrUnsafeRelease) {
+		return fmt.Errorf("%w\nIn the proxy's configuration, the service proxy.NAME is `name: NAME` under upstream, "+
+			"Unrelated is `others: [NAME]`, and KeyFormat is key_format", err)
+	}
+
 	listener, err := cli.Listen(c.source.Locate("listen"), c.Listen)
 	if err != nil {
 		return err
@@ -226,7 +231,7 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 		ready += "; admin on " + address
 	}
 
-	stopTasks := cli.Background(ctx, p.client.Run)
+	ctx, stopTasks := cli.Essential(ctx, p.client.Run)
 	defer func() { err = errors.Join(err, stopTasks()) }()
 
 	failed := make(chan error, 1)

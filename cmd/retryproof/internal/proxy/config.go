@@ -285,7 +285,7 @@ func (c *Config) service() string { return "proxy." + c.Upstream.Name }
 
 func (c *Config) otherServices() (names []string) {
 	for _, name := range c.Upstream.Others {
-		names = append(names, "proxy."+name)
+		names = append(names, "service proxy."+name)
 	}
 	return names
 }

@@ -123,7 +123,7 @@ func (p *Proxy) protect() (err error) {
 	c := p.config
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
 		Service:            c.service(),
-		OtherServices:      c.otherServices(),
+		Unrelated:          c.otherServices(),
 		Retention:          c.Retention,
 		Timeout:            c.lease(),
 		ClockSkew:          c.ClockSkew,

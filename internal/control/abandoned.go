@@ -1,0 +1,94 @@
+package control
+
+// This file finds accepted work that no process would run.
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/scheduler"
+)
+
+// firstUnfinished returns one unfinished request of each operation that has any. It does not take the
+// names from the manifest, because a process that only starts work in its own transactions stores none.
+func (s *Service) firstUnfinished(ctx context.Context) (found []engine.Guard, _ error) {
+	var after scheduler.Cursor
+	for {
+		count := len(found)
+		err := engine.EachUnresolved(ctx, s.DB, s.Name, "", after, func(g *engine.Guard, at scheduler.Cursor) bool {
+			found = append(found, *g)
+			after = scheduler.Cursor{Queue: at.Queue, Lane: math.MaxInt64}
+			return false
+		})
+		if err != nil || len(found) == count {
+			return found, err
+		}
+	}
+}
+
+// NotRunning returns the IDs of the queues that have unfinished operations or, if hasEvents is set,
+// unsent events, and that no process has run recently.
+func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string, _ error) {
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return nil, err
+	}
+	unfinished, err := s.firstUnfinished(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	now := s.Clock.Now()
+	for _, g := range unfinished {
+		if !stored.Runs(manifest.Operation, g.Name, now) {
+			ids = append(ids, QueueID(manifest.Operation, g.Name))
+		}
+	}
+	if hasEvents && !stored.Runs("outbox", s.Name, now) {
+		ids = append(ids, QueueID("outbox", s.Name))
+	}
+	return ids, nil
+}
+
+// ReportAbandoned opens a conflict for each operation that has unfinished requests, but that no
+// running process defines.
+func (s *Service) ReportAbandoned(ctx context.Context) error {
+	unfinished, err := s.firstUnfinished(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, g := range unfinished {
+		problem := s.checkDefined(g.Name)
+		if problem == nil {
+			continue
+		}
+		if _, err := s.ReportStranded(ctx, "operation "+g.Name, problem.Error()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkDefined returns an error if the service is running, but none of its processes runs the operation.
+func (s *Service) checkDefined(operation string) error {
+	if s.Operation(operation) != nil || !s.Manifest.Abandoned(manifest.Operation, operation) {
+		return nil
+	}
+	return fmt.Errorf("no program that calls Client.Run defines operation %q; define it until its requests are finished or canceled", operation)
+}
+
+// checkRunnable returns an error if an action needs an operation that no running process defines. Even
+// canceling needs it, since Abort may have a reservation to release.
+func (s *Service) checkRunnable(a *Action) error {
+	isQueueID := strings.Contains(a.Name, "/")
+	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve}, a.Kind) {
+		return nil
+	}
+	return s.checkDefined(a.Name)
+}

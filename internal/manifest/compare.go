@@ -1,0 +1,185 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/retryproof/retryproof/internal/core"
+)
+
+// ErrUnsafe is in the chain of every error that rejects a release.
+var ErrUnsafe = errors.New("this release could repeat or strand work")
+
+// anyService, in Release.Unrelated, stands for all other services.
+const anyService = Service + " *"
+
+// Unsafe returns an error that rejects a release. The text must end with the remedy.
+func Unsafe(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrUnsafe, fmt.Sprintf(format, args...))
+}
+
+// compare returns an error if r must not run. accepted is what this process has been running, if
+// anything. Those names are not new, even if a restore has removed them from the database.
+func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
+	family := []*Manifest{own} // the service in all of its Regions
+	for _, other := range others {
+		if core.WithoutRegion(other.Service) == core.WithoutRegion(r.Service) {
+			family = append(family, other)
+		}
+	}
+
+	for _, m := range family {
+		if err := compareKeys(r, m); err != nil {
+			return err
+		}
+	}
+
+	if own.established() || accepted.Service != "" {
+		return compareQueues(r, accepted, own)
+	}
+	if len(family) == 1 {
+		return compareServices(r, others)
+	}
+
+	// This is the service's first start in its Region.
+	if r.Homes == "" {
+		return Unsafe("service %q runs in Regions. Name this one in Config, as in `Service: %q`", r.Service, family[1].Service)
+	}
+	elsewhere := new(Manifest)
+	for _, m := range family {
+		elsewhere.Entries = append(elsewhere.Entries, m.Entries...)
+	}
+	return compareQueues(r, accepted, elsewhere)
+}
+
+// compareKeys returns an error if r would derive or place a request's key otherwise than m.
+func compareKeys(r Release, m *Manifest) error {
+	if m.established() && !maps.Equal(r.IDPrefixes, m.IDPrefixes) {
+		return Unsafe("request IDs differ from those of earlier releases. Restore `IDPrefixes: %#v` in Config", m.IDPrefixes)
+	}
+	if differ(r.ShardRule, m.ShardRule) {
+		return Unsafe("Config.ShardKey maps a sample request to %s, and did to %s in earlier releases. Restore the function",
+			r.ShardRule, m.ShardRule)
+	}
+	if differ(r.Homes, m.Homes) {
+		return Unsafe("Fence.Homes or Config.StrongClaims differs from what %q has used. Restore it", m.Service)
+	}
+
+	for _, q := range r.Queues {
+		stored := m.find(q.Kind, q.Name)
+		if stored == nil || !differ(q.SampleKey, stored.SampleKey) {
+			continue
+		}
+		if m.Service != r.Service {
+			return Unsafe("operation %q derives other keys in %q. Use the same KeyFormat, and create each "+
+				"Region's database as a copy, so that it has the same installation ID", q.Name, m.Service)
+		}
+		return Unsafe("operation %q derives other keys than in earlier releases. "+
+			"Restore its KeyFormat, or define a second operation", q.Name)
+	}
+	return nil
+}
+
+// differ reports whether both values are set, and are not the same.
+func differ(a, b string) bool { return a != "" && b != "" && a != b }
+
+// compareServices returns an error if the new service r may be one of the others renamed.
+func compareServices(r Release, others []*Manifest) error {
+	service := core.WithoutRegion(r.Service)
+	var former, labels []string
+	for _, other := range others {
+		name := core.WithoutRegion(other.Service)
+
+		// Either side may declare it, since either may be the first to start on a new database.
+		declared := declaresService(r.Unrelated, name) || declaresService(other.Unrelated, service)
+		if !declared && resemblesService(r, other) {
+			former = union(former, name)
+			labels = append(labels, Service+" "+name)
+		}
+	}
+
+	if former == nil {
+		return nil
+	}
+	return Unsafe("service %q is new to this database, which has the keys of %q. "+
+		"If it was renamed, restore its name in Config, as in `Service: %q`. If it is another service, add `%s`",
+		service, former, former[0], unrelatedLine(r, labels))
+}
+
+func declaresService(unrelated []string, name string) bool {
+	return slices.Contains(unrelated, Service+" "+name) || slices.Contains(unrelated, anyService)
+}
+
+// resemblesService reports whether nothing shows that r and other are different services.
+func resemblesService(r Release, other *Manifest) bool {
+	if slices.Contains(other.Programs, r.Program) {
+		return true
+	}
+
+	otherHasNames := false
+	for _, entry := range other.Entries {
+		if entry.keyed() && r.defines(entry.Queue) {
+			return true
+		}
+		otherHasNames = otherHasNames || entry.keyed()
+	}
+
+	// A service that only uses Once has no names to tell it by, and its program may have been renamed with it.
+	return !otherHasNames || !slices.ContainsFunc(r.Queues, Queue.keyed)
+}
+
+// compareQueues returns an error if an operation or subscription that is new in r may be one in m renamed.
+func compareQueues(r, accepted Release, m *Manifest) error {
+	var problems []error
+	for _, q := range r.Queues {
+		isNew := m.find(q.Kind, q.Name) == nil && !accepted.defines(q)
+		if !isNew || !q.keyed() {
+			continue
+		}
+
+		var former *Entry
+		var labels []string
+		for _, entry := range m.Entries {
+			if !mayReplace(r, q, entry) {
+				continue
+			}
+			labels = append(labels, entry.label())
+			if former == nil || entry.Shape == q.Shape {
+				former = entry
+			}
+		}
+		if former != nil {
+			problems = append(problems, renamed(q, former.Name, unrelatedLine(r, labels)))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// mayReplace reports whether q, which is new in r, may be stored under another name.
+func mayReplace(r Release, q Queue, stored *Entry) bool {
+	if stored.Kind != q.Kind || r.defines(stored.Queue) {
+		return false
+	}
+	if slices.Contains(r.Unrelated, stored.label()) || slices.Contains(stored.Unrelated, q.label()) {
+		return false
+	}
+
+	// A program is expected to lack the queues of another, unless it seems to have taken one over.
+	return slices.Contains(stored.Programs, r.Program) || stored.Shape == q.Shape
+}
+
+func renamed(q Queue, former, unrelated string) error {
+	remedy := fmt.Sprintf("add `RenamedFrom: %q` to the Operation", former)
+	if q.Kind == Subscription {
+		remedy = fmt.Sprintf("pass `retryproof.RenamedFrom(%q)` to Subscribe", former)
+	}
+	return Unsafe("%s %q is new, and %q is not defined. If it was renamed, %s. Otherwise add `%s` to Config",
+		q.Kind, q.Name, former, remedy, unrelated)
+}
+
+// unrelatedLine returns the Go source that declares labels, in addition to what r declares.
+func unrelatedLine(r Release, labels []string) string {
+	return fmt.Sprintf("Unrelated: %#v", union(r.Unrelated, labels...))
+}

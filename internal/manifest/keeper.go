@@ -1,0 +1,376 @@
+package manifest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	// recheckAfter is how long requests rely on a comparison. A restore can lose the manifest, and
+	// that of another Region can arrive late. [Keeper.Renew] normally gets there first.
+	recheckAfter = 2 * RenewEvery
+
+	// startupTime is how long a process may take to start its background tasks.
+	startupTime = 10 * time.Second
+
+	storeTimeout = 10 * time.Second
+)
+
+// Keeper compares the release of one process with the stored manifests, and keeps it stored.
+type Keeper struct {
+	DB        store.DB
+	Service   string
+	Clock     clock.Clock
+	Logger    *slog.Logger
+	StartedAt time.Time
+
+	// Describe returns what the process defines. Call [Keeper.Changed] when that changes.
+	Describe func() Release
+
+	// BeforeRegion can reject the service's first start in a Region, with an error from [Unsafe].
+	BeforeRegion func(context.Context) error
+
+	// Off is set, before any use, if the process is no release of a lasting service: it is a tool, or
+	// a test with a made-up name. Nothing is then compared or added.
+	Off bool
+
+	// Wake is notified when [Keeper.Renew] should run early.
+	Wake worker.Signal
+
+	mu    sync.Mutex // never held during I/O
+	state state
+}
+
+// state is what a Keeper knows.
+type state struct {
+	changes int // the number of calls of Changed
+
+	compared pass // the latest comparison inside a transaction
+	stored   pass // the latest comparison after which the database had the release
+
+	accepted Release   // the release as of stored
+	manifest *Manifest // as of the latest Renew, or nil
+	rejected error     // the result of the latest comparison
+	halted   error
+}
+
+// pass is a comparison that the release has passed.
+type pass struct {
+	valid bool
+	at    time.Time
+}
+
+// use reports whether the release has passed, and whether the caller should compare it again. Only one
+// caller in each period repeats a comparison, so that the others do not wait for a database that is down.
+func (p *pass) use(now time.Time) (valid, due bool) {
+	if p.valid && now.Sub(p.at) < recheckAfter {
+		return true, false
+	}
+	p.at = now
+	return p.valid, true
+}
+
+func (k *Keeper) update(change func(*state)) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	change(&k.state)
+}
+
+func (k *Keeper) snapshot() state {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state
+}
+
+// Changed makes the next check compare the release again.
+func (k *Keeper) Changed() {
+	k.update(func(s *state) {
+		s.changes++
+		s.rejected, s.compared, s.stored = nil, pass{}, pass{}
+	})
+	k.Wake.Notify()
+}
+
+// Halt makes every later check return err, because the process has stopped its background tasks.
+func (k *Keeper) Halt(err error) {
+	k.update(func(s *state) { s.halted = err })
+	k.Changed()
+}
+
+// Check returns nil if the release is accepted and stored. Otherwise the error wraps [ErrUnsafe], or is
+// the database's. Most calls perform no I/O. The caller must not be in a transaction.
+func (k *Keeper) Check(ctx context.Context) error {
+	var valid, due bool
+	now := k.Clock.Now()
+	k.update(func(s *state) { valid, due = s.stored.use(now) })
+	if !due {
+		return nil
+	}
+
+	err := k.sync(ctx, false)
+	if valid && !errors.Is(err, ErrUnsafe) {
+		return nil // a key store can replay results while the database is down
+	}
+	return err
+}
+
+// CheckWithin is like [Keeper.Check] for a caller in the transaction tx. It reads through tx, because
+// the pool may have no second connection. It stores nothing, because tx would keep the row locked.
+func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
+	var due bool
+	now := k.Clock.Now()
+	k.update(func(s *state) {
+		if !s.stored.valid { // otherwise Check or Renew is in use, and repeats the comparison
+			_, due = s.compared.use(now)
+		}
+	})
+	if !due || k.Off {
+		return nil
+	}
+
+	before := k.snapshot()
+	if before.halted != nil {
+		return before.halted
+	}
+	if before.rejected != nil {
+		return before.rejected // a transaction cannot repeat every part of that comparison
+	}
+
+	ctx, cancel := k.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	own, others, err := k.loadWithin(ctx, tx)
+	if err != nil {
+		return err
+	}
+	release := k.Describe()
+	if err := compare(release, before.accepted, own, others); err != nil {
+		return k.reject(err)
+	}
+
+	k.update(func(s *state) { s.compared = pass{valid: s.changes == before.changes, at: now} })
+	k.warnIfNotRun(release, own)
+	return nil
+}
+
+func (k *Keeper) loadWithin(ctx context.Context, tx store.DB) (*Manifest, []*Manifest, error) {
+	// A shard's transaction cannot read the manifests. The client checks before it begins one, so this is
+	// one that the application began on the store. It must give up its connection soon if there is no other.
+	if core.Shards(k.DB) != nil {
+		ctx, cancel := k.Clock.WithTimeout(core.WithValuesOf(ctx), time.Second)
+		defer cancel()
+		return loadAll(ctx, k.DB, k.Service)
+	}
+
+	own, others, err := loadAll(ctx, tx, k.Service)
+	if retrytype.CodeOf(err) == retrytype.CodeInvalid { // a transaction of store.Portable reads only by key
+		own, err = Load(ctx, tx, k.Service)
+	}
+	return own, others, err
+}
+
+// Renew compares and stores the release, and records that the process runs its background tasks.
+func (k *Keeper) Renew(ctx context.Context) error { return k.sync(ctx, true) }
+
+func (k *Keeper) sync(ctx context.Context, running bool) error {
+	before := k.snapshot()
+	if k.Off || before.halted != nil {
+		return before.halted
+	}
+
+	// The manifest belongs to no request, so the request's shard key must not apply.
+	ctx, cancel := k.Clock.WithTimeout(core.WithValuesOf(ctx), storeTimeout)
+	defer cancel()
+
+	release, now := k.Describe(), k.Clock.Now()
+	own, err := k.register(ctx, release, before.accepted, running)
+	if errors.Is(err, ErrUnsafe) {
+		return k.reject(err)
+	}
+	if retrytype.CodeOf(err) == retrytype.CodeUnknown {
+		return store.Unavailable(err) // the unconfirmed commit is not the caller's
+	}
+	if err != nil {
+		return err
+	}
+
+	k.update(func(s *state) {
+		if s.changes != before.changes {
+			return
+		}
+		s.stored = pass{valid: true, at: now}
+		s.accepted, s.rejected = release, nil
+		if running {
+			s.manifest = own
+		}
+	})
+	k.warnIfNotRun(release, own)
+	return nil
+}
+
+// register adds the release to the service's manifest, unless it is unsafe, and returns the result.
+func (k *Keeper) register(ctx context.Context, release, accepted Release, running bool) (*Manifest, error) {
+	own, others, err := loadAll(ctx, k.DB, k.Service)
+	if err != nil {
+		return nil, err
+	}
+	if release.Homes != "" && !own.established() {
+		if err := k.BeforeRegion(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	now := k.Clock.Now()
+	merge := func(m *Manifest) error {
+		if err := compare(release, accepted, m, others); err != nil {
+			return err
+		}
+		m.add(release, now, running)
+		if running && k.settled(now) {
+			m.retire(release.Program, now)
+		}
+		return nil
+	}
+
+	covered := own.covers(release)
+	changed, err := apply(own, merge)
+	if err != nil || changed == nil {
+		return own, err
+	}
+
+	// The update compares again, because another release may be starting too.
+	err = k.edit(ctx, merge)
+	onlyRenewalFailed := covered && !errors.Is(err, ErrUnsafe)
+	if onlyRenewalFailed && !running {
+		return own, nil // a read-only database can still replay results
+	}
+	return own, err
+}
+
+// settled reports whether the service's other programs have had time to start since this process did.
+func (k *Keeper) settled(now time.Time) bool { return now.Sub(k.StartedAt) >= RenewEvery }
+
+// apply lets change modify m. It returns the row to store, or nil if m is as before.
+func apply(m *Manifest, change func(*Manifest) error) (changed *row, _ error) {
+	before, err := m.encode()
+	if err != nil {
+		return nil, err
+	}
+	if err := change(m); err != nil {
+		return nil, err
+	}
+
+	after, err := m.encode()
+	if err != nil || *after == *before {
+		return nil, err
+	}
+	return after, nil
+}
+
+// edit changes the service's stored manifest. change may run repeatedly.
+func (k *Keeper) edit(ctx context.Context, change func(*Manifest) error) error {
+	key := store.S(k.Service)
+	return k.DB.Update(ctx, store.Op{
+		Name:  "manifest.store",
+		Now:   k.Clock.Now(),
+		Reads: []store.Key{table.At(key)},
+		Decide: func(tx *store.Tx) error {
+			m, err := decode(k.Service, table.Get(tx, key))
+			if err != nil {
+				return err
+			}
+			changed, err := apply(m, change)
+			if changed != nil {
+				table.Put(tx, changed)
+			}
+			return err
+		},
+	})
+}
+
+// reject records why the release must not run. It returns an error whose outcome is Unknown, since an
+// earlier release may have run the caller's request.
+func (k *Keeper) reject(cause error) error {
+	err := &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the service cannot start", Err: cause}
+
+	first := false
+	k.update(func(s *state) {
+		first = s.rejected == nil
+		s.rejected, s.compared, s.stored = err, pass{}, pass{}
+	})
+	if first {
+		k.Logger.Error("the service cannot start", "error", cause)
+		k.Wake.Notify()
+	}
+	return err
+}
+
+// warnIfNotRun logs the release's queues whose work no process would run.
+func (k *Keeper) warnIfNotRun(release Release, m *Manifest) {
+	now := k.Clock.Now()
+	if now.Sub(k.StartedAt) < startupTime || k.snapshot().manifest != nil {
+		return
+	}
+
+	var labels []string
+	for _, q := range release.Queues {
+		if !m.Runs(q.Kind, q.Name, now) {
+			labels = append(labels, q.label())
+		}
+	}
+	if labels != nil {
+		k.Logger.Warn("no process runs this background work; call Client.Run in a program that defines it", "queues", labels)
+	}
+}
+
+// Abandoned reports whether this process, while running its own background tasks, has found that no
+// process runs a queue. It performs no I/O.
+func (k *Keeper) Abandoned(kind, name string) bool {
+	m := k.snapshot().manifest
+	return m != nil && k.settled(m.RunAt) && !m.Runs(kind, name, m.RunAt)
+}
+
+// Remove deletes a queue that has no stored work or keys left to protect.
+func (k *Keeper) Remove(ctx context.Context, kind, name string) error {
+	return k.edit(ctx, func(m *Manifest) error {
+		removed := m.find(kind, name)
+		m.Entries = slices.DeleteFunc(m.Entries, func(entry *Entry) bool { return entry == removed })
+		return nil
+	})
+}
+
+// Probe returns nil if the release is accepted and the database is writable.
+func (k *Keeper) Probe(ctx context.Context) error {
+	if err := k.Check(ctx); err != nil {
+		return err
+	}
+
+	key := store.S(k.Service)
+	err := k.DB.Update(ctx, store.Op{
+		Name:  "manifest.probe",
+		Now:   k.Clock.Now(),
+		Reads: []store.Key{table.At(key)},
+		Wait:  store.ShortWait,
+		Decide: func(tx *store.Tx) error {
+			stored := table.Get(tx, key)
+			if stored == nil {
+				stored = &row{service: k.Service, content: "{}"}
+			}
+			table.Put(tx, stored)
+			return nil
+		},
+	})
+	if retrytype.CodeOf(err) == retrytype.CodeConflict {
+		return nil // another process is writing, so the database is writable
+	}
+	return err
+}

@@ -1,0 +1,238 @@
+// Package manifest stores the names that a service's releases have used, and rejects a release whose
+// names could double or strand work.
+//
+// Idempotency keys, provider keys and handled messages are stored under the names of the service and
+// of its operations and subscriptions. After a rename, a retry would not find its record and would
+// run again. Each process therefore compares its [Release] with the stored manifests before it does
+// any work, and then adds its names to them. [Keeper] decides when; compare.go has the rules.
+package manifest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// These are the kinds of names that are part of stored keys. Other kinds of queues are only listed.
+const (
+	Service      = "service"
+	Operation    = "operation"
+	Subscription = "subscription"
+)
+
+const (
+	// RenewEvery is how often a running process marks its names as in use.
+	RenewEvery = time.Minute
+
+	// liveFor is how long that mark counts.
+	liveFor = 5 * time.Minute
+)
+
+// Release is what one process defines.
+type Release struct {
+	Service    string   // with the Region, if any
+	Program    string   // the import path of the main package
+	ShardRule  string   // the shard key of a fixed request, if the database is sharded
+	Homes      string   // identifies how keys are assigned to Regions, if there are any
+	Unrelated  []string // as in retryproof.Config
+	IDPrefixes map[string]string
+	Queues     []Queue
+}
+
+// Queue describes an operation, a subscription or other background work.
+type Queue struct {
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+
+	// SampleKey is the provider's key for a fixed request to an operation.
+	SampleKey string `json:"sample_key,omitempty"`
+
+	// Shape is a digest of an operation's input fields, or of a subscription's event types.
+	Shape string `json:"shape,omitempty"`
+}
+
+// label returns the queue as it is written in Release.Unrelated.
+func (q Queue) label() string { return q.Kind + " " + q.Name }
+
+// keyed reports whether the queue's name is part of stored keys.
+func (q Queue) keyed() bool { return q.Kind == Operation || q.Kind == Subscription }
+
+func (r Release) defines(q Queue) bool {
+	return slices.ContainsFunc(r.Queues, func(own Queue) bool { return own.label() == q.label() })
+}
+
+// Manifest is what all releases of a service have defined in one Region.
+type Manifest struct {
+	Service    string            `json:"-"`
+	Programs   []string          `json:"programs,omitempty"`
+	IDPrefixes map[string]string `json:"id_prefixes,omitempty"`
+	ShardRule  string            `json:"shard_rule,omitempty"`
+	Homes      string            `json:"homes,omitempty"`
+	Unrelated  []string          `json:"unrelated,omitempty"`
+	RunAt      time.Time         `json:"run_at,omitzero"` // when a process last ran background tasks
+	Entries    []*Entry          `json:"queues,omitempty"`
+}
+
+// Entry is a queue in a [Manifest].
+type Entry struct {
+	Queue
+
+	Programs  []string  `json:"programs,omitempty"`  // those that define it
+	Unrelated []string  `json:"unrelated,omitempty"` // what they have declared
+	SeenAt    time.Time `json:"seen_at"`             // when a process last defined it
+	RunAt     time.Time `json:"run_at,omitzero"`     // when such a process last ran background tasks
+}
+
+// established reports whether a release of the service has been accepted.
+func (m *Manifest) established() bool { return len(m.Programs) > 0 }
+
+func (m *Manifest) find(kind, name string) *Entry {
+	for _, entry := range m.Entries {
+		if entry.Kind == kind && entry.Name == name {
+			return entry
+		}
+	}
+	return nil
+}
+
+// Runs reports whether a process that defines the queue has recently run its background tasks.
+func (m *Manifest) Runs(kind, name string, now time.Time) bool {
+	entry := m.find(kind, name)
+	return entry != nil && now.Sub(entry.RunAt) < liveFor
+}
+
+// covers reports whether m has everything that later releases are compared with.
+func (m *Manifest) covers(r Release) bool {
+	for _, q := range r.Queues {
+		if m.find(q.Kind, q.Name) == nil {
+			return false
+		}
+	}
+	hasShardRule := r.ShardRule == "" || m.ShardRule != ""
+	return m.established() && hasShardRule
+}
+
+// add merges an accepted release into m. running is set if the process runs background tasks.
+func (m *Manifest) add(r Release, now time.Time, running bool) {
+	// All replicas compute the same time, so only the first one in each period has to write.
+	now = now.UTC().Truncate(RenewEvery)
+
+	m.Programs = union(m.Programs, r.Program)
+	m.Unrelated = union(m.Unrelated, r.Unrelated...)
+	m.Homes, m.IDPrefixes = r.Homes, r.IDPrefixes
+	if r.ShardRule != "" {
+		m.ShardRule = r.ShardRule
+	}
+	if running {
+		m.RunAt = now
+	}
+
+	for _, q := range r.Queues {
+		entry := m.find(q.Kind, q.Name)
+		if entry == nil {
+			entry = new(Entry)
+			m.Entries = append(m.Entries, entry)
+		}
+		entry.Queue, entry.SeenAt = q, now
+		entry.Programs = union(entry.Programs, r.Program)
+		entry.Unrelated = union(entry.Unrelated, r.Unrelated...)
+		if running {
+			entry.RunAt = now
+		}
+	}
+}
+
+// retire records that a program has removed the queues that no process defines any more, so that its
+// next addition is not taken for a rename.
+func (m *Manifest) retire(program string, now time.Time) {
+	for _, entry := range m.Entries {
+		if now.Sub(entry.SeenAt) >= liveFor {
+			entry.Programs = slices.DeleteFunc(entry.Programs, func(p string) bool { return p == program })
+		}
+	}
+}
+
+func union(set []string, more ...string) []string {
+	all := slices.Concat(set, more)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// row stores a Manifest. Its key includes the Region, so that it has one writer under replication.
+type row struct {
+	service string
+	content string // JSON
+}
+
+var table = store.NewTable("manifests", func(r *row, c *store.Columns) {
+	store.Text(c, "service", &r.service)
+	c.Key()
+	c.Changes()
+	store.Text(c, "content", &r.content)
+})
+
+// Tables returns the schema of the table that holds the manifests.
+func Tables() []*store.Schema { return []*store.Schema{table.Schema} }
+
+// decode returns an empty manifest if stored is nil.
+func decode(service string, stored *row) (*Manifest, error) {
+	m := &Manifest{Service: service}
+	if stored == nil {
+		return m, nil
+	}
+	if err := json.Unmarshal([]byte(stored.content), m); err != nil {
+		return nil, fmt.Errorf("decode the manifest of service %q: %w", service, err)
+	}
+	return m, nil
+}
+
+func (m *Manifest) encode() (*row, error) {
+	content, err := json.Marshal(m)
+	return &row{service: m.Service, content: string(content)}, err
+}
+
+// Load returns the manifest of a service, which is empty if the service has never started.
+func Load(ctx context.Context, db store.DB, service string) (*Manifest, error) {
+	stored, err := table.Find(ctx, db, store.S(service))
+	if err != nil {
+		return nil, err
+	}
+	return decode(service, stored)
+}
+
+// loadAll returns the manifest of a service, and those of the other services and Regions.
+func loadAll(ctx context.Context, db store.DB, service string) (own *Manifest, others []*Manifest, err error) {
+	var ownRow *row
+	err = table.Each(ctx, db, store.List{}, func(stored *row) bool {
+		if stored.service == service {
+			ownRow = stored
+			return true
+		}
+
+		// Another service's damaged row must not stop this one.
+		other, err := decode(stored.service, stored)
+		if err == nil && other.established() {
+			others = append(others, other)
+		}
+		return true
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	own, err = decode(service, ownRow)
+	return own, others, err
+}
+
+// Services returns the names of the services that have started on db.
+func Services(ctx context.Context, db store.DB) (names []string, err error) {
+	_, all, err := loadAll(ctx, db, "")
+	for _, m := range all {
+		names = append(names, m.Service)
+	}
+	return names, err
+}

@@ -1,0 +1,168 @@
+package retryproof
+
+// This file connects a client to package manifest, which compares its names with earlier releases.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"reflect"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// ErrUnsafeRelease reports that the program differs from earlier releases in a way that could repeat or
+// strand work, such as a renamed service or operation. The error that wraps it contains the line to add.
+// [Client.Run] returns it, and so does every request, with [retrytype.CodeUnavailable]. See
+// docs/library/deploys.md.
+var ErrUnsafeRelease = manifest.ErrUnsafe
+
+var unrelatedPattern = regexp.MustCompile(`^(service \*|(service|operation|subscription) [A-Za-z0-9._-]{1,64})$`)
+
+func checkUnrelated(names []string) error {
+	for _, name := range names {
+		if !unrelatedPattern.MatchString(name) {
+			return invalid(`Config.Unrelated contains %q; write "service NAME", "operation NAME" or "subscription NAME"`, name)
+		}
+	}
+	return nil
+}
+
+func (c *Client[Tx]) initManifest() {
+	c.manifest = &manifest.Keeper{
+		DB:           c.db,
+		Service:      c.config.Service,
+		Clock:        c.config.Clock,
+		Logger:       c.config.Logger,
+		StartedAt:    c.config.Clock.Now(),
+		Describe:     c.describe,
+		BeforeRegion: c.checkFinished,
+	}
+	c.tasks.Add(worker.Loop{
+		Name:       "manifest",
+		Idle:       manifest.RenewEvery,
+		MaxBackoff: 2 * time.Second,
+		Wake:       &c.manifest.Wake,
+		Step:       func(ctx context.Context) (int, error) { return 0, c.renewManifest(ctx) },
+	})
+}
+
+// renewManifest keeps the release stored, and ends [Client.Run] if it is unsafe.
+func (c *Client[Tx]) renewManifest(ctx context.Context) error {
+	err := c.manifest.Renew(ctx)
+	if !errors.Is(err, ErrUnsafeRelease) {
+		return err
+	}
+
+	// A program that has started Run first may be about to define the name that seems to be missing.
+	if c.config.Clock.Sleep(ctx, time.Second) != nil {
+		return err
+	}
+	err = c.manifest.Renew(ctx)
+	if errors.Is(err, ErrUnsafeRelease) {
+		c.manifest.Halt(err)
+		c.tasks.Abort(err)
+	}
+	return err
+}
+
+// checkRelease returns an error unless the release may work on its database. Most calls perform no I/O.
+func (c *Client[Tx]) checkRelease(ctx context.Context) error {
+	if tx, ok := c.Tx(ctx); ok {
+		return c.checkReleaseIn(ctx, tx)
+	}
+	if _, foreign := store.TxFromContext[any](ctx, c.db); foreign {
+		return invalid("cannot join the context's transaction, which has another type; use the Client that began it")
+	}
+	return c.manifest.Check(ctx)
+}
+
+// checkReleaseIn is checkRelease for a caller that holds the connection of tx.
+func (c *Client[Tx]) checkReleaseIn(ctx context.Context, tx Tx) error {
+	return c.manifest.CheckWithin(ctx, c.db.Within(tx))
+}
+
+// program tells a service's programs apart, such as its web server and its worker.
+var program = sync.OnceValue(func() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info.Path
+	}
+	return ""
+})
+
+// describe returns what the client defines.
+func (c *Client[Tx]) describe() manifest.Release {
+	release := manifest.Release{
+		Service:    c.config.Service,
+		Program:    program(),
+		Unrelated:  c.config.Unrelated,
+		IDPrefixes: c.control.IDs.Prefixes,
+	}
+	if c.control.Scheduler.Sharded() {
+		sample := retrytype.Scope{Caller: "Org-1/user:2@example.com"}
+		release.ShardRule = strconv.Quote(c.config.ShardKey(sample))
+	}
+	if c.fence != nil {
+		release.Homes = c.fence.HomesID()
+	} else if c.region != "" {
+		release.Homes = "strong claims"
+	}
+
+	c.mu.Lock() // a Define or Subscribe in progress has announced a change, and must be included
+	sources := c.control.Sources()
+	c.mu.Unlock()
+
+	for _, source := range sources {
+		release.Queues = append(release.Queues, c.describeQueue(source.Names()))
+	}
+	return release
+}
+
+func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
+	q := manifest.Queue{Kind: kind, Name: name}
+	if op := c.control.Operation(name); op != nil && kind == manifest.Operation {
+		q.SampleKey = op.SampleKey()
+		q.Shape = digest(fieldsOf(op.Types["input"]))
+	}
+	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
+		q.Shape = digest(s.types)
+	}
+	return q
+}
+
+// fieldsOf describes a type in a way that renaming or moving it does not change.
+func fieldsOf(t reflect.Type) (names []string) {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return []string{t.Kind().String()}
+	}
+
+	for _, field := range reflect.VisibleFields(t) {
+		names = append(names, field.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func digest(names []string) string {
+	joined := strings.Join(names, "\n")
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(joined)))
+}
+
+// sampleKey returns the provider's key for a fixed request. It changes with the way keys are derived.
+func (r *Runner[Tx, In, Reply, Out]) sampleKey() string {
+	return r.providerKey(r.ID(retrytype.Scope{Caller: "sample", Key: "sample"}))
+}
