@@ -9,7 +9,8 @@ import (
 
 // Fingerprinter is implemented by a request's input type to choose which fields must match when an
 // idempotency key is reused, for example to ignore a client timestamp. For other input types, the
-// whole input is compared, apart from the order of fields and fields that are zero.
+// whole input is compared, apart from the order of fields and fields that are zero. Times are
+// compared as instants, and a json.RawMessage by its content. If a zone matters, give it its own field.
 type Fingerprinter interface {
 	Fingerprint() retrytype.Fingerprint
 }

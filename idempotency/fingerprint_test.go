@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/internal/strictjson"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -197,7 +198,7 @@ func TestFingerprint_NamesAreCaseSensitive(t *testing.T) {
 	}
 
 	for _, twice := range []string{`{"a":1,"A":2,"a":3}`, `{"b":1,"A":2,"a":1,"B":2,"A":3}`} {
-		if got, err := fingerprint.CanonicalJSON([]byte(twice)); err == nil {
+		if got, err := strictjson.Canonical([]byte(twice)); err == nil {
 			t.Errorf("%s: got %s, want an error", twice, got)
 		}
 	}

@@ -1,7 +1,7 @@
 package idempotency
 
 import (
-	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/internal/strictjson"
 )
 
 // Member is a top-level member of a JSON object.
@@ -11,7 +11,7 @@ type Member struct {
 }
 
 // Text returns the value of a string member. It reports false for other types.
-func (m Member) Text() (string, bool) { return fingerprint.DecodeString(m.Value) }
+func (m Member) Text() (string, bool) { return strictjson.DecodeString(m.Value) }
 
 // ObjectMembers parses a JSON object strictly and returns its members in their original order.
 //
@@ -19,7 +19,7 @@ func (m Member) Text() (string, bool) { return fingerprint.DecodeString(m.Value)
 // encoding/json, it returns retrytype.CodeInvalid for duplicate names, invalid UTF-8 and lone
 // surrogates. It also rejects more than 128 levels of nesting and exponents beyond ±10⁹.
 func ObjectMembers(text []byte) ([]Member, error) {
-	parsed, err := fingerprint.ObjectMembers(text)
+	parsed, err := strictjson.ObjectMembers(text)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/strictjson"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -43,7 +44,7 @@ func FuzzParseProblem(f *testing.F) {
 	})
 }
 
-// ObjectMembers must agree with CanonicalJSON on validity, and with encoding/json on values.
+// ObjectMembers must agree with Canonical on validity, and with encoding/json on values.
 func FuzzObjectMembers(f *testing.F) {
 	for _, s := range []string{
 		`{"a":1,"b":" x\u0041 ","c":{"d":[3e3]}}`,
@@ -60,9 +61,9 @@ func FuzzObjectMembers(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, text []byte) {
 		members, err := idempotency.ObjectMembers(text)
-		canonical, canonicalErr := fingerprint.CanonicalJSON(text)
+		canonical, canonicalErr := strictjson.Canonical(text)
 		if (err == nil) != (canonicalErr == nil && canonical[0] == '{') {
-			t.Fatalf("got %v, CanonicalJSON returned %v", err, canonicalErr)
+			t.Fatalf("got %v, Canonical returned %v", err, canonicalErr)
 		}
 		if err != nil {
 			return
@@ -97,7 +98,7 @@ func inCases(size int) string {
 
 // hardest pairs each parser with its worst-case inputs.
 func hardest() []lineartest.Case {
-	canonical := func(text string) { _, _ = fingerprint.CanonicalJSON([]byte(text), "sent_at", "/a/b/c") }
+	canonical := func(text string) { _, _ = strictjson.Canonical([]byte(text), "sent_at", "/a/b/c") }
 	read := func(media, coding string) func(string) {
 		r := req{header: http.Header{"Content-Type": {media}, "Content-Encoding": {coding}}}.request()
 		return func(text string) { _, _ = fingerprint.Request(r, []byte(text), 1<<20, []string{"sent_at"}, "") }

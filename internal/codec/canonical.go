@@ -7,16 +7,51 @@ import (
 	"maps"
 	"reflect"
 	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/strictjson"
 )
 
 // Canonical returns the bytes that identify v across releases. They are like those of [Encode], but
 // depend neither on the order of a struct's fields nor on fields with a zero value. A pointer to
-// zero and a map entry that is zero still differ from absence. v must be encodable.
+// zero and a map entry that is zero still differ from absence. Times are compared as instants, and
+// embedded JSON as by [strictjson.Canonical]. v must be encodable.
 func Canonical[T any](v T) ([]byte, error) {
+	if t, ok := any(&v).(*time.Time); ok {
+		return Encode(t.UTC())
+	}
 	if _, ok := any(&v).(binary); ok {
 		return Encode(v)
 	}
-	return json.Marshal(canonical(reflect.ValueOf(&v).Elem()))
+
+	data, err := json.Marshal(canonical(reflect.ValueOf(&v).Elem()))
+	if err != nil {
+		return nil, err
+	}
+	if normalized, err := strictjson.Canonical(data); err == nil {
+		return normalized, nil
+	}
+	return data, nil // ambiguous JSON, as with a repeated member, equals only itself
+}
+
+// inUTC returns the instant that a marshaler encodes, or else the marshaler. Going by the encoding
+// covers wrappers such as pgtype.Timestamptz, and leaves alone those that encode a local date.
+func inUTC(marshaler any) any {
+	data, err := json.Marshal(marshaler)
+	if err != nil {
+		return marshaler
+	}
+
+	var t time.Time
+	if data[0] != '"' || t.UnmarshalJSON(data) != nil {
+		return json.RawMessage(data)
+	}
+	return t.UTC().Format(time.RFC3339Nano)
+}
+
+// isZeroTime reports whether v is the zero time.Time, in any zone.
+func isZeroTime(v reflect.Value) bool {
+	return v.Type() == reflect.TypeFor[time.Time]() && v.CanInterface() && v.Interface().(time.Time).IsZero()
 }
 
 // canonical returns v with each struct replaced by a map, whose keys encoding/json sorts.
@@ -25,7 +60,7 @@ func canonical(v reflect.Value) any {
 	case implements[json.Marshaler](t), implements[encoding.TextMarshaler](t):
 		addressable := reflect.New(t) // the method may have a pointer receiver
 		addressable.Elem().Set(v)
-		return addressable.Interface()
+		return inUTC(addressable.Interface())
 
 	case t.Kind() == reflect.Struct:
 		return canonicalFields(v)
@@ -61,7 +96,8 @@ func canonicalFields(v reflect.Value) map[string]any {
 
 		switch kind := value.Kind(); {
 		case !field.IsExported() && !field.Anonymous:
-		case value.IsZero(), (kind == reflect.Slice || kind == reflect.Map) && value.Len() == 0:
+		case value.IsZero(), isZeroTime(value):
+		case (kind == reflect.Slice || kind == reflect.Map) && value.Len() == 0:
 		case field.Anonymous && name == "" && reflect.Indirect(value).Kind() == reflect.Struct:
 			maps.Copy(promoted, canonicalFields(reflect.Indirect(value)))
 		case kind == reflect.Struct && !field.IsExported(): // embedded under a JSON name

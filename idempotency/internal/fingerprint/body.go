@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/internal/strictjson"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -54,7 +55,7 @@ func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoin
 
 // Body returns one fingerprint field for each way that body can be parsed:
 //
-//   - As JSON, in the form of [CanonicalJSON] and without the members in ignore. Any object or
+//   - As JSON, in the form of [strictjson.Canonical] and without the members in ignore. Any object or
 //     array qualifies, because clients and proxies often send a wrong or missing Content-Type.
 //   - As a URL-encoded or multipart form: field names, file names and contents, without those in
 //     ignore. The order of values with the same name matters; the multipart boundary does not.
@@ -75,7 +76,7 @@ func Body(h http.Header, body []byte, limit int64, ignore []string) ([]retrytype
 	media, params, _ := mime.ParseMediaType(h.Get("Content-Type")) // malformed means no type
 	start := bytes.TrimLeft(plain, " \t\r\n")
 	if httpx.IsJSON(media) || bytes.HasPrefix(start, []byte("{")) || bytes.HasPrefix(start, []byte("[")) {
-		canonical, err := CanonicalJSON(plain, ignore...)
+		canonical, err := strictjson.Canonical(plain, ignore...)
 		if err == nil {
 			return append(fields, digestField("json", canonical).Only(asJSON)), nil
 		}

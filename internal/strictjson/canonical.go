@@ -1,4 +1,6 @@
-package fingerprint
+// Package strictjson parses JSON that has only one interpretation, and rewrites it in the canonical
+// form by which requests are compared.
+package strictjson
 
 import (
 	"cmp"
@@ -17,7 +19,7 @@ import (
 // maxJSONDepth limits the nesting of arrays and objects.
 const maxJSONDepth = 128
 
-// CanonicalJSON returns the same bytes for all equivalent JSON texts:
+// Canonical returns the same bytes for all equivalent JSON texts:
 //
 //   - Whitespace is removed and members are sorted by name. Array order is preserved. So is the
 //     order of names that differ only in case, because decoders such as encoding/json treat them
@@ -32,7 +34,7 @@ const maxJSONDepth = 128
 //
 // Members in ignore are validated but omitted. Each is a top-level name or a JSON Pointer such as
 // "/a/b" (RFC 6901). Pointers cannot traverse arrays.
-func CanonicalJSON(text []byte, ignore ...string) ([]byte, error) {
+func Canonical(text []byte, ignore ...string) ([]byte, error) {
 	c := canonicalizer{in: text}
 	if err := c.parse(parseIgnored(ignore)); err != nil {
 		return nil, err
@@ -46,7 +48,7 @@ type Member struct {
 	Value []byte // the member's value, as raw JSON
 }
 
-// DecodeString decodes a JSON string as strictly as [CanonicalJSON]. It reports false for any
+// DecodeString decodes a JSON string as strictly as [Canonical]. It reports false for any
 // other value.
 func DecodeString(value []byte) (string, bool) {
 	if !json.Valid(value) || value[0] != '"' {
@@ -59,7 +61,7 @@ func DecodeString(value []byte) (string, bool) {
 }
 
 // ObjectMembers returns the members of a JSON object in their original order. It rejects other
-// JSON values and everything that [CanonicalJSON] rejects.
+// JSON values and everything that [Canonical] rejects.
 func ObjectMembers(text []byte) ([]Member, error) {
 	c := canonicalizer{in: text, topLevel: make([]Member, 0, 8)}
 	if err := c.parse(nil); err != nil {

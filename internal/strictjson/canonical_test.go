@@ -1,4 +1,4 @@
-package fingerprint_test
+package strictjson_test
 
 import (
 	"bytes"
@@ -8,11 +8,11 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/internal/strictjson"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
+func TestCanonical_NormalizesOrRejects(t *testing.T) {
 	t.Parallel()
 
 	for in, want := range map[string]string{
@@ -23,7 +23,7 @@ func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
 		`"\u00e9\ud83d\ude00\/\u0007"`:    "\"é😀/\\u0007\"",
 		`{"":1}`:                          `{"":1}`,
 	} {
-		got, err := fingerprint.CanonicalJSON([]byte(in))
+		got, err := strictjson.Canonical([]byte(in))
 		if err != nil || string(got) != want {
 			t.Errorf("%s: got %s %v, want %s", in, got, err, want)
 		}
@@ -34,7 +34,7 @@ func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
 		`"\u12"`, `"\ud800"`, `"\ud800\u0041"`, `"\udc00"`, "\"\n\"", "\"\xff\"", "\"\xc0\x80\"", "\xef\xbb\xbf{}", `{"a":1,"a":1}`,
 		`{"a" 1}`, `[1 2]`, strings.Repeat("[", 200) + strings.Repeat("]", 200), `{"ignored":tru}`,
 	} {
-		if got, err := fingerprint.CanonicalJSON([]byte(in), "ignored"); err == nil {
+		if got, err := strictjson.Canonical([]byte(in), "ignored"); err == nil {
 			t.Errorf("%q: got %s, want an error", in, got)
 		} else if retrytype.CodeOf(err) != retrytype.CodeInvalid || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("%q: got %v, want a rejection", in, err)
@@ -42,35 +42,35 @@ func TestCanonicalJSON_NormalizesOrRejects(t *testing.T) {
 	}
 }
 
-func TestCanonicalJSON_LimitsNesting(t *testing.T) {
+func TestCanonical_LimitsNesting(t *testing.T) {
 	t.Parallel()
 	const limit = 128
 	for _, pair := range [][2]string{{"[", "]"}, {`{"a":`, "}"}} {
 		for levels, want := range map[int]retrytype.Code{limit: "", limit + 1: retrytype.CodeInvalid} {
 			text := strings.Repeat(pair[0], levels) + "1" + strings.Repeat(pair[1], levels)
-			if _, err := fingerprint.CanonicalJSON([]byte(text)); retrytype.CodeOf(err) != want {
+			if _, err := strictjson.Canonical([]byte(text)); retrytype.CodeOf(err) != want {
 				t.Errorf("%d of %s: got %v, want %q", levels, pair[0], err, want)
 			}
 		}
 	}
 }
 
-func TestCanonicalJSON_OmitsIgnoredMembers(t *testing.T) {
+func TestCanonical_OmitsIgnoredMembers(t *testing.T) {
 	t.Parallel()
 	const in = `{"sent_at":1,"a":{"x":1,"sent_at":2,"y":3},"list":[{"sent_at":4}],"m/n":5,"z":6}`
-	got, err := fingerprint.CanonicalJSON([]byte(in), "sent_at", "/a/x", "m/n", "/list/0/sent_at")
+	got, err := strictjson.Canonical([]byte(in), "sent_at", "/a/x", "m/n", "/list/0/sent_at")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := `{"a":{"sent_at":2,"y":3},"list":[{"sent_at":4}],"z":6}`; string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if _, err := fingerprint.CanonicalJSON([]byte(`{"sent_at":1,"sent_at":2}`), "sent_at"); err == nil {
+	if _, err := strictjson.Canonical([]byte(`{"sent_at":1,"sent_at":2}`), "sent_at"); err == nil {
 		t.Error("an ignored member may occur twice")
 	}
 }
 
-func FuzzCanonicalJSON(f *testing.F) {
+func FuzzCanonical(f *testing.F) {
 	for _, s := range []string{
 		`{"a":[1,2.50,-0,3e3],"b":"\ud83d\ude00"}`,
 		`{"a":1,"a":2}`,
@@ -84,14 +84,14 @@ func FuzzCanonicalJSON(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		got, err := fingerprint.CanonicalJSON(text)
+		got, err := strictjson.Canonical(text)
 		if err != nil {
 			return
 		}
 		if !utf8.Valid(text) || !json.Valid(text) {
 			t.Fatalf("%q was accepted", text)
 		}
-		again, err := fingerprint.CanonicalJSON(got)
+		again, err := strictjson.Canonical(got)
 		if err != nil || !bytes.Equal(again, got) {
 			t.Fatalf("%q is not stable: %q, then %q %v", text, got, again, err)
 		}
@@ -146,12 +146,12 @@ func sameValue(x, y any) bool {
 	return x == y
 }
 
-func BenchmarkCanonicalJSON(b *testing.B) {
+func BenchmarkCanonical(b *testing.B) {
 	text := []byte(`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","items":[{"sku":"a","n":1},{"sku":"b","n":2}]}`)
 	b.SetBytes(int64(len(text)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := fingerprint.CanonicalJSON(text); err != nil {
+		if _, err := strictjson.Canonical(text); err != nil {
 			b.Fatal(err)
 		}
 	}
