@@ -202,7 +202,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return r.engine.MaxWait(d, options.Wait)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
-		return zero, asInner(rolledBack(hook.Err))
+		return zero, asInner(refusedByPrepare(hook.Err))
 	}
 	if err != nil {
 		return zero, asInner(orCollision(err, info))

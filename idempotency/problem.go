@@ -81,6 +81,9 @@ func ProblemOf(err error) Problem {
 	code := e.Code
 	if _, known := problemKinds[code]; !known {
 		code = retrytype.CodeUnknown
+		if e.Code != "" && retrytype.OutcomeOf(err) == retrytype.NotDone { // the application's own code
+			code = retrytype.CodeStateChanged
+		}
 	}
 
 	kind := problemKinds[code]

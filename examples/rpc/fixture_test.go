@@ -57,6 +57,12 @@ func newOrders(t *testing.T) *orders {
 	o := &orders{client: client, token: "ann-1"}
 	o.Charge, err = retryproof.Define(client, "charge", retryproof.Operation[store.DB, rpc.Purchase, int64, int64]{
 		Repeat: retryproof.Never(),
+		Prepare: func(_ context.Context, _ store.DB, in rpc.Purchase) error {
+			if in.Item == "saffron" {
+				return errors.New("sold out")
+			}
+			return nil
+		},
 		Call: func(ctx context.Context, _ string, in rpc.Purchase) (int64, error) {
 			return o.run(ctx, &shop.Order{Item: in.Item, Quantity: in.Quantity})
 		},

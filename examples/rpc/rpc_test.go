@@ -317,3 +317,12 @@ func TestTx_RetryMatchesWhetherOrNotItsFieldsAreKnown(t *testing.T) {
 		t.Errorf("another unknown value: got %v, want FailedPrecondition", code)
 	}
 }
+
+func TestDo_ErrorOfPrepareIsCertain(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		got := call(t.Context(), "Pay", "k1", &shop.Order{Item: "saffron"})
+		if got.code != codes.FailedPrecondition || got.waits || o.runs.Load() != 0 {
+			t.Errorf("got %+v after %d calls, want FailedPrecondition and none", got, o.runs.Load())
+		}
+	})
+}

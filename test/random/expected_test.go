@@ -31,11 +31,6 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect:  "Serve reports an error of Prepare as an unknown outcome",
-		rules:   []rule{withheldOutcome},
-		matches: func(v violation) bool { return v.soldOut && v.api == viaServe },
-	},
-	{
 		defect: "work that a rerun hook or subscriber starts does not inherit its origin",
 		rules:  []rule{doubled, lost, unfounded, needlessOperator},
 		matches: func(v violation) bool {
@@ -70,13 +65,6 @@ var expectedFailures = []expectedFailure{
 				return n.tenants > 1 || v.world.has(limits, timeouts)
 			}
 			return n.trouble == alwaysFailing || n.trouble == alwaysRefused || n.trouble == alwaysThrottled
-		},
-	},
-	{
-		defect: "an attempt at a message whose end could not be stored counts as a crash",
-		rules:  []rule{needlessOperator},
-		matches: func(v violation) bool {
-			return strings.Contains(v.text, "the process terminated") && v.world.has(disconnects, lostCommitAcks, databaseOutages, deadlocks, brokerFaults)
 		},
 	},
 	{

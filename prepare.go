@@ -1,0 +1,60 @@
+package retryproof
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"net"
+	"strings"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// refusedByPrepare returns the error of a request whose Operation.Prepare has returned err. Prepare
+// runs only for an unused key, and its transaction has rolled back, so the outcome is certain.
+func refusedByPrepare(err error) error {
+	if errors.Is(err, store.ErrEnded) { // some of its writes may have committed
+		return err
+	}
+
+	err = rolledBack(err)
+	if coded, ok := errors.AsType[*retrytype.Error](err); ok && coded.Code != "" {
+		if retrytype.OutcomeOf(err) == retrytype.NotDone {
+			return err
+		}
+		certain := *coded
+		certain.Outcome, certain.Err = retrytype.NotDone, err
+		return &certain
+	}
+
+	// The text of err may reveal tables or hosts, so clients do not get it.
+	if isDatabaseFailure(err) {
+		return retrytype.Reject(retrytype.CodeUnavailable, "the database failed, and the request had no effect", err)
+	}
+	return retrytype.Reject(retrytype.CodeStateChanged, "the request was rejected, and had no effect", err)
+}
+
+// isDatabaseFailure reports whether err is a fault of the database or its connection, rather than
+// an objection to the request.
+func isDatabaseFailure(err error) bool {
+	type sqlError interface {
+		error
+		SQLState() string
+	}
+	if e, ok := errors.AsType[sqlError](err); ok {
+		state := e.SQLState()
+		badData := strings.HasPrefix(state, "22") || strings.HasPrefix(state, "23")
+		raised := strings.HasPrefix(state, "P0")
+		return !badData && !raised
+	}
+
+	for _, broken := range []error{context.Canceled, driver.ErrBadConn, io.ErrUnexpectedEOF} {
+		if errors.Is(err, broken) {
+			return true
+		}
+	}
+	_, network := errors.AsType[net.Error](err) // includes context.DeadlineExceeded
+	return network
+}
