@@ -95,3 +95,26 @@ func TestSubscribe_RunOfPoisonInOneGroupBacksOffOnce(t *testing.T) {
 	s.atMost("minutes", int64(waited/time.Minute), 27)
 	equal(t, "delays after a success", fmt.Sprint(s.queue.delays[40*19:]), "[1s 2s 4s]")
 }
+
+func TestSubscribe_UnstoredEndOfAttemptIsNotCrash(t *testing.T) {
+	t.Parallel()
+	for _, faulty := range []string{"inbox.begin_attempt", "inbox.end_attempt"} {
+		s := newSubscriber(t, errBoom, retryproof.WithMaxAttempts(3))
+		s.db.intercept = func(name string, call func() error) error {
+			if name != faulty {
+				return call()
+			}
+			if name == "inbox.begin_attempt" {
+				s.must(call())
+			}
+			return store.Unconfirmed(errBoom)
+		}
+		s.send("a", "bad")
+		s.consume(8)
+
+		s.db.intercept = nil
+		s.failWith(nil)
+		s.consume(2)
+		s.want(1, 0, 0)
+	}
+}

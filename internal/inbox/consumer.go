@@ -155,7 +155,8 @@ type Consumer struct {
 	handle  Handler
 	config  Config
 
-	retries atomic.Int64 // the redelivered messages that are being handled
+	retries  atomic.Int64 // the redelivered messages that are being handled
+	unstored unstored
 
 	// hung holds the content digests of the messages whose handlers ignored their timeout and are
 	// still running.
@@ -191,6 +192,8 @@ func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFu
 // scheduled for a delayed redelivery. Counting the latter keeps the worker loop from pausing after
 // a failure while other messages wait.
 func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
+	defer c.storeEndings(ctx)
+
 	if c.config.Gate.Closed(ctx, false) {
 		return 0, nil
 	}

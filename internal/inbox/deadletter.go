@@ -24,7 +24,7 @@ var errCrashed = errors.New("the process terminated while handling this message"
 // begin records the start of an attempt in the row of a redelivered message, unless the message must
 // wait or be dead-lettered. If busy, half of the workers are running retries. A message that timed out
 // then waits, because a few dozen of them would occupy every worker.
-func (r *round) begin(f *failure, now time.Time, busy bool) {
+func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
 	if f.Owner != "" {
 		f.crashes++
 		f.Release(now, now, errCrashed)
@@ -38,7 +38,7 @@ func (r *round) begin(f *failure, now time.Time, busy bool) {
 		f.NextAt = now.Add(r.backoff().After(f.Tries))
 	default:
 		f.Tries++
-		f.Owner, f.Until = "running", now.Add(r.config.Timeout)
+		f.Owner, f.Until = "running", leaseEnd
 	}
 }
 

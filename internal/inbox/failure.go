@@ -86,12 +86,12 @@ func (c *Consumer) record(ctx context.Context, op string, d queue.Delivery, chan
 }
 
 // forget deletes the failure row of d. After an error, the row is left to expire.
-func (c *Consumer) forget(ctx context.Context, d queue.Delivery) {
+func (c *Consumer) forget(ctx context.Context, d queue.Delivery) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	key := c.records.failureKey(c.records.failureID(d.Message))
-	_ = c.records.DB.Update(ctx, store.Op{Name: "inbox.forget", Decide: func(tx *store.Tx) error {
+	return c.records.DB.Update(ctx, store.Op{Name: "inbox.forget", Decide: func(tx *store.Tx) error {
 		failures.Drop(tx, key.Values()...)
 		return nil
 	}})

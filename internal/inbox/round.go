@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -25,6 +26,7 @@ type round struct {
 	done      []queue.Delivery // handled, but not acknowledged yet
 	suspect   string           // receipt handle of the message that failed the last batch; it is retried alone
 	exhausted string           // the group of the last message, if that used up its attempts
+	leaseEnd  time.Time        // of the current attempt, if that is at a redelivered message
 	settled   int
 	errs      []error
 }
@@ -119,7 +121,10 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 		busy := r.retries.Add(1) > int64(max(1, r.config.Concurrency/2))
 		defer r.retries.Add(-1)
 
-		f, err := r.record(ctx, "inbox.begin_attempt", d, func(f *failure, now time.Time) { r.begin(f, now, busy) })
+		r.leaseEnd = r.config.Clock.Now().Add(r.config.Timeout).Truncate(clock.Precision)
+		defer func() { r.leaseEnd = time.Time{} }()
+
+		f, err := r.beginAttempt(ctx, d, busy)
 		if err != nil || f.Owner == "" {
 			r.settle(ctx, d, f, err)
 			return
@@ -143,6 +148,24 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 	}
 }
 
+// beginAttempt records the start of an attempt at a redelivered message, after the ends of this
+// process's earlier ones.
+func (r *round) beginAttempt(ctx context.Context, d queue.Delivery, busy bool) (*failure, error) {
+	leaseEnd, endings := r.leaseEnd, r.unstored.all()
+	f, err := r.record(ctx, "inbox.begin_attempt", d, func(f *failure, now time.Time) {
+		for _, e := range endings {
+			if e.id == f.id {
+				e.apply(f)
+			}
+		}
+		r.begin(f, now, leaseEnd, busy)
+	})
+	if retrytype.OutcomeOf(err) == retrytype.Unknown {
+		r.keepEnding(d, err)
+	}
+	return f, err
+}
+
 // succeed acknowledges a redelivery immediately, and others with the next flush.
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 	r.exhausted = ""
@@ -150,6 +173,8 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 		r.done = append(r.done, deliveries...)
 	} else if err := r.ack(ctx, d); errors.Is(err, errLate) {
 		r.fail(ctx, d, err) // a message that is always late would block its group forever
+	} else if err != nil {
+		r.keepEnding(d, err)
 	}
 }
 
@@ -162,7 +187,12 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 		f.hurried = f.hurried || hurried
 		r.end(f, now, cause)
 	})
-	if r.settle(ctx, d, f, err); err == nil && f.verdict != "" && !isPermanent(cause) {
+	if err != nil {
+		r.keepEnding(d, cause)
+	}
+
+	r.settle(ctx, d, f, err)
+	if err == nil && f.verdict != "" && !isPermanent(cause) {
 		r.exhausted = d.Group
 	}
 }
@@ -194,11 +224,13 @@ func (r *round) blocks(d, later queue.Delivery) bool {
 // ack acknowledges a message that may have a failure row, and deletes that row.
 func (r *round) ack(ctx context.Context, d queue.Delivery) error {
 	r.done = append(r.done, d)
-	err := r.flush(ctx)
-	if err == nil {
-		r.forget(ctx, d)
+	if err := r.flush(ctx); err != nil {
+		return err
 	}
-	return err
+	if err := r.forget(ctx, d); err != nil {
+		r.keepEnding(d, nil) // the queue may still deliver a duplicate
+	}
+	return nil
 }
 
 // flush acknowledges the messages in r.done, and reports any error.

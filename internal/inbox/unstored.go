@@ -1,0 +1,107 @@
+package inbox
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/store"
+)
+
+// An attempt whose row shows no end counts as a crash, and enough crashes dead-letter the message.
+// So a process that fails to store the end of an attempt keeps it until the database takes it.
+
+// maxUnstored limits the endings in memory. A database that takes no writes starts no attempts, so
+// there is normally at most one for each worker.
+const maxUnstored = 10_000
+
+// An ending is the end of an attempt that the message's row does not show yet.
+type ending struct {
+	id       string
+	leaseEnd time.Time // identifies the attempt
+	at       time.Time
+	cause    error
+}
+
+// apply may run more than once, and after later attempts have begun.
+func (e *ending) apply(f *failure) {
+	f.crashes = 0 // another replica may have counted this attempt
+	if f.Owner != "" && f.Until.Equal(e.leaseEnd) {
+		f.Release(e.at, e.at, e.cause)
+	}
+}
+
+// unstored holds the endings that wait for the database.
+type unstored struct {
+	storing sync.Mutex // held by the one worker that stores them
+
+	mu      sync.Mutex
+	endings []*ending
+}
+
+func (u *unstored) all() []*ending {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Clone(u.endings)
+}
+
+func (u *unstored) add(e *ending) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.endings) == maxUnstored {
+		u.endings = u.endings[1:]
+	}
+	u.endings = append(u.endings, e)
+}
+
+func (u *unstored) remove(e *ending) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.endings = slices.DeleteFunc(u.endings, func(other *ending) bool { return other == e })
+}
+
+// keepEnding remembers that the current attempt at d has ended, if its row may show it as running.
+func (r *round) keepEnding(d queue.Delivery, cause error) {
+	if r.leaseEnd.IsZero() {
+		return
+	}
+	r.unstored.add(&ending{
+		id:       r.records.failureID(d.Message),
+		leaseEnd: r.leaseEnd,
+		at:       r.config.Clock.Now(),
+		cause:    cause,
+	})
+}
+
+// storeEndings stores waiting endings until a write fails. The next round continues.
+func (c *Consumer) storeEndings(ctx context.Context) {
+	if !c.unstored.storing.TryLock() {
+		return
+	}
+	defer c.unstored.storing.Unlock()
+
+	for _, e := range c.unstored.all() {
+		if err := c.storeEnding(ctx, e); err != nil {
+			return
+		}
+		c.unstored.remove(e)
+	}
+}
+
+func (c *Consumer) storeEnding(ctx context.Context, e *ending) error {
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	key := c.records.failureKey(e.id)
+	op := store.Op{Name: "inbox.end_attempt", Now: c.config.Clock.Now(), Reads: []store.Key{key}}
+	op.Decide = func(tx *store.Tx) error {
+		if f := failures.Get(tx, key.Values()...); f != nil {
+			e.apply(f)
+			failures.Put(tx, f)
+		}
+		return nil
+	}
+	return c.records.DB.Update(ctx, op)
+}
