@@ -166,7 +166,7 @@ func eachDriver(t *testing.T, test func(*testing.T, openFixture)) {
 func pgxFixture(t *testing.T, address string) txtest.Fixture {
 	s := newStore(t, address, testConfig(t))
 	wrap := func(tx pgx.Tx) txtest.Tx {
-		return txtest.Tx{DB: s.Within(tx), Exec: txtest.Execer(tx.Exec), Commit: tx.Commit, Rollback: tx.Rollback}
+		return txtest.Tx{DB: s.Within(tx), Native: tx, Exec: txtest.Execer(tx.Exec), Commit: tx.Commit, Rollback: tx.Rollback}
 	}
 
 	return txtest.Fixture{

@@ -40,7 +40,26 @@ func (p *Pool) route(ctx context.Context) (target, error) {
 	if tx, ok := carried.(*managedTx); ok {
 		return tx, nil
 	}
+	if tx, ok := carried.(pgx.Tx); ok {
+		return foreignTx{tx}, nil
+	}
 	return nil, apptx.ErrForeign
+}
+
+// foreignTx is a transaction that the application began itself. The context of an operation's hook
+// carries it.
+type foreignTx struct{ pgx.Tx }
+
+func (f foreignTx) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	if opts.IsoLevel == pgx.RepeatableRead || opts.IsoLevel == pgx.Serializable {
+		return nil, apptx.ErrNestedIsolation
+	}
+	return f.Begin(ctx)
+}
+
+func (f foreignTx) exec(ctx context.Context, statement string) error {
+	_, err := f.Exec(ctx, statement)
+	return err
 }
 
 // Exec executes a statement in the transaction that ctx carries, or else on the application's pool.

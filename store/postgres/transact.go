@@ -58,13 +58,13 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:
-		return apptx.Unmanaged(&s.db.Instance, nil)
+		return apptx.Unmanaged(&s.db.Instance, nil, nil)
 	case *managedTx:
 		if tx.conn.db == s.db {
 			return tx.scope
 		}
 	}
-	return apptx.Unmanaged(&s.db.Instance, txRows{s.db, tx})
+	return apptx.Unmanaged(&s.db.Instance, txRows{s.db, tx}, foreignTx{tx}.exec)
 }
 
 func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config {

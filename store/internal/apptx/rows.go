@@ -212,11 +212,14 @@ func (l *lazySession) Abort(ctx context.Context) {
 
 // Unmanaged returns a store.DB for a transaction that the application began and will end itself.
 // Writes are sent immediately, even with Op.Deferred. If rows is nil, every call fails.
-func Unmanaged(instance *store.Instance, rows Rows) store.DB { return unmanaged{instance, rows} }
+func Unmanaged(instance *store.Instance, rows Rows, exec Exec) store.DB {
+	return unmanaged{instance, rows, exec}
+}
 
 type unmanaged struct {
 	*store.Instance
 	rows Rows
+	exec Exec
 }
 
 var errNilTx = store.Invalid("store: the transaction is nil; pass an open transaction")

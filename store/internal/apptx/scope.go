@@ -147,10 +147,7 @@ func (s *Scope) Observe(err error) error {
 // level is weaker than isolation.
 func (s *Scope) Begin(ctx context.Context, isolation store.Isolation) (*Scope, error) {
 	if isolation > s.tx.Isolation {
-		return nil, sqltable.Misuse(
-			"store: a nested transaction cannot raise the isolation level",
-			"set the isolation level on the HTTP route or the call that begins the outer transaction",
-		)
+		return nil, ErrNestedIsolation
 	}
 
 	nested := &Scope{tx: s.tx, parent: s}

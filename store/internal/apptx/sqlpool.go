@@ -40,7 +40,7 @@ type SQLPool struct {
 // joined is a running transaction or savepoint that calls on an [SQLPool] take part in, together
 // with the database connection that it runs on.
 type joined struct {
-	scope *Scope
+	scope *Scope // nil if conn is a foreignTx
 	conn  sqltable.Query
 }
 
@@ -100,12 +100,12 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, r
 // [SQLPool.Run] or from the application. Drivers use it to implement store.Transactor.
 func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
-		return Unmanaged(p.instance, nil)
+		return Unmanaged(p.instance, nil, nil)
 	}
 	if root, ok := p.running.Load(tx); ok {
 		return root.(*joined).scope
 	}
-	return Unmanaged(p.instance, p.own(tx))
+	return Unmanaged(p.instance, p.own(tx), foreignTx{tx}.exec)
 }
 
 // fromContext returns the transaction that ctx carries, or nil if there is none.
@@ -121,7 +121,7 @@ func (p *SQLPool) fromContext(ctx context.Context) (*joined, error) {
 	}
 	root, ok := p.running.Load(tx)
 	if !ok {
-		return nil, ErrClosed
+		return &joined{conn: foreignTx{tx}}, nil
 	}
 	return root.(*joined), nil
 }
@@ -145,10 +145,16 @@ type virtualConn struct {
 	// plain is the open transaction if it is an ordinary database/sql one. If it is a transaction that
 	// the store manages, or a savepoint in one, joined is set instead. Both are nil outside a
 	// transaction.
-	plain  *sql.Tx
+	plain  plainTx
 	joined *joined
 
 	txContext context.Context // the context that was passed to BeginTx
+}
+
+// plainTx is a transaction or savepoint that the store does not manage.
+type plainTx interface {
+	sqltable.Query
+	driver.Tx
 }
 
 // route returns the connection or transaction on which a call with ctx must run. The scope is nil
@@ -162,7 +168,9 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case root != nil && c.plain != nil:
+	case c.plain != nil && (root == nil || root.scope == nil):
+		return nil, c.plain, nil
+	case c.plain != nil:
 		return nil, nil, sqltable.Misuse(
 			"store: the context carries a transaction, "+
 				"but the statement uses a separate sql.Tx that was begun without that context",
@@ -170,8 +178,6 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 		)
 	case root != nil:
 		return root.scope, root.conn, nil
-	case c.plain != nil:
-		return nil, c.plain, nil
 	}
 
 	err = c.connect(ctx)
@@ -236,9 +242,17 @@ func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	}
 
 	level := sql.IsolationLevel(opts.Isolation)
-	if scope == nil {
-		c.plain, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+	if foreign, ok := target.(foreignTx); ok {
+		c.plain, err = foreign.begin(ctx, isolationOf(level))
 		return c, err
+	}
+	if scope == nil {
+		tx, err := c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+		if err != nil {
+			return nil, err
+		}
+		c.plain = tx
+		return c, nil
 	}
 
 	nested, err := scope.Begin(ctx, isolationOf(level))

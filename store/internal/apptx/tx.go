@@ -98,6 +98,12 @@ var ErrForeign = sqltable.Misuse(
 	"use the Pool method of the store that began the transaction",
 )
 
+// ErrNestedIsolation is returned for a savepoint that requires more isolation than its transaction has.
+var ErrNestedIsolation = sqltable.Misuse(
+	"store: a nested transaction cannot raise the isolation level",
+	"set the isolation level on the HTTP route or the call that begins the outer transaction",
+)
+
 // ErrInProgress is returned for a transaction whose store.TxOptions.Lock is held by another.
 var ErrInProgress = &retrytype.Error{
 	Outcome:    retrytype.NotDone,

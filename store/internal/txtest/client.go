@@ -57,6 +57,7 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	s := service[T]{Client: client, Fixture: fx, table: table}
 	t.Run("Do_UnrelatedKeysAllSucceed", s.unrelatedOperations)
 	t.Run("Do_KeepsReplyIfTransactionFails", s.keepsReply)
+	t.Run("Start_InOwnTransactionIsAllOrNothing", s.startsInOwnTransaction)
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
@@ -181,6 +182,47 @@ func (s service[T]) keepsReply(t *testing.T) {
 	s.runUntil(t, func() bool { return s.count(t, 200) == len(faults) })
 }
 
+// startsInOwnTransaction commits the application's transaction whatever Start has returned.
+func (s service[T]) startsInOwnTransaction(t *testing.T) {
+	const accepted, rejected = 600, 700
+	var own Tx
+
+	op, err := retryproof.Define(s.Client, "payout", operation[T]{
+		Repeat: retryproof.Never(),
+		Call:   charge,
+		Prepare: func(ctx context.Context, _ T, id int) error {
+			const insert = "INSERT INTO %s (id) VALUES (%d)"
+			Must(t, own.Exec(ctx, fmt.Sprintf(insert, s.table, id+1)), s.insert(ctx, id+2))
+
+			nested, err := s.Begin(ctx, false)
+			Must(t, err)
+			Must(t, nested.Exec(ctx, fmt.Sprintf(insert, s.table, id+3)), nested.Commit(ctx))
+
+			if id == rejected {
+				return errHandler
+			}
+			return nil
+		},
+	})
+	Must(t, err)
+
+	ctx := t.Context()
+	own, err = s.Begin(ctx, false)
+	Must(t, err)
+	defer func() { _ = own.Rollback(ctx) }()
+
+	wantError(t, op.Start(ctx, own.Native.(T), scopeOf(rejected), rejected), errHandler)
+	Must(t, op.Start(ctx, own.Native.(T), scopeOf(accepted), accepted), own.Commit(ctx))
+
+	s.wantRows(t, rejected, 0)
+	_, err = op.Get(ctx, op.ID(scopeOf(rejected)))
+	WantNotDone(t, err, retrytype.CodeNotFound)
+
+	s.wantRows(t, accepted, 3)
+	_, err = op.Get(ctx, op.ID(scopeOf(accepted)))
+	Must(t, err)
+}
+
 func (s service[T]) racingReports(t *testing.T) {
 	var op *retryproof.Runner[T, int, int, int]
 	var reports sync.WaitGroup
@@ -191,13 +233,13 @@ func (s service[T]) racingReports(t *testing.T) {
 		Call: func(_ context.Context, _ string, id int) (int, error) {
 			for range 2 {
 				reports.Go(func() {
-					report := retryproof.Report[int]{Source: "webhook", EventID: "evt"}
+					report := retryproof.Report[int]{Source: "webhook", EventID: "evt", Reply: 1}
 					if _, err := op.Report(t.Context(), op.ID(scopeOf(id)), report); err != nil {
 						t.Errorf("report %d: %v", id, err)
 					}
 				})
 			}
-			return 0, nil
+			return 1, nil
 		},
 		// The call and both reports race to run Commit. Those that lose must not get a unique violation
 		// from the winner's row.

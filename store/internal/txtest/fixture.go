@@ -23,6 +23,7 @@ var Events = store.NewTable("test_events", func(id *int, c *store.Columns) { sto
 // Tx is a transaction or savepoint.
 type Tx struct {
 	store.DB
+	Native           any // the pgx.Tx or *sql.Tx
 	Exec             func(ctx context.Context, statement string) error
 	Commit, Rollback func(ctx context.Context) error
 }
@@ -48,6 +49,7 @@ func FromSQL(db store.Transactor[*sql.Tx], pool *sql.DB) Fixture {
 	wrap := func(tx *sql.Tx) Tx {
 		return Tx{
 			DB:       db.Within(tx),
+			Native:   tx,
 			Exec:     Execer(tx.ExecContext),
 			Commit:   func(context.Context) error { return tx.Commit() },
 			Rollback: func(context.Context) error { return tx.Rollback() },
