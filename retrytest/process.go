@@ -16,6 +16,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/escape"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -109,6 +110,13 @@ func (r *replica) forbidInTransaction(ctx context.Context, name string) {
 		r.world.fail(hinted(errors.New(name+" runs inside a transaction, but a rollback cannot undo it"),
 			"make the external call in a retryproof.Operation"))
 	}
+}
+
+func (r *replica) reportEscape(statement string) error {
+	err := fmt.Errorf("the statement %.100q escapes the transaction, so a retry repeats it", statement)
+	r.world.fail(hinted(err, "pass the handler's context to the pool, as with ExecContext and BeginTx; "+
+		"for a write that must survive a rollback, use the original pool"))
+	return err
 }
 
 // before is called just before step s, a commit or external call. It returns the fault planned for
@@ -272,6 +280,9 @@ func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn fun
 	})
 
 	err := d.Transactor.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+		stop := escape.Watch(d.ID(), d.replica.reportEscape)
+		defer stop()
+
 		if err := fn(ctx, tx); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ var plantedBugs = []struct {
 	name, path, report string
 	faults             int
 }{
-	{"write outside the transaction", "/orders", `"rows" changed by 2`, 1},
+	{"write outside the transaction", "/orders", "escapes the transaction", 0},
 	{"HTTP call inside the transaction", "/orders", "inside a transaction", 0},
 	{"subscriber deduplicates in memory", "/orders", `"shipments" changed by 0`, 1},
 	{"event ID is not unique", "/orders", `"shipments" changed by 0`, 0},
@@ -241,7 +241,7 @@ func testShop(t *testing.T, db sqlStore, path, bug string) string {
 }
 
 // testPlantedBugs runs its cases in sequence, because they count rows in one table.
-func testPlantedBugs(t *testing.T, db sqlStore, except string) {
+func testPlantedBugs(t *testing.T, db sqlStore) {
 	t.Helper()
 	_, err := db.Pool().ExecContext(t.Context(), "CREATE TABLE effects (kind text)")
 	check(t, err)
@@ -253,10 +253,6 @@ func testPlantedBugs(t *testing.T, db sqlStore, except string) {
 	}
 
 	for _, bug := range plantedBugs {
-		if bug.name == except {
-			continue
-		}
-
 		report := testShop(t, db, bug.path, bug.name)
 		t.Logf("%s:\n%s", bug.name, report)
 		if !strings.Contains(report, bug.report) || strings.Count(report, "<--") > bug.faults {
@@ -274,7 +270,7 @@ func TestPlantedBugs_CaughtOnPostgres(t *testing.T) {
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 
-	testPlantedBugs(t, db, "")
+	testPlantedBugs(t, db)
 }
 
 func TestPlantedBugs_CaughtOnSQLite(t *testing.T) {
@@ -283,6 +279,5 @@ func TestPlantedBugs_CaughtOnSQLite(t *testing.T) {
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 
-	// SQLite has one writer, so a write outside the transaction blocks even without a fault.
-	testPlantedBugs(t, db, "write outside the transaction")
+	testPlantedBugs(t, db)
 }

@@ -32,10 +32,10 @@ type target interface {
 	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
 }
 
-func (p *Pool) route(ctx context.Context) (target, error) {
+func (p *Pool) route(ctx context.Context, statements ...string) (target, error) {
 	carried, ok := store.TxFromContext[any](ctx, p.store)
 	if !ok {
-		return p.store.app, nil
+		return p.store.app, apptx.CheckEscape(p.store, statements...)
 	}
 	if tx, ok := carried.(*managedTx); ok {
 		return tx, nil
@@ -64,7 +64,7 @@ func (f foreignTx) exec(ctx context.Context, statement string) error {
 
 // Exec executes a statement in the transaction that ctx carries, or else on the application's pool.
 func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	to, err := p.route(ctx)
+	to, err := p.route(ctx, sql)
 	if err != nil {
 		return pgconn.CommandTag{}, err
 	}
@@ -73,7 +73,7 @@ func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comman
 
 // Query executes a query. Inside a transaction, the result is read into memory.
 func (p *Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	to, err := p.route(ctx)
+	to, err := p.route(ctx, sql)
 	if err != nil {
 		return &bufferedRows{err: err}, err
 	}
@@ -82,7 +82,7 @@ func (p *Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, er
 
 // QueryRow executes a query that returns at most one row. Errors are reported by Scan.
 func (p *Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	to, err := p.route(ctx)
+	to, err := p.route(ctx, sql)
 	if err != nil {
 		return firstRow{&bufferedRows{err: err}}
 	}
@@ -91,7 +91,12 @@ func (p *Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 
 // SendBatch sends a batch. Inside a transaction, close the results before any other call.
 func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	to, err := p.route(ctx)
+	statements := make([]string, b.Len())
+	for i, query := range b.QueuedQueries {
+		statements[i] = query.SQL
+	}
+
+	to, err := p.route(ctx, statements...)
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
@@ -101,7 +106,7 @@ func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 // CopyFrom inserts rows with the COPY protocol and returns their number. Inside a transaction,
 // source must not use that transaction or its query results.
 func (p *Pool) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
-	to, err := p.route(ctx)
+	to, err := p.route(ctx, "COPY")
 	if err != nil {
 		return 0, err
 	}
@@ -114,7 +119,11 @@ func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx
 // BeginTx is like [Pool.Begin], but takes options. Inside a transaction, it fails if opts requires
 // a stronger isolation level than that transaction has.
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
-	to, err := p.route(ctx)
+	statement := "BEGIN"
+	if opts.AccessMode == pgx.ReadOnly {
+		statement = ""
+	}
+	to, err := p.route(ctx, statement)
 	if err != nil {
 		return nil, err
 	}

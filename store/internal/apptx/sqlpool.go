@@ -159,7 +159,7 @@ type plainTx interface {
 
 // route returns the connection or transaction on which a call with ctx must run. The scope is nil
 // unless that is a transaction that the store manages.
-func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error) {
+func (c *virtualConn) route(ctx context.Context, statement string) (*Scope, sqltable.Query, error) {
 	if c.joined != nil {
 		return c.joined.scope, c.joined.conn, nil
 	}
@@ -180,6 +180,9 @@ func (c *virtualConn) route(ctx context.Context) (*Scope, sqltable.Query, error)
 		return root.scope, root.conn, nil
 	}
 
+	if err := CheckEscape(c.pool.owner, statement); err != nil {
+		return nil, nil, err
+	}
 	err = c.connect(ctx)
 	return nil, c.conn, err
 }
@@ -192,7 +195,7 @@ func (c *virtualConn) connect(ctx context.Context) (err error) {
 }
 
 func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	scope, target, err := c.route(ctx)
+	scope, target, err := c.route(ctx, query)
 	if err != nil {
 		return nil, err
 	}
@@ -209,7 +212,7 @@ func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driv
 }
 
 func (c *virtualConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	scope, target, err := c.route(ctx)
+	scope, target, err := c.route(ctx, query)
 	if err != nil {
 		return nil, err
 	}
@@ -236,7 +239,11 @@ func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 		return c, nil
 	}
 
-	scope, target, err := c.route(ctx)
+	statement := "BEGIN"
+	if opts.ReadOnly {
+		statement = ""
+	}
+	scope, target, err := c.route(ctx, statement)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/internal/escape"
+	"github.com/retryproof/retryproof/store"
 )
 
 // traits is a bit set of the effects that SQL text has on its transaction: ending it, setting a
@@ -67,6 +70,19 @@ func mayWrite(sql string) bool {
 		sql = rest
 	}
 	return false
+}
+
+// CheckEscape is called before a pool of db runs statements outside the store's transactions. Under
+// package retrytest, it returns an error if one may write and the caller is inside such a transaction.
+func CheckEscape(db store.DB, statements ...string) error {
+	report := escape.Watcher(db.ID())
+	if report == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(statements, mayWrite); i >= 0 {
+		return report(statements[i])
+	}
+	return nil
 }
 
 // nextStatement returns the leading words of the first statement and the text after its semicolon.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/retryproof/retryproof/internal/escape"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -20,6 +21,7 @@ func Run(t *testing.T, open func(*testing.T) Fixture) {
 		{"Pool_JoinsTransaction", poolJoins},
 		{"Pool_WorksWithoutTransaction", poolStandalone},
 		{"Pool_NeverEscapes", poolNeverEscapes},
+		{"Pool_ReportsWriteWithoutContext", poolReportsEscape},
 		{"Pool_AllowsOverlappingQueries", overlappingQueries},
 		{"Savepoint_DiscardsOnlyItsEvents", savepoints},
 		{"Savepoint_SetByStatement", savepointStatements},
@@ -94,6 +96,24 @@ func poolNeverEscapes(t *testing.T, fx Fixture) {
 		WantNotDone(t, err, retrytype.CodePermanent)
 	}
 	fx.Want(t, "[]", "[]")
+}
+
+func poolReportsEscape(t *testing.T, fx Fixture) {
+	ctx := t.Context()
+	stop := escape.Watch(fx.DB.ID(), func(string) error { return errHandler })
+	defer stop()
+
+	wantError(t, fx.Exec(ctx, Insert(1)), errHandler)
+	wantError(t, fx.Each(ctx, Insert(2)+" RETURNING id", nil), errHandler)
+	_, err := fx.Begin(ctx, false)
+	wantError(t, err, errHandler)
+
+	unrelated := make(chan error)
+	go func() { unrelated <- fx.Exec(ctx, Insert(3)) }()
+	Must(t, <-unrelated)
+
+	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error { return fx.Exec(ctx, Insert(4)) }))
+	fx.Want(t, "[3 4]", "[]")
 }
 
 func overlappingQueries(t *testing.T, fx Fixture) {
