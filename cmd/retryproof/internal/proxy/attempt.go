@@ -52,13 +52,24 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	current, _ := retryproof.AttemptFromContext(r.Context())
 
 	a := &attempt{exchange: x, claim: current}
-	a.report = func(o outcome) { idempotency.Report(r.Context(), reports[o]) }
+	a.report = func(o outcome) { idempotency.Report(r.Context(), a.errorFor(o)) }
 	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(r.Context())}
 	a.busyUntil = current.CreatedAt.Add(max(idempotency.FirstTimeout(r.Context()), x.proxy.config.lease()))
 
 	if !a.claim.Repeat || a.recover(w, r) {
 		a.send(w, r)
 	}
+}
+
+// errorFor returns the error that reports o to the middleware.
+//
+// The failure of a resent request may be due to the first one's success, so the middleware requires
+// a reference for it. The proxy reports failed only on the evidence of a lookup or of the route's rules.
+func (a *attempt) errorFor(o outcome) error {
+	if o == failed && a.claim.Repeat {
+		return &retryproof.Failure{Reference: a.search.key}
+	}
+	return reports[o]
 }
 
 // recover handles a client's retry of a request whose earlier outcome is unknown. It reports true
@@ -204,6 +215,11 @@ func (a *attempt) inspect(resp *http.Response) error {
 
 	if result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode); a.found != nil {
 		return errInconclusive
+	}
+
+	earlierEffectRuledOut := a.claim.Repeat && a.lookup != nil
+	if result == byStatus && earlierEffectRuledOut && isFinalRejection(resp, content) {
+		result = failed
 	}
 
 	switch {

@@ -14,6 +14,8 @@ import (
 	"github.com/theory/jsonpath"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // outcome classifies a response from the upstream. It decides whether the response is stored for
@@ -121,6 +123,24 @@ func classify(rules []rule, result upstreamResult) outcome {
 		return unknown // a timeout middleware responds while the handler keeps working
 	}
 	return byStatus
+}
+
+// isFinalRejection reports whether the middleware would store a response as the failure of a first
+// attempt.
+func isFinalRejection(resp *http.Response, body []byte) bool {
+	switch problem, _ := idempotency.ParseProblem(body); problem.Code {
+	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeKeyReused, retrytype.CodeVoid,
+		retrytype.CodeResultExpired:
+		return false // the upstream describes an earlier copy of the request
+	}
+
+	switch resp.StatusCode {
+	case http.StatusPaymentRequired, http.StatusNotFound, http.StatusConflict, http.StatusGone,
+		http.StatusPreconditionFailed, http.StatusRequestedRangeNotSatisfiable, http.StatusLocked,
+		http.StatusUnavailableForLegalReasons:
+		return resp.Header.Get("Retry-After") == ""
+	}
+	return false
 }
 
 // classifyRedirect decides from a redirect whether the request took effect. Normally it did, as

@@ -399,3 +399,42 @@ func TestDuplicate_WaitsAndThenGetsARetryableStatus(t *testing.T) {
 		})
 	}
 }
+
+// The 409 of a resent request may mean that the first one has succeeded.
+func TestRecovery_FailureOfRerunNeedsEvidence(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		route string
+		want  int
+	}{
+		"lookup": {lookupRoute, 409},
+		"rule":   {"routes: [{match: POST /orders, rerun: true, outcomes: [{status: 409, outcome: failed}]}]\n", 409},
+		"none":   {"routes: [{match: POST /orders, rerun: true}]\n", 503},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t)
+			p := start(t, s.URL+", deadline: 1s", byAPIKey+c.route+noWait)
+			if c.route == lookupRoute {
+				p.verify()
+			}
+
+			var sent atomic.Int64
+			s.on("POST", func(w http.ResponseWriter, _ *http.Request) {
+				if sent.Add(1) == 1 {
+					w.WriteHeader(http.StatusInternalServerError)
+					return
+				}
+				w.WriteHeader(http.StatusConflict)
+			})
+
+			var last reply
+			eventually(t, "a rerun", func() bool {
+				last = p.order("k1")
+				return sent.Load() > 1
+			})
+			p.want(last, c.want)
+			p.want(p.order("k1"), c.want)
+		})
+	}
+}
