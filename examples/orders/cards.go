@@ -64,8 +64,9 @@ func (c Cards) fetchCharge(request *http.Request) (charge Charge, err error) {
 		err = json.NewDecoder(io.LimitReader(response.Body, 1<<20)).Decode(&charge)
 	case http.StatusPaymentRequired:
 		err = &retryproof.Failure{Code: "card_declined", Message: "the card was declined"}
+	case http.StatusNotFound:
+		err = retryproof.ErrNotFound // the outcome stays unknown: the charge may still be in flight
 	default:
-		// The outcome is unknown, even after a 404: the charge may still be in flight.
 		err = fmt.Errorf("card processor returned %s", response.Status)
 	}
 	return charge, err
