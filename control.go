@@ -76,6 +76,8 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},
+		SendsOnce: r.op.SendsOnce,
+
 		Retry: r.resolver.RetryNow,
 		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {
 			return r.resolver.Cancel(ctx, r.records, id, actor, reason)

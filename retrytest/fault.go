@@ -26,8 +26,15 @@ const (
 	status502     fault = "the provider acts, but a gateway responds with 502"
 	status504     fault = "the provider acts, but a gateway responds with 504"
 	status503     fault = "the provider responds with 503 and does not act"
+	status408     fault = "the provider acts, but a gateway responds with 408"
 	bodyTruncated fault = "the provider acts, but the body of its response is cut off"
 	bodyMalformed fault = "the provider acts, but the body of its response is malformed"
+
+	resendRefused fault = "the provider acts and drops the connection; the SDK's resend cannot connect"
+	resend409     fault = "the provider acts and drops the connection; the SDK's resend gets 409"
+	resend429     fault = "the provider acts and drops the connection; the SDK's resend gets 429"
+
+	clientLeaves fault = "the client disconnects during this step"
 
 	duplicateBefore fault = "another replica receives a duplicate request or message just before this step"
 	duplicateAfter  fault = "another replica receives a duplicate request or message just after this step"
@@ -41,8 +48,11 @@ var (
 	// httpFaults and callFaults are the ambiguous responses of a provider that is called over HTTP
 	// or through Process.Call. No further fault follows one: correct code treats them all like
 	// a basic fault, whose continuations are tested.
-	httpFaults = []fault{status500, status502, status503, status504, bodyTruncated, bodyMalformed, timesOut}
-	callFaults = []fault{providerError, timesOut}
+	httpFaults = []fault{status500, status502, status503, status504, bodyTruncated, bodyMalformed, timesOut, status408}
+	callFaults = []fault{providerError, timesOut, resendRefused}
+
+	// resends are the faults in which the last error of a call hides that an earlier send took effect.
+	resends = []fault{resendRefused, resend409, resend429}
 
 	// races lists the faults in which a second replica handles a duplicate concurrently. They are not
 	// combined with other faults, because each may spend real time waiting for a database lock.
@@ -59,6 +69,12 @@ func (f fault) garble(r *http.Response, body string) (*http.Response, error) {
 
 	var end io.Reader = http.NoBody
 	switch {
+	case f == status408:
+		replace(http.StatusRequestTimeout, "text/html", "<h1>Request Timeout</h1>")
+	case f == resend409:
+		replace(http.StatusConflict, "application/json", `{"error":{"message":"a request with this key is in progress"}}`)
+	case f == resend429:
+		replace(http.StatusTooManyRequests, "application/json", `{"error":{"message":"too many requests"}}`)
 	case f == status500:
 		replace(http.StatusInternalServerError, "application/json", `{"error":{"message":"internal error"}}`)
 	case f == status502:
@@ -82,10 +98,12 @@ func (f fault) garble(r *http.Response, body string) (*http.Response, error) {
 
 // step is a point at which a fault can be injected: a commit or an external call.
 type step struct {
-	name     string
-	external bool
-	faults   []fault // those that can hit this step in addition to basicFaults and races
-	repeated bool    // it is part of a retry that took the same steps as the one before
+	name      string
+	external  bool
+	faults    []fault // those that can hit this step in addition to basicFaults and races
+	expires   bool    // it commits an idempotency key that counts as unused after Config.Retention
+	inRequest bool    // a client is waiting for the response
+	repeated  bool    // it is part of a retry that took the same steps as the one before
 }
 
 // injection is a fault to inject at one commit or external call, which is identified by its
@@ -125,6 +143,9 @@ func (p plan) extensions(steps []step) (plans []plan) {
 		}
 		for _, f := range slices.Concat(basicFaults, step.faults, extra) {
 			plans = append(plans, append(slices.Clone(p), injection{i, step.external, f}))
+		}
+		if len(p) == 0 && step.inRequest {
+			plans = append(plans, plan{{i, step.external, clientLeaves}})
 		}
 	}
 	return plans

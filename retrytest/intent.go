@@ -117,10 +117,16 @@ func (i *intent) serve(to *replica) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithCancel(requestContext{to.ctx, i.request})
 	defer cancel()
 
+	to.disconnect.Store(&cancel)
+	defer to.disconnect.Store(nil)
+
 	r := i.request.Clone(ctx)
 	r.Body = io.NopCloser(bytes.NewReader(i.body))
 	recorder := httptest.NewRecorder()
 	to.handler.ServeHTTP(recorder, r)
+	if ctx.Err() != nil { // the client has disconnected
+		return nil
+	}
 	return recorder
 }
 

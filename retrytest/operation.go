@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"mime"
@@ -18,11 +19,14 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // operation is what the test has seen of one request to a retryproof.Operation. world.mu guards it.
 type operation struct {
 	reached  bool              // a Call has taken effect, or has had every chance to
+	acted    bool              // a Call has changed a total
 	notFound bool              // the latest attempt was a Lookup that established nothing
 	requests map[string]fields // the first request to each of the provider's endpoints
 }
@@ -35,6 +39,19 @@ type attempt struct {
 	endpoints []string // those that it has called
 	faulted   bool     // a fault has hit one of its external calls
 	blind     bool     // a fault has hit the latest of them
+	resent    bool     // the latest of them was a resend, which the provider rejected
+
+	record    *engine.Guard // nil if it could not be read
+	sendsOnce bool
+	rejecting map[string]fault // the endpoints that reject every further send
+}
+
+// mayCopy reports whether the operation has chosen retryproof.UpTo.
+func (a *attempt) mayCopy() bool { return a.record != nil && a.record.Repeat.Calls > 0 }
+
+// needsSameRequest reports whether the provider must recognize a request that is built from the input.
+func (a *attempt) needsSameRequest() bool {
+	return a.record != nil && a.record.Repeat.Window > 0 && a.record.API != engine.APIMiddleware
 }
 
 // Observe implements retryproof.Observer.
@@ -47,7 +64,7 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 	}
 
 	w := r.world
-	a := &attempt{work: work}
+	a := &attempt{work: work, rejecting: map[string]fault{}}
 	w.locked(func() {
 		if w.operations[work.ID] == nil {
 			w.operations[work.ID] = &operation{requests: map[string]fields{}}
@@ -61,9 +78,14 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 		}
 	}
 
+	a.record, _ = engine.FindGuard(ctx, r.control.DB, r.control.Name, retrytype.ID(work.ID))
+	if a.record != nil {
+		a.sendsOnce = r.control.Operation(a.record.Name).SendsOnce
+	}
+
 	before := w.totals()
 	w.locked(func() { r.attempts, a.firstStep = append(r.attempts, a), len(w.round.steps) })
-	return ctx, func(err error) { r.endCall(a, err, !maps.Equal(before, w.totals())) }
+	return ctx, func(err error) { r.endCall(a, err, before, w.totals()) }
 }
 
 // denial returns a description of err, and notes it in the report, if it states that the provider
@@ -74,7 +96,7 @@ func (r *replica) denial(function string, err error) (text string) {
 		return ""
 	case core.IsStated[*retryproof.Failure](err):
 		text = "a Failure"
-	case core.IsStated[*core.NoEffect](err):
+	case core.IsStated[*core.NoEffect](err), errors.Is(err, engine.ErrResent):
 		text = "NoEffect"
 	default:
 		return ""
@@ -83,61 +105,127 @@ func (r *replica) denial(function string, err error) (text string) {
 	return text
 }
 
-// endCall checks the error of an Operation.Call. acted reports whether a total changed while it ran.
-func (r *replica) endCall(a *attempt, err error, acted bool) {
-	denial := r.denial("Call", err)
-	var guessed, bypassed bool
+// endCall checks the error of an Operation.Call, given the totals before and after it.
+func (r *replica) endCall(a *attempt, err error, before, after Counts) {
+	denial, acted := r.denial("Call", err), !maps.Equal(before, after)
+	keyKept := errors.Is(err, engine.ErrResent)
+
+	var guessed, bypassed, resent bool
 	r.world.locked(func() {
 		r.attempts = slices.DeleteFunc(r.attempts, func(other *attempt) bool { return other == a })
 		a.reached = a.reached || acted || !a.faulted && denial == ""
 		a.notFound, guessed, bypassed = false, a.blind, a.firstStep == len(r.world.round.steps)
-		if denial != "" {
+		if denial != "" && !keyKept {
 			clear(a.requests) // the key may be freed, and then take another input
 		}
+
+		if a.acted && a.mayCopy() {
+			for name, total := range after {
+				r.world.copies[name] += total - before[name]
+			}
+		}
+		a.acted, resent = a.acted || acted, a.resent
 	})
 
 	if bypassed && acted {
 		r.world.fail(hinted(fmt.Errorf("the Call of operation %q reached its provider where no fault can be injected", a.work.Name),
 			"give the provider's client Process.HTTP or Process.Transport, or wrap the call in Process.Call"))
 	}
-	if denial != "" && acted && guessed {
-		r.world.fail(hinted(fmt.Errorf("the Call of operation %q returned %s, but the provider had acted", a.work.Name, denial),
-			"a 5xx, a timeout or an unreadable response proves nothing; return an ordinary error, "+
-				"and keep Failure and NoEffect for responses that the provider documents as having no effect"))
+	if denial == "" || !acted || !guessed {
+		return
+	}
+
+	problem := fmt.Errorf("the Call of operation %q returned %s, but the provider had acted", a.work.Name, denial)
+	switch {
+	case !resent:
+		r.world.fail(hinted(problem, "a 5xx, a timeout or an unreadable response proves nothing; return an ordinary error, "+
+			"and keep Failure and NoEffect for responses that the provider documents as having no effect"))
+	case keyKept: // NoEffect is true of the last send, and the library has allowed for an earlier one
+	case a.sendsOnce:
+		r.world.fail(hinted(problem, "Call sent its request twice; turn off the SDK's retries, or remove Operation.SendsOnce"))
+	default:
+		r.world.fail(hinted(problem, "an SDK returns only the error of its last send; return an ordinary error, "+
+			"or turn off the SDK's retries and set Operation.SendsOnce"))
 	}
 }
 
+// attemptOf returns the run of Operation.Call that makes an external call with ctx, or nil. The
+// caller holds world.mu.
+func (r *replica) attemptOf(ctx context.Context) *attempt {
+	current, known := retryproof.AttemptFromContext(ctx)
+	for _, a := range slices.Backward(r.attempts) {
+		// If Call drops its context, the latest is right unless calls are concurrent.
+		if !known || a.work.ID == string(current.ID) {
+			return a
+		}
+	}
+	return nil
+}
+
+// rejection returns the fault with which the provider rejects a resend to endpoint, if there is one.
+func (r *replica) rejection(ctx context.Context, endpoint string) (f fault) {
+	r.world.locked(func() {
+		if a := r.attemptOf(ctx); a != nil && a.rejecting[endpoint] != "" {
+			f, a.blind, a.resent = a.rejecting[endpoint], true, true
+		}
+	})
+	if f != "" {
+		r.note(endpoint + " is sent again, and rejected")
+	}
+	return f
+}
+
 // track attributes an external call to the Operation.Call that is making it, if any, and checks that
-// its request equals that of earlier attempts. f is the fault that hits the call. request is nil if
-// there is nothing to compare.
-func (r *replica) track(ctx context.Context, endpoint string, f fault, request fields) {
+// its request equals that of earlier attempts. request is nil if there is nothing to compare. It
+// returns the fault to inject in place of the planned fault f.
+func (r *replica) track(ctx context.Context, endpoint string, f fault, request fields) fault {
 	var err error
 	r.world.locked(func() {
-		if len(r.attempts) == 0 {
+		a := r.attemptOf(ctx)
+		if a == nil {
 			return
 		}
-		a := r.attempts[len(r.attempts)-1] // right unless calls are concurrent, even if Call drops its context
-		if current, ok := retryproof.AttemptFromContext(ctx); ok {
-			i := slices.IndexFunc(r.attempts, func(a *attempt) bool { return a.work.ID == string(current.ID) })
-			if i < 0 {
-				return
+
+		if slices.Contains(resends, f) {
+			a.rejecting[endpoint] = f
+			if a.sendsOnce {
+				f = responseLost // only a resend of the application's own is rejected
 			}
-			a = r.attempts[i]
 		}
 
-		a.blind = f != "" && !slices.Contains(races, f)
+		// The application's own resend can also meet a second fault.
+		unsent := f == connectionFails || f == status503
+		a.resent = slices.Contains(resends, f) || unsent && slices.Contains(a.endpoints, endpoint)
+		a.blind = f != "" && f != clientLeaves && !slices.Contains(races, f)
 		a.faulted = a.faulted || a.blind
 		if request == nil || slices.Contains(a.endpoints, endpoint) {
 			return
 		}
 		a.endpoints = append(a.endpoints, endpoint)
-		if first, ok := a.requests[endpoint]; ok {
-			err = first.compare(request, a.work.Name, r.world.ignored)
-		} else {
-			a.requests[endpoint] = request
-		}
+		err = a.checkRequest(r.world, endpoint, request)
 	})
 	r.world.fail(err)
+	return f
+}
+
+// checkRequest returns an error if the provider might not recognize a request as a duplicate.
+func (a *attempt) checkRequest(w *world, endpoint string, request fields) error {
+	first, repeated := a.requests[endpoint]
+	if !repeated {
+		a.requests[endpoint] = request
+		return nil
+	}
+	if a.mayCopy() {
+		return nil
+	}
+
+	if err := first.compare(request, a.work.Name, w.ignored); err != nil {
+		return err
+	}
+	if w.sequel == retriesAfterMidnight && a.needsSameRequest() {
+		return request.checkDate(a.record, w.ignored)
+	}
+	return nil
 }
 
 // unprovable reports whether an operation is unknown through no fault of the application: its call

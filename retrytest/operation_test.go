@@ -54,6 +54,7 @@ func (e statusError) Error() string { return http.StatusText(int(e)) }
 type sdk struct {
 	*process
 	provider *provider
+	keep     func(*http.Request) *http.Request // if set, it gives a request the context of Call
 }
 
 // send drops its context, as careless clients do.
@@ -63,6 +64,10 @@ func (s sdk) send(method, path, key, body string) (id string, err error) {
 	r.Header.Set("X-Signature", rand.Text())
 	if !strings.HasPrefix(body, "{") {
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	}
+
+	if s.keep != nil {
+		r = s.keep(r)
 	}
 
 	response, err := (&http.Client{Transport: s.Transport(s.provider)}).Do(r)
@@ -123,10 +128,16 @@ func isA[E error](err error) bool {
 	return ok
 }
 
+func refused(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && e.Op == "dial"
+}
+
 type chargeCase struct {
 	call, lookup providerFunc // with a lookup, the call is never repeated
 	input        func() string
 	ignore       []string
+	sendsOnce    bool
 	want         []string // parts of the report; none if the case passes
 }
 
@@ -134,9 +145,12 @@ func (c chargeCase) build() testCase {
 	fake := new(provider)
 	start := func(p *process) (http.Handler, error) {
 		bind := func(f providerFunc) func(context.Context, string, string) (string, error) {
-			return func(ctx context.Context, key, _ string) (string, error) { return f(ctx, sdk{p, fake}, key) }
+			return func(ctx context.Context, key, _ string) (string, error) {
+				return f(ctx, sdk{process: p, provider: fake}, key)
+			}
 		}
 		op := retryproof.Operation[store.DB, string, string, string]{Call: bind(c.call), Repeat: retryproof.Within(time.Hour)}
+		op.SendsOnce = c.sendsOnce
 		if c.lookup != nil {
 			op.Lookup, op.Repeat = bind(c.lookup), retryproof.Never()
 		}
@@ -185,10 +199,6 @@ func TestRun_AmbiguousResponses(t *testing.T) {
 	t.Parallel()
 	declined, noEffect := &retryproof.Failure{Code: "declined"}, retryproof.NoEffect(nil)
 	direct := chargeDirectly(func() any { return 5 })
-	refused := func(err error) bool {
-		e, ok := errors.AsType[*net.OpError](err)
-		return ok && e.Op == "dial"
-	}
 	bypass := func(_ context.Context, s sdk, key string) (string, error) {
 		s.provider.charges.Store(key, true)
 		return "ch", nil
@@ -243,5 +253,59 @@ func TestRun_RequestDiffersOnRetry(t *testing.T) {
 		"random field":      {call: nonce, want: []string{`"auth.nonce" to Case.IgnoreFields`}},
 		"ignored field":     {call: nonce, ignore: []string{"auth.nonce"}},
 		"without HTTP":      {call: chargeDirectly(func() any { return seconds() }), want: []string{"sent args[1] ="}},
+	})
+}
+
+func TestRun_ResendsAndLateRejections(t *testing.T) {
+	t.Parallel()
+	declined := &retryproof.Failure{Code: "declined"}
+	clientError := func(err error) bool {
+		status, _ := errors.AsType[statusError](err)
+		return status/100 == 4
+	}
+	trustDial := func(f providerFunc) providerFunc { return mapping(f, refused, retryproof.NoEffect(nil)) }
+	trust429 := func(f providerFunc) providerFunc { return mapping(f, is(statusError(429)), retryproof.Throttled(0)) }
+
+	withContext := func(ctx context.Context, s sdk, key string) (string, error) {
+		s.keep = func(r *http.Request) *http.Request { return r.WithContext(ctx) }
+		return charge(ctx, s, key)
+	}
+	retrying := func(ctx context.Context, s sdk, key string) (string, error) {
+		if id, err := charge(ctx, s, key); err == nil {
+			return id, nil
+		}
+		return charge(ctx, s, key)
+	}
+	direct := chargeDirectly(func() any { return 5 })
+
+	testCharges(t, map[string]chargeCase{
+		"any 4xx as a decline":    {call: mapping(charge, clientError, declined), want: []string{"had acted", "408"}},
+		"409 as a decline":        {call: mapping(charge, is(statusError(409)), declined), want: []string{"had acted", "gets 409"}},
+		"unseen resend, refused":  {call: trustDial(charge), lookup: find, want: []string{"had acted", "cannot connect"}},
+		"unseen resend, 429":      {call: trust429(charge), lookup: find, want: []string{"had acted", "gets 429"}},
+		"resend without HTTP":     {call: trustDial(direct), lookup: find, want: []string{"had acted", "cannot connect"}},
+		"library sees the resend": {call: trust429(trustDial(withContext)), lookup: find},
+		"SendsOnce is true":       {call: trust429(charge), lookup: find, sendsOnce: true},
+		"SendsOnce is false":      {call: retrying, sendsOnce: true, want: []string{"remove Operation.SendsOnce"}},
+	})
+}
+
+func TestRun_DateInRequest(t *testing.T) {
+	t.Parallel()
+	today := func() string { return time.Now().Format(time.DateOnly) }
+	simulated := func(ctx context.Context, s sdk, key string) (string, error) {
+		return charge(ctx, s, key+s.Now().Weekday().String())
+	}
+	created := func(ctx context.Context, s sdk, key string) (string, error) {
+		attempt, _ := retryproof.AttemptFromContext(ctx)
+		return charge(ctx, s, key+attempt.CreatedAt.UTC().Format(time.DateOnly))
+	}
+	dated := chargeWith(func() string { return "day=" + today() })
+
+	testCharges(t, map[string]chargeCase{
+		"time.Now":          {call: dated, want: []string{"today's date in day"}},
+		"Process.Now":       {call: simulated, want: []string{"sent Idempotency-Key", "after midnight"}},
+		"from the input":    {call: dated, input: today},
+		"Attempt.CreatedAt": {call: created},
 	})
 }

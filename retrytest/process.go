@@ -10,9 +10,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
@@ -32,6 +36,10 @@ type Process[Tx any] struct {
 	replica *replica
 }
 
+// Now returns the simulated time, in UTC. Give it to the application in place of time.Now, and to a
+// fake provider that expires its keys, so that they see a retry come on another day.
+func (p *Process[Tx]) Now() time.Time { return p.replica.world.clock.Now().UTC() }
+
 // Call runs call as an external call, into which the test injects faults. Use it to wrap a client
 // that does not use HTTP, or an in-memory fake. name identifies the call in failure reports. args
 // are the key and parameters that call sends; their JSON must be the same whenever an
@@ -47,6 +55,9 @@ func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error, 
 		request.addJSON(fmt.Sprintf("args[%d]", i), data)
 	}
 
+	if r.rejection(ctx, name) != "" {
+		return errRefused
+	}
 	f, err := r.beforeCall(ctx, step{name: name, external: true, faults: callFaults}, request)
 	if err != nil {
 		return err
@@ -79,6 +90,8 @@ type replica struct {
 	stats   func(context.Context) (retryproof.Stats, error)
 	control *control.Service
 	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
+
+	disconnect atomic.Pointer[context.CancelFunc] // cancels the request in progress, if any
 
 	attempts []*attempt // the runs of Operation.Call in progress; world.mu guards it
 
@@ -127,6 +140,7 @@ func (r *replica) before(s step, notDone error) (f fault, err error) {
 		return "", errCrashed
 	}
 	if !r.second {
+		s.inRequest = r.disconnect.Load() != nil
 		f = r.world.reach(s)
 	}
 	if f == "" {
@@ -164,6 +178,12 @@ func (r *replica) after(f fault, err, unknown error) error {
 		return context.DeadlineExceeded
 	case providerError:
 		return errInternal
+	case resendRefused:
+		return errRefused
+	case clientLeaves:
+		if disconnect := r.disconnect.Load(); disconnect != nil {
+			(*disconnect)()
+		}
 	case duplicateAfter:
 		r.world.race(f)
 	default:
@@ -177,8 +197,7 @@ func (r *replica) beforeCall(ctx context.Context, s step, request fields) (fault
 	if err != nil {
 		request = nil // the provider never sees it
 	}
-	r.track(ctx, s.name, f, request)
-	return f, err
+	return r.track(ctx, s.name, f, request), err
 }
 
 type transport struct {
@@ -198,29 +217,77 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	var request fields
-	name := "call " + r.Method + " " + r.URL.Path
+	call := step{name: "call " + r.Method + " " + r.URL.Path, external: true, faults: httpFaults}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		t.replica.forbidInTransaction(r.Context(), name)
-		request = httpFields(r, sent)
+		t.replica.forbidInTransaction(r.Context(), call.name)
+		request, call.faults = httpFields(r, sent), slices.Concat(httpFaults, resends)
 	}
-	f, err := t.replica.beforeCall(r.Context(), step{name: name, external: true, faults: httpFaults}, request)
-	if f == status503 {
-		return f.garble(&http.Response{Request: r}, "")
+	if f := t.replica.rejection(r.Context(), call.name); f != "" {
+		return reject(r, f)
+	}
+
+	f, err := t.replica.beforeCall(r.Context(), call, request)
+	if f == status503 || f == connectionFails {
+		return reject(r, f)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	// Reading the body ensures that the provider has finished before the fault occurs.
-	var received []byte
-	response, err := t.base.RoundTrip(r)
-	if err == nil {
-		received, err = readBody(response.Body)
+	response, received, err := t.send(r)
+	if slices.Contains(resends, f) {
+		return reject(r, f)
 	}
 	if err := t.replica.after(f, err, errTimeout); err != nil {
 		return nil, err
 	}
 	return f.garble(response, string(received))
+}
+
+// send passes r to the provider. Reading the body ensures that the provider has finished before a
+// fault occurs.
+func (t transport) send(r *http.Request) (*http.Response, []byte, error) {
+	var traced atomic.Bool
+	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GetConn: func(string) { traced.Store(true) }})
+
+	response, err := t.base.RoundTrip(r.WithContext(ctx))
+	if err != nil {
+		return nil, nil, err
+	}
+	if !traced.Load() { // the provider is an in-memory fake
+		traceSend(r, true)
+	}
+
+	body, err := readBody(response.Body)
+	return response, body, err
+}
+
+// reject returns the result of a send that the provider does not act on.
+func reject(r *http.Request, f fault) (*http.Response, error) {
+	connected := f != connectionFails && f != resendRefused
+	traceSend(r, connected)
+	if !connected {
+		return nil, errRefused
+	}
+	return f.garble(&http.Response{Request: r}, "")
+}
+
+// traceSend reports a simulated send as net/http would, since that is how the library notices resends.
+func traceSend(r *http.Request, connected bool) {
+	trace := httptrace.ContextClientTrace(r.Context())
+	if trace == nil {
+		return
+	}
+
+	if trace.GetConn != nil {
+		trace.GetConn(r.URL.Host)
+	}
+	if connected && trace.WroteHeaders != nil {
+		trace.WroteHeaders()
+	}
+	if connected && trace.GotFirstResponseByte != nil {
+		trace.GotFirstResponseByte()
+	}
 }
 
 // readBody reads and closes body, which may be nil.
@@ -274,7 +341,8 @@ func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn fun
 	// A driver may run fn several times for one commit, and on another goroutine.
 	injected := make(chan fault, 1)
 	beforeCommit := sync.OnceValue(func() error {
-		f, err := d.replica.before(step{name: commitName(opts.Name), faults: []fault{conflict}}, errRolledBack)
+		commit := step{name: commitName(opts.Name), faults: []fault{conflict}, expires: opts.Name == "once"}
+		f, err := d.replica.before(commit, errRolledBack)
 		injected <- f
 		return err
 	})

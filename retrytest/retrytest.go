@@ -12,22 +12,32 @@
 //
 // Each commit and external call is subjected to a crash before it, a crash after it, a connection
 // failure and a lost response. Transactions also get a serialization failure. A provider also acts
-// and then responds ambiguously: with a timeout, a 500, 502 or 504, or a truncated or malformed
+// and then responds ambiguously: with a timeout, a 408, 500, 502 or 504, or a truncated or malformed
 // body. It also responds with 503 without acting. These faults are tried singly and then in pairs.
 // In separate runs, a second replica handles a duplicate while the first is held just before or
 // after the commit or call, or stalls before it until its leases expire. Every sequence ends with a
 // restart, a retry and a redelivery of every event.
+//
+// A provider also acts and drops the connection, after which the SDK's resend gets a 409, a 429 or
+// no connection. The test plays that SDK, unless the operation declares SendsOnce.
+//
+// # Clients
+//
+// After each single fault, the client also gives up. The request must then take effect completely
+// or not at all. After a crash, the retry also comes on another day; see [Process.Now].
 //
 // # Operations
 //
 // The test fails if an Operation.Call returns a Failure or NoEffect after an ambiguous response
 // although the provider has acted, or if it sends another request when it is repeated. An operation
 // may stay unknown if its call never took effect, may not be repeated and is not found by Lookup.
+// With retryproof.UpTo, the effects of the copies that it allows are not counted.
 // Operations from Runner.Start are tested too; those for a later time run immediately.
 //
 // # Limits
 //
-// Faults are injected only into calls made through a [Process]. Writes that bypass it are detected
+// Faults are injected only into calls made through a [Process]. A write through the store's Pool
+// without the transaction's context fails the test. Other writes that bypass it are detected
 // by their effect on the totals that Case.Count returns, and an Operation.Call that bypasses it
 // fails the test. A crash cancels the request's context, fails all further calls of the Process and
 // discards the response, but it cannot stop goroutines or reset global variables. Events pass
@@ -39,6 +49,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"testing"
 
 	"github.com/retryproof/retryproof"
@@ -88,6 +99,10 @@ type Case[Tx any] struct {
 	// message is never handled, provided that no effect is duplicated. Use it for operations whose
 	// outcome an operator may have to resolve manually.
 	AllowUnknown bool
+
+	// ClientAlwaysRetries skips the sequences in which the client gives up. Set it if the sender retries
+	// until it gets a final response, as a job queue does.
+	ClientAlwaysRetries bool
 
 	// AllowDifferentReplay accepts a retry whose status or body differs from the first response.
 	AllowDifferentReplay bool
@@ -144,17 +159,26 @@ func (c Case[Tx]) validate(db store.Transactor[Tx]) error {
 // has the fewest faults. It extends a plan with faults at the commits and calls that the plan's own
 // scenario reached, which covers code that only runs during recovery.
 func (c Case[Tx]) search(ctx context.Context, db store.Transactor[Tx]) (passed int, err error) {
-	for plans := []plan{nil}; len(plans) > 0; plans = plans[1:] {
-		current := plans[0]
+	for pending := []sequence{{}}; len(pending) > 0; {
+		current := pending[0]
+		pending = pending[1:]
+
 		steps, err := runScenario(ctx, db, c, current)
 		if err != nil {
 			return passed, err
 		}
 		passed++
 
-		if len(current) < cmp.Or(c.MaxFaults, 2) {
-			plans = append(plans, current.extensions(steps)...)
+		if current.sequel != retriesPromptly {
+			continue
 		}
+		pending = append(pending, c.sequels(current.plan, steps)...)
+		if len(current.plan) < cmp.Or(c.MaxFaults, 2) {
+			for _, p := range current.plan.extensions(steps) {
+				pending = append(pending, sequence{plan: p})
+			}
+		}
+		slices.SortStableFunc(pending, func(a, b sequence) int { return cmp.Compare(len(a.plan), len(b.plan)) })
 	}
 	return passed, nil
 }

@@ -54,13 +54,13 @@ type scenario[Tx any] struct {
 	waited  bool
 }
 
-// runScenario tests c with the faults in p. It returns the commits and external calls that were
+// runScenario tests c with the faults in seq. It returns the commits and external calls that were
 // reached or, if a check fails, an error with the failure report.
-func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx], p plan) ([]step, error) {
+func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx], seq sequence) ([]step, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	w, err := newWorld(p)
+	w, err := newWorld(seq)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx
 	c.Config.Service = "retrytest-" + entropy.Token(entropy.System())
 	s := &scenario[Tx]{Case: c, world: w, db: db}
 	w.ignored = c.IgnoreFields
-	if !p.isRace() {
+	if !seq.plan.isRace() {
 		w.totals = func() Counts { return maps.Clone(c.Count()) }
 	}
 	if err := s.run(ctx); err != nil {
@@ -86,6 +86,9 @@ func (s *scenario[Tx]) run(ctx context.Context) error {
 		return err
 	}
 	steps := s.heal()
+	if s.sequel == givesUp {
+		return nil
+	}
 
 	s.note("the process restarts; the request or message and all its events are delivered again")
 	s.current.crash()
@@ -182,7 +185,7 @@ func (s *scenario[Tx]) sendNew(ctx context.Context) (err error) {
 // work is done, and then checks its effects.
 func (s *scenario[Tx]) complete(ctx context.Context) error {
 	final, idle := false, false
-	for round := 0; round < maxRounds && (!final || !idle) && s.failed() == nil; round++ {
+	for round := 0; round < maxRounds && !idle && s.failed() == nil; round++ {
 		previous := s.beginRound()
 		if s.current.crashed() {
 			if err := s.restart(ctx); err != nil {
@@ -194,23 +197,37 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 			s.current.runTasks("") // recovery must work without the original request
 		}
 
-		final = final || s.intent.deliver(s.current)
-		if final {
+		if round == 0 || s.sequel != givesUp {
+			final = final || s.intent.deliver(s.current)
+		}
+		if round == 0 && s.sequel == givesUp && !final {
+			s.note(string(givesUp))
+		}
+
+		clientDone := final || s.sequel == givesUp
+		if clientDone {
 			s.current.runTasks("")
 		}
 		s.racing.Wait()
-		idle = final && s.current.idle()
+		idle = clientDone && s.current.idle()
 		if round > 2 && !idle {
 			s.foldRound(previous)
 		}
 	}
+	return s.checkEnd(final, idle)
+}
 
+// checkEnd checks the effects after the last round. final reports whether the client has a final
+// response, and idle whether the background work is done.
+func (s *scenario[Tx]) checkEnd(final, idle bool) error {
 	switch {
 	case s.failed() != nil:
 		return s.failed()
 	case final && idle:
 		return s.checkCounts(true)
-	case len(s.plan) > 0 && (s.AllowUnknown || s.unprovable()):
+	case idle:
+		return s.checkAllOrNothing()
+	case len(s.plan) > 0 && (s.AllowUnknown || s.unprovable() || s.current.awaitsOperator()):
 		return s.checkCounts(false)
 	case final && s.current.finishedOperations():
 		return cmp.Or(s.checkCounts(true), hinted(errors.New("an event or message was still unhandled after the last retry"),
@@ -218,7 +235,7 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 	}
 
 	problem := fmt.Errorf("the request got no final response after %d attempts", maxRounds)
-	if final {
+	if final || s.sequel == givesUp {
 		problem = errors.New("an operation never finished")
 	}
 	hint := "the handler fails even without a fault; if that status is expected, set Case.Status"
@@ -231,7 +248,12 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 
 // restart replaces the crashed replica.
 func (s *scenario[Tx]) restart(ctx context.Context) (err error) {
-	if s.plan.waits() && !s.waited {
+	if downtime := s.sequel.downtime(); downtime > 0 && !s.waited {
+		s.waited = true
+		s.note(string(s.sequel))
+		s.skip(downtime)
+	}
+	if s.plan.waits() && s.sequel == retriesPromptly && !s.waited {
 		s.waited = true
 		untilNextSecond := time.Until(time.Now().Truncate(time.Second).Add(time.Second))
 		if err := s.clock.Sleep(ctx, untilNextSecond); err != nil {
@@ -249,6 +271,11 @@ const eventPrefix = "event:"
 func (s *scenario[Tx]) count() Counts {
 	counts := Counts{}
 	maps.Copy(counts, s.Count())
+	s.locked(func() {
+		for name, n := range s.copies {
+			counts[name] -= n
+		}
+	})
 
 	events := Counts{}
 	for _, event := range s.events() {
@@ -260,6 +287,13 @@ func (s *scenario[Tx]) count() Counts {
 		}
 	}
 	return counts
+}
+
+func (s *scenario[Tx]) want(total string) int64 {
+	if want, ok := s.Want[total]; ok {
+		return want
+	}
+	return 1
 }
 
 // checkCounts compares the change in each total with Case.Want. If finished is false, the request
@@ -279,12 +313,7 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 	hint := "an effect is missing: commit writes and events together with the key, return every error, " +
 		"and give each request its own key and event ID"
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		want, ok := s.Want[name]
-		if !ok {
-			want = 1
-		}
-
-		got := counts[name] - s.before[name]
+		got, want := counts[name]-s.before[name], s.want(name)
 		partial := min(0, want) <= got && got <= max(0, want)
 		if got != want && (finished || !partial) {
 			errs = append(errs, fmt.Errorf("the Case.Count total %q changed by %d, want %d", name, got, want))
@@ -292,6 +321,9 @@ func (s *scenario[Tx]) checkCounts(finished bool) error {
 		if !partial {
 			hint = "an effect is repeated: write only through the transaction that holds the client's key, " +
 				"and send the provider the key that Operation.Call receives"
+		}
+		if !partial && s.sequel.downtime() > 0 {
+			hint = "keep the date out of keys, and give Within less time than the provider keeps a key"
 		}
 	}
 	if len(errs) == 0 {
@@ -337,6 +369,21 @@ func (r *replica) finishedOperations() bool {
 		return true
 	})
 	return finished && err == nil
+}
+
+// awaitsOperator reports whether there are unfinished operations, and the scenario has taken away
+// the means of recovery that each of them chose.
+func (r *replica) awaitsOperator() (awaits bool) {
+	c, sequel := r.control, r.world.sequel
+	err := engine.EachUnresolved(r.ctx, c.DB, c.Name, "", scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
+		copiesUsedUp := g.Repeat.Calls > 0 && g.Calls >= g.Repeat.Calls
+		windowClosed := g.Repeat.Window > 0 && g.Repeat.Window <= sequel.downtime()
+		needsClient := sequel == givesUp && g.API == engine.APIMiddleware
+
+		awaits = copiesUsedUp || windowClosed || needsClient
+		return awaits
+	})
+	return awaits && err == nil
 }
 
 // idle reports whether every event has been sent and handled, and every operation has finished.

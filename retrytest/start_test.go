@@ -28,14 +28,16 @@ func TestRun_StartedOperations(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		deduplicates, allowUnknown bool
-		retryFor, delay            time.Duration
+		repeat                     retryproof.Repeat
+		delay                      time.Duration
 		want                       string
 	}{
-		"provider deduplicates":  {deduplicates: true, retryFor: 23 * time.Hour},
-		"a year later":           {deduplicates: true, retryFor: 23 * time.Hour, delay: 365 * 24 * time.Hour},
-		"at most once":           {allowUnknown: true},
-		"unknown is not allowed": {want: "AllowUnknown"},
-		"RetryFor is wrong":      {retryFor: 23 * time.Hour, want: "changed by 2"},
+		"provider deduplicates":  {deduplicates: true, repeat: retryproof.Within(23 * time.Hour)},
+		"a year later":           {deduplicates: true, repeat: retryproof.Within(23 * time.Hour), delay: 365 * 24 * time.Hour},
+		"at most once":           {repeat: retryproof.Never(), allowUnknown: true},
+		"unknown is not allowed": {repeat: retryproof.Never(), want: "AllowUnknown"},
+		"a copy is allowed":      {repeat: retryproof.UpTo(2)},
+		"Within is wrong":        {repeat: retryproof.Within(23 * time.Hour), want: "changed by 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -55,7 +57,7 @@ func TestRun_StartedOperations(t *testing.T) {
 			retrytest.Run(v, memory.New(), retrytest.Case[store.DB]{
 				Start: func(p *retrytest.Process[store.DB]) (http.Handler, error) {
 					email, err := retryproof.Define(p.Client, "email", retryproof.Operation[store.DB, string, bool, bool]{
-						Repeat: retryproof.Within(tt.retryFor),
+						Repeat: tt.repeat,
 						Call: func(ctx context.Context, key, _ string) (bool, error) {
 							return true, p.Call(ctx, "send", func() error { return send(key) })
 						},

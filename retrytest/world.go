@@ -18,7 +18,7 @@ import (
 // world is the state that the replicas of one test scenario share: the planned faults, the clock,
 // the queue and the failure report.
 type world struct {
-	plan  plan
+	sequence
 	clock skippingClock
 	queue *memory.Queue
 
@@ -39,10 +39,20 @@ type world struct {
 	published     []queue.Message // every event that was sent to the queue, without duplicates
 	subscriptions []string
 	operations    map[string]*operation // by ID
+	copies        Counts                // the effects of repeated calls that retryproof.UpTo allows
 }
 
-func newWorld(p plan) (w *world, err error) {
-	w = &world{plan: p, operations: map[string]*operation{}, totals: func() Counts { return nil }}
+func newWorld(s sequence) (w *world, err error) {
+	w = &world{
+		sequence:   s,
+		operations: map[string]*operation{},
+		copies:     Counts{},
+		totals:     func() Counts { return nil },
+	}
+	if s.sequel.downtime() > 0 {
+		now := w.clock.Now()
+		w.clock.skipped.Store(int64(beforeMidnight(now).Sub(now)))
+	}
 
 	// Without deduplication or ordering, every duplicate reaches the subscriber.
 	features := memory.SQSFIFO()

@@ -79,6 +79,7 @@ type Operation struct {
 	ReplyFields func() []string // returns the names of the JSON fields of a reply
 	HasLookup   bool
 	SampleKey   func() string // as in manifest.Queue
+	SendsOnce   bool          // if set, package retrytest does not simulate an SDK that resends
 }
 
 // Register makes op available to operator actions under the given name.

@@ -1,0 +1,126 @@
+package retrytest
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+)
+
+// sequel is what the client does after a fault. A prompt retry hides some mistakes: it finishes what
+// the first attempt left half done, on the same date and while the provider still has the key.
+type sequel string
+
+const (
+	retriesPromptly      sequel = ""
+	givesUp              sequel = "the client gives up and never retries"
+	retriesAfterMidnight sequel = "the retry comes after midnight"
+	retriesNextDay       sequel = "the application is down until the next day"
+)
+
+// downtime returns how long the first restart takes.
+func (s sequel) downtime() time.Duration {
+	switch s {
+	case retriesAfterMidnight:
+		return 2 * time.Minute
+	case retriesNextDay:
+		return 25 * time.Hour // most providers keep a key for 24
+	default:
+		return 0
+	}
+}
+
+// sequence describes one scenario.
+type sequence struct {
+	plan   plan
+	sequel sequel
+}
+
+// sequels returns the other ways in which a client may react to p, whose scenario reached steps.
+func (c Case[Tx]) sequels(p plan, steps []step) (sequences []sequence) {
+	if len(p) == 0 {
+		return []sequence{{p, retriesAfterMidnight}}
+	}
+	if len(p) > 1 || p.isRace() || p[0].step >= len(steps) {
+		return nil
+	}
+
+	hit, crashed := steps[p[0].step], p[0].fault == crashAfter
+	if hit.inRequest && !c.ClientAlwaysRetries {
+		sequences = append(sequences, sequence{p, givesUp})
+	}
+	if crashed {
+		sequences = append(sequences, sequence{p, retriesAfterMidnight})
+	}
+
+	keyExpires := slices.ContainsFunc(steps, func(s step) bool { return s.expires })
+	if crashed && hit.external && !keyExpires {
+		sequences = append(sequences, sequence{p, retriesNextDay})
+	}
+	return sequences
+}
+
+// beforeMidnight returns when a scenario with a downtime begins. That is long enough ago that its
+// dates differ from the real one in every zone.
+func beforeMidnight(now time.Time) time.Time {
+	const day = 24 * time.Hour
+	return now.Truncate(day).Add(-4*day - time.Minute)
+}
+
+// checkDate returns an error if a request for g contains the real date. A test cannot move time.Now
+// to another day, so it moves everything else: today's date then comes from the input or from time.Now.
+func (f fields) checkDate(g *engine.Guard, ignored []string) error {
+	now := time.Now()
+	var dates []string
+	for _, layout := range []string{time.DateOnly, "20060102", "2006/01/02", "01/02/2006", "02/01/2006", "02.01.2006"} {
+		dates = append(dates, now.Format(layout), now.UTC().Format(layout))
+	}
+	hasDate := func(text string) bool {
+		return slices.ContainsFunc(dates, func(date string) bool { return strings.Contains(text, date) })
+	}
+
+	stored := string(g.Input) + string(g.Scope.Key)
+	unixPrefix := strconv.FormatInt(now.Unix()/100_000, 10)
+	if hasDate(stored) || strings.Contains(stored, unixPrefix) {
+		return nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(f)) {
+		if hasDate(f[name]) && !slices.Contains(ignored, name) {
+			problem := fmt.Errorf("the Call of operation %q sent today's date in %s = %.100q, "+
+				"so a retry on another day would send another request", g.Name, name, f[name])
+			return hinted(problem, fmt.Sprintf("take the date from the input or from Attempt.CreatedAt; "+
+				"if it cannot change, add %q to Case.IgnoreFields", name))
+		}
+	}
+	return nil
+}
+
+// checkAllOrNothing checks the totals of a request that nothing will work on any more.
+func (s *scenario[Tx]) checkAllOrNothing() error {
+	if err := s.checkCounts(false); err != nil {
+		return err
+	}
+
+	var done, missing []string
+	counts := s.count()
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		got := counts[name] - s.before[name]
+		if got != 0 {
+			done = append(done, name)
+		}
+		if got != s.want(name) {
+			missing = append(missing, name)
+		}
+	}
+	if len(done) == 0 || len(missing) == 0 {
+		return nil
+	}
+	return hinted(fmt.Errorf("the request stays half done without a retry: it changed %q, but did not complete %q", done, missing),
+		"write in Operation.Commit instead of after Do, and start further work in the same transaction; "+
+			"if the sender never gives up, set Case.ClientAlwaysRetries")
+}
