@@ -194,8 +194,8 @@ func TestDo_PrepareErrorStoresNothing(t *testing.T) {
 		u := newTopUp(a, func(op *topUpOperation) {
 			op.Prepare = func(context.Context, store.DB, int) error { return errBoom }
 		})
-		equal(u, "error", u.do(), errBoom)
-		equal(u, "error of the retry", u.do(), errBoom)
+		equal(u, "error", errors.Is(u.do(), errBoom), true)
+		equal(u, "error of the retry", errors.Is(u.do(), errBoom), true)
 		u.wantError(errOf(u.op.Get(u.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
 	})
 }
