@@ -2,7 +2,6 @@ package random
 
 import (
 	"slices"
-	"strings"
 )
 
 // An expectedFailure is a known defect of the library. It must match nothing else, or it hides
