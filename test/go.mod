@@ -25,6 +25,7 @@ require (
 	github.com/retryproof/retryproof/store/sqlite v0.0.0
 	github.com/retryproof/retryproof/store/valkey v0.0.0
 	github.com/rs/zerolog v1.28.0
+	github.com/stripe/stripe-go/v85 v85.0.0
 )
 
 require (
@@ -33,7 +34,6 @@ require (
 	github.com/jinzhu/inflection v1.0.0 // indirect
 	github.com/jinzhu/now v1.1.5 // indirect
 	github.com/standard-webhooks/standard-webhooks/libraries v1.3.0 // indirect
-	github.com/stripe/stripe-go/v85 v85.0.0 // indirect
 	gorm.io/gorm v1.31.2 // indirect
 )
 
