@@ -124,6 +124,11 @@ func (a *auditor) anyUnknown() bool {
 	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.state == retrytype.StateUnknown })
 }
 
+// anyHeld reports whether any payment or refund is held after a loss of commits.
+func (a *auditor) anyHeld() bool {
+	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.held })
+}
+
 // failover resets the auditor's copy of the database to match the promoted replica, which lacks the
 // commits made after the given time. A payment that became final in a lost commit may be reported
 // as processing again, but never with a different result.

@@ -29,7 +29,10 @@ func (w *World) startOperator() {
 	w.Go(p, w.upTo(10*time.Second), func() {
 		for {
 			if w.audit.anyUnknown() || w.rand.oneIn(8) { // alerted, or a routine check
-				w.resolveUnknown(p)
+				w.resolveListed(p, "unknown")
+			}
+			if w.audit.anyHeld() {
+				w.resolveListed(p, "held")
 			}
 			pause := 3 * time.Second
 			if w.healed {
@@ -76,8 +79,9 @@ func askConsole[T any](w *World, p *Process, request Message) []T {
 	return page.Items
 }
 
-func (w *World) resolveUnknown(p *Process) {
-	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/unknown.json?limit=500"}
+// resolveListed works through one of the console's lists.
+func (w *World) resolveListed(p *Process, name string) {
+	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/" + name + ".json?limit=500"}
 	for _, o := range askConsole[admin.Request](w, p, list) {
 		if o.State != retrytype.StateUnknown {
 			continue
