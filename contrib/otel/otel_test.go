@@ -105,6 +105,8 @@ func (s *shop) request(n int) {
 		return n, s.client.Publish(ctx, tx, retryproof.Event{Type: text})
 	})
 	s.must(err)
+
+	scope.Endpoint += "/pay"
 	_, _ = s.pay.Do(s.Context(), scope, n)
 }
 
