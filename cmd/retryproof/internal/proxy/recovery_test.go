@@ -309,7 +309,7 @@ func TestRecovery_OperatorResolvesInTheConsole(t *testing.T) {
 	p.want(p.do("GET", p.admin+"/admin/unknown.json", ""), 401)
 
 	found := p.do("GET", p.admin+"/admin/find.json?key="+s.all()[0].Key, "", "Authorization", "Bearer token-of-olga-001")
-	id := regexp.MustCompile(`op_\w{26}`).FindString(found.body)
+	id := regexp.MustCompile(`op_\w{24}`).FindString(found.body)
 	resolve := `{"kind": "resolve", "targets": ["` + id + `"], "outcome": "SUCCEEDED", "reason": "order 1 exists",
 		"reply": {"status": 201, "body": "order 1"}}`
 	result := p.do("POST", p.admin+"/admin/actions.json", resolve,
