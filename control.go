@@ -41,6 +41,8 @@ func (c *Client[Tx]) initControl() {
 			Rand:    c.config.Rand,
 			Logger:  c.config.Logger,
 			Tasks:   &c.tasks,
+
+			StartedAt: c.config.Clock.Now(),
 		},
 		Inspect:    c.inspect,
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
@@ -78,8 +80,11 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		},
 		SendsOnce: r.op.SendsOnce,
 
-		Retry: r.resolver.RetryNow,
+		Retry: r.RetryNow,
 		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {
+			if err := r.client.passGate(ctx); err != nil {
+				return err
+			}
 			return r.resolver.Cancel(ctx, r.records, id, actor, reason)
 		},
 		Resolve:     r.resolveAction,

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -130,6 +131,8 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		opts.Reads = append(opts.Reads, inbox.RowKey(keys[i]))
 	}
 
+	records := slices.Clone(opts.Reads) // in the order of the messages
+
 	// A batch that conflicts is split rather than repeated.
 	transact := c.transact
 	if len(keys) == 1 {
@@ -159,6 +162,9 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	switch {
 	case err == nil:
 		b.batch.First, b.batch.Overhead = first, c.config.Clock.Now().Sub(opts.Now)-handling
+		if m := b.messages[0]; m.shardKey == m.Headers[core.ShardKeyHeader] {
+			b.batch.Records = records
+		}
 		return nil
 	case b.batch.Current.Load() != nil:
 		return err
@@ -184,7 +190,7 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 		if b.tooOld(m) {
 			return errTooOld
 		}
-		if err := b.handle(b.client.withEventTime(own, m), tx, m); err != nil {
+		if err := b.handle(core.WithOrigin(own, m.origin()), tx, m); err != nil {
 			return err
 		}
 		b.batch.Current.Store(nil)

@@ -138,7 +138,7 @@ func TestNothingLost_NeverCoversAProvenLoss(t *testing.T) {
 	m := watchedMailer(newApp(t))
 	m.must(m.start("ann"))
 	m.switchOver()
-	m.must(errOf(m.op.Restore(t.Context(), scope, "ann", start)))
+	m.must(errOf(m.op.Restore(t.Context(), retrytype.Scope{Key: "lost"}, "bob", start)))
 	m.after(time.Second, 0, retrytype.StateUnknown)
 	m.stateNothingLost(admin.Failed)
 
@@ -217,4 +217,13 @@ func TestRequireCheck_CleanStopIsNoLoss(t *testing.T) {
 		}
 		m.after(time.Second, 1, retrytype.StateSucceeded)
 	}
+}
+
+func TestRestore_CountsTheCallOfWorkThatIsNotDue(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t))
+	m.must(m.start("ann", retryproof.At(start.Add(time.Hour))))
+	m.must(errOf(m.op.Restore(t.Context(), scope, "ann", start)))
+	m.after(2*time.Hour, 0, retrytype.StateUnknown)
+	m.stateNothingLost(admin.Failed)
 }

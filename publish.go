@@ -32,7 +32,7 @@ type Sender interface {
 // Event is a message for the transactional outbox. All fields are optional, and the strings are
 // UTF-8 of at most [retrytype.MaxIDBytes].
 type Event struct {
-	ID      string            // subscribers deduplicate by ID and Type; defaults to a random ID
+	ID      string            // subscribers deduplicate by ID and Type; see [Client.Publish] for the default
 	Type    string            // what happened, such as "order.placed"
 	Group   string            // events of one group are delivered in order; defaults to no ordering
 	Body    []byte            // delivered byte for byte
@@ -44,6 +44,10 @@ type Event struct {
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
 // If it rolls back, they are never sent. tx may be any transaction on the client's database, or
 // nil for the one that ctx carries.
+//
+// In a subscriber, in [Once] and in an operation's Prepare, Commit or Abort, an event's default ID is
+// derived from that work and the event's place among those of its type. If the database loses the
+// transaction, its rerun thus publishes duplicates that subscribers recognize. Elsewhere the ID is random.
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
 // locks a common row, such as that of the purchase that the events are about.
@@ -57,6 +61,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 	complete := make([]core.Event, len(events))
 	for i, e := range events {
 		if e.ID == "" {
+			e.ID = core.NextChildID(ctx, "event "+e.Type)
+		}
+		if e.ID == "" {
 			e.ID = entropy.Token(c.config.Rand)
 		}
 		if e.At.IsZero() {
@@ -64,6 +71,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		}
 		e.Group = cmp.Or(e.Group, e.ID)
 		e.Headers = c.headersOf(ctx, e)
+		setOriginHeader(&e, core.OriginTime(ctx, now))
 		complete[i] = core.Event(e)
 	}
 
@@ -175,20 +183,24 @@ func (c *Client[Tx]) addRelays() {
 	c.control.Scheduler.AddSource(c.outbox().Work(shared.Gate, c.wakeRelay))
 
 	c.control.Scheduler.EachShard("relay", c.wakeRelay, func(shard *scheduler.Scheduler) {
-		config, idle, to := shared, c.config.Outbox.pollInterval(), c.config.Queue
+		config, idle := shared, c.config.Outbox.pollInterval()
 		config.Wake, config.Backlog = shard.Signal("outbox", c.config.Service), new(worker.Signal)
-		if to == nil {
-			to = c.local.On(shard.Shard, shard.DB)
-		}
 
 		for range cmp.Or(c.config.Outbox.Relays, 1) {
-			step := c.afterSubscribing(outbox.NewRelay(outbox.In(shard.DB, c.config.Service), to.Send, config).RunOnce)
+			step := c.afterSubscribing(c.newRelay(shard, config).RunOnce)
 			shard.AddTask(worker.Loop{Name: "relay", Step: shard.Batching(step), Idle: idle, Polls: true, Wake: config.Wake})
 
 			// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
 			config.Wake, idle = config.Backlog, 30*c.config.Outbox.pollInterval()
 		}
 	})
+}
+
+func (c *Client[Tx]) newRelay(shard *scheduler.Scheduler, config outbox.Config) *outbox.Relay {
+	if c.config.Queue == nil {
+		return c.local.On(shard.Shard, shard.DB).Relay(config)
+	}
+	return outbox.NewRelay(outbox.In(shard.DB, c.config.Service), c.config.Queue.Send, config)
 }
 
 func (c *Client[Tx]) observeEvent(event string, e core.Event) {

@@ -226,6 +226,9 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	if err != nil {
 		return err
 	}
+	if err := r.client.passGate(ctx); err != nil {
+		return err
+	}
 	return r.withRecord(id, func(id retrytype.ID) error { return r.resolve(ctx, id, resolution) })
 }
 
@@ -254,6 +257,9 @@ func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.I
 // It also returns the latter if an attempt could neither repeat the call nor look it up.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
+		return err
+	}
+	if err := r.client.passGate(ctx); err != nil {
 		return err
 	}
 	return r.withRecord(id, func(id retrytype.ID) error { return r.resolver.RetryNow(ctx, id, actor) })

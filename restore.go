@@ -11,8 +11,9 @@ import (
 )
 
 // RequireCheck keeps operations away from a database that may have lost commits, until check has
-// succeeded. Meanwhile [Runner.Do] and [Runner.Void] return the error of [Client.Checked], and recovery
-// waits. Call it once in every replica, before [Client.Run].
+// succeeded. Meanwhile recovery waits, and a [Runner] returns the error of [Client.Checked] from Do,
+// Start, Cancel, Reschedule, Void, Resolve and RetryNow, except to check itself and to the hooks of an
+// operation. Call it once in every replica, before [Client.Run].
 //
 // check must pass the provider's recent requests to [Runner.Restore]. It runs with lost set after a
 // failover or a restore, once the calls in flight have ended, and after a minute without any replica.
@@ -32,6 +33,9 @@ func (c *Client[Tx]) Checked(ctx context.Context) error {
 	return c.control.Scheduler.Checked(ctx)
 }
 
+// passGate is the gate for entry points outside a transaction. The others use [Runner.within].
+func (c *Client[Tx]) passGate(ctx context.Context) error { return c.control.Scheduler.Admit(ctx, nil) }
+
 // Restore recreates a request that reached the provider but is missing from the database, as after
 // a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would
 // wrongly void its key, and [Runner.Do] would treat a retry as new.
@@ -44,8 +48,9 @@ func (c *Client[Tx]) Checked(ctx context.Context) error {
 //
 // scope is the Attempt.Scope of the call. Keep its Parent too: the enclosing request may also be lost.
 //
-// It reports false if the request has a record. Unless that record shows an attempt, it also records
-// that the database has lost commits, which an operator then cannot rule out. It is safe to repeat.
+// It reports false if the request has a record. A SCHEDULED one without any attempt becomes UNKNOWN.
+// That, like a missing record, proves a loss of commits, which an operator then cannot rule out.
+// It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
 	if err != nil {

@@ -141,6 +141,8 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 
 func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 	keys := engine.Claims{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
+	keys.Lost = func(until time.Time) bool { return c.control.Scheduler.MayBeLost(until.Add(-guards.Timeout)) }
+
 	switch {
 	case c.config.KeyStore == nil:
 		return engine.Split(engine.NoKeys{}, guards)
@@ -178,7 +180,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	ctx, end := r.startSpan(r.client.route(ctx, request.Scope), "request", request.GuardID)
 	defer endSpan(end, &err)
 
-	if err = r.client.Checked(ctx); err != nil {
+	if err = r.client.passGate(ctx); err != nil {
 		return zero, err
 	}
 	if options.Rejection != nil {
@@ -286,7 +288,7 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.S
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
 	if err == nil {
-		err = r.client.Checked(ctx)
+		err = r.client.passGate(ctx)
 	}
 	if err != nil {
 		return out, info, err
@@ -346,7 +348,9 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	var stored []byte
 	if d.Key != nil {
 		info.Fingerprint, info.ExpiresAt = d.Key.Fingerprint, d.Key.ExpiresAt
-		if cached := d.Key.Response; cached != nil && cached.Body != nil {
+
+		// A strong claim outlives a Region that is lost together with the record.
+		if cached := d.Key.Response; cached != nil && cached.Body != nil && !r.client.config.StrongClaims {
 			info.State, stored = cached.State, cached.Body
 		}
 	}

@@ -196,7 +196,8 @@ func TestStrongClaims_OneRegionCommits(t *testing.T) {
 		return west.do()
 	}
 
-	east.must(east.do())
+	// The result has not been replicated to the east, and may never be.
+	east.wantError(east.do(), retrytype.Unknown, retrytype.CodeUnknown)
 	east.wantBalance("ann", 0)
 	west.wantSucceeded(1)
 }

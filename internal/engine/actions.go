@@ -80,7 +80,8 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 	}
 
 	now := r.Engine.config.Clock.Now()
-	s := TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: by, Fenced: true, Manual: true, Now: now, NextAt: now}
+	s := TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: by, Fenced: true, Manual: true, Now: now}
+	s.NextAt = g.dueBy(now)
 	defer r.Queue.Wake().Notify()
 	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
 	out, err := r.Engine.Transition(ctx, s)

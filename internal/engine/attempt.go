@@ -17,6 +17,9 @@ type Provider struct {
 	// Gate returns an error while the database may have lost commits and has not been checked.
 	Gate func(context.Context) error
 
+	// Lost reports whether a record that was due at t may lack attempts. It performs no I/O.
+	Lost func(t time.Time) bool
+
 	// UnsafeAfterLoss reports that g must not be repeated, because the database may have lost its
 	// end. It performs no I/O.
 	UnsafeAfterLoss func(g *Guard) bool

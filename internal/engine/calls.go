@@ -100,7 +100,8 @@ func (g *Guard) MayBeCalled(now time.Time) bool {
 // so. Requests and background work both decide here. lost reports that g was due before the
 // database lost commits.
 func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
-	g.UpdatedAt = micro(now)
+	firstDue := g.firstDue()
+	g.UpdatedAt, g.Age = micro(now), 0
 
 	if g.State == Scheduled {
 		g.Timeout, g.Repeat = e.config.Deadline, e.config.Repeat
@@ -116,7 +117,7 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 	interrupted := g.State == Pending
 	switch {
 	case g.State == Scheduled:
-		g.CreatedAt, g.Reason = g.Due(), ReasonLostCommits
+		g.CreatedAt, g.Reason = firstDue, ReasonLostCommits
 		g.count(lostCommits)
 	case lost && !g.deduplicated(g.Repeat, now) && g.repeatable(g.Repeat, now):
 		g.count(lostCommits) // the next call that it is allowed may have been made

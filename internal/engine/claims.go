@@ -67,6 +67,19 @@ type Claims struct {
 	DB      store.DB
 	Service string
 	Name    string
+
+	// Lost, if set, reports whether the main database may have lost what a request wrote whose lease
+	// ended at until. It performs no I/O.
+	Lost func(until time.Time) bool
+}
+
+// read returns the claim in row, without a response whose record may have been lost.
+func (k Claims) read(row *claimRow, now time.Time) *Claim {
+	c := row.live(now)
+	if c != nil && k.Lost != nil && k.Lost(c.Until) {
+		c.Response = nil
+	}
+	return c
 }
 
 func (k Claims) id(s retrytype.Scope) string {
@@ -97,7 +110,7 @@ func (k Claims) put(tx *store.Tx, c Claim, keep time.Duration) *Claim {
 // ClaimKey inserts a [Claim] unless an unexpired one exists, and returns the stored claim.
 func (k Claims) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 	return updateClaim(ctx, k, "claim.begin", b.Scope, b.Now, func(tx *store.Tx, row *claimRow) *Claim {
-		if c := row.live(b.Now); c != nil && (!b.Void || c.State != ClaimReleased) {
+		if c := k.read(row, b.Now); c != nil && (!b.Void || c.State != ClaimReleased) {
 			return c
 		}
 		return k.put(tx, newClaim(b), b.Keep)
@@ -108,7 +121,7 @@ func (k Claims) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 // returns the stored claim.
 func (k Claims) TakeOverKey(ctx context.Context, a TakeOverParams) (*Claim, error) {
 	return updateClaim(ctx, k, "claim.takeover", a.Scope, a.Now, func(tx *store.Tx, row *claimRow) *Claim {
-		c := row.live(a.Now)
+		c := k.read(row, a.Now)
 		if next := takeOverClaim(c, a); next != nil {
 			return k.put(tx, *next, a.Keep)
 		}
@@ -162,7 +175,7 @@ func (k Claims) ReleaseKey(ctx context.Context, l ReleaseParams) error {
 // FindClaim returns the [Claim] for l.Scope, or nil if it is absent or expired.
 func (k Claims) FindClaim(ctx context.Context, l GetParams) (*Claim, error) {
 	row, err := claims.Find(ctx, k.DB, store.S(k.id(l.Scope)))
-	return row.live(l.Now), err
+	return k.read(row, l.Now), err
 }
 
 // NoKeys implements [Keys] for a service without a key store. It holds no claims, so each [Guard]

@@ -44,14 +44,14 @@ func (r Records) newGuard(b BeginParams) Guard {
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" {
-		g.State, g.NextAt = Scheduled, micro(b.DueAt)
+		g.State, g.NextAt, g.Age = Scheduled, micro(b.DueAt), b.Age
 		g.StartAt, g.GiveUpAt = micro(b.StartAt), b.GiveUpAt
 		return g
 	}
 
 	g.State, g.Owner, g.Until = Pending, b.Owner, micro(b.Until)
 	if b.Called {
-		g.Calls, g.Reason = 1, ReasonLostCommits
+		g.Calls, g.Reason, g.CreatedAt = 1, ReasonLostCommits, micro(b.CalledAt)
 	}
 	g.count(b.Owner)
 	return g

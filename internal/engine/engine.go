@@ -263,7 +263,7 @@ func (e *Engine) begin(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 // let its lease expire. It has no effect if the owner has changed since the decision d was made.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	params := TakeOverParams{Margin: e.config.Margin, Insert: d.Guard == nil, GuardFrom: d.ReleasedBy}
-	params.Claim = func(g *Guard, now time.Time) { e.claim(g, now, true, false) }
+	params.Claim = func(g *Guard, now time.Time) { e.claim(g, now, true, e.provider.Lost(g.Due())) }
 	if c := snapshot.Key; c != nil {
 		params.ClaimFrom = c.Owner
 		params.GuardOnly = d.Key == nil && c.State != ClaimReleased // the claim is a different request's
@@ -278,6 +278,9 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 	return e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		params.BeginParams = e.beginParams(a)
 		params.Called = e.policy.guardIsMissing(d)
+		if params.Called {
+			params.CalledAt = d.Key.Until.Add(-e.config.Deadline)
+		}
 		*snapshot, err = e.store.TakeOver(ctx, params)
 		a.unconfirmed = a.unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
 		return err
@@ -297,6 +300,9 @@ func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *
 	s := TransitionParams{ID: a.id, From: []retrytype.State{Unknown}, To: Unknown, By: a.owner, Fenced: true, Now: now, NextAt: now}
 	if e.config.Repeat.Calls > 0 { // after a database outage, that owner is about to make a copy needless
 		s.NextAt = now.Add(recheckPause / 2)
+	}
+	if e.provider.Lost(d.Guard.Due()) {
+		s.NextAt = d.Guard.dueBy(now)
 	}
 	if d.Key != nil {
 		s.Complete = e.completion(a)

@@ -101,3 +101,20 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 
 // NeverAttempted reports whether g was started, and shows no attempt since.
 func (g *Guard) NeverAttempted() bool { return g.State == Scheduled && g.ChangedBy == "" }
+
+// dueBy returns a due time for g that is no later than now. An overdue record keeps its time, which
+// shows whether it may have lost attempts.
+func (g *Guard) dueBy(now time.Time) time.Time {
+	if g.Due().Before(now) {
+		return g.Due()
+	}
+	return now
+}
+
+// addLostCall counts a call that the provider received at the given time. The record may not even be
+// due, if the lost commits have brought it forward.
+func (g *Guard) addLostCall(at time.Time) {
+	g.State, g.Reason, g.Calls = Unknown, ReasonLostCommits, 1
+	g.CreatedAt, g.Age = micro(at), 0
+	g.Release(at, at, nil)
+}

@@ -219,7 +219,7 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
 		d.Action, d.RetryAfter = Busy, retryDelay(c.Until, now, p.Deadline, p.Margin)
-	case c == nil && d.ReleasedBy == "", p.guardIsMissing(d) && p.Rerun == RerunNever:
+	case c == nil && d.ReleasedBy == "", p.StrongClaims && p.guardIsMissing(d) && p.Rerun == RerunNever:
 		d.Action = Broken
 	default:
 		d.Action = Takeover

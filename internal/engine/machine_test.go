@@ -54,7 +54,7 @@ func TestNext_DecisionTable(t *testing.T) {
 		{"BBB RRR BBB BBB RRR NNN NNN PPP PPP VVV MMM", claim(InProgress, other, live)},
 		{"TTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(InProgress, other, stale)},
 		{"BBB RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(Complete, other, live)},
-		{"XTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(Complete, other, stale)},
+		{"TTT RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", claim(Complete, other, stale)},
 		{"PPP PPP PPP PPP PPP PPP PPP PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: same, Response: cached}},
 		{"MMM RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", &Claim{State: Complete, Fingerprint: different, Response: cached}},
 		{"MMM RRR BBB ATT RRR NNN NNT PPP PPP VVV MMM", &Claim{State: InProgress, Fingerprint: different, Until: live}},

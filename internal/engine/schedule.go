@@ -47,7 +47,7 @@ func (r Records) prepare(ctx context.Context, b BeginParams) (bool, error) {
 	}
 
 	return true, r.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ store.DB) error {
-		return hookFailed(b.Prepare(ctx, r.newGuard(b)))
+		return hookFailed(b.Prepare(ctx, r.successor(row, b)))
 	})
 }
 
@@ -97,7 +97,7 @@ func (c *change) checkUncalled(lost time.Time) error {
 		return errCanceled
 	case c.row.foreign(c.Service):
 		return errForeign
-	case c.row.guard.State != Scheduled || c.row.guard.Due().Before(lost):
+	case c.row.guard.State != Scheduled || c.row.guard.firstDue().Before(lost):
 		return errAttempted
 	}
 	return nil
@@ -169,9 +169,23 @@ func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParam
 
 		g := &c.row.guard
 		g.StartAt, g.GiveUpAt, g.UpdatedAt = micro(b.StartAt), b.GiveUpAt, micro(b.Now)
+		g.Age = b.Age
 		g.Release(b.Now, b.DueAt, nil)
 		c.put()
 		return true, nil
 	})
 	return err
 }
+
+// successor returns the guard that b inserts in place of freed, which may be nil.
+func (r Records) successor(freed *guardRow, b BeginParams) Guard {
+	g := r.newGuard(b)
+	if freed != nil {
+		g.FreedBy = freed.guard.Owner
+	}
+	return g
+}
+
+// firstDue returns when a SCHEDULED record was due if a lost run of its parent started it. The
+// delay that the parent asks for may be relative to each run.
+func (g *Guard) firstDue() time.Time { return micro(g.Due().Add(-g.Age)) }

@@ -61,12 +61,21 @@ func (s split) record(ctx context.Context, b BeginParams, claim *Claim) (Snapsho
 // void blocks an unused idempotency key. It writes the VOID [Guard] before the [Claim], because a
 // delayed request with that key would insert the same guard row, and the first insert wins.
 func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
+	// A completed claim tells of a call, even if the database has lost its record.
+	claim := orNone(s.keys.FindClaim(ctx, b.get()))
+	if claim != nil && claim.State == Complete {
+		if guard, err := s.guards.ReadGuard(ctx, b.GuardID); guard == nil {
+			claim.Response = nil
+			return Snapshot{Key: claim}, err
+		}
+	}
+
 	guard, err := s.guards.RecordGuard(ctx, b)
 	if err != nil {
 		return Snapshot{}, err
 	}
 	if guard == nil || guard.State != Void {
-		return Snapshot{Key: orNone(s.keys.FindClaim(ctx, b.get())), Guard: guard}, nil
+		return Snapshot{Key: claim, Guard: guard}, nil
 	}
 	return Snapshot{Key: orNone(s.keys.ClaimKey(ctx, b)), Guard: guard}, nil
 }

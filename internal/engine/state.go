@@ -159,6 +159,13 @@ type Guard struct {
 	StartAt  time.Time // the time that the application has asked for, if any
 	GiveUpAt time.Time // if set, a SCHEDULED operation fails instead of starting after this time
 
+	// Age is how long before its Start a lost run of the same hook or subscriber may have started the
+	// operation. It is kept until the first claim.
+	Age time.Duration
+
+	// FreedBy is the attempt that last freed the key. It is set only for Operation.Prepare.
+	FreedBy string
+
 	// Halted is set if the application's Operation.Commit function wrongly committed or rolled back
 	// the transaction that it was given. Some of its writes may have committed, so only an operator
 	// may run it again.

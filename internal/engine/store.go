@@ -87,6 +87,11 @@ type BeginParams struct {
 	Called bool // an attempt of which this database has no record may have called
 
 	DueAt, StartAt, GiveUpAt time.Time // for [Records.Schedule], whose guard has no Owner
+
+	Age time.Duration // as in [Guard]
+
+	// CalledAt is when the call began that Called stands for.
+	CalledAt time.Time
 }
 
 func (b BeginParams) get() GetParams {

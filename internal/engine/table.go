@@ -96,6 +96,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Time("give_up_at", &g.GiveUpAt)
 	c.Time("wait_until", &g.WaitUntil)
 	r.expiryColumns(c)
+	store.Int(c, "inherited_age_ns", &g.Age)
 	store.Int(c, "timeout_ns", &g.Timeout)
 	store.Int(c, "repeat_within_ns", &g.Repeat.Window)
 	store.Int(c, "repeat_up_to", &g.Repeat.Calls)

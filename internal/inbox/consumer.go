@@ -51,6 +51,10 @@ type Batch struct {
 	// First is set by a successful handler. First[i] is false if Deliveries[i] was a duplicate.
 	First []bool
 
+	// Records is set by a successful handler to the inbox row of each delivery, unless that may be on
+	// another shard than the message.
+	Records []store.Key
+
 	// Current is the message that the application's handler is processing, or was processing when it
 	// failed.
 	Current atomic.Pointer[queue.Delivery]
@@ -81,6 +85,13 @@ type Source interface {
 	Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error
 	Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error)
 	Lag(ctx context.Context, subscription string) (int64, error)
+}
+
+// localSource is a [Source] in the database that has the inbox. Its acknowledgement could reach a new
+// primary that lacks the handler's commit, so it takes the row that each message must have left there.
+type localSource interface {
+	AckRecorded(ctx context.Context, records map[string]store.Key, deliveries []queue.Delivery) (bool, error)
+	OnShard() bool
 }
 
 // Config configures a [Consumer]. Fields without a default are required.
@@ -204,6 +215,7 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	defer worker.HelpWhileSlow(ctx, 500*time.Millisecond)()
 
 	r := &round{Consumer: c, source: source, features: source.Features(), pending: deliveries, began: c.config.Clock.Now()}
+	r.recorded = map[string]store.Key{}
 	r.run(ctx)
 	c.resize(len(deliveries), r.began.Add(r.overhead)) // a smaller batch would not shorten the acknowledgement
 	_ = r.flush(ctx)

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // round is the state of one [Consumer.RunOnce] call. It handles the received deliveries in order.
@@ -29,6 +30,8 @@ type round struct {
 	leaseEnd  time.Time        // of the current attempt, if that is at a redelivered message
 	settled   int
 	errs      []error
+
+	recorded map[string]store.Key // by receipt, the row that shows a message as handled
 }
 
 var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
@@ -105,6 +108,11 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 func (r *round) attempt(ctx context.Context, b *Batch) error {
 	began := r.config.Clock.Now()
 	err := r.applyWithTimeout(ctx, b)
+	if err == nil {
+		for i, key := range b.Records {
+			r.recorded[b.Deliveries[i].Receipt] = key
+		}
+	}
 	if err == nil && slices.Contains(b.First, true) { // a duplicate skips the application's code
 		r.config.Policy.Succeeded(began)
 	}
@@ -209,6 +217,9 @@ func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure, err er
 	}
 
 	if r.report(err); err == nil {
+		if local, ok := r.source.(localSource); ok && !local.OnShard() { // dead letters are not sharded
+			r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(r.deadLetterID(d))...)
+		}
 		_ = r.ack(ctx, d) // it is reported
 	} else {
 		r.nack(ctx, d, r.backoff().After(d.Attempt))
@@ -242,7 +253,7 @@ func (r *round) flush(ctx context.Context) error {
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 
-	current, err := r.source.Ack(ctx, deliveries...)
+	current, err := r.acknowledge(ctx, deliveries)
 	if err == nil && !current {
 		r.config.Observe(ObservedLate, deliveries[0])
 		err = errLate
@@ -251,6 +262,13 @@ func (r *round) flush(ctx context.Context) error {
 		r.settled += len(deliveries)
 	}
 	return err
+}
+
+func (r *round) acknowledge(ctx context.Context, deliveries []queue.Delivery) (bool, error) {
+	if local, ok := r.source.(localSource); ok {
+		return local.AckRecorded(ctx, r.recorded, deliveries)
+	}
+	return r.source.Ack(ctx, deliveries...)
 }
 
 // nack returns d to the queue for redelivery after delay. A FIFO queue also takes back the later

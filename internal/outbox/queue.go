@@ -81,19 +81,28 @@ func (*Queue) Features() queue.Features {
 	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
 }
 
-// Send inserts one row per message and subscription that wants its type. It fails with
+// move takes events out of the outbox, and inserts one row for each subscription that wants their
+// type. It does both in one transaction, since a failover could lose the first of two. It fails with
 // CodeUnavailable if the service has no subscription.
-func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+func (q *Queue) move(ctx context.Context, rows []Row) error {
 	now := q.Clock.Now()
-	return store.InParts(messages, func(part []queue.Message) error {
+	return store.InParts(rows, func(part []Row) error {
+		messages := messagesOf(part)
 		var subscribed bool
 		var wake worker.Signals
 		defer wake.Notify()
 
 		err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, seen Subscriptions) error {
 			subscribed = len(seen) > 0
+			if !subscribed {
+				return nil
+			}
+
+			for i := range part {
+				events.Drop(tx, part[i].key()...)
+			}
 			for _, name := range seen.Names() {
-				for _, m := range part {
+				for _, m := range messages {
 					if wanted(seen[name], m.Type) {
 						e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
 						row := newRow(tx, name, e)
@@ -243,28 +252,58 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 	keys := make([]store.Key, len(rows))
 	for i, row := range rows {
 		keys[i] = queued.At(row.key()...)
+		if row.record != nil {
+			keys = append(keys, *row.record)
+		}
 	}
 
 	return store.UpdateResult(ctx, store.Named(q.DB, op), q.Clock.Now(), func(tx *store.Tx) (bool, error) {
-		current := true
+		all := true
 		for _, held := range rows {
-			if row := queued.Get(tx, held.key()...); row != nil && row.receipt == held.receipt {
+			row := queued.Get(tx, held.key()...)
+			current := row != nil && row.receipt == held.receipt
+			recorded := held.record == nil || tx.Row(*held.record) != nil
+			if current && recorded {
 				change(tx, row)
 			} else {
-				current = false
+				all = false
 			}
 		}
-		return current, nil
+		return all, nil
 	}, keys...)
 }
 
 // Ack deletes the delivered rows. It reports false if any receipt is no
 // longer current.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
-	return q.settle(ctx, "queue.ack", q.rowsOf(deliveries...), func(tx *store.Tx, row *Row) {
-		queued.Delete(tx, row.key()...)
-	})
+	return q.AckRecorded(ctx, nil, deliveries)
 }
+
+// AckRecorded is like Ack, but keeps a message whose row in records, by receipt, does not exist. A
+// failover has then lost the transaction that handled it.
+func (q *Queue) AckRecorded(ctx context.Context, records map[string]store.Key, deliveries []queue.Delivery) (bool, error) {
+	rows := q.rowsOf(deliveries...)
+	for i, d := range deliveries {
+		if key, ok := records[d.Receipt]; ok {
+			rows[i].record = &key
+		}
+	}
+
+	all := true
+	err := store.InParts(rows, func(part []*Row) error {
+		current, err := q.settle(ctx, "queue.ack", part, func(tx *store.Tx, row *Row) {
+			queued.Delete(tx, row.key()...)
+		})
+		if err == nil && !current {
+			all = false
+		}
+		return err
+	})
+	return all && err == nil, err
+}
+
+// OnShard reports whether q is the part of a queue on one shard.
+func (q *Queue) OnShard() bool { return q.onShard }
 
 // Extend restarts the visibility timeout of the deliveries. It reports
 // false if any receipt is no longer current.

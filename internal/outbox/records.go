@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -31,7 +32,10 @@ func check(e core.Event) error {
 	if e.At.IsZero() {
 		return store.Invalid("outbox: Event.At is required")
 	}
-	if len(core.EncodeHeaders(e.Headers)) > maxHeaderBytes {
+
+	own := maps.Clone(e.Headers)
+	delete(own, core.OriginHeader) // the application cannot allow for it
+	if len(core.EncodeHeaders(own)) > maxHeaderBytes {
 		return store.Invalid("outbox: Event.Headers exceeds 8 KiB; move the data to the body")
 	}
 	if err := queue.CheckHeaders(e.Headers); err != nil {
@@ -247,7 +251,7 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 // partitions whose lease the relay still holds.
 func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 	for _, row := range f.Sent {
-		if mine[row.Slot] {
+		if mine[row.Slot] && !f.moved {
 			events.Drop(tx, row.key()...)
 		}
 	}

@@ -74,6 +74,7 @@ const (
 type Relay struct {
 	store   Records
 	queue   func(context.Context, ...queue.Message) error
+	local   *Queue        // replaces queue if it is set
 	timeout time.Duration // limits one call of queue or store
 	config  Config
 	token   string
@@ -106,6 +107,13 @@ func NewRelay(store Records, send func(context.Context, ...queue.Message) error,
 	}
 }
 
+// Relay returns a relay that moves the events in the queue's own database to it.
+func (q *Queue) Relay(config Config) *Relay {
+	r := NewRelay(In(q.DB, q.Service), nil, config)
+	r.local = q
+	return r
+}
+
 // RunOnce sends one batch and returns the number of events that it deleted or dead-lettered.
 func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	if r.config.Gate.Closed(ctx, false) {
@@ -118,7 +126,7 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 		return 0, err
 	}
 
-	f := FinishParams{Relay: claim.Relay, Batch: batch}
+	f := FinishParams{Relay: claim.Relay, Batch: batch, moved: r.local != nil}
 	if r.config.Gate.Closed(ctx, true) {
 		return r.finish(ctx, f)
 	}

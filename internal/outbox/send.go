@@ -155,10 +155,7 @@ func (r *Relay) sendApart(ctx context.Context, l *lane, result error, until time
 // send passes rows to the queue within the timeout. It converts a panic to an error, because
 // the events are stored and would otherwise crash the process again after every restart.
 func (r *Relay) send(ctx context.Context, rows []Row) error {
-	messages := make([]queue.Message, len(rows))
-	for i := range rows {
-		messages[i] = rows[i].Message()
-	}
+	rows = slices.Clone(rows) // an abandoned send keeps reading them
 
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -168,8 +165,19 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 				err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}
 			}
 		}()
-		return r.queue(ctx, messages...)
+		if r.local != nil {
+			return r.local.move(ctx, rows)
+		}
+		return r.queue(ctx, messagesOf(rows)...)
 	})
+}
+
+func messagesOf(rows []Row) []queue.Message {
+	messages := make([]queue.Message, len(rows))
+	for i := range rows {
+		messages[i] = rows[i].Message()
+	}
+	return messages
 }
 
 // Message converts the event to a queue message. It prefixes the event's ID and ordering group with

@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Row is a stored event that has not been sent yet.
@@ -27,8 +28,9 @@ type Row struct {
 
 	shardKey string // that of the publishing transaction, if the database stores it
 
-	size    int    // length of Body in bytes; known even if a scan omitted Body
-	receipt string // identifies the current delivery of the row to a [Queue] consumer
+	size    int        // length of Body in bytes; known even if a scan omitted Body
+	receipt string     // identifies the current delivery of the row to a [Queue] consumer
+	record  *store.Key // the row that must exist for the delivery to be acknowledged
 }
 
 func (r *Row) same(other Row) bool { return r.ID == other.ID && r.Seq == other.Seq }
@@ -52,7 +54,8 @@ type FinishParams struct {
 	Failed      []Row // events that stay in the outbox for a retry
 	DeadLetters []Row // events to move to the dead letter table
 
-	keep []int // partitions to keep leased because a later transaction records more of this batch
+	moved bool  // the send has deleted the events in Sent
+	keep  []int // partitions to keep leased because a later transaction records more of this batch
 }
 
 // Fail records a failed send of the row, which may be retried at next.

@@ -216,6 +216,15 @@ func (s *Scheduler) Loss() Loss {
 // Lost reports whether the database may have lost changes to work that began at t. It performs no I/O.
 func (s *Scheduler) Lost(t time.Time) bool { return t.Before(s.Loss().end()) }
 
+// MayBeLost is like [Scheduler.Lost], but allows for a loss that this process has yet to read about.
+func (s *Scheduler) MayBeLost(t time.Time) bool {
+	known := s.latest.Load()
+	if known == nil {
+		return t.Before(s.StartedAt) || s.lineage() != ""
+	}
+	return !s.current(*known) || s.Lost(t)
+}
+
 // lineage returns a value that changes when the database may have lost commits, as in a failover, or
 // "" if the driver cannot tell.
 func (s *Scheduler) lineage() string { return core.Lineage(s.DB) }
@@ -224,7 +233,7 @@ func (s *Scheduler) lineage() string { return core.Lineage(s.DB) }
 // that becomes due long after a failover does not count as lost in it.
 func (s *Scheduler) recordLineage(ctx context.Context, id queueID) error {
 	known := s.latest.Load()
-	if s.lineage() == "" || known != nil && s.current(*known) {
+	if known != nil && s.current(*known) || s.Shard != "" && s.lineage() == "" {
 		return nil
 	}
 	_, err := s.refresh(ctx, id)

@@ -2,12 +2,14 @@ package scheduler
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // checkID is the queue that is read along with the row that describes the database.
@@ -105,6 +107,52 @@ func (s *Scheduler) RequiresCheck() (required bool) {
 	return required
 }
 
+type pastGateKey struct{}
+
+// PastGate marks ctx as that of code which the check may be waiting for.
+func PastGate(ctx context.Context) context.Context {
+	return context.WithValue(ctx, pastGateKey{}, true)
+}
+
+// ErrUnchecked is the cause with which [Scheduler.Admit] rejects work in a transaction.
+var ErrUnchecked = errors.New("a transaction cannot wait for the check")
+
+// Admit is the gate of every entry point that trusts an operation's record, or its absence. It
+// returns CodeUnavailable while the database needs a check.
+//
+// tx is the application's transaction, or nil. With one, Admit neither waits nor takes another
+// connection, because the check may need the last one.
+func (s *Scheduler) Admit(ctx context.Context, tx store.DB) error {
+	if !s.RequiresCheck() || ctx.Value(pastGateKey{}) != nil {
+		return nil
+	}
+	if tx == nil {
+		return s.Checked(ctx)
+	}
+
+	v, now := s.guard.update(func(*guard) {}), s.Clock.Now()
+	recent := now.Sub(v.at) < beatEvery && s.passed(v)
+	v.trusted = v.trusted && !v.outdated(now)
+
+	// The settings are not on the shard of a transaction.
+	if !recent && !s.Sharded() {
+		row, err := s.readDatabase(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		// A new process relies on the heartbeat of a checked one. Without any, no call was ever made.
+		watched := row.beats == 0 || now.Sub(row.beatAt) < 2*beatEvery
+		rewound := row.beats < v.database.beats
+		v.database, v.trusted = *row, (v.trusted || watched) && !rewound
+	}
+
+	if s.verdict(v) != nil {
+		return unchecked(ErrUnchecked)
+	}
+	return nil
+}
+
 // Checked is like [Scheduler.Open], but gives a new process time to gain trust, so that a rolling restart
 // rejects no request. Outside Client.Run, it runs the check itself.
 func (s *Scheduler) Checked(ctx context.Context) error {
@@ -167,7 +215,7 @@ func (s *Scheduler) runCheck(ctx context.Context) error {
 	if s.passed(v) || v.failed || s.Clock.Now().Before(closedAt.Add(settle)) {
 		return nil
 	}
-	if err := check(ctx, !closedAt.IsZero()); err != nil {
+	if err := check(PastGate(ctx), !closedAt.IsZero()); err != nil {
 		return err
 	}
 

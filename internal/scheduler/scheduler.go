@@ -26,6 +26,8 @@ type Scheduler struct {
 	Logger  *slog.Logger
 	Tasks   *worker.Group
 
+	StartedAt time.Time // when the client was created
+
 	// Veto, if set, reports that the process has other evidence that its database is out of date.
 	// [Scheduler.Open] then fails.
 	Veto func() bool

@@ -146,6 +146,9 @@ func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) 
 	p.client.Control().InjectTrace(ctx, trace)
 	e.Trace, e.At = cmp.Or(e.Trace, e.Headers[core.TraceParent], trace[core.TraceParent]), cmp.Or(e.At, now)
 	if e.ID == "" {
+		e.ID = core.NextChildID(ctx, "webhook "+e.Type+" "+e.Group)
+	}
+	if e.ID == "" {
 		e.ID = entropy.Token(p.queue.Rand)
 	}
 

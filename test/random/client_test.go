@@ -129,6 +129,9 @@ func (w *world) exchange(j *job, what string, request func(context.Context, *rep
 	responded := w.onReplica(func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
 		got = request(ctx, r, name)
+		if got.status.final() && r.connection.last.Load().database != sentTo.database {
+			j.note(func(f *facts) { f.replayedUnaware = true })
+		}
 	})
 	if !responded || sentTo.database != w.database.primary.Load().database {
 		got = response{status: pending}
@@ -354,6 +357,10 @@ func (w *world) retryLate(v view) {
 		w.violate(withheldOutcome, v.job, "its outcome is certain, but a retry is %s", last)
 	}
 	runs := last.final() || len(v.seen().calls) > len(v.calls)
+	if v.vanished && v.calledBeforeLoss && w.has(keyStore) {
+		// The key store tells of a lost call, so the retry may leave the job to an operator.
+		runs = runs || w.view(v.job).record.State == retrytype.StateUnknown
+	}
 	if !runs && !ended && !v.soldOut {
 		w.violate(stuck, v.job, "it does not run, although there are no more faults")
 	}

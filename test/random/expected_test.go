@@ -23,32 +23,6 @@ func explain(v violation) *expectedFailure {
 
 var expectedFailures = []expectedFailure{
 	{
-		defect: "a switchover makes due work unknown, although nothing was lost",
-		rules:  []rule{needlessUnknown},
-		matches: func(v violation) bool {
-			return v.world.has(switchover) && v.doubted && v.count(started) > 0 && !v.hasCall(callReplied)
-		},
-	},
-	{
-		defect: "work that a rerun hook or subscriber starts does not inherit its origin",
-		rules:  []rule{doubled, lost, unfounded, needlessOperator},
-		matches: func(v violation) bool {
-			return v.rewound && v.parent != nil && (v.parent.seen().bookingLost || v.world.has(eventIDs))
-		},
-	},
-	{
-		defect: "a subscriber's work takes its age from Event.At",
-		rules:  []rule{needlessUnknown},
-		matches: func(v violation) bool {
-			return v.world.has(switchover, failover, restore) && v.world.has(eventIDs) && v.parent != nil && v.followsEvent()
-		},
-	},
-	{
-		defect:  "Start and Cancel do not wait for the check after lost commits",
-		rules:   []rule{doubled, unwanted, lost},
-		matches: func(v violation) bool { return v.vanished && v.count(started) > 0 },
-	},
-	{
 		defect: "the library's concurrency drives a provider into timeouts",
 		rules:  []rule{needlessUnknown, slow},
 		matches: func(v violation) bool {
@@ -67,11 +41,21 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect: "a rerun Commit publishes its events under new IDs",
-		rules:  []rule{doubled},
+		defect: "without a check, nothing shows that lost commits brought a call forward",
+		rules:  []rule{doubled, lost, unwanted, needlessOperator},
 		matches: func(v violation) bool {
-			return v.bookingLost && len(v.effects) == 1 && v.count(booked) == 1 && !v.world.has(eventIDs)
+			for j := v.job; j != nil; j = j.parent {
+				if j.seen().calledEarly && !v.world.rebuildable(j) {
+					return true
+				}
+			}
+			return false
 		},
+	},
+	{
+		defect:  "a key store replays a lost result until its replica notices the failover",
+		rules:   []rule{wrongResponse},
+		matches: func(v violation) bool { return v.world.has(keyStore) && v.replayedUnaware },
 	},
 	{
 		defect: "on a shard, a tenant that Recovery.Rate holds back loses its turn",
@@ -88,9 +72,4 @@ var expectedFailures = []expectedFailure{
 			return blocked && v.world.settings.quiet && !v.eventsHandled()
 		},
 	},
-}
-
-func (j *job) followsEvent() bool {
-	first := j.parent.afterEvent
-	return first != nil && (first == j || first.sibling == j)
 }

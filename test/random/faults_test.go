@@ -38,11 +38,31 @@ func (w *world) scheduleFaults() {
 	case w.has(restore, failover):
 		w.within(w.faultsLast/2, w.loseCommits)
 	case w.has(switchover):
-		w.within(w.faultsLast, func() {
-			w.log("", "SWITCHOVER")
-			w.promote(w.database.primary.Load().database)
-			w.awaitDiscovery()
-		})
+		w.within(w.faultsLast, w.switchOver)
+	}
+}
+
+// switchOver promotes a standby that has every commit. An operator then says so, unless the shop has
+// declared it and its replicas were there to watch.
+func (w *world) switchOver() {
+	time.Sleep(3 * time.Second) // for the first heartbeat
+	witnesses, since := slices.Clone(w.replicas()), time.Now()
+	time.Sleep(2 * time.Second)
+
+	w.log("", "SWITCHOVER")
+	w.promote(w.database.primary.Load().database)
+	w.awaitDiscovery()
+
+	absent := slices.ContainsFunc(witnesses, func(r *replica) bool {
+		return r.stopping.Load() != nil || !r.undisturbedSince(since)
+	})
+	if w.settings.client.LosslessFailovers && !absent && slices.Equal(witnesses, w.replicas()) {
+		return
+	}
+
+	time.Sleep(w.upTo(10 * time.Second))
+	if !w.insist(command(admin.NothingLost, "switchover")) {
+		w.violate(uselessAction, nil, "the operator cannot state that the switchover lost nothing")
 	}
 }
 
@@ -125,8 +145,10 @@ func (w *world) backUp() database {
 func (w *world) rewind(takenAt time.Time) {
 	for _, v := range w.observe() {
 		v.note(func(f *facts) {
-			f.rewound = true
-			f.bookingLost = v.count(booked) == 0
+			f.rewound = !v.record.State.Final()
+			f.calledBeforeLoss = len(f.calls) > 0
+			notDue := v.record.NextAttemptAt.After(time.Now()) || v.record.ID == "" && v.at.After(time.Now())
+			f.calledEarly = notDue && slices.ContainsFunc(f.calls, func(c call) bool { return c.began.After(takenAt) })
 			f.vanished = v.parent == nil && v.record.ID == "" && v.count(booked) == 0
 			f.closedAt = time.Time{}
 			for i, r := range f.responses {

@@ -61,10 +61,12 @@ type facts struct {
 	denials  int
 	closedAt time.Time
 
-	doubted     bool // it was submitted before a failover or restore was discovered
-	rewound     bool // the database has lost commits since the job was submitted
-	bookingLost bool // they included its booking, if it had one
-	vanished    bool // they included every trace of it
+	doubted          bool // it was submitted before a failover or restore was discovered
+	rewound          bool // the database has lost commits, and went back to before the job ended
+	calledBeforeLoss bool // it had a call by then
+	calledEarly      bool // that call was brought forward, and the database has lost that too
+	replayedUnaware  bool // a replica that had yet to reach the new primary gave a final response
+	vanished         bool // the lost commits included every trace of it
 
 	broken bool // it has violated a rule
 }

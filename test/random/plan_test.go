@@ -199,7 +199,7 @@ func newPlan(seed uint64, realTime bool) plan {
 	// no check can find a call that reaches the provider later, and nothing remains to tell which
 	// release made a call.
 	if p.has(failover, restore) {
-		p.remove(broker, addedBroker, delayedCalls, freezes, keyStore, strongClaims, movedRoutes, addedKeys)
+		p.remove(broker, addedBroker, delayedCalls, freezes, strongClaims, movedRoutes, addedKeys)
 	}
 	// Start needs a Region with strong claims.
 	if p.has(viaStart, followUps) {

@@ -25,11 +25,12 @@ type replica struct {
 	old   bool // it runs the old release
 	skew  time.Duration
 
-	client    *retryproof.Client[store.DB]
-	admin     *admin.Admin
-	runners   map[*provider]runner
-	routes    *http.ServeMux
-	closePool func() error
+	connection *connection
+	client     *retryproof.Client[store.DB]
+	admin      *admin.Admin
+	runners    map[*provider]runner
+	routes     *http.ServeMux
+	closePool  func() error
 
 	cancel   context.CancelFunc
 	returned chan struct{} // closed when Client.Run has returned

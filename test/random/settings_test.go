@@ -47,6 +47,7 @@ func (w *world) chooseSettings() settings {
 		Retention:          setting(w, retentions, 3*day),
 		OperationRetention: setting(w, retentions, 0, 3*day, 35*day),
 		InboxRetention:     setting(w, retentions, 0, 15*day),
+		LosslessFailovers:  w.sometimes(switchover, 40) && !w.has(failover) || w.sometimes(restore, 40),
 		StrongClaims:       w.has(strongClaims),
 		Logger:             discard,
 		Rand:               w.rand,

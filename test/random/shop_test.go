@@ -72,6 +72,7 @@ const plannedPanic = "planned panic"
 func (r *replica) buildShop() {
 	w := r.world
 	connection := r.connect(w.database)
+	r.connection = connection
 	var db database = connection
 	if w.has(oneShard) {
 		db = shardedConnection{connection}

@@ -111,7 +111,12 @@ func (v view) allowedEffects() int {
 // A retry of it is a new request.
 func (v view) excused() bool {
 	root := v.root()
-	return root.seen().vanished && !v.world.rebuildable(root)
+	if !root.seen().vanished || v.world.rebuildable(root) {
+		return false
+	}
+
+	// If no provider has heard of it or of its follow-ups, nothing is left that a retry could repeat.
+	return slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.root() == root && j.seen().calledBeforeLoss })
 }
 
 // misjudged reports whether an operator denied an effect that was still to come. The library can

@@ -1,0 +1,59 @@
+package core
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// OriginHeader is the message header with the earliest time at which an event may have been
+// published. It is omitted if "ce-time" has that time.
+const OriginHeader = "origintime"
+
+// Origin is one run of a hook, a subscriber or the function of Once. If the database loses that run,
+// it is repeated. What it starts or publishes then gets the same IDs and the same age.
+type Origin struct {
+	Name  []string  // the same in every run, and for no other transaction that commits
+	Since time.Time // when the first run may have committed; zero if unknown
+
+	mu       sync.Mutex
+	children map[string]int
+}
+
+type originKey struct{}
+
+// WithOrigin returns a copy of ctx for the run o.
+func WithOrigin(ctx context.Context, o *Origin) context.Context {
+	return context.WithValue(ctx, originKey{}, o)
+}
+
+// OriginTime returns the earliest time at which the code that runs with ctx may have run.
+func OriginTime(ctx context.Context, now time.Time) time.Time {
+	o, ok := ctx.Value(originKey{}).(*Origin)
+	if !ok || o.Since.IsZero() || o.Since.After(now) {
+		return now
+	}
+	return o.Since
+}
+
+// NextChildID returns the ID of the next child of a kind, or "" if ctx has no [Origin]. Each kind is
+// numbered separately, so a rerun that adds or omits one kind does not change the IDs of the others.
+func NextChildID(ctx context.Context, kind string) string {
+	o, ok := ctx.Value(originKey{}).(*Origin)
+	if !ok {
+		return ""
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.children == nil {
+		o.children = map[string]int{}
+	}
+	o.children[kind]++
+
+	parts := append([]string{kind, strconv.Itoa(o.children[kind])}, o.Name...)
+	return string(retrytype.Derive("evt", parts...)[:len("evt_")+26])
+}
