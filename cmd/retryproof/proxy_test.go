@@ -212,7 +212,7 @@ func TestProxy_ManualResolution(t *testing.T) {
 	for code != cli.ExitOK { // the proxy registers its name in the background
 		code, list, _ = runHere(t, "admin", "--store", store, "find", s.all()[0].Key)
 	}
-	id := regexp.MustCompile(`op_\w{26}`).FindString(list)
+	id := regexp.MustCompile(`op_\w{24}`).FindString(list)
 	if _, list, _ = runHere(t, "admin", "--store", store, "unknown"); id == "" || !strings.Contains(list, id) {
 		t.Fatalf("the list lacks %q:\n%s", id, list)
 	}
