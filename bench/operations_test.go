@@ -79,9 +79,10 @@ func (t *trial) newReplica(call callFunc, workers int) (r replica, err error) {
 	}
 
 	r.op, err = retryproof.Define(r.Client, "call", retryproof.Operation[pgx.Tx, charge, int64, int64]{
-		Call:     call,
-		Repeat:   retryproof.Within(time.Hour),
-		Recovery: retryproof.RecoveryConfig{Concurrency: workers},
+		Call:      call,
+		Repeat:    retryproof.Within(time.Hour),
+		SendsOnce: true, // so that a throttled call does not count as unknown
+		Recovery:  retryproof.RecoveryConfig{Concurrency: workers},
 		Commit: func(ctx context.Context, tx pgx.Tx, in charge, id int64) (int64, error) {
 			_, err := tx.Exec(ctx, insertApplied, id, in.Account)
 			return id, err
