@@ -24,7 +24,7 @@ var buttons = []button{
 	{Kind: Redrive, Label: "Redrive"},
 	{Kind: Dismiss, Label: "Dismiss"},
 	{Kind: DismissFailure, Label: "Dismiss", Question: "Dismiss the failure? The work stays undone."},
-	{Kind: Cancel, Label: "Cancel", Question: "Cancel this work? It will not be attempted again."},
+	{Kind: Cancel, Label: "Cancel work", Question: "Cancel this work? It will not be attempted again."},
 	{Kind: Discard, Label: "Discard", Question: "Permanently delete these messages? There is no other copy."},
 }
 

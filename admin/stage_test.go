@@ -133,6 +133,7 @@ func TestWork_PagesThroughFinishedWorkNewestFirst(t *testing.T) {
 	must(s.do("ann", "too old"))
 	s.clock.Advance(8 * day)
 	must(s.do("ann", "days ago"))
+	must(s.once("ann", "no operation"))
 	s.clock.Advance(3 * day)
 	for i := range 700 { // more than one window holds
 		must(s.do("ann", strconv.Itoa(i)))

@@ -141,7 +141,9 @@ func (r Finished) window(ctx context.Context, until time.Time, span time.Duratio
 
 // retentionOf returns how long after its end a row is pruned, or 0 if it is not one to list.
 func (r Finished) retentionOf(row *guardRow) time.Duration {
-	if g := &row.guard; g.State.Final() && sameService(g.Service, r.Service) {
+	g := &row.guard
+	finishedCall := g.State.Final() && g.API != APIOnce
+	if finishedCall && sameService(g.Service, r.Service) {
 		return row.prune.Sub(g.UpdatedAt)
 	}
 	return 0

@@ -3,7 +3,6 @@ package scheduler
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/retryproof/retryproof/store"
 )
@@ -36,7 +35,7 @@ func (c Cursor) part() part {
 func (p part) start() Cursor {
 	switch p {
 	case idlePart:
-		return Cursor{Lane: laterLane, Due: Never.Add(-time.Second)}
+		return BeforeIdle
 	case retryPart:
 		return Cursor{Lane: retryLanes - 1}
 	case laterPart:
