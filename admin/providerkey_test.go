@@ -35,5 +35,9 @@ func TestRequest_ShowsAndFindsTheKeyThatTheProviderGot(t *testing.T) {
 		if found := must(tool.Find(t.Context(), admin.Search{Key: sent})).Items; len(found) != 1 || found[0].ID != id {
 			t.Errorf("a search for %s: got %+v, want only %s", sent, found, id)
 		}
+
+		void := command(admin.Resolve, sent)
+		void.Outcome = retrytype.StateVoid
+		s.submit(s.Admin, void, admin.Done)
 	}
 }

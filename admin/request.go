@@ -118,7 +118,7 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	g, err := a.findRecord(ctx, id)
+	g, err := a.service.IDs.Find(ctx, a.service.DB, id)
 	if err != nil {
 		return Request{}, err
 	}
@@ -155,18 +155,6 @@ func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Eviden
 		history = append(history, Evidence{Kind: e.Kind, Actor: e.Actor, Detail: e.Detail, At: e.At})
 	}
 	return history, err
-}
-
-// findRecord returns the record with the given ID or provider's key, or nil.
-func (a *Admin) findRecord(ctx context.Context, ref retrytype.ID) (*engine.Guard, error) {
-	s := a.service
-	for _, id := range append(s.IDs.OfProviderKey(s.DB.ID(), string(ref)), ref) {
-		g, err := engine.ReadRecord(ctx, s.DB, id)
-		if err != nil || g.OfService(s.Name) {
-			return g, err
-		}
-	}
-	return nil, nil
 }
 
 // otherRequest returns work that has no record, such as a message.

@@ -130,6 +130,9 @@ func TestWork_PagesThroughFinishedWorkNewestFirst(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, func(c *retryproof.Config, _ *operation) { c.OperationRetention = 45 * day })
 	s.callErr = nil
+	for i := range 150 { // these come first in the index, and are not listed
+		must(s.once("bob", strconv.Itoa(i)))
+	}
 	must(s.do("ann", "too old"))
 	s.clock.Advance(8 * day)
 	must(s.do("ann", "days ago"))

@@ -87,9 +87,9 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 
 	wholeQueue := a.Kind == Pause || a.Kind == Resume
 	if !wholeQueue { // the search for an operation needs every shard
-		g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
-		if g != nil {
-			a.Name, a.seenTries = g.Name, g.Tries
+		g, err := s.IDs.Find(ctx, s.DB, retrytype.ID(a.Target))
+		if g != nil && g.API != engine.APIOnce {
+			a.Target, a.Name, a.seenTries = string(g.ID), g.Name, g.Tries
 			if inFlight(g, a, a.CreatedAt) {
 				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
 			}

@@ -1,6 +1,9 @@
 package engine
 
 import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"maps"
 	"path"
@@ -9,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 const defaultPrefix = "op"
@@ -52,6 +56,17 @@ func (ids IDs) OfProviderKey(installation retrytype.InstallationID, key string) 
 		}
 	}
 	return candidates
+}
+
+// Find returns the service's record with the given ID or provider's key, or nil.
+func (ids IDs) Find(ctx context.Context, db store.DB, ref retrytype.ID) (*Guard, error) {
+	for _, id := range append(ids.OfProviderKey(db.ID(), string(ref)), ref) {
+		g, err := ReadRecord(ctx, db, id)
+		if err != nil || g.OfService(ids.Service) {
+			return g, err
+		}
+	}
+	return nil, nil
 }
 
 // takenError reports that the record of a key belongs to another operation, or to retryproof.Once.
@@ -107,6 +122,13 @@ func (r Records) takenByOther(row *guardRow) bool {
 	return row != nil && row.guard.State != Released && !r.owns(row)
 }
 
-// tagOf returns what a tombstone keeps of its operation's name: three digits of a hash, which fit
+// tagMarks are the characters with which a tag can begin. No name contains them.
+const tagMarks = "!#&*+=^~"
+
+// tagOf returns what a tombstone keeps of its operation's name: three characters of a hash, which fit
 // in the padding of a PostgreSQL row. No call depends on it, since a tombstone stops every operation.
-func tagOf(name string) string { return retrytype.KeyCompact.Derive(name)[:3] }
+func tagOf(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	mark := tagMarks[int(sum[0])%len(tagMarks)]
+	return string(mark) + base64.RawURLEncoding.EncodeToString(sum[1:3])[:2]
+}

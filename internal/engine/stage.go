@@ -151,17 +151,23 @@ func (r Finished) retentionOf(row *guardRow) time.Duration {
 
 // addStoredRetentions adds the retentions of the oldest rows, for a tool that lacks the service's configuration.
 func (r *Finished) addStoredRetentions(ctx context.Context) error {
-	rows, err := guards.Rows(ctx, r.DB, store.List{Index: "prune", Limit: ScanPage})
+	retentions := slices.Clone(r.Retentions)
+	read, operations := 0, 0
+	err := guards.Each(ctx, r.DB, store.List{Index: "prune", MaxBlob: 1}, func(row *guardRow) bool {
+		if retention := r.retentionOf(row); retention > 0 {
+			retentions = append(retentions, retention)
+		}
+
+		read++
+		if row.guard.API != APIOnce { // those expire sooner, so they tend to come first
+			operations++
+		}
+		return operations < ScanPage && read < maxFinishedRows
+	})
 	if err != nil {
 		return err
 	}
 
-	retentions := slices.Clone(r.Retentions)
-	for _, row := range rows {
-		if retention := r.retentionOf(row); retention > 0 {
-			retentions = append(retentions, retention)
-		}
-	}
 	slices.Sort(retentions)
 	r.Retentions = slices.Compact(retentions)
 	return nil

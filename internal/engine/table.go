@@ -113,19 +113,23 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	g.Columns(c)
 }
 
-// writerColumns maps what has written the row. The column "operation" is "service/name", or the tag
-// of a tombstone.
+// writerColumns maps what has written the row. The column "operation" is "service/name", the tag of a
+// tombstone, or only the service for Once, whose many rows therefore need not store their API.
 func (r *guardRow) writerColumns(c *store.Columns) {
 	g := &r.guard
-	store.Raw(c, "api", &g.API)
-
-	operation := cmp.Or(r.nameTag, g.Service+"/"+g.Name)
+	operation := cmp.Or(r.nameTag, strings.TrimSuffix(g.Service+"/"+g.Name, "/"))
 	store.Text(c, "operation", &operation)
-	if service, name, ok := strings.Cut(operation, "/"); ok {
-		g.Service, g.Name = service, name
-	} else {
+	if strings.ContainsAny(operation, tagMarks) {
 		r.nameTag = operation
+	} else {
+		g.Service, g.Name, _ = strings.Cut(operation, "/")
 	}
+
+	api := &g.API
+	if g.Service != "" && g.Name == "" {
+		g.API, api = APIOnce, new(API)
+	}
+	store.Raw(c, "api", api)
 }
 
 func (r *guardRow) expiryColumns(c *store.Columns) {

@@ -25,7 +25,7 @@ func TestRegions_PruningKeepsReusedKey(t *testing.T) {
 			must(t, w.r1.order("ann", "tea").succeeded())
 			must(t, w.r2.order("bob", "milk").succeeded())
 			for _, s := range []*site{w.r1, w.r2} {
-				s.exec("UPDATE retryproof.operations SET prune_at = 1 WHERE api = 'once'")
+				s.exec("UPDATE retryproof.operations SET prune_at = 1 WHERE operation NOT LIKE '%/%'")
 				w.catchUp()
 			}
 
@@ -37,7 +37,7 @@ func TestRegions_PruningKeepsReusedKey(t *testing.T) {
 			w.catchUp()
 
 			must(t, w.r1.order("ann", "tea").replays(reused))
-			must(t, w.r1.holds("count(*) FROM retryproof.operations WHERE api = 'once' AND caller = 'bob'", "0"))
+			must(t, w.r1.holds("count(*) FROM retryproof.operations WHERE operation NOT LIKE '%/%' AND caller = 'bob'", "0"))
 		})
 	}
 }

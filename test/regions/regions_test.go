@@ -141,9 +141,9 @@ func TestRegions_HomeRunsKeyOnceWithinLag(t *testing.T) {
 	must(t, errors.Join(w.effects(2, 3), w.r1.balanced(2, 2), w.r2.balanced(2, 2)))
 
 	// Both Regions prune the same rows.
-	w.r1.exec(`UPDATE retryproof.operations SET prune_at = 1 WHERE api = 'once' AND caller <> '';
+	w.r1.exec(`UPDATE retryproof.operations SET prune_at = 1 WHERE operation NOT LIKE '%/%' AND caller <> '';
 		UPDATE retryproof.inbox SET expires_at = 1;
-		UPDATE retryproof.operations SET expires_at = 1, prune_at = 1 WHERE api IS DISTINCT FROM 'once'`)
+		UPDATE retryproof.operations SET expires_at = 1, prune_at = 1 WHERE operation LIKE '%/%'`)
 	w.catchUp()
 	resume = w.lag()
 	w.r1.workOnce()
