@@ -16,47 +16,22 @@ var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text",
 
 // statements holds the SQL for one table.
 type statements struct {
-	read, lock, insert, update, remove, add statement
+	read, lock, insert, update, remove, add *statement
 
 	// number is an INSERT that omits the table's auto-numbered column (Schema.Sequence), so that the
 	// database assigns its value.
-	number statement
+	number *statement
 
-	// check is an UPDATE for optimistic locking: it takes each row's expected version and the number
-	// of rows. Unless every row has its expected version, it fails with a deliberate division by
+	// check is an UPDATE for optimistic locking: it takes each row's expected version.
+	// Unless every row has its expected version, it fails with a deliberate division by
 	// zero, which stops the COMMIT pipelined after it.
-	check statement
+	check *statement
 
 	readers readers
 }
 
-// statement is SQL whose arguments are rows with the given columns. The variant many takes one array
-// per column. The variant one takes scalars, which is cheaper for a single row.
-type statement struct {
-	columns   []store.Column
-	one, many string
-}
-
-// newStatement returns the statement that has its arguments, as the FROM item u, between head and tail.
-func newStatement(head string, columns []store.Column, tail string) statement {
-	tail = " u (" + columnList(columns, ", ") + ")" + tail
-	return statement{
-		columns: columns,
-		one:     head + "(VALUES (" + arguments(columns, "") + "))" + tail,
-		many:    head + "unnest(" + arguments(columns, "[]") + ")" + tail,
-	}
-}
-
 func columnList(columns []store.Column, separator string) string {
 	return strings.Join(sqltable.Names(columns), separator)
-}
-
-func arguments(columns []store.Column, array string) string {
-	out := make([]string, len(columns))
-	for i, c := range columns {
-		out[i] = fmt.Sprintf("$%d::%s%s", i+1, types[c.Kind], array)
-	}
-	return strings.Join(out, ", ")
 }
 
 // statements returns the SQL that reads and writes t, which is generated on first use.
@@ -91,7 +66,7 @@ func (d *database) statements(t *store.Schema) *statements {
 		update: newStatement(update, slices.Concat(keys, mutable), " WHERE "+match),
 		remove: newStatement("DELETE FROM "+name+" t USING ", keys, " WHERE "+match),
 		check: newStatement("WITH w AS ("+update, checked, fmt.Sprintf(` WHERE %s AND t.%s = u.old_version RETURNING 1)
-		SELECT 1 / (count(*) = $%d)::int FROM w`, match, t.Columns[len(t.Columns)-1].Name, len(checked)+1)),
+		SELECT 1 / (count(*) = %s)::int FROM w`, match, t.Columns[len(t.Columns)-1].Name, rowCount)),
 	}
 	d.tables.Store(t, s)
 	return s
@@ -127,54 +102,11 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 		s.number.queue(b, numbered)
 		s.add.queue(b, added)
 		if speculative {
-			s.check.queue(b, updated, len(updated))
+			s.check.queue(b, updated)
 		} else {
 			s.update.queue(b, updated)
 		}
 	}
-}
-
-// queue adds s to b, with the arguments list and then more, unless list is empty.
-func (s statement) queue(b *pgx.Batch, list []store.Row, more ...any) {
-	switch len(list) {
-	case 0:
-	case 1:
-		b.Queue(s.one, append(sqltable.Args(list[0]), more...)...)
-	default:
-		b.Queue(s.many, append(arrays(s.columns, list), more...)...)
-	}
-}
-
-// arrays transposes rows into one array per column.
-func arrays(columns []store.Column, list []store.Row) []any {
-	out := make([]any, len(columns))
-	for c := range out {
-		switch columns[c].Kind {
-		case store.String:
-			column := make([]string, len(list))
-			for i, row := range list {
-				column[i] = row[c].Text
-			}
-			out[c] = column
-		case store.Integer:
-			column := make([]*int64, len(list))
-			for i, row := range list {
-				if row[c].Kind != store.Null {
-					column[i] = &row[c].Int
-				}
-			}
-			out[c] = column
-		default:
-			column := make([][]byte, len(list))
-			for i, row := range list {
-				if row[c].Kind != store.Null {
-					column[i] = []byte(row[c].Text)
-				}
-			}
-			out[c] = column
-		}
-	}
-	return out
 }
 
 // send executes a batch that does not commit any writes, so its errors never have an unknown
