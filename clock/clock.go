@@ -11,7 +11,7 @@ import (
 // compare equally on all of them.
 const Precision = time.Microsecond
 
-// Clock provides the current time, sleeps and timeouts.
+// Clock provides the current time, sleeps and timeouts, and starts concurrent work.
 type Clock interface {
 	// Now is the current time in UTC, truncated to Precision.
 	Now() time.Time
@@ -23,6 +23,13 @@ type Clock interface {
 	// detect the timeout: with a virtual clock, the context's Err may report a cancellation
 	// instead.
 	WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc)
+
+	// Go calls f concurrently, like a go statement. A simulator decides when it runs.
+	Go(f func())
+
+	// Wait blocks until ctx ends. Unlike Sleep, it never moves a manual clock. ctx must come from
+	// WithTimeout, because a simulator sees no other cancellation.
+	Wait(ctx context.Context)
 }
 
 // System returns the machine's clock.
@@ -49,3 +56,7 @@ func (system) Sleep(ctx context.Context, d time.Duration) error {
 func (system) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, d)
 }
+
+func (system) Go(f func()) { go f() }
+
+func (system) Wait(ctx context.Context) { <-ctx.Done() }

@@ -258,3 +258,7 @@ func (c *skippingClock) Sleep(ctx context.Context, d time.Duration) error {
 func (c *skippingClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return clock.System().WithTimeout(ctx, d)
 }
+
+func (c *skippingClock) Go(f func()) { go f() }
+
+func (c *skippingClock) Wait(ctx context.Context) { <-ctx.Done() }

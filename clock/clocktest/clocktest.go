@@ -109,6 +109,12 @@ func (c *Clock) WithTimeout(ctx context.Context, d time.Duration) (context.Conte
 	}
 }
 
+// Go calls f in a new goroutine.
+func (c *Clock) Go(f func()) { go f() }
+
+// Wait blocks until ctx ends. It does not move the time.
+func (c *Clock) Wait(ctx context.Context) { <-ctx.Done() }
+
 // deadline is a context whose Deadline and Err methods report a timeout in the virtual time of a
 // [Clock], not in real time.
 type deadline struct {

@@ -169,7 +169,10 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (done int, err error) {
 	if worker.Running(ctx) {
 		rows, wait, err := q.claim(ctx, q.Concurrency)
 		for _, row := range rows {
-			worker.Go(ctx, func(ctx context.Context) { q.report(q.attempt(ctx, row).Err) })
+			worker.Go(ctx, func(ctx context.Context) error {
+				q.report(q.attempt(ctx, row).Err)
+				return nil
+			})
 		}
 
 		q.mu.Lock()

@@ -82,11 +82,11 @@ func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
 
 // Go calls f in a goroutine, with a context that outlives the current Loop.Step call. [Run] waits
 // for f on shutdown. Outside Run, Go calls f synchronously.
-func Go(ctx context.Context, f func(context.Context)) {
+func Go(ctx context.Context, f func(context.Context) error) {
 	if c := runnerOf(ctx); c != nil {
-		c.running.Go(func() { f(c.stepCtx) })
+		c.running.Go(func() { c.logHealth(0, f(c.stepCtx)) })
 	} else {
-		f(ctx)
+		_ = f(ctx)
 	}
 }
 

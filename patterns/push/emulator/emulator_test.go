@@ -43,6 +43,10 @@ func (c *fakeClock) WithTimeout(ctx context.Context, _ time.Duration) (context.C
 	return context.WithCancel(ctx)
 }
 
+func (c *fakeClock) Go(f func()) { go f() }
+
+func (c *fakeClock) Wait(ctx context.Context) { <-ctx.Done() }
+
 // memoryJournal survives an emulator restart. Append can fail before or after storing a record.
 type memoryJournal struct {
 	mu         sync.Mutex

@@ -44,3 +44,7 @@ func (c *testClock) Sleep(_ context.Context, d time.Duration) error {
 func (c *testClock) WithTimeout(ctx context.Context, _ time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithCancel(ctx)
 }
+
+func (c *testClock) Go(f func()) { go f() }
+
+func (c *testClock) Wait(ctx context.Context) { <-ctx.Done() }

@@ -55,6 +55,10 @@ func (c *testClock) WithTimeout(ctx context.Context, _ time.Duration) (context.C
 	return context.WithCancel(ctx)
 }
 
+func (c *testClock) Go(f func()) { go f() }
+
+func (c *testClock) Wait(ctx context.Context) { <-ctx.Done() }
+
 // world is an emulator served over HTTP, with a controllable clock and webhook receiver.
 type world struct {
 	t       *testing.T
