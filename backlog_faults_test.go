@@ -243,9 +243,9 @@ type lockedDB struct {
 }
 
 func (d *lockedDB) Update(ctx context.Context, op store.Op) error {
-	if op.Pick != nil {
+	if op.SkipLocked {
 		d.claims.Add(1)
-		op.Reads = nil
+		return memory.New().Update(ctx, op)
 	}
 	return d.DB.Update(ctx, op)
 }

@@ -61,6 +61,8 @@ func (p *provider) call(ctx context.Context, _, in string) (string, error) {
 	switch in {
 	case "bad":
 		return "", errBoom
+	case "throttled":
+		return "", retryproof.Throttled(time.Minute)
 	case "hangs":
 		<-ctx.Done()
 		return "", ctx.Err()
@@ -160,7 +162,7 @@ func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 				time.Sleep(seconds * time.Second)
 				p.with(func() {
 					use, rejected := float64(p.accepted)/seconds/tt.rate, float64(p.rejected)/float64(p.calls)
-					if t.Logf("used %.2f of the limit, %.3f rejected", use, rejected); use < 0.8 || rejected > 0.05 {
+					if t.Logf("used %.2f of the limit, %.3f rejected", use, rejected); use < 0.9 || rejected > 0.05 {
 						t.Fail()
 					}
 				})

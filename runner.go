@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -118,6 +119,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	q := &r.resolver.Queue
 	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check
 	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
+	q.Fixed, q.CallTimeout = op.Repeat.Window() == 0, op.Timeout
 	q.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
 }
 
@@ -213,6 +215,9 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	return r.result(ctx, d, info)
 }
 
+// maxDestination is how many bytes of the name of a destination are stored.
+const maxDestination = 200
+
 // setInput completes a request with its input and the trace of ctx.
 func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engine.Request, in In, ofRequest retrytype.Fingerprint) (err error) {
 	if request.Fingerprint, err = r.fingerprintOf(in, ofRequest); err != nil {
@@ -224,6 +229,10 @@ func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engi
 	if _, err = decodeInput[In](request.Input); err != nil {
 		return retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
 			"check its marshal and unmarshal methods", err)
+	}
+
+	if r.op.Destination != nil {
+		request.Destination = clip.Text(r.op.Destination(in), maxDestination)
 	}
 
 	trace := map[string]string{}

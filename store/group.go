@@ -68,7 +68,7 @@ func (g *group) Update(ctx context.Context, op Op) error {
 		return Unavailable(context.Cause(ctx))
 	}
 
-	if op.Pick != nil { // it must see only its own rows
+	if op.SkipLocked { // the other updates must not take its locked rows for absent
 		return g.DB.Update(ctx, op)
 	}
 

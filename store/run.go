@@ -28,9 +28,9 @@ type Session interface {
 	Abort(ctx context.Context)
 }
 
-// picker is a [Session] that implements [Op.Pick], as with FOR UPDATE SKIP LOCKED.
-type picker interface {
-	Pick(ctx context.Context, l List) ([]Row, error)
+// skipper is a [Session] that implements [Op.SkipLocked], as with FOR UPDATE SKIP LOCKED.
+type skipper interface {
+	ReadUnlocked(ctx context.Context, keys []Key) ([]Row, error)
 }
 
 // ErrRaced is returned by a [Session] that wrote nothing because a concurrent transaction changed a
@@ -79,19 +79,14 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 	}()
 
 	misses := readMiss(op.Reads)
-	if p, ok := s.(picker); ok && op.Pick != nil {
-		rows, err := p.Pick(ctx, *op.Pick)
-		if err != nil {
+	if s, ok := s.(skipper); ok && op.SkipLocked {
+		if err := tx.read(ctx, s.ReadUnlocked, misses); err != nil {
 			return err
 		}
-		for _, row := range rows {
-			tx.found(op.Pick.Table.Of(row), row)
-		}
-		misses = slices.DeleteFunc(slices.Clone(misses), func(k Key) bool { return k.Table == op.Pick.Table })
 	}
 
 	for range maxReruns {
-		err := tx.read(ctx, s, misses)
+		err := tx.read(ctx, s.Read, misses)
 		if err != nil {
 			return err
 		}
@@ -113,7 +108,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		"add their keys to Op.Reads to fetch them together")
 }
 
-func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
+func (tx *Tx) read(ctx context.Context, fetch func(context.Context, []Key) ([]Row, error), keys []Key) error {
 	keys = slices.DeleteFunc(SortedKeys(keys), func(k Key) bool {
 		c := tx.lookup(&k)
 		return c != nil && c.known && !c.assumed
@@ -121,7 +116,7 @@ func (tx *Tx) read(ctx context.Context, s Session, keys []Key) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	rows, err := s.Read(ctx, keys)
+	rows, err := fetch(ctx, keys)
 	if err != nil {
 		return err
 	}

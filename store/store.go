@@ -45,10 +45,9 @@ type Op struct {
 	// extra round trip.
 	Reads []Key
 
-	// Pick, if set, lets a driver with row locks fetch the first rows of this list that are not locked,
-	// in place of the rows of that table in Reads, so that concurrent updates get different rows. Decide
-	// finds them with [Tx.EachRow].
-	Pick *List
+	// SkipLocked lets a driver with row locks treat the rows of Reads that another transaction has
+	// locked as absent, instead of waiting for them.
+	SkipLocked bool
 
 	// Decide reads and writes rows through the Tx. It may run several times and must have no side
 	// effects; only the last run counts, and only if Update returns nil. If Decide returns an

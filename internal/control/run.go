@@ -177,7 +177,7 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 	} else {
 		s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
 	}
-	return scheduler.Result{Done: true}
+	return scheduler.Result{}
 }
 
 // settle updates the action after an execution that returned err. The action stays queued if err is

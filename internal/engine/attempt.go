@@ -180,9 +180,9 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	// Work that keeps failing says nothing about the provider, so only new work and last calls count.
 	switch {
 	case r.conclusive():
-		e.lastCalls.succeeded(began)
+		e.lastCalls.of(&g, began).succeeded(began)
 	case r.sent && (first || g.Calls == g.Repeat.Calls):
-		e.lastCalls.failed(c.Now())
+		e.lastCalls.of(&g, began).failed(c.Now())
 	}
 	return r
 }
@@ -261,7 +261,8 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	if !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls {
-		end, ok := e.lastCalls.begin(g.CreatedAt, e.config.Clock.Now())
+		now := e.config.Clock.Now()
+		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now)
 		if !ok {
 			return found
 		}
@@ -293,12 +294,14 @@ func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
 	return r
 }
 
+var errPanic = errors.New("panic")
+
 // withoutPanic turns a panic into an error. The input is stored, so in the background the panic
 // would recur after every restart.
 func withoutPanic(f func() (Finding, error)) (_ Finding, err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = errors.New("panic: " + clip.Panic(value))
+			err = fmt.Errorf("%w: %s", errPanic, clip.Panic(value))
 		}
 	}()
 	return f()

@@ -151,7 +151,7 @@ func (e *Engine) callsNow(g *Guard, now time.Time, live, interrupted bool) bool 
 		// After a database outage, the former owner is about to store its reply.
 		return false
 	case g.Calls+1 == repeat.Calls:
-		return e.lastCalls.allows(g.CreatedAt, now)
+		return e.lastCalls.of(g, now).allows(g.CreatedAt, now)
 	}
 	return true
 }

@@ -21,7 +21,7 @@ type Engine struct {
 	policy   Policy
 
 	unstored  unstored
-	lastCalls lastCalls
+	lastCalls lastCallsByDestination
 }
 
 // New returns an engine that keeps its operations' records in store.
@@ -43,6 +43,7 @@ type Request struct {
 	GuardID     retrytype.ID
 	Input       []byte
 	Trace       string
+	Destination string
 
 	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
 	Prepare Hook
@@ -233,6 +234,7 @@ func (e *Engine) beginParams(a *attempt) BeginParams {
 		Fingerprint: a.request.Fingerprint,
 		Input:       a.request.Input,
 		Trace:       a.request.Trace,
+		Destination: a.request.Destination,
 		Prepare:     a.request.Prepare,
 		Owner:       a.owner,
 		Now:         e.config.Clock.Now(),

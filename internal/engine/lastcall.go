@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -18,6 +19,41 @@ type lastCalls struct {
 	failing      bool      // the latest call has failed
 	failedProbes int       // since the latest success
 	running      int
+
+	usedAt time.Time // guarded by lastCallsByDestination.mu
+}
+
+// lastCallsByDestination keeps one destination's successes from spending the last calls of another.
+type lastCallsByDestination struct {
+	mu      sync.Mutex
+	known   map[string]*lastCalls
+	sweptAt time.Time
+}
+
+// of returns the state of the destination of g.
+func (d *lastCallsByDestination) of(g *Guard, now time.Time) *lastCalls {
+	if g.Repeat.Calls == 0 { // it has no last call, so nothing needs to be kept
+		return new(lastCalls)
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.known == nil {
+		d.known = map[string]*lastCalls{}
+	}
+	if now.Sub(d.sweptAt) > time.Minute {
+		maps.DeleteFunc(d.known, func(_ string, l *lastCalls) bool { return now.Sub(l.usedAt) > probePause.Max })
+		d.sweptAt = now
+	}
+
+	l := d.known[g.Destination]
+	if l == nil {
+		l = new(lastCalls)
+		d.known[g.Destination] = l
+	}
+	l.usedAt = now
+	return l
 }
 
 // probePause is the time between a failure and the next probe. Each failed probe leaves one

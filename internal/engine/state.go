@@ -113,6 +113,7 @@ type Guard struct {
 	Fingerprint  retrytype.Fingerprint // empty if the key was voided before any request arrived
 	Input        []byte
 	Trace        string        // W3C traceparent of the first request, kept until the state is final
+	Destination  string        // where its calls go, if the operation has several destinations
 	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	Repeat       Repeat        // as configured for the first attempt

@@ -74,6 +74,7 @@ type BeginParams struct {
 	Fingerprint retrytype.Fingerprint
 	Input       []byte
 	Trace       string
+	Destination string
 	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
 	Owner string

@@ -1,17 +1,7 @@
-// Package scheduler runs stored work in the background: it claims due rows, leases them, limits
-// concurrency and backs off. Any table can hold such work by embedding an [Item].
-//
-// The index "due" has a lane for each tenant's waiting work, and one last lane, sorted by time, for
-// work that is leased or not due yet. Lanes take turns, so a tenant's backlog delays nobody else.
-// When much of the last lane becomes due at once, it is moved to its tenants' lanes.
-//
-// A claim counts the attempt and sets the next due time, so work that kills its process backs off
-// too. Leases only provide progress: every write is conditional on the lease's owner.
 package scheduler
 
 import (
 	"encoding/json"
-	"hash/crc32"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -27,6 +17,7 @@ type Item struct {
 	NextAt time.Time // the earliest time of the next attempt
 
 	history string // the latest attempts, as JSON
+	bytes   int    // the size of a large input, which scans omit
 
 	// The columns of [Index]. They are NULL once the work has finished.
 	service, queue string
@@ -45,26 +36,12 @@ func (i *Item) Columns(c *store.Columns) {
 	store.Int(c, "attempts", &i.Tries)
 	c.Time("next_attempt_at", &i.NextAt)
 	store.Raw(c, "history", &i.history)
+	store.Int(c, "input_bytes", &i.bytes)
 
 	store.Raw(c, "due_service", &i.service)
 	store.Raw(c, "due_queue", &i.queue)
 	store.Int(c, "due_lane", &i.lane)
 	c.Time("due_at", &i.due)
-}
-
-// A tenant's lane is a hash of its name. Its retries have a second lane, so that they do not hold
-// back its new work.
-const (
-	retryLanes = 1 << 33
-	laterLane  = 1 << 34
-)
-
-func laneOf(tenant string, retry bool) int64 {
-	lane := 1 + int64(crc32.ChecksumIEEE([]byte(tenant)))
-	if retry {
-		lane += retryLanes
-	}
-	return lane
 }
 
 // Leased reports whether an attempt may still hold the lease, allowing for clock skew.

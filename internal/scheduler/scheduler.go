@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
@@ -40,9 +39,12 @@ type Scheduler struct {
 	latest atomic.Pointer[shared] // what this process has last read
 	guard  guard
 
-	mu      sync.Mutex
-	sources []Source
-	wake    map[queueID]*worker.Signal
+	registry sync.Mutex // guards the next three fields
+	sources  []Source
+	signals  map[queueID]*worker.Signal
+	polled   []polledQueue
+
+	bytes bytesInFlight
 }
 
 // queueID identifies a queue in a service.
@@ -53,55 +55,31 @@ const storeTimeout = 10 * time.Second
 
 // AddSource shows a queue's work to operators.
 func (s *Scheduler) AddSource(source Source) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.registry.Lock()
+	defer s.registry.Unlock()
 	s.sources = append(s.sources, source)
 }
 
 // Sources returns the queues of this process.
 func (s *Scheduler) Sources() []Source {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.registry.Lock()
+	defer s.registry.Unlock()
 	return slices.Clone(s.sources)
 }
 
 // Signal returns the signal that wakes a queue in this process.
 func (s *Scheduler) Signal(kind, name string) *worker.Signal {
-	wake, _ := s.signal(queueID{kind, name})
-	return wake
-}
+	s.registry.Lock()
+	defer s.registry.Unlock()
 
-// signal returns the signal that wakes a queue, and whether this call created it.
-func (s *Scheduler) signal(id queueID) (_ *worker.Signal, created bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if s.wake == nil {
-		s.wake = map[queueID]*worker.Signal{}
+	id := queueID{kind, name}
+	if s.signals == nil {
+		s.signals = map[queueID]*worker.Signal{}
 	}
-	if created = s.wake[id] == nil; created {
-		s.wake[id] = new(worker.Signal)
+	if s.signals[id] == nil {
+		s.signals[id] = new(worker.Signal)
 	}
-	return s.wake[id], created
-}
-
-// addPoll adds the one task that looks for due work in a table, unless it exists. It finds what no
-// commit in this process announces: retries, and the work of other processes.
-func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
-	if _, created := s.signal(queueID{kind: t.Kind}); !created {
-		return
-	}
-
-	s.AddTask(worker.Loop{Name: "poll:" + t.Kind, Idle: interval, Polls: true, Step: func(ctx context.Context) (int, error) {
-		if !s.Tasks.Running() {
-			return 0, nil // whoever calls the tasks calls the queues too
-		}
-		ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
-		defer cancel()
-
-		err := t.dueQueues(ctx, s.DB, s.Service, s.Clock.Now(), func(name string) { s.Signal(t.Kind, name).Notify() })
-		return 0, cmp.Or(err, s.recordLineage(ctx, queueID{kind: t.Kind}))
-	}})
+	return s.signals[id]
 }
 
 // maxLease is the longest lease while leases are renewed, and so how long a crash delays work.

@@ -91,7 +91,7 @@ func (q *Queue[T]) Each(ctx context.Context, state State, f func(Entry) bool) er
 	})
 }
 
-func (q *Queue[T]) find(ctx context.Context, id string) (*T, error) {
+func (q *Queue[T]) read(ctx context.Context, id string) (*T, error) {
 	row, err := q.Table.Find(ctx, q.DB, q.Table.parse(id)...)
 	if err == nil && (row == nil || !q.holds(row)) {
 		return nil, ErrNotFound
@@ -101,7 +101,7 @@ func (q *Queue[T]) find(ctx context.Context, id string) (*T, error) {
 
 // Find implements [Source].
 func (q *Queue[T]) Find(ctx context.Context, id string) (Entry, error) {
-	row, err := q.find(ctx, id)
+	row, err := q.read(ctx, id)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -110,7 +110,7 @@ func (q *Queue[T]) Find(ctx context.Context, id string) (Entry, error) {
 
 // idle returns a row that no attempt holds.
 func (q *Queue[T]) idle(ctx context.Context, id string) (*T, error) {
-	row, err := q.find(ctx, id)
+	row, err := q.read(ctx, id)
 	if err == nil && q.Table.item(row).Leased(q.Clock.Now(), q.Skew) {
 		return nil, ErrRunning
 	}
@@ -124,7 +124,7 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 		return err
 	}
 
-	defer q.wake.Notify()
+	defer q.Signal(q.Names()).Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
 		// Work that is due keeps its time, which shows whether it may have lost attempts; see [Scheduler.LostBefore].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {

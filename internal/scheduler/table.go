@@ -33,7 +33,12 @@ type Work struct {
 	Tenant  string // whom the work is for
 	Input   []byte
 	Done    bool // the work has finished, and is not scheduled again
+
+	// Destination is where its calls go, if a queue has several. It has at most 255 bytes.
+	Destination string
 }
+
+func (w Work) flow() flow { return flow{destination: w.Destination, tenant: w.Tenant} }
 
 // Save writes a row, with the index columns by which it is found when it is due.
 func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
@@ -49,7 +54,10 @@ func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
 			i.due = now
 		}
 		if !i.due.After(now) {
-			i.lane = laneOf(work.Tenant, i.Tries > 0)
+			i.lane = work.flow().lane(i.Tries > 0)
+		}
+		if len(work.Input) > largeInput {
+			i.bytes = len(work.Input)
 		}
 	}
 	t.Put(tx, row)

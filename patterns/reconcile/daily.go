@@ -77,8 +77,8 @@ func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, 
 		if err := run(ctx, p.day, next); err != nil {
 			return scheduler.Result{Err: errors.Join(err, q.Fail(ctx, p, err))}
 		}
-		done, err := q.Update(ctx, "finish", p, func(tx *store.Tx, p *progress, now time.Time) { p.schedule(tx, next, now) })
-		return scheduler.Result{Done: done, Err: err}
+		_, err := q.Update(ctx, "finish", p, func(tx *store.Tx, p *progress, now time.Time) { p.schedule(tx, next, now) })
+		return scheduler.Result{Err: err}
 	}
 	q.Add("reconcile", 10*time.Minute)
 }

@@ -94,11 +94,11 @@ func (r *Runner) addQueue(name string) {
 		Timeout:     calls * (r.config.CallTimeout + 2*writeTimeout),
 		Backoff:     backoff.Doubling{Min: r.config.MinBackoff, Max: r.config.MaxBackoff},
 		Concurrency: r.config.Concurrency,
-		PerTenant:   1,
+		Fixed:       true,
 		Skip:        func(row *sagaRow) bool { return r.canRun(row) != nil },
 		Run: func(ctx context.Context, row *sagaRow) scheduler.Result {
 			_, moved, err := r.advance(ctx, row)
-			return scheduler.Result{Done: moved, Err: err}
+			return scheduler.Result{Succeeded: moved, Err: err}
 		},
 		Abandon: func(ctx context.Context, row *sagaRow, actor, reason string) error {
 			_, err := r.Cancel(ctx, row.ID, "canceled by "+actor+": "+reason)

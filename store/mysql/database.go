@@ -126,9 +126,9 @@ func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return rows, retryDeadlock(err)
 }
 
-// Pick implements store.Op.Pick.
-func (s session) Pick(ctx context.Context, l store.List) ([]store.Row, error) {
-	rows, err := s.conn.scan(ctx, l.Table, s.conn.listQuery(l)+" FOR UPDATE SKIP LOCKED")
+// ReadUnlocked implements store.Op.SkipLocked.
+func (s session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	rows, err := s.conn.read(ctx, keys, " FOR UPDATE SKIP LOCKED")
 	return rows, retryDeadlock(err)
 }
 

@@ -16,7 +16,7 @@ var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text",
 
 // statements holds the SQL for one table.
 type statements struct {
-	read, lock, insert, update, remove, add *statement
+	read, lock, lockOrSkip, insert, update, remove, add *statement
 
 	// number is an INSERT that omits the table's auto-numbered column (Schema.Sequence), so that the
 	// database assigns its value.
@@ -58,13 +58,14 @@ func (d *database) statements(t *store.Schema) *statements {
 	checked := slices.Concat(keys, mutable, []store.Column{{Name: "old_version", Kind: store.Integer}})
 
 	s := &statements{
-		read:   newStatement(read, keys, join),
-		lock:   newStatement(read, keys, join+" ORDER BY t."+columnList(keys, ", t.")+" FOR UPDATE OF t"),
-		insert: newStatement(insert, t.Columns, ""),
-		number: newStatement("INSERT INTO "+name+" ("+columnList(given, ", ")+") SELECT * FROM ", given, ""),
-		add:    newStatement(insert, t.Columns, " ON CONFLICT ("+columnList(keys, ", ")+") DO UPDATE SET "+strings.Join(sum, ", ")),
-		update: newStatement(update, slices.Concat(keys, mutable), " WHERE "+match),
-		remove: newStatement("DELETE FROM "+name+" t USING ", keys, " WHERE "+match),
+		read:       newStatement(read, keys, join),
+		lock:       newStatement(read, keys, join+" ORDER BY t."+columnList(keys, ", t.")+" FOR UPDATE OF t"),
+		lockOrSkip: newStatement(read, keys, join+" FOR UPDATE OF t SKIP LOCKED"),
+		insert:     newStatement(insert, t.Columns, ""),
+		number:     newStatement("INSERT INTO "+name+" ("+columnList(given, ", ")+") SELECT * FROM ", given, ""),
+		add:        newStatement(insert, t.Columns, " ON CONFLICT ("+columnList(keys, ", ")+") DO UPDATE SET "+strings.Join(sum, ", ")),
+		update:     newStatement(update, slices.Concat(keys, mutable), " WHERE "+match),
+		remove:     newStatement("DELETE FROM "+name+" t USING ", keys, " WHERE "+match),
 		check: newStatement("WITH w AS ("+update, checked, fmt.Sprintf(` WHERE %s AND t.%s = u.old_version RETURNING 1)
 		SELECT 1 / (count(*) = %s)::int FROM w`, match, t.Columns[len(t.Columns)-1].Name, rowCount)),
 	}
@@ -118,6 +119,16 @@ func send(ctx context.Context, to querier, b *pgx.Batch) error {
 // queueRead adds one SELECT per table of the sorted keys to b. The returned rows are filled in when
 // b is sent.
 func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.Row {
+	return d.queueSelect(b, keys, func(t *statements) *statement {
+		if lock {
+			return t.lock
+		}
+		return t.read
+	})
+}
+
+// queueSelect is like queueRead, with the statement that choose returns for each table.
+func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, choose func(*statements) *statement) []store.Row {
 	out := make([]store.Row, len(keys))
 	for i, end := 0, 0; i < len(keys); i = end { //nolint:wastedassign // it declares end
 		t := keys[i].Table
@@ -125,11 +136,7 @@ func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.
 		for end = i; end < len(keys) && keys[end].Table == t; end++ {
 			list = append(list, keys[end].Values())
 		}
-		read := d.statements(t).read
-		if lock {
-			read = d.statements(t).lock
-		}
-		read.queue(b, list)
+		choose(d.statements(t)).queue(b, list)
 		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
 			for got.Next() {
 				row, err := decodeRow(t, got)
@@ -147,9 +154,9 @@ func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.
 }
 
 // list sends b, followed by the range query l with suffix appended, and returns that query's rows.
-func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List, suffix string) (rows []store.Row, err error) {
+func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List) (rows []store.Row, err error) {
 	statement, values := d.Dialect.List(l, sqltable.Names(l.Table.Columns))
-	b.Queue(statement+suffix, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
+	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
 		rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
 			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
 		})

@@ -91,7 +91,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 		} else if l.Summary != nil {
 			b.Queue(preferBitmapScan)
 		}
-		return d.list(ctx, conn, b, l, "")
+		return d.list(ctx, conn, b, l)
 	})
 }
 
@@ -135,12 +135,13 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	return rows, s.err
 }
 
-// Pick implements store.Op.Pick.
-func (s *session) Pick(ctx context.Context, l store.List) (rows []store.Row, _ error) {
+// ReadUnlocked implements store.Op.SkipLocked.
+func (s *session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	b := s.next
 	s.next = &pgx.Batch{}
 
-	rows, s.err = s.db.list(ctx, s.conn, b, l, " FOR UPDATE SKIP LOCKED")
+	rows := s.db.queueSelect(b, keys, func(t *statements) *statement { return t.lockOrSkip })
+	s.err = send(ctx, s.conn, b)
 	return rows, s.err
 }
 
@@ -190,7 +191,7 @@ func (r txRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error)
 }
 
 func (r txRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
-	return r.db.list(ctx, r.tx, &pgx.Batch{}, l, "")
+	return r.db.list(ctx, r.tx, &pgx.Batch{}, l)
 }
 
 func (r txRows) Session(context.Context) (store.Session, error) {

@@ -39,7 +39,7 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
 		runStarted(t, db)
-		pickDisjointRows(t, db)
+		skipLockedRows(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
@@ -47,7 +47,7 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
 		runStarted(t, db)
-		pickDisjointRows(t, db)
+		skipLockedRows(t, db)
 	})
 	t.Run("dynamodb", func(t *testing.T) {
 		t.Parallel()
@@ -148,30 +148,32 @@ func (c commits) Observe(o retryproof.Observation) {
 	}
 }
 
-// pickDisjointRows checks that an update with Op.Pick passes over the rows that another one holds.
-func pickDisjointRows(t *testing.T, db store.DB) {
+// skipLockedRows checks that an update with Op.SkipLocked passes over the rows that another one holds.
+func skipLockedRows(t *testing.T, db store.DB) {
 	t.Helper()
 	for _, name := range []string{"a", "b"} {
 		_, err := store.Identify(t.Context(), db, name, "x")
 		must(t, err)
 	}
 
-	pick := func(meanwhile func()) (name string) {
-		must(t, db.Update(t.Context(), store.Op{
-			Reads: []store.Key{store.Identities.At(store.S("a"))},
-			Pick:  &store.List{Table: store.Identities, Limit: 1},
-			Decide: func(tx *store.Tx) error {
-				tx.EachRow(func(key store.Key, _, _ store.Row, _, _ bool) { name += key.At[0].Text })
-				meanwhile()
-				return nil
-			},
-		}))
-		return name
+	lock := func(meanwhile func(), keys ...store.Key) (names string) {
+		must(t, db.Update(t.Context(), store.Op{Reads: keys, SkipLocked: true, Decide: func(tx *store.Tx) error {
+			for _, key := range keys {
+				if tx.Row(key) != nil {
+					names += key.At[0].Text
+				}
+			}
+			meanwhile()
+			return nil
+		}}))
+		return names
 	}
 
+	a, b := store.Identities.At(store.S("a")), store.Identities.At(store.S("b"))
 	var second string
-	if first := pick(func() { second = pick(func() {}) }); first != "a" || second != "b" {
-		t.Errorf("picked %q and %q, want a and b", first, second)
+	first := lock(func() { second = lock(func() {}, a, b) }, a)
+	if first != "a" || second != "b" {
+		t.Errorf("locked %q and %q, want a and b", first, second)
 	}
 }
 

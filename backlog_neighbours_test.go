@@ -1,0 +1,193 @@
+package retryproof_test
+
+// These tests use the fixtures of backlog_test.go.
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// withEachRepeat runs f in virtual time, with a function that sets each kind of Repeat.
+func withEachRepeat(t *testing.T, f func(t *testing.T, repeat func(*mailOperation))) {
+	t.Parallel()
+	for name, repeat := range map[string]retryproof.Repeat{
+		"Within": retryproof.Within(time.Hour),
+		"UpTo":   retryproof.UpTo(2),
+		"Never":  retryproof.Never(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { f(t, func(op *mailOperation) { op.Repeat = repeat }) })
+		})
+	}
+}
+
+func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
+	withEachRepeat(t, func(t *testing.T, repeat func(*mailOperation)) {
+		var late atomic.Int64
+		slots, db := make(chan struct{}, 2), memory.New()
+		twoAtATime := func(op *mailOperation) {
+			op.Call = func(ctx context.Context, _, _ string) (string, error) {
+				slots <- struct{}{}
+				elapse(400 * time.Millisecond)
+				<-slots
+				if ctx.Err() != nil {
+					late.Add(1)
+				}
+				return "", ctx.Err()
+			}
+		}
+
+		w := newWorker(t, db, &provider{}, repeat, twoAtATime)
+		w.start(500, "a", "")
+		w.run()
+		newWorker(t, db, &provider{}, repeat, twoAtATime).run()
+
+		elapse(105 * time.Second)
+		equal(t, "timeouts", late.Load(), 0)
+		equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 500)
+	})
+}
+
+func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		in            string
+		tenants, each int
+		destination   bool
+	}{
+		{in: "bad", tenants: 200, each: 1},
+		{in: "bad", tenants: 12, each: 40},
+		{in: "hangs", tenants: 1, each: 200},
+		{in: "throttled", tenants: 1, each: 200},
+		{in: "throttled", tenants: 200, each: 1, destination: true},
+		{in: "hangs", tenants: 200, each: 1, destination: true},
+	} {
+		t.Run(fmt.Sprint(tt), func(t *testing.T) {
+			withEachRepeat(t, func(t *testing.T, repeat func(*mailOperation)) {
+				w := newWorker(t, memory.New(), &provider{}, repeat, func(op *mailOperation) {
+					if tt.destination {
+						op.Destination = func(in string) string { return in }
+					}
+				})
+				for i := range tt.tenants {
+					w.start(tt.each, fmt.Sprint(i), tt.in)
+				}
+				w.run()
+
+				for round, pause := range []time.Duration{time.Millisecond, time.Second, 20 * time.Second, 3 * time.Second} {
+					elapse(pause)
+					w.start(5, "healthy", "")
+					elapse(5 * time.Second)
+					equal(t, "succeeded", w.count("healthy", retrytype.StateSucceeded), 5*(round+1))
+				}
+			})
+		})
+	}
+}
+
+func TestBacklog_EveryLongLaneGetsTurns(t *testing.T) {
+	t.Parallel()
+	for _, destinations := range []int{1, 3, 24} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorker(t, memory.New(), &provider{}, func(op *mailOperation) {
+				op.Recovery.Concurrency = 1
+				op.Destination = func(in string) string { return in }
+			})
+			for i := range 24 {
+				w.start(40, fmt.Sprint(i), fmt.Sprint(i%destinations))
+			}
+			w.run()
+
+			elapse(5 * latency * time.Duration(24/destinations))
+			for i := range 24 {
+				if n := w.count(fmt.Sprint(i), retrytype.StateSucceeded); n < 2 {
+					t.Errorf("with %d destinations, tenant %d has had %d of about 5 turns", destinations, i, n)
+				}
+			}
+		})
+	}
+}
+
+func TestBreaker_IgnoresLookupsThatFindNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var lookups atomic.Int64
+		w := newWorker(t, memory.New(), &provider{}, func(op *mailOperation) {
+			op.Repeat = retryproof.Never()
+			op.Lookup = func(context.Context, string, string) (string, error) {
+				lookups.Add(1)
+				return "", retryproof.ErrNotFound
+			}
+		})
+		for i := range 300 {
+			_, _ = w.op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, "bad")
+		}
+		w.run()
+
+		elapse(time.Second)
+		equal(t, "lookups", lookups.Load(), 300)
+	})
+}
+
+func TestBreaker_PanicsPauseTheOperation(t *testing.T) {
+	withEachRepeat(t, func(t *testing.T, repeat func(*mailOperation)) {
+		for _, tenants := range []int{1, 100} {
+			var calls atomic.Int64
+			w := newWorker(t, memory.New(), &provider{}, repeat, func(op *mailOperation) {
+				op.Call = func(context.Context, string, string) (string, error) {
+					calls.Add(1)
+					panic("bug")
+				}
+			})
+			for i := range tenants {
+				w.start(100/tenants, fmt.Sprint(i), "")
+			}
+			w.run()
+
+			elapse(5 * time.Minute)
+			w.stop()
+			equal(t, "calls beyond two rounds", max(calls.Load()-24, 0), 0)
+		}
+	})
+}
+
+func TestBacklog_LimitsBytesInFlight(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		for i := range 6 {
+			w.start(1, fmt.Sprint(i), strings.Repeat("x", 2<<20))
+		}
+		w.start(1, "small", "")
+		w.run()
+
+		elapse(latency / 2)
+		p.with(func() { equal(t, "calls", p.calls, 4+1) })
+		elapse(time.Second)
+		p.with(func() { equal(t, "accepted", p.accepted, 7) })
+	})
+}
+
+func TestInterval_IsPerOperation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Recovery.Interval = time.Hour })
+
+		var err error
+		w.op, err = retryproof.Define(w.client, "second", mailOperation{Call: p.call, Repeat: retryproof.Never()})
+		equal(t, "error", err, nil)
+		w.run().wantDone(p, "a", 12*time.Second, retryproof.At(time.Now().Add(10*time.Second)))
+	})
+}

@@ -1,0 +1,254 @@
+package scheduler
+
+import (
+	"context"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// [Index] sorts a queue's rows by lane, and each lane by due time. The lanes are in this order:
+//
+//	new work    one lane for each flow; those of a destination are adjacent and form a group
+//	retries     likewise
+//	laterLane   all work that was leased, or not due, when it was stored
+const (
+	tenantBits = 28
+	retryLanes = 1 << 61
+	laterLane  = 1 << 62
+)
+
+// lane returns the lane of a flow's new work or retries. Flows whose hashes collide only lose some
+// of their isolation.
+func (f flow) lane(retry bool) int64 {
+	destination := 1 + int64(crc32.ChecksumIEEE([]byte(f.destination)))
+	tenant := int64(crc32.ChecksumIEEE([]byte(f.tenant))) >> (32 - tenantBits)
+
+	lane := destination<<tenantBits | tenant
+	if retry {
+		lane += retryLanes
+	}
+	return lane
+}
+
+// groupOf returns the last lane of a lane's group, which also identifies the group.
+func groupOf(lane int64) int64 { return lane | (1<<tenantBits - 1) }
+
+const (
+	pageSize = 32
+	maxPages = 8 // per turn
+
+	// probeDepth is how many rows a turn reads when it looks for the newest work.
+	probeDepth = 512
+
+	// moveBatch is the number of rows that are moved out of [laterLane] together.
+	moveBatch = 500
+)
+
+// bookmarks say where the next turn continues to read, so that successive samples cover every lane.
+type bookmarks struct {
+	queue  int64           // the lane after which the turn begins
+	groups map[int64]int64 // for each group, the lane after which its second page begins
+}
+
+// A sample is the due work that one turn has found.
+type sample struct {
+	candidates []candidate
+	keys       []store.Key // by candidate.row
+
+	backlog bool // there may be more due rows
+	partial bool // some of those may be able to start although none of the candidates can
+
+	contended bool // it omits rows that another replica may be claiming
+}
+
+// find returns the first due rows of as many lanes as a few queries allow. Without a backlog, one query
+// finds everything. With one, it reads two pages of each group: the first, and one that moves through
+// the group's other tenants from turn to turn.
+func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
+	marks := &q.bookmarks
+	after := marks.queue
+	found := sample{backlog: after > 0}
+
+	var entered int64 // the group whose first page has been read
+	for pages := 0; pages < maxPages || entered != 0; pages++ {
+		rows, full, err := q.readPage(ctx, after, now)
+		if err != nil {
+			return sample{}, err
+		}
+		q.collect(&found, rows, now)
+
+		if !full {
+			marks.queue = 0
+			return found, nil
+		}
+		found.backlog = true
+
+		last := rows[len(rows)-1]
+		lane := q.Table.item(last).lane
+		group := groupOf(lane)
+
+		switch {
+		case lane == laterLane:
+			marks.queue, found.partial = 0, true
+			return found, q.spread(ctx, now)
+
+		case group == entered:
+			marks.groups[group], found.partial = lane, true
+			after, entered = group, 0
+
+		case pages >= maxPages: // the next turn begins with this group
+			after, entered = group-1<<tenantBits, 0
+
+		case q.admitsOthers(last, now):
+			after, entered = max(lane, marks.groups[group]), group
+			delete(marks.groups, group)
+
+		default:
+			after, entered = group, 0
+		}
+	}
+
+	marks.queue, found.partial = after, true
+	return found, nil
+}
+
+// readPage returns the rows that follow a lane, and reports whether more due rows may follow those.
+func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (rows []*T, full bool, err error) {
+	size := pageSize
+	rows, err = q.list(ctx, after, size)
+	if err != nil {
+		return nil, false, err
+	}
+
+	// The index can only be read from the oldest row.
+	if len(rows) == size && q.wantsNewest(rows[size-1], now) {
+		size = probeDepth
+		rows, err = q.list(ctx, after, size)
+		if err != nil {
+			return nil, false, err
+		}
+	}
+
+	if len(rows) < size {
+		return rows, false, nil
+	}
+	last := rows[size-1]
+	return rows, q.Table.item(last).lane != laterLane || q.isDue(last, now), nil
+}
+
+func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]*T, error) {
+	prefix := []store.Value{blob(q.Service), blob(q.Name)}
+	return q.Table.Rows(ctx, q.DB, store.List{
+		Index:   Index.Name,
+		Prefix:  prefix,
+		After:   append(slices.Clip(prefix), store.N(afterLane)),
+		Limit:   limit,
+		MaxBlob: maxScannedBlob,
+	})
+}
+
+// collect adds the rows that this process could claim to a sample.
+func (q *Queue[T]) collect(found *sample, rows []*T, now time.Time) {
+	earlier := found.keys
+	for _, row := range rows {
+		if !q.isDue(row, now) || q.skips(row) {
+			continue
+		}
+
+		// A row that changes lanes between two queries is in both pages.
+		key := q.Table.key(row)
+		if slices.Contains(earlier, key) {
+			continue
+		}
+		if now.Before(q.contended[key]) {
+			found.contended = true
+			continue
+		}
+
+		c := q.candidate(row, now)
+		c.row = len(found.keys)
+		found.candidates = append(found.candidates, c)
+		found.keys = append(found.keys, key)
+	}
+}
+
+func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
+	item, work := q.Table.Describe(row)
+	return candidate{
+		flow:  work.flow(),
+		due:   item.due,
+		bytes: item.bytes,
+		retry: item.Tries > 0,
+		local: q.Local != nil && q.Local(row, now),
+	}
+}
+
+// admitsOthers reports whether work like row could start if it were another tenant's, and had just arrived.
+func (q *Queue[T]) admitsOthers(row *T, now time.Time) bool {
+	c := q.candidate(row, now)
+	c.tenant, c.due, c.bytes = "\x00", now, 0
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	chosen, _ := choose(q.load, []candidate{c}, 0, now)
+	return len(chosen) > 0
+}
+
+// wantsNewest reports whether newer work than row would start before it.
+func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
+	if q.Table.item(row).lane >= retryLanes {
+		return false
+	}
+	c := q.candidate(row, now)
+	c.due = now
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.load.copyFor([]candidate{c})
+	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)
+}
+
+// spread moves due rows from [laterLane] to the lanes of their flows. When many become due at once,
+// they would hide the other tenants' rows behind them.
+func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
+	rows, err := q.list(ctx, laterLane-1, moveBatch)
+	if err != nil {
+		return err
+	}
+
+	var keys []store.Key
+	var bytes int
+	for _, row := range rows {
+		if q.isDue(row, now) && bytes < byteBudget {
+			keys = append(keys, q.Table.key(row))
+			bytes += q.Table.item(row).bytes
+		}
+	}
+
+	db := store.Named(q.DB, q.Table.Kind+".spread")
+	_, err = store.Sweep(ctx, db, now, keys, func(tx *store.Tx, key store.Key) bool {
+		row := q.Table.Get(tx, key.Values()...)
+		if row != nil && q.isDue(row, now) {
+			q.Table.Save(tx, row, now)
+		}
+		return true
+	})
+	return err
+}
+
+// isDue reports whether a row is work of this queue that may be claimed.
+func (q *Queue[T]) isDue(row *T, now time.Time) bool {
+	i := q.Table.item(row)
+	return q.holds(row) && !i.NextAt.After(now) && !i.Leased(now, q.Skew)
+}
+
+func (q *Queue[T]) skips(row *T) bool { return q.Skip != nil && q.Skip(row) }
+
+// holds reports whether a row is unfinished work of this queue.
+func (q *Queue[T]) holds(row *T) bool {
+	i := q.Table.item(row)
+	return i.service == q.Service && i.queue == q.Name
+}

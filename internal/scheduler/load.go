@@ -1,0 +1,262 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// load is what one process knows about a queue's running and recent attempts. It is the input of
+// the policy, and like that it has no clock, lock or I/O.
+type load struct {
+	limits
+	running int
+	started int // counts every attempt
+
+	flows        map[flow]*health
+	destinations map[string]*health
+	tenants      map[string]usage // only those with running attempts
+
+	// A panic is a bug in the application, so it concerns every destination.
+	panics breaker
+
+	sweptAt time.Time
+}
+
+// usage is what one tenant's attempts hold, at all destinations.
+type usage struct{ running, bytes int }
+
+// health is the state of a flow or of a whole destination.
+type health struct {
+	running  int
+	retrying int // how many of the running attempts are retries
+
+	startedAt time.Time // the start of the latest attempt
+	freshAt   time.Time // the start of the latest attempt at new work
+
+	window  window
+	breaker breaker
+	slowed  witnesses // of a destination: the flows that were throttled or timed out
+}
+
+const (
+	// firstWindow is the size at which a window starts, unless the concurrency is fixed.
+	firstWindow = 8
+
+	// harmlessFailures is the number of consecutive harmless failures that opens the breaker of a
+	// destination. Until then, every tenant finds out for itself whether its calls work.
+	harmlessFailures = 250
+)
+
+func newLoad(l limits) *load {
+	return &load{
+		limits:       l,
+		flows:        map[flow]*health{},
+		destinations: map[string]*health{},
+		tenants:      map[string]usage{},
+	}
+}
+
+func (l limits) newWindow() window {
+	if l.fixed {
+		return window{size: float64(l.shared())}
+	}
+	return window{size: float64(min(firstWindow, l.shared()))}
+}
+
+// track returns the state of a flow and of its destination, and creates what is missing.
+func (l *load) track(of flow) (f, d *health) {
+	if l.flows[of] == nil {
+		l.flows[of] = &health{window: l.newWindow()}
+	}
+	if l.destinations[of.destination] == nil {
+		l.destinations[of.destination] = &health{window: l.newWindow()}
+	}
+	return l.flows[of], l.destinations[of.destination]
+}
+
+// copyFor returns a copy of the part of l that concerns the candidates, with all of them tracked.
+func (l *load) copyFor(candidates []candidate) *load {
+	part := newLoad(l.limits)
+	part.running, part.started, part.panics = l.running, l.started, l.panics
+
+	for _, c := range candidates {
+		f, d := part.track(c.flow)
+		if known := l.flows[c.flow]; known != nil {
+			*f = *known
+		}
+		if known := l.destinations[c.destination]; known != nil {
+			*d = *known
+		}
+		part.tenants[c.tenant] = l.tenants[c.tenant]
+	}
+	return part
+}
+
+// start records that an attempt at c begins.
+func (l *load) start(c candidate, now time.Time) {
+	l.count(c, +1)
+	l.started++
+	if c.local {
+		return
+	}
+
+	l.panics.start(c, now)
+	f, d := l.track(c.flow)
+	for _, h := range []*health{f, d} {
+		h.window.start(now)
+		h.breaker.start(c, now)
+		h.startedAt = now
+		if !c.retry {
+			h.freshAt = now
+		}
+	}
+}
+
+// end frees the worker of an attempt at c.
+func (l *load) end(c candidate) { l.count(c, -1) }
+
+func (l *load) count(c candidate, n int) {
+	f, d := l.track(c.flow)
+	l.running += n
+	f.running += n
+	d.running += n
+	if c.retry {
+		f.retrying += n
+		d.retrying += n
+	}
+
+	tenant := l.tenants[c.tenant]
+	tenant.running += n
+	tenant.bytes += n * c.bytes
+	l.tenants[c.tenant] = tenant
+	if tenant.running == 0 {
+		delete(l.tenants, c.tenant)
+	}
+}
+
+// A report is the result of one attempt.
+type report struct {
+	Result
+	flow  flow
+	began time.Time
+	retry bool
+}
+
+func (r report) throttled() bool { return retrytype.CodeOf(r.Cause) == retrytype.CodeRateLimited }
+func (r report) timedOut() bool  { return errors.Is(r.Cause, context.DeadlineExceeded) }
+
+// probePause returns the pauses between probes that may fail like r. A call that hangs is harmful
+// even if it can be repeated, because it holds a worker.
+func (r report) probePause() backoff.Doubling {
+	switch {
+	case r.Panicked:
+		return panicPause
+	case r.Unrepeatable, r.timedOut():
+		return harmfulPause
+	}
+	return harmlessPause
+}
+
+// record learns from the result of an attempt.
+func (l *load) record(r report, now time.Time) {
+	l.sweep(now)
+	switch {
+	case r.Cause != nil:
+		l.recordFailure(r, now)
+	case r.Succeeded:
+		l.recordSuccess(r, now)
+	}
+}
+
+func (l *load) recordSuccess(r report, now time.Time) {
+	l.panics.succeed(now)
+
+	for _, h := range []*health{l.flows[r.flow], l.destinations[r.flow.destination]} {
+		if h == nil { // a request's call, for a tenant without background work
+			continue
+		}
+
+		// What a window has learned during an outage says nothing about the provider's capacity.
+		if h.breaker.probes > breakAfter {
+			h.window = l.newWindow()
+		}
+		h.breaker.succeed(now)
+		h.window.succeed(now.Sub(r.began), h.running, l.limits, now)
+	}
+}
+
+func (l *load) recordFailure(r report, now time.Time) {
+	f, d := l.track(r.flow)
+
+	if r.throttled() || r.timedOut() || RetryAfter(r.Cause) > 0 {
+		f.window.slowDown(r, now)
+		d.slowed.add(r.flow, now)
+		if d.slowed.agreeSince(now.Add(-pacedFor)) {
+			d.window.slowDown(r, now)
+		}
+	}
+
+	// An item that keeps failing says nothing about its destination.
+	if r.retry && !r.Unrepeatable {
+		return
+	}
+
+	// Rejections return sooner than successes, so a few in a row are normal near a rate limit.
+	if r.throttled() && now.Sub(f.window.succeededAt) < 2*time.Second {
+		return
+	}
+
+	pause := r.probePause()
+	f.breaker.fail(r.flow, now)
+	if f.breaker.failures >= breakAfter {
+		f.breaker.open(pause, now)
+	}
+
+	shared := &d.breaker
+	if r.Panicked {
+		shared = &l.panics
+	}
+	shared.fail(r.flow, now)
+
+	tolerable := pause == harmlessPause && shared.failures < harmlessFailures
+	if shared.failing.agree() && !tolerable {
+		shared.open(pause, now)
+	}
+}
+
+// isProbing reports whether any breaker holds back the work of a flow.
+func (l *load) isProbing(of flow, now time.Time) bool {
+	for _, h := range []*health{l.flows[of], l.destinations[of.destination]} {
+		if h != nil && h.breaker.isOpen(now) {
+			return true
+		}
+	}
+	return l.panics.isOpen(now)
+}
+
+// sweep deletes the state that no longer affects any decision, so that memory does not grow with the
+// number of tenants.
+func (l *load) sweep(now time.Time) {
+	if now.Sub(l.sweptAt) < recent {
+		return
+	}
+	l.sweptAt = now
+
+	maps.DeleteFunc(l.flows, func(_ flow, h *health) bool { return h.unused(now) })
+	maps.DeleteFunc(l.destinations, func(_ string, h *health) bool { return h.unused(now) })
+}
+
+func (h *health) unused(now time.Time) bool {
+	neededUntil := latest(
+		h.startedAt.Add(recent),
+		h.window.succeededAt.Add(recent),
+		h.window.nextAt.Add(pacedFor),
+		h.breaker.failedAt.Add(panicPause.Max+lapseAfter),
+	)
+	return h.running == 0 && now.After(neededUntil)
+}

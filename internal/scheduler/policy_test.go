@@ -1,0 +1,172 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// parseWork turns "a1 a2 B1@host" into candidates, oldest first. The letter is the tenant, in upper case
+// for a retry. "+" marks an input of 2 MiB, and "-" an attempt that makes no call.
+func parseWork(list string) (due []candidate) {
+	names := strings.Fields(list)
+	for i, name := range names {
+		_, destination, _ := strings.Cut(name, "@")
+		tenant := strings.ToLower(name[:1])
+		due = append(due, candidate{
+			flow:  flow{destination: destination, tenant: tenant},
+			row:   i,
+			due:   epoch.Add(time.Duration(i-len(names)) * time.Millisecond),
+			bytes: strings.Count(name, "+") * 2 << 20,
+			retry: tenant != name[:1],
+			local: strings.Contains(name, "-"),
+		})
+	}
+	return due
+}
+
+var (
+	refused   = Result{Cause: errors.New("refused")}
+	inDoubt   = Result{Cause: errors.New("500"), Unrepeatable: true}
+	timedOut  = Result{Cause: context.DeadlineExceeded}
+	panicked  = Result{Cause: errors.New("panic"), Panicked: true}
+	throttled = Result{Cause: &retrytype.Error{Code: retrytype.CodeRateLimited, RetryAfter: 30 * time.Second}}
+)
+
+var policyTests = []struct {
+	name        string
+	concurrency int // defaults to 8, of which 2 are reserved
+
+	ended  string // these attempts have had the result, at the epoch
+	result Result
+	after  time.Duration // the time since then
+
+	running, due string
+	want         string
+	wait         time.Duration
+}{
+	{name: "oldest first", due: "a1 a2 a3", want: "a1 a2 a3"},
+	{name: "tenants take turns", due: "a1 a2 a3 b1 b2", want: "a1 b1 a2 b2 a3"},
+	{name: "an idle tenant goes first", running: "a a", due: "a1 b1 b2", want: "b1 b2 a1"},
+	{name: "one worker alternates", concurrency: 1, ended: "a", due: "a1 b1", want: "b1"},
+	{name: "a tenant leaves the reserve", due: "a1 a2 a3 a4 a5 a6 a7", want: "a1 a2 a3 a4 a5 a6"},
+	{name: "idle tenants share the reserve", running: "a a a a a a", due: "a1 b1 b2 c1 d1", want: "b1 c1"},
+	{name: "destinations are independent", running: "a b c d e f g h", due: "i1 a1@x", want: "a1@x"},
+
+	{name: "retries keep a share", due: "B1 B2 a1 a2 a3 a4 a5", want: "a1 a2 a3 B1 a4 a5"},
+	{name: "retries leave the reserve", running: "A B C D E F", due: "G1 a1", want: "a1"},
+	{name: "retries leave half to new work", running: "A B C d", due: "E1", want: ""},
+
+	{name: "a tenant gets half of the bytes", due: "a1+ a2+ a3+ a4", want: "a1+ a2+ a4"},
+	{name: "bytes are limited", running: "a++ b++", due: "c1+ d1", want: "d1", wait: bytesPause},
+	{name: "a huge input runs alone", due: "a1++++++++ b1+", want: "a1++++++++", wait: bytesPause},
+
+	{name: "four failures", ended: "a a a a", result: refused, due: "a1 a2", want: "a1 a2"},
+	{name: "failed retries", ended: "A A A A A A", result: refused, due: "A1 A2", want: "A1 A2"},
+	{name: "not found", ended: "a a a a a a", due: "a1 a2", want: "a1 a2"},
+	{
+		name: "a failing tenant waits alone", ended: "a a a a a", result: inDoubt,
+		due: "a1 b1 b2", want: "b1 b2", wait: time.Second,
+	},
+	{
+		name: "the newest work and one retry probe", ended: "a a a a a", result: refused, after: time.Second,
+		due: "A1 A2 a3 a4", want: "a4 A1",
+	},
+	{
+		name: "a breaker without probes lapses", ended: "a a a a a", result: refused, after: time.Minute,
+		due: "A1 A2", want: "A1 A2",
+	},
+	{
+		name: "five tenants in doubt stop their destination", ended: "a b c d e", result: inDoubt,
+		due: "f1 f2@x g1-", want: "f2@x g1-", wait: time.Second,
+	},
+	{
+		name: "a tenant that has not failed probes", ended: "a b c d e", result: inDoubt, after: time.Second,
+		due: "f1 g1 a1", want: "g1", wait: time.Second,
+	},
+	{name: "five refused tenants do not", ended: "a b c d e", result: refused, due: "f1 g1", want: "g1 f1"},
+	{name: "timeouts lower the window", ended: "A A A A A", result: timedOut, due: "a1 a2 a3 a4", want: "a1 a2 a3"},
+
+	{name: "a throttled tenant", ended: "a", result: throttled, due: "a1 b1", want: "b1", wait: 30 * time.Second},
+	{name: "five throttled tenants", ended: "a b c d e", result: throttled, due: "f1 f2@x", want: "f2@x", wait: 30 * time.Second},
+
+	{name: "a tenant's panics", ended: "a a a a a", result: panicked, due: "a1 b1", want: "b1", wait: time.Minute},
+	{name: "panics everywhere", ended: "a@1 a@2 a@3 a@4 a@5", result: panicked, due: "b1@6", wait: time.Minute},
+}
+
+func TestChoose_FollowsThePolicy(t *testing.T) {
+	t.Parallel()
+	for _, tt := range policyTests {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			now, bytes := epoch.Add(tt.after), 0
+			build := func() *load {
+				l := newLoad(limits{concurrency: cmp.Or(tt.concurrency, 8), fixed: true})
+				for _, c := range parseWork(tt.ended) {
+					l.start(c, epoch)
+					l.record(report{Result: tt.result, flow: c.flow, began: epoch, retry: c.retry}, epoch)
+					l.end(c)
+				}
+				for _, c := range parseWork(tt.running) {
+					l.start(c, now)
+					bytes += c.bytes
+				}
+				return l
+			}
+
+			l := build()
+			chosen, wait := choose(l, parseWork(tt.due), bytes, now)
+
+			var names []string
+			for _, c := range chosen {
+				names = append(names, strings.Fields(tt.due)[c.row])
+			}
+			if got := strings.Join(names, " "); got != tt.want || wait != tt.wait {
+				t.Errorf("chose %q and a wait of %v, want %q and %v", got, wait, tt.want, tt.wait)
+			}
+			if !reflect.DeepEqual(l, build()) {
+				t.Error("choose has changed its input")
+			}
+		})
+	}
+}
+
+func TestChoose_KeepsWorkersFromTenantWithManyDestinations(t *testing.T) {
+	t.Parallel()
+	l := newLoad(limits{concurrency: 8})
+	for i := range 1000 {
+		chosen, _ := choose(l, parseWork(fmt.Sprint("a@", i)), 0, epoch)
+		for _, c := range chosen {
+			l.start(c, epoch)
+		}
+	}
+
+	chosen, _ := choose(l, parseWork("b@x"), 0, epoch)
+	if l.running != l.total()/2 || len(chosen) != 1 {
+		t.Errorf("one tenant has %d of %d workers, and another gets %d", l.running, l.total(), len(chosen))
+	}
+}
+
+func TestLoad_DeletesUnusedState(t *testing.T) {
+	t.Parallel()
+	l := newLoad(limits{concurrency: 8})
+	for _, c := range parseWork("a@x b@y") {
+		l.start(c, epoch)
+		l.record(report{Result: throttled, flow: c.flow, began: epoch}, epoch)
+		l.end(c)
+	}
+
+	l.record(report{}, epoch.Add(time.Hour))
+	if n := len(l.flows) + len(l.destinations) + len(l.tenants); n != 0 {
+		t.Errorf("%d entries remain", n)
+	}
+}

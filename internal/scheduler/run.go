@@ -1,0 +1,164 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Result is what an attempt shows about its destination. The zero value shows nothing, as after an
+// attempt that made no call, or a lookup that found no record.
+type Result struct {
+	// Succeeded reports that the destination has handled a call.
+	Succeeded bool
+
+	// Cause is the error of a call that the destination has not handled.
+	Cause error
+
+	// Unrepeatable reports that this failure has put the work in doubt, and that the call cannot
+	// simply be made again.
+	Unrepeatable bool
+
+	// Panicked reports that Cause is a panic in the application's code.
+	Panicked bool
+
+	// Err is an error to log, such as that of storing the result.
+	Err error
+}
+
+// run gives a claimed row a worker, which makes the attempt.
+func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
+	began := q.Clock.Now()
+	q.root().bytes.add(c.bytes)
+
+	q.mu.Lock()
+	q.load.start(c, began)
+	q.mu.Unlock()
+
+	worker.Go(ctx, func(ctx context.Context) error {
+		defer q.release(c)
+
+		result := q.Attempt(ctx, row)
+		q.record(report{Result: result, flow: c.flow, began: began, retry: c.retry})
+		return result.Err
+	})
+}
+
+// release frees the worker of an attempt, and offers it to the work that is waiting.
+func (q *Queue[T]) release(c candidate) {
+	q.root().bytes.add(-c.bytes)
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.load.end(c)
+	q.freed = true
+	if q.waiting {
+		q.wake.Notify()
+	}
+}
+
+// Record passes on the result of a call for a row that was made outside the queue, at the time began.
+func (q *Queue[T]) Record(row *T, began time.Time, result Result) {
+	_, work := q.Table.Describe(row)
+	q.record(report{Result: result, flow: work.flow(), began: began})
+}
+
+func (q *Queue[T]) record(r report) {
+	now := q.Clock.Now()
+
+	q.mu.Lock()
+	wasProbing := q.load.isProbing(r.flow, now)
+	q.load.record(r, now)
+	opened := !wasProbing && q.load.isProbing(r.flow, now)
+	q.mu.Unlock()
+
+	if !opened {
+		return
+	}
+	logger := q.Logger.With(q.Table.Kind, q.Name, "error", r.Cause)
+	if r.flow.destination != "" {
+		logger = logger.With("destination", r.flow.destination)
+	}
+	if r.Panicked {
+		logger.Error("calls keep panicking; pausing them, except for one every few minutes; deploy a fix")
+	} else {
+		logger.Warn("calls keep failing; slowing down until one succeeds")
+	}
+}
+
+// Attempt runs a leased row within the queue's timeout, without the values of ctx. It converts a
+// panic to a failed attempt, because the row would otherwise crash the process after every restart.
+func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
+	timed, cancel := q.Clock.WithTimeout(core.WithValuesOf(ctx), q.Timeout)
+	defer cancel()
+	defer q.Renew(ctx, row, q.Timeout)()
+
+	defer func() {
+		if value := recover(); value != nil {
+			cause := errors.New("panic: " + clip.Panic(value))
+			result.Err = errors.Join(cause, q.Fail(ctx, row, cause))
+		}
+	}()
+	return q.Run(timed, row)
+}
+
+// Renew extends the lease on a row until stop is called or timeout has passed, if it is shorter.
+// It uses only the shard key of ctx.
+func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
+	item := *q.Table.item(row)
+	if !q.Tasks.Running() || timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
+		return func() {}
+	}
+
+	held := *row
+	ctx, stop = q.Clock.WithTimeout(core.WithShardKey(context.Background(), core.ShardKey(ctx)), timeout)
+	go func() {
+		for q.Clock.Sleep(ctx, maxLease/3) == nil {
+			// After an error, the next renewal may still be in time.
+			_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
+				q.Table.item(row).Extend(now.Add(maxLease))
+				q.Table.Save(tx, row, now)
+			})
+		}
+	}()
+	return stop
+}
+
+// Next returns when an item that has just failed is due again: after its backoff, and no sooner than
+// cause asks for.
+func (q *Queue[T]) Next(item *Item, now time.Time, cause error) time.Time {
+	return now.Add(max(q.Backoff.Drawn(item.Tries, q.Rand), RetryAfter(cause)))
+}
+
+// Fail ends the attempt that holds a row, and schedules the next.
+func (q *Queue[T]) Fail(ctx context.Context, held *T, cause error) error {
+	next := q.Next(q.Table.item(held), q.Clock.Now(), cause)
+	_, err := q.Update(ctx, "fail", held, func(tx *store.Tx, row *T, now time.Time) {
+		q.Table.item(row).Release(now, next, cause)
+		q.Table.Save(tx, row, now)
+	})
+	return err
+}
+
+// Update calls change with the stored version of a row, if that has the same Item.Owner, and reports
+// whether it did. It runs even if ctx is canceled. name describes the update, as in store.Op.
+func (q *Queue[T]) Update(ctx context.Context, name string, held *T, change func(tx *store.Tx, row *T, now time.Time)) (bool, error) {
+	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	defer cancel()
+
+	key, owner, now := q.Table.key(held), q.Table.item(held).Owner, q.Clock.Now()
+	return store.UpdateResult(ctx, store.Named(q.DB, q.Table.Kind+"."+name), now, func(tx *store.Tx) (bool, error) {
+		row := q.Table.Get(tx, key.Values()...)
+		ours := row != nil && q.Table.item(row).Owner == owner
+		if ours {
+			change(tx, row, now)
+		}
+		return ours, nil
+	}, key)
+}

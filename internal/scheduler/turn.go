@@ -1,0 +1,195 @@
+package scheduler
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// turnPause is the time between two turns that start nothing while work is waiting.
+const turnPause = 20 * time.Millisecond
+
+// RunOnce takes one turn: it starts as many attempts as the policy allows, and returns their number.
+func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
+	if !q.inTurn.CompareAndSwap(false, true) {
+		return 0, nil
+	}
+	defer q.inTurn.Store(false)
+
+	if q.Check != nil {
+		if err := q.Check(ctx); err != nil {
+			return 0, err
+		}
+	}
+	if !q.awaitTurn(ctx) {
+		return 0, nil
+	}
+
+	timed, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	if err := q.recordLineage(timed, q.id()); err != nil {
+		return 0, err
+	}
+
+	found, err := q.find(timed, q.Clock.Now())
+	if err != nil {
+		return 0, err
+	}
+	if len(found.candidates) > 0 {
+		paused, err := q.isPaused(timed)
+		if err != nil || paused {
+			return 0, err
+		}
+	}
+
+	chosen, wait, unreserve := q.choose(found.candidates)
+	defer unreserve()
+
+	started, err := q.startAll(timed, chosen, found.keys)
+	if err != nil {
+		return 0, err
+	}
+
+	q.planNextTurn(found, len(chosen), started, wait)
+	return started, nil
+}
+
+// awaitTurn reports whether a turn may begin. If not, it arranges for a later one.
+func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
+	if q.Guarded && q.root().Checked(ctx) != nil {
+		q.wake.Expect(time.Second)
+		return false
+	}
+
+	// A short wait for Queue.Rate is part of the turn, so that a caller who stops at the first empty
+	// turn still works off a backlog.
+	wait := q.rateAt.Sub(q.Clock.Now())
+	if wait > time.Second {
+		q.wake.Expect(wait)
+		return false
+	}
+	if wait > 0 && q.Clock.Sleep(ctx, wait) != nil {
+		return false
+	}
+
+	now := q.Clock.Now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	// Every new row wakes the queue. While it is full, that must not cost a query each.
+	if q.load.running > 0 && !q.freed && now.Sub(q.fullAt) < turnPause {
+		q.wake.Expect(turnPause)
+		return false
+	}
+
+	q.waiting = true // so that an attempt that ends during this turn wakes the queue again
+	if q.bookmarks.queue == 0 {
+		q.freed = false
+	}
+	return true
+}
+
+// isPaused reports whether an operator has paused the queue. It reads the settings at most once a second.
+func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
+	root := q.root()
+	if q.Clock.Now().Sub(q.settings.at) < time.Second && !root.superseded(q.settings) {
+		return q.settings.paused, nil
+	}
+
+	var err error
+	q.settings, err = root.refresh(ctx, q.id())
+	return q.settings.paused, err
+}
+
+// choose applies the policy. The inputs of the chosen rows count against the process's budget until
+// unreserve is called.
+func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Duration, unreserve func()) {
+	now, budget := q.Clock.Now(), &q.root().bytes
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	budget.mu.Lock()
+	defer budget.mu.Unlock()
+
+	chosen, wait = choose(q.load, due, budget.used, now)
+
+	reserved := 0
+	for _, c := range chosen {
+		reserved += c.bytes
+	}
+	budget.used += reserved
+	return chosen, wait, func() { budget.add(-reserved) }
+}
+
+// bytesInFlight is how much of [byteBudget] a process is using.
+type bytesInFlight struct {
+	mu   sync.Mutex
+	used int
+}
+
+func (b *bytesInFlight) add(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.used += n
+}
+
+// startAll claims the chosen rows and starts their attempts. It returns how many it has started.
+func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []store.Key) (int, error) {
+	chosen, err := q.applyRate(ctx, chosen)
+	if err != nil || len(chosen) == 0 {
+		return 0, err
+	}
+
+	keys := make([]store.Key, len(chosen))
+	for i, c := range chosen {
+		keys[i] = found[c.row]
+	}
+	rows, err := q.claim(ctx, keys)
+	if err != nil {
+		return 0, err
+	}
+
+	started := 0
+	for i, row := range rows {
+		if row == nil {
+			q.passOver(keys[i], q.Clock.Now())
+			continue
+		}
+		q.run(ctx, chosen[i], row)
+		started++
+	}
+	return started, nil
+}
+
+// planNextTurn wakes the queue again when that can start more work. New rows, the table's poll and
+// the end of an attempt also wake it.
+func (q *Queue[T]) planNextTurn(found sample, chosen, started int, wait time.Duration) {
+	now := q.Clock.Now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	q.waiting = found.backlog || started < len(found.candidates)
+	heldBack := chosen < len(found.candidates) && chosen < maxClaim
+
+	switch {
+	case !q.waiting:
+		return
+
+	case started < chosen: // because of Queue.Rate, or because another replica was faster
+		q.wake.Notify()
+
+	case chosen > 0 && !heldBack: // there may be workers for the rows beyond the sample
+		q.wake.Notify()
+
+	case found.partial, q.freed, found.contended:
+		q.wake.Expect(sooner(wait, turnPause))
+
+	case wait > 0:
+		q.wake.Expect(wait)
+
+	default:
+		q.fullAt = now
+	}
+}
