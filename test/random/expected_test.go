@@ -23,24 +23,6 @@ func explain(v violation) *expectedFailure {
 
 var expectedFailures = []expectedFailure{
 	{
-		defect: "the library's concurrency drives a provider into timeouts",
-		rules:  []rule{needlessUnknown, slow},
-		matches: func(v violation) bool {
-			return v.hasCall(callOverloaded) || v.healthy && v.provider.workers != nil && v.world.neighbour.trouble == justNumerous
-		},
-	},
-	{
-		defect: "the failures of some tenants are taken for those of the provider",
-		rules:  []rule{slow},
-		matches: func(v violation) bool {
-			n := v.world.neighbour
-			if n.trouble == alwaysHanging { // a single tenant is contained, but only with the default limits
-				return n.tenants > 1 || v.world.has(limits, timeouts)
-			}
-			return n.trouble == alwaysFailing || n.trouble == alwaysRefused || n.trouble == alwaysThrottled
-		},
-	},
-	{
 		defect: "without a check, nothing shows that lost commits brought a call forward",
 		rules:  []rule{doubled, lost, unwanted, needlessOperator},
 		matches: func(v violation) bool {
@@ -56,13 +38,6 @@ var expectedFailures = []expectedFailure{
 		defect:  "a key store replays a lost result until its replica notices the failover",
 		rules:   []rule{wrongResponse},
 		matches: func(v violation) bool { return v.world.has(keyStore) && v.replayedUnaware },
-	},
-	{
-		defect: "on a shard, a tenant that Recovery.Rate holds back loses its turn",
-		rules:  []rule{slow},
-		matches: func(v violation) bool {
-			return v.world.has(oneShard) && v.provider.settings.recovery.Rate > 0 && v.world.neighbour.trouble != ""
-		},
 	},
 	{
 		defect: "without other traffic, a poison event outlasts its attempts",

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -84,6 +85,9 @@ func define[In input[In]](r *replica, p *provider) runner {
 		KeepForever:        p.settings.keepForever,
 		TombstoneRetention: p.settings.tombstones,
 		Recovery:           p.settings.recovery,
+	}
+	if p.hasAccounts() {
+		op.Destination = func(in In) string { return strings.TrimRight(jobOf(in).scope.Caller, "0123456789") }
 	}
 	if p.settings.checksReply {
 		op.CheckReply = func(in In, reply *receipt) error {

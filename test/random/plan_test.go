@@ -51,6 +51,7 @@ var (
 	timeouts       = newFeature("timeouts")
 	retentions     = newFeature("retentions")
 	limits         = newFeature("limits") // Recovery.Rate and Concurrency
+	destinations = newFeature("destinations") // tenants have different accounts at a provider
 	batches        = newFeature("batches")
 	eventOptions   = newFeature("event-options")
 	callOptions    = newFeature("call-options")

@@ -56,6 +56,9 @@ func (w *world) newProvider(name string) *provider {
 	return p
 }
 
+// hasAccounts reports whether the provider is several destinations. One with a common capacity is not.
+func (p *provider) hasAccounts() bool { return p.world.has(destinations) && p.workers == nil }
+
 // repeat returns the rule that a replica's release has for the provider.
 func (p *provider) repeat(r *replica) retryproof.Repeat {
 	switch {

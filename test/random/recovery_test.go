@@ -153,6 +153,12 @@ func (w *world) moveIn(p *provider) {
 	if w.neighbour.trouble == justNumerous {
 		w.neighbour.tenants = 1 // many healthy tenants would each be due their turn
 	}
+
+	// If a destination hangs or throttles for a hundred tenants, the others there are not healthy either.
+	saturating := w.neighbour.trouble == alwaysHanging || w.neighbour.trouble == alwaysThrottled
+	if saturating && !p.hasAccounts() {
+		w.neighbour.tenants = 1
+	}
 	w.log("", "%d tenants arrive with %s", w.neighbour.tenants, w.neighbour.trouble)
 
 	var jobs []*job
@@ -168,9 +174,9 @@ func (w *world) moveIn(p *provider) {
 	w.startTogether(jobs)
 	time.Sleep(15*time.Second + w.upTo(15*time.Second))
 
-	// Giving up needs no call, so no limit on calls may delay it. A shard cannot tell that in time.
+	// Giving up needs no call, so no limit on calls may delay it.
 	for _, v := range w.observe() {
-		if v.trouble == alreadyExpired && !v.record.State.Final() && !w.has(oneShard) {
+		if v.trouble == alreadyExpired && !v.record.State.Final() {
 			w.violate(stuck, v.job, "it has expired, but is still %s", v.record.State)
 		}
 	}
@@ -189,6 +195,11 @@ func (w *world) promptBound(p *provider, n int) time.Duration {
 	}
 	if rate := p.settings.recovery.Rate; rate > 0 {
 		turn = max(turn, time.Duration(float64(time.Second)/rate))
+	}
+
+	// A single worker cannot be shared with a call that hangs.
+	if p.settings.recovery.Concurrency == 1 && w.neighbour.trouble == alwaysHanging && !p.hasAccounts() {
+		turn = max(turn, p.settings.timeout, p.settings.recovery.Timeout/2, 15*time.Second)
 	}
 	return 10*time.Second + 3*time.Duration(n)*turn
 }
