@@ -243,7 +243,9 @@ func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
-		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Repeat = retryproof.Never() })
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) {
+			op.Repeat, op.Recovery.Concurrency = retryproof.Never(), 100
+		})
 		w.start(2000, "a", "")
 		w.run()
 

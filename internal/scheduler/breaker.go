@@ -33,6 +33,7 @@ var (
 type breaker struct {
 	failures int // since the latest success
 	failing  witnesses
+	tripped  bool // those failures are too many to be chance
 	failedAt time.Time
 	closedAt time.Time
 
@@ -48,7 +49,7 @@ func (b *breaker) isOpen(now time.Time) bool { return b.pause > 0 && b.isFailing
 
 // isFailing reports whether the recent attempts have all failed.
 func (b *breaker) isFailing(now time.Time) bool {
-	return b.failures >= breakAfter && now.Sub(b.failedAt) < b.pause+lapseAfter
+	return b.tripped && now.Sub(b.failedAt) < b.pause+lapseAfter
 }
 
 // prefersNewest reports whether the oldest work may be what makes attempts fail.
@@ -90,7 +91,7 @@ func (b *breaker) succeed(now time.Time) {
 	*b = breaker{closedAt: closedAt}
 }
 
-// fail counts a failure. The caller decides whether that opens the breaker.
+// fail counts a failure. The caller decides whether that trips or opens the breaker.
 func (b *breaker) fail(f flow, now time.Time) {
 	b.failures++
 	b.failedAt = now

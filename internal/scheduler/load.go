@@ -213,7 +213,8 @@ func (l *load) recordFailure(r report, now time.Time) {
 
 	pause := r.probePause()
 	f.breaker.fail(r.flow, now)
-	if f.breaker.failures >= breakAfter {
+	f.breaker.tripped = f.breaker.failures >= breakAfter
+	if f.breaker.tripped {
 		f.breaker.open(pause, now)
 	}
 
@@ -222,9 +223,10 @@ func (l *load) recordFailure(r report, now time.Time) {
 		shared = &l.panics
 	}
 	shared.fail(r.flow, now)
+	shared.tripped = shared.failing.agree()
 
 	tolerable := pause == harmlessPause && shared.failures < harmlessFailures
-	if shared.failing.agree() && !tolerable {
+	if shared.tripped && !tolerable {
 		shared.open(pause, now)
 	}
 }
