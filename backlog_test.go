@@ -243,9 +243,7 @@ func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
-		w := newWorker(t, memory.New(), p, func(op *mailOperation) {
-			op.Repeat, op.Recovery.Concurrency = retryproof.Never(), 100
-		})
+		w := newWorker(t, memory.New(), p)
 		w.start(2000, "a", "")
 		w.run()
 

@@ -86,7 +86,7 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 		}
 		found.backlog = true
 
-		last := rows[len(rows)-1]
+		last := rows[len(rows)-1].row
 		lane := q.Table.item(last).lane
 		group := groupOf(lane)
 
@@ -116,7 +116,7 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 }
 
 // readPage returns the rows that follow a lane, and reports whether more due rows may follow those.
-func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (rows []*T, full bool, err error) {
+func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (rows []listed[T], full bool, err error) {
 	size := pageSize
 	rows, err = q.list(ctx, after, size)
 	if err != nil {
@@ -124,7 +124,7 @@ func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (ro
 	}
 
 	// The index can only be read from the oldest row.
-	if len(rows) == size && q.wantsNewest(rows[size-1], now) {
+	if len(rows) == size && q.wantsNewest(rows[size-1].row, now) {
 		size = probeDepth
 		rows, err = q.list(ctx, after, size)
 		if err != nil {
@@ -135,31 +135,47 @@ func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (ro
 	if len(rows) < size {
 		return rows, false, nil
 	}
-	last := rows[size-1]
+	last := rows[size-1].row
 	return rows, q.Table.item(last).lane != laterLane || q.isDue(last, now), nil
 }
 
-func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]*T, error) {
+// listed is a row from the index, without its large columns.
+type listed[T any] struct {
+	key store.Key
+	row *T
+}
+
+func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]listed[T], error) {
 	prefix := []store.Value{blob(q.Service), blob(q.Name)}
-	return q.Table.Rows(ctx, q.DB, store.List{
+	stored, err := q.DB.List(ctx, store.List{
+		Table:   q.Table.Schema,
 		Index:   Index.Name,
 		Prefix:  prefix,
 		After:   append(slices.Clip(prefix), store.N(afterLane)),
 		Limit:   limit,
 		MaxBlob: maxScannedBlob,
 	})
+	if err != nil {
+		return nil, err
+	}
+
+	rows := make([]listed[T], len(stored))
+	for i, row := range stored {
+		rows[i] = listed[T]{q.Table.Of(row), q.Table.Decode(q.DB.ID(), row)}
+	}
+	return rows, nil
 }
 
 // collect adds the rows that this process could claim to a sample.
-func (q *Queue[T]) collect(found *sample, rows []*T, now time.Time) {
+func (q *Queue[T]) collect(found *sample, rows []listed[T], now time.Time) {
 	earlier := found.keys
-	for _, row := range rows {
+	for _, r := range rows {
+		key, row := r.key, r.row
 		if !q.isDue(row, now) || q.skips(row) {
 			continue
 		}
 
 		// A row that changes lanes between two queries is in both pages.
-		key := q.Table.key(row)
 		if slices.Contains(earlier, key) {
 			continue
 		}
@@ -221,10 +237,10 @@ func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
 
 	var keys []store.Key
 	var bytes int
-	for _, row := range rows {
-		if q.isDue(row, now) && bytes < byteBudget {
-			keys = append(keys, q.Table.key(row))
-			bytes += q.Table.item(row).bytes
+	for _, r := range rows {
+		if q.isDue(r.row, now) && bytes < byteBudget {
+			keys = append(keys, r.key)
+			bytes += q.Table.item(r.row).bytes
 		}
 	}
 

@@ -103,7 +103,7 @@ func sooner(a, b time.Duration) time.Duration {
 // order returns the new work and the retries, each in the order in which they get workers.
 func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate) {
 	type place struct {
-		candidate
+		*candidate
 		round  int           // lower goes first
 		waited time.Duration // within a round, longer goes first
 	}
@@ -111,7 +111,7 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 	// Within a flow the oldest work goes first, unless that is what keeps failing.
 	places := make([]place, len(due))
 	for i, c := range due {
-		places[i] = place{candidate: c, waited: now.Sub(c.due)}
+		places[i] = place{candidate: &due[i], waited: now.Sub(c.due)}
 		if l.prefersNewest(c, now) {
 			places[i].waited *= -1
 		}
@@ -140,9 +140,9 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 
 	for _, p := range places {
 		if p.retry {
-			retries = append(retries, p.candidate)
+			retries = append(retries, *p.candidate)
 		} else {
-			fresh = append(fresh, p.candidate)
+			fresh = append(fresh, *p.candidate)
 		}
 	}
 	return fresh, retries

@@ -184,10 +184,10 @@ func (q *Queue[T]) planNextTurn(found sample, chosen, started int, wait time.Dur
 		q.wake.Notify()
 
 	case found.partial, q.freed, found.contended:
-		q.wake.Expect(sooner(wait, turnPause))
+		q.wake.Expect(turnPause)
 
-	case wait > 0:
-		q.wake.Expect(wait)
+	case wait > 0: // paced attempts catch up, so they can start in small batches
+		q.wake.Expect(max(wait, turnPause))
 
 	default:
 		q.fullAt = now
