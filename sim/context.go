@@ -167,17 +167,6 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-func (c processClock) Go(f func()) {
-	c.p.unwindIfDead()
-	c.p.scheduler.Go(c.p, 0, f)
-}
-
-func (c processClock) Wait(ctx context.Context) {
-	for ctx.Err() == nil {
-		_ = c.Sleep(ctx, time.Hour)
-	}
-}
-
 // waitable returns the nearest simContext that can cancel ctx, or nil. It returns nil for a ctx
 // without a deadline: every simContext has one, so such a ctx either has no simContext ancestor or
 // was detached from it by context.WithoutCancel.

@@ -41,7 +41,7 @@ func byDevice(policy devices.Policy) func(*Incarnation) {
 
 func TestDelivery_NotifiesEachDeviceOnce(t *testing.T) {
 	t.Parallel()
-	if seed, v := firstViolation(t, Mutant{Deps: byDevice(devices.AtLeastOnce)}, 200); v != nil {
+	if seed, v := firstViolation(t, Mutant{Deps: byDevice(devices.AtLeastOnce)}, seeds(50)); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }

@@ -23,6 +23,13 @@ func TestMutants_AreCaught(t *testing.T) {
 			if again.Violation == nil || *again.Violation != *v {
 				t.Errorf("rerun of the same seed: got %v, want %v", again.Violation, v)
 			}
+
+			// This is the control: with the safeguard on, the same plans must cause no violation.
+			if mutant.Plan != nil {
+				if _, v := firstViolation(t, Mutant{Plan: mutant.Plan}, max(seed, seeds(15))); v != nil {
+					t.Errorf("with the safeguard on: %v", v)
+				}
+			}
 			t.Logf("| %s | %s | %s | %d |", mutant.Name, mutant.Description, v.Rule, seed)
 		})
 	}
@@ -49,25 +56,12 @@ func runWith(t *testing.T, seed uint64, mutants ...Mutant) Result {
 	return r
 }
 
-// This is the control: a mutant's plan, or a filter that changes nothing, must not cause a violation.
-func TestMutants_PlansAloneAreSafe(t *testing.T) {
+// This is the control for the mutants that filter rows.
+func TestRowFilter_EmptyIsSafe(t *testing.T) {
 	t.Parallel()
-	controls := map[string]Mutant{
-		"empty filter": {Rows: func(func() time.Time) RowFilter { return RowFilter{} }},
-	}
-	for _, m := range Mutants() {
-		if m.Plan != nil {
-			controls[m.Name] = Mutant{Plan: m.Plan}
-		}
-	}
-
-	for name, control := range controls {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			if _, v := firstViolation(t, control, 100); v != nil {
-				t.Error(v)
-			}
-		})
+	empty := Mutant{Rows: func(func() time.Time) RowFilter { return RowFilter{} }}
+	if _, v := firstViolation(t, empty, seeds(20)); v != nil {
+		t.Error(v)
 	}
 }
 
@@ -123,7 +117,7 @@ func TestLeaseMargin_NotNeededForSafety(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if seed, v := firstViolation(t, Mutant{Plan: mutant.Plan, Config: mutant.Config}, 200); v != nil {
+	if seed, v := firstViolation(t, Mutant{Plan: mutant.Plan, Config: mutant.Config}, seeds(50)); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }

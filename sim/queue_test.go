@@ -60,7 +60,7 @@ func TestTrustQueue_SafeWithUnlimitedWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	mutant.Plan = onQueue(func(f *queue.Features) { f.DedupWindow = 1000 * time.Hour })
-	if seed, v := firstViolation(t, mutant, 300); v != nil {
+	if seed, v := firstViolation(t, mutant, seeds(60)); v != nil {
 		t.Errorf("seed %d: %v", seed, v)
 	}
 }

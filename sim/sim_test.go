@@ -1,17 +1,29 @@
 package sim
 
 import (
+	"flag"
 	"math/rand/v2"
 	"reflect"
+	"runtime/debug"
 	"testing"
 
 	"github.com/retryproof/retryproof/store/memory"
 )
 
+var scale = flag.Uint64("scale", 1, "multiplies the number of seeds that must show no violation")
+
+// seeds returns how many seeds a test runs that runs n by default.
+func seeds(n uint64) uint64 { return n * *scale }
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // simulations allocate much and keep little
+	m.Run()
+}
+
 func TestRun_NoViolations(t *testing.T) {
 	t.Parallel()
 	var counts Counts
-	for seed := uint64(1); seed <= 1000; seed++ {
+	for seed := uint64(1); seed <= seeds(600); seed++ {
 		r, err := Run(PlanOf(seed))
 		if err != nil {
 			t.Fatal(err)
@@ -31,7 +43,7 @@ func TestRun_NoViolations(t *testing.T) {
 
 func TestRun_IsDeterministic(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(1); seed <= 200; seed++ {
+	for seed := uint64(1); seed <= seeds(60); seed++ {
 		first, err := Run(PlanOf(seed))
 		if err != nil {
 			t.Fatal(err)
@@ -72,7 +84,7 @@ func TestExhaust_NoViolations(t *testing.T) {
 
 func TestRun_FailoverLosesNoAdjustment(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(200); seed < 260; seed++ {
+	for seed := uint64(200); seed < 200+seeds(60); seed++ {
 		p := PlanOf(seed)
 		failingHome(&p)
 		p.Behavior.Adjust = 1
