@@ -152,13 +152,17 @@ func (p *Process) Clock() clock.Clock { return processClock{p} }
 
 func (c processClock) Now() time.Time { return c.p.clockNow() }
 
+// forever outlasts any simulation, and can be added to a virtual time without overflow.
+const forever = 100 * 365 * 24 * time.Hour
+
 // real converts a duration on the process's clock to one on the scheduler's clock, which does not
 // drift.
 func (c processClock) real(d time.Duration) time.Duration {
-	return time.Duration(float64(d) / (1 + c.p.drift))
+	return time.Duration(float64(min(d, forever)) / (1 + c.p.drift))
 }
 
 func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
+	c.p.unwindIfDead()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -167,14 +171,35 @@ func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// waitable returns the nearest simContext that can cancel ctx, or nil. It returns nil for a ctx
-// without a deadline: every simContext has one, so such a ctx either has no simContext ancestor or
-// was detached from it by context.WithoutCancel.
+// Go starts f as another task of the process. The seed decides when it runs among the tasks that
+// are ready.
+func (c processClock) Go(f func()) {
+	s := c.p.scheduler
+	c.p.unwindIfDead()
+
+	child := s.start(c.p, 0, func() {
+		c.p.resumeAfterPause()
+		f()
+	})
+	if s.current != nil {
+		child.root = s.current.root
+	}
+}
+
+func (c processClock) Wait(ctx context.Context) { _ = c.Sleep(ctx, forever) }
+
+// waitable returns the nearest simContext that can cancel ctx, or nil.
 func waitable(ctx context.Context) *simContext {
-	if _, bounded := ctx.Deadline(); !bounded {
+	c, _ := ctx.Value(contextKey{}).(*simContext)
+	if _, bounded := ctx.Deadline(); bounded || c == nil {
+		return c
+	}
+
+	// Every simContext has a deadline. So either context.WithoutCancel has detached ctx from c, or
+	// a wrapper only hides the deadline.
+	if ctx.Done() == nil {
 		return nil
 	}
-	c, _ := ctx.Value(contextKey{}).(*simContext)
 	return c
 }
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"math"
 	"testing"
 	"time"
 )
@@ -73,4 +74,56 @@ func TestContext_EndsWithParentUnlessDetached(t *testing.T) {
 	})
 	s.Run(time.Hour)
 	s.Close()
+}
+
+func TestClock_WaitEndsWhenAnotherTaskCancels(t *testing.T) {
+	t.Parallel()
+	s := NewScheduler(1)
+	defer s.Close()
+	p := s.NewProcess("p")
+	clock := p.Clock()
+
+	var woken time.Duration
+	s.Go(p, 0, func() {
+		ctx, cancel := clock.WithTimeout(background, math.MaxInt64)
+		clock.Go(func() {
+			_ = clock.Sleep(background, time.Minute)
+			cancel()
+		})
+		clock.Wait(ctx)
+		woken = s.Now()
+	})
+
+	s.Run(time.Hour)
+	if woken != time.Minute {
+		t.Errorf("woken at %v, want 1m", woken)
+	}
+}
+
+func TestClock_KillEndsConcurrentTasks(t *testing.T) {
+	t.Parallel()
+	s := NewScheduler(1)
+	p := s.NewProcess("p")
+	clock := p.Clock()
+	survive := func() { t.Error("a task ran after its process was killed") }
+
+	unwound := false
+	s.Go(p, 0, func() {
+		defer func() { unwound = true }()
+		defer clock.Go(survive)
+
+		ctx, cancel := clock.WithTimeout(background, time.Minute)
+		clock.Go(func() {
+			defer cancel()
+			clock.Go(survive)
+			p.Kill()
+		})
+		clock.Wait(ctx)
+		survive()
+	})
+
+	s.Run(time.Hour)
+	if !unwound {
+		t.Error("the waiting task was not unwound")
+	}
 }

@@ -49,10 +49,10 @@ func (c *coroutine) work() {
 		c.job = nil
 		t.ended = true
 		t.process.tasks = remove(t.process.tasks, t)
-		if r := recover(); r != nil {
-			if _, ok := r.(killed); !ok {
-				panic(r)
-			}
+
+		// The code that a kill unwinds may replace the panic's value.
+		if t.process.dead {
+			_ = recover()
 		}
 	}()
 	t.run()

@@ -179,7 +179,7 @@ func replayPendingResponse(func() time.Time) RowFilter {
 // acquired the lease, so its owner and state checks always pass.
 func withoutFencing(role string) func(*Incarnation) {
 	type lease struct {
-		task *task
+		task any
 		key  store.Key
 	}
 
@@ -192,11 +192,11 @@ func withoutFencing(role string) func(*Incarnation) {
 		in.filter(RowFilter{
 			Write: eachWrite(operationsTable, func(op string, w *store.Write) {
 				if op == opBegin || op == opTakeover || op == opClaimWork {
-					leased[lease{in.w.current, w.Key}] = w.Row
+					leased[lease{in.w.RunningTask(), w.Key}] = w.Row
 				}
 			}),
 			Read: func(op string, key store.Key, row store.Row) store.Row {
-				if old := leased[lease{in.w.current, key}]; old != nil && op == opTransition {
+				if old := leased[lease{in.w.RunningTask(), key}]; old != nil && op == opTransition {
 					return old
 				}
 				return row

@@ -33,6 +33,8 @@ type task struct {
 	run     func()
 	on      *coroutine
 	ended   bool
+	// root is the request or loop that has started this task through Clock.Go, or the task itself.
+	root *task
 	// wake is the timer that will resume the task, if any.
 	wake  *timer
 	timer timer
@@ -88,10 +90,14 @@ func remove[T comparable](list []T, x T) []T {
 func (s *Scheduler) After(d time.Duration, run func()) { s.at(s.now+d, nil, run) }
 
 // Go starts a task in process p after d.
-func (s *Scheduler) Go(p *Process, d time.Duration, run func()) {
+func (s *Scheduler) Go(p *Process, d time.Duration, run func()) { s.start(p, d, run) }
+
+func (s *Scheduler) start(p *Process, d time.Duration, run func()) *task {
 	t := &task{process: p, run: run}
+	t.root = t
 	p.tasks = append(p.tasks, t)
 	t.wake = s.at(s.now+d, t, nil)
+	return t
 }
 
 // resume runs the task until it blocks or returns.

@@ -83,8 +83,14 @@ func (w *World) Running() string {
 	return w.current.process.Name
 }
 
-// RunningTask returns a comparable value that identifies the running task.
-func (w *World) RunningTask() any { return w.current }
+// RunningTask returns a comparable value that identifies the running request or loop. The
+// concurrent work that it starts shares the value.
+func (w *World) RunningTask() any {
+	if w.current == nil {
+		return nil
+	}
+	return w.current.root
+}
 
 // KillRunning crashes the simulated process whose task is running, and does not return. op labels
 // the crash in the trace.
