@@ -230,8 +230,8 @@ linters:
       # Simulated code. internal/tidy uses the same pattern.
       - path-except: ^((idempotency|retrytype|sim)/.*|internal/(backoff|buffered|clip|codec|core|engine|inbox|manifest|outbox|rowsort|worker)/|payments/((app|httpapi|internal/\w+|ledger|psp|psp/emulator|repair|totals)/)?|patterns/\w+/(delivery/|emulator/)?|(queue|store)/(memory/)?)?\w+\.go$
         linters: [forbidigo]
-      # The simulator replaces the worker loops and does not use group commit.
-      - path: ^(internal/worker/|store/group\.go)
+      # The simulator does not use group commit.
+      - path: ^store/group\.go
         linters: [forbidigo]
         text: (sync|context|runtime)\.
       - path: _test\.go

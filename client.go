@@ -113,13 +113,19 @@ func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db }
 // subscriptions, recovers operations and deletes expired rows. Call it in every replica, after defining
 // the operations and subscriptions. One that is added later runs too, but until then it looks removed.
 //
-// Failed steps are logged and retried. On cancellation, running calls may use their timeout and
-// store their results, and other steps get 10 seconds. Then Run returns nil.
+// Failed steps are logged and retried. On cancellation, Run starts no more calls and gives back the
+// work that it has claimed but not begun. Running calls may use their timeout and store their results,
+// and other steps get 10 seconds. Config.ShutdownTimeout shortens both. Then Run returns nil.
 //
 // Run returns an error only if it is already running, or one that wraps [ErrUnsafeRelease]. The program
 // should then exit. It waits for a database that is down.
 func (c *Client[Tx]) Run(ctx context.Context) error {
-	return c.tasks.Run(ctx, worker.Config{Clock: c.config.Clock, Rand: c.config.Rand, Logger: c.config.Logger})
+	return c.tasks.Run(ctx, worker.Config{
+		ShutdownTimeout: c.config.ShutdownTimeout,
+		Clock:           c.config.Clock,
+		Rand:            c.config.Rand,
+		Logger:          c.config.Logger,
+	})
 }
 
 // Task is background work that [Client.Run] repeats.
@@ -134,7 +140,7 @@ type Task struct {
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events
 	//	queue                   finds the messages that wait in the database
-	//	poll:<kind>             wakes the tasks that have due work, during Run
+	//	poll:<kind>             wakes the tasks that have due work
 	//	results:<operation>     stores the results of calls that the database did not take at first
 	//	recover:<operation>     runs started operations and resolves unknown outcomes
 	//	lookups:<operation>     resumes the unknown outcomes of a release that had no Lookup
@@ -185,12 +191,15 @@ func (c *Client[Tx]) AddTask(t Task) error {
 
 // Tasks returns the background tasks that [Client.Run] executes. Programs without a long-running
 // process, such as tests and AWS Lambda functions, call each task's RunOnce instead of Run.
+//
+// RunOnce is one turn of the loop that Run repeats. It starts as many due calls as may run
+// concurrently, waits for them, and returns their number. Call it until it returns 0.
 func (c *Client[Tx]) Tasks() []Task {
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
 		tasks = append(tasks, Task{
 			Name:        l.Name,
-			RunOnce:     l.Step,
+			RunOnce:     func(ctx context.Context) (int, error) { return worker.Once(ctx, c.config.Clock, l.Step) },
 			Interval:    l.Idle,
 			Timeout:     l.Timeout,
 			Concurrency: max(l.Concurrency, 1),

@@ -57,6 +57,12 @@ type Config struct {
 	// Operation.Timeout, which limits external calls. Defaults to 10 seconds.
 	Timeout time.Duration
 
+	// ShutdownTimeout limits how long [Client.Run] waits for work in progress after its context is
+	// canceled. Background calls are then canceled too, which leaves their outcomes unknown. Set it
+	// some seconds below the time after which the platform kills the process, so that Run can still
+	// store what it knows. By default, each call may use its whole timeout.
+	ShutdownTimeout time.Duration
+
 	// ClockSkew is the largest expected difference between the clocks of two replicas of the
 	// service. When an attempt's lease on a request expires, another attempt waits this much longer
 	// before it takes the request over. Defaults to 1 second.
@@ -122,7 +128,8 @@ type Config struct {
 	// Logger receives the client's log messages. Defaults to [slog.Default].
 	Logger *slog.Logger
 
-	// Clock provides the current time, sleeps and timeouts. Defaults to the system clock.
+	// Clock provides the current time, sleeps and timeouts, and starts concurrent work.
+	// Defaults to the system clock.
 	Clock clock.Clock
 
 	// Rand generates event IDs, lease tokens and jitter. It must be safe for concurrent use and
@@ -153,6 +160,7 @@ func (c Config) validate() error {
 		checkUnrelated(c.Unrelated),
 		notNegative("Config.InboxRetention", c.InboxRetention),
 		notNegative("Config.Timeout", c.Timeout),
+		notNegative("Config.ShutdownTimeout", c.ShutdownTimeout),
 		notNegative("Config.ClockSkew", c.ClockSkew),
 		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
 		require(c.OperationRetention >= c.Retention, "Config.OperationRetention must be at least Retention"),

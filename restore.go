@@ -19,6 +19,9 @@ import (
 // failover or a restore, once the calls in flight have ended, and after a minute without any replica.
 // A process also runs it when it starts and after a database outage, but then only that process waits,
 // and only until it sees another replica's heartbeat, a write every two seconds.
+//
+// The task "check" runs it. If that task has had no recent turn, as in an AWS Lambda function, the
+// request that needs the check runs it.
 func (c *Client[Tx]) RequireCheck(check func(ctx context.Context, lost bool) error) {
 	c.control.Scheduler.RequireCheck(check)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -87,7 +88,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		r.records.Retention = c.config.OperationRetention
 	}
 	if !c.control.IsInline(r.label) { // an inline call may rely on its lease to outlast an earlier one
-		r.records.Lease = c.control.Scheduler.Lease
+		r.records.Lease = scheduler.Lease
 	}
 	if op.Redact != nil {
 		r.records.Redact = r.redact
@@ -103,6 +104,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Repeat:          op.Repeat.rule,
 		Inline:          c.control.IsInline(r.label),
 		StrongClaims:    c.config.StrongClaims,
+		CallContext:     c.tasks.CallContext,
 		Clock:           c.config.Clock,
 		Rand:            c.config.Rand,
 		Logger:          c.config.Logger.With("operation", r.label),

@@ -93,8 +93,12 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 
 	// The context is unrelated to ctx. Recovery has no request, and aborting a call would only
 	// leave its outcome unknown.
+	parent := context.Background()
+	if a.request == nil {
+		parent = e.config.CallContext()
+	}
 	c := e.config.Clock
-	timed, cancel := c.WithTimeout(context.Background(), a.until.Sub(c.Now()))
+	timed, cancel := c.WithTimeout(parent, a.until.Sub(c.Now()))
 	defer cancel()
 
 	r := e.consult(timed, a, g, call)

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"log/slog"
 	"math/rand/v2"
 	"time"
@@ -42,6 +43,9 @@ type Config struct {
 	Rand    rand.Source
 	Logger  *slog.Logger
 	Observe func(event string, id retrytype.ID)
+
+	// CallContext returns the parent context of background calls, which a shutdown may cancel.
+	CallContext func() context.Context
 }
 
 // storeRetries is how many times a store call is retried after a conflict or an unacknowledged

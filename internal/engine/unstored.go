@@ -126,7 +126,7 @@ func (e *Engine) StoreResults(ctx context.Context) (int, error) {
 	var done atomic.Int64
 	var outage atomic.Pointer[error]
 
-	worker.Each(ctx, u.take(e.config.Clock.Now()), storeWorkers, func(k *keptResult) {
+	worker.Each(e.config.Clock, u.take(e.config.Clock.Now()), storeWorkers, func(k *keptResult) {
 		if outage.Load() != nil {
 			u.add(k)
 			return
@@ -168,9 +168,13 @@ func (e *Engine) drain(ctx context.Context) {
 
 	requestsEnd := c.Now().Add(e.config.Deadline + e.config.WriteTimeout)
 	for u.requests.Load() > 0 && c.Now().Before(requestsEnd) {
-		_ = c.Sleep(ctx, storePause/10)
+		if c.Sleep(ctx, storePause/10) != nil {
+			break
+		}
 	}
 
+	// A result is worth storing even after the shutdown's timeout.
+	ctx = context.WithoutCancel(ctx)
 	progressAt := c.Now()
 	for u.count.Load() > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
 		if n, _ := e.StoreResults(ctx); n > 0 {

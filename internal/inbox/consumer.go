@@ -138,11 +138,6 @@ const (
 	// except in [Consumer.Redrive]. A Receive call gets this much in addition to its wait.
 	callTimeout = 10 * time.Second
 
-	// loopWait is how long [Consumer.RunOnce] waits for messages when a background worker calls it.
-	// directWait applies when it is called directly.
-	loopWait   = 10 * time.Second
-	directWait = 250 * time.Millisecond
-
 	// maxReceived limits the messages that a worker receives together, unless Config.MaxBatch is
 	// higher.
 	maxReceived = 100
@@ -169,13 +164,16 @@ type Consumer struct {
 	retries  atomic.Int64 // the redelivered messages that are being handled
 	unstored unstored
 
-	// hung holds the content digests of the messages whose handlers ignored their timeout and are
-	// still running.
-	hung sync.Map //nolint:forbidigo // empty in the simulator, which abandons no handler
-
 	mu        sync.Mutex
 	size      int // maximum number of messages to receive next
 	growAfter time.Time
+	hung      []hungHandler
+}
+
+// hungHandler is a call of the handler that was abandoned because it ignored its timeout.
+type hungHandler struct {
+	digest   string // of the message's content
+	returned *atomic.Bool
 }
 
 // New returns a consumer that passes messages to handle, from a queue with the given features.
@@ -223,16 +221,12 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 }
 
 func (c *Consumer) receive(ctx context.Context, source Source) ([]queue.Delivery, error) {
-	wait := directWait
-	if worker.Running(ctx) {
-		wait = loopWait
-	}
-	ctx, cancel := c.config.Clock.WithTimeout(ctx, wait+callTimeout)
+	wait := worker.MaxWait(ctx)
+	waiting, cancel := c.config.Clock.WithTimeout(worker.UntilShutdown(ctx), wait+callTimeout)
 	defer cancel()
-	defer worker.OnShutdown(ctx, cancel)()
 
-	deliveries, err := source.Receive(ctx, c.records.Name(), c.batchSize(), wait)
-	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
+	deliveries, err := source.Receive(waiting, c.records.Name(), c.batchSize(), wait)
+	if err != nil && worker.Stopping(ctx) {
 		return nil, nil
 	}
 	return deliveries, err
@@ -278,9 +272,9 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 	timed, cancel := c.config.Clock.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
 
-	running, returned := context.WithCancel(context.Background())
-	err := worker.Supervise(timed, func() error {
-		defer returned()
+	var returned atomic.Bool
+	err := worker.Supervise(timed, c.config.Clock, func() error {
+		defer returned.Store(true)
 		return c.apply(timed, b)
 	})
 
@@ -289,8 +283,9 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 			"it still holds a database connection",
 			"message", d.ID, "timeout", c.config.Timeout)
 		digest := c.records.contentDigest(d.Message)
-		c.hung.Store(digest, nil)
-		context.AfterFunc(running, func() { c.hung.Delete(digest) }) //nolint:forbidigo // only under worker.Run
+		c.mu.Lock()
+		c.hung = append(c.hung, hungHandler{digest, &returned})
+		c.mu.Unlock()
 	}
 	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/poison"
@@ -80,8 +81,12 @@ func isPermanent(err error) bool {
 var errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
 
 func (c *Consumer) isHung(d queue.Delivery) bool {
-	for digest := range c.hung.Range { // almost always empty, so no digest is computed
-		if digest == c.records.contentDigest(d.Message) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.hung = slices.DeleteFunc(c.hung, func(h hungHandler) bool { return h.returned.Load() })
+	for _, h := range c.hung { // almost always empty, so no digest is computed
+		if h.digest == c.records.contentDigest(d.Message) {
 			return true
 		}
 	}

@@ -46,7 +46,7 @@ func (r *round) startWindow() time.Duration {
 func (r *round) run(ctx context.Context) {
 	if r.features.ExtendsVisibility && r.config.Timeout > r.features.Visibility/5*4 {
 		all := slices.Clone(r.pending)
-		defer worker.Repeat(ctx, r.features.Visibility/3, func(ctx context.Context) {
+		defer worker.Repeat(ctx, r.config.Clock, r.features.Visibility/3, func(ctx context.Context) {
 			ctx, cancel := r.bound(ctx)
 			defer cancel()
 			_, _ = r.source.Extend(ctx, all...) // two more tries are in time
@@ -139,21 +139,16 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 		}
 	}
 
-	cause := worker.ErrGoexit // unless the attempt returns; it recovers panics
-	defer func() {
-		if cause == nil {
-			r.succeed(ctx, d)
-		} else {
-			r.config.Observe(ObservedFailed, d)
-			r.fail(ctx, d, cause)
-		}
-	}()
-
-	if r.isHung(d) { // each attempt would leak another connection
-		cause = errStillHung
-	} else {
+	cause := errStillHung
+	if !r.isHung(d) { // each attempt would leak another connection
 		cause = r.attempt(ctx, &Batch{Deliveries: []queue.Delivery{d}})
 	}
+	if cause != nil {
+		r.config.Observe(ObservedFailed, d)
+		r.fail(ctx, d, cause)
+		return
+	}
+	r.succeed(ctx, d)
 }
 
 // beginAttempt records the start of an attempt at a redelivered message, after the ends of this

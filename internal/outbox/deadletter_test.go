@@ -23,7 +23,7 @@ func (b *fixture) fails(r *outbox.Relay, id string, long time.Duration) {
 		return nil
 	}
 	for end := b.clock.Now().Add(long); b.clock.Now().Before(end); b.clock.Advance(15 * time.Second) {
-		_, _ = r.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), r)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestDeadLetter_NotWhileQueueIsFull(t *testing.T) {
 	r := b.relay(maxAttempts(3))
 	for n := range 500 { // four hours
 		b.insert("small", fmt.Sprint("f", n))
-		_, _ = r.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), r)
 		b.clock.Advance(30 * time.Second)
 	}
 	b.wantStats(5, 0)
@@ -124,7 +124,7 @@ func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 			r := b.relay(maxAttempts(2))
 			b.insert("bad", "e1")
 			b.queue = func(context.Context, queue.Message) error { return errReset }
-			_, _ = r.RunOnce(context.Background())
+			_, _ = b.turn(context.Background(), r)
 
 			fail := b.queue
 			b.queue = nil
@@ -134,7 +134,7 @@ func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 
 			b.queue = fail
 			b.clock.Advance(c.after)
-			_, _ = r.RunOnce(context.Background())
+			_, _ = b.turn(context.Background(), r)
 			b.wantStats(1-c.want, c.want)
 		})
 	}

@@ -20,7 +20,7 @@ func TestRelay_PanicInSendIsAFailure(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1")
 	b.queue = func(ctx context.Context, m queue.Message) error { return panicking{}.Send(ctx, m) }
-	_, err := b.relay(outbox.Config{}).RunOnce(t.Context())
+	_, err := b.turn(t.Context(), b.relay(outbox.Config{}))
 	if err == nil || !strings.Contains(err.Error(), "Send panicked: assignment to entry in nil map, at outbox_test.panicking.Send (panic_test.go:") {
 		t.Errorf("got %v, want the panic and its place", err)
 	}

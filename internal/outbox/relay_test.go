@@ -79,8 +79,8 @@ func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
 
 func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	b.t.Helper()
-	c.Clock, c.Lease, c.Policy = b.clock, cmp.Or(c.Lease, 15*time.Second), cmp.Or(c.Policy, new(poison.Policy))
-	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
+	c.Clock, c.Lease, c.Policy = inOrder{b.clock}, cmp.Or(c.Lease, 15*time.Second), cmp.Or(c.Policy, new(poison.Policy))
+	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: inOrder{b.clock}}}
 	if c.Rand == nil {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
@@ -94,7 +94,7 @@ func maxAttempts(n int) outbox.Config { return outbox.Config{Policy: &poison.Pol
 // failing returns the events that wait for a retry.
 func (b *fixture) failing() (entries []scheduler.Entry) {
 	b.t.Helper()
-	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
+	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: inOrder{b.clock}}}
 	err := b.records.Work(gate, nil).Each(b.t.Context(), scheduler.Retrying, func(e scheduler.Entry) bool {
 		entries = append(entries, e)
 		return true
@@ -130,7 +130,7 @@ func (b *fixture) insert(group string, ids ...string) {
 
 func (b *fixture) run(r *outbox.Relay, want int) {
 	b.t.Helper()
-	if got, err := r.RunOnce(context.Background()); got != want || err != nil {
+	if got, err := b.turn(context.Background(), r); got != want || err != nil {
 		b.t.Errorf("RunOnce: got %d, %v, want %d", got, err, want)
 	}
 }
@@ -199,7 +199,7 @@ func TestRelay_TwoRelaysKeepOrder(t *testing.T) {
 	b.queue = func(_ context.Context, m queue.Message) error {
 		if !nested { // the other relay runs while this one sends
 			nested = true
-			_, _ = two.RunOnce(context.Background())
+			_, _ = b.turn(context.Background(), two)
 			nested = false
 		}
 		if m.ID == "e1" {
@@ -212,13 +212,13 @@ func TestRelay_TwoRelaysKeepOrder(t *testing.T) {
 		}
 		return nil
 	}
-	_, _ = one.RunOnce(context.Background())
-	_, _ = two.RunOnce(context.Background())
+	_, _ = b.turn(context.Background(), one)
+	_, _ = b.turn(context.Background(), two)
 	b.wantSent("f1") // m2 is not blocked
 	for range 100 {
-		_, _ = one.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), one)
 		b.clock.Advance(50 * time.Millisecond)
-		_, _ = two.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), two)
 	}
 	if !slices.Equal(m1, ids(1, 100)) {
 		t.Errorf("got %v, want e1 to e100 in order and once", m1)
@@ -240,7 +240,7 @@ func TestRelay_FailureBlocksGroupWithinBatch(t *testing.T) {
 		}
 		return nil
 	}
-	if n, err := r.RunOnce(context.Background()); n != 2 || !errors.Is(err, errReset) {
+	if n, err := b.turn(context.Background(), r); n != 2 || !errors.Is(err, errReset) {
 		t.Errorf("got %d, %v, want 2 and the failure", n, err)
 	}
 	b.wantSent("e1", "f1")
@@ -297,7 +297,7 @@ func TestRelay_KeepsEventUntilAcknowledged(t *testing.T) {
 		return errReset
 	}
 	for range 3 {
-		if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errReset) {
+		if n, err := b.turn(context.Background(), r); n != 0 || !errors.Is(err, errReset) {
 			t.Errorf("got %d, %v, want the failure", n, err)
 		}
 		b.wantStats(1, 0)
@@ -320,7 +320,7 @@ func TestRelay_ExpiredLeaseIsFenced(t *testing.T) {
 		b.insert("m1", "e3")
 		return nil
 	}
-	if n, err := late.RunOnce(context.Background()); n != 0 || !errors.Is(err, context.DeadlineExceeded) {
+	if n, err := b.turn(context.Background(), late); n != 0 || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %d, %v, want nothing done", n, err)
 	}
 	b.wantSent("e1", "e2", "e1") // the late copy carries the stored id
@@ -363,7 +363,7 @@ func TestRelay_FinishesBatchInOneWrite(t *testing.T) {
 		}
 		return nil
 	}
-	if n, err := b.relay(outbox.Config{}).RunOnce(context.Background()); n != 5 || !errors.Is(err, errReset) {
+	if n, err := b.turn(context.Background(), b.relay(outbox.Config{})); n != 5 || !errors.Is(err, errReset) {
 		t.Errorf("got %d, %v, want 4 sent and deleted, 1 dead-lettered, and the failure", n, err)
 	}
 	b.wantSentSorted("e1", "e2", "e3", "g2")
@@ -378,7 +378,7 @@ func TestRelay_ResendsWithSameIDs(t *testing.T) {
 	b.insert("m1", "e1", "e2")
 	r := b.relay(outbox.Config{})
 	b.store.finishErr = errReset
-	if n, err := r.RunOnce(context.Background()); n != 0 || !errors.Is(err, errReset) {
+	if n, err := b.turn(context.Background(), r); n != 0 || !errors.Is(err, errReset) {
 		t.Errorf("got %d, %v, want the failure", n, err)
 	}
 	b.wantSent("e1", "e2")
@@ -394,7 +394,7 @@ func TestRelay_ClaimTimesOut(t *testing.T) {
 	b := newFixture(t)
 	b.insert("m1", "e1")
 	b.store.claim = func(ctx context.Context) error { return b.clock.Sleep(ctx, time.Hour) }
-	_, err := b.relay(outbox.Config{Lease: 6 * time.Second}).RunOnce(context.Background())
+	_, err := b.turn(context.Background(), b.relay(outbox.Config{Lease: 6 * time.Second}))
 	if !errors.Is(err, context.DeadlineExceeded) || !b.clock.Now().Equal(start.Add(2*time.Second)) {
 		t.Errorf("got %v at %v, want the timeout after 2 s", err, b.clock.Now())
 	}
@@ -411,7 +411,7 @@ func TestRelay_OutageDoesNotDeadLetter(t *testing.T) {
 	b.insert("m3", "g1")
 	b.queue = func(context.Context, queue.Message) error { return errReset }
 	for range 500 {
-		_, _ = r.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), r)
 		b.clock.Advance(10 * time.Second)
 	}
 	b.wantStats(4, 0)
@@ -433,7 +433,7 @@ func TestRelay_DeadLettersWhileOthersSucceed(t *testing.T) {
 	}
 	for n := range 8 {
 		b.insert("good", fmt.Sprint("f", n))
-		_, _ = r.RunOnce(context.Background())
+		_, _ = b.turn(context.Background(), r)
 		if n < 4 {
 			b.wantStats(1, 0)
 		}
@@ -452,7 +452,7 @@ func TestRelay_UnknownOutcomeIsNotPermanent(t *testing.T) {
 	b.queue = func(context.Context, queue.Message) error {
 		return &retrytype.Error{Outcome: retrytype.Unknown, Code: retrytype.CodePermanent}
 	}
-	_, _ = r.RunOnce(context.Background())
+	_, _ = b.turn(context.Background(), r)
 	b.wantStats(1, 0)
 }
 
@@ -489,7 +489,7 @@ func TestRelay_RecordsBatchAfterCancel(t *testing.T) {
 		stop()
 		return nil
 	}
-	if n, err := r.RunOnce(ctx); n != 1 || err != nil {
+	if n, err := b.turn(ctx, r); n != 1 || err != nil {
 		t.Errorf("got %d, %v, want e1 sent and deleted", n, err)
 	}
 	b.queue = nil

@@ -103,7 +103,7 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 // sendLanes sends the independent parts of a batch concurrently, and merges their results into
 // total.
 func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until time.Time) {
-	worker.Each(ctx, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
+	worker.Each(r.config.Clock, lanes, maxConcurrentSends, func(l *lane) { r.sendLane(ctx, l, until) })
 	total.merge(lanes)
 }
 
@@ -159,7 +159,7 @@ func (r *Relay) send(ctx context.Context, rows []Row) error {
 
 	ctx, cancel := r.config.Clock.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	return worker.Supervise(ctx, func() (err error) {
+	return worker.Supervise(ctx, r.config.Clock, func() (err error) {
 		defer func() {
 			if value := recover(); value != nil {
 				err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "Send panicked: " + clip.Panic(value)}

@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -84,7 +83,6 @@ type Queue[T any] struct {
 	hung    [hungSlots]bool         // by a hash of the tenant: an attempt has timed out, and none has succeeded since
 	tenants map[string]*Destination // for PerTenant
 	sweptAt time.Time
-	failure error // the latest Result.Err that RunOnce has not returned yet
 }
 
 const hungSlots = 256
@@ -159,65 +157,30 @@ func (q *Queue[T]) Destination(tenant string) *Destination {
 	return q.tenants[tenant]
 }
 
-// maxSequential is the number of attempts in one direct call of RunOnce.
-const maxSequential = 20
-
-// RunOnce claims as much due work as there are free workers. During Client.Run the attempts continue
-// in the background, and it returns their number. Otherwise the caller is the only worker: it makes
-// up to 20 attempts, and returns the number that were Result.Done.
-func (q *Queue[T]) RunOnce(ctx context.Context) (done int, err error) {
-	if worker.Running(ctx) {
-		rows, wait, err := q.claim(ctx, q.Concurrency)
-		for _, row := range rows {
-			worker.Go(ctx, func(ctx context.Context) error {
-				q.report(q.attempt(ctx, row).Err)
-				return nil
-			})
-		}
-
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		if wait > 0 {
-			q.wake.Expect(wait)
-		} else if q.more && len(rows) > 0 {
-			q.wake.Notify()
-		}
-		err, q.failure = cmp.Or(err, q.failure), nil
-		return len(rows), err
+// RunOnce is the queue's step. It claims as much due work as there are free workers, and returns the
+// number of attempts that it has started.
+func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
+	rows, wait, err := q.claim(ctx, q.Concurrency)
+	for _, row := range rows {
+		worker.Go(ctx, func(ctx context.Context) error {
+			defer q.wakeIfMore()
+			return q.attempt(ctx, row).Err
+		})
 	}
 
-	for i := range maxSequential {
-		rows, wait, failed := q.claim(ctx, 1)
-		if err = errors.Join(err, failed); len(rows) == 0 {
-			if i == 0 || wait == 0 || wait >= time.Second || q.Clock.Sleep(ctx, wait) != nil {
-				break
-			}
-			continue
-		}
-
-		result := q.attempt(ctx, rows[0])
-		if err = errors.Join(err, result.Err); result.Done {
-			done++
-		}
-		if !q.waiting() || ctx.Err() != nil {
-			break
-		}
+	if wait > 0 {
+		q.wake.Expect(wait)
+	} else if len(rows) > 0 {
+		q.wakeIfMore()
 	}
-	return done, err
+	return len(rows), err
 }
 
-func (q *Queue[T]) waiting() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.more
-}
-
-// report passes the end of a background attempt to the queue's task.
-func (q *Queue[T]) report(err error) {
+func (q *Queue[T]) wakeIfMore() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if q.failure = cmp.Or(err, q.failure); q.more || err != nil {
+	if q.more {
 		q.wake.Notify()
 	}
 }
@@ -263,21 +226,19 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 // It uses only the shard key of ctx.
 func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
 	item := *q.Table.item(row)
-	if !q.Tasks.Running() || timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
+	if timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
 		return func() {}
 	}
 
 	held := *row
 	ctx, stop = q.Clock.WithTimeout(core.WithShardKey(context.Background(), core.ShardKey(ctx)), timeout)
-	go func() {
-		for q.Clock.Sleep(ctx, maxLease/3) == nil {
-			// After an error, the next renewal may still be in time.
-			_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
-				q.Table.item(row).Extend(now.Add(maxLease))
-				q.Table.Save(tx, row, now)
-			})
-		}
-	}()
+	worker.Repeat(ctx, q.Clock, maxLease/3, func(ctx context.Context) {
+		// After an error, the next renewal may still be in time.
+		_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
+			q.Table.item(row).Extend(now.Add(maxLease))
+			q.Table.Save(tx, row, now)
+		})
+	})
 	return stop
 }
 

@@ -31,6 +31,9 @@ type guard struct {
 
 	lossless bool // see [Scheduler.TrustFailovers]
 	stopped  bool // Client.Run has ended in good order
+
+	// reservedUntil is the time until which requests leave the check to its task.
+	reservedUntil time.Time
 }
 
 // view is what a process knows about its database.
@@ -69,18 +72,49 @@ func (s *Scheduler) RequireCheck(check func(ctx context.Context, lost bool) erro
 	s.Tasks.Add(worker.Loop{
 		Name:    "check",
 		Idle:    time.Second,
-		Timeout: 6 * time.Hour,
+		Timeout: checkTimeout,
 		Drain:   s.recordStop,
-		Step: func(ctx context.Context) (int, error) {
-			s.guard.update(func(g *guard) { g.stopped = false })
-			return 0, s.runCheck(ctx)
-		},
+		Step:    s.checkStep,
 	})
+}
+
+const (
+	checkTimeout = 6 * time.Hour
+
+	// The task's next turn is expected within these times after a success and after an error.
+	nextTurn  = 2 * time.Second
+	nextRetry = 15 * time.Second
+)
+
+// checkStep is a turn of the task that runs the check. It reserves the check until its next turn, so
+// that no request has to wait for a slow check, or repeats one that fails.
+func (s *Scheduler) checkStep(ctx context.Context) (int, error) {
+	s.guard.update(func(g *guard) { g.stopped = false })
+
+	s.reserveCheck(checkTimeout)
+	if err := s.runCheck(ctx); err != nil {
+		s.reserveCheck(nextRetry)
+		return 0, err
+	}
+	s.reserveCheck(nextTurn)
+	return 0, nil
+}
+
+func (s *Scheduler) reserveCheck(d time.Duration) {
+	until := s.Clock.Now().Add(d)
+	s.guard.update(func(g *guard) { g.reservedUntil = until })
+}
+
+func (s *Scheduler) checkReserved() (reserved bool) {
+	now := s.Clock.Now()
+	s.guard.update(func(g *guard) { reserved = now.Before(g.reservedUntil) })
+	return reserved
 }
 
 // recordStop marks the last heartbeat, so that the silence that follows is not taken for a loss. The
 // next process still runs the check, because a backup may have been taken during that silence.
 func (s *Scheduler) recordStop(ctx context.Context) {
+	ctx = context.WithoutCancel(ctx)
 	v := s.look(ctx)
 	if v.failed || !s.passed(v) {
 		return
@@ -154,13 +188,13 @@ func (s *Scheduler) Admit(ctx context.Context, tx store.DB) error {
 }
 
 // Checked is like [Scheduler.Open], but gives a new process time to gain trust, so that a rolling restart
-// rejects no request. Outside Client.Run, it runs the check itself.
+// rejects no request. It runs the check itself unless the task has reserved it.
 func (s *Scheduler) Checked(ctx context.Context) error {
 	if !s.RequiresCheck() {
 		return nil
 	}
 
-	if !s.Tasks.Running() {
+	if !s.checkReserved() {
 		if err := s.runCheck(ctx); err != nil {
 			return unchecked(err)
 		}
@@ -168,7 +202,7 @@ func (s *Scheduler) Checked(ctx context.Context) error {
 	for {
 		v := s.look(ctx)
 		starting := !v.trusted && v.database.closedAt.IsZero() && s.Clock.Now().Sub(v.doubtedAt) < 2*beatEvery
-		if !starting || !s.Tasks.Running() || s.Clock.Sleep(ctx, viewLasts/10) != nil {
+		if !starting || !s.checkReserved() || s.Clock.Sleep(ctx, viewLasts/10) != nil {
 			return s.verdict(v)
 		}
 	}

@@ -93,9 +93,6 @@ func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
 	}
 
 	s.AddTask(worker.Loop{Name: "poll:" + t.Kind, Idle: interval, Polls: true, Step: func(ctx context.Context) (int, error) {
-		if !s.Tasks.Running() {
-			return 0, nil // whoever calls the tasks calls the queues too
-		}
 		ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 		defer cancel()
 
@@ -104,17 +101,12 @@ func addPoll[T any](s *Scheduler, t *Table[T], interval time.Duration) {
 	}})
 }
 
-// maxLease is the longest lease while leases are renewed, and so how long a crash delays work.
+// maxLease is the longest lease, and so how long a crash delays work.
 const maxLease = 15 * time.Second
 
-// Lease returns the length of the lease for an attempt with the given timeout. Leases are renewed
-// only during Client.Run; otherwise they cover the whole attempt.
-func (s *Scheduler) Lease(timeout time.Duration) time.Duration {
-	if s.Tasks.Running() {
-		return min(timeout, maxLease)
-	}
-	return timeout
-}
+// Lease returns the length of the lease for an attempt with the given timeout. A longer attempt
+// keeps its lease with [Queue.Renew].
+func Lease(timeout time.Duration) time.Duration { return min(timeout, maxLease) }
 
 // settings is the state of a queue that all replicas share. The row without a
 // kind and a name describes the database.

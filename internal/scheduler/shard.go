@@ -3,6 +3,8 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -33,9 +35,10 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 
 	var added sync.Map
 	discover := func() {
-		for name, db := range core.Shards(s.DB) { // order: shards are independent
+		shards := core.Shards(s.DB)
+		for _, name := range slices.Sorted(maps.Keys(shards)) {
 			shard, _ := s.shards.LoadOrStore(name, &Scheduler{
-				DB: db, Service: s.Service, Skew: s.Skew, Clock: s.Clock, Rand: s.Rand, Logger: s.Logger, Tasks: s.Tasks,
+				DB: shards[name], Service: s.Service, Skew: s.Skew, Clock: s.Clock, Rand: s.Rand, Logger: s.Logger, Tasks: s.Tasks,
 				Shard: name, whole: s,
 			})
 			if _, known := added.LoadOrStore(name, nil); !known {
@@ -47,7 +50,7 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 	discover()
 	s.Tasks.Add(worker.Loop{Name: task, Idle: 10 * time.Second, Wake: wake, Step: func(ctx context.Context) (int, error) {
 		discover()
-		for name := range core.Shards(s.DB) { // order: each gets a turn
+		for _, name := range slices.Sorted(maps.Keys(core.Shards(s.DB))) {
 			s.Tasks.Wake(task + "@" + name)
 			_ = s.Clock.Sleep(ctx, wakePause)
 		}

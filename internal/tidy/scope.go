@@ -14,10 +14,9 @@ var simulatedPath = regexp.MustCompile(`^((idempotency|retrytype|sim)/.*` +
 	`|patterns/\w+/(delivery/|emulator/)?` +
 	`|(queue|store)/(memory/)?)?\w+\.go$`)
 
-// simulatedCode reports whether f runs on the deterministic simulator's scheduler. Package worker
-// is excluded, because the simulator replaces its goroutines.
+// simulatedCode reports whether f runs on the deterministic simulator's scheduler.
 func simulatedCode(f *File) bool {
-	return production(f) && f.Dir != "internal/worker" && simulatedPath.MatchString(f.Path)
+	return production(f) && simulatedPath.MatchString(f.Path)
 }
 
 // suite reports whether dir is a test support package, such as store/storetest.

@@ -20,7 +20,7 @@ var concurrentFiles = []string{
 // It cannot schedule a goroutine, a select picks a ready case at random, and a blocked receive never
 // yields to it.
 func findConcurrency(r *Repo) {
-	const problem = "the simulator cannot schedule goroutines or channels; move the work to a RunOnce method"
+	const problem = "the simulator cannot schedule goroutines or channels; use Clock.Go and Clock.Wait"
 	keep := func(f *File) bool { return simulatedCode(f) && !slices.Contains(concurrentFiles, f.Path) }
 	r.inspect(keep, func(f *File, n ast.Node) {
 		switch n := n.(type) {

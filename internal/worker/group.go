@@ -6,25 +6,28 @@ import (
 	"errors"
 	"slices"
 	"sync"
-
-	"github.com/retryproof/retryproof/clock"
+	"time"
 )
+
+// stepGrace is how long a step may continue during a shutdown, to record what it has done.
+const stepGrace = 10 * time.Second
 
 // Group runs a set of background loops, to which more can be added while it runs. The zero value is
 // ready to use.
 type Group struct {
 	mu      sync.Mutex
 	loops   []Loop
-	running bool
-
-	// start runs a background loop in a new goroutine. [Group.Run] sets it, and resets it to nil
-	// when its context is canceled, so that [Group.Add] starts no loop during shutdown.
-	start func(Loop)
-
-	cancel  context.CancelFunc // ends the latest Run
+	health  []*health // of the loops that the latest Run has started
+	run     *groupRun // nil outside Run
 	aborted error
+}
 
-	failingSince sync.Map // loop name to the time.Time at which its current run of failures began
+// groupRun is the state of one call of [Group.Run].
+type groupRun struct {
+	lifetime
+	config Config
+
+	stopAccepting, cancelSteps, cancelCalls context.CancelFunc
 }
 
 // Add adds a loop, and starts it if the group is running.
@@ -33,7 +36,7 @@ func (g *Group) Add(l Loop) {
 	defer g.mu.Unlock()
 
 	g.loops = append(g.loops, l)
-	if g.start != nil {
+	if g.run != nil {
 		g.start(l)
 	}
 }
@@ -45,43 +48,92 @@ func (g *Group) Loops() []Loop {
 	return slices.Clone(g.loops)
 }
 
-// Run runs the loops until ctx is canceled or [Group.Abort] is called, and all of them have returned.
+// Run runs the loops until ctx is canceled or [Group.Abort] is called, and then shuts them down.
 func (g *Group) Run(ctx context.Context, config Config) error {
-	config.Clock = cmp.Or(config.Clock, clock.System())
-	var loops sync.WaitGroup
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	g.mu.Lock()
-	if g.running {
-		g.mu.Unlock()
-		return errors.New("retryproof: Run is already running on this client; call it once")
+	run, err := g.begin(ctx, config.withDefaults())
+	if err != nil {
+		return err
 	}
-	g.running, g.cancel = true, cancel
-	g.start = func(l Loop) { loops.Go(func() { Run(ctx, config, g.watch(l, config.Clock)) }) }
-	for _, l := range g.loops {
-		g.start(l)
-	}
-	g.mu.Unlock()
 
-	<-ctx.Done()
-
-	g.mu.Lock()
-	g.start = nil
-	g.mu.Unlock()
-	loops.Wait()
-
-	for _, l := range g.Loops() {
-		if l.Drain != nil {
-			loops.Go(func() { l.Drain(context.WithoutCancel(ctx)) })
-		}
-	}
-	loops.Wait()
+	run.config.Clock.Wait(run.accepting)
+	g.shutDown(run)
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.running = false
+	g.run = nil
 	return g.aborted
+}
+
+func (g *Group) begin(ctx context.Context, config Config) (*groupRun, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if g.run != nil {
+		return nil, errors.New("retryproof: Run is already running on this client; call it once")
+	}
+
+	run := &groupRun{config: config}
+	run.running.clock = config.Clock
+	run.accepting, run.stopAccepting = WithCancel(ctx, config.Clock)
+	run.steps, run.cancelSteps = WithCancel(context.WithoutCancel(ctx), config.Clock)
+	run.calls, run.cancelCalls = WithCancel(context.Background(), config.Clock)
+
+	g.run, g.health = run, nil
+	for _, l := range g.loops {
+		g.start(l)
+	}
+	return run, nil
+}
+
+// start runs a loop. The caller holds g.mu.
+func (g *Group) start(l Loop) {
+	r := &runner{
+		Loop:        l,
+		lifetime:    &g.run.lifetime,
+		config:      g.run.config,
+		report:      g.healthOf(l.Name).record,
+		maxWait:     longWait,
+		helpers:     slots{free: l.Concurrency - 1},
+		substitutes: slots{free: maxSubstitutes},
+	}
+	r.start(func() { r.run(r.accepting) })
+}
+
+// healthOf returns the health of the loops with the given name, which share their work. The caller
+// holds g.mu.
+func (g *Group) healthOf(name string) *health {
+	for _, h := range g.health {
+		if h.name == name {
+			return h
+		}
+	}
+
+	h := &health{name: name, config: g.run.config}
+	g.health = append(g.health, h)
+	return h
+}
+
+// shutDown waits for the steps, then for the calls that they have started, and then drains.
+func (g *Group) shutDown(run *groupRun) {
+	run.stopAccepting()
+	timeout := cmp.Or(run.config.ShutdownTimeout, forever)
+	limit, cancel := run.config.Clock.WithTimeout(context.WithoutCancel(run.steps), timeout)
+	defer cancel()
+
+	run.running.waitUpTo(limit, stepGrace)
+	run.cancelSteps()
+
+	run.running.waitUpTo(limit, forever)
+	run.cancelCalls()
+	run.running.wait()
+
+	drains := waitGroup{clock: run.config.Clock}
+	for _, l := range g.Loops() {
+		if l.Drain != nil {
+			drains.start(func() { l.Drain(hiddenDeadline{limit}) })
+		}
+	}
+	drains.wait()
 }
 
 // Abort makes [Group.Run] shut down and return err.
@@ -90,8 +142,8 @@ func (g *Group) Abort(err error) {
 	defer g.mu.Unlock()
 
 	g.aborted = err
-	if g.running {
-		g.cancel()
+	if g.run != nil {
+		g.run.stopAccepting()
 	}
 }
 
@@ -112,12 +164,33 @@ func (g *Group) Wake(name string) {
 func (g *Group) Stopping(ctx context.Context) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return ctx.Err() != nil || g.running && g.start == nil
+
+	shuttingDown := g.run != nil && g.run.accepting.Err() != nil
+	return shuttingDown || ctx.Err() != nil
 }
 
-// Running reports whether [Group.Run] is in progress.
-func (g *Group) Running() bool {
+// CallContext returns a context without values, which only Config.ShutdownTimeout can end.
+func (g *Group) CallContext() context.Context {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.running
+
+	if g.run == nil {
+		return context.Background()
+	}
+	return g.run.calls
+}
+
+// Failing returns the sorted names of the loops in which every step since the given time has failed
+// without processing an item.
+func (g *Group) Failing(since time.Time) (names []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	for _, h := range g.health {
+		if h.stuckSince(since) {
+			names = append(names, h.name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }

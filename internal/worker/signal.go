@@ -15,8 +15,10 @@ type Signal struct {
 	mu       sync.Mutex
 	pending  bool          // work was announced while no loop slept, so the next sleep is skipped
 	limit    time.Duration // cap on a loop's next sleep while work is expected soon; zero means none
-	sleepers map[*context.CancelFunc]bool
+	sleepers []*sleeper    // longest asleep first
 }
+
+type sleeper struct{ wake context.CancelFunc }
 
 // Notify announces new work by waking one sleeping background loop. If none is sleeping, the next
 // loop that tries to sleep continues immediately.
@@ -27,12 +29,12 @@ func (s *Signal) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for wake := range s.sleepers {
-		delete(s.sleepers, wake)
-		(*wake)()
+	if len(s.sleepers) == 0 {
+		s.pending = true
 		return
 	}
-	s.pending = true
+	s.sleepers[0].wake()
+	s.sleepers = slices.Delete(s.sleepers, 0, 1)
 }
 
 // Expect makes a background loop poll sooner, because work will soon become due and nothing will
@@ -53,29 +55,41 @@ func (s *Signal) Expect(d time.Duration) {
 // sleep pauses a loop for up to d. It returns early if ctx ends or [Signal.Notify] announces new
 // work, and it shortens d to any cap that [Signal.Expect] has set.
 func (s *Signal) sleep(ctx context.Context, c clock.Clock, d time.Duration) {
-	ctx, wake := context.WithCancel(ctx)
+	ctx, wake := WithCancel(ctx, c)
 	defer wake()
 
+	loop := &sleeper{wake}
+	d = s.enter(loop, d)
+	if d > 0 {
+		_ = c.Sleep(ctx, d)
+	}
+	s.leave(loop)
+}
+
+// enter registers a loop that wants to sleep for d, and returns how long it may.
+func (s *Signal) enter(loop *sleeper, d time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.pending:
-		s.pending = false
-		return
-	case s.limit > 0 && s.limit < d:
-		d, s.limit = s.limit, 2*s.limit
-	default:
-		s.limit = 0
-	}
 
-	if s.sleepers == nil {
-		s.sleepers = map[*context.CancelFunc]bool{}
+	if s.pending {
+		s.pending = false
+		return 0
 	}
-	s.sleepers[&wake] = true
-	s.mu.Unlock()
-	_ = c.Sleep(ctx, d)
+	s.sleepers = append(s.sleepers, loop)
+
+	limit := s.limit
+	if limit <= 0 || limit >= d {
+		s.limit = 0
+		return d
+	}
+	s.limit *= 2
+	return limit
+}
+
+func (s *Signal) leave(loop *sleeper) {
 	s.mu.Lock()
-	delete(s.sleepers, &wake)
+	defer s.mu.Unlock()
+	s.sleepers = slices.DeleteFunc(s.sleepers, func(other *sleeper) bool { return other == loop })
 }
 
 // Signals collects [Signal] values so that they can be notified together later. The zero value is
@@ -101,19 +115,4 @@ func (s *Signals) Notify() {
 	for _, signal := range s.list {
 		signal.Notify()
 	}
-}
-
-// minErrorPause is the part of the pause after an error that a [Signal] cannot shorten. It keeps
-// frequent notifications from making a failing loop spin.
-const minErrorPause = 50 * time.Millisecond
-
-func (c *runner) pause(ctx context.Context, d time.Duration, failed bool) {
-	if c.Wake == nil {
-		_ = c.config.Clock.Sleep(ctx, d)
-		return
-	}
-	if failed {
-		_ = c.config.Clock.Sleep(ctx, min(d, minErrorPause))
-	}
-	c.Wake.sleep(ctx, c.config.Clock, d)
 }

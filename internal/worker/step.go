@@ -1,166 +1,85 @@
 package worker
 
-// The functions in this file give concurrency to a step that Run called. A step that is called
-// directly, as in a test or a serverless function, runs sequentially on its caller's goroutine.
-
 import (
 	"cmp"
 	"context"
-	"errors"
-	"sync"
 	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
 )
 
 type runnerKey struct{}
 
-func runnerOf(ctx context.Context) *runner {
-	c, _ := ctx.Value(runnerKey{}).(*runner)
-	return c
+func (r *runner) attach(ctx context.Context) context.Context {
+	return context.WithValue(ctx, runnerKey{}, r)
 }
 
-// Running reports whether ctx belongs to a Loop.Step call made by [Run], rather than to a direct
-// call.
-func Running(ctx context.Context) bool { return runnerOf(ctx) != nil }
+// runnerOf panics unless ctx is that of a step, which [Group.Run] or [Once] has called.
+func runnerOf(ctx context.Context) *runner { return ctx.Value(runnerKey{}).(*runner) }
 
-// OnShutdown calls f when the context of [Run] is canceled, so that a running Loop.Step can stop
-// waiting for new work. Calling stop unregisters f.
-func OnShutdown(ctx context.Context, f func()) (stop func() bool) {
-	if c := runnerOf(ctx); c != nil {
-		return context.AfterFunc(c.ctx, f)
-	}
-	return func() bool { return true }
-}
-
-// Stopping reports whether a step should start no more work, because ctx has ended or [Run] is
-// shutting down.
-func Stopping(ctx context.Context) bool {
-	c := runnerOf(ctx)
-	return ctx.Err() != nil || c != nil && c.ctx.Err() != nil
-}
-
-// Repeat calls f at the given interval in a goroutine, until stop is called. Outside [Run], it does
-// nothing.
-func Repeat(ctx context.Context, interval time.Duration, f func(context.Context)) (stop func()) {
-	ctx, stop = context.WithCancel(ctx)
-	if c := runnerOf(ctx); c != nil {
-		c.running.Go(func() {
-			for c.config.Clock.Sleep(ctx, interval) == nil {
-				f(ctx)
-			}
-		})
-	}
-	return stop
-}
-
-// Expect calls [Signal.Expect] for the loop that runs the step, if there is one.
-func Expect(ctx context.Context, d time.Duration) {
-	if c := runnerOf(ctx); c != nil {
-		c.Wake.Expect(d)
-	}
-}
-
-// Each calls f for every item, up to limit at a time, and waits for the calls.
-func Each[T any](ctx context.Context, items []T, limit int, f func(T)) {
-	if len(items) < 2 || !Running(ctx) {
-		for _, item := range items {
-			f(item)
-		}
-		return
-	}
-
-	var calls sync.WaitGroup
-	busy := make(chan struct{}, limit)
-	for _, item := range items {
-		busy <- struct{}{}
-		calls.Go(func() {
-			defer func() { <-busy }()
-			f(item)
-		})
-	}
-	calls.Wait()
-}
-
-// Go calls f in a goroutine, with a context that outlives the current Loop.Step call. [Run] waits
-// for f on shutdown. Outside Run, Go calls f synchronously.
+// Go calls f concurrently, with a context that outlives the step. Its error is reported as the
+// loop's. f must limit its own time, because [Once] and a shutdown wait for it.
 func Go(ctx context.Context, f func(context.Context) error) {
-	if c := runnerOf(ctx); c != nil {
-		c.running.Go(func() { c.logHealth(0, f(c.stepCtx)) })
-	} else {
-		_ = f(ctx)
-	}
-}
+	r := runnerOf(ctx)
+	r.running.start(func() {
+		if err := f(r.attach(r.calls)); err != nil {
+			r.report(0, err)
 
-// HelpWhileSlow keeps one slow item from delaying the others: at each interval until stop is called, one
-// more concurrent call of Loop.Step starts, up to Loop.Concurrency.
-func HelpWhileSlow(ctx context.Context, interval time.Duration) (stop func()) {
-	return Repeat(ctx, interval, func(context.Context) { runnerOf(ctx).startHelper() })
-}
-
-// maxSubstitutes limits the extra copies of a loop that may run at once to cover for its slow
-// Loop.Step calls; see [Substitute].
-const maxSubstitutes = 16
-
-// Substitute lets a slow Loop.Step call, identified by ctx, avoid holding up other work. Once delay
-// has passed, it runs another copy of the same loop in a goroutine, until stop is called.
-func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
-	c := runnerOf(ctx)
-	if c == nil {
-		return func() {}
-	}
-
-	needed, stop := context.WithCancel(c.ctx)
-	c.running.Go(func() {
-		timer, cancel := c.config.Clock.WithTimeout(needed, delay)
-		defer cancel()
-		<-timer.Done()
-
-		defer c.substitutes.Add(-1)
-		if c.substitutes.Add(1) <= maxSubstitutes && needed.Err() == nil {
-			c.run(needed)
-			c.Wake.Notify() // the copy may have consumed a notification
+			// A passive loop would otherwise count as failing until it next has work.
+			r.Wake.Notify()
 		}
 	})
-	return stop
 }
 
-// The errors that [Supervise] returns for a function that does not return normally.
-var (
-	ErrHung   = errors.New("the callback ignored its deadline and is still running")
-	ErrGoexit = errors.New("the callback called runtime.Goexit instead of returning")
+// Stopping reports whether a step should start no more work, because ctx has ended or a shutdown
+// has begun.
+func Stopping(ctx context.Context) bool {
+	return ctx.Err() != nil || runnerOf(ctx).accepting.Err() != nil
+}
+
+// UntilShutdown returns a context with which a step waits for new work. It has the values of ctx, and
+// ends as soon as a shutdown begins.
+func UntilShutdown(ctx context.Context) context.Context {
+	accepting := runnerOf(ctx).accepting
+	return core.WithValuesOf(accepting, accepting, ctx)
+}
+
+// A loop has nothing else to do, and long polls cost a broker less. The caller of [Once] has other
+// steps to call.
+const (
+	longWait  = 10 * time.Second
+	shortWait = 250 * time.Millisecond
 )
 
-// hangGrace is how long [Supervise] waits for a function to return after its context has ended.
-const hangGrace = 2 * time.Second
+// MaxWait returns how long a step may wait for new work.
+func MaxWait(ctx context.Context) time.Duration { return runnerOf(ctx).maxWait }
 
-// Supervise returns the result of f. If f does not return soon after ctx ends, Supervise leaves it
-// running and returns [ErrHung].
-func Supervise(ctx context.Context, f func() error) error {
-	c := runnerOf(ctx)
-	if c == nil {
-		return f()
-	}
+// HelpWhileSlow keeps one slow item from delaying the others. At each interval until stop is called,
+// one more concurrent step starts, up to Loop.Concurrency.
+func HelpWhileSlow(ctx context.Context, interval time.Duration) (stop func()) {
+	r := runnerOf(ctx)
+	return Repeat(ctx, r.config.Clock, interval, func(context.Context) { r.startHelper() })
+}
 
-	result := make(chan error, 1)
-	go func() {
-		err := ErrGoexit
-		defer func() { result <- err }()
-		err = f()
-	}()
+// Substitute keeps a slow step from holding up its loop. Once delay has passed, another copy of the
+// loop runs until stop is called.
+func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
+	r := runnerOf(ctx)
+	needed, stop := WithCancel(r.accepting, r.config.Clock)
 
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-	}
+	r.start(func() {
+		if !waitFor(needed, r.config.Clock, delay) {
+			return
+		}
+		if !r.substitutes.take() {
+			return
+		}
+		defer r.substitutes.release()
 
-	grace, cancel := c.config.Clock.WithTimeout(context.WithoutCancel(ctx), hangGrace)
-	defer cancel()
-	select {
-	case err := <-result:
-		return err
-	case <-grace.Done():
-		return ErrHung
-	}
+		r.run(needed)
+		r.Wake.Notify() // the copy may have consumed a notification
+	})
+	return stop
 }
 
 // NextBatch adapts a batch size limit so that a batch takes at most target. size is the current

@@ -1,6 +1,14 @@
 // Package worker calls steps in background loops. A step does a bounded amount of work and returns,
 // and must be safe to run at any time and in several processes at once.
 //
+// [Group.Run] repeats the steps of its loops, and [Once] takes a single turn. Either way, a step may
+// start calls that outlive it with [Go].
+//
+// A shutdown starts no more steps, and gives those in progress 10 seconds. Calls may use their own
+// timeouts. Config.ShutdownTimeout shortens both. Then each Loop.Drain runs.
+//
+// All concurrency goes through a [clock.Clock], so the simulator runs this package unchanged.
+//
 // A panic or runtime.Goexit in a step terminates the process. Steps tolerate crashes, whereas a
 // loop that stopped silently would go unnoticed.
 package worker
@@ -9,14 +17,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/entropy"
 )
 
@@ -29,7 +34,7 @@ type Loop struct {
 	// Step does a bounded amount of work and returns the number of items that it processed.
 	Step func(ctx context.Context) (int, error)
 
-	// Timeout limits each call of Step if the loop runs in a [Group]. Leave it zero only if
+	// Timeout limits each call of Step. Leave it zero only if
 	// everything that Step calls has its own timeout.
 	Timeout time.Duration
 
@@ -41,7 +46,7 @@ type Loop struct {
 	// visits every deleted row that an old snapshot keeps from being vacuumed.
 	Polls bool
 
-	// Passive makes [Run] wait for Wake, or for five minutes, instead of Idle after a call that found no
+	// Passive makes the loop wait for Wake, or for five minutes, instead of Idle after a call that found no
 	// work, because another loop polls for this one.
 	Passive bool
 
@@ -60,14 +65,14 @@ type Loop struct {
 	Wake *Signal
 
 	// Drain, if set, is called when all loops of a [Group] have stopped. It must limit its own time.
+	// ctx ends with Config.ShutdownTimeout.
 	Drain func(ctx context.Context)
 }
 
-// Config configures [Run]. The zero value is valid.
+// Config configures [Group.Run]. The zero value is valid.
 type Config struct {
-	// Grace is how long a Loop.Step call in progress may continue after the context passed to [Run]
-	// is canceled. Defaults to 10 s.
-	Grace time.Duration
+	// ShutdownTimeout, if set, is how long after the start of a shutdown all steps and calls are canceled.
+	ShutdownTimeout time.Duration
 
 	// Logger receives one line when a step starts failing and one when it recovers.
 	// Defaults to slog.Default().
@@ -77,192 +82,44 @@ type Config struct {
 	Rand  entropy.Source // randomizes the pauses between Loop.Step calls; defaults to crypto/rand
 }
 
-// Validate reports every invalid field.
-func (l Loop) Validate() error {
-	var errs []error
-	if l.Step == nil {
-		errs = append(errs, fmt.Errorf("worker: loop %q has no Step function", l.Name))
-	}
-	if l.Idle < 0 || l.MaxBackoff < 0 || l.Concurrency < 0 {
-		errs = append(errs, fmt.Errorf("worker: Idle %v, MaxBackoff %v and Concurrency %d of loop %q must not be negative", l.Idle, l.MaxBackoff, l.Concurrency, l.Name))
-	}
-	return errors.Join(errs...)
+func (c Config) withDefaults() Config {
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Clock = cmp.Or(c.Clock, clock.System())
+	c.Rand = cmp.Or(c.Rand, entropy.System())
+	return c
 }
 
-// Validate reports an invalid field.
-func (c Config) Validate() error {
-	if c.Grace < 0 {
-		return fmt.Errorf("worker: Grace %v must not be negative", c.Grace)
-	}
-	return nil
-}
-
-// Run runs each loop in a goroutine until ctx is canceled, and then waits for running steps. It
-// panics before calling any step if config or a loop is invalid.
+// Run runs a fixed set of loops as a [Group].
 func Run(ctx context.Context, config Config, loops ...Loop) {
-	errs := []error{config.Validate()}
-	for _, l := range loops {
-		errs = append(errs, l.Validate())
-	}
-	if err := errors.Join(errs...); err != nil {
-		panic(err)
-	}
-	config.Grace = cmp.Or(config.Grace, 10*time.Second)
-	config.Clock = cmp.Or(config.Clock, clock.System())
-	config.Rand = cmp.Or(config.Rand, entropy.System())
-	config.Logger = cmp.Or(config.Logger, slog.Default())
-
-	// Steps outlive ctx by Grace, so that they can record what they have already done.
-	stepCtx, cut := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer cut(context.Canceled)
-	stop := context.AfterFunc(ctx, func() {
-		if config.Clock.Sleep(stepCtx, config.Grace) == nil {
-			cut(context.DeadlineExceeded)
-		}
-	})
-	defer stop()
-	var running sync.WaitGroup
-	for _, l := range loops {
-		c := &runner{Loop: l, config: config, ctx: ctx, running: &running}
-		c.stepCtx = context.WithValue(stepCtx, runnerKey{}, c)
-		running.Add(1)
-		go func() {
-			c.run(ctx)
-			running.Done() // not deferred: a panic must not let Run return before the process ends
-		}()
-	}
-	running.Wait()
+	group := Group{loops: loops}
+	_ = group.Run(ctx, config) // nothing else can run or abort this group
 }
 
-// runner holds the state shared by all goroutines that run one [Loop].
-type runner struct {
-	Loop
-	config       Config
-	ctx, stepCtx context.Context
-	running      *sync.WaitGroup
-	substitutes  atomic.Int32
+// Once takes one turn of a loop: it calls step, and waits for the calls that step has started. It
+// returns the step's count and all of their errors.
+func Once(ctx context.Context, c clock.Clock, step func(context.Context) (int, error)) (int, error) {
+	var mu sync.Mutex
+	var errs []error
 
-	mu       sync.Mutex
-	helpers  int
-	failures int
-	failedAt time.Time
-}
-
-// quietPeriod is how long a failing loop must go without an error before it is logged as recovered,
-// unless it processes an item sooner. It is longer than the default maximum retry delay of a failed
-// event or message, so that the wait between two retries is not mistaken for recovery.
-const quietPeriod = 2 * time.Minute
-
-// pausePerPoll limits the database load of a polling loop (see [Loop.Polls]): after a poll that
-// found no work, the loop pauses for this many times as long as the poll took, between Loop.Idle
-// and Loop.MaxBackoff.
-const pausePerPoll = 20
-
-// run calls Loop.Step repeatedly until ctx ends. It pauses after each call that processes no items,
-// or fewer than Loop.MinBatch.
-func (c *runner) run(ctx context.Context) {
-	idle, limit := cmp.Or(c.Idle, 100*time.Millisecond), cmp.Or(c.MaxBackoff, 10*time.Second)
-	idleFailures, slowPolls := 0, 0
-	for ctx.Err() == nil {
-		began := c.config.Clock.Now()
-		n, err := c.once()
-		pause := time.Duration(0)
-		// A partial failure causes no pause: one bad message must not slow down the others.
-		switch {
-		case n >= max(c.MinBatch, 1):
-			idleFailures = 0
-		case err != nil:
-			idleFailures++
-			pause = backoff.Doubling{Min: min(idle, limit), Max: limit}.After(idleFailures)
-		default:
-			idleFailures, pause = 0, idle
-			if c.Passive {
-				pause = 5 * time.Minute
-			} else if c.Polls {
-				pause = max(idle, min(pausePerPoll*c.config.Clock.Now().Sub(began), limit))
-				slowPolls = c.countSlow(slowPolls, c.config.Clock.Now().Sub(began))
+	// There are no slots for helpers or substitutes, which would take further turns.
+	r := &runner{
+		Loop:     Loop{Step: step},
+		lifetime: &lifetime{accepting: ctx, steps: ctx, calls: ctx, running: waitGroup{clock: c}},
+		config:   Config{Clock: c},
+		maxWait:  shortWait,
+		report: func(_ int, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				errs = append(errs, err)
 			}
-		}
-		if pause > 0 {
-			jitter := time.Duration(entropy.Fraction(c.config.Rand) * float64(pause) / 4)
-			c.pause(ctx, pause+jitter, err != nil)
-		}
+		},
 	}
-}
 
-// countSlow returns the number of consecutive empty polls that were slow, given that number before a
-// poll that took d. It warns once per run of them.
-func (c *runner) countSlow(before int, d time.Duration) int {
-	if d < 100*time.Millisecond {
-		return 0
+	n, _ := r.turn()
+	r.running.wait()
+	if len(errs) == 1 {
+		return n, errs[0]
 	}
-	if before == 5 {
-		c.config.Logger.Warn("polls that find no work are slow; look for a long-running transaction "+
-			"that keeps the database from removing deleted rows", "task", c.Name, "duration", d)
-	}
-	return before + 1
-}
-
-// once calls Loop.Step and logs whether it has started failing or has recovered. If it found work,
-// once starts another goroutine for the loop, up to Loop.Concurrency.
-func (c *runner) once() (int, error) {
-	n, err := c.call(c.stepCtx)
-	c.logHealth(n, err)
-	if n > 0 {
-		c.startHelper()
-	}
-	return n, err
-}
-
-func (c *runner) logHealth(n int, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	switch {
-	case err != nil:
-		c.failedAt = c.config.Clock.Now()
-		if c.failures++; c.failures == 1 {
-			c.config.Logger.Warn("background task failed; retrying", "task", c.Name, "error", err)
-		}
-	case c.failures > 0 && (n > 0 || c.config.Clock.Now().Sub(c.failedAt) >= quietPeriod):
-		c.config.Logger.Info("background task recovered", "task", c.Name, "after_failures", c.failures)
-		c.failures = 0
-	}
-}
-
-func (c *runner) startHelper() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if c.helpers+1 < c.Concurrency && c.ctx.Err() == nil {
-		c.helpers++
-		c.running.Add(1)
-		go c.help()
-	}
-}
-
-// help runs in an additional goroutine of the loop, and calls Loop.Step until that finds no work.
-func (c *runner) help() {
-	for c.ctx.Err() == nil {
-		if n, _ := c.once(); n == 0 {
-			break
-		}
-	}
-	c.mu.Lock()
-	c.helpers--
-	c.mu.Unlock()
-	c.running.Done()
-}
-
-// call runs l.Step. If that panics or calls runtime.Goexit, call panics with the loop's name.
-func (l Loop) call(ctx context.Context) (int, error) {
-	returned := false
-	defer func() {
-		if !returned {
-			panic("worker: the Step function of loop " + l.Name + " panicked or called runtime.Goexit")
-		}
-	}()
-	n, err := l.Step(ctx)
-	returned = true
-	return n, err
+	return n, errors.Join(errs...)
 }

@@ -146,9 +146,6 @@ func (n *Notifier[Tx]) Add(ctx context.Context, tx Tx, rec Record) error {
 	}
 
 	added := row{Record: rec, service: q.Service}
-	if !q.Tasks.Running() {
-		added.item.NextAt = rec.CreatedAt.Add(overdue)
-	}
 	defer n.client.Control().WakeAfterCommit(ctx, q.Wake())
 
 	return n.client.DB().Within(tx).Update(ctx, store.Op{Name: "notify.add", Now: now, Decide: func(tx *store.Tx) error {
@@ -171,31 +168,7 @@ func (n *Notifier[Tx]) Add(ctx context.Context, tx Tx, rec Record) error {
 // completes an interrupted send immediately.
 func (n *Notifier[Tx]) Finish(ctx context.Context, k Key) error {
 	q := n.queue
-	if q.Tasks.Running() {
-		return nil
-	}
-
-	k.Channel = q.Name
-	r, err := notifications.Find(ctx, q.DB, k.at()...)
-	if err != nil || r == nil || r.service != q.Service {
-		return err
-	}
-
-	began, recipient := q.Clock.Now(), q.Destination(r.To)
-	if room, _ := recipient.Room(began); r.State != Pending || r.item.Tries > 0 || room == 0 && recipient.Open() {
-		n.observe("skipped", k)
-		return nil
-	}
-	recipient.Start(began)
-	defer recipient.End()
-
-	ctx, cancel := q.Clock.WithTimeout(ctx, q.Timeout)
-	defer cancel()
-	result := n.attempt(ctx, r)
-	recipient.Record(began, q.Clock.Now(), result)
-	if result.Err != nil {
-		return errors.Join(result.Err, result.Cause)
-	}
+	q.Wake().Notify()
 	return nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -180,15 +181,14 @@ func (r *Runner) Read(ctx context.Context, id retrytype.ID) (*Record, error) {
 	return Read(ctx, r.db, id)
 }
 
-// RunOnce advances up to 20 sagas of each definition as far as possible. It returns the number of sagas that
-// made progress: an action or compensation succeeded or was permanently rejected, or the saga's
-// state changed.
-func (r *Runner) RunOnce(ctx context.Context) (moved int, err error) {
+// RunOnce advances one batch of due sagas of each definition, concurrently and as far as possible. It
+// returns the number of sagas that it attempted.
+func (r *Runner) RunOnce(ctx context.Context) (attempted int, err error) {
 	for _, name := range slices.Sorted(maps.Keys(r.queues)) {
-		n, failed := r.queues[name].RunOnce(ctx)
-		moved, err = moved+n, errors.Join(err, failed)
+		n, failed := worker.Once(ctx, r.client.Clock, r.queues[name].RunOnce)
+		attempted, err = attempted+n, errors.Join(err, failed)
 	}
-	return moved, err
+	return attempted, err
 }
 
 // Advance runs one saga synchronously as far as possible, for example after Start. It returns the
@@ -338,7 +338,7 @@ func (r *Runner) save(ctx context.Context, rec, next Record, cause error) (after
 		return rec, false, err
 	}
 
-	now, lease := next.UpdatedAt, r.client.Lease(r.config.CallTimeout+writeMargin)
+	now, lease := next.UpdatedAt, scheduler.Lease(r.config.CallTimeout+writeMargin)
 	write := func(tx *store.Tx) (event string, _ error) { //nolint:unparam // store.UpdateResult needs this signature
 		row := sagas.Get(tx, store.S(rec.ID))
 		switch {

@@ -29,7 +29,7 @@ func (a *App) RelayOnce(ctx context.Context, relay int) (int, error) {
 func (a *App) WorkOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "consume:") }
 
 // ResolveOnce tries to finish one batch each of the payments and refunds that were
-// interrupted or have an unknown outcome. It returns how many it finished.
+// interrupted or have an unknown outcome. It returns how many it attempted.
 func (a *App) ResolveOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "recover:") }
 
 // StoreResultsOnce stores one batch of the processor's replies that this process has kept because

@@ -112,7 +112,7 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 	}
 
 	wake := &s.emulators.wakeWebhooks
-	worker.Run(ctx, worker.Config{Logger: s.log, Grace: time.Second}, worker.Loop{
+	worker.Run(ctx, worker.Config{Logger: s.log, ShutdownTimeout: time.Second}, worker.Loop{
 		Name: "emulator webhooks",
 		Idle: time.Second,
 		Wake: wake,

@@ -1,0 +1,56 @@
+package worker
+
+import (
+	"sync"
+	"time"
+)
+
+// quietPeriod is how long a failing loop must go without an error before it is logged as recovered,
+// unless it processes an item sooner. It is longer than the default maximum retry delay of a failed
+// event or message, so that the wait between two retries is not mistaken for recovery.
+const quietPeriod = 2 * time.Minute
+
+// health follows the results of a loop, for the log and for [Group.Failing].
+type health struct {
+	name   string
+	config Config
+
+	mu       sync.Mutex
+	failures int       // since the loop last recovered
+	failedAt time.Time // the latest of them
+	stuckAt  time.Time // since when every step has failed without processing an item, or zero
+}
+
+// record logs one line when the loop starts failing, and one when it recovers.
+func (h *health) record(n int, err error) {
+	now := h.config.Clock.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if n > 0 || err == nil {
+		h.stuckAt = time.Time{}
+	} else if h.stuckAt.IsZero() {
+		h.stuckAt = now
+	}
+
+	if err != nil {
+		if h.failures == 0 {
+			h.config.Logger.Warn("background task failed; retrying", "task", h.name, "error", err)
+		}
+		h.failures++
+		h.failedAt = now
+		return
+	}
+
+	works := n > 0 || now.Sub(h.failedAt) >= quietPeriod
+	if works && h.failures > 0 {
+		h.config.Logger.Info("background task recovered", "task", h.name, "after_failures", h.failures)
+		h.failures = 0
+	}
+}
+
+func (h *health) stuckSince(t time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !h.stuckAt.IsZero() && !h.stuckAt.After(t)
+}

@@ -1,0 +1,195 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/entropy"
+)
+
+const (
+	// passivePause is the longest that a Loop.Passive loop waits for its signal.
+	passivePause = 5 * time.Minute
+
+	// minErrorPause is the part of the pause after an error that a [Signal] cannot shorten. It keeps
+	// frequent notifications from making a failing loop spin.
+	minErrorPause = 50 * time.Millisecond
+
+	// pausePerPoll limits the database load of a Loop.Polls loop. After a poll that found no work, it
+	// pauses for this many times as long as the poll took.
+	pausePerPoll = 20
+
+	// A loop warns after maxSlowPolls consecutive polls that took slowPoll to find no work.
+	slowPoll     = 100 * time.Millisecond
+	maxSlowPolls = 6
+
+	// maxSubstitutes limits the copies of a loop that cover for its slow steps; see [Substitute].
+	maxSubstitutes = 16
+)
+
+// runner is what the steps of one loop share. A step finds it in its context.
+type runner struct {
+	Loop
+	*lifetime
+	config Config
+
+	// report receives the result of each step, and the errors of the calls that steps have started.
+	report func(n int, err error)
+
+	maxWait     time.Duration // see [MaxWait]
+	helpers     slots
+	substitutes slots
+}
+
+// lifetime holds the contexts that end, in this order, during a shutdown.
+type lifetime struct {
+	accepting context.Context // new work may start
+	steps     context.Context // steps may continue
+	calls     context.Context // the functions passed to [Go] may continue
+
+	running waitGroup
+}
+
+// slots limits how many copies of a loop run concurrently.
+type slots struct {
+	mu   sync.Mutex
+	free int
+}
+
+func (s *slots) take() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.free <= 0 {
+		return false
+	}
+	s.free--
+	return true
+}
+
+func (s *slots) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.free++
+}
+
+// turn calls the step once. If that finds work there may be more, so it starts a helper.
+func (r *runner) turn() (int, error) {
+	ctx := r.attach(r.steps)
+	if r.Timeout > 0 {
+		limited, cancel := r.config.Clock.WithTimeout(ctx, r.Timeout)
+		defer cancel()
+		ctx = hiddenDeadline{limited}
+	}
+
+	n, err := r.Step(ctx)
+	r.report(n, err)
+	if n > 0 {
+		r.startHelper()
+	}
+	return n, err
+}
+
+// run takes turns until ctx ends, and pauses after those that find too little work.
+func (r *runner) run(ctx context.Context) {
+	idle := cmp.Or(r.Idle, 100*time.Millisecond)
+	longest := cmp.Or(r.MaxBackoff, 10*time.Second)
+	afterErrors := backoff.Doubling{Min: min(idle, longest), Max: longest}
+	failures, slowPolls := 0, 0
+
+	for ctx.Err() == nil {
+		began := r.config.Clock.Now()
+		n, err := r.turn()
+		took := r.config.Clock.Now().Sub(began)
+
+		// A partial failure causes no pause: one bad message must not slow down the others.
+		if n >= max(r.MinBatch, 1) {
+			failures = 0
+			continue
+		}
+		if err != nil {
+			failures++
+			r.pause(ctx, afterErrors.After(failures), minErrorPause)
+			continue
+		}
+
+		failures = 0
+		pause := idle
+		switch {
+		case r.Passive:
+			pause = passivePause
+		case r.Polls:
+			pause = max(idle, min(pausePerPoll*took, longest))
+			slowPolls = r.countSlow(slowPolls, took)
+		}
+		r.pause(ctx, pause, 0)
+	}
+}
+
+// pause sleeps for d plus jitter. Loop.Wake can shorten that, but not below atLeast.
+func (r *runner) pause(ctx context.Context, d, atLeast time.Duration) {
+	d += time.Duration(entropy.Fraction(r.config.Rand) * float64(d) / 4)
+	if r.Wake == nil {
+		_ = r.config.Clock.Sleep(ctx, d)
+		return
+	}
+
+	if atLeast > 0 {
+		_ = r.config.Clock.Sleep(ctx, min(d, atLeast))
+	}
+	r.Wake.sleep(ctx, r.config.Clock, d)
+}
+
+// countSlow returns the number of consecutive empty polls that were slow, given that number before
+// the latest poll. It warns once per run of them.
+func (r *runner) countSlow(before int, took time.Duration) int {
+	if took < slowPoll {
+		return 0
+	}
+	if before+1 == maxSlowPolls {
+		r.config.Logger.Warn("polls that find no work are slow; look for a long-running transaction "+
+			"that keeps the database from removing deleted rows", "task", r.Name, "duration", took)
+	}
+	return before + 1
+}
+
+// startHelper takes concurrent turns until one finds no work, if Loop.Concurrency allows it.
+func (r *runner) startHelper() {
+	if !r.helpers.take() {
+		return
+	}
+
+	r.start(func() {
+		defer r.helpers.release()
+		for r.accepting.Err() == nil {
+			if n, _ := r.turn(); n == 0 {
+				return
+			}
+		}
+	})
+}
+
+// start runs a function that takes turns. It converts runtime.Goexit to a panic, because the loop
+// would otherwise stop unnoticed.
+func (r *runner) start(turns func()) {
+	r.running.start(func() {
+		returned := false
+		defer func() {
+			if returned {
+				return
+			}
+
+			// The simulator kills a process with a panic, which it must be able to recognize.
+			if value := recover(); value != nil {
+				panic(value)
+			}
+			panic("worker: the Step function of loop " + r.Name + " called runtime.Goexit")
+		}()
+
+		turns()
+		returned = true
+	})
+}
