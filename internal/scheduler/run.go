@@ -112,21 +112,19 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 // It uses only the shard key of ctx.
 func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
 	item := *q.Table.item(row)
-	if !q.Tasks.Running() || timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
+	if timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
 		return func() {}
 	}
 
 	held := *row
 	ctx, stop = q.Clock.WithTimeout(core.WithShardKey(context.Background(), core.ShardKey(ctx)), timeout)
-	go func() {
-		for q.Clock.Sleep(ctx, maxLease/3) == nil {
-			// After an error, the next renewal may still be in time.
-			_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
-				q.Table.item(row).Extend(now.Add(maxLease))
-				q.Table.Save(tx, row, now)
-			})
-		}
-	}()
+	worker.Repeat(ctx, q.Clock, maxLease/3, func(ctx context.Context) {
+		// After an error, the next renewal may still be in time.
+		_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
+			q.Table.item(row).Extend(now.Add(maxLease))
+			q.Table.Save(tx, row, now)
+		})
+	})
 	return stop
 }
 
