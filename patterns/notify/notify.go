@@ -112,7 +112,6 @@ func New[Tx any](client *retryproof.Client[Tx], channel string, sender Sender, c
 		Timeout:     cmp.Or(config.Timeout, 30*time.Second),
 		Backoff:     retryBackoff,
 		Concurrency: config.Concurrency,
-		PerTenant:   max(1, config.Concurrency/8),
 		Guarded:     true,
 		Run:         n.attempt,
 		Abandon:     n.abandon,
@@ -179,7 +178,7 @@ func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result 
 	if cause == nil {
 		n.observe("sent", held.Key)
 		err := n.markSent(ctx, held.Key)
-		return scheduler.Result{Done: err == nil, Err: err}
+		return scheduler.Result{Succeeded: err == nil, Err: err}
 	}
 
 	rejected := isPermanent(cause) || retryBackoff.AtLeast(tries) >= n.config.GiveUpAfter
@@ -207,7 +206,7 @@ func (n *Notifier[Tx]) attempt(ctx context.Context, held *row) scheduler.Result 
 	}
 
 	// cause must not change, because the update may still be running after a timeout.
-	result := scheduler.Result{Done: rejected && err == nil, Err: err}
+	result := scheduler.Result{Succeeded: rejected && err == nil, Err: err}
 	if !isPermanent(cause) {
 		result.Cause = cause
 	}

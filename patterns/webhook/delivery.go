@@ -81,7 +81,7 @@ func (p *Publisher[Tx]) attempt(ctx context.Context, d *delivery) scheduler.Resu
 		p.queue.Logger.Error("webhook dead-lettered; fix the endpoint and redrive the event",
 			"endpoint", d.event.Group, "event", d.event.ID, "error", cause)
 	}
-	return scheduler.Result{Done: cause == nil, Cause: cause, Err: err}
+	return scheduler.Result{Succeeded: cause == nil, Cause: cause, Err: err}
 }
 
 func (p *Publisher[Tx]) deadLetter(tx *store.Tx, d *delivery, reason string, now time.Time) {

@@ -108,7 +108,6 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], 
 		Timeout:     p.config.Timeout,
 		Backoff:     backoff.Doubling{Min: time.Second, Max: time.Hour},
 		Concurrency: maxRequests,
-		PerTenant:   p.config.Concurrency,
 		Run:         p.attempt,
 		Abandon:     p.abandon,
 	}
