@@ -31,7 +31,6 @@ func (c *Client[Tx]) initControl() {
 
 		Retentions:      []time.Duration{c.config.Retention, c.config.OperationRetention},
 		WakeAfterCommit: c.wakeAfterCommit,
-		InjectTrace:     c.injectTrace,
 
 		Scheduler: &scheduler.Scheduler{
 			DB:      c.db,

@@ -108,9 +108,6 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts 
 	}
 
 	consumer := c.consumer(subscription)
-	if redrive := c.control.Redriver(subscription); redrive != nil {
-		return redrive(ctx, id, options.body)
-	}
 	if consumer == nil {
 		return retrytype.Reject(retrytype.CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}

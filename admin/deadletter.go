@@ -19,7 +19,7 @@ type DeadLetter struct {
 	ID string `json:"id"`
 
 	// Subscription names the subscription that could not handle the message. It is empty for an
-	// event that the outbox could not send, and "webhooks" for a webhook.
+	// event that the outbox could not send.
 	Subscription string `json:"subscription,omitempty"`
 
 	Type  string `json:"type"`

@@ -70,7 +70,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		Reason:       e.Reason,
 		DuplicateOf:  e.DuplicateOf,
 	}
-	return s.shops.Publish(ctx, tx, retryproof.Event{
+	err := s.shops.Publish(ctx, tx, retryproof.Event{
 		ID:    id,
 		Type:  eventType,
 		Group: e.MerchantID,
@@ -78,4 +78,10 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		At:    e.At,
 		Trace: e.trace,
 	})
+
+	// An operator has canceled this webhook, or sees that it has failed. That must not block the ledger.
+	if retrytype.CodeOf(err) == retrytype.CodeStateChanged {
+		return nil
+	}
+	return err
 }

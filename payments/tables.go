@@ -9,7 +9,6 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/sequence"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/retrytype"
@@ -180,7 +179,6 @@ func serviceTables() []*store.Schema {
 		notify.Tables(),
 		delivery.Tables(),
 		sequence.Tables(),
-		webhook.Tables(),
 		region.Tables(),
 	)
 }

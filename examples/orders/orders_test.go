@@ -165,7 +165,7 @@ func TestPartners_WebhooksVerifyWithOfficialLibrary(t *testing.T) {
 	}))
 	t.Cleanup(receiver.Close)
 
-	db, err := postgres.New(t.Context(), newPool(t), postgres.Config{Migrate: true, Tables: webhook.Tables()})
+	db, err := postgres.New(t.Context(), newPool(t), postgres.Config{Migrate: true})
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	client, err := retryproof.New(db, retryproof.Config{Service: "orders"})

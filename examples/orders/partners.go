@@ -16,7 +16,7 @@ type Partners struct {
 }
 
 // NewPartners returns a webhook sender for endpoints, which is keyed by partner name. client.Run
-// delivers the webhooks. Its database must have been opened with the tables from webhook.Tables.
+// delivers the webhooks.
 func NewPartners(client *retryproof.Client[pgx.Tx], endpoints map[string]webhook.Endpoint) (*Partners, error) {
 	webhooks, err := webhook.New(client, webhook.Config{
 		Transport: http.DefaultTransport, // allows internal addresses, since we configure these URLs

@@ -146,7 +146,7 @@ func (s *Service) cannotRun(a *Action) bool {
 	case Retry, Cancel, Resolve:
 		return s.Operation(a.Name) == nil && s.running(a.Name) == nil
 	case Redrive:
-		return a.Name != "" && !s.Subscribed(a.Name) && s.Redriver(a.Name) == nil
+		return a.Name != "" && !s.Subscribed(a.Name)
 	case Erase:
 		return s.Detached
 	case NothingLost:

@@ -46,9 +46,6 @@ type Service struct {
 	// WakeAfterCommit wakes a task when the transaction in ctx, which has given it work, ends.
 	WakeAfterCommit func(ctx context.Context, task *worker.Signal)
 
-	// InjectTrace adds the trace context of ctx to headers.
-	InjectTrace func(ctx context.Context, headers map[string]string)
-
 	// Detached is true in an admin tool that connects to the database without the application's
 	// retryproof.Client. Such a tool does not run Erase actions, because it cannot know whether the
 	// application also caches results in a second database (KeyStore).
@@ -64,7 +61,6 @@ type Service struct {
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
-	redrivers  map[string]Redriver
 }
 
 // Operation holds the functions with which operator actions retry or manually resolve requests of
@@ -125,27 +121,6 @@ func (s *Service) NameOf(runner any) string {
 		}
 	}
 	return ""
-}
-
-// Redriver retries a dead letter, with another body unless that is nil.
-type Redriver func(ctx context.Context, id string, body []byte) error
-
-// SetRedriver registers the owner of dead letters that are listed like those of a subscription.
-func (s *Service) SetRedriver(name string, redrive Redriver) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if s.redrivers == nil {
-		s.redrivers = map[string]Redriver{}
-	}
-	s.redrivers[name] = redrive
-}
-
-// Redriver returns the function that [Service.SetRedriver] has registered under name, or nil.
-func (s *Service) Redriver(name string) Redriver {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.redrivers[name]
 }
 
 // OperationNames returns the sorted names of the operations that this process has defined.

@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/internal/httpx"
 	"github.com/retryproof/retryproof/retrytype"
@@ -88,39 +89,42 @@ type payload struct {
 // be reused. It also limits the size of the response headers in the default transport.
 const maxDrained = 64 << 10
 
-// post sends d to its endpoint in one HTTP request, and returns nil if the status is 2xx.
-func (p *Publisher[Tx]) post(ctx context.Context, d *delivery) error {
+// post sends d to its endpoint in one HTTP request, and returns the status if that is 2xx. The effect of
+// a webhook is its acknowledgement, so any other response counts as none.
+func (p *Publisher[Tx]) post(ctx context.Context, _ string, d delivery) (int, error) {
 	request, err := p.newRequest(ctx, d)
 	if err != nil {
-		return err
+		return 0, retryproof.NoEffect(err)
 	}
 
 	// Not through a Client, which would follow redirects: the 200 of a login page is no acknowledgement.
 	response, err := p.config.Transport.RoundTrip(request)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer func() { _ = response.Body.Close() }()
 	_, _ = io.CopyN(io.Discard, response.Body, maxDrained)
 
-	failure := &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the endpoint returned status " + strconv.Itoa(response.StatusCode)}
-	failure.RetryAfter, _ = httpx.ParseRetryAfter(response.Header.Get("Retry-After"), p.queue.Clock.Now())
-	switch status := response.StatusCode; {
-	case status/100 == 2:
-		return nil
-	case status == http.StatusGone:
-		return errGone
-	case status == http.StatusTooManyRequests:
-		failure.Code = retrytype.CodeRateLimited
+	status := response.StatusCode
+	if status/100 == 2 {
+		return status, nil
 	}
-	return failure
+
+	message := "the endpoint returned status " + strconv.Itoa(status)
+	if status == http.StatusGone { // the reference makes this final even after a timeout
+		return 0, &retryproof.Failure{Code: "gone", Message: message, Reference: d.ID}
+	}
+
+	refusal := &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeUnavailable, Message: message}
+	refusal.RetryAfter, _ = httpx.ParseRetryAfter(response.Header.Get("Retry-After"), p.client.Config().Clock.Now())
+	if status == http.StatusTooManyRequests {
+		refusal.Code = retrytype.CodeRateLimited
+	}
+	return 0, retryproof.NoEffect(refusal)
 }
 
-// errGone reports that an endpoint declines further webhooks.
-var errGone = errors.New("the endpoint returned status 410")
-
-func (p *Publisher[Tx]) newRequest(ctx context.Context, d *delivery) (*http.Request, error) {
-	endpoint, err := p.config.Endpoint(ctx, d.event.Group)
+func (p *Publisher[Tx]) newRequest(ctx context.Context, d delivery) (*http.Request, error) {
+	endpoint, err := p.config.Endpoint(ctx, d.Endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +133,7 @@ func (p *Publisher[Tx]) newRequest(ctx context.Context, d *delivery) (*http.Requ
 		return nil, err
 	}
 
-	body, err := json.Marshal(payload{d.event.Type, d.event.At, d.event.Body})
+	body, err := json.Marshal(payload{d.Type, d.At, json.RawMessage(d.Body)})
 	if err != nil {
 		return nil, err
 	}
@@ -138,14 +142,14 @@ func (p *Publisher[Tx]) newRequest(ctx context.Context, d *delivery) (*http.Requ
 		return nil, err
 	}
 
-	timestamp := strconv.FormatInt(p.queue.Clock.Now().Unix(), 10)
+	timestamp := strconv.FormatInt(p.client.Config().Clock.Now().Unix(), 10)
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("User-Agent", "retryproof-webhook")
-	request.Header.Set("Webhook-Id", d.id)
+	request.Header.Set("Webhook-Id", d.ID)
 	request.Header.Set("Webhook-Timestamp", timestamp)
-	request.Header.Set("Webhook-Signature", sign(keys, d.id, timestamp, body))
-	if d.event.Trace != "" {
-		request.Header.Set("Traceparent", d.event.Trace)
+	request.Header.Set("Webhook-Signature", sign(keys, d.ID, timestamp, body))
+	if d.Trace != "" {
+		request.Header.Set("Traceparent", d.Trace)
 	}
 	return request, nil
 }
@@ -165,7 +169,7 @@ func publicTransport(idlePerHost int) *http.Transport {
 	transport := httppool.NewTransport(idlePerHost)
 	transport.Proxy = nil // The dialer would check the proxy's address instead of the endpoint's.
 	transport.DialContext = dialer.DialContext
-	transport.MaxIdleConns = maxRequests / 4
+	transport.MaxIdleConns = 256
 	transport.IdleConnTimeout = time.Minute
 	transport.MaxResponseHeaderBytes = maxDrained
 	return transport

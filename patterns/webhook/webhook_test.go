@@ -17,7 +17,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -102,7 +101,7 @@ func (f *fixture) check(err error) {
 
 func (f *fixture) wantBacklog(want int64) {
 	f.t.Helper()
-	if got, _, err := Backlog(f.t.Context(), f.db); got != want || err != nil {
+	if got, _, err := Backlog(f.t.Context(), f.db, "shop"); got != want || err != nil {
 		f.t.Errorf("backlog: got %d, %v, want %d", got, err, want)
 	}
 }
@@ -261,77 +260,51 @@ func TestPublisher_ManySlowEndpointsLeaveRoom(t *testing.T) {
 	})
 }
 
-func TestPublisher_OperatorCancelsToDeadLetter(t *testing.T) {
-	t.Parallel()
-	inVirtualTime(t, func(t *testing.T, f *fixture) {
-		app, client := f.process(f.db)
-		f.publish(client, "a", 1)
-		f.check(client.queue.Each(t.Context(), scheduler.Waiting, func(e scheduler.Entry) bool {
-			return client.queue.Cancel(t.Context(), e.ID, "ann", "test order") == nil
-		}))
-
-		f.wantBacklog(0)
-		if page, err := admin.New(app).DeadLetters(t.Context(), admin.Filter{}); len(page.Items) != 1 {
-			t.Errorf("got %+v, %v, want the webhook", page, err)
-		}
-	})
+// deliver takes one turn at the webhooks that are due.
+func (f *fixture) deliver(app *retryproof.Client[*store.Tx]) error {
+	tasks := app.Tasks()
+	i := slices.IndexFunc(tasks, func(task retryproof.Task) bool { return task.Name == "recover:"+Operation })
+	_, err := tasks[i].RunOnce(f.t.Context())
+	return err
 }
 
-// deliver runs single steps until nothing is due.
-func (f *fixture) deliver(app *retryproof.Client[*store.Tx]) {
-	for _, task := range app.Tasks() {
-		if task.Name == "webhooks" {
-			_, err := task.RunOnce(f.t.Context())
-			f.check(err)
-		}
-	}
-}
-
-func TestPublisher_DeadLettersAndRedrivesWithSameID(t *testing.T) {
+func TestPublisher_OperatorSendsAgainWithSameID(t *testing.T) {
 	t.Parallel()
-	for status, attempts := range map[int]int{http.StatusInternalServerError: 73, http.StatusGone: 1} {
+	for status, attempts := range map[int]int{http.StatusInternalServerError: 11, http.StatusGone: 1} {
 		inVirtualTime(t, func(t *testing.T, f *fixture) {
 			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
 			app, client := f.process(f.db)
-			seen := counts{}
-			app.AddObserver(seen)
 			f.publish(client, "a", 1)
-			for range 110 {
-				f.deliver(app)
-				pass(t.Context(), time.Hour)
+			for range 15 {
+				f.check(f.deliver(app))
+				pass(t.Context(), 7*time.Hour)
 			}
 
-			dead, err := app.DeadLetters(t.Context(), Subscription, nil, 10)
-			if len(dead) != 1 || dead[0].Message.Group != "a" || len(f.got) != attempts {
-				t.Fatalf("got %+v, %v after %d requests, want a dead letter after %d", dead, err, len(f.got), attempts)
+			console := admin.New(app)
+			failed, err := console.Work(t.Context(), "failed", admin.Filter{})
+			if len(failed.Items) != 1 || len(f.got) != attempts {
+				t.Fatalf("got %+v, %v after %d requests, want a failure after %d", failed, err, len(f.got), attempts)
 			}
 
 			status = http.StatusOK
-			f.check(app.Redrive(t.Context(), Subscription, dead[0].ID))
-			f.deliver(app)
-			if first, last := f.got[0], f.got[attempts]; first.id != last.id || first.body != last.body {
-				t.Errorf("got %+v after the redrive, want %+v", last, first)
+			again := admin.Command{Kind: admin.CallAgain, Targets: []string{string(failed.Items[0].ID)}, Actor: "ann", Reason: "fixed"}
+			_, err = console.Submit(t.Context(), again)
+			f.check(err)
+			f.check(f.deliver(app))
+
+			if first, last := f.got[0], f.got[len(f.got)-1]; len(f.got) == attempts || first.id != last.id || first.body != last.body {
+				t.Errorf("got %+v as request %d, want %+v again", last, len(f.got), first)
 			}
 			f.wantBacklog(0)
-
-			if seen["webhook failed"] != attempts-1 || seen["webhook dead_lettered"] != 1 ||
-				seen["webhook delivered"] != 1 || seen["outbox sent"] != 0 {
-				t.Errorf("the application's observer got %v, want only the attempts", seen)
-			}
 		})
 	}
 }
-
-// counts counts observations by component and event.
-type counts map[string]int
-
-func (c counts) Observe(o retryproof.Observation) { c[o.Component+" "+o.Event]++ }
 
 // dyingDB fails the update that would record an attempt.
 type dyingDB struct{ store.DB }
 
 func (d dyingDB) Update(ctx context.Context, op store.Op) error {
-	if op.Name == "webhook.finish" {
+	if op.Name == "operation.transition" {
 		return store.Unavailable(nil)
 	}
 	return d.DB.Update(ctx, op)
@@ -340,9 +313,9 @@ func (d dyingDB) Update(ctx context.Context, op store.Op) error {
 func TestPublisher_ResendsAfterCrashOnceLeaseEnds(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
-		_, client := f.process(dyingDB{f.db})
+		app, client := f.process(dyingDB{f.db})
 		f.publish(client, "a", 1)
-		_, _ = client.queue.RunOnce(t.Context()) // it cannot store the result
+		_ = f.deliver(app) // it cannot store the result
 
 		f.start()
 		pass(t.Context(), time.Minute)
@@ -382,7 +355,7 @@ func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
 	}}
 	_, p := (&fixture{t: t}).process(memory.New())
 	p.config = config.withDefaults()
-	if err := p.post(t.Context(), &delivery{}); err == nil || !strings.Contains(err.Error(), "not public") {
+	if _, err := p.post(t.Context(), "", delivery{Body: "1"}); err == nil || !strings.Contains(err.Error(), "not public") {
 		t.Errorf("got %v, want the address rejected", err)
 	}
 

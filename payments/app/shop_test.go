@@ -90,20 +90,20 @@ func TestShopWebhooks_ReportEachOutcomeOnceWithoutTheBroker(t *testing.T) {
 	}
 }
 
-func TestShopWebhooks_OperatorRedrivesDeadLetter(t *testing.T) {
+func TestShopWebhooks_OperatorSendsFailedOneAgain(t *testing.T) {
 	t.Parallel()
 	shop := &shopEndpoint{status: http.StatusGone}
 	w := newWorld(t, shop.install, withOperators)
 	w.send(sale("a", "7", "pm_1"))
 	w.sendShopWebhooks()
 
-	id := webhook.Subscription + "/" + idOf("merchant m1", "a").Sub("SUCCEEDED")
-	if got := w.deadLetters(); len(got) != 1 || got[0].ID != id || got[0].Group != "m1" {
-		t.Fatalf("got %+v, want the webhook", got)
+	failed, err := admin.New(w.system.Client()).Work(t.Context(), "failed", admin.Filter{})
+	if len(failed.Items) != 1 {
+		t.Fatalf("got %+v, %v, want the webhook", failed, err)
 	}
 
 	shop.status = http.StatusOK
-	wantAction(t, w.act(admin.Redrive, id), admin.Done)
+	wantAction(t, w.act(admin.CallAgain, string(failed.Items[0].ID)), admin.Done)
 	w.sendShopWebhooks()
 	if len(shop.got) != 1 {
 		t.Errorf("got %q, want the event", shop.got)

@@ -58,5 +58,7 @@ func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error
 // never sent because their queue message was lost.
 func (a *App) NotifyOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "notify:") }
 
-// WebhooksOnce sends one batch of due merchant webhooks, and returns how many were delivered.
-func (a *App) WebhooksOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "webhooks") }
+// WebhooksOnce sends one batch of due merchant webhooks, and returns how many it attempted.
+func (a *App) WebhooksOnce(ctx context.Context) (int, error) {
+	return a.runTasks(ctx, "recover:webhooks")
+}

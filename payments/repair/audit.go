@@ -7,7 +7,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/retrytype"
@@ -180,12 +179,7 @@ func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
 	}
 	a.OutboxWaiting = stats.OutboxEvents
 	a.OutboxDeadLetters = stats.OutboxDeadLetters
-
-	webhooks, err := webhook.CountDeadLetters(ctx, r.db, payments.ServiceName)
-	if err != nil {
-		return err
-	}
-	a.InboxDeadLetters += stats.InboxDeadLetters - webhooks // those do not affect the ledger
+	a.InboxDeadLetters += stats.InboxDeadLetters
 
 	counts, err := notify.In(r.db).Count(ctx, payments.ChannelPush)
 	a.NotificationsPending = counts[notify.Pending]

@@ -50,8 +50,8 @@ var (
 	smallWrites    = newFeature("small-writes") // the database limits the size of a transaction
 	timeouts       = newFeature("timeouts")
 	retentions     = newFeature("retentions")
-	limits         = newFeature("limits") // Recovery.Rate and Concurrency
-	destinations = newFeature("destinations") // tenants have different accounts at a provider
+	limits         = newFeature("limits")       // Recovery.Rate and Concurrency
+	destinations   = newFeature("destinations") // tenants have different accounts at a provider
 	batches        = newFeature("batches")
 	eventOptions   = newFeature("event-options")
 	callOptions    = newFeature("call-options")

@@ -47,7 +47,7 @@ func (s *service) openWebhooks(ctx context.Context) error {
 	s.tasks = append(s.tasks, retryproof.Task{Name: "webhook endpoints", RunOnce: file.reload, Interval: 2 * time.Second})
 
 	oldest := func(ctx context.Context) (time.Time, error) {
-		_, at, err := webhook.Backlog(ctx, s.store.DB)
+		_, at, err := webhook.Backlog(ctx, s.store.DB, s.system.Client().Config().Service)
 		return at, err
 	}
 	gauge(s.metrics, "retryproof_shop_webhook_oldest_age_seconds", oldest, age)

@@ -103,7 +103,7 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 		return requests.list(ctx, c, out, c.Work.Stage, query)
 	}
 	if c.API == "" {
-		fmt.Fprintln(out.Stderr, "webhooks, notifications and sagas are listed only with --api")
+		fmt.Fprintln(out.Stderr, "sagas are listed only with --api")
 	}
 	return work.list(ctx, c, out, c.Work.Stage, query)
 }
