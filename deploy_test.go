@@ -180,7 +180,7 @@ func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
 
 	for range 100 {
 		a.clock.Advance(time.Second)
-		older.wantStep("recover:charge", 0)
+		older.wantFinished("recover:charge", 0)
 	}
 	unknown, err := admin.New(older.Client).Unknown(t.Context(), admin.Filter{})
 	a.must(err)
@@ -191,7 +191,7 @@ func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
 
 	newer.up = true
 	a.clock.Advance(30 * time.Second)
-	newer.wantStep("recover:charge", 1)
+	newer.wantFinished("recover:charge", 1)
 }
 
 // counted defines an operation whose calls fail until the counter reaches two.
@@ -227,7 +227,7 @@ func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
 	lookup := func(context.Context, string, int) (int, error) { return 7, nil }
 	renamed := counted(b, "pay", &calls, operation{RenamedFrom: "charge", Lookup: lookup})
 	b.wantStep("lookups:pay", 1)
-	b.wantStep("recover:pay", 1)
+	b.wantFinished("recover:pay", 1)
 	if got, err := renamed.Do(t.Context(), scope, 1); got != 7 || err != nil || calls != 1 {
 		t.Errorf("after a declared rename: got %d, %v and %d calls, want the first call's result", got, err, calls)
 	}
@@ -325,6 +325,6 @@ func TestRecovery_NeverCommitsLossyReply(t *testing.T) {
 		Commit: func(context.Context, store.DB, int, amountOnly) (int, error) { return 0, nil },
 	})
 	a.must(err)
-	b.wantStep("recover:charge", 0)
+	b.wantFinished("recover:charge", 0)
 	b.wantEvent("operation stuck")
 }

@@ -287,7 +287,7 @@ func recoverReply[Reply comparable](t *testing.T, want Reply, lookupErr error) {
 
 	_, _ = op.Do(t.Context(), scope, 1)
 	a.clock.Advance(time.Minute)
-	a.wantStep("recover:charge", 1)
+	a.wantFinished("recover:charge", 1)
 	if len(got) != 2 || got[1] != want {
 		t.Errorf("Commit received %v, want %v twice", got, want)
 	}

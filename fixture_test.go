@@ -112,6 +112,8 @@ type app struct {
 
 	mu     sync.Mutex
 	events []string
+
+	finished atomic.Int64 // see wantFinished
 }
 
 func newApp(t *testing.T, configure ...func(*retryproof.Config)) *app {
@@ -144,6 +146,9 @@ func (a *app) Observe(o retryproof.Observation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.events = append(a.events, o.Component+" "+o.Event)
+	if o.Event == "committed" || o.Event == "recovered" {
+		a.finished.Add(1)
+	}
 }
 
 // step runs one background task once.
@@ -162,6 +167,16 @@ func (a *app) wantStep(name string, want int) {
 	a.Helper()
 	if got, err := a.step(name); got != want || err != nil {
 		a.Fatalf("task %s: got %d, %v; want %d", name, got, err, want)
+	}
+}
+
+// wantFinished runs a recovery task once, and checks how many operations that has finished.
+func (a *app) wantFinished(name string, want int) {
+	a.Helper()
+	a.finished.Store(0)
+	_, err := a.step(name)
+	if got := int(a.finished.Swap(0)); got != want || err != nil {
+		a.Fatalf("task %s: finished %d, %v; want %d", name, got, err, want)
 	}
 }
 

@@ -134,8 +134,8 @@ func TestStart_ChildrenOfOneRequestAreDistinctAndFoundLater(t *testing.T) {
 		a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
 			return errors.Join(sms.Reschedule(ctx, tx, scope), push.Cancel(ctx, tx, scope))
 		}))
-		a.wantStep("recover:email", 1)
-		a.wantStep("recover:sms", 1)
+		a.wantFinished("recover:email", 1)
+		a.wantFinished("recover:sms", 1)
 		a.wantStep("recover:push", 0)
 
 		call := email.calls[0]

@@ -23,14 +23,14 @@ func TestOperation_KeepsReplyWhenCommitFailsAfterLeaseExpired(t *testing.T) {
 	u.commitErr = errBoom
 	u.call = func() error { // the call and a blocked Commit together outlast the lease
 		a.clock.Advance(12 * time.Second)
-		a.wantStep("recover:top-up", 0)
+		a.wantFinished("recover:top-up", 0)
 		return nil
 	}
 	u.wantUnknown(u.do())
 
 	u.commitErr = nil
 	a.clock.Advance(time.Hour)
-	a.wantStep("recover:top-up", 1)
+	a.wantFinished("recover:top-up", 1)
 	a.wantBalance("ann", 10)
 }
 
@@ -51,7 +51,7 @@ func TestOperation_SavedSuccessOutweighsVoidAndReportedFailure(t *testing.T) {
 
 	u.commitErr = nil
 	u.clock.Advance(time.Hour)
-	u.wantStep("recover:top-up", 1)
+	u.wantFinished("recover:top-up", 1)
 	u.wantBalance("ann", 10)
 }
 
@@ -102,7 +102,7 @@ func TestOperation_CommitThatEndsTransactionIsRepeatedOnlyByOperator(t *testing.
 	u.commitErr = nil
 	u.must(u.op.RetryNow(t.Context(), u.id, "olga"))
 	u.clock.Advance(time.Minute)
-	u.wantStep("recover:top-up", 1)
+	u.wantFinished("recover:top-up", 1)
 	u.wantBalance("ann", 10)
 }
 

@@ -105,7 +105,7 @@ func (u *topUp) wantUnknown(err error) {
 func (u *topUp) recoverAfter(d time.Duration, want int) {
 	u.Helper()
 	u.clock.Advance(d)
-	u.wantStep("recover:top-up", want)
+	u.wantFinished("recover:top-up", want)
 }
 
 // wantSucceeded checks what a retry receives, the balances, and the number of calls.

@@ -78,7 +78,7 @@ func TestCommit_WorkOfAParentThatWasNotDueIsNotHeld(t *testing.T) {
 	m.runDue()
 
 	m.clock.Advance(time.Hour)
-	m.wantStep("recover:pay", 1)
+	m.wantFinished("recover:pay", 1)
 	m.after(0, 1, retrytype.StateSucceeded)
 }
 

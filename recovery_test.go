@@ -149,7 +149,9 @@ func TestRecovery_KeepsToRate(t *testing.T) {
 	u.must(err)
 	equal(t, "page size", len(page), 2)
 
-	u.recoverAfter(0, 3)
+	for range 3 {
+		u.recoverAfter(0, 1)
+	}
 	equal(t, "elapsed", u.clock.Now().Sub(start), 400*time.Millisecond)
 	u.addUnknown("d", 10)
 	newTopUp(u.replica(), limit).recoverAfter(199*time.Millisecond, 0)
@@ -183,12 +185,12 @@ func TestRecovery_OutdatedListRespectsBackoff(t *testing.T) {
 
 func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 	t.Parallel()
-	u := newUnknown(t)
+	u := newUnknown(t, func(op *topUpOperation) { op.Recovery.Timeout = 15 * time.Second }) // too short for renewals
 	u.db.loseAck("operation.claim", false)
 	u.call = func() error {
 		u.wantError(u.resolve(retrytype.StateFailed), retrytype.NotDone, retrytype.CodeInProgress)
 		u.wantError(u.op.RetryNow(t.Context(), u.id, "olga"), retrytype.NotDone, retrytype.CodeInProgress)
-		u.recoverAfter(30*time.Second, 0)
+		u.recoverAfter(15*time.Second, 0)
 		u.recoverAfter(2*time.Second, 1)
 		return nil
 	}

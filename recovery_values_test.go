@@ -29,7 +29,7 @@ func wantSameReply[R any](t *testing.T, reply func() R, amount func(R) int) {
 	a.must(err)
 	_, _ = op.Do(t.Context(), scope, 3000)
 	a.clock.Advance(time.Minute)
-	a.wantStep("recover:pay", 1)
+	a.wantFinished("recover:pay", 1)
 	a.wantBalance("ann", saw[0])
 }
 

@@ -69,15 +69,11 @@ func (m *mailer) after(d time.Duration, calls int, state retrytype.State) {
 	equal(m, "state", record.State, state)
 }
 
-// crash runs the background task in a goroutine that ends inside the call.
+// crash runs the background task with an attempt that ends inside the call.
 func (m *mailer) crash() {
-	send, ended := m.send, make(chan struct{})
+	send := m.send
 	m.send = func() error { runtime.Goexit(); return nil }
-	go func() {
-		defer close(ended)
-		_, _ = m.step("recover:mail")
-	}()
-	<-ended
+	_, _ = m.step("recover:mail")
 	m.send = send
 }
 

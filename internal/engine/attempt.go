@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -96,6 +97,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 	parent := context.Background()
 	if a.request == nil {
 		parent = e.config.CallContext()
+		defer e.reportIfHung(a)()
 	}
 	c := e.config.Clock
 	timed, cancel := c.WithTimeout(parent, a.until.Sub(c.Now()))
@@ -106,6 +108,15 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 
 	out, err := e.storeOrKeep(ctx, a, r)
 	return r, out, err
+}
+
+// reportIfHung logs an attempt for as long as it outlasts its timeouts, until stop is called. The
+// attempt keeps its worker, so that hung calls cannot pile up and a late reply is still stored.
+func (e *Engine) reportIfHung(a *attempt) (stop func()) {
+	limit := e.config.RecoveryTimeout + e.config.WriteTimeout + time.Second
+	return worker.Repeat(context.Background(), e.config.Clock, limit, func(context.Context) {
+		e.config.Logger.Error("a call ignores its context and is still running after its timeout", "id", a.id)
+	})
 }
 
 // consult gets the outcome from the best source that the record allows.

@@ -80,7 +80,7 @@ func (b *fixture) sendOne(ctx context.Context, m queue.Message) error {
 func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 	b.t.Helper()
 	c.Clock, c.Lease, c.Policy = inOrder{b.clock}, cmp.Or(c.Lease, 15*time.Second), cmp.Or(c.Policy, new(poison.Policy))
-	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: inOrder{b.clock}}}
+	c.Gate = &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
 	if c.Rand == nil {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
@@ -94,7 +94,7 @@ func maxAttempts(n int) outbox.Config { return outbox.Config{Policy: &poison.Pol
 // failing returns the events that wait for a retry.
 func (b *fixture) failing() (entries []scheduler.Entry) {
 	b.t.Helper()
-	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: inOrder{b.clock}}}
+	gate := &scheduler.Gate{Scheduler: &scheduler.Scheduler{DB: b.store.memory, Clock: b.clock}}
 	err := b.records.Work(gate, nil).Each(b.t.Context(), scheduler.Retrying, func(e scheduler.Entry) bool {
 		entries = append(entries, e)
 		return true

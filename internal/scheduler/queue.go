@@ -120,7 +120,15 @@ func (q *Queue[T]) init(s *Scheduler) {
 
 func (q *Queue[T]) start(task string, interval time.Duration) {
 	q.addToPoll(interval)
-	q.AddTask(worker.Loop{Name: task, Step: q.RunOnce, Idle: interval, Passive: true, MinBatch: math.MaxInt, Wake: q.wake})
+	q.AddTask(worker.Loop{
+		Name:        task,
+		Step:        q.RunOnce,
+		CallTimeout: q.Timeout,
+		Idle:        interval,
+		Passive:     true,
+		MinBatch:    math.MaxInt,
+		Wake:        q.wake,
+	})
 }
 
 func (q *Queue[T]) id() queueID { return queueID{q.Table.Kind, q.Name} }

@@ -12,6 +12,9 @@ import (
 // stepGrace is how long a step may continue during a shutdown, to record what it has done.
 const stepGrace = 10 * time.Second
 
+// cancelGrace is how long a shutdown waits for canceled work to store its result and return.
+const cancelGrace = 5 * time.Second
+
 // Group runs a set of background loops, to which more can be added while it runs. The zero value is
 // ready to use.
 type Group struct {
@@ -123,9 +126,16 @@ func (g *Group) shutDown(run *groupRun) {
 	run.running.waitUpTo(limit, stepGrace)
 	run.cancelSteps()
 
-	run.running.waitUpTo(limit, forever)
+	var longestCall time.Duration
+	for _, l := range g.Loops() {
+		longestCall = max(longestCall, l.CallTimeout)
+	}
+	run.running.waitUpTo(limit, longestCall)
 	run.cancelCalls()
-	run.running.wait()
+
+	if !run.running.waitUpTo(context.Background(), cancelGrace) {
+		run.config.Logger.Error("stopping without waiting for background work that was canceled and has not returned")
+	}
 
 	drains := waitGroup{clock: run.config.Clock}
 	for _, l := range g.Loops() {

@@ -22,13 +22,20 @@ func runnerOf(ctx context.Context) *runner { return ctx.Value(runnerKey{}).(*run
 func Go(ctx context.Context, f func(context.Context) error) {
 	r := runnerOf(ctx)
 	r.running.start(func() {
-		if err := f(r.attach(r.calls)); err != nil {
-			r.report(0, err)
-
-			// A passive loop would otherwise count as failing until it next has work.
-			r.Wake.Notify()
-		}
+		err := ErrGoexit // unless f returns
+		defer func() { r.callEnded(err) }()
+		err = f(r.attach(r.calls))
 	})
+}
+
+func (r *runner) callEnded(err error) {
+	if err == nil {
+		return
+	}
+	r.report(0, err)
+
+	// A passive loop would otherwise count as failing until it next has work.
+	r.Wake.Notify()
 }
 
 // Stopping reports whether a step should start no more work, because ctx has ended or a shutdown

@@ -38,6 +38,10 @@ type Loop struct {
 	// everything that Step calls has its own timeout.
 	Timeout time.Duration
 
+	// CallTimeout is the longest that a function which Step passes to [Go] should take. A shutdown does
+	// not wait much longer for it.
+	CallTimeout time.Duration
+
 	// Idle is the pause after a call of Step that found no work. Defaults to 100 ms.
 	Idle time.Duration
 

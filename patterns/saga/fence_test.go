@@ -92,8 +92,8 @@ func TestRunner_FencedOwnerMakesNoCall(t *testing.T) {
 
 			r := l.runner(d)
 			l.start(r, "order", "o_1")
-			if n, err := r.RunOnce(t.Context()); n != 0 || err != nil {
-				t.Errorf("got %d, %v, want nothing done", n, err)
+			if n, err := r.RunOnce(t.Context()); n != 1 || err != nil {
+				t.Errorf("got %d, %v, want one attempt", n, err)
 			}
 
 			check(t, "fencing was observed", slices.Contains(l.seen, "fenced"), true)

@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -113,8 +115,9 @@ func (l *fixture) read(id retrytype.ID) saga.Record {
 
 // once calls RunOnce and reports an injected crash. It ignores errors.
 func (l *fixture) once(r *saga.Runner) (n int, crashed bool) {
-	crashed = dies(func() { n, _ = r.RunOnce(l.t.Context()) })
-	return n, crashed
+	var err error
+	crashed = dies(func() { n, err = r.RunOnce(l.t.Context()) })
+	return n, crashed || errors.Is(err, worker.ErrGoexit)
 }
 
 // settle calls RunOnce until the saga is final, skipping leases and backoff between calls.
