@@ -12,7 +12,6 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/etcdtest"
@@ -124,7 +123,6 @@ func (r *race) do(ctx context.Context, client int, keys engine.Keys, in request)
 	}
 
 	r.history = append(r.history, porcupine.Operation{
-		Repeat:   retryproof.Never(),
 		ClientId: client,
 		Input:    in,
 		Call:     int64(call),
