@@ -6,12 +6,13 @@
 - SQS long polls wait outside that lock.
 - Conditions are checked before the first write, which avoids moto's copy of the whole table.
 - Transactions are deduplicated by ClientRequestToken.
-- For speed, a query scans only its partition and items are serialized in one step.
+- For speed, a query scans only its partition and copies nothing, and items are serialized in one step.
 - With JOURNAL, write requests are logged to that file and replayed after a restart.
 """
 
 import argparse
 import base64
+import functools
 import io
 import json
 import logging
@@ -81,13 +82,16 @@ def query(self, hash_key, *args, **kwargs):
 
 
 def copied(value, memo=None):
-    return value if isinstance(value, models.Table) else models_copy.deepcopy(value, memo)
+    """Copy neither tables nor query results. moto never frees a copied item."""
+    results = isinstance(value, list) and all(isinstance(item, models.Item) for item in value)
+    return value if results or isinstance(value, models.Table) else models_copy.deepcopy(value, memo)
 
 
 serialized, responses.DynamoHandler.serialized = responses.DynamoHandler.serialized, plain
 query_all, models.Table.query = models.Table.query, query
+DomainDispatcherApplication.get_backend_for_host = functools.cache(DomainDispatcherApplication.get_backend_for_host)
 models_copy = models.copy
-models.copy = types.SimpleNamespace(copy=models_copy.copy, deepcopy=copied)
+models.copy = models.table.copy = types.SimpleNamespace(copy=models_copy.copy, deepcopy=copied)
 responses.TRANSACTION_MAX_ITEMS = 100  # for reads, too
 models.DynamoDBBackend.transact_write_items = transact
 responses.DynamoHandler.transact_write_items = once

@@ -31,14 +31,14 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Tables: retryproof.Tables(), Migrate: true})
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
-		runStarted(t, db)
+		runStarted(t, db, 120)
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
 		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
 		must(t, err)
 		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
-		runStarted(t, db)
+		runStarted(t, db, 120)
 		pickDisjointRows(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
 		must(t, err)
 		t.Cleanup(func() { must(t, db.Close()) })
-		runStarted(t, db)
+		runStarted(t, db, 120)
 		pickDisjointRows(t, db)
 	})
 	t.Run("dynamodb", func(t *testing.T) {
@@ -54,16 +54,17 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 		db, err := newDynamoDB(t, retryproof.Tables())
 		must(t, err)
 		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
-		runStarted(t, store.Portable(db))
+
+		// Every claim reads a page of the backlog, and the emulator serves all tests one request at a time.
+		runStarted(t, store.Portable(db), 12)
 	})
 }
 
 // runStarted has three replicas work off started operations of several tenants, some of them delayed
 // and some rejected at first, at a provider that does not deduplicate.
-func runStarted[Tx any](t *testing.T, db store.Transactor[Tx]) {
+func runStarted[Tx any](t *testing.T, db store.Transactor[Tx], total int) {
 	t.Helper()
-	const total = 120
-	var effects, rejections [total]atomic.Int32
+	effects, rejections := make([]atomic.Int32, total), make([]atomic.Int32, total)
 	committed := make(chan int, 2*total)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
