@@ -50,11 +50,21 @@ var (
 	recordedAt     = firstRequestAt.AddDate(0, 4, 0)
 )
 
+var errDeclined = &retryproof.Failure{Code: "card_declined", Message: "declined"}
+
 func scopeOf(name string) retrytype.Scope {
 	return retrytype.Scope{Caller: "ann", Key: retrytype.Key(name)}
 }
 
 func purchaseOf(name string) purchase { return purchase{name, 300, []string{"tea", "ü"}} }
+
+// outcomeOf is the provider's record of a purchase that it has received.
+func outcomeOf(in purchase) (string, error) {
+	if in.Name == "declined" {
+		return "", errDeclined
+	}
+	return "ch_" + in.Name, nil
+}
 
 func newRecordedShop(t *testing.T, db store.Transactor[*sql.Tx], now time.Time, providerKeys map[string]string) *recordedShop {
 	r := &recordedShop{T: t, clock: clocktest.New(now), providerKeys: providerKeys}
@@ -68,7 +78,7 @@ func newRecordedShop(t *testing.T, db store.Transactor[*sql.Tx], now time.Time, 
 		Call: func(_ context.Context, key string, in purchase) (string, error) {
 			if earlier, known := providerKeys[in.Name]; known {
 				r.want("provider key of "+in.Name, key, earlier)
-				return "ch_" + in.Name, nil
+				return outcomeOf(in)
 			}
 			providerKeys[in.Name] = key
 			return "ch_" + in.Name, r.effect("call " + in.Name)
@@ -77,7 +87,7 @@ func newRecordedShop(t *testing.T, db store.Transactor[*sql.Tx], now time.Time, 
 			if providerKeys[in.Name] != key {
 				return "", errors.New("no such charge")
 			}
-			return "ch_" + in.Name, nil
+			return outcomeOf(in)
 		},
 		Commit: func(_ context.Context, _ *sql.Tx, in purchase, charge string) (string, error) {
 			r.want("input", fmt.Sprint(in), fmt.Sprint(purchaseOf(in.Name)))
@@ -169,7 +179,7 @@ func (r *recordedShop) populate(dump func()) {
 	r.respond = func(step string) error {
 		switch step {
 		case "call declined":
-			return &retryproof.Failure{Code: "card_declined", Message: "declined"}
+			return errDeclined
 		case "call unknown", "commit replied":
 			return errors.New("connection lost")
 		case "handle dead":
