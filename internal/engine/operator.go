@@ -38,7 +38,9 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 		return stateChanged("the operation belongs to a client's request", "record its outcome instead")
 	case g.Aborted:
 		return stateChanged("Operation.Abort has undone the operation", "the application must start it with a new key")
-	case g.Input == nil || g.Redacted:
+	case g.Redacted:
+		return stateChanged("Operation.Redact has trimmed the input", "the application must start it with a new key")
+	case g.Input == nil:
 		return stateChanged("the operation's input is no longer stored", "the application must start it with a new key")
 	case g.SavedState != "" || g.Halted:
 		return stateChanged("the provider has replied, and only recording that fails", "fix Operation.Commit or Abort")

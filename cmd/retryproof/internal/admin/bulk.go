@@ -92,6 +92,10 @@ func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.O
 		query.Set("after", page.Next)
 	}
 
+	if len(ids) == 0 && skipped == 0 {
+		return nil, fmt.Errorf("nothing was changed: no item in the list %q matches; "+
+			"retryproof admin status shows the names and counts", x.All)
+	}
 	if len(ids) == 0 {
 		return nil, fmt.Errorf("nothing was changed: %d items match, and %s can work for none", skipped, kind)
 	}
