@@ -114,7 +114,8 @@ func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db }
 // the operations and subscriptions. One that is added later runs too, but until then it looks removed.
 //
 // Failed steps are logged and retried. On cancellation, running calls may use their timeout and
-// store their results, and other steps get 10 seconds. Then Run returns nil.
+// store their results, and other steps get 10 seconds. Then Run returns nil. It waits for an
+// Operation.Call that ignores its context's deadline.
 //
 // Run returns an error only if it is already running, or one that wraps [ErrUnsafeRelease]. The program
 // should then exit. It waits for a database that is down.

@@ -32,9 +32,9 @@ func Within(d time.Duration) Repeat {
 // UpTo makes at most n calls that may each take effect, including the first. Use it if a rare copy
 // does less harm than a loss, as with most emails. n must be at least 2.
 //
-// An outage does not use up the calls of waiting work. The last one is made only while other calls
-// are succeeding or, if there are none, for one request at a time with growing pauses. If its
-// outcome is unknown too, an operator can call again.
+// The last call is made only while other calls are succeeding or, if there are none, for one request
+// at a time with growing pauses. If its outcome is unknown too, the request waits for an operator.
+// Set Operation.SendsOnce if you can, so that a refused connection does not count as a call.
 func UpTo(n int) Repeat {
 	err := require(n >= 2, "the argument of UpTo must be at least 2; for a single call, use Never")
 	return Repeat{rule: engine.Repeat{Calls: n}, chosen: true, err: err}

@@ -49,8 +49,9 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 	}))
 
 	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{
-		Call:   p.mail,
-		Repeat: retryproof.UpTo(2), // a rare copy is better than a lost email
+		Call:      p.mail,
+		Repeat:    retryproof.UpTo(2), // a rare copy is better than a lost email
+		SendsOnce: true,               // p.mail has no retry loop
 	})
 	if err != nil {
 		return nil, err
