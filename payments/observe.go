@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -35,8 +36,6 @@ func (s observer) Observe(o retryproof.Observation) {
 	case "notify":
 		s.deps.Metrics.Add("retryproof_notifications_total", 1, "result", o.Event)
 		s.hops.Count(paymentOf(o.ID), hops.Push, sendCounters[o.Event])
-	case "webhook":
-		s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", o.Event)
 	}
 }
 
@@ -61,6 +60,11 @@ var (
 )
 
 func (s *System) observeOperation(o retryproof.Observation) {
+	if o.Name == webhook.Operation {
+		s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", o.Event)
+		return
+	}
+
 	payment := retrytype.ID(o.ID)
 	requests, recoveries := "retryproof_payments_total", "retryproof_payment_recovery_total"
 	if o.Name == OperationRefund {

@@ -136,13 +136,13 @@ func (r Records) deadLetterKey(id string) []store.Value {
 
 func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
 	return r.DB.Update(ctx, store.Op{Name: "inbox.dead_letter", Now: p.DeadLetteredAt, Decide: func(tx *store.Tx) error {
-		r.Put(tx, p)
+		r.put(tx, p)
 		return nil
 	}})
 }
 
-// Put stores a dead letter unless it is already stored.
-func (r Records) Put(tx *store.Tx, letter DeadLetter) {
+// put stores a dead letter unless it is already stored.
+func (r Records) put(tx *store.Tx, letter DeadLetter) {
 	content := r.contentDigest(letter.Message)
 	stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
 	if stored != nil && r.contentDigest(cmp.Or(stored.get(tx), &DeadLetter{}).Message) != content {
@@ -154,17 +154,6 @@ func (r Records) Put(tx *store.Tx, letter DeadLetter) {
 		row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
 		row.put(tx)
 	}
-}
-
-// Take deletes a dead letter and returns it, or nil if it does not exist.
-func (r Records) Take(tx *store.Tx, id string) *DeadLetter {
-	row := deadLetters.Get(tx, r.deadLetterKey(id)...)
-	if row == nil {
-		return nil
-	}
-	letter := row.get(tx)
-	row.delete(tx)
-	return letter
 }
 
 func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
@@ -199,9 +188,9 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 	return page, nil
 }
 
-// CountDeadLetters counts the dead letters of a service, or of one subscription if that is given.
-func CountDeadLetters(ctx context.Context, db store.DB, service string, subscription ...store.Value) (int64, error) {
-	n, _, err := deadLetters.Count(ctx, db, "dead_lettered_at", append([]store.Value{store.S(service)}, subscription...)...)
+// CountDeadLetters counts the dead letters of a service.
+func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, error) {
+	n, _, err := deadLetters.Count(ctx, db, "dead_lettered_at", store.S(service))
 	return n, err
 }
 

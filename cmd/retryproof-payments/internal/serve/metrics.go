@@ -44,7 +44,7 @@ var metricHelp = map[string]string{
 	"retryproof_queue_messages":                  "Messages stored in the queue, including acknowledged ones that it still keeps to detect duplicates.",
 	"retryproof_rebuilt_total":                   "Payments and refunds that the database had lost and that were rebuilt from the provider's records.",
 	"retryproof_rate_limited_total":              "Requests rejected because the caller exceeded a limit such as --max-declines, by limit.",
-	"retryproof_shop_webhooks_total":             "Attempts to deliver a webhook to a merchant, by result.",
+	"retryproof_shop_webhooks_total":             "Steps in delivering webhooks to merchants, by result.",
 	"retryproof_shop_webhook_oldest_age_seconds": "Age of the oldest webhook that its merchant has not acknowledged; 0 if there is none.",
 	"retryproof_replayed_events_total":           "Events lost by the queue and later applied from the payment records.",
 	"retryproof_refund_recovery_total":           "Steps in resolving refunds with an unknown outcome, by result, such as recovery_attempt, recovered or still_unknown.",
