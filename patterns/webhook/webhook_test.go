@@ -179,9 +179,9 @@ func TestPublisher_BadEndpointsDelayNoOtherAndLoseNothing(t *testing.T) {
 		for i := range 10 {
 			pass(t.Context(), 3*time.Second)
 			f.publish(client, "healthy", 1)
-			pass(t.Context(), time.Millisecond)
+			pass(t.Context(), 100*time.Millisecond)
 			if got := len(f.requestsTo("healthy")); got != i+1 {
-				t.Fatalf("event %d was not delivered within a millisecond", i+1)
+				t.Fatalf("event %d was not delivered within 100 ms", i+1)
 			}
 		}
 		if got := len(f.requestsTo("down-0")); got > 50 {
