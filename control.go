@@ -74,6 +74,7 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 	return &control.Operation{
 		Runner:    r,
+		Label:     r.label,
 		SampleKey: r.sampleKey,
 		Types: map[string]reflect.Type{
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),

@@ -236,13 +236,31 @@ func TestDefine_UndeclaredChangeNeverCallsAgain(t *testing.T) {
 func TestDefine_RemovedOperationReportsUnfinishedWork(t *testing.T) {
 	t.Parallel()
 	u := newUnknown(t)
-	b, calls := u.replica(func(c *retryproof.Config) { c.Unrelated = []string{"operation top-up"} }), 1
-	b.must(errOf(counted(b, "email", &calls, retryproof.Operation[store.DB, int, int, int]{}).Do(t.Context(), retrytype.Scope{Key: "k"}, 1)))
+	b := u.replica()
 
 	b.wantStep("prune", 0)
 	u.wantConflicts(0)
 	idle(6*time.Minute, b)
 	equal(t, "conflicts", b.stats().Conflicts, 1)
+}
+
+func TestDefine_UnrelatedCannotStrandWork(t *testing.T) {
+	t.Parallel()
+	replace := func(a *app) error {
+		b := a.replica(func(c *retryproof.Config) { c.Unrelated = []string{"operation top-up"} })
+		counted(b, "email", new(1), intOperation{})
+		return b.Checked(t.Context())
+	}
+
+	u := newUnknown(t)
+	u.wantStep("manifest", 0)
+	u.wantUnsafe(replace(u.app), `RenamedFrom: "top-up"`)
+	u.clock.Advance(time.Hour)
+	u.wantUnsafe(replace(u.app), `RenamedFrom: "top-up"`)
+
+	drained := newApp(t)
+	drained.must(newTopUp(drained).do())
+	drained.must(replace(drained))
 }
 
 type tenantKey struct{}

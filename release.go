@@ -16,7 +16,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -48,6 +50,7 @@ func (c *Client[Tx]) initManifest() {
 		StartedAt:    c.config.Clock.Now(),
 		Describe:     c.describe,
 		BeforeRegion: c.checkFinished,
+		BeforeDrop:   c.checkDrained,
 	}
 	c.tasks.Add(worker.Loop{
 		Name:       "manifest",
@@ -56,6 +59,22 @@ func (c *Client[Tx]) initManifest() {
 		Wake:       &c.manifest.Wake,
 		Step:       func(ctx context.Context) (int, error) { return 0, c.renewManifest(ctx) },
 	})
+}
+
+// checkDrained rejects the release if an operation that it leaves behind has unfinished requests.
+func (c *Client[Tx]) checkDrained(ctx context.Context, operation string) error {
+	unfinished := false
+	found := func(*engine.Guard, scheduler.Cursor) bool {
+		unfinished = true
+		return false
+	}
+	err := engine.EachUnresolved(ctx, c.db, c.config.Service, operation, scheduler.Cursor{}, found)
+	if err != nil || !unfinished {
+		return err
+	}
+	return manifest.Unsafe("operation %[1]q is in Config.Unrelated, but has unfinished requests that no other "+
+		"program runs. If it was renamed, add `RenamedFrom: %[1]q` to the Operation instead. "+
+		"Otherwise define it until they are finished or canceled", operation)
 }
 
 // renewManifest keeps the release stored, and ends [Client.Run] if it is unsafe.
@@ -132,10 +151,12 @@ func (c *Client[Tx]) describe() manifest.Release {
 func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
 	q := manifest.Queue{Kind: kind, Name: name}
 	if op := c.control.Operation(name); op != nil && kind == manifest.Operation {
+		q.Alias = op.Label
 		q.SampleKey = op.SampleKey()
 		q.Shape = digest(fieldsOf(op.Types["input"]))
 	}
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
+		q.Alias = s.label
 		q.Shape = digest(s.types)
 	}
 	return q

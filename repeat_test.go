@@ -41,6 +41,7 @@ func TestNever_MakesNoIdleAttempts(t *testing.T) {
 	equal(t, "attempts", record.Attempts, 1)
 	equal(t, "has a reason", record.Reason != "", true)
 	m.wantEvent("operation stuck")
+	m.wantLog("last_error=" + errBoom.Error())
 	m.wantError(m.op.RetryNow(t.Context(), record.ID, "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
 }
 

@@ -89,6 +89,7 @@ type subscription struct {
 	consumer    string // the subscription's full name at the broker
 	identity    string // its name in the inbox, which has no Region
 	types       outbox.Types
+	label       string // the name given to Subscribe
 	formerName  string
 	concurrency int
 	batchSize   int
@@ -179,6 +180,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	if c.config.ShardKey != nil {
 		s.batchSize = min(s.batchSize, 1)
 	}
+	s.label = name
 	stored := cmp.Or(s.formerName, name)
 	records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: stored}
 	s.consumer, s.identity = records.Name(), core.WithoutRegion(records.Service)+"/"+stored

@@ -266,6 +266,10 @@ func (a *Admin) Action(ctx context.Context, id string) (Action, error) {
 
 // Actions lists the audit log, newest first.
 func (a *Admin) Actions(ctx context.Context, f Filter) (Page[Action], error) {
+	f, err := a.withStoredName(ctx, operationKind, f)
+	if err != nil {
+		return Page[Action]{}, err
+	}
 	p, err := newPager[Action](f)
 	if err != nil {
 		return Page[Action]{}, err

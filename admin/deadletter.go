@@ -36,6 +36,10 @@ type DeadLetter struct {
 
 // DeadLetters lists the dead letters of the outbox and then of each subscription, oldest first.
 func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], error) {
+	f, err := a.withStoredName(ctx, "subscription", f)
+	if err != nil {
+		return Page[DeadLetter]{}, err
+	}
 	p, err := newPager[DeadLetter](f)
 	if err != nil {
 		return Page[DeadLetter]{}, err

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"slices"
@@ -66,6 +67,12 @@ func (c cursor) position() scheduler.Cursor {
 func (c cursor) encode() string {
 	data, _ := json.Marshal(c) // stored times are always encodable
 	return base64.RawURLEncoding.EncodeToString(data)
+}
+
+// withStoredName lets f select a renamed operation or subscription by any of its names.
+func (a *Admin) withStoredName(ctx context.Context, kind string, f Filter) (_ Filter, err error) {
+	f.Name, err = a.service.StoredName(ctx, kind, f.Name)
+	return f, err
 }
 
 // pager builds one Page from the rows of a database scan, applying a Filter.

@@ -266,6 +266,10 @@ func optional(want, got string) bool { return want == "" || want == got }
 // [retryproof.WaitError]). An operation that is rescheduled in the meantime may appear on two pages.
 func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	f.Name = strings.TrimPrefix(f.Name, operationKind+"/")
+	f, err := a.withStoredName(ctx, operationKind, f)
+	if err != nil {
+		return Page[Request]{}, err
+	}
 	p, err := newPager[Request](f)
 	if err != nil {
 		return Page[Request]{}, err
@@ -312,6 +316,10 @@ type Conflict struct {
 
 // Conflicts lists, in order of ID, each [Conflict] that no operator has dismissed yet.
 func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error) {
+	f, err := a.withStoredName(ctx, operationKind, f)
+	if err != nil {
+		return Page[Conflict]{}, err
+	}
 	p, err := newPager[Conflict](f)
 	if err != nil {
 		return Page[Conflict]{}, err

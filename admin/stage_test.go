@@ -171,3 +171,29 @@ func TestHeld_OffersReleaseUnlessLossIsProven(t *testing.T) {
 	equal(t, "FoundLost", s.client.Control().Scheduler.FoundLost(t.Context(), s.clock.Now()), nil)
 	equal(t, "offered after proof", offered(), false)
 }
+
+func TestRedact_WaitsWhileFailureIsListed(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, withoutAbort, func(_ *retryproof.Config, op *operation) {
+		op.Redact = func(string) string { return "no-token" }
+	})
+	trimmed := func(id string) bool { return strings.Contains(s.request(id).Input, "no-token") }
+	repeated := s.attempted("repeated", &retryproof.Failure{Code: "declined"})
+	dismissed := s.attempted("dismissed", s.callErr)
+	erased := s.attempted("erased", s.callErr)
+
+	s.submit(s.Admin, command(admin.CallAgain, repeated), admin.Done)
+	equal(t, "trimmed before the second call", trimmed(repeated), false)
+	s.callErr = nil
+	s.clock.Advance(time.Minute)
+	s.step("recover:pay")
+	equal(t, "trimmed after success", trimmed(repeated), true)
+
+	s.submit(s.tool(), command(admin.DismissFailure, dismissed), admin.Done)
+	equal(t, "trimmed after dismissal", trimmed(dismissed), true)
+	s.submit(s.Admin, command(admin.CallAgain, dismissed), admin.Failed)
+
+	s.submit(s.Admin, command(admin.Erase, s.request(erased).Caller), admin.Done)
+	s.submit(s.Admin, command(admin.DismissFailure, erased), admin.Done)
+	equal(t, "copies after erasure", s.copies(s.db, "no-token"), 0)
+}

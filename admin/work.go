@@ -93,6 +93,10 @@ func (a *Admin) eachWork(ctx context.Context, queueID string, f func(Request) bo
 // first, and is always listed. Other work may be left out while it is behind 1,000 rows of another stage.
 // Work may be skipped or repeated if it changes between two pages.
 func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request], error) {
+	f, err := a.withStoredName(ctx, operationKind, f)
+	if err != nil {
+		return Page[Request]{}, err
+	}
 	queueID := f.Name
 	if queueID != "" && !strings.Contains(queueID, "/") {
 		queueID = control.QueueID(operationKind, queueID)

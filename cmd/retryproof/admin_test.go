@@ -115,6 +115,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(0, `"unknown": 1`, "status --format json")
 			u.admin(2, `"shop"`, "status --service shpo")
 			id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
+			u.admin(0, "  never  ", "unknown")
 			u.admin(0, "done", "restored monday.dump"+audit)
 			u.admin(0, "reason", "held")
 			u.admin(0, "done", "nothing-lost monday.dump"+audit)

@@ -102,7 +102,42 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	}
 
 	err = s.Scheduler.EachPaused(ctx, func(kind, name string) { queue(kind, name).Paused = true })
-	return slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) }), err
+	if err != nil {
+		return nil, err
+	}
+
+	// A release that did not declare a rename has left a queue under the new name.
+	queues := slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) })
+	leftOver := func(q *Queue) bool { return stored.StoredName(q.Kind, q.Name) != q.Name && q.knownEmpty(ctx) }
+	return slices.DeleteFunc(queues, leftOver), nil
+}
+
+func (q *Queue) knownEmpty(ctx context.Context) bool {
+	empty := true
+	err := q.Each(ctx, func(scheduler.Entry) bool {
+		empty = false
+		return false
+	})
+	return empty && err == nil
+}
+
+// StoredName replaces the new name of a renamed queue with the one that its work is stored under.
+// name is a Queue.ID, or the name of a queue of the given kind. The result has the same form.
+func (s *Service) StoredName(ctx context.Context, kind, name string) (string, error) {
+	if name == "" {
+		return "", nil
+	}
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return "", err
+	}
+	if prefix, rest, isID := strings.Cut(name, "/"); isID { // names that can change need no escaping
+		return prefix + "/" + stored.StoredName(prefix, rest), nil
+	}
+	return stored.StoredName(kind, name), nil
 }
 
 // Locate splits a target into its queue, or nil, and the ID of the work in it, if it names any.

@@ -100,8 +100,13 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 		}
 	}
 
+	target, err := s.StoredName(ctx, "", a.Target)
+	if err != nil {
+		return err
+	}
+
 	onlyForOperations := a.Kind == Resolve || a.Kind == CallAgain || a.Kind == DismissFailure
-	q, id, err := s.Locate(ctx, a.Target)
+	q, id, err := s.Locate(ctx, target)
 	if q == nil || onlyForOperations || wholeQueue != (id == "") {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {

@@ -72,7 +72,8 @@ type Service struct {
 type Operation struct {
 	Types map[string]reflect.Type // of the "input", "reply" and "result", for package retrytest
 
-	Runner      any // the *retryproof.Runner
+	Label       string // the name given to Define
+	Runner      any    // the *retryproof.Runner
 	Retry       func(ctx context.Context, id retrytype.ID, actor string) error
 	Cancel      func(ctx context.Context, id retrytype.ID, actor, reason string) error
 	Resolve     func(context.Context, *Action) error

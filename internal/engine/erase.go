@@ -57,7 +57,10 @@ func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	return modify(ctx, keyStore, claims, claim, dropResult)
 }
 
-func (r *guardRow) erase() { r.guard.Input, r.guard.Result = nil, r.guard.RedactedResult }
+func (r *guardRow) erase() {
+	g := &r.guard
+	g.Input, g.redactedInput, g.Result = nil, nil, g.RedactedResult
+}
 
 // modify applies change to a row if it exists.
 func modify[T any](ctx context.Context, db store.DB, t *store.Table[T], id string, change func(*T)) error {

@@ -69,6 +69,7 @@ func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID
 		switch g.State {
 		case Failed:
 			g.State, g.Reference, g.Result, g.NeedsReview = Scheduled, "", nil, false
+			g.redactedInput = nil
 			g.ExpiresAt, row.prune, row.deleteAt = time.Time{}, time.Time{}, time.Time{}
 		case Pending:
 			g.Reason = ReasonInterrupted
@@ -95,6 +96,7 @@ func DismissFailure(ctx context.Context, db store.DB, service string, id retryty
 			return false, retrytype.Reject(retrytype.CodeNotFound, "the operation has no failure to dismiss", nil)
 		}
 		row.guard.NeedsReview = false
+		row.guard.redact()
 		row.guard.Finish()
 		return true, nil
 	})

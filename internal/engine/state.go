@@ -153,7 +153,7 @@ type Guard struct {
 	// until an operator dismisses it.
 	NeedsReview bool
 
-	// Aborted and Redacted report that Operation.Abort and Redact have run for a failed operation.
+	// Aborted and Redacted report that Operation.Abort and Redact have been applied to a failed operation.
 	Aborted, Redacted bool
 
 	StartAt  time.Time // the time that the application has asked for, if any
@@ -179,6 +179,10 @@ type Guard struct {
 	SavedReply []byte          // the provider's reply, kept until the application's Operation.Commit succeeds
 	SavedState retrytype.State // the provider's reported outcome, kept until Operation.Commit succeeds
 	Result     []byte          // the encoded result; nil until the state is final, and after expiry or erasure
+
+	// redactedInput replaces Input when an operator dismisses the failure. It is stored in advance,
+	// because the operator's tool may not have the application's code.
+	redactedInput []byte
 
 	// RedactedResult replaces Result when an operator erases the caller's data. It may be nil.
 	RedactedResult []byte

@@ -80,7 +80,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 
 	c.Bytes("input", &g.Input)
 	c.Bytes("result", &g.Result)
-	c.Bytes("redacted_result", &g.RedactedResult)
+	c.Bytes("redacted_result", r.redactedValue())
 	c.Bytes("saved_reply", &g.SavedReply)
 	store.Raw(c, "saved_state", &g.SavedState)
 	store.Raw(c, "key_format", &g.KeyFormat)
@@ -111,6 +111,15 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("halted", &g.Halted)
 	c.Bool("contested", &r.contested)
 	g.Columns(c)
+}
+
+// redactedValue returns the field that the column "redacted_result" holds. Only Once has a redacted
+// result, and only started work has a redacted input in waiting.
+func (r *guardRow) redactedValue() *[]byte {
+	if r.guard.API == APIStart {
+		return &r.guard.redactedInput
+	}
+	return &r.guard.RedactedResult
 }
 
 // writerColumns maps what has written the row. The column "operation" is "service/name", the tag of a

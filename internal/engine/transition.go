@@ -36,22 +36,24 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 		e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
 	}
 	if out.Note != nil && (out.Noted || unconfirmed) {
-		e.announce(s.ID, out.Note)
+		e.announce(out.Guard, out.Note)
 	}
 	return out, nil
 }
 
-// announce logs an audit trail entry of operation id that needs an operator's attention: a conflict
+// announce logs an audit trail entry of operation g that needs an operator's attention: a conflict
 // with the provider's record, or an outcome that has stayed unknown. It also reports the entry to
 // Config.Observe.
-func (e *Engine) announce(id retrytype.ID, note *Evidence) {
+func (e *Engine) announce(g *Guard, note *Evidence) {
+	id := g.ID
 	switch note.Kind {
 	case EvidenceConflict:
 		e.observe(ObservedConflict, id)
 		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
-		e.config.Logger.Error("operation is stuck; manual resolution required", "id", id, "detail", note.Detail)
+		e.config.Logger.Error("operation is stuck; manual resolution required",
+			"id", id, "detail", note.Detail, "last_error", g.LastError())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 )
@@ -168,6 +169,33 @@ func mayReplace(r Release, q Queue, stored *Entry) bool {
 
 	// A program is expected to lack the queues of another, unless it seems to have taken one over.
 	return slices.Contains(stored.Programs, r.Program) || stored.Shape == q.Shape
+}
+
+// dropped returns the operations that r declares unrelated to one that it adds, and that no other
+// program would go on running.
+func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
+	addsOperation := slices.ContainsFunc(r.Queues, func(q Queue) bool {
+		return q.Kind == Operation && m.find(q.Kind, q.Name) == nil && !accepted.defines(q)
+	})
+	if !addsOperation {
+		return nil
+	}
+
+	for _, entry := range m.Entries {
+		if entry.Kind != Operation || r.defines(entry.Queue) || !slices.Contains(r.Unrelated, entry.label()) {
+			continue
+		}
+
+		// The release that r replaces does not count, since it is about to stop. A process that has
+		// outlasted an earlier declaration is another role of the same program.
+		otherProgram := slices.ContainsFunc(entry.Programs, func(p string) bool { return p != r.Program })
+		otherRole := slices.Contains(m.Unrelated, entry.label())
+		staysRunning := (otherProgram || otherRole) && m.Runs(entry.Kind, entry.Name, now)
+		if !staysRunning {
+			names = append(names, entry.Name)
+		}
+	}
+	return names
 }
 
 func renamed(q Queue, former, unrelated string) error {

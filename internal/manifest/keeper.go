@@ -40,6 +40,9 @@ type Keeper struct {
 	// BeforeRegion can reject the service's first start in a Region, with an error from [Unsafe].
 	BeforeRegion func(context.Context) error
 
+	// BeforeDrop can likewise reject a release that replaces an operation with an unrelated one.
+	BeforeDrop func(ctx context.Context, operation string) error
+
 	// Off is set, before any use, if the process is no release of a lasting service: it is a tool, or
 	// a test with a made-up name. Nothing is then compared or added.
 	Off bool
@@ -230,6 +233,12 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 	}
 
 	now := k.Clock.Now()
+	for _, name := range dropped(release, accepted, own, now) {
+		if err := k.BeforeDrop(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+
 	merge := func(m *Manifest) error {
 		if err := compare(release, accepted, m, others); err != nil {
 			return err

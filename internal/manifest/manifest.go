@@ -48,6 +48,9 @@ type Queue struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 
+	// Alias is the name that the release uses for the queue. It differs from Name after a rename.
+	Alias string `json:"-"`
+
 	// SampleKey is the provider's key for a fixed request to an operation.
 	SampleKey string `json:"sample_key,omitempty"`
 
@@ -81,6 +84,7 @@ type Manifest struct {
 type Entry struct {
 	Queue
 
+	Aliases   []string  `json:"aliases,omitempty"`   // the names that it was renamed to
 	Programs  []string  `json:"programs,omitempty"`  // those that define it
 	Unrelated []string  `json:"unrelated,omitempty"` // what they have declared
 	SeenAt    time.Time `json:"seen_at"`             // when a process last defined it
@@ -138,12 +142,36 @@ func (m *Manifest) add(r Release, now time.Time, running bool) {
 			m.Entries = append(m.Entries, entry)
 		}
 		entry.Queue, entry.SeenAt = q, now
+		m.assign(entry, q.Name)
+		m.assign(entry, q.Alias)
 		entry.Programs = union(entry.Programs, r.Program)
 		entry.Unrelated = union(entry.Unrelated, r.Unrelated...)
 		if running {
 			entry.RunAt = now
 		}
 	}
+}
+
+// assign makes name refer to owner, and to no other queue of its kind.
+func (m *Manifest) assign(owner *Entry, name string) {
+	for _, entry := range m.Entries {
+		if entry.Kind == owner.Kind {
+			entry.Aliases = slices.DeleteFunc(entry.Aliases, func(alias string) bool { return alias == name })
+		}
+	}
+	if name != "" && name != owner.Name {
+		owner.Aliases = union(owner.Aliases, name)
+	}
+}
+
+// StoredName returns the first name of the queue that was renamed to name, or else name.
+func (m *Manifest) StoredName(kind, name string) string {
+	for _, entry := range m.Entries {
+		if entry.Kind == kind && slices.Contains(entry.Aliases, name) {
+			return entry.Name
+		}
+	}
+	return name
 }
 
 // retire records that a program has removed the queues that no process defines any more, so that its

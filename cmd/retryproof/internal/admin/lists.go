@@ -26,10 +26,14 @@ var (
 		},
 	}
 	needs = table[admin.Request]{
-		[]any{"id", "state", "operation", "caller", "since", "actions", "reason", "last error"},
+		[]any{"id", "state", "operation", "caller", "since", "next attempt", "actions", "reason", "last error"},
 		func(r admin.Request) []any {
 			kinds := strings.Trim(fmt.Sprint(r.Actions), "[]")
-			return []any{string(r.ID), string(r.State), r.Operation, r.Caller, stamp(r.CreatedAt), kinds, r.Reason, r.LastError}
+			next := "never"
+			if !r.NextAttemptAt.IsZero() {
+				next = stamp(r.NextAttemptAt)
+			}
+			return []any{string(r.ID), string(r.State), r.Operation, r.Caller, stamp(r.CreatedAt), next, kinds, r.Reason, r.LastError}
 		},
 	}
 	work = table[admin.Request]{
