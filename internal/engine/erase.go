@@ -59,7 +59,8 @@ func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 
 func (r *guardRow) erase() {
 	g := &r.guard
-	g.Input, g.Result, g.Destination = nil, g.RedactedResult, ""
+	g.Input, g.redactedInput, g.Result = nil, nil, g.RedactedResult
+	g.Destination = ""
 }
 
 // modify applies change to a row if it exists.
