@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -40,17 +41,25 @@ func (c *Client[Tx]) initControl() {
 			Rand:    c.config.Rand,
 			Logger:  c.config.Logger,
 			Tasks:   &c.tasks,
-
-			StartedAt: c.config.Clock.Now(),
 		},
 		Inspect:    c.inspect,
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
 		Discard:    c.Discard,
 		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
 	}
+	c.control.Scheduler.Restore = &restore.Gate{
+		DB:        c.db,
+		Row:       c.control.Scheduler.DatabaseRow(),
+		Skew:      c.config.ClockSkew,
+		Clock:     c.config.Clock,
+		Logger:    c.config.Logger,
+		Tasks:     &c.tasks,
+		StartedAt: c.config.Clock.Now(),
+	}
+
 	c.control.AddTask()
 	if c.config.LosslessFailovers {
-		c.control.Scheduler.TrustFailovers()
+		c.control.Scheduler.Restore.TrustFailovers()
 	}
 }
 

@@ -154,7 +154,7 @@ func TestNothingLost_NeverCoversALaterLoss(t *testing.T) {
 	m.must(m.start("ann"))
 	m.switchOver()
 
-	_, err := m.Control().Scheduler.RuleOutLoss(t.Context(), start)
+	_, err := m.Control().Scheduler.Restore.RuleOutLoss(t.Context(), start)
 	m.wantError(err, retrytype.NotDone, retrytype.CodeStateChanged)
 	m.after(time.Minute, 0, retrytype.StateUnknown)
 }

@@ -23,7 +23,7 @@ import (
 // The task "check" runs it. If that task has had no recent turn, as in an AWS Lambda function, the
 // request that needs the check runs it.
 func (c *Client[Tx]) RequireCheck(check func(ctx context.Context, lost bool) error) {
-	c.control.Scheduler.RequireCheck(check)
+	c.control.Scheduler.Restore.RequireCheck(check)
 }
 
 // Checked returns [retrytype.CodeUnavailable] while [Client.RequireCheck] holds back operations, and for
@@ -33,11 +33,13 @@ func (c *Client[Tx]) Checked(ctx context.Context) error {
 	if err := c.checkRelease(ctx); errors.Is(err, ErrUnsafeRelease) {
 		return err
 	}
-	return c.control.Scheduler.Checked(ctx)
+	return c.control.Scheduler.Restore.Checked(ctx)
 }
 
 // passGate is the gate for entry points outside a transaction. The others use [Runner.within].
-func (c *Client[Tx]) passGate(ctx context.Context) error { return c.control.Scheduler.Admit(ctx, nil) }
+func (c *Client[Tx]) passGate(ctx context.Context) error {
+	return c.control.Scheduler.Restore.Admit(ctx, nil)
+}
 
 // Restore recreates a request that reached the provider but is missing from the database, as after
 // a restore from backup or an asynchronous failover. Until it is recreated, [Runner.Void] would
@@ -90,7 +92,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	if existing != nil && !existing.NeverAttempted() {
 		return false, nil
 	}
-	if err := r.client.control.Scheduler.FoundLost(ctx, createdAt); err != nil {
+	if err := r.client.control.Scheduler.Restore.FoundLost(ctx, createdAt); err != nil {
 		return false, err
 	}
 

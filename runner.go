@@ -122,7 +122,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check
 	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
 	q.Fixed, q.CallTimeout = op.Repeat.Window() == 0, op.Timeout
-	q.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
+	q.Restore.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
 }
 
 // minWriteTimeout is the shortest timeout for storing the result of an external call. It keeps a
@@ -145,7 +145,7 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 
 func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 	keys := engine.Claims{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
-	keys.Lost = func(until time.Time) bool { return c.control.Scheduler.MayBeLost(until.Add(-guards.Timeout)) }
+	keys.Lost = func(until time.Time) bool { return c.control.Scheduler.Restore.MayBeLost(until.Add(-guards.Timeout)) }
 
 	switch {
 	case c.config.KeyStore == nil:

@@ -265,7 +265,7 @@ func TestStart_DueBeforeLostCommitsIsUnknown(t *testing.T) {
 		m := newMailer(newApp(t))
 		m.must(m.start("ann", retryproof.At(start.Add(due))))
 		m.clock.Advance(time.Minute)
-		m.must(m.Control().Scheduler.MarkRestored(t.Context()))
+		m.must(m.Control().Scheduler.Restore.MarkRestored(t.Context()))
 
 		calls := 1
 		if want == retrytype.StateUnknown {
@@ -294,7 +294,7 @@ func TestStart_UnknownOutcomeDoesNotShowEarlierRejection(t *testing.T) {
 		if crashes {
 			m.crash()
 		} else {
-			m.must(m.Control().Scheduler.MarkRestored(t.Context()))
+			m.must(m.Control().Scheduler.Restore.MarkRestored(t.Context()))
 		}
 
 		for range 2 {
@@ -316,7 +316,7 @@ func TestStart_ForEventFromBeforeLostCommitsIsUnknown(t *testing.T) {
 
 	m.must(m.publish(nil, retryproof.Event{}))
 	m.clock.Advance(time.Minute)
-	m.must(m.Control().Scheduler.MarkRestored(t.Context()))
+	m.must(m.Control().Scheduler.Restore.MarkRestored(t.Context()))
 	m.clock.Advance(time.Minute)
 	m.must(m.publish(nil, retryproof.Event{}))
 	m.drainFor(5 * time.Second)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -93,7 +93,7 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 		err := c.transact(ctx, opts, fn)
 
 		// The transaction has rolled back, so there is now a connection with which to await the check.
-		if errors.Is(err, scheduler.ErrUnchecked) && !errors.Is(err, store.ErrEnded) && c.Checked(ctx) == nil {
+		if errors.Is(err, restore.ErrUnchecked) && !errors.Is(err, store.ErrEnded) && c.Checked(ctx) == nil {
 			err = c.transact(ctx, opts, fn)
 		}
 		if retrytype.CodeOf(err) != retrytype.CodeConflict || retrytype.OutcomeOf(err) != retrytype.NotDone || attempt == maxTxAttempts {

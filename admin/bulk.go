@@ -68,7 +68,7 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 	}
 
 	if v.Page == "held" {
-		loss, err := v.admin.service.Scheduler.ReadLoss(ctx)
+		loss, err := v.admin.service.Scheduler.Restore.ReadLoss(ctx)
 		if err != nil {
 			return err
 		}

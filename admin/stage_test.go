@@ -168,7 +168,7 @@ func TestHeld_OffersReleaseUnlessLossIsProven(t *testing.T) {
 	offered := func() bool { return strings.Contains(send(h, "GET /held", "").Body.String(), `value="nothing-lost"`) }
 
 	equal(t, "offered", offered(), true)
-	equal(t, "FoundLost", s.client.Control().Scheduler.FoundLost(t.Context(), s.clock.Now()), nil)
+	equal(t, "FoundLost", s.client.Control().Scheduler.Restore.FoundLost(t.Context(), s.clock.Now()), nil)
 	equal(t, "offered after proof", offered(), false)
 }
 

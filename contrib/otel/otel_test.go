@@ -182,7 +182,7 @@ func TestGauges_CoverWorkThatNeedsAnOperator(t *testing.T) {
 	}
 
 	start("held")
-	s.must(s.client.Control().Scheduler.MarkRestored(t.Context()))
+	s.must(s.client.Control().Scheduler.Restore.MarkRestored(t.Context()))
 	s.clock.Advance(time.Minute)
 	start("failed")
 	start("failed too")

@@ -78,7 +78,7 @@ func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 		name, _ = url.PathUnescape(name) // QueueID has escaped it
 		return "", s.Scheduler.SetPaused(ctx, kind, name, a.Kind == Pause)
 	case Restored:
-		return "", s.Scheduler.MarkRestored(ctx)
+		return "", s.Scheduler.Restore.MarkRestored(ctx)
 	case Dismiss:
 		return "", engine.DismissConflict(ctx, s.DB, s.Name, id, s.note(a, "dismissed the conflict"))
 	case DismissFailure:

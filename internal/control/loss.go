@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -18,7 +19,7 @@ const (
 // releaseHeld rules out the latest loss of commits, and releases the operations that it holds. It
 // continues from a.cursor, which is empty afterwards if the scan is complete.
 func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
-	loss, err := s.Scheduler.RuleOutLoss(ctx, a.CreatedAt)
+	loss, err := s.Scheduler.Restore.RuleOutLoss(ctx, a.CreatedAt)
 	if err != nil {
 		return err
 	}
@@ -62,7 +63,7 @@ func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
 	return nil
 }
 
-func (s *Service) releaseOne(ctx context.Context, a *Action, g *engine.Guard, loss scheduler.Loss) error {
+func (s *Service) releaseOne(ctx context.Context, a *Action, g *engine.Guard, loss restore.Loss) error {
 	if !g.MarkedByLoss() {
 		return nil
 	}

@@ -269,7 +269,7 @@ func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 		return nil
 	}
 
-	lost, err := s.Scheduler.LostBefore(ctx, s.DB)
+	lost, err := s.Scheduler.Restore.LostBefore(ctx, s.DB)
 	if err != nil {
 		return err
 	}

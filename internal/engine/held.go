@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -44,7 +44,7 @@ func (e *Engine) holds(g Guard, now time.Time) bool {
 // ReleaseHeld lets an operation go on if the losses that have marked it are ruled out. It adds
 // action to the audit trail.
 func ReleaseHeld(
-	ctx context.Context, db store.DB, service string, id retrytype.ID, loss scheduler.Loss, action *Evidence,
+	ctx context.Context, db store.DB, service string, id retrytype.ID, loss restore.Loss, action *Evidence,
 ) error {
 	records := Records{DB: db, Service: service}
 	_, err := update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
@@ -77,7 +77,7 @@ func ReleaseHeld(
 
 // confirmLoss reports whether the loss that has marked g still stands. If it does not, g is released.
 func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
-	loss, err := r.Queue.ReadLoss(ctx)
+	loss, err := r.Queue.Restore.ReadLoss(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -92,7 +92,7 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 		return true, nil
 	}
 
-	return true, r.Queue.AlertOnce(ctx, func() {
+	return true, r.Queue.Restore.AlertOnce(ctx, func() {
 		r.Engine.observe(ObservedHeld, g.ID)
 		r.Engine.config.Logger.Error("operations are held because the database may have lost commits; "+
 			"if it has not, run 'retryproof admin nothing-lost'", "first", g.ID)

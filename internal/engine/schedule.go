@@ -107,7 +107,7 @@ var errCanceled = stateChanged("the operation was canceled", "start it with a ne
 
 // Cancel voids an operation in records that has never been called. Repeating it is not an error.
 func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID, by, reason string) error {
-	lost, err := r.Queue.LostBefore(ctx, records.DB)
+	lost, err := r.Queue.Restore.LostBefore(ctx, records.DB)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 
 // Reschedule replaces the times of an operation in records that has never been called.
 func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParams) error {
-	lost, err := r.Queue.LostBefore(ctx, records.DB)
+	lost, err := r.Queue.Restore.LostBefore(ctx, records.DB)
 	if err != nil {
 		return err
 	}

@@ -54,5 +54,5 @@ func poll[T any](ctx context.Context, s *Scheduler, t *Table[T], interval time.D
 			s.Signal(t.Kind, name).Notify()
 		}
 	})
-	return errors.Join(err, s.recordLineage(ctx, queueID{kind: t.Kind}))
+	return errors.Join(err, s.recordLineage(ctx))
 }

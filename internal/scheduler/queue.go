@@ -42,7 +42,7 @@ type Queue[T any] struct {
 	// Check, if set, is called before each claim. An error stops the queue.
 	Check func(context.Context) error
 
-	// Guarded stops the queue while the database needs a check; see [Scheduler.RequireCheck].
+	// Guarded stops the queue while the database needs a check; see [restore.Gate.RequireCheck].
 	Guarded bool
 
 	// Skip, if set, reports that this process must leave a row to another one. Such rows need tenants of

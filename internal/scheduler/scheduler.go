@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -25,19 +25,13 @@ type Scheduler struct {
 	Logger  *slog.Logger
 	Tasks   *worker.Group
 
-	StartedAt time.Time // when the client was created
-
-	// Veto, if set, reports that the process has other evidence that its database is out of date.
-	// [Scheduler.Open] then fails.
-	Veto func() bool
+	// Restore knows whether the database has lost commits. All shards share it.
+	Restore *restore.Gate
 
 	// Shard is set if DB is one shard; see [Scheduler.EachShard].
 	Shard  string
 	whole  *Scheduler
 	shards sync.Map // name -> *Scheduler; never iterated
-
-	latest atomic.Pointer[shared] // what this process has last read
-	guard  guard
 
 	registry sync.Mutex // guards the next three fields
 	sources  []Source
@@ -99,14 +93,7 @@ type settings struct {
 	switches int64     // how often it has been paused or resumed
 	rateAt   time.Time // when Queue.Rate allows the next attempt
 
-	lineage string // the latest value that the driver has reported; see [Scheduler.lineage]
-	Loss
-
-	// These are used with [Scheduler.RequireCheck].
-	closedAt time.Time // when the database began to need a check, or zero if it needs none
-	beats    int64     // a counter that only lost commits can decrease
-	beatAt   time.Time // when that was last increased
-	stopped  bool      // the process that increased it was shutting down
+	database restore.State // only in that row
 }
 
 var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
@@ -118,12 +105,7 @@ var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
 	c.Bool("paused", &s.paused)
 	store.Int(c, "switches", &s.switches)
 	c.Time("rate_at", &s.rateAt)
-	store.Text(c, "lineage", &s.lineage)
-	s.columns(c)
-	c.Time("closed_at", &s.closedAt)
-	store.Int(c, "beats", &s.beats)
-	c.Time("beat_at", &s.beatAt)
-	c.Bool("stopped", &s.stopped)
+	s.database.Columns(c)
 })
 
 // Tables returns the scheduler's own table.
@@ -138,16 +120,6 @@ func (s *Scheduler) decode(id queueID, row store.Row) *settings {
 		return &settings{service: s.Service, queueID: id}
 	}
 	return queues.Decode("", row)
-}
-
-func (s *Scheduler) configure(ctx context.Context, id queueID, change func(*settings)) error {
-	key := s.settingsKey(id)
-	return s.DB.Update(ctx, store.Op{Name: "queue.configure", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
-		row := s.decode(id, tx.Row(key))
-		change(row)
-		queues.Put(tx, row)
-		return nil
-	}})
 }
 
 // SetPaused pauses or resumes a queue in every replica, within about a second. Running attempts
@@ -196,7 +168,7 @@ func (s *Scheduler) EachPaused(ctx context.Context, f func(kind, name string)) e
 type shared struct {
 	at       time.Time
 	paused   bool
-	database settings
+	database restore.State
 }
 
 // refresh reads the settings of a queue, and records a change of lineage.
@@ -205,15 +177,35 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 	if err != nil {
 		return shared{}, err
 	}
-	now, lineage := s.Clock.Now(), s.lineage()
-	if known := (shared{now, s.decode(id, rows[0]).paused, *s.decode(queueID{}, rows[1])}); s.current(known) {
-		s.latest.Store(&known)
-		return known, nil
-	}
 
-	err = s.configure(ctx, queueID{}, func(row *settings) { s.followLineage(row, lineage, now) })
+	database, err := s.Restore.Observe(ctx, s.decode(queueID{}, rows[1]).database)
 	if err != nil {
 		return shared{}, err
 	}
-	return s.refresh(ctx, id)
+	return shared{at: s.Clock.Now(), paused: s.decode(id, rows[0]).paused, database: database}, nil
+}
+
+// DatabaseRow returns the storage for Scheduler.Restore. It is in the table of the queues' settings,
+// so that a queue reads both with one query.
+func (s *Scheduler) DatabaseRow() restore.Row { return databaseRow{s} }
+
+type databaseRow struct{ s *Scheduler }
+
+func (r databaseRow) Read(ctx context.Context, db store.DB) (restore.State, error) {
+	rows, err := db.Read(ctx, r.s.settingsKey(queueID{}))
+	if err != nil {
+		return restore.State{}, err
+	}
+	return r.s.decode(queueID{}, rows[0]).database, nil
+}
+
+func (r databaseRow) Update(ctx context.Context, change func(*restore.State)) error {
+	key := r.s.settingsKey(queueID{})
+	decide := func(tx *store.Tx) error {
+		row := r.s.decode(queueID{}, tx.Row(key))
+		change(&row.database)
+		queues.Put(tx, row)
+		return nil
+	}
+	return r.s.DB.Update(ctx, store.Op{Name: "queue.configure", Now: r.s.Clock.Now(), Reads: []store.Key{key}, Decide: decide})
 }

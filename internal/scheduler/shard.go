@@ -19,8 +19,16 @@ const wakePause = 50 * time.Millisecond
 // Sharded reports whether s is the scheduler of a whole sharded database.
 func (s *Scheduler) Sharded() bool { return core.Shards(s.DB) != nil }
 
-// root returns the scheduler that knows whether the database has lost commits.
+// root returns the scheduler of the whole database.
 func (s *Scheduler) root() *Scheduler { return cmp.Or(s.whole, s) }
+
+// recordLineage records a failover without waiting for work. A shard reports none.
+func (s *Scheduler) recordLineage(ctx context.Context) error {
+	if s.Shard != "" {
+		return nil
+	}
+	return s.Restore.RecordLineage(ctx)
+}
 
 // EachShard calls add with the scheduler of each shard, now and whenever resharding creates one. If the
 // database is not sharded, that is s itself. add passes a task with the given name to [Scheduler.AddTask].
@@ -39,7 +47,7 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 		for _, name := range slices.Sorted(maps.Keys(shards)) {
 			shard, _ := s.shards.LoadOrStore(name, &Scheduler{
 				DB: shards[name], Service: s.Service, Skew: s.Skew, Clock: s.Clock, Rand: s.Rand, Logger: s.Logger, Tasks: s.Tasks,
-				Shard: name, whole: s,
+				Restore: s.Restore, Shard: name, whole: s,
 			})
 			if _, known := added.LoadOrStore(name, nil); !known {
 				add(shard.(*Scheduler))

@@ -126,7 +126,7 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 
 	defer q.Signal(q.Names()).Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
-		// Work that is due keeps its time, which shows whether it may have lost attempts; see [Scheduler.LostBefore].
+		// Work that is due keeps its time, which shows whether it may have lost attempts; see [restore.Gate.LostBefore].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
 			i.NextAt = now
 			q.Table.Save(tx, row, now)

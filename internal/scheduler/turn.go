@@ -29,7 +29,7 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 
 	timed, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	if err := q.recordLineage(timed, q.id()); err != nil {
+	if err := q.recordLineage(timed); err != nil {
 		return 0, err
 	}
 
@@ -58,7 +58,7 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 
 // awaitTurn reports whether a turn may begin. If not, it arranges for a later one.
 func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
-	if q.Guarded && q.root().Checked(ctx) != nil {
+	if q.Guarded && q.Restore.Checked(ctx) != nil {
 		q.wake.Expect(time.Second)
 		return false
 	}
@@ -94,7 +94,7 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 // isPaused reports whether an operator has paused the queue. It reads the settings at most once a second.
 func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 	root := q.root()
-	if q.Clock.Now().Sub(q.settings.at) < time.Second && !root.superseded(q.settings) {
+	if q.Clock.Now().Sub(q.settings.at) < time.Second && !q.Restore.Superseded(q.settings.database) {
 		return q.settings.paused, nil
 	}
 

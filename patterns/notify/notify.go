@@ -227,7 +227,7 @@ func (n *Notifier[Tx]) send(ctx context.Context, rec Record) error {
 		ReplaceID: rec.ReplaceID,
 		Title:     rec.Title,
 		Body:      rec.Body,
-		MaybeSent: n.queue.Lost(rec.CreatedAt),
+		MaybeSent: n.queue.Restore.Lost(rec.CreatedAt),
 	})
 }
 

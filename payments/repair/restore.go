@@ -177,11 +177,11 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		return err
 	}
 	if known == nil {
-		scheduler := o.s.system.Client().Control().Scheduler
-		if err := scheduler.MarkRestored(ctx); err != nil {
+		gate := o.s.system.Client().Control().Scheduler.Restore
+		if err := gate.MarkRestored(ctx); err != nil {
 			return err
 		}
-		if err := scheduler.FoundLost(ctx, r.CreatedAt); err != nil {
+		if err := gate.FoundLost(ctx, r.CreatedAt); err != nil {
 			return err
 		}
 	}

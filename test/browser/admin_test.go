@@ -333,7 +333,7 @@ func TestAdmin_ReleasesHeldWorkWithOneAction(t *testing.T) {
 		s.startReceipt(order, 0)
 	}
 	s.clock.Advance(time.Minute)
-	s.must(s.client.Control().Scheduler.MarkRestored(t.Context()))
+	s.must(s.client.Control().Scheduler.Restore.MarkRestored(t.Context()))
 	s.clock.Advance(time.Minute)
 	s.run("recover:")
 

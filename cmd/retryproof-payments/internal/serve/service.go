@@ -116,7 +116,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	}
 
 	if s.region != nil {
-		s.system.Client().Control().Scheduler.Veto = s.region.Superseded
+		s.system.Client().Control().Scheduler.Restore.Veto = s.region.Superseded
 	}
 
 	for _, m := range s.config.API.Merchants {

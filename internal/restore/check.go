@@ -1,0 +1,114 @@
+package restore
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/worker"
+)
+
+const (
+	checkTimeout = 6 * time.Hour
+
+	// The task's next turn is expected within these times after a success and after an error.
+	nextTurn  = 2 * time.Second
+	nextRetry = 15 * time.Second
+)
+
+// RequireCheck implements retryproof.Client.RequireCheck.
+func (g *Gate) RequireCheck(check func(ctx context.Context, lost bool) error) {
+	g.mu.Lock()
+	g.check = check
+	g.mu.Unlock()
+
+	g.Tasks.Add(worker.Loop{
+		Name:    "check",
+		Step:    g.checkStep,
+		Idle:    time.Second,
+		Timeout: checkTimeout,
+		Drain:   g.recordStop,
+	})
+}
+
+// RequiresCheck reports whether [Gate.RequireCheck] was called.
+func (g *Gate) RequiresCheck() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.check != nil
+}
+
+// AllowCall declares that a call to a provider can last d. A check waits that long after a loss, so that
+// it sees the calls that were in flight.
+func (g *Gate) AllowCall(d time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.longestCall = max(g.longestCall, d+g.Skew)
+}
+
+// checkStep is a turn of the task that runs the check. It reserves the check until its next turn, so
+// that no request has to wait for a slow check, or repeats one that fails.
+func (g *Gate) checkStep(ctx context.Context) (int, error) {
+	g.stopped.Store(false)
+
+	g.reserveCheck(checkTimeout)
+	if err := g.runCheck(ctx); err != nil {
+		g.reserveCheck(nextRetry)
+		return 0, err
+	}
+	g.reserveCheck(nextTurn)
+	return 0, nil
+}
+
+func (g *Gate) reserveCheck(d time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.reservedUntil = g.Clock.Now().Add(d)
+}
+
+func (g *Gate) checkReserved() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.Clock.Now().Before(g.reservedUntil)
+}
+
+// runCheck runs the check if it is due, and records its success.
+func (g *Gate) runCheck(ctx context.Context) error {
+	g.look(ctx)
+	g.mu.Lock()
+	v, check, longestCall := g.view, g.check, g.longestCall
+	g.mu.Unlock()
+
+	if g.passed(v) || v.failed {
+		return nil
+	}
+	callsEnd := v.state.closedAt.Add(longestCall)
+	if g.Clock.Now().Before(callsEnd) {
+		return nil
+	}
+
+	if err := check(PastGate(ctx), v.state.closed()); err != nil {
+		return err
+	}
+
+	g.mu.Lock()
+	g.view.trusted = true
+	g.mu.Unlock()
+
+	now := g.Clock.Now()
+	return g.write(ctx, func(s *State) { s.reopen(v.state.closedAt, now) })
+}
+
+// recordStop marks the last heartbeat, so that the silence that follows is not taken for a loss. The
+// next process still runs the check, because a backup may have been taken during that silence.
+func (g *Gate) recordStop(ctx context.Context) {
+	ctx = context.WithoutCancel(ctx)
+	v := g.look(ctx)
+	if v.failed || !g.passed(v) {
+		return
+	}
+
+	g.stopped.Store(true)
+	if err := g.write(ctx, heartbeatOnly); err != nil {
+		g.Logger.Warn("cannot record the shutdown; the next start may take it for a loss of commits", "error", err)
+	}
+}

@@ -1,0 +1,135 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Gate is one process's part in noticing a loss and in keeping work away until the check has passed.
+// Set its exported fields before use.
+type Gate struct {
+	DB     store.DB
+	Row    Row
+	Skew   time.Duration // the largest difference between the clocks of two replicas
+	Clock  clock.Clock
+	Logger *slog.Logger
+	Tasks  *worker.Group
+
+	StartedAt time.Time // when the client was created
+
+	// Veto, if set, reports that the process has other evidence that its database is out of date.
+	// [Gate.Open] then fails.
+	Veto func() bool
+
+	latest   atomic.Pointer[State] // what this process has last read, for any purpose
+	lossless atomic.Bool           // see [Gate.TrustFailovers]
+	stopped  atomic.Bool           // the process has shut down in good order
+
+	mu            sync.Mutex
+	view          view
+	check         func(ctx context.Context, lost bool) error
+	longestCall   time.Duration
+	reservedUntil time.Time // until then, requests leave the check to its task
+}
+
+// Open returns CodeUnavailable while the database needs a check.
+func (g *Gate) Open(ctx context.Context) error {
+	if !g.RequiresCheck() {
+		return nil
+	}
+	if !g.admits(g.look(ctx)) {
+		return unchecked(nil)
+	}
+	return nil
+}
+
+// Checked is like [Gate.Open], but gives a new process time to gain trust, so that a rolling restart
+// rejects no request. It runs the check itself unless the task has reserved it.
+func (g *Gate) Checked(ctx context.Context) error {
+	if !g.RequiresCheck() {
+		return nil
+	}
+	if !g.checkReserved() {
+		if err := g.runCheck(ctx); err != nil {
+			return unchecked(err)
+		}
+	}
+
+	v := g.look(ctx)
+	for v.expectsTrust(g.Clock.Now()) && g.checkReserved() {
+		if g.Clock.Sleep(ctx, viewLasts/10) != nil {
+			break
+		}
+		v = g.look(ctx)
+	}
+	if !g.admits(v) {
+		return unchecked(nil)
+	}
+	return nil
+}
+
+type pastGateKey struct{}
+
+// PastGate marks ctx as that of code which the check may be waiting for.
+func PastGate(ctx context.Context) context.Context {
+	return context.WithValue(ctx, pastGateKey{}, true)
+}
+
+// ErrUnchecked is the cause with which [Gate.Admit] rejects work in a transaction.
+var ErrUnchecked = errors.New("a transaction cannot wait for the check")
+
+// Admit guards every entry point that trusts an operation's record, or its absence. It returns
+// CodeUnavailable while the database needs a check.
+//
+// tx is the application's transaction, or nil. With one, Admit neither waits nor takes another
+// connection, because the check may need the last one.
+func (g *Gate) Admit(ctx context.Context, tx store.DB) error {
+	if !g.RequiresCheck() || ctx.Value(pastGateKey{}) != nil {
+		return nil
+	}
+	if tx == nil {
+		return g.Checked(ctx)
+	}
+
+	v, err := g.lookWithin(ctx, tx)
+	if err != nil {
+		return err
+	}
+	if !g.admits(v) {
+		return unchecked(ErrUnchecked)
+	}
+	return nil
+}
+
+func (g *Gate) admits(v view) bool {
+	if !g.passed(v) {
+		return false
+	}
+	return g.Veto == nil || !g.Veto()
+}
+
+// passed reports whether v calls for no check.
+func (g *Gate) passed(v view) bool { return v.trusted && !v.state.closed() && g.Current(v.state) }
+
+func (g *Gate) sharded() bool { return core.Shards(g.DB) != nil }
+
+// unchecked returns an error with an unknown outcome, because an earlier request may have run.
+func unchecked(cause error) error {
+	return &retrytype.Error{
+		Code:       retrytype.CodeUnavailable,
+		Message:    "the database may have lost recent requests and has not been checked yet",
+		Hint:       "retry with the same key",
+		RetryAfter: 2 * time.Second,
+		Err:        cause,
+	}
+}

@@ -1,0 +1,85 @@
+package restore
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/worker"
+)
+
+// lineage returns a value that changes when the database may have lost commits, as in a failover, or
+// "" if the driver cannot tell.
+func (g *Gate) lineage() string { return core.Lineage(g.DB) }
+
+// Current reports whether the driver has seen no failover since s was read.
+func (g *Gate) Current(s State) bool {
+	lineage := g.lineage()
+	return lineage == "" || lineage == s.lineage
+}
+
+// Superseded reports whether this process has learned of a loss, or of its end, since s was read.
+func (g *Gate) Superseded(s State) bool {
+	return !g.Current(s) || !g.Loss().restoredAt.Equal(s.restoredAt)
+}
+
+// Observe takes note of a state that has just been read, and returns it. After a failover, it records
+// that first and returns the new state.
+func (g *Gate) Observe(ctx context.Context, found State) (State, error) {
+	if g.Current(found) {
+		g.latest.Store(&found)
+		return found, nil
+	}
+
+	now, lineage := g.Clock.Now(), g.lineage()
+	if err := g.Row.Update(ctx, func(s *State) { g.followLineage(s, lineage, now) }); err != nil {
+		return State{}, err
+	}
+	return g.read(ctx)
+}
+
+// RecordLineage stores a new lineage without waiting for work. Every later backup then has it, and work
+// that becomes due long after a failover does not count as lost in it.
+func (g *Gate) RecordLineage(ctx context.Context) error {
+	known := g.latest.Load()
+	if known != nil && g.Current(*known) {
+		return nil
+	}
+	_, err := g.read(ctx)
+	return err
+}
+
+// followLineage updates s for the lineage that the driver reports.
+func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
+	if lineage == "" || lineage == s.lineage {
+		return
+	}
+	if s.lineage != "" && !g.sawLosslessFailover(s, now) {
+		s.lose(lossPossible, now)
+	}
+	s.lineage = lineage
+}
+
+// TrustFailovers implements retryproof.Config.LosslessFailovers.
+func (g *Gate) TrustFailovers() {
+	g.lossless.Store(true)
+	step := func(ctx context.Context) (int, error) {
+		g.look(ctx)
+		return 0, nil
+	}
+	g.Tasks.Add(worker.Loop{Name: "heartbeat", Step: step, Idle: time.Second})
+}
+
+// sawLosslessFailover reports whether s comes from a standby that the deployment has declared
+// lossless. A point-in-time recovery changes the lineage too. So this process must have been watching
+// the former primary, and the new one must have a recent heartbeat and all those that it saw there.
+func (g *Gate) sawLosslessFailover(s *State, now time.Time) bool {
+	if !g.lossless.Load() {
+		return false
+	}
+
+	last := g.lastView()
+	watching := last.state.lineage == s.lineage && now.Sub(last.readAt) <= maxSilence
+	complete := !last.rewound(*s) && now.Sub(s.beatAt) <= maxSilence
+	return watching && complete
+}

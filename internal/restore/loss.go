@@ -1,0 +1,215 @@
+package restore
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// lossStatus is what is known about the latest loss. The values are stored.
+type lossStatus string
+
+const (
+	lossPossible lossStatus = "possible"
+	lossReported lossStatus = "reported"
+	lossProven   lossStatus = "proven"
+	lossRuledOut lossStatus = "ruled-out"
+)
+
+// Loss is what a database records about the commits that it may have lost.
+type Loss struct {
+	status     lossStatus
+	recordedAt time.Time // when the latest loss was noticed or ruled out
+	alerted    bool      // operators have been alerted to the work that it holds
+
+	restoredAt time.Time // work that was due before this may lack attempts
+	checkedAt  time.Time // when the database last passed the check that follows a loss
+	certainAt  time.Time // the end of the latest loss that can no longer be ruled out
+}
+
+func (l Loss) end() time.Time { return later(l.restoredAt, l.checkedAt) }
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// MayHaveRun reports whether work that was due at t may have had attempts that its row lacks.
+func (l Loss) MayHaveRun(t time.Time) bool { return t.Before(l.restoredAt) }
+
+// RuledOut reports whether an operator has ruled out every loss since t.
+func (l Loss) RuledOut(t time.Time) bool {
+	return l.status == lossRuledOut && !t.Before(l.end()) && !t.After(l.recordedAt)
+}
+
+// Proven reports whether there is proof of the latest loss, so that no operator can rule it out.
+func (l Loss) Proven() bool { return l.status == lossProven }
+
+// notice begins a new loss. Ruling that out must not release the work of an earlier restore.
+func (l *Loss) notice(status lossStatus, now time.Time) {
+	if l.status == lossProven || l.status == lossReported {
+		l.certainAt = l.end()
+	}
+	l.status, l.recordedAt, l.alerted = status, now, false
+}
+
+// MarkRestored records an operator's report of a restore. Work that was due before now may then have
+// been attempted, whatever its row says.
+func (g *Gate) MarkRestored(ctx context.Context) error {
+	now := g.Clock.Now()
+	return g.write(ctx, func(row *State) { row.lose(lossReported, now) })
+}
+
+// FoundLost records the proof of a loss: the database lacks a call that began at t.
+//
+// It does not restart a recent check, which may be the caller. One that follows a silence is
+// restarted, because it has not waited for the calls in flight.
+func (g *Gate) FoundLost(ctx context.Context, t time.Time) error {
+	if g.Loss().status == lossProven && g.Lost(t) {
+		return nil
+	}
+
+	now := g.Clock.Now()
+	err := g.write(ctx, func(row *State) {
+		g.followLineage(row, g.lineage(), now)
+		row.prove(t, now)
+	})
+	if err != nil {
+		return err
+	}
+
+	_, err = g.ReadLoss(ctx) // the hooks of the rebuilt request run next
+	return err
+}
+
+// prove records that the database lacks a call that began at t.
+func (s *State) prove(t, now time.Time) {
+	switch {
+	case t.Before(s.certainAt): // it belongs to an earlier loss, which needs no proof
+
+	case s.MayHaveRun(t): // it belongs to the latest loss
+		s.status = lossProven
+
+	case t.Before(s.checkedAt): // that loss lasted until its check
+		s.status, s.restoredAt = lossProven, s.checkedAt
+
+	case now.Sub(s.closedAt) > maxSilence: // a new loss, and no recent check is waiting for calls
+		s.lose(lossProven, now)
+
+	default: // a new loss, which the current check covers
+		s.notice(lossProven, now)
+		s.restoredAt = now
+	}
+}
+
+// RuleOutLoss records an operator's statement, made at the given time, that the database has lost
+// nothing. It is safe to repeat. A check that is due still runs, and may prove the operator wrong.
+func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error) {
+	// The statement itself may have come back with a backup, so a new lineage is recorded first.
+	if _, err := g.ReadLoss(ctx); err != nil {
+		return Loss{}, err
+	}
+
+	err := g.Row.Update(ctx, func(row *State) {
+		refutable := row.status == lossPossible || row.status == lossReported
+		if refutable && !row.recordedAt.After(statedAt) {
+			row.status, row.recordedAt = lossRuledOut, later(statedAt, row.end())
+			row.restoredAt, row.checkedAt = row.certainAt, time.Time{}
+		}
+	})
+	if err != nil {
+		return Loss{}, err
+	}
+
+	loss, err := g.ReadLoss(ctx)
+	if err != nil {
+		return Loss{}, err
+	}
+	switch loss.status {
+	case "", lossRuledOut:
+		return loss, nil
+	case lossProven:
+		return Loss{}, errLossProven
+	default:
+		return Loss{}, errLaterLoss
+	}
+}
+
+var (
+	errLossProven = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: "commits were lost: the provider had a call that the database lacked, or the heartbeat counter went back",
+		Hint:    "check each held operation with the provider, then record its outcome or call again",
+	}
+	errLaterLoss = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: "a failover or restore was noticed after this action was submitted",
+		Hint:    "if that has lost nothing either, submit the action again",
+	}
+)
+
+// AlertOnce calls alert, unless a replica has done so since the latest loss.
+func (g *Gate) AlertOnce(ctx context.Context, alert func()) error {
+	if g.Loss().alerted {
+		return nil
+	}
+
+	var first atomic.Bool // the update may outlive this call
+	err := g.Row.Update(ctx, func(row *State) {
+		first.Store(!row.alerted)
+		row.alerted = true
+	})
+
+	// After an unconfirmed commit, a second alert is better than none.
+	if first.Load() && retrytype.OutcomeOf(err) != retrytype.NotDone {
+		alert()
+	}
+	return err
+}
+
+// ReadLoss returns what the database records now.
+func (g *Gate) ReadLoss(ctx context.Context) (Loss, error) {
+	ctx, cancel := g.Clock.WithTimeout(core.WithValuesOf(ctx), storeTimeout)
+	defer cancel()
+
+	known, err := g.read(ctx)
+	return known.Loss, err
+}
+
+// Loss returns what this process has last read. It performs no I/O.
+func (g *Gate) Loss() Loss {
+	if known := g.latest.Load(); known != nil {
+		return known.Loss
+	}
+	return Loss{}
+}
+
+// Lost reports whether the database may have lost changes to work that began at t. It performs no I/O.
+func (g *Gate) Lost(t time.Time) bool { return t.Before(g.Loss().end()) }
+
+// MayBeLost is like [Gate.Lost], but allows for a loss that this process has yet to read about.
+func (g *Gate) MayBeLost(t time.Time) bool {
+	known := g.latest.Load()
+	if known == nil {
+		return t.Before(g.StartedAt) || g.lineage() != ""
+	}
+	return !g.Current(*known) || g.Lost(t)
+}
+
+// LostBefore returns the time before which due work may lack attempts. db may be
+// a transaction.
+func (g *Gate) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
+	row, err := g.peek(ctx, db)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return row.restoredAt, nil
+}

@@ -1,0 +1,126 @@
+package restore
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/store"
+)
+
+// State is what all replicas of a service share about their database.
+type State struct {
+	lineage string // the latest value that the driver has reported
+	Loss
+
+	closedAt time.Time // when the database began to need a check, or zero if it needs none
+	beats    int64     // a counter that only lost commits can decrease
+	beatAt   time.Time // when that was last increased
+	stopped  bool      // the process that increased it was shutting down
+}
+
+// Columns declares the columns in which a table stores s.
+func (s *State) Columns(c *store.Columns) {
+	store.Text(c, "lineage", &s.lineage)
+	store.Text(c, "loss_status", &s.status)
+	c.Time("loss_recorded_at", &s.recordedAt)
+	c.Bool("loss_alerted", &s.alerted)
+	c.Time("restored_at", &s.restoredAt)
+	c.Time("checked_at", &s.checkedAt)
+	c.Time("loss_certain_at", &s.certainAt)
+	c.Time("closed_at", &s.closedAt)
+	store.Int(c, "beats", &s.beats)
+	c.Time("beat_at", &s.beatAt)
+	c.Bool("stopped", &s.stopped)
+}
+
+func (s *State) closed() bool { return !s.closedAt.IsZero() }
+
+// lose records a loss that has just ended, after which the database needs a check.
+func (s *State) lose(status lossStatus, now time.Time) {
+	s.notice(status, now)
+	s.restoredAt, s.closedAt = now, now
+}
+
+// unwatched reports whether the database is open although its heartbeats stopped some time ago.
+func (s *State) unwatched(now time.Time) bool {
+	silent := s.beats > 0 && now.Sub(s.beatAt) > maxSilence
+	return silent && !s.closed()
+}
+
+// closeAfterSilence requires a check of an unwatched database.
+func (s *State) closeAfterSilence(now time.Time) {
+	if s.closed() {
+		return
+	}
+	s.closedAt = s.beatAt
+	if !s.stopped {
+		s.notice(lossPossible, now)
+	}
+}
+
+// reopen records a successful check of a database that was closed at closedAt. It does nothing if
+// there has been another loss since.
+func (s *State) reopen(closedAt, now time.Time) {
+	if !s.closed() || !s.closedAt.Equal(closedAt) {
+		return
+	}
+	s.closedAt = time.Time{}
+
+	followsLoss := s.status != lossRuledOut && !s.recordedAt.Before(closedAt)
+	if followsLoss {
+		s.checkedAt = now
+	}
+}
+
+// Row stores a [State]. A missing row is the zero State.
+type Row interface {
+	// Read reads the state through db, which may be a transaction.
+	Read(ctx context.Context, db store.DB) (State, error)
+
+	// Update changes the state atomically. It may call change more than once.
+	Update(ctx context.Context, change func(*State)) error
+}
+
+const storeTimeout = 10 * time.Second
+
+// read returns the stored state, after recording any failover.
+func (g *Gate) read(ctx context.Context) (State, error) {
+	found, err := g.Row.Read(ctx, g.DB)
+	if err != nil {
+		return State{}, err
+	}
+	return g.Observe(ctx, found)
+}
+
+// peek is like read, but writes nothing: only the result shows a new failover. db may be a transaction.
+func (g *Gate) peek(ctx context.Context, db store.DB) (State, error) {
+	if g.sharded() {
+		db = g.DB // the state is not on the transaction's shard
+	}
+	found, err := g.Row.Read(ctx, db)
+	if err != nil {
+		return State{}, err
+	}
+
+	g.followLineage(&found, g.lineage(), g.Clock.Now())
+	return found, nil
+}
+
+// write changes the state, which counts as a heartbeat.
+func (g *Gate) write(ctx context.Context, change func(*State)) error {
+	ctx, cancel := g.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	now, stopped := g.Clock.Now(), g.stopped.Load()
+	err := g.Row.Update(ctx, func(s *State) {
+		change(s)
+		s.beats++
+		s.beatAt, s.stopped = now, stopped
+	})
+
+	// Even an update that fails may have committed, so the next look must read again.
+	g.changeView(func(v *view) { v.readAt = v.readAt.Add(-viewLasts) })
+	return err
+}
+
+func heartbeatOnly(*State) {}

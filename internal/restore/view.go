@@ -1,0 +1,175 @@
+package restore
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+const (
+	beatEvery  = 2 * time.Second
+	maxSilence = time.Minute            // after this long without a heartbeat, the database may be a backup
+	viewLasts  = 250 * time.Millisecond // how long a process relies on what it has read
+	maxOutage  = 5 * time.Second        // a longer outage may have been a failover that lost no heartbeat
+)
+
+// view is what a process knows about its database.
+type view struct {
+	state   State
+	readAt  time.Time
+	hasRead bool
+	failed  bool // the latest read failed
+
+	// trusted is set once the process has run the check, or seen a heartbeat from one that has. It has
+	// been waiting for either since doubtedAt.
+	trusted   bool
+	doubtedAt time.Time
+}
+
+// outdated reports whether the process has been without its database long enough to miss a loss.
+func (v view) outdated(now time.Time) bool {
+	if !v.hasRead {
+		return true
+	}
+	if v.failed {
+		return now.Sub(v.readAt) > maxOutage
+	}
+	return now.Sub(v.readAt) > maxSilence
+}
+
+// rewound reports whether s, which was read after v, lacks heartbeats that v has.
+func (v view) rewound(s State) bool { return s.beats < v.state.beats }
+
+// expectsTrust reports whether the process lacks only trust, which the next heartbeat may bring.
+func (v view) expectsTrust(now time.Time) bool {
+	if v.trusted || v.state.closed() {
+		return false
+	}
+	return now.Sub(v.doubtedAt) < 2*beatEvery
+}
+
+func (g *Gate) lastView() view {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.view
+}
+
+// look returns a recent view. On the way it records any loss that it notices, and writes a heartbeat if
+// one is due. If the database is down it returns the last view, so that a key store can still replay
+// results.
+func (g *Gate) look(ctx context.Context) view {
+	last, now := g.lastView(), g.Clock.Now()
+	if now.Sub(last.readAt).Abs() < viewLasts && g.Current(last.state) {
+		return last
+	}
+
+	ctx, cancel := g.Clock.WithTimeout(core.WithValuesOf(ctx), beatEvery)
+	defer cancel()
+
+	found, err := g.read(ctx)
+	if err != nil {
+		return g.changeView(func(v *view) { v.failed = true })
+	}
+
+	stored, err := g.respond(ctx, last, found, now)
+	if err != nil {
+		return g.changeView(func(v *view) {
+			v.failed = true
+			if last.rewound(found) { // the loss is certain, even if it could not be recorded
+				v.doubt(now)
+			}
+		})
+	}
+
+	return g.changeView(func(v *view) {
+		v.state, v.readAt = stored, now
+		v.hasRead, v.failed = true, false
+
+		if last.rewound(found) || last.outdated(now) {
+			v.doubt(now)
+		} else if found.beats > last.state.beats {
+			v.trusted = true
+		}
+	})
+}
+
+func (v *view) doubt(now time.Time) { v.trusted, v.doubtedAt = false, now }
+
+func (g *Gate) changeView(change func(*view)) view {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	change(&g.view)
+	return g.view
+}
+
+// respond writes what the state that was found calls for, and returns the state after that.
+func (g *Gate) respond(ctx context.Context, last view, found State, now time.Time) (State, error) {
+	var change func(*State)
+	switch {
+	case last.rewound(found) && found.restoredAt.Before(last.readAt):
+		change = func(s *State) { s.lose(lossProven, now) }
+
+	case last.rewound(found): // the loss has been recorded, but perhaps only as a new lineage
+		change = func(s *State) { s.status = lossProven }
+
+	case !last.hasRead && found.unwatched(now):
+		change = func(s *State) { s.closeAfterSilence(now) }
+
+	case g.heartbeatDue(last, found, now):
+		change = heartbeatOnly
+
+	default:
+		return found, nil
+	}
+
+	if err := g.write(ctx, change); err != nil {
+		return State{}, err
+	}
+	return g.read(ctx)
+}
+
+func (g *Gate) heartbeatDue(last view, found State, now time.Time) bool {
+	if now.Sub(found.beatAt) < beatEvery {
+		return false
+	}
+	if !g.RequiresCheck() {
+		return true
+	}
+
+	// Other processes gain trust from a heartbeat, so only one that has no doubt may write it.
+	trusted := last.trusted && !last.outdated(now)
+	return trusted && !found.closed()
+}
+
+// lookWithin is like look for a caller in the transaction tx. It uses no other connection, and
+// stores nothing.
+func (g *Gate) lookWithin(ctx context.Context, tx store.DB) (view, error) {
+	v, now := g.lastView(), g.Clock.Now()
+	if now.Sub(v.readAt) < beatEvery && g.passed(v) {
+		return v, nil
+	}
+
+	if v.outdated(now) {
+		v.trusted = false
+	}
+	if g.sharded() { // the state is not on the transaction's shard
+		return v, nil
+	}
+
+	found, err := g.peek(ctx, tx)
+	if err != nil {
+		return view{}, err
+	}
+
+	// A new process relies on the heartbeat of a checked one. Without any, no call was ever made.
+	watched := found.beats == 0 || now.Sub(found.beatAt) < 2*beatEvery
+	if v.rewound(found) {
+		v.trusted = false
+	} else if watched {
+		v.trusted = true
+	}
+	v.state = found
+	return v, nil
+}
