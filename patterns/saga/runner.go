@@ -82,7 +82,7 @@ const (
 	// writeTimeout limits one write of a saga's progress, with its retries.
 	writeTimeout = 5 * time.Second
 
-	// writeMargin is how long a lease that is not being renewed outlasts a call, to store its outcome.
+	// writeMargin is how long a lease outlasts a short call, to store its outcome.
 	writeMargin = time.Second
 )
 

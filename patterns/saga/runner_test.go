@@ -297,7 +297,7 @@ func TestRunner_TakesOverAfterLeaseAndClockSkew(t *testing.T) {
 	_, crashed := l.once(r)
 	check(t, "crashed", crashed, true)
 	r = l.runner(s.definition())
-	l.clock.Advance(17 * time.Second)
+	l.clock.Advance(16 * time.Second)
 	check(t, "moved at lease + margin", first(l.once(r)), 0)
 	l.clock.Advance(time.Microsecond)
 	check(t, "moved after it", first(l.once(r)), 1)

@@ -302,7 +302,7 @@ func TestRecovery_TwoProcessesCommitOnce(t *testing.T) {
 		}
 		return next(ctx, r)
 	})
-	w.resolve(0)
+	w.resolve(1) // by the second process
 	w.wantMetric("retryproof_payment_recovery_total result=superseded", 1)
 	w.wantMetric("retryproof_payment_recovery_total result=recovered", 1)
 	w.wantOutbox(1)

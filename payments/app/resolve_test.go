@@ -266,3 +266,22 @@ func TestResolve_ShowsRefundedAmount(t *testing.T) {
 		t.Errorf("got %s, want a hint", over.body)
 	}
 }
+
+// resolve takes one turn of recovery, and checks how many payments and refunds are recovered meanwhile.
+func (w *world) resolve(wantSettled int) {
+	w.t.Helper()
+	before := w.seen.recovered()
+	if _, err := w.system.ResolveOnce(w.t.Context()); err != nil {
+		w.t.Fatal(err)
+	}
+	if got := w.seen.recovered() - before; got != wantSettled {
+		w.t.Errorf("settled: got %d, want %d", got, wantSettled)
+	}
+}
+
+func (c *counts) recovered() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	const metric = "_recovery_total result=recovered"
+	return int(c.n["retryproof_payment"+metric] + c.n["retryproof_refund"+metric])
+}

@@ -421,17 +421,6 @@ func (w *world) deliver() {
 	}
 }
 
-func (w *world) resolve(wantSettled int) {
-	w.t.Helper()
-	got, err := w.system.ResolveOnce(w.t.Context())
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	if got != wantSettled {
-		w.t.Errorf("settled: got %d, want %d", got, wantSettled)
-	}
-}
-
 func (w *world) fault(f pspemulator.Fault) {
 	w.t.Helper()
 	if f.Operation == "" {

@@ -139,7 +139,9 @@ func (r release[Tx, In]) wantDo(what string, in In, want retrytype.Code) {
 
 func (r release[Tx, In]) wantRecovered(want int) {
 	r.Helper()
-	if got := r.step("recover:" + r.name); got != want {
+	before := len(r.booked)
+	r.step("recover:" + r.name)
+	if got := len(r.booked) - before; got != want {
 		r.Fatalf("the release with %q and %T recovered %d operations, want %d", r.name, *new(In), got, want)
 	}
 }

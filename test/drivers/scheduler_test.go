@@ -205,6 +205,6 @@ func TestClaim_PassesRowFromClockThatIsAhead(t *testing.T) {
 	clock.Advance(2 * time.Second)
 	i := slices.IndexFunc(client.Tasks(), func(task retryproof.Task) bool { return task.Name == "recover:mail" })
 	if n, err := client.Tasks()[i].RunOnce(t.Context()); n != 1 || err != nil {
-		t.Errorf("got %d, %v; want 1 finished operation", n, err)
+		t.Errorf("got %d, %v; want 1 attempt", n, err)
 	}
 }
