@@ -403,11 +403,11 @@ func (w *world) wantScreen(shown int, alerts int64) {
 	}
 }
 
-// deliver relays and applies until nothing is due.
+// deliver relays, applies and notifies until nothing is due.
 func (w *world) deliver() {
 	w.t.Helper()
 	for _, step := range []func(context.Context) (int, error){
-		func(ctx context.Context) (int, error) { return w.system.RelayOnce(ctx, 0) }, w.system.WorkOnce,
+		func(ctx context.Context) (int, error) { return w.system.RelayOnce(ctx, 0) }, w.system.WorkOnce, w.system.NotifyOnce,
 	} {
 		for range 10_000 {
 			n, err := step(w.t.Context())
