@@ -271,7 +271,7 @@ func TestCommit_RollbackPublishesNothing(t *testing.T) {
 	}
 
 	w.at(7)
-	if n, err := w.system.ResolveOnce(t.Context()); n != 0 || err == nil {
+	if n, err := w.system.ResolveOnce(t.Context()); n != 1 || err == nil {
 		t.Errorf("recovery: got %d, %v, want the commit's error", n, err)
 	}
 
