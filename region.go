@@ -64,9 +64,15 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 	return nil
 }
 
-// shared reports whether several Regions can use a scope. Only one handles the message of a [Message.Scope].
+// shared reports whether several Regions can use a scope.
 func (c *Client[Tx]) shared(scope retrytype.Scope) bool {
-	return c.region != "" && !c.ofMessage(scope)
+	return c.region != "" && !c.isInternal(scope)
+}
+
+// isInternal reports whether no client can bring a scope to another Region. Only one Region handles the
+// message of a [Message.Scope], and only one has a given Config.Service.
+func (c *Client[Tx]) isInternal(scope retrytype.Scope) bool {
+	return c.ofMessage(scope) || strings.HasPrefix(scope.Endpoint, "service:"+c.config.Service+"/")
 }
 
 // admit makes tx conditional on this Region being the home of the scope's caller, if there are homes.

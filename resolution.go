@@ -24,6 +24,10 @@ type Record[In any] struct {
 	// idempotency key was voided before any request used it.
 	Input In
 
+	// Result is the result of a request that has succeeded, in its stored encoding. It is nil once it
+	// has expired or was erased.
+	Result []byte
+
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
 	Attempts  int    // times that background work, a client's retry or an operator took the request over
 	CreatedAt time.Time
@@ -57,6 +61,9 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 		Reason:        g.Explain(),
 		Held:          g.Held,
 		WaitUntil:     g.WaitUntil,
+	}
+	if g.State == engine.Succeeded {
+		record.Result = g.Result
 	}
 	if g.Input != nil {
 		record.Input, err = decodeInput[In](g.Input)

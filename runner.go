@@ -122,7 +122,9 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check
 	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
 	q.Fixed, q.CallTimeout = op.Repeat.Window() == 0, op.Timeout
-	q.Restore.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
+	if !op.Recovery.Unchecked {
+		q.Restore.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
+	}
 }
 
 // minWriteTimeout is the shortest timeout for storing the result of an external call. It keeps a

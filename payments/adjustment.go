@@ -306,7 +306,7 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, 
 
 		// On the buyer's device, this replaces the refund's own notification.
 		n := s.notification(string(a.ID), a.Type, "Refund returned by your bank", event)
-		n.CreatedAt = a.CreatedAt
+		n.Since = a.CreatedAt
 		if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
 			if err := s.notifier.Add(ctx, tx, n); err != nil {
 				return err

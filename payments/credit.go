@@ -19,7 +19,7 @@ import (
 const (
 	subscriptionCredit = "merchant-credit"
 
-	// ChannelPush is the name of the notification channel for push messages.
+	// ChannelPush begins the names of the operations that send the buyers' notifications.
 	ChannelPush = "push"
 
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
@@ -38,9 +38,7 @@ var errOtherInstallation = retrytype.Reject(retrytype.CodeUnavailable,
 	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
-// cannot run in the message's transaction: flagging an order that was paid twice, and sending the
-// buyer's notification. It also runs for redeliveries, which completes a notification that a crash
-// interrupted.
+// cannot run in the message's transaction: flagging an order that was paid twice.
 func (s *System) aroundCredit(
 	ctx context.Context,
 	m retryproof.Message,
@@ -63,13 +61,7 @@ func (s *System) aroundCredit(
 	if err := s.flagDuplicateOrder(ctx, event); err != nil {
 		return err
 	}
-	if err := apply(ctx); err != nil {
-		return err
-	}
-	if !s.notifies(event.Caller) {
-		return nil
-	}
-	return s.notifier.Finish(ctx, notificationKey(m.ID))
+	return apply(ctx)
 }
 
 func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Message) error {
@@ -132,7 +124,7 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 	id, now := e.id(), s.deps.Clock.Now()
 	notification := s.notification(id, eventType, title, e)
 	if s.lost(e.At) {
-		notification.CreatedAt = e.At // tells the notifier that it may have been sent
+		notification.Since = e.At // tells the notifier that it may have been sent
 	}
 	if s.notifies(e.Caller) {
 		if err := s.notifier.Add(ctx, tx, notification); err != nil {
@@ -144,38 +136,33 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 }
 
 // notification returns the buyer's push notification for the event e, which has the given ID and type.
-func (s *System) notification(id, eventType, title string, e eventBody) notify.Record {
-	return notify.Record{
-		Key:       notificationKey(id),
+func (s *System) notification(id, eventType, title string, e eventBody) notify.Message {
+	return notify.Message{
+		Key:       notify.Key{To: e.Caller, EventID: id},
 		Type:      eventType,
 		ReplaceID: string(e.subject()),
-		To:        e.Caller,
 		Title:     title,
 		Body:      s.deps.Currencies.Format(e.Amount, e.Currency) + " for order " + conv.Printable(e.OrderID),
-		Retention: s.config.HistoryRetention,
 	}
 }
 
 // notifies reports whether the creator of a payment gets push notifications. Only buyers do, and
-// only if Deps.Push is set; a merchant informs its own customers.
-func (s *System) notifies(caller string) bool { return s.deps.Push != nil && IsBuyer(caller) }
+// only if a provider is configured; a merchant informs its own customers.
+func (s *System) notifies(caller string) bool { return s.notifier != nil && IsBuyer(caller) }
 
-// notificationKey returns the key under which an event's push notification is stored. The key omits
-// the event's source, because the service handles only events published from its own database.
-func notificationKey(eventID string) notify.Key {
-	return notify.Key{EventID: eventID, Channel: ChannelPush}
+// Notification returns the status of a buyer's notification about an event, or nil if there is none, as
+// when the event has not been processed yet.
+func (r Reader) Notification(ctx context.Context, buyer, eventID string) (*notify.Status, error) {
+	return notify.NewReader(r.client, ChannelPush).Get(ctx, notify.Key{To: buyer, EventID: eventID})
 }
 
-// Notification returns the push notification stored for an event, or nil if there is none, as when
-// the event has not been processed yet.
-func (r Reader) Notification(ctx context.Context, eventID string) (*notify.Record, error) {
-	return notify.In(r.db).Get(ctx, notificationKey(eventID))
-}
+// Notifier returns what sends the buyers' notifications, or nil if they get none.
+func (s *System) Notifier() *notify.Notifier[*store.Tx] { return s.notifier }
 
 // outdated reports whether n announces a payment that has since been fully refunded, in which case
 // it is not sent. If the payment cannot be read it reports false, because an extra notification is
 // better than none.
-func (s *System) outdated(ctx context.Context, n notify.Record) bool {
+func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 	id := paymentOf(n.EventID)
 	if id == "" {
 		return false
@@ -197,7 +184,7 @@ func (s *System) outdated(ctx context.Context, n notify.Record) bool {
 
 // ReplayEvent credits or debits the merchant for a successful payment or refund without the queue,
 // unless the ledger already has that entry, and reports whether it did. Before that write, it calls
-// missed with the event's time. It also sends the push notification if that is still pending.
+// missed with the event's time.
 func (o *Operation) ReplayEvent(
 	ctx context.Context,
 	id retrytype.ID,
@@ -211,10 +198,7 @@ func (o *Operation) ReplayEvent(
 	if err != nil {
 		return false, err
 	}
-	if o.s.deps.Push != nil {
-		err = o.s.notifier.Finish(ctx, notificationKey(eventID))
-	}
-	return !posted, err
+	return !posted, nil
 }
 
 func (s *System) applyLostEvent(

@@ -90,9 +90,11 @@ type Deps struct {
 	Queue queue.Queue
 	// PSP is the card processor. Required. Check its account with [BindAccount] first.
 	PSP PSP
-	// Push sends notifications to authenticated buyers. If it also implements httpapi.Devices,
-	// buyers can register their devices' push addresses through the API. Optional.
-	Push notify.Sender
+
+	// Push sends notifications to authenticated buyers by their ID. PushChannels are further providers,
+	// with which buyers can register their devices through the API. Both are optional.
+	Push         notify.Sender
+	PushChannels map[string]notify.Channel
 
 	// Webhook returns the endpoint that receives a merchant's events, or false if it has none. It must
 	// not block. Optional.

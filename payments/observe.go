@@ -1,6 +1,7 @@
 package payments
 
 import (
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -54,12 +55,14 @@ var (
 	sendCounters = map[string]string{
 		"fenced":   "sends", // the relay that took over has sent it too
 		"failed":   "failed sends",
-		"skipped":  "duplicates dropped",
 		"rejected": "rejected",
 	}
 )
 
 func (s *System) observeOperation(o retryproof.Observation) {
+	if strings.HasPrefix(o.Name, ChannelPush) { // the notifier reports its sends
+		return
+	}
 	if o.Name == webhook.Operation {
 		s.deps.Metrics.Add("retryproof_shop_webhooks_total", 1, "result", o.Event)
 		return

@@ -3,6 +3,7 @@ package payments
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +29,7 @@ type System struct {
 	config   Config
 	client   *retryproof.Client[*store.Tx]
 	reader   Reader
-	notifier *notify.Notifier[*store.Tx]   // nil without Deps.Push
+	notifier *notify.Notifier[*store.Tx]   // nil without a provider
 	shops    *webhook.Publisher[*store.Tx] // publishes webhooks to merchants; nil without Deps.Webhook
 
 	pressure    pressure
@@ -94,9 +95,23 @@ func (s *System) initClient() (err error) {
 }
 
 func (s *System) initNotifier() (err error) {
+	channels := map[string]notify.Channel{}
+	maps.Copy(channels, s.deps.PushChannels)
 	if s.deps.Push != nil {
-		s.notifier, err = notify.New(s.client, ChannelPush, s.sender(), notify.Config{Outdated: s.outdated})
+		channels[ChannelPush] = notify.DirectChannel(s.deps.Push)
 	}
+	if len(channels) == 0 {
+		return nil
+	}
+
+	if _, off := s.deps.Tracer.(noTracer); !off {
+		s.client.AddObserver(pushSpans{s})
+	}
+	s.notifier, err = notify.New(s.client, ChannelPush, notify.Config{
+		Channels:  channels,
+		Retention: s.config.HistoryRetention,
+		Outdated:  s.outdated,
+	})
 	return err
 }
 

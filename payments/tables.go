@@ -6,7 +6,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/payments/internal/hops"
@@ -177,7 +176,6 @@ func serviceTables() []*store.Schema {
 		[]*store.Schema{liveOrders.Schema, AdjustmentsTable.Schema, customers.Schema},
 		ledger.Tables(),
 		notify.Tables(),
-		delivery.Tables(),
 		sequence.Tables(),
 		region.Tables(),
 	)

@@ -3,11 +3,10 @@ package payments
 import (
 	"context"
 	"maps"
+	"strings"
 
-	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // Tracer creates spans for distributed tracing. The W3C traceparent of a request is stored with its
@@ -26,14 +25,6 @@ func (noTracer) Start(ctx context.Context, _, _ string) (context.Context, func(e
 	return ctx, func(error) {}
 }
 func (noTracer) Parent(context.Context) string { return "" }
-
-// sender returns the push notification sender, wrapped for tracing if a Tracer is configured.
-func (s *System) sender() notify.Sender {
-	if _, off := s.deps.Tracer.(noTracer); off {
-		return s.deps.Push
-	}
-	return tracedPush{s.deps.Push, s.deps.Tracer, s.reader}
-}
 
 // tracedQueue is a queue that starts a trace span for each message that it sends, and puts that
 // span in the message's traceparent header.
@@ -61,24 +52,18 @@ func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error 
 	return err
 }
 
-type tracedPush struct {
-	to     notify.Sender
-	tracer Tracer
-	reader Reader
-}
+// pushSpans is the observer that starts a span named "push" for each notification that is sent.
+type pushSpans struct{ *System }
 
-// Send implements [notify.Sender]: it sends the notification inside a trace span named "push". If
-// ctx has no span, as on a retry, the new span joins the trace stored with the payment.
-func (p tracedPush) Send(ctx context.Context, n push.Notification) error {
-	parent := ""
-	if p.tracer.Parent(ctx) == "" {
-		if _, id, _ := retrytype.CutInstallation(n.ID); paymentOf(id) != "" {
-			payment, _ := p.reader.Payment(ctx, paymentOf(id), AnyCaller) // on error, start a new trace
-			parent = payment.Trace
-		}
+func (pushSpans) Observe(retryproof.Observation) {}
+
+func (s pushSpans) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
+	if work.Event != "call" || !strings.HasPrefix(work.Name, ChannelPush) {
+		return ctx, func(error) {}
 	}
-	ctx, end := p.tracer.Start(ctx, "push", parent)
-	err := p.to.Send(ctx, n)
-	end(err)
-	return err
+
+	// The operation has stored the trace of the event that started it.
+	headers := map[string]string{}
+	s.client.Config().Propagator.Inject(ctx, headers)
+	return s.deps.Tracer.Start(ctx, work.Name, headers["traceparent"])
 }

@@ -25,8 +25,6 @@ type Notification struct {
 	ReplaceID string
 	Title     string
 	Body      string
-	// MaybeSent reports that the database may have lost the record of an earlier send.
-	MaybeSent bool
 }
 
 // Receipt is a provider's acknowledgement of a notification.

@@ -104,6 +104,7 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], 
 		Recovery: retryproof.RecoveryConfig{
 			Concurrency: p.config.Concurrency,
 			Timeout:     2 * p.config.Timeout, // a repeated call gets half
+			Unchecked:   true,
 		},
 	}
 
@@ -180,6 +181,6 @@ func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) 
 		Body:     string(e.Body),
 		Trace:    e.Trace,
 	}
-	scope := retrytype.Scope{Caller: e.Group, Key: retrytype.Key(id)}
+	scope := retrytype.Scope{Endpoint: "service:" + client.Service + "/" + Operation, Caller: e.Group, Key: retrytype.Key(id)}
 	return p.runner.Start(ctx, tx, scope, d, retryproof.GiveUpAt(now.Add(p.config.GiveUpAfter)))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 )
 
@@ -30,7 +31,11 @@ func (a *App) WorkOnce(ctx context.Context) (int, error) { return a.runTasks(ctx
 
 // ResolveOnce tries to finish one batch each of the payments and refunds that were
 // interrupted or have an unknown outcome. It returns how many it attempted.
-func (a *App) ResolveOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "recover:") }
+func (a *App) ResolveOnce(ctx context.Context) (int, error) {
+	charges, chargesErr := a.runTasks(ctx, "recover:"+payments.OperationCharge)
+	refunds, refundsErr := a.runTasks(ctx, "recover:"+payments.OperationRefund)
+	return charges + refunds, errors.Join(chargesErr, refundsErr)
+}
 
 // StoreResultsOnce stores one batch of the processor's replies that this process has kept because
 // the database did not take them. Every process that serves requests or resolves must call it.
@@ -54,9 +59,10 @@ func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error
 	return total, err
 }
 
-// NotifyOnce sends one batch of due push notifications: retries, and those that were recorded but
-// never sent because their queue message was lost.
-func (a *App) NotifyOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "notify:") }
+// NotifyOnce sends one batch of due notifications, and returns how many attempts it made.
+func (a *App) NotifyOnce(ctx context.Context) (int, error) {
+	return a.runTasks(ctx, "recover:"+payments.ChannelPush)
+}
 
 // WebhooksOnce sends one batch of due merchant webhooks, and returns how many it attempted.
 func (a *App) WebhooksOnce(ctx context.Context) (int, error) {

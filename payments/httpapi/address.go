@@ -1,29 +1,20 @@
 package httpapi
 
 import (
-	"context"
 	"encoding/json"
 	"net/http"
 
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/store"
 )
 
-// Devices stores the push addresses of buyers' devices. [delivery.Sender] implements it.
-type Devices interface {
-	// Register adds or replaces a device's address. An invalid one returns CodeInvalid.
-	Register(ctx context.Context, d delivery.Device) error
-	// Unregister stops notifications to a device.
-	Unregister(ctx context.Context, recipient, device string) error
-	// Sends returns the delivery status of a notification for each device.
-	Sends(ctx context.Context, message string) ([]delivery.Send, error)
-}
-
 // deviceOf authenticates the buyer, and returns the device named in the URL path and the store of
-// push addresses. It returns CodeNotFound if the configured push provider, Deps.Push, does not
-// store addresses.
-func (s *Server) deviceOf(r *http.Request) (d delivery.Device, devices Devices, err error) {
-	devices, ok := s.deps.Push.(Devices)
+// push addresses. It returns CodeNotFound if no configured provider needs
+// addresses.
+func (s *Server) deviceOf(r *http.Request) (d notify.Device, devices *notify.Notifier[*store.Tx], err error) {
+	devices = s.system.Notifier()
+	ok := devices != nil && devices.HasDevices()
 	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {
 		err = errs.NotFound("the configured push provider does not support device addresses")
 	}

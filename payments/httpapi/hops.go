@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -38,9 +37,9 @@ type Hop struct {
 
 // HopMessage is the delivery status of a notification on one device.
 type HopMessage struct {
-	Device   string         `json:"device"`
-	Provider string         `json:"provider"`
-	State    delivery.State `json:"state"`
+	Device   string       `json:"device"`
+	Provider string       `json:"provider"`
+	State    notify.State `json:"state"`
 	// MessageID is the provider's ID for the message. Replaces is its collapse key: the message
 	// replaces any earlier one with that key on the device.
 	MessageID string `json:"message_id,omitempty"`
@@ -165,23 +164,19 @@ func (s *Server) pushHop(ctx context.Context, p payments.Payment) (Hop, error) {
 		Retention: formatDuration(s.system.Config().HistoryRetention),
 	}
 
-	notification, err := s.reader.Notification(ctx, p.ID.Sub("SUCCEEDED"))
+	notification, err := s.reader.Notification(ctx, p.Caller, p.ID.Sub("SUCCEEDED"))
 	if err != nil {
 		return Hop{}, err
 	}
-	if notification != nil {
-		hop.State = string(notification.State)
-	}
-
-	devices, ok := s.deps.Push.(Devices)
-	if !ok {
+	if notification == nil {
 		return hop, nil
 	}
-	sends, err := devices.Sends(ctx, p.Key("SUCCEEDED"))
-	for _, m := range sends {
+
+	hop.State = string(notification.State)
+	for _, m := range notification.Sends {
 		hop.Messages = append(hop.Messages, HopMessage{m.Device, m.Provider, m.State, m.MessageID, m.Replaces})
 	}
-	return hop, err
+	return hop, nil
 }
 
 // chargesOf counts a payment's successful charges, at the processor if Config.HopsQueryPSP is set

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/retryproof/retryproof"
@@ -180,12 +181,32 @@ func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
 	a.OutboxWaiting = stats.OutboxEvents
 	a.OutboxDeadLetters = stats.OutboxDeadLetters
 	a.InboxDeadLetters += stats.InboxDeadLetters
+	return r.auditNotifications(ctx, a)
+}
 
-	counts, err := notify.In(r.db).Count(ctx, payments.ChannelPush)
+func (r auditor) auditNotifications(ctx context.Context, a *AuditReport) error {
+	reader := notify.NewReader(r.client, payments.ChannelPush)
+	counts := map[notify.State]int64{}
+
+	var readErr error
+	err := r.admin.EachOperation(ctx, func(op admin.Request) bool {
+		key, ok := reader.KeyOf(retrytype.Scope{Endpoint: op.Endpoint, Caller: op.Caller, Key: op.Key})
+		if !ok {
+			return true
+		}
+
+		var status *notify.Status
+		status, readErr = reader.Get(ctx, key)
+		if status != nil {
+			counts[status.State]++
+		}
+		return readErr == nil
+	})
+
 	a.NotificationsPending = counts[notify.Pending]
 	a.NotificationsSent = counts[notify.Sent]
 	a.NotificationsRejected = counts[notify.Rejected]
-	return err
+	return errors.Join(err, readErr)
 }
 
 func (r auditor) auditMissingRecords(ctx context.Context, a *AuditReport) error {

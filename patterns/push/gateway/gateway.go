@@ -47,7 +47,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 }
 
 // Find asks the email or SMS gateway whether it accepted the message with the given
-// Notification.ID. It implements delivery.Finder.
+// Notification.ID. It implements notify.Finder.
 func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	receipt, status, header, err := c.do(
 		ctx,

@@ -1,5 +1,5 @@
 // Package smtp sends notifications as email. SMTP can neither deduplicate nor replace a message, so
-// delivery.Policy determines whether an email is sent again after an unknown outcome. All attempts
+// notify.Policy determines whether an email is sent again after an unknown outcome. All attempts
 // use the same Message-ID, which some mailboxes deduplicate.
 package smtp
 

@@ -8,13 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
-	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/apns"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/patterns/push/fcm"
@@ -28,8 +27,8 @@ import (
 // pushProviders maps each notification provider name in --push to the provider's constructor. By
 // default the smtp provider resends an email that may already have been sent, because a duplicate
 // payment receipt is better than none.
-var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel, error){
-	"apns": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+var pushProviders = map[string]func(o *emulators, s *secrets) (notify.Channel, error){
+	"apns": func(_ *emulators, s *secrets) (notify.Channel, error) {
 		c, err := apns.New(apns.Config{
 			Key:    []byte(s.need("APNS_KEY")),
 			KeyID:  s.need("APNS_KEY_ID"),
@@ -37,13 +36,13 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 			Topic:  s.need("APNS_TOPIC"),
 			URL:    s.get("APNS_URL"),
 		})
-		return delivery.Channel{Provider: c, Collapses: true}, err
+		return notify.Channel{Provider: c, Collapses: true}, err
 	},
-	"fcm": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+	"fcm": func(_ *emulators, s *secrets) (notify.Channel, error) {
 		c, err := fcm.New(fcm.Config{Credentials: []byte(s.need("FCM_CREDENTIALS")), URL: s.get("FCM_URL")})
-		return delivery.Channel{Provider: c, Collapses: true}, err
+		return notify.Channel{Provider: c, Collapses: true}, err
 	},
-	"webpush": func(o *emulators, s *secrets) (delivery.Channel, error) {
+	"webpush": func(o *emulators, s *secrets) (notify.Channel, error) {
 		o.webPushKey = s.need("VAPID_PUBLIC_KEY")
 		c, err := webpush.New(webpush.Config{
 			PublicKey:  o.webPushKey,
@@ -51,19 +50,19 @@ var pushProviders = map[string]func(o *emulators, s *secrets) (delivery.Channel,
 			Contact:    s.need("VAPID_CONTACT"),
 			Hosts:      append(strings.Fields(strings.ReplaceAll(s.get("WEBPUSH_HOSTS"), ",", " ")), webpush.Browsers...),
 		})
-		return delivery.Channel{Provider: c, Collapses: true}, err
+		return notify.Channel{Provider: c, Collapses: true}, err
 	},
-	"smtp": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+	"smtp": func(_ *emulators, s *secrets) (notify.Channel, error) {
 		c, err := smtp.New(smtp.Config{URL: s.need("SMTP_URL"), From: s.need("SMTP_FROM")})
-		return delivery.Channel{Provider: c, Policy: delivery.AtLeastOnce, Direct: true}, err
+		return notify.Channel{Provider: c, Policy: notify.AtLeastOnce, Direct: true}, err
 	},
-	"gateway": func(_ *emulators, s *secrets) (delivery.Channel, error) {
+	"gateway": func(_ *emulators, s *secrets) (notify.Channel, error) {
 		c := &gateway.Client{URL: s.need("GATEWAY_URL"), Token: s.get("GATEWAY_TOKEN")}
 		if _, err := cli.WebURL("push", c.URL); err != nil {
-			return delivery.Channel{}, fmt.Errorf(
+			return notify.Channel{}, fmt.Errorf(
 				"GATEWAY_URL %q must be an http or https URL without a user, query or fragment", cli.Redacted(c.URL))
 		}
-		return delivery.Channel{Provider: c, Policy: delivery.Lookup, Direct: true}, nil
+		return notify.Channel{Provider: c, Policy: notify.Lookup, Direct: true}, nil
 	},
 }
 
@@ -105,10 +104,10 @@ func checkPush(names []string) error {
 	return errors.Join(p...)
 }
 
-var pushPolicies = map[string]delivery.Policy{
-	"at-least-once": delivery.AtLeastOnce,
-	"at-most-once":  delivery.AtMostOnce,
-	"lookup":        delivery.Lookup,
+var pushPolicies = map[string]notify.Policy{
+	"at-least-once": notify.AtLeastOnce,
+	"at-most-once":  notify.AtMostOnce,
+	"lookup":        notify.Lookup,
 }
 
 // checkPolicies validates --push-policy against the providers in --push.
@@ -126,7 +125,7 @@ func checkPolicies(policies map[string]string, providers []string) error {
 			problem = "the event type must be " + payments.EventSucceeded + " or " + payments.EventRefunded
 		case !known:
 			problem = "the notification retry policy must be at-least-once, at-most-once or lookup"
-		case policy == delivery.Lookup && provider != "gateway":
+		case policy == notify.Lookup && provider != "gateway":
 			problem = "the lookup policy (query before resending) is supported only by --push gateway"
 		default:
 			continue
@@ -138,8 +137,8 @@ func checkPolicies(policies map[string]string, providers []string) error {
 
 // withPolicies returns channel with the --push-policy entries for the named provider. They decide
 // whether a notification that may already have been sent is sent again.
-func withPolicies(channel delivery.Channel, name string, policies map[string]string) delivery.Channel {
-	channel.PolicyByType = map[string]delivery.Policy{}
+func withPolicies(channel notify.Channel, name string, policies map[string]string) notify.Channel {
+	channel.PolicyByType = map[string]notify.Policy{}
 	for target, policy := range policies {
 		switch provider, kind, byType := strings.Cut(target, "/"); {
 		case provider != name:
@@ -163,7 +162,7 @@ func (s *service) openPush(ctx context.Context) error {
 		return nil
 	}
 
-	channels := map[string]delivery.Channel{}
+	channels, direct := map[string]notify.Channel{}, 0
 	for _, name := range names {
 		if open := pushProviders[name]; open != nil {
 			env := &secrets{}
@@ -185,32 +184,15 @@ func (s *service) openPush(ctx context.Context) error {
 			}
 		}
 
-		channels[name] = delivery.Channel{Provider: userProvider{s.deps.Push}, Direct: true, Collapses: true}
+		// The name may be a URL with a secret, and is stored with each message.
+		direct++
+		channels["direct-"+strconv.Itoa(direct)] = notify.DirectChannel(s.deps.Push)
 	}
 
-	if len(names) == 1 && s.deps.Push != nil {
-		return nil
+	if len(names) > 1 || direct == 0 {
+		s.deps.Push, s.deps.PushChannels = nil, channels
 	}
-
-	sender, err := delivery.New(delivery.Config{
-		DB:       s.store.DB,
-		Channels: channels,
-		Observe: func(d delivery.Send) {
-			s.log.Info("notification", "provider", d.Provider, "device", d.Device, "state",
-				d.State, "message", d.MessageID, "replaces", d.Replaces, "reason", d.Reason)
-		},
-	})
-
-	s.deps.Push = sender
-	return err
-}
-
-// userProvider adapts a notify.Sender, such as the push emulator's client, to the provider
-// interface of a delivery.Channel. Such a sender addresses a user ID rather than a device.
-type userProvider struct{ notify.Sender }
-
-func (p userProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
-	return push.Receipt{Replaces: n.ReplaceID}, p.Sender.Send(ctx, n)
+	return nil
 }
 
 // emulatePush starts the push emulator and connects to it over HTTP.

@@ -3,7 +3,7 @@ package serve
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify"
 )
 
 func TestPushPolicy_AppliesByProviderAndType(t *testing.T) {
@@ -14,12 +14,12 @@ func TestPushPolicy_AppliesByProviderAndType(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	smtp := withPolicies(delivery.Channel{}, "smtp", policies)
-	if smtp.Policy != delivery.AtLeastOnce || smtp.PolicyByType["refund.succeeded"] != delivery.AtMostOnce {
+	smtp := withPolicies(notify.Channel{}, "smtp", policies)
+	if smtp.Policy != notify.AtLeastOnce || smtp.PolicyByType["refund.succeeded"] != notify.AtMostOnce {
 		t.Errorf("smtp: got %+v", smtp)
 	}
-	gateway := withPolicies(delivery.Channel{Policy: delivery.Lookup}, "gateway", policies)
-	if gateway.Policy != delivery.AtMostOnce || len(gateway.PolicyByType) != 0 {
+	gateway := withPolicies(notify.Channel{Policy: notify.Lookup}, "gateway", policies)
+	if gateway.Policy != notify.AtMostOnce || len(gateway.PolicyByType) != 0 {
 		t.Errorf("gateway: got %+v", gateway)
 	}
 

@@ -1,4 +1,4 @@
-package delivery
+package notify
 
 import (
 	"context"
@@ -22,40 +22,6 @@ type Device struct {
 	Address string
 	// SeenAt is the time of the device's latest registration.
 	SeenAt time.Time
-}
-
-// State is the delivery state of one message for one device.
-type State string
-
-const (
-	// Sending is the [State] of a delivery that is in progress, or whose process crashed before
-	// recording the outcome. The [AtLeastOnce] policy does not record it.
-	Sending State = "SENDING"
-	// Unknown is the [State] of a delivery that the provider may or may not have accepted.
-	Unknown State = "UNKNOWN"
-	// Sent is the [State] of a delivery that the provider accepted.
-	Sent State = "SENT"
-	// Rejected is the [State] of a delivery whose last attempt the provider permanently rejected;
-	// see Send.Reason.
-	Rejected State = "REJECTED"
-)
-
-// Send records the delivery of one message to one device.
-type Send struct {
-	// Message is the ID of the notification being delivered (push.Notification.ID).
-	Message  string
-	Device   string
-	Provider string
-	State    State
-	// MessageID is the ID that the provider assigned. Replaces is the ID, as sent to the provider,
-	// by which this notification replaces an earlier one on the device. Both are copied from the
-	// provider's [push.Receipt].
-	MessageID, Replaces string
-	Reason              string
-	// At is when State was last written to the database.
-	At time.Time
-
-	copies int // how many visible copies the device may have received
 }
 
 const (
@@ -86,24 +52,8 @@ var devices = store.NewTable("devices", func(d *Device, c *store.Columns) {
 	store.Index{Name: "seen", By: []string{"seen_at"}},
 ).Expires(store.Expiry{Index: "seen", After: 270 * 24 * time.Hour})
 
-var sends = store.NewTable("deliveries", func(s *Send, c *store.Columns) {
-	store.Text(c, "message", &s.Message)
-	store.Text(c, "device", &s.Device)
-	c.Key()
-	c.Changes()
-	store.Text(c, "provider", &s.Provider)
-	store.Text(c, "state", &s.State)
-	store.Text(c, "message_id", &s.MessageID)
-	store.Text(c, "replaces", &s.Replaces)
-	store.Text(c, "reason", &s.Reason)
-	c.Time("at", &s.At)
-	store.Int(c, "copies", &s.copies)
-},
-	store.Index{Name: "at", By: []string{"at"}},
-).Expires(store.Expiry{Index: "at", After: 90 * 24 * time.Hour})
-
 // Tables returns the schemas of the tables that this package needs.
-func Tables() []*store.Schema { return []*store.Schema{devices.Schema, sends.Schema} }
+func Tables() []*store.Schema { return []*store.Schema{devices.Schema} }
 
 // Check validates d. Its errors have CodeInvalid and the outcome NotDone (no effect).
 func (d Device) Check() error {
@@ -115,6 +65,37 @@ func (d Device) Check() error {
 		return err
 	}
 	return retrytype.CheckText("device address", d.Address)
+}
+
+// HasDevices reports whether any channel needs registered devices.
+func (n *Notifier[Tx]) HasDevices() bool { return len(n.direct) < len(n.config.Channels) }
+
+// Register stores or replaces the address of a device, and removes that address from any other
+// device or recipient. An unconfigured provider or an invalid address is rejected with CodeInvalid.
+func (n *Notifier[Tx]) Register(ctx context.Context, d Device) error {
+	d.SeenAt = n.now()
+	if err := d.Check(); err != nil {
+		return err
+	}
+
+	channel, ok := n.config.Channels[d.Provider]
+	if !ok || channel.Direct {
+		return store.Invalid("the device's push provider is unknown or does not accept device registrations")
+	}
+	if checker, ok := channel.Provider.(interface{ Check(address string) error }); ok {
+		if err := checker.Check(d.Address); err != nil {
+			return retrytype.Reject(retrytype.CodeInvalid, "the device address is not valid for this provider", err)
+		}
+	}
+	return register(ctx, n.db, d)
+}
+
+// Unregister removes a device, for example when its user signs out.
+func (n *Notifier[Tx]) Unregister(ctx context.Context, recipient, device string) error {
+	return n.db.Update(ctx, store.Op{Name: "device.unregister", Now: n.now(), Decide: func(tx *store.Tx) error {
+		devices.Delete(tx, store.S(recipient), store.S(device))
+		return nil
+	}})
 }
 
 // register stores a device and removes earlier registrations of its address, so that a previous
@@ -141,7 +122,7 @@ func register(ctx context.Context, db store.DB, d Device) error {
 	}
 
 	return db.Update(ctx, store.Op{
-		Name: "delivery.register",
+		Name: "device.register",
 		Now:  d.SeenAt,
 		Decide: func(tx *store.Tx) error {
 			for _, old := range evicted {

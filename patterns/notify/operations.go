@@ -1,0 +1,261 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+type (
+	operation[Tx any] = retryproof.Operation[Tx, input, outcome, outcome]
+	runner[Tx any]    = retryproof.Runner[Tx, input, outcome, outcome]
+)
+
+// A route is one way to a recipient. It holds no address, because that is a secret, and may change.
+type route struct {
+	Provider string `json:"provider,omitempty"`
+	Device   string `json:"device,omitempty"` // empty for a direct channel
+}
+
+// input is what an operation sends. Without a route, it stands for all of the recipient's.
+type input struct {
+	Message
+	Route route `json:"route,omitzero"`
+}
+
+// Fingerprint ignores the text, which a deploy may change between two deliveries of an event.
+func (in input) Fingerprint() retrytype.Fingerprint {
+	return retrytype.FingerprintOf(retrytype.Text("id", in.id()))
+}
+
+func (in input) withoutText() input {
+	in.Title, in.Body = "", ""
+	return in
+}
+
+// outcome is the result of an operation. A rejection is a result and not a retryproof.Failure, because an
+// operator can do nothing about a recipient who has removed the app.
+type outcome struct {
+	Sent      bool    `json:"sent,omitempty"`
+	MessageID string  `json:"message_id,omitempty"`
+	Replaces  string  `json:"replaces,omitempty"`
+	Rejected  string  `json:"rejected,omitempty"`
+	Routes    []route `json:"routes,omitempty"` // each of these has its own operation
+}
+
+func sent(r push.Receipt) outcome {
+	return outcome{Sent: true, MessageID: clip.Text(r.MessageID, retrytype.MaxIDBytes), Replaces: r.Replaces}
+}
+
+const (
+	maxCopies = 3
+
+	// maxSearchedCalls is high, because each call follows a search that has found no earlier one.
+	maxSearchedCalls = 100
+
+	// always is the window of a call that only reads.
+	always = 100 * 365 * 24 * time.Hour
+)
+
+// defineOperations defines those of every policy, so that waiting messages outlive a change of policies.
+func (n *Notifier[Tx]) defineOperations() error {
+	var errs []error
+	define := func(suffix string, op operation[Tx]) *runner[Tx] {
+		op.SendsOnce = true
+		op.Destination = func(in input) string { return in.Route.Provider }
+		op.Redact = input.withoutText
+		op.Timeout = n.config.Timeout
+		op.Recovery.Concurrency = cmp.Or(n.config.Concurrency, op.Recovery.Concurrency)
+		op.Recovery.Unchecked = true
+		if !strings.Contains(n.service, "@") { // writable Regions cannot delete records
+			op.TombstoneRetention = n.config.Retention
+		}
+
+		r, err := retryproof.Define(n.client, n.name+suffix, op)
+		errs = append(errs, err)
+		return r
+	}
+
+	n.fanOut = define(".devices", operation[Tx]{Call: n.findRoutes, Commit: n.startEach, Repeat: retryproof.Within(always)})
+	n.replacing = define("", operation[Tx]{
+		Call:     n.send,
+		Repeat:   retryproof.Within(n.config.GiveUpAfter),
+		Recovery: retryproof.RecoveryConfig{Concurrency: 256},
+	})
+	n.byPolicy = map[Policy]*runner[Tx]{
+		AtLeastOnce: define(".copies", operation[Tx]{Call: n.send, Repeat: retryproof.UpTo(maxCopies)}),
+		AtMostOnce:  define(".once", operation[Tx]{Call: n.send, Repeat: retryproof.Never()}),
+		Lookup:      define(".lookup", operation[Tx]{Call: n.send, Lookup: n.search, Repeat: retryproof.UpTo(maxSearchedCalls)}),
+	}
+	return errors.Join(errs...)
+}
+
+func (n *Notifier[Tx]) runnerFor(in input) *runner[Tx] {
+	if in.Route == (route{}) {
+		return n.fanOut
+	}
+
+	channel := n.config.Channels[in.Route.Provider]
+	policy := channel.policyFor(in.Message)
+	replaceable := channel.Collapses && in.ReplaceID != ""
+	if policy == AtLeastOnce && replaceable {
+		return n.replacing
+	}
+	return n.byPolicy[policy]
+}
+
+func (n *Notifier[Tx]) start(ctx context.Context, tx Tx, scope retrytype.Scope, in input) error {
+	giveUp := retryproof.GiveUpAt(n.now().Add(n.config.GiveUpAfter))
+	err := n.runnerFor(in).Start(ctx, tx, scope, in, giveUp)
+
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeKeyReused: // it was added under another policy
+		return nil
+	case retrytype.CodeStateChanged: // it was added, and has failed or been canceled
+		return nil
+	}
+	return err
+}
+
+func (n *Notifier[Tx]) findRoutes(ctx context.Context, _ string, in input) (outcome, error) {
+	routes := slices.Clone(n.direct)
+	if !n.HasDevices() {
+		return outcome{Routes: routes}, nil
+	}
+
+	registered, err := devicesOf(ctx, n.db, in.To)
+	if err != nil {
+		return outcome{}, retryproof.NoEffect(err)
+	}
+	for _, d := range registered {
+		if _, configured := n.config.Channels[d.Provider]; configured {
+			routes = append(routes, route{Provider: d.Provider, Device: d.ID})
+		}
+	}
+
+	if len(routes) == 0 {
+		return n.reject(in, "the recipient has no device"), nil
+	}
+	return outcome{Routes: routes}, nil
+}
+
+func (n *Notifier[Tx]) startEach(ctx context.Context, tx Tx, in input, found outcome) (outcome, error) {
+	for _, to := range found.Routes {
+		in.Route = to
+		if err := n.start(ctx, tx, n.routeScope(in.Key, to), in); err != nil {
+			return outcome{}, err
+		}
+	}
+	return found, nil
+}
+
+// send makes one call of a provider.
+func (n *Notifier[Tx]) send(ctx context.Context, _ string, in input) (outcome, error) {
+	channel, configured := n.config.Channels[in.Route.Provider]
+	if !configured { // in a rolling deploy, another replica may have it
+		return outcome{}, retryproof.NoEffect(fmt.Errorf("notify: channel %q is not configured", in.Route.Provider))
+	}
+	if n.config.Outdated != nil && n.config.Outdated(ctx, in.Message) {
+		return n.reject(in, "the message is outdated"), nil
+	}
+
+	device, err := n.deviceOf(ctx, in)
+	if err != nil {
+		return outcome{}, retryproof.NoEffect(err)
+	}
+	if device == nil || device.Provider != in.Route.Provider {
+		return n.reject(in, "the device is no longer registered"), nil
+	}
+
+	notification := push.Notification{ID: n.messageID(in), Type: in.Type, To: device.Address, Title: in.Title, Body: in.Body}
+	if in.ReplaceID != "" {
+		notification.ReplaceID = n.db.ID().Name(in.ReplaceID)
+	}
+	receipt, err := channel.Send(ctx, notification)
+	if err == nil {
+		n.observe("sent", in)
+		return sent(receipt), nil
+	}
+
+	n.observe("failed", in)
+	code := retrytype.CodeOf(err)
+	switch {
+	case errors.Is(err, push.ErrGone):
+		return n.removeGone(ctx, in, device)
+	case retrytype.OutcomeOf(err) != retrytype.NotDone:
+		return outcome{}, err
+	case code == retrytype.CodePermanent, code == retrytype.CodeInvalid:
+		return n.reject(in, err.Error()), nil
+	}
+	return outcome{}, retryproof.NoEffect(err)
+}
+
+// messageID returns the ID that providers receive.
+func (n *Notifier[Tx]) messageID(in input) string {
+	// A search must not find the message to another recipient or device.
+	if _, searchable := n.config.Channels[in.Route.Provider].Provider.(Finder); searchable {
+		own := retrytype.Derive("ntf", n.name, in.To, in.id(), in.Route.Device)
+		return n.db.ID().Name(string(own))
+	}
+	return n.db.ID().Name(in.id())
+}
+
+// deviceOf returns the current registration of a route's device, or nil.
+func (n *Notifier[Tx]) deviceOf(ctx context.Context, in input) (*Device, error) {
+	if in.Route.Device == "" {
+		return &Device{Provider: in.Route.Provider, Address: in.To}, nil
+	}
+	return devices.Find(ctx, n.db, store.S(in.To), store.S(in.Route.Device))
+}
+
+// removeGone unregisters a device whose address is no longer valid, unless it has a new one.
+func (n *Notifier[Tx]) removeGone(ctx context.Context, in input, d *Device) (outcome, error) {
+	if in.Route.Device != "" {
+		remove := func(tx *store.Tx) (bool, error) { return removeDevice(tx, d), nil }
+		removed, err := store.UpdateResult(ctx, store.Named(n.db, "device.remove"), n.now(), remove)
+		if err != nil {
+			return outcome{}, retryproof.NoEffect(err)
+		}
+		if !removed {
+			return outcome{}, retryproof.NoEffect(errors.New("notify: the device's address changed during the send"))
+		}
+	}
+	return n.reject(in, push.ErrGone.Error()), nil
+}
+
+func (n *Notifier[Tx]) search(ctx context.Context, _ string, in input) (outcome, error) {
+	finder, ok := n.config.Channels[in.Route.Provider].Provider.(Finder)
+	if !ok {
+		return outcome{}, fmt.Errorf("notify: channel %q can no longer be searched", in.Route.Provider)
+	}
+
+	receipt, found, err := finder.Find(ctx, n.messageID(in))
+	if err != nil {
+		return outcome{}, err
+	}
+	if !found {
+		return outcome{}, retryproof.ErrNotFound
+	}
+	return sent(receipt), nil
+}
+
+func (n *Notifier[Tx]) reject(in input, reason string) outcome {
+	n.observe("rejected", in)
+	n.client.Config().Logger.Warn("notification rejected; the reason is stored with it",
+		"notifier", n.name, "event", in.EventID, "provider", in.Route.Provider)
+	return outcome{Rejected: clip.Text(reason, clip.Reason)}
+}
+
+func (n *Notifier[Tx]) observe(event string, in input) {
+	n.client.Observe(retryproof.Observation{Component: "notify", Name: n.name, Event: event, ID: in.EventID})
+}

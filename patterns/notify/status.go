@@ -1,0 +1,144 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// State summarizes the operations of a notification.
+type State string
+
+// The values of [State].
+const (
+	// Pending means that a send has not ended. It may have reached the recipient already.
+	Pending State = "PENDING"
+
+	// Sent means that a provider has accepted the message, for at least one device.
+	Sent State = "SENT"
+
+	// Rejected means that every send was rejected, has expired or was canceled.
+	Rejected State = "REJECTED"
+)
+
+// Status is the state of a notification.
+type Status struct {
+	State  State
+	Reason string // why it was rejected, or why its outcome is unknown
+
+	// Sends has an element for each device and direct channel, unless the only channel is a direct one.
+	Sends []Send
+}
+
+// Send is the state of a message to one device.
+type Send struct {
+	Provider string
+	Device   string // for a direct channel, the provider's name
+	State    State
+	Reason   string
+
+	// MessageID and Replaces are those of the provider's push.Receipt.
+	MessageID, Replaces string
+}
+
+// Reader reads the state of notifications, also in a program that sends none.
+type Reader struct {
+	name, service string
+	db            store.DB
+	record        func(context.Context, retrytype.ID) (retryproof.Record[[]byte], error)
+}
+
+// NewReader returns the reader for the notifier with the given name.
+func NewReader[Tx any](client *retryproof.Client[Tx], name string) Reader {
+	return Reader{name: name, service: client.Config().Service, db: client.DB(), record: client.Record}
+}
+
+// scope is that of the operation that [Notifier.Add] starts.
+func (r Reader) scope(k Key) retrytype.Scope {
+	return retrytype.Scope{Endpoint: "service:" + r.service + "/" + r.name, Caller: k.To, Key: retrytype.Key(k.id())}
+}
+
+// routeScope is that of the operation for one of a notification's routes.
+func (r Reader) routeScope(k Key, to route) retrytype.Scope {
+	scope := r.scope(k)
+	scope.Endpoint += ":device"
+	scope.Key = retrytype.Key(retrytype.Derive("to", k.id(), to.Provider, to.Device))
+	return scope
+}
+
+func (r Reader) idOf(scope retrytype.Scope) retrytype.ID {
+	service, _, _ := strings.Cut(r.service, "@")
+	return retrytype.RequestID("op", service, scope)
+}
+
+// KeyOf returns the key of the notification that an operation's scope stands for. It reports true for
+// one operation of each notification.
+func (r Reader) KeyOf(scope retrytype.Scope) (Key, bool) {
+	k := Key{To: scope.Caller, EventID: string(scope.Key)}
+	return k, scope.Endpoint == r.scope(k).Endpoint
+}
+
+// Get returns the status of a notification, or nil if it does not exist. Once its results have expired
+// or been erased, one that a provider has rejected counts as sent.
+func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
+	status, found, err := r.read(ctx, r.scope(k))
+	if err != nil || len(found.Routes) == 0 {
+		return status, err
+	}
+
+	status.State = Rejected
+	for _, to := range found.Routes {
+		part, out, err := r.read(ctx, r.routeScope(k, to))
+		if err != nil {
+			return nil, err
+		}
+		if part == nil {
+			continue
+		}
+
+		status.Sends = append(status.Sends, Send{
+			Provider:  to.Provider,
+			Device:    cmp.Or(to.Device, to.Provider),
+			State:     part.State,
+			Reason:    part.Reason,
+			MessageID: out.MessageID,
+			Replaces:  out.Replaces,
+		})
+		if part.State == Pending || status.State == Rejected {
+			status.State, status.Reason = part.State, part.Reason
+		}
+	}
+	return status, nil
+}
+
+// read returns the status and the result of one operation.
+func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outcome, error) {
+	record, err := r.record(ctx, r.idOf(scope))
+	switch {
+	case retrytype.CodeOf(err) == retrytype.CodeNotFound:
+		return nil, outcome{}, nil
+	case err != nil:
+		return nil, outcome{}, err
+	case !record.State.Final():
+		return &Status{State: Pending, Reason: record.Reason}, outcome{}, nil
+	case record.State != retrytype.StateSucceeded:
+		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it"}, outcome{}, nil
+	case record.Result == nil:
+		return &Status{State: Sent}, outcome{}, nil
+	}
+
+	out, err := codec.Decode[outcome](record.Result)
+	if err != nil {
+		return nil, outcome{}, fmt.Errorf("notify: result of %s: %w", record.ID, err)
+	}
+	if out.Rejected != "" {
+		return &Status{State: Rejected, Reason: out.Rejected}, out, nil
+	}
+	return &Status{State: Sent}, out, nil
+}
