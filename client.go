@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/budget"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -28,6 +29,7 @@ type Client[Tx any] struct {
 	db     store.Transactor[Tx]
 	config Config
 	tasks  worker.Group
+	budget *budget.Budget
 
 	keyring  core.Keyring
 	manifest *manifest.Keeper
@@ -82,6 +84,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 		return nil, err
 	}
 
+	c.budget = c.newBudget()
 	c.AddObserver(config.Observer)
 	c.initManifest()
 	c.initControl()

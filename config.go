@@ -68,6 +68,11 @@ type Config struct {
 	// before it takes the request over. Defaults to 1 second.
 	ClockSkew time.Duration
 
+	// BackgroundConnections is how many connections of the application's SQL pool subscribers, started
+	// operations and tasks may hold together. It counts all clients that share the pool. Defaults to half of
+	// the pool, or to 16 if that has no limit. Raise it in a program that serves no requests.
+	BackgroundConnections int
+
 	// KeyStore is an optional second database, such as Valkey, that caches the result of each
 	// [Operation] and which attempt holds its idempotency key. If it is down or loses data, the
 	// main database alone detects duplicates, unless StrongClaims is set. [Client.Run] does not
@@ -161,6 +166,7 @@ func (c Config) validate() error {
 		notNegative("Config.InboxRetention", c.InboxRetention),
 		notNegative("Config.Timeout", c.Timeout),
 		notNegative("Config.ShutdownTimeout", c.ShutdownTimeout),
+		notNegative("Config.BackgroundConnections", c.BackgroundConnections),
 		notNegative("Config.ClockSkew", c.ClockSkew),
 		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
 		require(c.OperationRetention >= c.Retention, "Config.OperationRetention must be at least Retention"),

@@ -3,6 +3,7 @@ package retryproof
 // This file names and dates the transactions that may run again after lost commits; see core.Origin.
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -21,6 +22,7 @@ func generation(t time.Time, retention time.Duration) string {
 func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.State) *core.Origin {
 	config := &r.client.config
 	origin := &core.Origin{Name: []string{string(g.ID), string(state)}, Since: g.CreatedAt.Add(-g.Age)}
+	origin.Tenant = cmp.Or(g.Scope.Caller, g.Tenant)
 
 	// Prepare and Abort commit once for each request whose key is freed.
 	switch {
@@ -42,7 +44,11 @@ func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.S
 
 // origin describes the handler's transaction for m.
 func (m Message) origin() *core.Origin {
-	return &core.Origin{Name: []string{m.consumer, m.Source, m.Service, m.Type, m.ID}, Since: m.firstPublished()}
+	return &core.Origin{
+		Name:   []string{m.consumer, m.Source, m.Service, m.Type, m.ID},
+		Since:  m.firstPublished(),
+		Tenant: cmp.Or(m.shardKey, m.Headers[core.TenantHeader], m.Group),
+	}
 }
 
 // firstPublished returns the earliest time at which m may have been sent, or zero if that is unknown.
@@ -65,4 +71,12 @@ func setOriginHeader(e *Event, published time.Time) {
 	if !e.At.Equal(published) || e.Headers["ce-time"] != "" {
 		e.Headers[core.OriginHeader] = published.UTC().Format(time.RFC3339Nano)
 	}
+}
+
+// hashTenant returns a short stand-in for a tenant, whose name may be long or personal.
+func hashTenant(tenant string) string {
+	if tenant == "" {
+		return ""
+	}
+	return string(retrytype.Derive("t", tenant)[:10])
 }

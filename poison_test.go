@@ -27,29 +27,42 @@ func TestSubscribe_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
 		a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
 			a.must(credit(ctx, tx, "ann", 1))
 			return outage
-		}, retryproof.WithMaxAttempts(3)))
+		}))
 		a.must(a.publish(nil, retryproof.Event{}))
 		a.drain()
 
 		outage = errBoom
 		a.must(a.publish(nil, append(numbered(3, ""), numbered(3, "g")...)...))
-		a.drainFor(time.Minute)
+		for range 25 {
+			a.drain()
+			a.clock.Advance(time.Minute)
+		}
 		equal(a, "stats in the outage", a.stats(), retryproof.Stats{ConsumerLag: 6})
 	})
 }
 
 func TestSubscribe_DuplicateDoesNotDisproveOutage(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, errBoom, retryproof.WithMaxAttempts(3))
+	s := newSubscriber(t, errBoom)
 	s.send("a", "")
 	s.consume(1)
 
 	s.send("b", "bad")
-	for range 5 {
+	for range 25 {
 		s.send("a", "") // succeeds without the handler
 		s.consume(1)
 	}
 	s.want(1, 1, 0)
+}
+
+func TestSubscribe_LonePoisonUsesItsMaxAttempts(t *testing.T) {
+	t.Parallel()
+	for cause, dead := range map[error]int64{errBoom: 1, store.Unavailable(errBoom): 0} {
+		s := newSubscriber(t, cause, retryproof.WithMaxAttempts(3))
+		s.send("a", "bad")
+		s.consume(3)
+		equal(t, "dead letters", s.stats().InboxDeadLetters, dead)
+	}
 }
 
 func TestPublish_OutageAfterSuccessDeadLettersNothing(t *testing.T) {

@@ -69,8 +69,11 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		if e.At.IsZero() {
 			e.At = now
 		}
-		e.Group = cmp.Or(e.Group, e.ID)
 		e.Headers = c.headersOf(ctx, e)
+		if tenant := core.OriginTenant(ctx); e.Group == "" && tenant != "" {
+			e.Headers[core.TenantHeader] = hashTenant(tenant)
+		}
+		e.Group = cmp.Or(e.Group, e.ID)
 		setOriginHeader(&e, core.OriginTime(ctx, now))
 		complete[i] = core.Event(e)
 	}

@@ -117,7 +117,7 @@ func RenamedFrom(name string) SubscribeOption {
 }
 
 // WithConcurrency sets how many transactions each process runs concurrently for the subscription.
-// The default is 16. Each holds a database connection.
+// The default is 16. Each holds a database connection, so Config.BackgroundConnections may allow fewer.
 func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.concurrency = n } }
 
 // WithBatchSize lets up to n waiting messages share a transaction, which is faster for handlers that
@@ -137,10 +137,12 @@ func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
 	return func(s *subscription) { s.identify = extract }
 }
 
-// WithMaxAttempts sets the number of attempts after which a failing message is dead-lettered. The
-// default is 20, which takes up to about 15 minutes. During an apparent outage (no other message
-// succeeds, or the error has a code such as [retrytype.CodeUnavailable]), retries continue past the limit for
+// WithMaxAttempts sets the number of attempts after which a failing message is dead-lettered. Only
+// an error of the database, or with a code such as [retrytype.CodeUnavailable], is retried past that limit, for
 // one to two days. No retry comes sooner than the error's RetryAfter.
+//
+// Without this option a message gets 20 attempts, which take about 15 minutes. If no other message
+// succeeds in that time, the cause may be an outage, so its retries continue too.
 func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
 
 // WithHandlerTimeout limits the time of one transaction. The default is 80% of the
@@ -213,7 +215,8 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	gate := &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "subscription", Name: stored}
 	s.Consumer, err = inbox.New(c.source().Features(), records, apply, inbox.Config{
 		MaxBatch:    max(s.batchSize, 1),
-		Concurrency: s.concurrency,
+		Concurrency: c.budget.Cap(s.concurrency),
+		Budget:      c.budget,
 		Policy:      &poison.Policy{MaxAttempts: s.maxAttempts},
 		Gate:        gate,
 		Timeout:     s.timeout,

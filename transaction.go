@@ -118,6 +118,12 @@ type txStateKey struct{ installation retrytype.InstallationID }
 
 // transact runs fn in a new transaction that nested calls can join.
 func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
+	release, err := c.acquireForTask(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+
 	var wake worker.Signals
 	defer wake.Notify() // also after an error, because the transaction may still have committed
 

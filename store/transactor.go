@@ -140,3 +140,11 @@ func (rowTx) List(context.Context, List) ([]Row, error) {
 	return nil, Invalid("store: List is not supported in a transaction started through store.Portable; " +
 		"list the rows before the transaction")
 }
+
+// Pooled is implemented by a [Transactor] whose transactions each take a connection from a pool that the
+// application shares. Background work then uses only a part of that pool.
+type Pooled interface {
+	// ConnectionPool returns a comparable value that identifies the pool, and how many connections it may
+	// open. Zero means no limit.
+	ConnectionPool() (pool any, size int)
+}

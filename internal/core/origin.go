@@ -19,6 +19,9 @@ type Origin struct {
 	Name  []string  // the same in every run, and for no other transaction that commits
 	Since time.Time // when the first run may have committed; zero if unknown
 
+	// Tenant is whom the run is for. Work without a caller of its own takes turns as this tenant.
+	Tenant string
+
 	mu       sync.Mutex
 	children map[string]int
 }
@@ -37,6 +40,17 @@ func OriginTime(ctx context.Context, now time.Time) time.Time {
 		return now
 	}
 	return o.Since
+}
+
+// TenantHeader is the message header with a hash of the tenant of an event that has no group.
+const TenantHeader = "tenanthash"
+
+// OriginTenant returns the tenant of the code that runs with ctx, or "".
+func OriginTenant(ctx context.Context) string {
+	if o, ok := ctx.Value(originKey{}).(*Origin); ok {
+		return o.Tenant
+	}
+	return ""
 }
 
 // NextChildID returns the ID of the next child of a kind, or "" if ctx has no [Origin]. Each kind is

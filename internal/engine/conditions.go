@@ -42,6 +42,9 @@ func (r Records) newGuard(b BeginParams) Guard {
 
 	g.Input, g.Trace, g.Fingerprint = b.Input, b.Trace, core.StoredForm(b.Fingerprint)
 	g.Destination = b.Destination
+	if b.Scope.Caller == "" {
+		g.Tenant = b.Tenant
+	}
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" {
@@ -123,7 +126,7 @@ func (g *Guard) move(s TransitionParams) {
 
 	// An operator may have a failed call made again, under the same rules.
 	if s.To != Failed || g.API == APIDo {
-		g.Version, g.Prepared, g.Destination = 0, false, ""
+		g.Version, g.Prepared, g.Destination, g.Tenant = 0, false, "", ""
 		return
 	}
 	g.Aborted = s.Commit != nil

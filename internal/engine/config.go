@@ -12,6 +12,9 @@ import (
 
 // Config configures an [Engine]. The root package validates it and supplies every field.
 type Config struct {
+	// AwaitConnection waits until a background attempt may run the application's transaction.
+	AwaitConnection func(context.Context) (release func(), err error)
+
 	// Deadline is how long a request holds the lease on its operation, counted from the request's
 	// arrival.
 	Deadline time.Duration

@@ -66,6 +66,14 @@ func isHookError(err error) bool {
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
 // is evidence, so it counts even if the attempt has lost its lease.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
+	if a.request == nil && r.Commit != nil {
+		release, err := e.config.AwaitConnection(context.WithoutCancel(ctx))
+		if err != nil {
+			return stored{}, err
+		}
+		defer release()
+	}
+
 	s := r.transition(a.id, a.owner, e.config.Clock.Now())
 	s.Complete = e.completion(a)
 	expired := r.Source == ""

@@ -114,6 +114,7 @@ type Guard struct {
 	Input        []byte
 	Trace        string        // W3C traceparent of the first request, kept until the state is final
 	Destination  string        // where its calls go, if the operation has several destinations
+	Tenant       string        // stands for the caller in the scheduler, if Scope has none
 	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	Repeat       Repeat        // as configured for the first attempt

@@ -75,6 +75,7 @@ type BeginParams struct {
 	Input       []byte
 	Trace       string
 	Destination string
+	Tenant      string
 	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
 	Owner string

@@ -42,8 +42,8 @@ var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "
 
 func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	g := &r.guard
-	work := scheduler.Work{Service: g.Service, Queue: g.Name, Tenant: g.Scope.Caller, Input: g.Input, Done: g.State.Final()}
-	work.Destination = g.Destination
+	work := scheduler.Work{Service: g.Service, Queue: g.Name, Input: g.Input, Done: g.State.Final()}
+	work.Tenant, work.Destination = cmp.Or(g.Scope.Caller, g.Tenant), g.Destination
 	if g.NeedsReview {
 		work.Service, work.Done = failedOf(g.Service), false
 	}
@@ -87,6 +87,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "key_format", &g.KeyFormat)
 	store.Raw(c, "trace", &g.Trace)
 	store.Raw(c, "destination", &g.Destination)
+	store.Raw(c, "tenant", &g.Tenant)
 	store.Raw(c, "parent_id", &g.Scope.Parent)
 	store.Raw(c, "callers", &g.callers)
 	store.Raw(c, "reason", &g.Reason)

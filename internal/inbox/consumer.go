@@ -32,6 +32,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/budget"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -109,6 +110,7 @@ type Config struct {
 
 	Policy *poison.Policy
 	Gate   *scheduler.Gate
+	Budget *budget.Budget
 
 	// Ignored returns those of the deliveries that are acknowledged without being handled.
 	Ignored func(context.Context, []queue.Delivery) []queue.Delivery
@@ -206,6 +208,12 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	if c.config.Gate.Closed(ctx, false) {
 		return 0, nil
 	}
+
+	// More messages would only wait too, while another replica could handle them.
+	if c.config.Budget.IsWaiting(c.records.Name()) {
+		return 0, nil
+	}
+
 	deliveries, err := c.receive(ctx, source)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err

@@ -57,7 +57,13 @@ func (r *round) end(f *failure, now time.Time, cause error) {
 	f.Release(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
 
 	permanent := isPermanent(cause) && (!unknownType || policy.Exhausted(f.Tries))
-	if permanent || policy.GivesUp(&f.Item, f.Tries, r.backoff(), cause, now) {
+
+	// A limit that the application has set holds even if no other message shows that the handler works.
+	_, ofDatabase := errors.AsType[*TransactionError](cause)
+	outage := ofDatabase || poison.IsOutage(cause)
+	overLimit := policy.MaxAttempts > 0 && policy.Exhausted(f.Tries) && !outage
+
+	if permanent || overLimit || policy.GivesUp(&f.Item, f.Tries, r.backoff(), cause, now) {
 		f.verdict = f.LastError()
 	}
 }

@@ -45,12 +45,7 @@ func (r *round) startWindow() time.Duration {
 
 func (r *round) run(ctx context.Context) {
 	if r.features.ExtendsVisibility && r.config.Timeout > r.features.Visibility/5*4 {
-		all := slices.Clone(r.pending)
-		defer worker.Repeat(ctx, r.config.Clock, r.features.Visibility/3, func(ctx context.Context) {
-			ctx, cancel := r.bound(ctx)
-			defer cancel()
-			_, _ = r.source.Extend(ctx, all...) // two more tries are in time
-		})()
+		defer r.extendEvery(ctx, r.features.Visibility/3)()
 	}
 
 	for _, d := range r.config.Ignored(ctx, r.pending) {
@@ -58,7 +53,14 @@ func (r *round) run(ctx context.Context) {
 		r.succeed(ctx, d)
 	}
 
-	paused := r.config.Gate.Closed(ctx, true)
+	release, err := r.awaitConnection(ctx)
+	if err == nil {
+		defer release()
+	} else if !worker.Stopping(ctx) {
+		r.report(err)
+	}
+
+	paused := err != nil || r.config.Gate.Closed(ctx, true)
 	for first := true; len(r.pending) > 0; first = false {
 		expiring := !first && r.config.Clock.Now().Sub(r.began) > r.startWindow()
 		switch n := r.batchable(); {
@@ -70,6 +72,33 @@ func (r *round) run(ctx context.Context) {
 			r.deliver(ctx, r.take(1)[0])
 		}
 	}
+}
+
+// awaitConnection waits for the round's share of the pool. That time counts against no message.
+func (r *round) awaitConnection(ctx context.Context) (release func(), _ error) {
+	if r.config.Budget == nil || len(r.pending) == 0 {
+		return func() {}, nil
+	}
+
+	maxWait := r.startWindow()
+	if r.features.ExtendsVisibility {
+		maxWait = time.Minute
+		defer r.extendEvery(ctx, r.startWindow())()
+	}
+
+	release, err := r.config.Budget.Acquire(worker.UntilShutdown(ctx), r.records.Name(), maxWait)
+	r.began = r.config.Clock.Now()
+	return release, err
+}
+
+// extendEvery keeps the round's messages from being redelivered, until stop is called.
+func (r *round) extendEvery(ctx context.Context, interval time.Duration) (stop func()) {
+	all := slices.Concat(r.done, r.pending)
+	return worker.Repeat(ctx, r.config.Clock, interval, func(ctx context.Context) {
+		ctx, cancel := r.bound(ctx)
+		defer cancel()
+		_, _ = r.source.Extend(ctx, all...) // two more tries are in time
+	})
 }
 
 // batchable returns how many of the next pending messages may share a transaction. A redelivered

@@ -175,3 +175,8 @@ func (s *Store) Close() error {
 	}
 	return err
 }
+
+// ConnectionPool implements [store.Pooled].
+func (s *Store) ConnectionPool() (pool any, size int) {
+	return s.db.handle, s.db.handle.Stats().MaxOpenConnections
+}

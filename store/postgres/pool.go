@@ -129,3 +129,11 @@ func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	}
 	return to.BeginTx(ctx, opts)
 }
+
+// ConnectionPool implements [store.Pooled].
+func (s *Store) ConnectionPool() (pool any, size int) { return s.app, int(s.app.Stat().MaxConns()) }
+
+// ConnectionPool implements [store.Pooled].
+func (s *SQL) ConnectionPool() (pool any, size int) {
+	return s.handle, s.handle.Stats().MaxOpenConnections
+}

@@ -205,3 +205,7 @@ func (s *Store) Update(ctx context.Context, op store.Op) error {
 	}
 	return s.DB.Update(ctx, op)
 }
+
+// ConnectionPool implements [store.Pooled]. SQLite has one writer. With a size of two, background work
+// queues one transaction at a time for it, so a request waits for one at most.
+func (s *Store) ConnectionPool() (pool any, size int) { return s.db.app, 2 }

@@ -55,6 +55,7 @@ type connection struct {
 	server *server
 	pool   database      // the replica's pool on a real database
 	slots  chan struct{} // limits the concurrent use of the memory store
+	size   int           // of the pool; zero if it has no limit
 	last   atomic.Pointer[primary]
 }
 
@@ -68,8 +69,9 @@ func (r *replica) connect(s *server) *connection {
 	size := oneOf(w, 3, 4)
 	if s.openPool != nil {
 		c.pool, r.closePool = s.openPool(size, false)
+		c.size = size
 	} else if w.has(smallPool) {
-		c.slots = make(chan struct{}, size)
+		c.slots, c.size = make(chan struct{}, size), size
 	}
 	return c
 }
@@ -77,6 +79,9 @@ func (r *replica) connect(s *server) *connection {
 func (c *connection) ID() retrytype.InstallationID { return c.last.Load().ID() }
 
 func (c *connection) Within(tx store.DB) store.DB { return tx }
+
+// ConnectionPool implements store.Pooled.
+func (c *connection) ConnectionPool() (pool any, size int) { return c, c.size }
 
 // Lineage changes when the connection first reaches a new primary, as PostgreSQL's timeline does.
 func (c *connection) Lineage() string {

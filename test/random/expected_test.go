@@ -39,12 +39,4 @@ var expectedFailures = []expectedFailure{
 		rules:   []rule{wrongResponse},
 		matches: func(v violation) bool { return v.world.has(keyStore) && v.replayedUnaware },
 	},
-	{
-		defect: "without other traffic, a poison event outlasts its attempts",
-		rules:  []rule{stuck},
-		matches: func(v violation) bool {
-			blocked := slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.poison != "" && j.scope.Caller == v.scope.Caller })
-			return blocked && v.world.settings.quiet && !v.eventsHandled()
-		},
-	},
 }

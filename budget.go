@@ -1,0 +1,49 @@
+package retryproof
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/budget"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// unlimitedPoolBudget is the default of Config.BackgroundConnections for a pool without a limit.
+const unlimitedPoolBudget = 16
+
+// newBudget returns the connections that the client's background work may use, or nil if its
+// transactions take none from a pool.
+func (c *Client[Tx]) newBudget() *budget.Budget {
+	db, pooled := core.As[store.Pooled](c.db)
+	_, portable := any(new(Tx)).(**store.Tx) // such transactions perform no I/O
+	if !pooled || portable {
+		return nil
+	}
+
+	pool, size := db.ConnectionPool()
+	b := &budget.Budget{Pool: pool, Limit: c.config.BackgroundConnections, Clock: c.config.Clock}
+	switch {
+	case b.Limit > 0:
+	case size == 0:
+		b.Limit = unlimitedPoolBudget * max(1, len(core.Shards[store.DB](c.db)))
+	case size == 1:
+		b.Limit = 1
+		c.config.Logger.Warn("the database pool has one connection, so requests will wait for background work; allow at least four")
+	default:
+		b.Limit = size / 2
+	}
+	return b
+}
+
+// taskKey holds the name of the application's [Task] that a context belongs to.
+type taskKey struct{}
+
+// acquireForTask waits for the budget if one of the application's tasks is about to begin a transaction.
+func (c *Client[Tx]) acquireForTask(ctx context.Context) (release func(), _ error) {
+	name, inTask := ctx.Value(taskKey{}).(string)
+	if !inTask || core.InTransaction(ctx) {
+		return func() {}, nil
+	}
+	return c.budget.Acquire(ctx, "task "+name, time.Minute)
+}

@@ -1,0 +1,148 @@
+package retryproof_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// slowPool is a pool in which the transactions of background work take some time.
+type slowPool struct {
+	*memory.Store
+	connections chan struct{}
+	takes       time.Duration
+}
+
+type requestKey struct{}
+
+func (p *slowPool) ConnectionPool() (pool any, size int) { return p, cap(p.connections) }
+
+func (p *slowPool) Transact(ctx context.Context, opts store.TxOptions, f func(context.Context, store.DB) error) error {
+	p.connections <- struct{}{}
+	defer func() { <-p.connections }()
+
+	if ctx.Value(requestKey{}) == nil {
+		elapse(p.takes)
+	}
+	return p.Store.Transact(ctx, opts, f)
+}
+
+// busyService runs three subscriptions, an operation and a task. Each call of request adds one
+// transaction for each of the first four, which are counted in done.
+func busyService(t *testing.T, pool *slowPool, config retryproof.Config, done *atomic.Int64) (request func(n int)) {
+	client, err := retryproof.New[store.DB](pool, config)
+	equal(t, "error", err, nil)
+
+	for i := range 3 {
+		equal(t, "error", client.Subscribe(fmt.Sprint(i), func(context.Context, store.DB, retryproof.Message) error {
+			done.Add(1)
+			return nil
+		}, retryproof.WithMaxAttempts(1)), nil)
+	}
+	mail, err := retryproof.Define(client, "mail", mailOperation{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "", nil },
+		Commit: func(context.Context, store.DB, string, string) (string, error) { return fmt.Sprint(done.Add(1)), nil },
+	})
+	equal(t, "error", err, nil)
+	equal(t, "error", client.AddTask(retryproof.Task{Name: "report", RunOnce: func(ctx context.Context) (int, error) {
+		return 0, client.Transact(ctx, func(context.Context, store.DB) error { return nil })
+	}}), nil)
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = client.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	synctest.Wait()
+
+	return func(n int) {
+		ctx := context.WithValue(t.Context(), requestKey{}, true)
+		equal(t, "error", client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+			equal(t, "error", client.Publish(ctx, tx, retryproof.Event{}), nil)
+			return mail.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(fmt.Sprint(n))}, "")
+		}), nil)
+	}
+}
+
+func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
+	t.Parallel()
+	for _, takes := range []time.Duration{500 * time.Millisecond, 4 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			pool := &slowPool{memory.New(), make(chan struct{}, 4), takes}
+			config := retryproof.Config{Unrelated: []string{"service *"}, Logger: slog.New(slog.DiscardHandler)}
+
+			var done atomic.Int64
+			var requests []func(int)
+			for _, config.Service = range []string{"shop", "billing"} {
+				requests = append(requests, busyService(t, pool, config, &done))
+			}
+
+			for n := range 30 {
+				began := time.Now()
+				requests[n%2](n)
+				equal(t, "wait for a connection", time.Since(began), 0)
+				elapse(130 * time.Millisecond)
+			}
+			elapse(120 * takes)
+			equal(t, "transactions", done.Load(), 4*30)
+		})
+	}
+}
+
+func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		var done atomic.Int64
+		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		pool := &slowPool{memory.New(), make(chan struct{}, 1), latency}
+
+		busyService(t, pool, retryproof.Config{Service: "shop", Logger: logger}, &done)(1)
+		elapse(time.Minute)
+		synctest.Wait()
+		equal(t, "transactions", done.Load(), 4)
+		equal(t, "warnings", strings.Count(log.String(), "\n"), 1)
+	})
+}
+
+func TestSubscribe_CallsKeepTheTenantOfTheEvent(t *testing.T) {
+	t.Parallel()
+	for _, grouped := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &provider{}
+			w := newWorker(t, memory.New(), p)
+			equal(t, "error", w.client.Subscribe("mail", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+				return w.op.Start(ctx, tx, m.Scope(), m.Type)
+			}), nil)
+			w.run()
+
+			publish := func(n int, tenant, in string) {
+				scope, event := retrytype.Scope{Endpoint: "orders", Caller: tenant, Key: retrytype.Key(fmt.Sprint(n))}, retryproof.Event{Type: in}
+				if grouped {
+					scope.Caller, event.Group = "", tenant
+				}
+				_, err := retryproof.Once(t.Context(), w.client, scope, 0, func(ctx context.Context, tx store.DB) (int, error) {
+					return 0, w.client.Publish(ctx, tx, event)
+				})
+				equal(t, "error", err, nil)
+			}
+			for n := range 30 {
+				publish(n, "a", "hangs")
+			}
+			elapse(3 * time.Second)
+			publish(30, "b", "urgent")
+			elapse(3 * time.Second)
+			p.with(func() { equal(t, "done in time", p.doneAt["urgent"].IsZero(), false) })
+		})
+	}
+}
