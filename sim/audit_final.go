@@ -16,7 +16,7 @@ func (w *World) settled() bool {
 	if len(w.backlog.events) > 0 || len(w.backlog.notifications) > 0 || w.QueueStats().Depth > 0 {
 		return false
 	}
-	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) || w.cardholdersActive() {
+	if slices.ContainsFunc(w.audit.transfers, w.audit.inProgress) || w.cardholdersActive() || w.anyInRun() {
 		return false
 	}
 
@@ -71,6 +71,9 @@ func (a *auditor) checkFinal() {
 		a.checkTransfer(t)
 	}
 	a.checkLedger()
+	if a.w.anyInRun() {
+		a.violate(ViolationStuck, "App.Run has not returned after it was canceled")
+	}
 
 	if merchant, got, want := a.w.wrongTotal(); merchant != "" {
 		a.violate(ViolationSinkWrong, "the daily totals of merchant %s sum to %d, but its balance is %d",

@@ -90,6 +90,9 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 // determined.
 func (a *auditor) transitioned(row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
+	if isClaim(row.Old, row.New) {
+		t.claims++
+	}
 	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
 		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
 		t.needsEvidence = !byCaller || stateOf(operationsTable, row.Old) != "PENDING"

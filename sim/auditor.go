@@ -29,6 +29,7 @@ const (
 	ViolationUnbalanced    = "unbalanced"           // the ledger's entries or balances do not add up
 	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals do not sum to its balance
 	ViolationNoEvidence    = "no-evidence"          // no audit trail row explains a resolved outcome
+	ViolationUnclaimedCall = "unclaimed-call"       // a provider was called more often than the work was claimed
 )
 
 // Violation is a failed invariant.
@@ -65,6 +66,7 @@ type transfer struct {
 	caller, order string
 	state         retrytype.State // the stored state, or empty if there is no operation row
 	createdAt     time.Time
+	claims, calls int             // the attempts that were claimed, and their calls to the processor
 	due           time.Time       // when background recovery may take over the unfinished payment or refund
 	held          bool            // it is not repeated, because the database may have lost commits
 	evidence      []string        // kinds of its audit trail rows, such as "alert" or "resolution"

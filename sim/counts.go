@@ -63,6 +63,8 @@ type Counts struct {
 	RegionsFailed int `json:"regions_failed"`
 	// Restores counts restores of the database from a backup.
 	Restores int `json:"restores"`
+	// Shutdowns counts the graceful stops of App.Run.
+	Shutdowns int `json:"shutdowns"`
 	// Moves counts attempts to move a merchant to another Region.
 	Moves int `json:"merchant_moves"`
 }

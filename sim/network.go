@@ -48,7 +48,9 @@ func (w *World) serve(n *Node, m Message) Reply {
 
 	w.record(n.Name, event, strconv.Itoa(r.Status), "")
 	w.audit.served(n.p, id, r)
-	w.storeResults(n)
+	if !w.serving() {
+		w.storeResults(n)
+	}
 	return r
 }
 

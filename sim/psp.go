@@ -72,6 +72,9 @@ func callPSP[T any](x *link, ctx context.Context, op, subject string, do func() 
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.w
 	w.backUpIfDue()
+	if !r.Unconfirmed { // that request cannot charge, and may precede the one that does
+		w.audit.called(s.p, OpPSPCharge, w.audit.transfer(r.Reference))
+	}
 	return callPSP(s.link, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {
 		w.drawPSPFaults(emulator.OperationCharge)
 		c, err := s.PSP.Charge(background, r)
@@ -108,6 +111,7 @@ func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, er
 
 func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	w := s.w
+	w.audit.called(s.p, OpPSPRefund, w.audit.refund(r.Reference, r.Payment))
 	return callPSP(s.link, ctx, OpPSPRefund, r.Reference, func() (psp.Refund, error) {
 		action := w.drawPSPFaults(emulator.OperationRefund)
 		got, err := s.PSP.Refund(background, r)

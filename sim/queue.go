@@ -36,8 +36,11 @@ func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error 
 	})
 }
 
-func (q faultyQueue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
+func (q faultyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	w := q.w
+	if w.serving() { // otherwise the node has waited for work before its turn
+		q.awaitMessage(ctx, wait)
+	}
 	return Call(ctx, q.w, q.p, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
 		w.readLog()
 		got, err := q.Queue.Receive(background, name, limit, 0)

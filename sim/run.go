@@ -83,6 +83,7 @@ func PlanOf(seed uint64) Plan {
 	p.drawTotals(r)
 	p.drawCardholders(r)
 	p.drawRestore(r)
+	p.drawServe(r)
 	return p
 }
 
@@ -100,6 +101,9 @@ func Run(p Plan) (Result, error) {
 	}
 	if p.Regions != nil || len(p.Mutants) > 0 { // a mutant's filter would hide the lineage
 		p.Restore = Restore{}
+	}
+	if len(p.Mutants) > 0 { // mutants select processes by role
+		p.Serve = false
 	}
 
 	w, err := NewWorld(p.Options)
@@ -128,6 +132,9 @@ func Run(p Plan) (Result, error) {
 
 	for w.now < p.FaultsFor && *left > 0 && w.audit.violation == nil {
 		w.Run(w.now + checkInterval)
+	}
+	if p.Serve { // the buyers have left work behind, which a shutdown may or may not interrupt
+		w.Run(min(w.now+w.upTo(20*time.Second), p.FaultsFor))
 	}
 	faultyCalls := w.calls
 	w.heal()
@@ -240,4 +247,7 @@ func (w *World) heal() {
 	w.faulty, w.healed, w.healedAt = false, true, w.now
 	w.balancer.offset, w.balancer.drift = 0, 0
 	w.core.ClearFaults()
+	if w.options.Serve {
+		w.stopServing()
+	}
 }

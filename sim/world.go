@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,6 +31,9 @@ type Options struct {
 	// Config configures the payment service.
 	Config payments.Config
 
+	// Serve makes each API node call App.Run, as the serve command does. When faults stop, Run shuts
+	// down and the other nodes take over. By default, those run single turns of the tasks throughout.
+	Serve bool
 	// SkipPending hides PENDING operations from recovery, so that only a retry can finish them.
 	SkipPending bool
 
@@ -155,6 +159,7 @@ type Node struct {
 	p      *Process
 	loops  bool // the node runs its background loop itself, without calls to Step
 	starts int
+	stop   context.CancelFunc // shuts App.Run down; nil unless that is in progress
 
 	// idle is the simulated goroutine of the background loop while it waits for work. It polls again
 	// when work is due, but no earlier than notBefore and no later than notAfter. lag is a random
@@ -304,7 +309,7 @@ func must(err error) {
 
 // startProcess starts a new process for the node.
 func (w *World) startProcess(n *Node) (err error) {
-	n.p, n.idle = w.NewProcess(n.Name), nil
+	n.p, n.idle, n.stop = w.NewProcess(n.Name), nil, nil
 	n.p.region = n.region
 	n.starts++
 	w.skew(n.p)
@@ -338,12 +343,15 @@ func (w *World) startProcess(n *Node) (err error) {
 	w.record(n.Name, OpBoot, OutcomeOK, "")
 
 	if n.Role != "api" {
-		if n.loops {
+		if n.loops && !w.serving() {
 			w.startLoop(n)
 		}
 		return nil
 	}
 
+	if w.serving() {
+		w.startServing(n)
+	}
 	n.Handler = withConsole(n.System)
 	if in.middleware != nil {
 		n.Handler = in.middleware(n.Handler)

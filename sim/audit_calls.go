@@ -1,0 +1,26 @@
+package sim
+
+import "github.com/retryproof/retryproof/store"
+
+// Each call to a provider needs its own claim: a committed write that gives the operation's lease
+// to a new attempt. The processor's idempotency keys and the phone's replace IDs hide an extra call
+// from the other checks, but a provider without them would execute it.
+
+// isClaim reports whether a write to an operation's row starts an attempt.
+func isClaim(before, after store.Row) bool {
+	owner := Column(operationsTable, after, "lease_owner").Text
+	return owner != "" && owner != Column(operationsTable, before, "lease_owner").Text
+}
+
+// called audits a call named op, which p is about to send to the processor for t.
+func (a *auditor) called(p *Process, op string, t *transfer) {
+	if n := a.w.Node(p.Name); n == nil || n.p != p {
+		return // p runs another program than the payment service
+	}
+
+	t.calls++
+	if t.calls > t.claims && !a.externalOnly {
+		a.violate(ViolationUnclaimedCall, "%q was called %d times for %s, under %d claims",
+			op, t.calls, t.id, t.claims)
+	}
+}
