@@ -1,15 +1,13 @@
 package sim
 
-import "github.com/retryproof/retryproof/store"
-
 // Each call to a provider needs its own claim: a committed write that gives the operation's lease
 // to a new attempt. The processor's idempotency keys and the phone's replace IDs hide an extra call
 // from the other checks, but a provider without them would execute it.
 
 // isClaim reports whether a write to an operation's row starts an attempt.
-func isClaim(before, after store.Row) bool {
-	owner := Column(operationsTable, after, "lease_owner").Text
-	return owner != "" && owner != Column(operationsTable, before, "lease_owner").Text
+func isClaim(row *Access) bool {
+	owner := Column(operationsTable, row.New, "lease_owner").Text
+	return owner != "" && owner != Column(operationsTable, row.Old, "lease_owner").Text
 }
 
 // called audits a call named op, which p is about to send to the processor for t.

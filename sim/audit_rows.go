@@ -20,14 +20,15 @@ func (a *auditor) committed(c StoreCall) {
 		}
 
 		a.mirror(row.Key, row.New)
+		notification, isNotification := NotificationOf(row.Key.Table, row.New)
 		switch {
 		case row.New == nil:
+		case isNotification:
+			a.notificationWritten(row, notification)
 		case row.Key.Table == operationsTable:
 			a.transitioned(row)
 		case row.Key.Table == postingsTable:
 			a.posted(row.New)
-		case c.Name == opNotifyClaim:
-			a.w.counts.LateNotifications++
 		}
 	}
 }
@@ -35,6 +36,11 @@ func (a *auditor) committed(c StoreCall) {
 // mirror updates the auditor's view of the database after a row was written. A nil row means that
 // it was deleted.
 func (a *auditor) mirror(key store.Key, row store.Row) {
+	if n, ok := NotificationOf(key.Table, row); ok {
+		a.mirrorNotification(key, row, n)
+		return
+	}
+
 	id := key.At[0].Text
 	switch table := key.Table; table {
 	case operationsTable:
@@ -56,8 +62,6 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 		if key.At[1].Text == "" {
 			a.checkedAt = timeColumn(table, row, "checked_at")
 		}
-	case notificationsTable:
-		a.transfer(id).markedSent = stateOf(table, row) == "SENT"
 	}
 
 	a.w.track(key, row)
@@ -77,12 +81,17 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 		return
 	}
 	a.unfinished = append(a.unfinished, t)
+	t.due = a.dueAt(row)
+}
 
+// dueAt returns when the next attempt at an unfinished operation may begin.
+func (a *auditor) dueAt(row store.Row) time.Time {
 	margin := cmp.Or(a.w.options.Config.Margin, time.Second)
-	t.due = timeColumn(operationsTable, row, "next_attempt_at")
-	if lease := timeColumn(operationsTable, row, "lease_expires_at").Add(margin); lease.After(t.due) {
-		t.due = lease
+	due := timeColumn(operationsTable, row, "next_attempt_at")
+	if lease := timeColumn(operationsTable, row, "lease_expires_at").Add(margin); lease.After(due) {
+		return lease
 	}
+	return due
 }
 
 // transitioned audits a write to an operation's row. If the write makes the state final, it notes
@@ -90,7 +99,7 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 // determined.
 func (a *auditor) transitioned(row *Access) {
 	t := a.transfer(row.Key.At[0].Text)
-	if isClaim(row.Old, row.New) {
+	if isClaim(row) {
 		t.claims++
 	}
 	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
@@ -143,12 +152,11 @@ func (a *auditor) failover(after time.Duration) {
 		if t.creditedAt > after {
 			t.credits, t.credited = 0, 0
 		}
-		t.state, t.evidence, t.markedSent = "", nil, false
+		t.state, t.evidence, t.notice.markedSent = "", nil, false
 	}
 
-	clear(a.alreadyNotified)
 	a.unfinished, a.w.backlog = nil, newBacklog()
-	for _, stored := range a.w.dump(operationsTable, evidenceTable, outboxTable, slotsTable, notificationsTable) {
+	for _, stored := range a.w.dump(operationsTable, evidenceTable, outboxTable, slotsTable) {
 		a.mirror(stored.Key, stored.Row)
 	}
 

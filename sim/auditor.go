@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -81,7 +80,7 @@ type transfer struct {
 	credits    int // number of merchant credits, or of debits for a refund
 	credited   int64
 	creditedAt time.Duration
-	markedSent bool // the database records the push notification as sent
+	notice     notice
 
 	// The fields in this group record what HTTP responses, queue messages and push notifications have
 	// reported about the payment or refund.
@@ -113,11 +112,6 @@ type auditor struct {
 	responses map[string]*keyHistory     // response history by caller and idempotency key
 	requests  map[string]*requestHistory // request history by operation ID
 
-	// alreadyNotified maps a consumer process to the payment or refund whose event it is handling, if
-	// the database had already marked that event's push notification as sent. The process must not
-	// send the notification again.
-	alreadyNotified map[*Process]*transfer
-
 	// externalOnly skips the checks on internal database state. It is set when a built-in [Mutant] (a
 	// deliberate bug) is active, because a mutant counts as detected only if it causes damage that a
 	// buyer or merchant would notice.
@@ -126,14 +120,13 @@ type auditor struct {
 
 func newAuditor(w *World) *auditor {
 	return &auditor{
-		w:               w,
-		byID:            map[string]*transfer{},
-		byName:          map[string]*Intent{},
-		byOrder:         map[string]*Intent{},
-		orders:          map[string][]string{},
-		responses:       map[string]*keyHistory{},
-		requests:        map[string]*requestHistory{},
-		alreadyNotified: map[*Process]*transfer{},
+		w:         w,
+		byID:      map[string]*transfer{},
+		byName:    map[string]*Intent{},
+		byOrder:   map[string]*Intent{},
+		orders:    map[string][]string{},
+		responses: map[string]*keyHistory{},
+		requests:  map[string]*requestHistory{},
 		externalOnly: slices.ContainsFunc(w.options.Mutants, func(m Mutant) bool {
 			return slices.Contains(MutantNames(), m.Name)
 		}),
@@ -309,59 +302,4 @@ func (a *auditor) credited(t *transfer, amount int64) {
 		a.violate(ViolationWrongAmount, "for payment or refund %s, the merchant was %s %d, but the processor's amount is %d",
 			t.id, verb, t.credited, t.amount)
 	}
-}
-
-// received records that consumer p has received an event. If the event's notification is already
-// marked as sent, it is a violation for p to push it again.
-func (a *auditor) received(p *Process, d queue.Delivery) {
-	delete(a.alreadyNotified, p)
-	if t := a.transfer(d.ID); t.markedSent {
-		a.alreadyNotified[p] = t
-	}
-}
-
-// pushed audits a notification that the push provider accepted from process p. The buyer must not
-// be notified twice.
-func (a *auditor) pushed(p *Process, n push.Notification) {
-	t := a.notified(n)
-	t.pushes++
-	if a.alreadyNotified[p] == t {
-		a.violate(ViolationStacked,
-			"the push notification for payment or refund %s was sent again after being marked as sent", t.id)
-	}
-
-	shown := 0
-	for _, s := range a.w.phones.Screen(n.To) {
-		if s.ReplaceID == n.ReplaceID && s.Title == n.Title && s.Body == n.Body {
-			shown++
-		}
-	}
-	if shown > 1 {
-		a.violate(ViolationStacked, "payment or refund %s has %d identical notifications on the buyer's screen", t.id, shown)
-	}
-}
-
-// notified returns the payment or refund that push notification n is about. Normally n.ReplaceID
-// holds its ID. If that is empty, notified matches the order ID in n.Body, and prefers a payment or
-// refund that has had no notification yet.
-func (a *auditor) notified(n push.Notification) *transfer {
-	if n.ReplaceID != "" {
-		return a.transfer(n.ReplaceID)
-	}
-
-	_, order, _ := strings.Cut(n.Body, " for order ")
-	match := &transfer{pushes: 1}
-	for _, t := range a.transfers {
-		if t.settledAs != retrytype.StateSucceeded || t.isRefund != strings.HasPrefix(n.Title, "Refund") {
-			continue
-		}
-		payment := t
-		if t.isRefund {
-			payment = a.transfer(t.paymentID)
-		}
-		if payment.order == n.To+" "+order && match.pushes > 0 {
-			match = t
-		}
-	}
-	return match
 }

@@ -53,8 +53,7 @@ type Counts struct {
 	// the operation was already final.
 	Resolutions     int `json:"verdicts"`
 	LateResolutions int `json:"verdicts_moved"`
-	// LateNotifications counts notifications that the background notifier took over because the
-	// event's consumer had not sent them.
+	// LateNotifications counts the attempts at a notification after its first.
 	LateNotifications int `json:"late_notices"`
 	// LogDuplicates counts resent batches that the Kafka-like log dropped as duplicates by their
 	// sequence number.

@@ -7,7 +7,11 @@
 //
 // Each request and background loop is a task that runs on a coroutine. Only one task runs at a
 // time. It yields whenever it sleeps or calls a database, queue or provider. The seed determines
-// the order of tasks that are ready at the same time.
+// the order of tasks that are ready at the same time. Production code starts concurrent work through
+// its clock, so attempts and lease renewals are tasks too.
+//
+// Background work runs under App.Run (see [Options.Serve]) or as single turns of the same loops, which
+// the simulator takes when work is due.
 //
 // # Faults
 //

@@ -276,13 +276,13 @@ var mutants = []Mutant{
 		Description: "an unsent push notification is never retried, " +
 			"neither when its event is redelivered nor in the background",
 		Violations: []string{ViolationMissingNotice},
-		Deps:       notifyOnFirstDeliveryOnly,
+		Deps:       notifyOnlyOnce,
 	},
 	{
 		Name:        "intent-record",
 		Description: "the push notification is sent again each time its event is redelivered",
 		Violations:  []string{ViolationStacked},
-		Rows:        ignoreSentState,
+		Deps:        notifyOnEveryDelivery,
 	},
 	{
 		Name:        "replace-id",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -176,37 +177,31 @@ func markInboxSeparately(in *Incarnation) {
 	}}
 }
 
-// notifyOnFirstDeliveryOnly injects a deliberate bug: it makes a notification's row visible only to
-// the message delivery that created it, so neither a redelivery nor the background notifier retries
-// an unsent notification.
-func notifyOnFirstDeliveryOnly(in *Incarnation) {
-	var created store.Key
-	in.Queue = queueHook{Queue: in.Queue, receive: func(*queue.Delivery) { created = store.Key{} }}
-
-	in.filter(RowFilter{
-		Write: eachWrite(notificationsTable, func(_ string, w *store.Write) {
-			if w.Insert {
-				created = w.Key
-			}
-		}),
-		Read: func(_ string, key store.Key, row store.Row) store.Row {
-			if key.Table == notificationsTable && key != created {
-				return nil
-			}
-			return row
-		},
-	})
+// notifyOnlyOnce injects a deliberate bug: it hides a notification from the search for due work once
+// it has been attempted, so nothing finishes an interrupted send.
+func notifyOnlyOnce(in *Incarnation) {
+	in.filter(RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
+		return slices.DeleteFunc(slices.Clone(rows), func(row store.Row) bool {
+			n, ok := NotificationOf(l.Table, row)
+			return ok && in.w.audit.transfer(n.EventID).notice.claims > 0
+		})
+	}})
 }
 
-// ignoreSentState injects a deliberate bug: it makes every notification row appear pending and due,
-// so the consumer sends it again on each redelivery.
-func ignoreSentState(func() time.Time) RowFilter {
-	return RowFilter{Read: func(op string, key store.Key, row store.Row) store.Row {
-		if row == nil || op != "read "+notificationsTable.Name {
-			return row
+// notifyOnEveryDelivery injects a deliberate bug: each delivery of an event creates its notification
+// anew, as if there were no record of the earlier sends.
+func notifyOnEveryDelivery(in *Incarnation) {
+	in.Queue = queueHook{Queue: in.Queue, receive: func(d *queue.Delivery) {
+		created := in.w.audit.transfer(d.ID).notice.created
+		if created.Row == nil {
+			return
 		}
-		row = withColumn(key.Table, row, "state", store.S(notify.Pending))
-		return withColumn(key.Table, row, "attempts", store.Value{})
+
+		// After a lock conflict, this delivery merely behaves correctly.
+		_ = in.conn.commit(store.Op{Decide: func(tx *store.Tx) error {
+			tx.SetRow(created.Key, created.Row)
+			return nil
+		}})
 	}}
 }
 

@@ -49,12 +49,15 @@ func newOperation(op store.Op) store.Row {
 	return rows[0]
 }
 
-// hidePending removes PENDING operations from the list of those that are due for recovery.
+// hidePending removes PENDING payments and refunds from the list of those that are due for recovery.
 func hidePending(l store.List, rows []store.Row) []store.Row {
 	if l.Table != operationsTable || l.Index != "due" || l.Prefix == nil {
 		return rows
 	}
-	return slices.DeleteFunc(slices.Clone(rows), func(row store.Row) bool { return stateOf(operationsTable, row) == "PENDING" })
+	return slices.DeleteFunc(slices.Clone(rows), func(row store.Row) bool {
+		_, isNotification := NotificationOf(l.Table, row) // no client retries that
+		return !isNotification && stateOf(operationsTable, row) == "PENDING"
+	})
 }
 
 // ignoreCaller injects a deliberate bug: a request finds the operation of the first caller who used

@@ -58,10 +58,6 @@ func (w *World) track(key store.Key, row store.Row) {
 		expires := timeColumn(table, row, "lease_expires_at")
 		w.backlog.leases.set(key, expires, !expires.IsZero())
 		w.wakeRole("relay")
-	case notificationsTable:
-		due := timeColumn(table, row, "due_at")
-		w.backlog.notifications.set(key, due, stateOf(table, row) == "PENDING")
-		w.wakeRole("notifier")
 	case changesTable:
 		if row != nil {
 			w.wakeTotals()
@@ -169,7 +165,7 @@ func (w *World) awaitWork(n *Node, p *Process, pause time.Duration) {
 	}
 }
 
-// Step returns a function that runs one iteration of the node's background loop in its current
+// Step returns a function that runs one turn of the node's background loop in its current
 // process. It returns nil for an API node.
 func (n *Node) Step() func(context.Context) (int, error) {
 	switch s := n.System; n.Role {
@@ -215,7 +211,7 @@ func (w *World) startLoop(n *Node) {
 		for {
 			w.awaitWork(n, p, pause)
 			done, err := step(background)
-			if n.Role == "resolver" {
+			if n.Role == "resolver" || n.Role == "notifier" {
 				w.storeResults(n)
 			}
 

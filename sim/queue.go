@@ -45,7 +45,6 @@ func (q faultyQueue) Receive(ctx context.Context, name string, limit int, wait t
 		w.readLog()
 		got, err := q.Queue.Receive(background, name, limit, 0)
 		for _, d := range got {
-			w.audit.received(q.p, d)
 			if d.Attempt > 1 {
 				w.counts.Redelivered++
 			}
@@ -84,7 +83,7 @@ func (s faultyPush) Send(ctx context.Context, n push.Notification) error {
 	return s.do(ctx, "push", OpPushSend, n.ReplaceID, func() error {
 		err := s.in.Send(background, n)
 		if err == nil {
-			s.w.audit.pushed(s.p, n)
+			s.w.audit.pushed(n)
 		}
 		return err
 	})

@@ -11,30 +11,28 @@ import (
 // The payment service's tables that the simulator's invariant checks and mutants inspect. If the
 // service renames one, this package panics at startup.
 var (
-	operationsTable    = tableNamed("operations")
-	evidenceTable      = tableNamed("operation_evidence")
-	outboxTable        = tableNamed("outbox_events")
-	slotsTable         = tableNamed("outbox_slots")
-	queuesTable        = tableNamed("work_queues")
-	recountsTable      = tableNamed("totals_recounts")
-	inboxTable         = tableNamed("inbox")
-	paymentsTable      = tableNamed("payments")
-	refundsTable       = tableNamed("refunds")
-	postingsTable      = tableNamed("postings")
-	changesTable       = tableNamed("ledger_changes")
-	notificationsTable = tableNamed("notifications")
-	checkpointsTable   = tableNamed("stream_checkpoints")
-	streamIDsTable     = tableNamed("stream_ids")
+	operationsTable  = tableNamed("operations")
+	evidenceTable    = tableNamed("operation_evidence")
+	outboxTable      = tableNamed("outbox_events")
+	slotsTable       = tableNamed("outbox_slots")
+	queuesTable      = tableNamed("work_queues")
+	recountsTable    = tableNamed("totals_recounts")
+	inboxTable       = tableNamed("inbox")
+	paymentsTable    = tableNamed("payments")
+	refundsTable     = tableNamed("refunds")
+	postingsTable    = tableNamed("postings")
+	changesTable     = tableNamed("ledger_changes")
+	checkpointsTable = tableNamed("stream_checkpoints")
+	streamIDsTable   = tableNamed("stream_ids")
 )
 
 // The names (store.Op.Name) of the database updates that the auditor and the mutants inspect.
 const (
-	opBegin       = "operation.begin"
-	opClaimWork   = "operation.claim"
-	opTakeover    = "operation.takeover"
-	opTransition  = "operation.transition"
-	opInboxApply  = "inbox.apply"
-	opNotifyClaim = "notification.claim"
+	opBegin      = "operation.begin"
+	opClaimWork  = "operation.claim"
+	opTakeover   = "operation.takeover"
+	opTransition = "operation.transition"
+	opInboxApply = "inbox.apply"
 )
 
 func tableNamed(name string) *store.Schema {

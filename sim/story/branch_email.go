@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/sim"
+	"github.com/retryproof/retryproof/store"
 )
 
 // mailProvider is a simulated email provider, which can neither deduplicate nor replace an email.
@@ -28,7 +31,7 @@ var errMailTimeout = &retrytype.Error{
 	Message: "the email provider timed out",
 }
 
-// Send implements delivery.Provider: it counts the email as delivered. The first call times out,
+// Send implements notify.Provider: it counts the email as delivered. The first call times out,
 // and delivers the email only if acceptsFirst is set.
 func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	return sim.Call(ctx, b.st.w, b.p, "mail", "send", n.ID, func() (push.Receipt, error) {
@@ -46,7 +49,7 @@ func (b *mailProvider) Send(ctx context.Context, n push.Notification) (push.Rece
 	})
 }
 
-// Find implements delivery.Finder: it reports whether the provider has accepted any email.
+// Find implements notify.Finder: it reports whether the provider has accepted any email.
 func (b *mailProvider) Find(ctx context.Context, id string) (push.Receipt, bool, error) {
 	return push.Receipt{}, b.mails > 0, ctx.Err()
 }
@@ -56,7 +59,7 @@ func (b *mailProvider) Find(ctx context.Context, id string) (push.Receipt, bool,
 // how many emails should arrive if the call that timed out was accepted, and if it was not.
 type mailRow struct {
 	name   string
-	policy delivery.Policy
+	policy notify.Policy
 	record bool
 	want   [2]int
 }
@@ -66,9 +69,9 @@ const deliveriesOfMail = 3
 
 var mailRows = []mailRow{
 	{"no record", 0, false, [2]int{deliveriesOfMail, deliveriesOfMail - 1}},
-	{"at least once", delivery.AtLeastOnce, true, [2]int{2, 1}},
-	{"at most once", delivery.AtMostOnce, true, [2]int{1, 0}},
-	{"look up", delivery.Lookup, true, [2]int{1, 1}},
+	{"at least once", notify.AtLeastOnce, true, [2]int{2, 1}},
+	{"at most once", notify.AtMostOnce, true, [2]int{1, 0}},
+	{"look up", notify.Lookup, true, [2]int{1, 1}},
 }
 
 // mailCases are the two possible outcomes of an email provider call that timed out.
@@ -79,38 +82,64 @@ var mailCases = [2]string{"accepted", "not accepted"}
 // each outcome of that call in mailCases.
 func runEmails(st *stage) {
 	for _, row := range mailRows {
-		for i, first := range mailCases {
-			p, d := st.w.AddProcess("w1")
-			box := &mailProvider{st: st, p: p, acceptsFirst: i == 0}
-			sender, err := delivery.New(delivery.Config{
-				DB:    newDB(),
-				Clock: d.Clock,
-				Channels: map[string]delivery.Channel{
-					"mail": {Provider: box, Policy: row.policy, Direct: true},
-				},
-			})
-			st.recordErr(err)
-			n := push.Notification{ID: "ev_7", To: buyer, Title: "Receipt", Body: "for order " + order}
-			began := st.w.Now()
-			for again := range deliveriesOfMail {
-				st.runAt(began+time.Duration(again)*st.p.Visibility, func() {
-					st.w.Go(p, 0, func() {
-						box.tag = fmt.Sprintf("%s, %s, delivery %d", row.name, first, again+1)
-						st.addLine("w1", box.tag, "receive",
-							"receives ev_7 and must email %s a receipt: %s", buyer, row.name)
-						if row.record {
-							_ = sender.Send(background, n) // the sender records the outcome
-						} else {
-							_, _ = box.Send(background, n)
-						}
-					})
-				})
-			}
-
-			st.runUntil(st.w.Now() + time.Second)
-			st.setFinal(row.name+", first attempt "+first+": emails", box.mails)
+		for _, first := range mailCases {
+			st.setFinal(row.name+", first attempt "+first+": emails", st.countEmails(row, first))
 		}
 	}
+}
+
+// mailFor is how long the worker keeps running after the last delivery. It outlasts the pause before
+// a second copy.
+const mailFor = 3 * time.Minute
+
+func (st *stage) countEmails(row mailRow, first string) int {
+	p, d := st.w.AddProcess("w1")
+	defer p.Kill()
+
+	box := &mailProvider{st: st, p: p, acceptsFirst: first == mailCases[0]}
+	handle, err := box.newWorker(d, row)
+	if err != nil {
+		st.recordErr(err)
+		return 0
+	}
+
+	began := st.w.Now()
+	for again := range deliveriesOfMail {
+		st.runAt(began+time.Duration(again)*st.p.Visibility, func() {
+			st.w.Go(p, 0, func() {
+				box.tag = fmt.Sprintf("%s, %s, delivery %d", row.name, first, again+1)
+				st.addLine("w1", box.tag, "receive", "receives ev_7 and must email %s a receipt: %s", buyer, row.name)
+				handle()
+			})
+		})
+	}
+
+	st.runUntil(st.w.Now() + mailFor)
+	return box.mails
+}
+
+// newWorker starts a worker that sends receipts through b, and returns its handler for the event.
+func (b *mailProvider) newWorker(d payments.Deps, row mailRow) (handle func(), _ error) {
+	receipt := notify.Message{Key: notify.Key{To: buyer, EventID: "ev_7"}, Title: "Receipt"}
+	if !row.record {
+		return func() { _, _ = b.Send(background, push.Notification{ID: receipt.EventID}) }, nil
+	}
+
+	db := store.Portable(newDB())
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Clock: d.Clock, Rand: d.Rand, Logger: d.Logger})
+	if err != nil {
+		return nil, err
+	}
+	notifier, err := notify.New(client, "mail", notify.Config{
+		Channels: map[string]notify.Channel{"mail": {Provider: b, Policy: row.policy, Direct: true}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	b.st.w.Go(b.p, 0, func() { b.st.recordErr(client.Run(background)) })
+
+	add := func(ctx context.Context, tx *store.Tx) error { return notifier.Add(ctx, tx, receipt) }
+	return func() { b.st.recordErr(client.Transact(background, add)) }, nil
 }
 
 var emailBranches = []scenario{{
@@ -118,11 +147,14 @@ var emailBranches = []scenario{{
 	title: "The email provider times out",
 	lesson: "An email cannot be replaced once sent. A send record stops known " +
 		"duplicates; after an unknown outcome, each message type must risk either two emails or none.",
+	constraints: func(p Params) []constraint {
+		return []constraint{{p.Visibility <= time.Hour, "visibility ≤ 1 h: every poll of the worker is simulated"}}
+	},
 	program: runEmails,
 	expect: func(_ Params, r *Result) {
 		for _, row := range mailRows {
 			for i, first := range mailCases {
-				prescribed := row.record && row.policy != delivery.Lookup
+				prescribed := row.record && row.policy != notify.Lookup
 				r.expectFinal(prescribed, row.name+", first attempt "+first+": emails", row.want[i])
 			}
 		}

@@ -69,7 +69,7 @@ var noGuardBranch = scenario{
 	lesson: "After the key record expires, the retry looks new. It gets a new " +
 		"payment ID and PSP key, and the card is charged again.",
 	constraints: mainConstraints,
-	world:       environment{without: "guard"},
+	world:       environment{without: []string{"guard"}},
 	steps:       mainSteps,
 	expect:      expectNoGuard,
 }

@@ -41,6 +41,7 @@ func redeliverySteps(p Params, fault sim.ScriptedFault) []step {
 		runOnce(p.WorkAt, "w1", "work 1", fault),
 		drain(p.WorkAt+p.Visibility, "w2", "work 2"),
 		snapshot(p.WorkAt+p.Visibility, "P4", 0),
+		resend(resendAt(p), "w2", "work 2"),
 		runOnce(p.RelayLastAt, "relay", "relay 3"),
 		drain(p.RelayLastAt, "w2", "work 3"),
 		snapshot(p.RelayLastAt, "after 19", 0),
@@ -131,6 +132,11 @@ func mainConstraints(p Params) []constraint {
 			"the time the payment succeeds ≤ relay_last_at: the outbox relay must have an event to send",
 		},
 		{p.RetryAt < 24*time.Hour, "retry_at < 24 h"},
+		{
+			p.WorkAt+p.Visibility != pushLeaseEnd(p) && p.RelayLastAt != pushLeaseEnd(p),
+			"visibility ≠ 15 + margin and relay_last_at ≠ work_at + 15 + margin: " +
+				"a delivery must not coincide with the end of the crashed worker's lease",
+		},
 		notAtSettlement(p, p.ClientTimeout, "client_timeout"),
 		notAtSettlement(p, p.RetryAt, "retry_at"),
 	}
@@ -228,7 +234,7 @@ func expectDelivery(p Params, r *Result, q prediction) {
 			fmt.Sprint(min(1, alerts), alerts))
 		r.given("P4: outbox rows", p4.OutboxRows, choose(q.settledAt <= work, 1, 0))
 		r.given("P4: the notification record", p4.Intent,
-			choose(credits == 1, "SENT", "none"))
+			q.notificationAt(work))
 	}
 
 	r.given("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, last.Queue.Stored),

@@ -63,7 +63,7 @@ var notificationBranches = []scenario{{
 	title:       "No notification record and no replace ID",
 	lesson:      "Every delivery adds another notification to the screen.",
 	constraints: mainConstraints,
-	world:       environment{rows: withoutNotificationRecords, without: "replace-id"},
+	world:       environment{without: []string{"intent-record", "replace-id"}},
 	steps:       crashAfterPush,
 	expect:      expectPushes(false),
 }, {
@@ -71,7 +71,7 @@ var notificationBranches = []scenario{{
 	title:       "A replace ID but no notification record",
 	lesson:      "The screen shows one notification, but the phone alerts on every delivery.",
 	constraints: mainConstraints,
-	world:       environment{rows: withoutNotificationRecords},
+	world:       environment{without: []string{"intent-record"}},
 	steps:       crashAfterPush,
 	expect:      expectPushes(true),
 }, {
@@ -80,7 +80,7 @@ var notificationBranches = []scenario{{
 	lesson: "The merchant is credited but the buyer is never notified: the worker " +
 		"treats the inbox row as proof that the push was sent.",
 	constraints: mainConstraints,
-	world:       environment{without: "finish-unfinished"},
+	world:       environment{without: []string{"finish-unfinished"}},
 	steps:       crashBeforePush,
 	expect:      expectNotified(false),
 }, {
@@ -132,7 +132,7 @@ func expectNotified(rule bool) expectation {
 			r.given("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
 		}
 
-		r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, second)))
+		r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, resendAt(p))))
 		r.expectBalance(given, p, 1)
 		r.expectCredits(chosen, p, 1)
 		r.given("pushes", r.times("push"), alerts)

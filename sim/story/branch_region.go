@@ -77,7 +77,7 @@ var regionBranches = []scenario{{
 	lesson:      "R2's key is new to the PSP, which charges again.",
 	constraints: failConstraints,
 	steps:       failSteps,
-	world:       environment{twoRegions: true, without: "region-free-key"},
+	world:       environment{twoRegions: true, without: []string{"region-free-key"}},
 	expect:      expectFailure(2, 1),
 }, {
 	id:          "F-random-event",
@@ -85,7 +85,7 @@ var regionBranches = []scenario{{
 	lesson:      "R1's event matches nothing in R2's inbox, so the merchant is credited twice.",
 	constraints: failConstraints,
 	steps:       failSteps,
-	world:       environment{twoRegions: true, without: "derived-event-id"},
+	world:       environment{twoRegions: true, without: []string{"derived-event-id"}},
 	expect:      expectFailure(1, 2),
 }, {
 	id:    "F2",
@@ -97,7 +97,7 @@ var regionBranches = []scenario{{
 	world: environment{
 		twoRegions:  true,
 		multiWriter: true,
-		without:     "home-region",
+		without:     []string{"home-region"},
 	},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, p.CopyAt < p.Network+p.Lag)
@@ -125,7 +125,7 @@ var regionBranches = []scenario{{
 		twoRegions:   true,
 		separateKeys: true,
 		multiWriter:  true,
-		without:      "home-region",
+		without:      []string{"home-region"},
 	},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)

@@ -2,12 +2,9 @@ package story
 
 import (
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/sim"
-	"github.com/retryproof/retryproof/store"
 )
 
 // countedBody is a deliberate defect that adds the attempt number to the body of each event that
@@ -21,31 +18,6 @@ func countedBody(m *queue.Message, attempt int) {
 func changedGroup(m *queue.Message, attempt int) {
 	if attempt > 1 {
 		m.Group = fmt.Sprintf("%s, try %d", m.Group, attempt)
-	}
-}
-
-// withoutNotificationRecords returns a deliberate defect (a mutant) that keeps push notification
-// records out of the database. A worker that receives a message again therefore finds its
-// notification still PENDING, even if it was sent.
-func withoutNotificationRecords(func() time.Time) sim.RowFilter {
-	pending := map[store.Key]store.Row{}
-	holdBack := func(w store.Write) bool {
-		if w.Key.Table.Name == notificationsTable && w.Insert {
-			pending[w.Key] = w.Row
-		}
-		return pending[w.Key] != nil
-	}
-
-	return sim.RowFilter{
-		Write: func(_ string, writes []store.Write) []store.Write {
-			return slices.DeleteFunc(writes, holdBack)
-		},
-		Read: func(_ string, key store.Key, stored store.Row) store.Row {
-			if held, ok := pending[key]; ok {
-				return held
-			}
-			return stored
-		},
 	}
 }
 

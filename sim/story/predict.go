@@ -108,8 +108,37 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 	}
 	slices.Sort(q.deliveries)
 
-	// The first delivery without a crash marks the notification as sent.
-	q.alerts = q.deliveries[:min(len(q.deliveries), choose(q.workerCrashes, 2, 1))]
+	q.alerts = slices.Clone(q.deliveries[:min(len(q.deliveries), 1)])
+	if !q.workerCrashes {
+		return
+	}
+
+	// The second worker repeats the push as soon as it runs after the first one's lease has ended.
+	again := resendAt(p)
+	for _, at := range q.deliveries {
+		if at > pushLeaseEnd(p) {
+			again = min(again, at)
+		}
+	}
+	q.alerts = append(q.alerts, again)
+}
+
+// pushLeaseEnd returns the time until which the first worker's attempt holds the notification.
+func pushLeaseEnd(p Params) time.Duration { return p.WorkAt + 15*time.Second + p.Margin }
+
+// resendAt returns when the second worker looks for unsent notifications without a delivery. That
+// matters only if the redelivery came too early to take the notification over.
+func resendAt(p Params) time.Duration { return max(p.WorkAt+p.Visibility, pushLeaseEnd(p)) + stepGap }
+
+// notificationAt returns the expected state of the notification's record at the given time.
+func (q prediction) notificationAt(at time.Duration) string {
+	switch q.alerts.countUntil(at) {
+	case 0:
+		return "none"
+	case int64(len(q.alerts)):
+		return "SENT"
+	}
+	return "PENDING"
 }
 
 // responseTo returns the expected response to a retry that the phone sends at the given time.

@@ -83,7 +83,14 @@ func (q recordedQueue) Receive(ctx context.Context, name string, limit int, wait
 	return got, err
 }
 
+// Ack lets the process send its notifications while the acknowledgement is on its way. In production,
+// the handler's commit wakes the sender, and either may be faster. Only in this order does a crash
+// during the push also cause a redelivery.
 func (q recordedQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
+	if n := q.st.w.Node(q.process); n != nil {
+		q.st.sendNotifications(n)
+	}
+
 	deleted, err := q.Queue.Ack(ctx, ds...)
 	switch {
 	case deleted && q.st.env.log != nil:

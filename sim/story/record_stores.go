@@ -14,23 +14,26 @@ import (
 
 // The names of the database calls that a scenario's timeline reports, as in sim.StoreCall.Name.
 const (
-	opClaim            = "claim.begin" // claims an idempotency key, if keys are in a separate database
-	opCompleteClaim    = "claim.complete"
-	opBegin            = "operation.begin"
-	opTakeover         = "operation.takeover"
-	opClaimWork        = "operation.claim"
-	opTransition       = "operation.transition"
-	opFinishOutbox     = "outbox.finish"
-	opApplyMessage     = "inbox.apply"
-	opMarkSent         = "notification.sent"
-	opReadClaim        = "read " + claimsTable
-	opReadOperation    = "read " + operationsTable
-	opReadNotification = "read " + notificationsTable
+	opClaim         = "claim.begin" // claims an idempotency key, if keys are in a separate database
+	opCompleteClaim = "claim.complete"
+	opBegin         = "operation.begin"
+	opTakeover      = "operation.takeover"
+	opClaimWork     = "operation.claim"
+	opTransition    = "operation.transition"
+	opFinishOutbox  = "outbox.finish"
+	opApplyMessage  = "inbox.apply"
+	opReadClaim     = "read " + claimsTable
+	opReadOperation = "read " + operationsTable
 )
 
 // observe adds a database call to the timeline. The simulator reports every committed call,
 // including those whose caller crashes before it sees the result.
 func (st *stage) observe(call sim.StoreCall) {
+	if isSending(call) {
+		st.recordSending(call)
+		return
+	}
+
 	switch call.Name {
 	case opClaim:
 		st.recordClaim(accessTo(call, claimsTable))
@@ -48,8 +51,6 @@ func (st *stage) observe(call sim.StoreCall) {
 		st.recordOutboxDeletes(call)
 	case opApplyMessage:
 		st.recordInbox(call)
-	case opMarkSent, opReadNotification:
-		st.recordNotification(call)
 	}
 }
 
@@ -313,23 +314,37 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 			choose(n < 0, "debit", "credit"), to, amount(max(n, -n)), amount(balance-n), amount(balance))
 	}
 
-	if n := accessTo(call, notificationsTable); n.written {
-		what += ", " + st.describeNotification(n.row)
+	if n, ok := writtenNotification(call); ok {
+		what += ", " + st.describeNotification(n)
 	}
 	st.addLine("ledger", st.tag(), "inbox", "%s", what)
 }
 
-// recordNotification records that a notification was marked as sent, or was found already sent.
-func (st *stage) recordNotification(call sim.StoreCall) {
-	switch n := accessTo(call, notificationsTable); {
-	case n.written:
-		st.addLine("ledger", st.tag(), "mark", "%s", st.describeNotification(n.row))
-	case notify.State(n.text("state")) == notify.Sent:
-		st.addLine(call.Process.Name, st.tag(), "intent", "the notification is already SENT")
+// writtenNotification returns the notification whose record a call has written, if there is one.
+func writtenNotification(call sim.StoreCall) (sim.Notification, bool) {
+	for _, a := range call.Rows {
+		if n, ok := sim.NotificationOf(a.Key.Table, a.New); ok && a.Written {
+			return n, true
+		}
+	}
+	return sim.Notification{}, false
+}
+
+// isSending reports whether a call belongs to the task that sends the notifications.
+func isSending(call sim.StoreCall) bool {
+	return call.Name != opApplyMessage && slices.ContainsFunc(call.Rows, func(a sim.Access) bool {
+		_, ok := sim.NotificationOf(a.Key.Table, a.New)
+		return ok
+	})
+}
+
+// recordSending adds to the timeline that a notification was marked as sent.
+func (st *stage) recordSending(call sim.StoreCall) {
+	if n, ok := writtenNotification(call); ok && n.State != notify.Pending {
+		st.addLine("ledger", st.tag(), "mark", "%s", st.describeNotification(n))
 	}
 }
 
-func (st *stage) describeNotification(n row) string {
-	event := st.names.show(n.text("event_id"))
-	return fmt.Sprintf("notification (%s, %s) %s", event, n.text("channel"), n.text("state"))
+func (st *stage) describeNotification(n sim.Notification) string {
+	return fmt.Sprintf("notification (%s, %s) %s", st.names.show(n.EventID), payments.ChannelPush, n.State)
 }

@@ -12,13 +12,12 @@ import (
 // The tables that the timeline describes. They are read by column name, as an operator would with
 // SQL, so that the scenarios do not depend on the library's internals.
 const (
-	claimsTable        = "operation_claims"
-	operationsTable    = "operations"
-	evidenceTable      = "operation_evidence"
-	outboxTable        = "outbox_events"
-	inboxTable         = "inbox"
-	postingsTable      = "postings"
-	notificationsTable = "notifications"
+	claimsTable     = "operation_claims"
+	operationsTable = "operations"
+	evidenceTable   = "operation_evidence"
+	outboxTable     = "outbox_events"
+	inboxTable      = "inbox"
+	postingsTable   = "postings"
 )
 
 // The states of an idempotency key's record (KeyRecord.State), and the kinds of response that a

@@ -56,11 +56,10 @@ type environment struct {
 	// separateKeys moves the idempotency key records to a second database, which all Regions share.
 	// keysDown does the same, but makes that database unreachable.
 	separateKeys, keysDown bool
-	// without names a safeguard to disable, as in "explore --without".
-	without string
-	// rows and rewrite are deliberate defects that only the story uses. rows is a sim.Mutant.Rows
-	// function. rewrite changes each message that the relay sends; attempt counts from 1.
-	rows    func(now func() time.Time) sim.RowFilter
+	// without names the safeguards to disable, as in "explore --without".
+	without []string
+	// rewrite is a deliberate defect that only the story uses. It changes each message that the relay
+	// sends; attempt counts from 1.
 	rewrite func(m *queue.Message, attempt int)
 	// twoKeys is set if the phone may abandon its first idempotency key (K1) and pay again with a
 	// second (K2).

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/retrytype"
@@ -35,8 +34,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	if len(st.ids) > 0 {
 		out.Ledger = listOf(st.payments(), func(p Payment) string { return p.State })
 
-		key := notify.Key{EventID: st.ids[0].Sub("SUCCEEDED"), Channel: "push"}
-		notification, err := notify.In(st.database()).Get(background, key)
+		notification, err := st.reader().Notification(background, buyer, st.ids[0].Sub("SUCCEEDED"))
 		st.recordErr(err)
 		if notification != nil {
 			out.Intent = string(notification.State)

@@ -170,9 +170,9 @@ func (st *stage) build() error {
 	}
 
 	// Instrumentation is applied first so that it records calls after mutants have changed them.
-	mutants := []sim.Mutant{{Deps: st.instrument, Rows: st.env.rows}}
-	if st.env.without != "" {
-		mutants = append(mutants, without(st.env.without))
+	mutants := []sim.Mutant{{Deps: st.instrument}}
+	for _, rule := range st.env.without {
+		mutants = append(mutants, without(rule))
 	}
 
 	var regions *sim.Regions

@@ -42,6 +42,22 @@ func drain(at time.Duration, node, tag string) step {
 	return step{at, func(st *stage) { st.work(node, tag, 20, nil) }}
 }
 
+// resend returns the step in which a worker's process looks for notifications that are due, as it
+// does continually in production.
+func resend(at time.Duration, node, tag string) step {
+	return step{at, func(st *stage) {
+		n := st.w.Node(node)
+		st.tags[node] = tag
+		st.w.Go(n.Process(), 0, func() { st.sendNotifications(n) })
+	}}
+}
+
+// sendNotifications runs one turn of the task that sends the notifications.
+func (st *stage) sendNotifications(n *sim.Node) {
+	_, err := n.System.NotifyOnce(background)
+	st.recordErr(err)
+}
+
 // snapshot returns the step that records the state of every component. The report shows it at the
 // given time, but it is taken after delay, so that what starts at that time can finish.
 func snapshot(at time.Duration, name string, delay time.Duration) step {

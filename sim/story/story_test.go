@@ -2,11 +2,17 @@ package story_test
 
 import (
 	"errors"
+	"runtime/debug"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/sim/story"
 )
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // simulations allocate much and keep little
+	m.Run()
+}
 
 // run runs a branch and reports every failed expectation.
 func run(t *testing.T, id string, set ...string) story.Result {
@@ -33,6 +39,17 @@ func TestRun_EveryBranchPasses(t *testing.T) {
 				t.Errorf("ok: got %v with %d expectations", r.OK, len(r.Checks))
 			}
 		})
+	}
+}
+
+// A redelivery cannot take a notification from an attempt that may still be running.
+func TestRun_EarlyRedeliveryStillNotifies(t *testing.T) {
+	t.Parallel()
+	for id, alerts := range map[string]int64{"main": 2, "R-rule": 1} {
+		got := run(t, id, "visibility=5").Notifications
+		if want := (story.Notifications{Shown: 1, Alerts: alerts}); got != want {
+			t.Errorf("%s: got %+v, want %+v", id, got, want)
+		}
 	}
 }
 

@@ -57,7 +57,7 @@ func TestTimeline_ShowsEveryHop(t *testing.T) {
 		13: {"arrive", "settle"},
 		16: {"inbox"},
 		18: {"receive", "inbox", "push", "screen", "mark", "finish"},
-		19: {"boot", "send", "stored", "delete", "receive", "inbox", "intent", "finish"},
+		19: {"boot", "send", "stored", "delete", "receive", "inbox", "finish"},
 	} {
 		if !slices.Equal(got[event], want) {
 			t.Errorf("event %d: got lines %v, want %v", event, got[event], want)
