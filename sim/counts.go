@@ -53,8 +53,7 @@ type Counts struct {
 	// the operation was already final.
 	Resolutions     int `json:"verdicts"`
 	LateResolutions int `json:"verdicts_moved"`
-	// LateNotifications counts notifications that the background notifier took over because the
-	// event's consumer had not sent them.
+	// LateNotifications counts the attempts at a notification after its first.
 	LateNotifications int `json:"late_notices"`
 	// LogDuplicates counts resent batches that the Kafka-like log dropped as duplicates by their
 	// sequence number.
@@ -63,6 +62,8 @@ type Counts struct {
 	RegionsFailed int `json:"regions_failed"`
 	// Restores counts restores of the database from a backup.
 	Restores int `json:"restores"`
+	// Shutdowns counts the graceful stops of App.Run.
+	Shutdowns int `json:"shutdowns"`
 	// Moves counts attempts to move a merchant to another Region.
 	Moves int `json:"merchant_moves"`
 }

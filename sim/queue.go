@@ -36,13 +36,15 @@ func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error 
 	})
 }
 
-func (q faultyQueue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
+func (q faultyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	w := q.w
+	if w.serving() { // otherwise the node has waited for work before its turn
+		q.awaitMessage(ctx, wait)
+	}
 	return Call(ctx, q.w, q.p, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
 		w.readLog()
 		got, err := q.Queue.Receive(background, name, limit, 0)
 		for _, d := range got {
-			w.audit.received(q.p, d)
 			if d.Attempt > 1 {
 				w.counts.Redelivered++
 			}
@@ -81,7 +83,7 @@ func (s faultyPush) Send(ctx context.Context, n push.Notification) error {
 	return s.do(ctx, "push", OpPushSend, n.ReplaceID, func() error {
 		err := s.in.Send(background, n)
 		if err == nil {
-			s.w.audit.pushed(s.p, n)
+			s.w.audit.pushed(n)
 		}
 		return err
 	})
