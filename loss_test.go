@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -192,6 +193,14 @@ func TestLosslessFailovers_CoversOnlyAWitnessedFailover(t *testing.T) {
 	}
 }
 
+// stillClock does not advance in Sleep, or the grace period of every task would pass during a shutdown.
+type stillClock struct{ clock.Clock }
+
+func (stillClock) Sleep(ctx context.Context, _ time.Duration) error {
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
 func TestRequireCheck_CleanStopIsNoLoss(t *testing.T) {
 	t.Parallel()
 	boot := func(a *app) *mailer {
@@ -200,7 +209,7 @@ func TestRequireCheck_CleanStopIsNoLoss(t *testing.T) {
 	}
 
 	for _, clean := range []bool{true, false} {
-		m := boot(newApp(t))
+		m := boot(newApp(t, func(c *retryproof.Config) { c.Clock = stillClock{c.Clock} }))
 		m.send = func() error { return errBoom }
 		m.wantError(errOf(m.op.Do(t.Context(), scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
 		if clean {
