@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -101,7 +102,6 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, want string }{
 		{"explore --seeds 3", "no violations found"},
-		{"explore --seeds 1 --without guard", "expected violation NOT found without guard"},
 		{"explore --exhaustive --without dedup-id", "expected violation NOT found without dedup-id"},
 	} {
 		code, stdout, stderr := runHere(t, strings.Fields(c.args)...)
@@ -110,6 +110,24 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 			t.Errorf("%s: got %d, %q and %q, want %q last", c.args, code, got, stderr, c.want)
 		}
 	}
+}
+
+// Which seeds miss a removed safeguard changes with the code, so this test looks for one.
+func TestExplore_ReportsMissedViolation(t *testing.T) {
+	t.Parallel()
+	for seed := 1; seed <= 20; seed++ {
+		code, stdout, _ := runHere(t, "explore", "--from", strconv.Itoa(seed), "--seeds", "1", "--without", "guard")
+		if code != cli.ExitOK {
+			continue
+		}
+
+		lines := strings.Split(strings.TrimSpace(stdout), "\n")
+		if got, want := lines[len(lines)-1], "expected violation NOT found without guard"; !strings.HasPrefix(got, want) {
+			t.Errorf("seed %d: got %q, want %q last", seed, got, want)
+		}
+		return
+	}
+	t.Error("no seed ended without a violation")
 }
 
 func TestExplore_RejectsNonEmptyDatabase(t *testing.T) {
