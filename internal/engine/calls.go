@@ -37,16 +37,15 @@ func (g *Guard) count(owner string) {
 	g.Calls++
 }
 
-// withdraw records that an attempt has had no effect, and reports whether that is news.
-func (g *Guard) withdraw(owner string) bool {
+// withdraw records that an attempt has had no effect.
+func (g *Guard) withdraw(owner string) {
 	callers := strings.Fields(g.callers)
 	i := slices.Index(callers, callerOf(owner))
 	if i < 0 {
-		return false
+		return
 	}
 	g.callers = strings.Join(slices.Delete(callers, i, i+1), " ")
 	g.Calls--
-	return true
 }
 
 // countsOnly reports whether no attempt but the given one can have called.

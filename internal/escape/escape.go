@@ -24,7 +24,7 @@ type watched struct {
 
 var (
 	watchers atomic.Int64
-	reports  sync.Map //nolint:forbidigo // watched to Report; never iterated
+	reports  sync.Map // watched to Report; never iterated
 )
 
 // Watch declares that the calling goroutine is inside a transaction of database, until stop is called.

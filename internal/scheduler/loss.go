@@ -137,7 +137,7 @@ func (s *Scheduler) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, 
 		return Loss{}, err
 	}
 
-	err := s.configure(ctx, queueID{}, func(row *settings) {
+	err := s.configure(ctx, func(row *settings) {
 		refutable := row.status == lossPossible || row.status == lossReported
 		if refutable && !row.recordedAt.After(statedAt) {
 			row.status, row.recordedAt = lossRuledOut, later(statedAt, row.end())
@@ -184,7 +184,7 @@ func (s *Scheduler) AlertOnce(ctx context.Context, alert func()) error {
 	}
 
 	var first atomic.Bool // the update may outlive this call
-	err := s.root().configure(ctx, queueID{}, func(row *settings) {
+	err := s.root().configure(ctx, func(row *settings) {
 		first.Store(!row.alerted)
 		row.alerted = true
 	})

@@ -244,7 +244,7 @@ func (s *Scheduler) configureDatabase(ctx context.Context, change func(*settings
 	s.guard.update(func(g *guard) { stopped = g.stopped })
 
 	now := s.Clock.Now()
-	return s.configure(ctx, queueID{}, func(row *settings) {
+	return s.configure(ctx, func(row *settings) {
 		change(row)
 		row.beats, row.beatAt, row.stopped = row.beats+1, now, stopped
 	})
@@ -274,10 +274,7 @@ func (s *Scheduler) look(ctx context.Context) view {
 		change = func(row *settings) { row.status = lossProven }
 	case first && row.closedAt.IsZero() && row.beats > 0 && silence > maxSilence:
 		change = func(row *settings) { row.closeAfterSilence(now) }
-	case !s.RequiresCheck() && silence >= beatEvery:
-		change = func(*settings) {}
-	case !row.closedAt.IsZero():
-	case known.trusted && !doubt && silence >= beatEvery:
+	case silence >= beatEvery && s.mayBeat(&row, known, doubt):
 		change = func(*settings) {}
 	}
 	if change != nil {
@@ -297,6 +294,15 @@ func (s *Scheduler) look(ctx context.Context) view {
 			v.trusted = true
 		}
 	})
+}
+
+// mayBeat reports whether this process may write a heartbeat, which other replicas take for a passed check.
+func (s *Scheduler) mayBeat(row *settings, known view, doubt bool) bool {
+	if !s.RequiresCheck() {
+		return true
+	}
+	trusted := known.trusted && !doubt
+	return trusted && row.closedAt.IsZero()
 }
 
 // closeAfterSilence requires a check of a database that no process has watched for some time.

@@ -167,7 +167,9 @@ func (s *Scheduler) decode(id queueID, row store.Row) *settings {
 	return queues.Decode("", row)
 }
 
-func (s *Scheduler) configure(ctx context.Context, id queueID, change func(*settings)) error {
+// configure changes the row that describes the database, without a heartbeat.
+func (s *Scheduler) configure(ctx context.Context, change func(*settings)) error {
+	id := queueID{}
 	key := s.settingsKey(id)
 	return s.DB.Update(ctx, store.Op{Name: "queue.configure", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
 		row := s.decode(id, tx.Row(key))
@@ -238,7 +240,7 @@ func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 		return known, nil
 	}
 
-	err = s.configure(ctx, queueID{}, func(row *settings) { s.followLineage(row, lineage, now) })
+	err = s.configure(ctx, func(row *settings) { s.followLineage(row, lineage, now) })
 	if err != nil {
 		return shared{}, err
 	}
