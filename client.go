@@ -186,6 +186,9 @@ func (c *Client[Tx]) AddTask(t Task) error {
 
 	loop := t.loop
 	loop.Name, loop.Step, loop.Concurrency = t.Name, t.RunOnce, t.Concurrency
+	if t.loop.Step == nil { // a client's own tasks take their connections themselves
+		loop.Step = func(ctx context.Context) (int, error) { return t.RunOnce(context.WithValue(ctx, taskKey{}, t.Name)) }
+	}
 	loop.Idle = cmp.Or(t.Interval, time.Second)
 	loop.Timeout = cmp.Or(t.Timeout, 10*time.Minute)
 	c.tasks.Add(loop)
