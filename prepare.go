@@ -8,13 +8,14 @@ import (
 	"net"
 	"strings"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // refusedByPrepare returns the error of a request whose Operation.Prepare has returned err. Prepare
 // runs only for an unused key, and its transaction has rolled back, so the outcome is certain.
-func refusedByPrepare(err error) error {
+func refusedByPrepare(db store.DB, err error) error {
 	if errors.Is(err, store.ErrEnded) { // some of its writes may have committed
 		return err
 	}
@@ -30,7 +31,7 @@ func refusedByPrepare(err error) error {
 	}
 
 	// The text of err may reveal tables or hosts, so clients do not get it.
-	if isDatabaseFailure(err) {
+	if isDatabaseFailure(db, err) {
 		return retrytype.Reject(retrytype.CodeUnavailable, "the database failed, and the request had no effect", err)
 	}
 	return retrytype.Reject(retrytype.CodeStateChanged, "the request was rejected, and had no effect", err)
@@ -38,7 +39,12 @@ func refusedByPrepare(err error) error {
 
 // isDatabaseFailure reports whether err is a fault of the database or its connection, rather than
 // an objection to the request.
-func isDatabaseFailure(err error) bool {
+func isDatabaseFailure(db store.DB, err error) bool {
+	// The errors of some drivers have no methods to tell them by.
+	if judge, ok := core.As[interface{ IsFault(error) bool }](db); ok && judge.IsFault(err) {
+		return true
+	}
+
 	type sqlError interface {
 		error
 		SQLState() string

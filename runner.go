@@ -204,7 +204,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return r.engine.MaxWait(d, options.Wait)
 	})
 	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
-		return zero, asInner(refusedByPrepare(hook.Err))
+		return zero, asInner(refusedByPrepare(r.client.db, hook.Err))
 	}
 	if err != nil {
 		return zero, asInner(orCollision(err, info))

@@ -155,3 +155,16 @@ func (s *settings) mayHaveRolledBack(err error) bool {
 	class := string(e.SQLState[:2])
 	return !slices.Contains([]string{"01", "02", "21", "22", "23", "42", "45"}, class) || s.vitess && class == "42"
 }
+
+// IsFault reports whether err, from one of the application's statements, is a fault of the database
+// rather than an objection to the data. The client uses it for errors of Operation.Prepare.
+func (*Store) IsFault(err error) bool {
+	e, ok := errors.AsType[*gomysql.MySQLError](err)
+	if !ok {
+		return errors.Is(err, gomysql.ErrInvalidConn)
+	}
+
+	// The SQLSTATE classes of invalid data, constraints and SIGNAL.
+	objection := slices.Contains([]string{"01", "22", "23", "45"}, string(e.SQLState[:2]))
+	return !objection && e.Number != erIncorrectValue && e.Number != erCheckViolated
+}

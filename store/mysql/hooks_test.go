@@ -47,3 +47,34 @@ func TestOperation_HidesRequestFromPool(t *testing.T) {
 		t.Errorf("got %v, %v; want Commit to run without the tenant, as it would in recovery", asTenant, err)
 	}
 }
+
+func TestPrepare_TellsFailuresFromObjections(t *testing.T) {
+	t.Parallel()
+	handle, err := sql.Open("mysql", newDSN(t))
+	must(t, err)
+	t.Cleanup(func() { _ = handle.Close() })
+
+	client, err := retryproof.New(newStore(t, handle, mysql.Config{}), retryproof.Config{Service: "shop"})
+	must(t, err)
+	op, err := retryproof.Define(client, "pay", retryproof.Operation[*sql.Tx, string, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (int, error) { return 1, nil },
+		Prepare: func(ctx context.Context, tx *sql.Tx, statement string) error {
+			_, err := tx.ExecContext(ctx, statement)
+			return err
+		},
+	})
+	must(t, err)
+
+	for statement, want := range map[string]retrytype.Code{
+		"SIGNAL SQLSTATE '45000'": retrytype.CodeStateChanged,
+		"SIGNAL SQLSTATE '23000'": retrytype.CodeStateChanged,
+		"KILL CONNECTION_ID()":    retrytype.CodeUnavailable,
+		"DELETE FROM missing":     retrytype.CodeUnavailable,
+	} {
+		_, err := op.Do(t.Context(), retrytype.Scope{Key: "k"}, statement)
+		if retrytype.CodeOf(err) != want {
+			t.Errorf("%s: got %v, want the code %s", statement, err, want)
+		}
+	}
+}

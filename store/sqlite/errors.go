@@ -107,3 +107,14 @@ func classifyCommitError(err error) error {
 	}
 	return store.Unconfirmed(redact(err))
 }
+
+// IsFault reports whether err, from one of the application's statements, is a fault of the database
+// rather than an objection to the data. The client uses it for errors of Operation.Prepare.
+func (*Store) IsFault(err error) bool {
+	// Matching the text, as for other drivers, would also catch an application's "the card is locked".
+	if _, ok := errors.AsType[*driver.Error](err); !ok {
+		return false
+	}
+	code, _ := classify(err)
+	return code != retrytype.CodeInvalid
+}

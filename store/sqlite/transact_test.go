@@ -153,3 +153,30 @@ func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {
 		txtest.RunClient[*sql.Tx](t, m.fixture(t, time.Minute), "credits")
 	})
 }
+
+func TestPrepare_TellsFailuresFromObjections(t *testing.T) {
+	t.Parallel()
+	eachMode(t, func(t *testing.T, m mode) {
+		client, err := retryproof.New(m.open(t, sqlite.Config{Path: m.newPath(t)}), retryproof.Config{Service: "shop"})
+		must(t, err)
+		op, err := retryproof.Define(client, "pay", retryproof.Operation[*sql.Tx, string, int, int]{
+			Repeat: retryproof.Never(),
+			Call:   func(context.Context, string, string) (int, error) { return 1, nil },
+			Prepare: func(ctx context.Context, tx *sql.Tx, statement string) error {
+				_, err := tx.ExecContext(ctx, statement)
+				return err
+			},
+		})
+		must(t, err)
+
+		for statement, want := range map[string]retrytype.Code{
+			"CREATE TABLE t (n CHECK (n > 0)); INSERT INTO t VALUES (0)": retrytype.CodeStateChanged,
+			"DELETE FROM missing": retrytype.CodeUnavailable,
+		} {
+			_, err := op.Do(t.Context(), retrytype.Scope{Key: "k"}, statement)
+			if retrytype.CodeOf(err) != want {
+				t.Errorf("%s: got %v, want the code %s", statement, err, want)
+			}
+		}
+	})
+}
