@@ -62,7 +62,8 @@ type External struct {
 //	414 415 417 421 425 426 428 429 431    key is released  unknown
 //	anything else, including 408 and 5xx   unknown          unknown
 //
-// On a rerun, a failure other than 402 is final only once External.Lookup confirms it.
+// On a rerun, a failure other than 402 is final only once External.Lookup confirms it. A first run
+// is looked up too if its SDK may have resent the key; see External.TrustRejections.
 //
 // A 202, or a status listed as "failed", leaves the outcome unknown if the response has Retry-After
 // or is a [Problem] about a key, such as "in-progress". A redirect alone does not prove success, because
@@ -218,6 +219,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	}
 	if attempt.rerun && x.own.Status == http.StatusPaymentRequired {
 		failure.Reference = cmp.Or(failure.Reference, key)
+	}
+	if attempt.mayHaveResent(m.external) && x.own.Status != http.StatusPaymentRequired {
+		return storedResponse{}, &core.MayBeResent{Err: failure}
 	}
 	return storedResponse{}, failure
 }

@@ -1,0 +1,55 @@
+package idempotency_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+func TestMiddleware_LooksUpAFailureThatMayFollowAResend(t *testing.T) {
+	t.Parallel()
+	tests := []struct {
+		usesKey, trusted bool
+		want             int
+	}{
+		{usesKey: true, want: http.StatusCreated},
+		{usesKey: true, trusted: true, want: http.StatusConflict},
+		{want: http.StatusConflict},
+	}
+	for _, tt := range tests {
+		client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys := idempotency.New(client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+		middleware, err := keys.Middleware("pay", idempotency.External{
+			Repeat:          retryproof.Within(time.Hour),
+			TrustRejections: tt.trusted,
+			Lookup: func(context.Context, string, string) (*idempotency.Response, error) {
+				return &idempotency.Response{Status: http.StatusCreated}, nil
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		route := middleware.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if tt.usesKey {
+				idempotency.DerivedKey(r.Context())
+			}
+			w.WriteHeader(http.StatusConflict)
+		}))
+
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", http.NoBody)
+		r.Header.Set(idempotency.HeaderKey, "k1")
+		route.ServeHTTP(w, r)
+		if w.Code != tt.want {
+			t.Errorf("%+v: got the status %d", tt, w.Code)
+		}
+	}
+}
