@@ -258,8 +258,9 @@ func TestOperation_ContextIsTheSameOnEveryPath(t *testing.T) {
 	}
 
 	op := a.define("charge", retryproof.Operation[store.DB, int, int, int]{
-		Repeat:  retryproof.Within(time.Hour),
-		Prepare: func(ctx context.Context, _ store.DB, _ int) error { see(ctx); return nil },
+		Repeat:    retryproof.Within(time.Hour),
+		SendsOnce: true, // or Lookup would refute the failure, and Abort would not run
+		Prepare:   func(ctx context.Context, _ store.DB, _ int) error { see(ctx); return nil },
 		Call: func(ctx context.Context, _ string, in int) (int, error) {
 			see(ctx)
 			return 0, []error{nil, errBoom, &retryproof.Failure{}}[in]

@@ -35,6 +35,8 @@ func Within(d time.Duration) Repeat {
 // The last call is made only while other calls are succeeding or, if there are none, for one request
 // at a time with growing pauses. If its outcome is unknown too, the request waits for an operator.
 // Set Operation.SendsOnce if you can, so that a refused connection does not count as a call.
+//
+// Calls whose records the database has lost count as one.
 func UpTo(n int) Repeat {
 	err := require(n >= 2, "the argument of UpTo must be at least 2; for a single call, use Never")
 	return Repeat{rule: engine.Repeat{Calls: n}, chosen: true, err: err}

@@ -108,6 +108,24 @@ func TestWithin_FailureOfRepeatNeedsEvidence(t *testing.T) {
 	}
 }
 
+// The first call is old, but the provider is still working on the second when it rejects the third.
+func TestWithin_RejectionWaitsForARecentRepeat(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t), func(op *mailOperation) {
+		op.Repeat = retryproof.Within(time.Hour)
+		op.Lookup = func(context.Context, string, string) (string, error) { return "", retryproof.ErrNotFound }
+	})
+	m.send = func() error { return context.DeadlineExceeded }
+	m.must(m.start("ann"))
+	m.after(0, 1, retrytype.StateUnknown)
+	m.after(10*time.Minute, 2, retrytype.StateUnknown)
+
+	m.send = func() error { return &retryproof.Failure{Code: "409"} }
+	m.after(10*time.Second, 3, retrytype.StateUnknown)
+	m.after(45*time.Second, 4, retrytype.StateUnknown)
+	m.after(45*time.Second, 5, retrytype.StateFailed)
+}
+
 func TestDo_KeepsReplyUntilDatabaseTakesIt(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t), neverRepeat, func(op *topUpOperation) { op.Lookup = nil })

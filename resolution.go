@@ -254,7 +254,8 @@ func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.I
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
 // backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
 // is running, and [retrytype.CodeNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
-// It also returns the latter if an attempt could neither repeat the call nor look it up.
+// It also returns the latter if an attempt could neither repeat the call nor look it up. It cannot
+// hurry the last call of [UpTo], which waits for a healthy provider.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
 	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
 		return err

@@ -48,7 +48,7 @@ func (c *Client[Tx]) passGate(ctx context.Context) error { return c.control.Sche
 //
 // scope is the Attempt.Scope of the call. Keep its Parent too: the enclosing request may also be lost.
 //
-// It reports false if the request has a record. A SCHEDULED one without any attempt becomes UNKNOWN.
+// It reports false if the request has a record. A SCHEDULED one that lacks this call becomes UNKNOWN.
 // That, like a missing record, proves a loss of commits, which an operator then cannot rule out.
 // It is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
@@ -84,7 +84,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	if err != nil {
 		return false, err
 	}
-	if existing != nil && !existing.NeverAttempted() {
+	if existing != nil && !r.hasLostCall(existing, createdAt) {
 		return false, nil
 	}
 	if err := r.client.control.Scheduler.FoundLost(ctx, createdAt); err != nil {
@@ -97,6 +97,12 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 		return false, asInner(hook.Err)
 	}
 	return err == nil && guard.Owner == begin.Owner, err
+}
+
+// hasLostCall reports whether g lacks a call that the provider received at the given time. A provider
+// may list refused calls too, by its own clock, so a later time alone does not prove a loss.
+func (r *Runner[Tx, In, Reply, Out]) hasLostCall(g *engine.Guard, at time.Time) bool {
+	return g.NeverAttempted() || g.LacksCall(at) && r.client.control.Scheduler.Lost(g.UpdatedAt)
 }
 
 // findRestored returns the record of a request that is being restored, or nil. If another request has

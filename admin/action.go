@@ -24,6 +24,7 @@ const (
 
 	// CallAgain is the action that has the call of an unknown, held or failed operation made once more,
 	// with the same key. If that may repeat the effect of an earlier call, Action.Detail says so.
+	// Otherwise an unknown call is repeated only while the window of retryproof.Within lasts.
 	CallAgain Kind = control.CallAgain
 
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, and

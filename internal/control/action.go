@@ -62,6 +62,9 @@ type Action struct {
 	// decision.
 	seenTries int
 
+	// seen is the target operation when this action was submitted. It is not stored.
+	seen *engine.Guard
+
 	// fresh is set while the submitter runs the action. It is not stored.
 	fresh bool
 

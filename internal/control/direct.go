@@ -82,7 +82,7 @@ func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 	case Dismiss:
 		return "", engine.DismissConflict(ctx, s.DB, s.Name, id, s.note(a, "dismissed the conflict"))
 	case DismissFailure:
-		return "", engine.DismissFailure(ctx, s.DB, s.Name, id, s.note(a, "dismissed the failure"))
+		return "", engine.DismissFailure(ctx, s.DB, s.Name, a.seen, s.note(a, "dismissed the failure"))
 	case Discard:
 		letter, err := url.PathUnescape(a.Target)
 		if err != nil {
@@ -102,7 +102,7 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 
 func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	note := s.note(a, "requested another call")
-	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, retrytype.ID(a.Target), note)
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note)
 	if err != nil {
 		return "", err
 	}

@@ -89,7 +89,7 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	if !wholeQueue { // the search for an operation needs every shard
 		g, err := s.IDs.Find(ctx, s.DB, retrytype.ID(a.Target))
 		if g != nil && g.API != engine.APIOnce {
-			a.Target, a.Name, a.seenTries = string(g.ID), g.Name, g.Tries
+			a.Target, a.Name, a.seen, a.seenTries = string(g.ID), g.Name, g, g.Tries
 			if inFlight(g, a, a.CreatedAt) {
 				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
 			}

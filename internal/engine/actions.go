@@ -73,7 +73,7 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 	case g.State == Scheduled:
 		return r.Queue.Retry(ctx, url.PathEscape(string(id)))
 	case !r.retryHelps(ctx, *g):
-		return stateChanged("another attempt could neither repeat the call nor look it up", "record the outcome, or call again")
+		return stateChanged("an attempt now could neither repeat the call nor look it up", "record the outcome, or call again")
 	}
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
@@ -95,7 +95,11 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 func (r *Resolver) retryHelps(ctx context.Context, g Guard) bool {
 	e := r.Engine
 	g.Halted = false // the operator has checked its writes
-	if e.canAdvance(&g, g.Repeat.and(e.config.Repeat), e.config.Clock.Now()) {
+
+	// The last copy waits for a healthy provider, however often it is retried.
+	repeat := g.Repeat.and(e.config.Repeat)
+	repeat.Calls = max(0, repeat.Calls-1)
+	if e.canAdvance(&g, repeat, e.config.Clock.Now()) {
 		return true
 	}
 

@@ -219,6 +219,16 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) res
 // not show it.
 const searchLag = time.Minute
 
+// searchIsComplete reports whether a lookup must by now show every earlier call that the provider has
+// accepted. That may be a recent repetition, however old the first call is.
+func (g *Guard) searchIsComplete(now time.Time) bool {
+	if g.Reason == ReasonRepeatFailed {
+		return now.Sub(g.RejectedSince) > searchLag
+	}
+	onlyFirstCall := g.Calls == 2 && g.Reason != ReasonLostCommits
+	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+searchLag
+}
+
 // confirmFailure checks the failure of a repeated call. It may be the replay of a decline, or only
 // mean that the provider objects to the repetition, as with a 409.
 func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) result {
@@ -234,7 +244,7 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 		return found
 	case g.Calls == 1: // nothing suggests an earlier send
 		return failure
-	case e.config.Clock.Now().Sub(g.CreatedAt) > g.Timeout+searchLag:
+	case g.searchIsComplete(e.config.Clock.Now()):
 		return failure
 	}
 	return found
@@ -247,7 +257,7 @@ func unconfirmedFailure(failure result) result {
 
 // sendCopy makes a call that may take effect in addition to an earlier one.
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
-	granted := g.Calls <= g.Granted
+	granted := g.Calls <= g.Granted && !g.GivesUp(e.config.Clock.Now())
 	if !granted && g.Calls > g.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}

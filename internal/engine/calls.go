@@ -114,6 +114,10 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 		return
 	}
 
+	if g.GivesUp(now) { // see [CallAgain]
+		g.Granted = 0
+	}
+
 	interrupted := g.State == Pending
 	switch {
 	case g.State == Scheduled:

@@ -117,7 +117,7 @@ func (g *Guard) move(s TransitionParams) {
 
 	// The rest matters only to another attempt.
 	g.SavedState, g.SavedReply = "", nil
-	g.Trace, g.callers, g.Reason = "", "", ""
+	g.Trace, g.callers, g.Reason, g.RejectedSince = "", "", "", time.Time{}
 	g.Timeout, g.Repeat, g.Granted, g.Held, g.GiveUpAt = 0, Repeat{}, 0, false, time.Time{}
 
 	// An operator may have a failed call made again, under the same rules.

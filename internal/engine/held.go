@@ -102,6 +102,12 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 // NeverAttempted reports whether g was started, and shows no attempt since.
 func (g *Guard) NeverAttempted() bool { return g.State == Scheduled && g.ChangedBy == "" }
 
+// LacksCall reports whether g waits for its first call, and none of its refused attempts explains a
+// call that the provider received at the given time.
+func (g *Guard) LacksCall(at time.Time) bool {
+	return g.NeverAttempted() || g.State == Scheduled && at.After(g.UpdatedAt)
+}
+
 // dueBy returns a due time for g that is no later than now. An overdue record keeps its time, which
 // shows whether it may have lost attempts.
 func (g *Guard) dueBy(now time.Time) time.Time {

@@ -57,9 +57,9 @@ func (g *Guard) MayDuplicate(now time.Time) bool {
 
 // CallAgain has the call of an unknown or failed operation made once more, with the same key. It
 // adds action to the audit trail, and does nothing if that has it already. It reports whether the
-// call may be a duplicate.
-func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) (bool, error) {
-	return act(ctx, db, service, "operation.again", id, action, func(row *guardRow) (bool, error) {
+// call may be a duplicate. seen is the record when the action was submitted.
+func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, action *Evidence) (bool, error) {
+	return act(ctx, db, service, "operation.again", seen, action, func(row *guardRow) (bool, error) {
 		g, now := &row.guard, action.At
 		if err := g.CheckCallAgain(now); err != nil {
 			return false, err
@@ -84,13 +84,18 @@ func CallAgain(ctx context.Context, db store.DB, service string, id retrytype.ID
 
 		g.GiveUpAt, g.Tries = time.Time{}, 0
 		g.Release(now, now, nil)
+
+		// The operator has not accepted a duplicate, so the grant ends before the provider forgets the key.
+		if g.State == Unknown && g.deduplicated(g.Repeat, now) {
+			g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)
+		}
 		return mayDuplicate, nil
 	})
 }
 
-// DismissFailure takes a failed operation out of [StageFailed]. action is as in [CallAgain].
-func DismissFailure(ctx context.Context, db store.DB, service string, id retrytype.ID, action *Evidence) error {
-	_, err := act(ctx, db, service, "operation.dismiss", id, action, func(row *guardRow) (bool, error) {
+// DismissFailure takes a failed operation out of [StageFailed]. The arguments are as in [CallAgain].
+func DismissFailure(ctx context.Context, db store.DB, service string, seen *Guard, action *Evidence) error {
+	_, err := act(ctx, db, service, "operation.dismiss", seen, action, func(row *guardRow) (bool, error) {
 		if !row.guard.NeedsReview {
 			return false, retrytype.Reject(retrytype.CodeNotFound, "the operation has no failure to dismiss", nil)
 		}
@@ -103,10 +108,10 @@ func DismissFailure(ctx context.Context, db store.DB, service string, id retryty
 
 // act applies an operator's action to a record once.
 func act(
-	ctx context.Context, db store.DB, service, name string, id retrytype.ID, action *Evidence, apply func(*guardRow) (bool, error),
+	ctx context.Context, db store.DB, service, name string, seen *Guard, action *Evidence, apply func(*guardRow) (bool, error),
 ) (bool, error) {
 	records := Records{DB: db, Service: service}
-	return update(ctx, records, opOn(name, id, action.At), id, nil, func(c *change) (bool, error) {
+	return update(ctx, records, opOn(name, seen.ID, action.At), seen.ID, nil, func(c *change) (bool, error) {
 		switch {
 		case c.row == nil || !c.row.belongsTo(service):
 			return false, ErrNotFound
@@ -114,6 +119,8 @@ func act(
 			return false, errForeign
 		case !c.note(action):
 			return false, nil
+		case c.row.guard.advancedSince(seen):
+			return false, stateChanged("the operation was called or has ended since this action was submitted", "check it again")
 		}
 
 		result, err := apply(c.row)
@@ -123,6 +130,15 @@ func act(
 		c.put()
 		return result, nil
 	})
+}
+
+// advancedSince reports whether g has had a call or an outcome that seen lacks. A delayed action must
+// not override those.
+func (g *Guard) advancedSince(seen *Guard) bool {
+	if g.State.Final() || seen.State.Final() {
+		return g.State != seen.State || !g.UpdatedAt.Equal(seen.UpdatedAt)
+	}
+	return g.Calls > seen.Calls
 }
 
 // failedOf returns the name under which the scheduler's index lists a service's failures. No

@@ -310,6 +310,9 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
+	if end.Reason == ReasonRepeatFailed && g.Reason != ReasonRepeatFailed {
+		g.RejectedSince = micro(c.now)
+	}
 	if end.Sent || end.Reason == ReasonMismatch {
 		g.Reason = end.Reason
 	}

@@ -72,8 +72,8 @@ func (c *change) startAgain(b BeginParams) error {
 		return stateChanged("the operation was canceled", "start it with a new key; to move it, use Reschedule instead of Cancel")
 	case g.State == Failed:
 		return stateChanged("the operation has failed", "start it with a new key, or call it again in the console")
-	case g.API != APIStart && g.Calls == 1 && g.State != Succeeded:
-		// If the provider refuses that call, the key is freed, and this request would be lost with it.
+	case g.API != APIStart && g.Calls <= 1 && g.State != Succeeded:
+		// If the provider refuses that call, the key is freed or expires, and this request with it.
 		return Decision{Action: Busy, RetryAfter: time.Second}.Err()
 	case inFuture && !micro(b.StartAt).Equal(g.StartAt):
 		return stateChanged("the operation was started for another time", "use Reschedule, or a new key")

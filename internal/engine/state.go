@@ -146,6 +146,10 @@ type Guard struct {
 	// Reason is why the outcome is unknown.
 	Reason Reason
 
+	// RejectedSince is when the provider began to reject repeated calls. It applies only while Reason
+	// is [ReasonRepeatFailed].
+	RejectedSince time.Time
+
 	// Held is set if an UNKNOWN operation would be called, had the database not possibly lost commits.
 	Held bool
 

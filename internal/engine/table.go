@@ -95,6 +95,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Time("start_at", &g.StartAt)
 	c.Time("give_up_at", &g.GiveUpAt)
 	c.Time("wait_until", &g.WaitUntil)
+	c.Time("rejected_since", &g.RejectedSince)
 	r.expiryColumns(c)
 	store.Int(c, "inherited_age_ns", &g.Age)
 	store.Int(c, "timeout_ns", &g.Timeout)
