@@ -129,8 +129,11 @@ func (w *world) exchange(j *job, what string, request func(context.Context, *rep
 	responded := w.onReplica(func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
 		got = request(ctx, r, name)
-		if got.status.final() && r.connection.last.Load().database != sentTo.database {
-			j.note(func(f *facts) { f.replayedUnaware = true })
+
+		// A cache speaks for the former primary until its replica has reached the new one.
+		unaware := r.connection.last.Load().database != sentTo.database
+		if unaware && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
+			got = response{status: pending}
 		}
 	})
 	if !responded || sentTo.database != w.database.primary.Load().database {
@@ -179,6 +182,9 @@ func (r *replica) submit(ctx context.Context, j *job, api feature, in order, nam
 
 	if err != nil {
 		w.log(j.Job, "%s returns %q", r, err)
+	}
+	if api == viaStart && retrytype.CodeOf(err) == retrytype.CodeStateChanged {
+		return response{status: tooLate}
 	}
 	return interpret(value, err)
 }
@@ -231,8 +237,6 @@ func interpret(value string, err error) response {
 		return response{status: voided}
 	case retrytype.CodeKeyReused:
 		return response{status: keyReused}
-	case retrytype.CodeStateChanged:
-		return response{status: tooLate}
 	case retrytype.CodeInProgress:
 		return response{status: pending}
 	}

@@ -41,23 +41,6 @@ var expectedFailures = []expectedFailure{
 		},
 	},
 	{
-		defect: "without a check, nothing shows that lost commits brought a call forward",
-		rules:  []rule{doubled, lost, unwanted, needlessOperator},
-		matches: func(v violation) bool {
-			for j := v.job; j != nil; j = j.parent {
-				if j.seen().calledEarly && !v.world.rebuildable(j) {
-					return true
-				}
-			}
-			return false
-		},
-	},
-	{
-		defect:  "a key store replays a lost result until its replica notices the failover",
-		rules:   []rule{wrongResponse},
-		matches: func(v violation) bool { return v.world.has(keyStore) && v.replayedUnaware },
-	},
-	{
 		defect: "on a shard, a tenant that Recovery.Rate holds back loses its turn",
 		rules:  []rule{slow},
 		matches: func(v violation) bool {

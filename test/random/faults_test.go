@@ -101,6 +101,9 @@ func (w *world) loseCommits() {
 
 	synctest.Wait()
 	w.log("", "BACK TO THE BACKUP")
+	for _, v := range w.observe() {
+		v.note(func(f *facts) { f.lostOutcome = statusOf[v.record.State] })
+	}
 	w.promote(backup)
 	w.rewind(takenAt)
 
@@ -148,7 +151,15 @@ func (w *world) rewind(takenAt time.Time) {
 			f.rewound = !v.record.State.Final()
 			f.calledBeforeLoss = len(f.calls) > 0
 			notDue := v.record.NextAttemptAt.After(time.Now()) || v.record.ID == "" && v.at.After(time.Now())
-			f.calledEarly = notDue && slices.ContainsFunc(f.calls, func(c call) bool { return c.began.After(takenAt) })
+			for _, c := range f.calls {
+				if c.began.After(takenAt) && c.result != callRefused {
+					f.lostCalls++
+				}
+			}
+			f.calledEarly = notDue && f.hurried && f.lostCalls > 0
+			if !f.rewound {
+				f.lostOutcome = ""
+			}
 			f.vanished = v.parent == nil && v.record.ID == "" && v.count(booked) == 0
 			f.closedAt = time.Time{}
 			for i, r := range f.responses {

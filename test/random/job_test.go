@@ -64,9 +64,11 @@ type facts struct {
 	doubted          bool // it was submitted before a failover or restore was discovered
 	rewound          bool // the database has lost commits, and went back to before the job ended
 	calledBeforeLoss bool // it had a call by then
-	calledEarly      bool // that call was brought forward, and the database has lost that too
-	replayedUnaware  bool // a replica that had yet to reach the new primary gave a final response
 	vanished         bool // the lost commits included every trace of it
+
+	lostOutcome status // how it had ended in the lost commits, if it had
+	lostCalls   int    // how many calls that may have had an effect began after the backup
+	calledEarly bool   // an operator brought those forward, and the database has lost that too
 
 	broken bool // it has violated a rule
 }

@@ -175,6 +175,13 @@ func (w *world) redriveAll() {
 func (w *world) finishByHand() {
 	w.cured.Store(true)
 
+	// To a shop with a check, a long silence after a kill looks like a restore.
+	if w.has(downtime) && w.has(restoreCheck) && !w.has(failover, restore) {
+		if !w.insist(command(admin.NothingLost, "downtime")) {
+			w.violate(uselessAction, nil, "the operator cannot state that the downtime lost nothing")
+		}
+	}
+
 	const rounds = 12 // a resolution can start more work, or meet a running lookup
 	for round := 1; ; round++ {
 		w.awaitRecovery()

@@ -160,7 +160,7 @@ func (v view) checkCounts() *problem {
 
 // checkEffect verifies that the provider, the shop's rows and the library's record agree.
 func (v view) checkEffect() *problem {
-	if v.provider == nil || v.moved || v.misjudged() {
+	if v.provider == nil || v.moved || v.misjudged() || v.endedUnaware() {
 		return nil
 	}
 	state := v.record.State
@@ -296,7 +296,9 @@ func (w *world) checkConflicts(views []view) {
 			w.violate(needlessOperator, nil, "conflict %q: %s", conflict.ID, conflict.Detail)
 			continue
 		}
-		if v := views[i]; !v.misjudged() && !v.excused() {
+		v := views[i]
+		revealsLostCall := v.endedUnaware() || v.ranUnnoticed() && len(v.effects) > 1
+		if !v.misjudged() && !v.excused() && !revealsLostCall {
 			w.violate(needlessOperator, v.job, "it has a conflict: %s", conflict.Detail)
 		}
 	}

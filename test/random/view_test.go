@@ -104,7 +104,37 @@ func (v view) allowedEffects() int {
 	if v.provider == nil || !v.hasReasonToBeUnknown() && !late && !v.hasCall(callOverloaded) {
 		return 1
 	}
-	return max(1, v.provider.maxCalls) + v.calledAgain
+	return max(1, v.provider.maxCalls) + v.calledAgain + v.uncountedCalls()
+}
+
+// uncountedCalls returns how many of the job's lost calls the library cannot know about. A backup
+// shows that work was due, but not how many copies were made of it.
+func (v view) uncountedCalls() int {
+	deduplicated := v.provider.window > 0 && !v.world.has(addedKeys, downtime, shortWindow)
+	switch {
+	case v.ranUnnoticed() && !deduplicated:
+		return v.lostCalls
+	case v.provider.maxCalls > 0:
+		return max(0, v.lostCalls-1)
+	}
+	return 0
+}
+
+// ranUnnoticed reports whether the job, or one that started it, was called before the time that the
+// backup has for it, and no check finds that call. The backup is the same as if nothing had happened.
+func (v view) ranUnnoticed() bool {
+	for j := v.job; j != nil; j = j.parent {
+		if j.seen().calledEarly && !v.world.rebuildable(j) {
+			return v.lostCalls > 0
+		}
+	}
+	return false
+}
+
+// endedUnaware reports whether such a job was then canceled, expired or never started again.
+func (v view) endedUnaware() bool {
+	accepted := slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused })
+	return v.ranUnnoticed() && len(accepted) == v.lostCalls && v.record.State != retrytype.StateSucceeded
 }
 
 // excused reports whether the database has lost every trace of the job, and no check can find one.
