@@ -238,7 +238,7 @@ const searchLag = time.Minute
 // accepted. That may be a recent repetition, however old the first call is.
 func (g *Guard) searchIsComplete(now time.Time) bool {
 	if g.Reason == ReasonRepeatFailed {
-		return now.Sub(g.RejectedSince) > searchLag
+		return !g.RejectedSince.IsZero() && now.Sub(g.RejectedSince) > searchLag
 	}
 	onlyFirstCall := g.Calls == 2 && g.Reason != ReasonLostCommits
 	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+searchLag

@@ -318,7 +318,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
-	if end.Reason == ReasonRepeatFailed && g.Reason != ReasonRepeatFailed {
+	if end.Reason == ReasonRepeatFailed && (g.Reason != ReasonRepeatFailed || g.RejectedSince.IsZero()) {
 		g.RejectedSince = micro(c.now)
 	}
 	if end.Sent || end.Reason == ReasonMismatch {
