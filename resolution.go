@@ -24,9 +24,9 @@ type Record[In any] struct {
 	// idempotency key was voided before any request used it.
 	Input In
 
-	// Result is the result of a request that has succeeded, in its stored encoding. It is nil once it
+	// Result is the result of a request that has succeeded, in its stored encoding. It is empty once it
 	// has expired or was erased.
-	Result []byte
+	Result string
 
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
 	Attempts  int    // times that background work, a client's retry or an operator took the request over
@@ -63,7 +63,7 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 		WaitUntil:     g.WaitUntil,
 	}
 	if g.State == engine.Succeeded {
-		record.Result = g.Result
+		record.Result = string(g.Result)
 	}
 	if g.Input != nil {
 		record.Input, err = decodeInput[In](g.Input)

@@ -107,7 +107,7 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 // hasLostCall reports whether g lacks a call that the provider received at the given time. A provider
 // may list refused calls too, by its own clock, so a later time alone does not prove a loss.
 func (r *Runner[Tx, In, Reply, Out]) hasLostCall(g *engine.Guard, at time.Time) bool {
-	return g.NeverAttempted() || g.LacksCall(at) && r.client.control.Scheduler.Lost(g.UpdatedAt)
+	return g.NeverAttempted() || g.LacksCall(at) && r.client.control.Scheduler.Restore.Lost(g.UpdatedAt)
 }
 
 // findRestored returns the record of a request that is being restored, or nil. If another request has

@@ -129,11 +129,11 @@ func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outco
 		return &Status{State: Pending, Reason: record.Reason}, outcome{}, nil
 	case record.State != retrytype.StateSucceeded:
 		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it"}, outcome{}, nil
-	case record.Result == nil:
+	case record.Result == "":
 		return &Status{State: Sent}, outcome{}, nil
 	}
 
-	out, err := codec.Decode[outcome](record.Result)
+	out, err := codec.Decode[outcome]([]byte(record.Result))
 	if err != nil {
 		return nil, outcome{}, fmt.Errorf("notify: result of %s: %w", record.ID, err)
 	}
