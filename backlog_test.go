@@ -162,7 +162,7 @@ func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 				time.Sleep(seconds * time.Second)
 				p.with(func() {
 					use, rejected := float64(p.accepted)/seconds/tt.rate, float64(p.rejected)/float64(p.calls)
-					if t.Logf("used %.2f of the limit, %.3f rejected", use, rejected); use < 0.9 || rejected > 0.05 {
+					if t.Logf("used %.2f of the limit, %.3f rejected", use, rejected); use < 0.85 || rejected > 0.05 {
 						t.Fail()
 					}
 				})

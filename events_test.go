@@ -275,7 +275,10 @@ func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
 			eachQueue(t, func(a *app) {
 				outage := true
 				a.must(a.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
-					if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, group)); outage || m.Type == "" && n < 40 {
+					if outage {
+						return store.Unavailable(errBoom)
+					}
+					if n, _ := strconv.Atoi(strings.TrimPrefix(m.ID, group)); m.Type == "" && n < 40 {
 						return errBoom
 					}
 					return credit(ctx, tx, "ann"+m.Type, 1)
