@@ -6,26 +6,32 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	pushemulator "github.com/retryproof/retryproof/patterns/push/emulator"
 	"github.com/retryproof/retryproof/payments/httpapi"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
 // addressProvider is a push provider that sends to device addresses and records them.
-type addressProvider struct{ got []string }
+type addressProvider struct {
+	mu  sync.Mutex
+	got []string // sorted, because devices are served in any order
+}
 
 func (p *addressProvider) Send(_ context.Context, n push.Notification) (push.Receipt, error) {
 	if n.To == "dead" {
 		return push.Receipt{}, retrytype.Reject(retrytype.CodePermanent, "410", push.ErrGone)
 	}
 
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.got = append(p.got, n.To)
+	slices.Sort(p.got)
 	return push.Receipt{MessageID: "m-" + n.To, Replaces: n.ReplaceID}, nil
 }
 
@@ -33,17 +39,8 @@ func onDevices(t *testing.T) (*world, *addressProvider) {
 	t.Helper()
 	provider := &addressProvider{}
 	return newWorld(t, func(w *world) {
-		sender, err := delivery.New(
-			delivery.Config{
-				DB:       memory.New(),
-				Channels: map[string]delivery.Channel{"fcm": {Provider: provider}},
-				Clock:    w.clock,
-			},
-		)
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.deps.Push = sender
+		w.deps.Push = nil
+		w.deps.PushChannels = map[string]notify.Channel{"fcm": {Provider: provider}}
 	}), provider
 }
 
@@ -73,8 +70,8 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	}
 
 	got := hopsOf(t, w, keyK1)["push provider"]
-	if want := (httpapi.HopMessage{Device: "D1", Provider: "fcm", State: delivery.Sent, MessageID: "m-a1", Replaces: refOf("u1", keyK1)}); got.State != "SENT" ||
-		len(got.Messages) != 2 ||
+	if want := (httpapi.HopMessage{Device: "D1", Provider: "fcm", State: notify.Sent, MessageID: "m-a1", Replaces: refOf("u1", keyK1)}); got.State != "SENT" ||
+		len(got.Messages) != 3 || got.Messages[2].State != notify.Rejected ||
 		got.Messages[0] != want {
 		t.Errorf("got %+v, want %+v first", got, want)
 	}

@@ -176,9 +176,8 @@ func TestAdjustments_ReversedRefundCanBeMadeAgain(t *testing.T) {
 		t.Errorf("got %s, want a reversed refund", got)
 	}
 
-	w.clock.Advance(10 * time.Minute)
-	if n, err := w.system.NotifyOnce(t.Context()); n != 1 || err != nil {
-		t.Errorf("notified the buyer %d times (%v), want once", n, err)
+	if got := w.phones.Screen("u1"); len(got) != 1 || got[0].Title != "Refund returned by your bank" {
+		t.Errorf("got the screen %+v, want the reversal in place of the refund", got)
 	}
 
 	want(t, w.send(refundK1("b", "3000")), http.StatusCreated, "")
@@ -316,8 +315,14 @@ func TestAdjustments_RefundThatBouncesAfterARestoreIsReversed(t *testing.T) {
 
 		restore()
 		w.clock.Advance(time.Minute)
-		w.postWebhooks()
+
+		// The reversal starts a notification, which needs a checked database. The processor retries a 503.
+		accepted := func(payload []byte) bool { return w.post(payload).status/100 == 2 }
+		refused := slices.DeleteFunc(w.webhooks(), accepted)
 		w.catchUp()
+		if left := slices.DeleteFunc(refused, accepted); len(left) > 0 {
+			t.Errorf("in the backup %v: %d webhooks are refused after the check", inBackup, len(left))
+		}
 
 		w.wantProcessorBalance(3000)
 		w.wantConflicts(0)

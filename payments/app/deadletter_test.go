@@ -145,6 +145,7 @@ func TestDeadLetter_RedriveAppliesOnce(t *testing.T) {
 	wantAction(t, w.act(admin.Redrive, id), admin.Done)
 	w.wantBalance(15_000)
 	wantAction(t, w.act(admin.Redrive, id), admin.Failed)
+	w.notify(1)
 	if got := len(w.phones.Screen("u1")); got != 1 {
 		t.Errorf("got %d notifications, want 1", got)
 	}

@@ -39,6 +39,7 @@ func Example() {
 
 	_, _ = system.RelayOnce(ctx, 0) // system.Run calls these steps in a loop
 	_, _ = system.WorkOnce(ctx)
+	_, _ = system.NotifyOnce(ctx)
 	fmt.Println(len(core.Charges()), "charge,", phones.Totals().Shown, "notification")
 	// Output:
 	// 201 replayed: false

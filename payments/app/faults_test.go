@@ -202,11 +202,10 @@ func dies(w *world, step func()) {
 	step()
 }
 
-// dyingQueue is the queue of a crashed process. The consumer recovers a handler's panic, so the
-// crash is raised again when it tries to return the message.
+// dyingQueue is the queue of a process that crashes before it acknowledges.
 type dyingQueue struct{ queue.Queue }
 
-func (dyingQueue) Nack(context.Context, queue.Delivery, time.Duration) error { panic(crash{}) }
+func (dyingQueue) Ack(context.Context, ...queue.Delivery) (bool, error) { panic(crash{}) }
 
 // flakyQueue fails some calls.
 type flakyQueue struct {

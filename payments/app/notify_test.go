@@ -52,32 +52,11 @@ func (w *world) notify(wantDone int) {
 	}
 }
 
-// If a failed send cannot be recorded, the message stays in the queue. Its redelivery sends the
-// notification without a second credit.
-func TestNotification_RedeliveryCompletesSend(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, func(w *world) { w.deps.DB = failing(w.store, "notification.fail", errDatabase) })
-	if err := w.phones.AddFault(pushemulator.Fault{Kind: pushemulator.FaultReject}); err != nil {
-		t.Fatal(err)
-	}
-
-	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.system.WorkOnce(t.Context()); !errors.Is(err, errDatabase) {
-		t.Errorf("got %v, want %v", err, errDatabase)
-	}
-
-	w.wantBalance(15_000)
-	w.wantScreen(0, 0)
-	w.clock.Advance(time.Second)
-	if n, err := w.system.WorkOnce(t.Context()); n != 1 || err != nil {
-		t.Errorf("redelivery: got %d, %v", n, err)
-	}
-
-	w.wantBalance(15_000)
-	w.wantScreen(1, 1)
+// credit relays and applies the waiting events, and sends no notification.
+func (w *world) credit() {
+	w.t.Helper()
+	w.drain(func(ctx context.Context) (int, error) { return w.system.RelayOnce(ctx, 0) })
+	w.drain(w.system.WorkOnce)
 }
 
 // gone is a push provider for which u1 has unregistered.
@@ -109,7 +88,7 @@ func TestNotification_UnregisteredRecipientBlocksNoCredit(t *testing.T) {
 	w.clock.Advance(time.Hour)
 	w.notify(0)
 	w.wantMetric("retryproof_notifications_total result=rejected", 1)
-	if got := w.log.lines("level=WARN"); got != 1 {
+	if got := w.log.lines("notifier=push"); got != 1 {
 		t.Errorf("got %d log lines, want 1", got)
 	}
 	if a := w.audit(); a.NotificationsRejected != 1 || a.NotificationsSent != 1 || a.NotificationsPending != 0 {
@@ -143,7 +122,7 @@ func (s silent) Send(context.Context, push.Notification) error {
 	return errors.New("no response")
 }
 
-func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
+func TestNotification_TimeoutsDelayNoCredit(t *testing.T) {
 	t.Parallel()
 	const many = 40
 	w := newWorld(t, func(w *world) { w.deps.Push = silent{w} })
@@ -153,10 +132,13 @@ func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 	}
 
 	before := w.clock.Now()
-	w.deliver()
+	w.credit()
 	w.wantBalance(12_000 + many*100)
-	if took := w.clock.Now().Sub(before); took > 30*time.Second {
-		t.Errorf("%d credits took %v, want about five send timeouts", many, took)
+	if took := w.clock.Now().Sub(before); took > 0 {
+		t.Errorf("%d credits took %v, want no time", many, took)
+	}
+	if n, _ := w.system.NotifyOnce(t.Context()); n == 0 {
+		t.Error("no send was attempted")
 	}
 
 	w.deps.Push = w.phones
@@ -171,25 +153,16 @@ func TestNotification_TimeoutsDelayCreditsOnlyBriefly(t *testing.T) {
 	w.wantScreen(many, many)
 }
 
-func TestNotification_SentWithoutRedelivery(t *testing.T) {
+func TestNotification_SentByAnotherProcess(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	deps := w.deps
-	deps.DB = failing(w.store, "read "+notify.Tables()[0].Name, errDatabase)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	if _, err := w.system.RelayOnce(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.process(deps).WorkOnce(t.Context()); err == nil {
-		t.Error("got no error, want the message left")
-	}
-
+	w.credit()
 	w.wantBalance(15_000)
-	w.clock.Advance(5*time.Minute - time.Microsecond)
-	w.notify(0)
-	w.clock.Advance(time.Microsecond)
+	w.wantScreen(0, 0)
+
+	w.system = w.process(w.deps)
 	w.notify(1)
-	w.wantScreen(1, 1)
-	w.deliver() // a later redelivery sends nothing
+	w.notify(0)
 	w.wantScreen(1, 1)
 }

@@ -10,12 +10,10 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
 )
 
 // The key must also be usable as soon as the database is back.
@@ -130,10 +128,11 @@ func TestCredit_RedeliveriesApplyOnce(t *testing.T) {
 	}
 
 	w.wantBalance(15_000)
+	w.notify(1)
 	w.wantScreen(1, 1)
 	w.wantMetric("retryproof_inbox_messages_total result=applied", 1)
 	w.wantMetric("retryproof_inbox_messages_total result=duplicate", 4)
-	w.wantMetric("retryproof_notifications_total result=skipped", 4)
+	w.wantMetric("retryproof_notifications_total result=sent", 1)
 }
 
 func TestCredit_FailedMessageIsNotMarkedApplied(t *testing.T) {
@@ -308,41 +307,6 @@ func TestPrune_DeletesOnlyExpiredRows(t *testing.T) {
 	prune(4) // the new claim, the inbox row and two unread feed entries
 	wantSame(t, w.send(request{key: keyK1}), first)
 	w.wantCharges(1)
-}
-
-func TestPrune_KeepsNotificationsOfOtherServices(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, storyConfig, func(w *world) { w.config.HistoryRetention = 40 * 24 * time.Hour })
-	w.send(request{key: keyK1})
-	w.deliver()
-
-	ctx, records := t.Context(), notify.In(w.deps.DB)
-	other := notify.Key{EventID: "e1", Channel: "orders.email"}
-	notifier, err := notify.New(w.system.Client(), other.Channel, w.deps.Push, notify.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = w.system.Client().Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
-		return notifier.Add(ctx, tx, notify.Record{Key: other, To: "u2", Title: "Shipped"})
-	})
-	if err := errors.Join(err, notifier.Finish(ctx, other)); err != nil {
-		t.Fatal(err)
-	}
-
-	wantSent := func(channel string, want int64) {
-		t.Helper()
-		if counts, err := records.Count(ctx, channel); counts[notify.Sent] != want || err != nil {
-			t.Errorf("%s: got %v, %v, want %d SENT", channel, counts, err, want)
-		}
-	}
-	wantSent("push", 1)
-
-	w.at(41 * 24 * 3600)
-	if _, err := w.system.PruneOnce(ctx); err != nil {
-		t.Fatal(err)
-	}
-	wantSent("push", 0)
-	wantSent(other.Channel, 1)
 }
 
 // The key store is down for the first request and back for its duplicate, and the processor is

@@ -55,6 +55,7 @@ func TestReplay_AppliesEventsOfLostQueue(t *testing.T) {
 			t.Errorf("got %s, want %s of 3 events applied", got.body, applied)
 		}
 		w.wantBalance(17_000)
+		w.drain(w.system.NotifyOnce)
 		w.wantScreen(3, 3)
 	}
 
@@ -91,6 +92,7 @@ func TestReplay_CreditsDroppedEventWithinAnHour(t *testing.T) {
 
 	after.wantBalance(15_000)
 	w.wantCharges(1)
+	after.notify(1)
 	w.wantScreen(1, 2)
 	after.wantMetric("retryproof_replayed_events_total ", 1)
 }

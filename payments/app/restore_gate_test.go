@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/httpapi"
@@ -244,10 +245,10 @@ func TestGate_LostReversalIsBookedAgain(t *testing.T) {
 }
 
 // mailServer counts the messages that it accepts.
-type mailServer struct{ sent int }
+type mailServer struct{ sent atomic.Int64 }
 
 func (m *mailServer) Send(context.Context, push.Notification) (push.Receipt, error) {
-	m.sent++
+	m.sent.Add(1)
 	return push.Receipt{}, nil
 }
 
@@ -258,8 +259,8 @@ func TestGate_AtMostOnceMailIsNotSentAgain(t *testing.T) {
 			t.Parallel()
 			eachLoss(t, func(t *testing.T, w *world, _ *bool, lose func(func())) {
 				server := &mailServer{}
-				channels := map[string]delivery.Channel{"smtp": {Provider: server, Direct: true, Policy: delivery.AtMostOnce}}
-				w.deps.Push, _ = delivery.New(delivery.Config{DB: w.store, Channels: channels, Clock: w.clock})
+				w.deps.Push = nil
+				w.deps.PushChannels = map[string]notify.Channel{"smtp": {Provider: server, Direct: true, Policy: notify.AtMostOnce}}
 				w.system = w.process(w.deps)
 
 				backups := map[string]func(){"before the payment": w.backUp()}
@@ -276,8 +277,8 @@ func TestGate_AtMostOnceMailIsNotSentAgain(t *testing.T) {
 				w.send(request{key: "later"})
 				w.deliver()
 				w.wantProcessorBalance(9000)
-				if server.sent != 3 {
-					t.Errorf("got %d messages for 3 payments", server.sent)
+				if got := server.sent.Load(); got != 3 {
+					t.Errorf("got %d messages for 3 payments", got)
 				}
 			})
 		})

@@ -200,10 +200,12 @@ func TestRestore_ReconciliationBooksEveryPage(t *testing.T) {
 		restore()
 
 		book(w)
-		w.deliver()
 		if got := w.audit().ByState[retrytype.StateSucceeded]; got != lost {
 			t.Errorf("%s: got %d payments, want %d", name, got, lost)
 		}
+
+		w.compare() // a credit starts a notification, so it waits for the check
+		w.deliver()
 		w.wantBalance(12_000 + lost*100)
 		w.wantCalls(lost)
 	}

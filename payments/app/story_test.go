@@ -134,7 +134,7 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 
 	dying := w.deps
 	dying.DB = faultyDB{DB: w.store, before: func(op string) error {
-		if op == "outbox.finish" || op == "notification.sent" {
+		if op == "outbox.finish" {
 			panic(crash{})
 		}
 		return nil
@@ -151,6 +151,14 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 
 	w.at(14.5)
 	dies(w, func() { _, _ = w.process(dying).WorkOnce(t.Context()) })
+	cutOff := w.deps
+	cutOff.DB = faultyDB{DB: w.store, before: func(string) error {
+		if w.phones.Totals().Shown > 0 { // the send is never recorded
+			return errDatabase
+		}
+		return nil
+	}}
+	_, _ = w.process(cutOff).NotifyOnce(t.Context())
 	w.wantBalance(15_000)
 	w.wantScreen(1, 1)
 	if a := w.audit(); a.NotificationsPending != 1 {
@@ -173,9 +181,10 @@ func TestStory_RelayAndWorkerCrashes(t *testing.T) {
 		t.Errorf("redelivery: got %d, %v", n, err)
 	}
 
-	// One credit and one visible notification, sent twice. The event awaits a third send.
+	// One credit and one visible notification, which is sent again once its lease has expired.
+	// The event awaits a third send.
 	w.wantBalance(15_000)
-	w.wantScreen(1, 2)
+	w.wantScreen(1, 1)
 	w.wantOutbox(1)
 	if got := w.queue.Stats().Depth; got != 0 {
 		t.Errorf("queue: got %d messages, want 0", got)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -157,8 +158,12 @@ func TestShopWebhooks_AreNotThrottledByAnotherShopsBacklog(t *testing.T) {
 			r.token = "t-m2"
 			want(t, w.send(r), http.StatusCreated, "")
 		}
-		if n, err := w.system.WebhooksOnce(t.Context()); n != 8 || err != nil {
-			t.Errorf("with %d webhooks waiting for m1, one step delivered %d of m2's 8 (%v)", backlog, n, err)
+
+		// One tenant does not get all eight workers. No time passes between the steps.
+		first, firstErr := w.system.WebhooksOnce(t.Context())
+		second, secondErr := w.system.WebhooksOnce(t.Context())
+		if n, err := first+second, errors.Join(firstErr, secondErr); n != 8 || err != nil {
+			t.Errorf("with %d webhooks waiting for m1, two steps delivered %d of m2's 8 (%v)", backlog, n, err)
 		}
 	}
 }

@@ -406,17 +406,20 @@ func (w *world) wantScreen(shown int, alerts int64) {
 // deliver relays, applies and notifies until nothing is due.
 func (w *world) deliver() {
 	w.t.Helper()
-	for _, step := range []func(context.Context) (int, error){
-		func(ctx context.Context) (int, error) { return w.system.RelayOnce(ctx, 0) }, w.system.WorkOnce, w.system.NotifyOnce,
-	} {
-		for range 10_000 {
-			n, err := step(w.t.Context())
-			if err != nil {
-				w.t.Fatal(err)
-			}
-			if n == 0 {
-				break
-			}
+	w.credit()
+	w.drain(w.system.NotifyOnce)
+}
+
+// drain repeats step until it has nothing to do.
+func (w *world) drain(step func(context.Context) (int, error)) {
+	w.t.Helper()
+	for range 10_000 {
+		n, err := step(w.t.Context())
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		if n == 0 {
+			return
 		}
 	}
 }

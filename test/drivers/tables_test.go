@@ -14,7 +14,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/locator"
-	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/store"
@@ -38,17 +37,16 @@ func TestTables_MessageKeysHoldTheWholeIdentity(t *testing.T) {
 		"inbox_failures":          "consumer id",
 		"inbox_dead_letters":      "service subscription digest",
 		"inbox_dead_letter_parts": "digest n",
-		"notifications":           "event_id channel scope", // a hash of the source and the consumer
 	}
 
-	for _, table := range slices.Concat(retryproof.Tables(), notify.Tables()) {
+	for _, table := range retryproof.Tables() {
 		var key []string
 		for _, c := range table.Columns[:table.Key] {
 			key = append(key, c.Name)
 		}
 
 		prefix, _, _ := strings.Cut(table.Name, "_")
-		if slices.Contains([]string{"outbox", "queue", "inbox", "notifications"}, prefix) {
+		if slices.Contains([]string{"outbox", "queue", "inbox"}, prefix) {
 			if got := strings.Join(key, " "); got != want[table.Name] {
 				t.Errorf("key of %s: got %q, want %q", table.Name, got, want[table.Name])
 			}

@@ -4,17 +4,22 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/patterns/notify/delivery"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/patterns/push/gateway"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -117,27 +122,42 @@ func TestFind_PreventsDuplicates(t *testing.T) {
 	t.Parallel()
 	for _, next := range []string{"", "lose", "drop", "429", "200"} {
 		s, now := newService(t), clocktest.New(time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC))
-		sender, err := delivery.New(delivery.Config{
-			DB:    memory.New(),
-			Clock: now,
-			Channels: map[string]delivery.Channel{
-				"gateway": {Provider: s.client(), Policy: delivery.Lookup, Direct: true}},
-		})
+		config := retryproof.Config{Service: "test", Clock: now, Logger: slog.New(slog.DiscardHandler)}
+		client, err := retryproof.New(store.Portable(memory.New()), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		notifier, err := notify.New(client, "mail", notify.Config{Channels: map[string]notify.Channel{
+			"gateway": {Provider: s.client(), Policy: notify.Lookup, Direct: true},
+		}})
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		s.script(next, true)
-		_ = sender.Send(context.Background(), note)
-		_ = sender.Send(context.Background(), note) // the lookup still fails
-		s.script("", false)
-		for range 3 {
-			err = sender.Send(context.Background(), note)
+		m := notify.Message{Key: notify.Key{To: "ann", EventID: "e1"}, Title: "Receipt"}
+		err = client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error { return notifier.Add(ctx, tx, m) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		attempt := func(times int) {
+			for range times {
+				for _, task := range client.Tasks() {
+					_, _ = task.RunOnce(t.Context())
+				}
+				now.Advance(10 * time.Minute)
+			}
 		}
 
+		s.script(next, true)
+		attempt(2) // the lookup still fails
+		s.script("", false)
+		attempt(4)
+
 		s.Close() // waits for running handlers
-		if err != nil || s.sent[note.ID] != 1 {
-			t.Errorf("%q: got %d messages, %v, want 1", next, s.sent[note.ID], err)
+		status, err := notifier.Get(t.Context(), m.Key)
+		copies := slices.Collect(maps.Values(s.sent))
+		if err != nil || status.State != notify.Sent || !slices.Equal(copies, []int{1}) {
+			t.Errorf("%q: got the messages %v, %+v, %v, want one that is SENT", next, s.sent, status, err)
 		}
 	}
 }
