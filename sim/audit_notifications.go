@@ -88,7 +88,7 @@ func (a *auditor) pushed(n push.Notification) {
 			shown++
 		}
 	}
-	if shown > 1 {
+	if shown > 1 && t.pushes > 1 { // two refunds can have the same text
 		a.violate(ViolationStacked, "payment or refund %s has %d identical notifications on the buyer's screen", t.id, shown)
 	}
 }

@@ -26,7 +26,11 @@ func TestMutants_AreCaught(t *testing.T) {
 
 			// This is the control: with the safeguard on, the same plans must cause no violation.
 			if mutant.Plan != nil {
-				if _, v := firstViolation(t, Mutant{Plan: mutant.Plan}, max(seed, seeds(15))); v != nil {
+				control := Mutant{Plan: mutant.Plan}
+				if v := runWith(t, seed, control).Violation; v != nil {
+					t.Errorf("with the safeguard on: %v", v)
+				}
+				if _, v := firstViolation(t, control, seeds(10)); v != nil {
 					t.Errorf("with the safeguard on: %v", v)
 				}
 			}

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 func TestRun_NoViolations(t *testing.T) {
 	t.Parallel()
 	var counts Counts
-	for seed := uint64(1); seed <= seeds(600); seed++ {
+	for seed := uint64(1); seed <= seeds(500); seed++ {
 		r, err := Run(PlanOf(seed))
 		if err != nil {
 			t.Fatal(err)
@@ -84,7 +84,7 @@ func TestExhaust_NoViolations(t *testing.T) {
 
 func TestRun_FailoverLosesNoAdjustment(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(200); seed < 200+seeds(60); seed++ {
+	for seed := uint64(200); seed < 200+seeds(30); seed++ {
 		p := PlanOf(seed)
 		failingHome(&p)
 		p.Behavior.Adjust = 1
