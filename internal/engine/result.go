@@ -94,6 +94,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		return stored{}, err
 	case out.Guard == nil:
 		e.config.Logger.Error("the database has lost the record of a call", "id", a.id, "outcome", r.State)
+	case out.Moved && out.Guard.API == APIStart && out.Guard.Tries == 1 && a.request == nil: // no request has a claim
 	case out.Moved && (s.Complete == nil || out.Guard.Tries > 0):
 		_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
 	case out.Guard.savedSuccessRefutes(r.State):

@@ -184,9 +184,14 @@ func (s *service) openPush(ctx context.Context) error {
 			}
 		}
 
-		// The name may be a URL with a secret, and is stored with each message.
+		// The name may be a URL with a secret, and is stored with each message. The first keeps
+		// the name that it has alone, so that adding a provider strands no waiting message.
+		stored := payments.ChannelPush
+		if direct > 0 {
+			stored += strconv.Itoa(direct + 1)
+		}
 		direct++
-		channels["direct-"+strconv.Itoa(direct)] = notify.DirectChannel(s.deps.Push)
+		channels[stored] = notify.DirectChannel(s.deps.Push)
 	}
 
 	if len(names) > 1 || direct == 0 {
