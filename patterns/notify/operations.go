@@ -183,8 +183,7 @@ func (n *Notifier[Tx]) send(ctx context.Context, _ string, in input) (outcome, e
 	}
 	receipt, err := channel.Send(ctx, notification)
 	if err == nil {
-		n.observe("sent", in)
-		return sent(receipt), nil
+		return n.accept(in, receipt), nil
 	}
 
 	n.observe("failed", in)
@@ -247,6 +246,16 @@ func (n *Notifier[Tx]) search(ctx context.Context, _ string, in input) (outcome,
 		return outcome{}, retryproof.ErrNotFound
 	}
 	return sent(receipt), nil
+}
+
+func (n *Notifier[Tx]) accept(in input, receipt push.Receipt) outcome {
+	n.observe("sent", in)
+	out := sent(receipt)
+	if out.MessageID != "" { // the provider's support asks for it
+		n.client.Config().Logger.Info("notification sent",
+			"notifier", n.name, "event", in.EventID, "provider", in.Route.Provider, "message", out.MessageID)
+	}
+	return out
 }
 
 func (n *Notifier[Tx]) reject(in input, reason string) outcome {
