@@ -130,17 +130,17 @@ type Status struct {
 }
 
 // Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
-// waiting events.
-func (a *Admin) Status(ctx context.Context) (Status, error) {
+// waiting events. If urgent names any operations, Unknown, OldestUnknownAt and OldestWaitingAt cover only those.
+func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	s, _, err := a.status(ctx)
+	s, _, err := a.status(ctx, urgent)
 	return s, err
 }
 
 // status also returns the result of [Admin.countOperations].
-func (a *Admin) status(ctx context.Context) (Status, map[string]*control.Queue, error) {
+func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string]*control.Queue, error) {
 	stats, err := a.client.Stats(ctx)
 	if err != nil {
 		return Status{}, nil, err
@@ -163,7 +163,7 @@ func (a *Admin) status(ctx context.Context) (Status, map[string]*control.Queue, 
 		return Status{}, nil, err
 	}
 
-	queues, err := a.countOperations(ctx, &s)
+	queues, err := a.countOperations(ctx, &s, urgent)
 	return s, queues, err
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 // countOperations adds the service's operations to s, and returns their counts by queue ID.
-func (a *Admin) countOperations(ctx context.Context, s *Status) (map[string]*control.Queue, error) {
+func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string) (map[string]*control.Queue, error) {
 	now, queues := a.now(), map[string]*control.Queue{}
 	count := func(g *engine.Guard, _ scheduler.Cursor) scheduler.Visit {
 		id := control.QueueID(operationKind, g.Name)
@@ -21,7 +21,10 @@ func (a *Admin) countOperations(ctx context.Context, s *Status) (map[string]*con
 			queues[id] = &control.Queue{ID: id, Kind: operationKind, Name: g.Name, Counts: map[scheduler.State]int{}}
 		}
 		queues[id].Counts[g.Stage(now)]++
-		s.add(g, now)
+		s.addStopped(g, now)
+		if len(urgent) == 0 || slices.Contains(urgent, g.Name) {
+			s.addDelayed(g, now)
+		}
 		return scheduler.Passed
 	}
 
@@ -39,12 +42,17 @@ func (a *Admin) countOperations(ctx context.Context, s *Status) (map[string]*con
 	return queues, nil
 }
 
-func (s *Status) add(g *engine.Guard, now time.Time) {
+func (s *Status) addStopped(g *engine.Guard, now time.Time) {
 	switch g.Stage(now) {
 	case engine.StageHeld:
 		s.Held++
 	case engine.StageFailed:
 		s.Failed++
+	}
+}
+
+func (s *Status) addDelayed(g *engine.Guard, now time.Time) {
+	switch g.Stage(now) {
 	case engine.StageUnknown:
 		s.Unknown++
 		s.OldestUnknownAt = earliest(s.OldestUnknownAt, g.CreatedAt)
@@ -84,7 +92,7 @@ func (a *Admin) summarize(ctx context.Context) (summary, error) {
 }
 
 func (a *Admin) countAll(ctx context.Context) (summary, error) {
-	status, counted, err := a.status(ctx)
+	status, counted, err := a.status(ctx, nil)
 	if err != nil {
 		return summary{}, err
 	}

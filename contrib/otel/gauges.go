@@ -77,7 +77,7 @@ func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
 	ctx, cancel := o.client.Clock.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 
-	status, err := source.Status(ctx)
+	status, err := source.Status(ctx, o.config.Urgent...)
 	if err != nil {
 		o.client.Logger.Warn("cannot read the outbox, inbox and operation counts; their gauges are omitted", "error", err)
 		return []gauge{{value: 0}} // zeros for the others would look healthy

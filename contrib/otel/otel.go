@@ -58,6 +58,10 @@ type Config struct {
 	// Attributes are added to every metric and span. Use them to distinguish several retryproof
 	// clients in one process.
 	Attributes []attribute.KeyValue
+
+	// Urgent names the operations that the gauges of unknown outcomes and waiting calls cover. Set it so
+	// that a customer's broken webhook endpoint, for example, pages nobody. Defaults to all operations.
+	Urgent []string
 }
 
 // Instrument adds metrics and traces to client. Call it once per client. Each collection of metrics

@@ -69,7 +69,7 @@ func (s *shop) must(err error) {
 	}
 }
 
-func newShop(t *testing.T) *shop {
+func newShop(t *testing.T, urgent ...string) *shop {
 	t.Helper()
 	s := &shop{
 		T:      t,
@@ -93,6 +93,7 @@ func newShop(t *testing.T) *shop {
 	s.must(retryotel.Instrument(s.client, retryotel.Config{
 		MeterProvider:  metric.NewMeterProvider(metric.WithReader(s.reader)),
 		TracerProvider: trace.NewTracerProvider(trace.WithSpanProcessor(s.spans)),
+		Urgent:         urgent,
 	}))
 	return s
 }
@@ -196,6 +197,25 @@ func TestGauges_CoverWorkThatNeedsAnOperator(t *testing.T) {
 	for name, want := range map[string]float64{"work.held": 1, "work.failed": 2, "work.oldest_waiting_age": 60, "unknown.outcomes": 0} {
 		if got := got["retryproof."+name]; got != want {
 			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestGauges_CoverOnlyUrgentOperations(t *testing.T) {
+	t.Parallel()
+	for urgent, want := range map[string]float64{"pay": 1, "refund": 0} {
+		s := newShop(t, urgent)
+		s.request(1)
+		s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+			return s.pay.Start(ctx, tx, retrytype.Scope{Caller: "ann", Key: "waiting"}, 1)
+		}))
+		s.clock.Advance(time.Second)
+
+		got := s.collect()
+		for _, name := range []string{"unknown.outcomes", "unknown.oldest_age", "work.oldest_waiting_age"} {
+			if got := got["retryproof."+name]; got != want {
+				t.Errorf("%s of %s: got %v, want %v", name, urgent, got, want)
+			}
 		}
 	}
 }

@@ -109,7 +109,8 @@ func methodLabel(method string) string {
 }
 
 // Instrument exports the metrics of a retryproof.Client through m. It does not enable tracing.
-func Instrument[Tx any](m *Metrics, client *retryproof.Client[Tx]) error {
+// urgent is as in retryotel.Config.
+func Instrument[Tx any](m *Metrics, client *retryproof.Client[Tx], urgent ...string) error {
 	exporter, err := otelprometheus.New(otelprometheus.WithRegisterer(m.registry),
 		otelprometheus.WithoutScopeInfo(), otelprometheus.WithoutTargetInfo())
 	if err != nil {
@@ -120,5 +121,6 @@ func Instrument[Tx any](m *Metrics, client *retryproof.Client[Tx]) error {
 		MeterProvider:  metric.NewMeterProvider(metric.WithReader(exporter)),
 		TracerProvider: noop.NewTracerProvider(),
 		Propagator:     propagation.NewCompositeTextMapPropagator(),
+		Urgent:         urgent,
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/broker"
 	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/payments/totals"
@@ -50,7 +51,8 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 	gauge(m, "retryproof_reconciliation_age_seconds", checked,
 		func(c repair.Checked) float64 { return age(c.Reconciled) })
 
-	return server.Instrument(m, client)
+	// Notifications and webhooks have their own alerts, which page nobody.
+	return server.Instrument(m, client, payments.OperationCharge, payments.OperationRefund)
 }
 
 // watchQueue registers queue size gauges if the driver supports them.
