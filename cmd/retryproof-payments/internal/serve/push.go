@@ -184,9 +184,11 @@ func (s *service) openPush(ctx context.Context) error {
 			}
 		}
 
-		// The name may be a URL with a secret, and is stored with each message.
 		direct++
-		channels["direct-"+strconv.Itoa(direct)] = notify.DirectChannel(s.deps.Push)
+		if name != emulated { // a URL may hold a secret, and the name is stored with each message
+			name = "direct-" + strconv.Itoa(direct)
+		}
+		channels[name] = notify.DirectChannel(s.deps.Push)
 	}
 
 	if len(names) > 1 || direct == 0 {
