@@ -123,8 +123,10 @@ func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	if n := h.paid - before; n < 895 || n > 905 {
 		t.Errorf("during: %d buyers paid, want 900: they waited for recovery", n)
 	}
-	if a := w.audit(); a.ByState[retrytype.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 3500 || len(h.recoveries) > 3700 {
-		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN and one attempt per second", a.ByState, len(h.recoveries))
+
+	// The open breaker allows one retry in two seconds, and a first attempt at each new payment.
+	if a := w.audit(); a.ByState[retrytype.StateUnknown] != int64(h.paid-before) || len(h.recoveries) < 2600 || len(h.recoveries) > 2800 {
+		t.Errorf("got %v after %d recovery attempts, want every payment of the hour UNKNOWN and 2,700 attempts", a.ByState, len(h.recoveries))
 	}
 
 	h.down = false
