@@ -78,9 +78,9 @@ func (e e2e) onPostgres(t *trial) ([]float64, error) {
 }
 
 // selectCost returns the rows that the service has written, and the size of the tables and indexes
-// whose rows never expire.
+// whose rows never expire. The size includes the operations of notifications, which do.
 const selectCost = `SELECT sum(n_tup_ins + n_tup_upd + n_tup_del),
-	sum(pg_total_relation_size(relid)) FILTER (WHERE relname !~ '^(inbox|outbox|notif|deliv|hop_|ledger_ch|stream_ids)')
+	sum(pg_total_relation_size(relid)) FILTER (WHERE relname !~ '^(inbox|outbox|hop_|ledger_ch|stream_ids)')
 	FROM pg_stat_user_tables WHERE schemaname = 'retryproof'`
 
 func (e e2e) onSQLite(t *trial) ([]float64, error) {

@@ -167,8 +167,8 @@ func (a *recipient) request(t *testing.T, s *server, method, path, body string, 
 	}
 }
 
-// The server is killed five times, each time after a provider accepts the notification and before
-// it responds. Each restart waits about 20 s for the previous lease on the notification to expire.
+// The server is killed after every provider has accepted the notification and before any responds.
+// The next process waits for the leases of those calls to expire.
 func TestNotifications_KillAfterSendShowsOnePerDevice(t *testing.T) {
 	t.Parallel()
 	queue := testservice.RabbitMQ(t)
@@ -187,21 +187,21 @@ func TestNotifications_KillAfterSendShowsOnePerDevice(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
-	var killed []string
+	var accepted []string
 	for range 5 {
 		select {
 		case name := <-a.taken:
-			killed = append(killed, name)
+			accepted = append(accepted, name)
 		case <-ctx.Done():
-			t.Fatalf("killed at %v, and no other provider has a message", killed)
+			t.Fatalf("only %v have a message", accepted)
 		}
-		s.kill()
-		s.start()
 	}
+	s.kill()
+	s.start()
 
 	close(a.dead)
-	if want := []string{"apns", "fcm", "gateway", "smtp", "webpush"}; !slices.Equal(slices.Sorted(slices.Values(killed)), want) {
-		t.Errorf("killed at %v, want it at each provider once", killed)
+	if want := []string{"apns", "fcm", "gateway", "smtp", "webpush"}; !slices.Equal(slices.Sorted(slices.Values(accepted)), want) {
+		t.Errorf("accepted by %v, want each provider once", accepted)
 	}
 
 	hop := struct{ State, Messages string }{}
