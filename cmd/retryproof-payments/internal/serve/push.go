@@ -184,14 +184,11 @@ func (s *service) openPush(ctx context.Context) error {
 			}
 		}
 
-		// The name may be a URL with a secret, and is stored with each message. The first keeps
-		// the name that it has alone, so that adding a provider strands no waiting message.
-		stored := payments.ChannelPush
-		if direct > 0 {
-			stored += strconv.Itoa(direct + 1)
-		}
 		direct++
-		channels[stored] = notify.DirectChannel(s.deps.Push)
+		if name != emulated { // a URL may hold a secret, and the name is stored with each message
+			name = "direct-" + strconv.Itoa(direct)
+		}
+		channels[name] = notify.DirectChannel(s.deps.Push)
 	}
 
 	if len(names) > 1 || direct == 0 {
