@@ -99,6 +99,41 @@ func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
 	}
 }
 
+func TestBudget_QuickSubscriberKeepsUpBesideSlowOnes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		pool := &slowPool{memory.New(), make(chan struct{}, 4), time.Millisecond}
+		client, err := retryproof.New[store.DB](pool, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+		equal(t, "error", err, nil)
+
+		var quick, slow atomic.Int64
+		count := func(n *atomic.Int64) func(context.Context, store.DB, retryproof.Message) error {
+			return func(context.Context, store.DB, retryproof.Message) error { n.Add(1); return nil }
+		}
+		slowly := retryproof.WithMiddleware(func(ctx context.Context, _ retryproof.Message, next func(context.Context) error) error {
+			elapse(3 * time.Second)
+			return next(ctx)
+		})
+		equal(t, "error", client.Subscribe("quick", count(&quick)), nil)
+		for i := range 3 {
+			equal(t, "error", client.Subscribe(fmt.Sprint(i), count(&slow), slowly), nil)
+		}
+		var running sync.WaitGroup
+		running.Go(func() { _ = client.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+
+		for range 200 {
+			elapse(200 * time.Millisecond)
+			equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+				return client.Publish(ctx, tx, retryproof.Event{})
+			}), nil)
+		}
+		elapse(7 * time.Second)
+		equal(t, "handled by the quick one", quick.Load(), 200)
+		equal(t, "the slow ones lag behind their share by", max(28-slow.Load(), 0), 0)
+	})
+}
+
 func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

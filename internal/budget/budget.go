@@ -28,13 +28,15 @@ type Budget struct {
 // usage is the state of one pool.
 type usage struct {
 	total   int
-	held    map[string]int // by user, such as a subscription
-	waiting []*request     // oldest first
+	held    map[string]int           // by user, such as a subscription
+	took    map[string]time.Duration // how long each user last held a connection
+	waiting []*request               // oldest first
 }
 
 type request struct {
 	user    string
 	limit   int
+	turnAt  time.Time // its place in the line
 	granted bool
 	wake    context.CancelFunc
 }
@@ -48,7 +50,8 @@ var (
 var errExhausted = store.Unavailable(errors.New("background work is using all of its connections; " +
 	"enlarge the pool, or raise Config.BackgroundConnections"))
 
-// Acquire waits for up to maxWait until user may take a connection. The user that holds the fewest goes first.
+// Acquire waits for up to maxWait until user may take a connection. The user that holds the fewest
+// goes first. Among those, a quick transaction overtakes a slow one for a limited time.
 func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration) (release func(), _ error) {
 	if b == nil {
 		return func() {}, nil
@@ -58,14 +61,26 @@ func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration
 	defer wake()
 
 	r := &request{user: user, limit: b.Limit, wake: wake}
-	b.update(func(u *usage) { u.waiting = append(u.waiting, r) })
+	now := b.Clock.Now()
+	b.update(func(u *usage) {
+		r.turnAt = now.Add(min(4*u.took[user], maxWait/4))
+		u.waiting = append(u.waiting, r)
+	})
 	b.Clock.Wait(ctx)
 	b.update(func(u *usage) { u.remove(r) })
 
 	if !r.granted {
 		return nil, errExhausted
 	}
-	return func() { b.update(func(u *usage) { u.count(user, -1) }) }, nil
+
+	grantedAt := b.Clock.Now()
+	return func() {
+		took := b.Clock.Now().Sub(grantedAt)
+		b.update(func(u *usage) {
+			u.count(user, -1)
+			u.took[user] = took
+		})
+	}, nil
 }
 
 // IsWaiting reports whether user is waiting for a connection.
@@ -94,7 +109,7 @@ func (b *Budget) update(change func(*usage)) {
 
 	u := pools[b.Pool]
 	if u == nil {
-		u = &usage{held: map[string]int{}}
+		u = &usage{held: map[string]int{}, took: map[string]time.Duration{}}
 		pools[b.Pool] = u
 	}
 	change(u)
@@ -118,11 +133,18 @@ func (u *usage) next() *request {
 		if u.total >= r.limit || u.held[r.user] >= max(2, r.limit-1) {
 			continue
 		}
-		if best == nil || u.held[r.user] < u.held[best.user] {
+		if best == nil || u.before(r, best) {
 			best = r
 		}
 	}
 	return best
+}
+
+func (u *usage) before(a, b *request) bool {
+	if u.held[a.user] != u.held[b.user] {
+		return u.held[a.user] < u.held[b.user]
+	}
+	return a.turnAt.Before(b.turnAt)
 }
 
 func (u *usage) remove(r *request) {

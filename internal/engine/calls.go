@@ -99,6 +99,11 @@ func (g *Guard) MayBeCalled(now time.Time) bool {
 // so. Requests and background work both decide here. lost reports that g was due before the
 // database lost commits.
 func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
+	// A client's retry runs the handler again whether or not the record is due.
+	if e.config.Inline && e.provider.Lost(g.UpdatedAt) {
+		lost = true
+	}
+
 	firstDue := g.firstDue()
 	g.UpdatedAt, g.Age = micro(now), 0
 

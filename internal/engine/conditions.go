@@ -90,13 +90,14 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 		return false
 	}
 
-	g.Owner, g.Until, g.UpdatedAt = a.Owner, micro(a.Until), micro(a.Now)
+	g.Owner, g.Until = a.Owner, micro(a.Until)
 	g.Tries++
 	if a.Claim != nil {
 		a.Claim(g, a.Now)
 	} else if g.State == Pending {
 		g.State, g.Reason = Unknown, ReasonInterrupted
 	}
+	g.UpdatedAt = micro(a.Now)
 	return true
 }
 

@@ -79,8 +79,14 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		return Decision{}, e.giveUp(ctx, a, err)
 	}
 	d, err := e.decide(ctx, a, snapshot)
-	if err != nil || d.Action != Run {
+	if err != nil {
 		return d, err
+	}
+	if d.Action == Busy && a.unconfirmed { // its own claim may still arrive, and would never be used
+		_, _ = e.storeOrKeep(ctx, a, result{unstarted: true})
+	}
+	if d.Action != Run {
+		return d, nil
 	}
 
 	_, out, err := e.attempt(ctx, a, *d.Guard, call)

@@ -176,8 +176,18 @@ func (c *connection) Update(ctx context.Context, op store.Op) error {
 		}
 		watched := &watcher{DB: db}
 		err := watched.Update(ctx, op)
+		if err == nil && op.Name == "queue.configure" {
+			w.noteHeartbeat(op.Now)
+		}
 		return c.acknowledge(ctx, op.Name, watched, err)
 	})
+}
+
+func (w *world) noteHeartbeat(sentAt time.Time) {
+	previous := w.lastBeat.Swap(&sentAt)
+	if previous != nil && time.Since(*previous) > time.Minute-2*clockError {
+		w.wasSilent.Store(true)
+	}
 }
 
 type txFunc = func(context.Context, store.DB) error

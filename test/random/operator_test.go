@@ -176,7 +176,8 @@ func (w *world) finishByHand() {
 	w.cured.Store(true)
 
 	// To a shop with a check, a long silence after a kill looks like a restore.
-	if w.has(downtime) && w.has(restoreCheck) && !w.has(failover, restore) {
+	silent := w.has(downtime) || w.has(freezes, databaseOutages) && w.wasSilent.Load()
+	if silent && w.has(restoreCheck) && !w.has(failover, restore) {
 		if !w.insist(command(admin.NothingLost, "downtime")) {
 			w.violate(uselessAction, nil, "the operator cannot state that the downtime lost nothing")
 		}

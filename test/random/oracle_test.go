@@ -254,7 +254,10 @@ func (v view) hasValue(r response, value string) bool {
 	if r.value == "" {
 		return !v.resultKeptAt(r)
 	}
-	return r.value == value
+
+	// If the booking of one accepted copy was lost, nothing says which of them to book again.
+	otherCopy := v.rewound && len(v.effects) > 1 && v.isBooking(r.value)
+	return r.value == value || otherCopy
 }
 
 // resultKeptAt reports whether the library still had to return the job's result with r.

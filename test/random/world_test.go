@@ -34,6 +34,8 @@ type world struct {
 	healed     atomic.Bool // no more faults are injected
 	calmAt     time.Time   // when the last one had worn off
 	cured      atomic.Bool // the cause of the poison events is fixed
+	lastBeat   atomic.Pointer[time.Time]
+	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
 	settings  settings
 	database  *server
