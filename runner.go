@@ -110,9 +110,8 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Rand:            c.config.Rand,
 		Logger:          c.config.Logger.With("operation", r.label),
 		Observe:         func(event string, id retrytype.ID) { c.observe("operation", r.label, event, string(id)) },
-		AwaitConnection: func(ctx context.Context) (func(), error) {
-			// The result is kept after that, but its lease is no longer renewed.
-			return c.budget.Acquire(ctx, "operation "+c.config.Service+"/"+r.name, op.Recovery.Timeout)
+		AwaitConnection: func(ctx context.Context, maxWait time.Duration) (func(), error) {
+			return c.budget.Acquire(ctx, "operation "+c.config.Service+"/"+r.name, maxWait)
 		},
 	})
 

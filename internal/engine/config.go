@@ -13,7 +13,7 @@ import (
 // Config configures an [Engine]. The root package validates it and supplies every field.
 type Config struct {
 	// AwaitConnection waits until a background attempt may run the application's transaction.
-	AwaitConnection func(context.Context) (release func(), err error)
+	AwaitConnection func(ctx context.Context, maxWait time.Duration) (release func(), err error)
 
 	// Deadline is how long a request holds the lease on its operation, counted from the request's
 	// arrival.

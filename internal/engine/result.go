@@ -66,12 +66,13 @@ func isHookError(err error) bool {
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
 // is evidence, so it counts even if the attempt has lost its lease.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
+	// The wait ends with the attempt's lease. Exceeding the budget is better than an unknown outcome.
 	if a.request == nil && r.Commit != nil {
-		release, err := e.config.AwaitConnection(context.WithoutCancel(ctx))
-		if err != nil {
-			return stored{}, err
+		maxWait := a.until.Sub(e.config.Clock.Now())
+		release, err := e.config.AwaitConnection(context.WithoutCancel(ctx), maxWait)
+		if err == nil {
+			defer release()
 		}
-		defer release()
 	}
 
 	s := r.transition(a.id, a.owner, e.config.Clock.Now())
