@@ -182,7 +182,7 @@ func (r *runner) start(turns func()) {
 				return
 			}
 
-			// The simulator kills a process with a panic, which it must be able to recognize.
+			// A panic keeps its value, and is not reported as a call of runtime.Goexit.
 			if value := recover(); value != nil {
 				panic(value)
 			}
