@@ -38,6 +38,9 @@ func TestMain(m *testing.M) {
 	if arguments := os.Getenv(envSender); arguments != "" {
 		panic(serveSender(arguments))
 	}
+	if arguments := os.Getenv(envUploader); arguments != "" {
+		panic(serveUploader(arguments))
+	}
 
 	flag.DurationVar(&patience, "patience", patience, "time after which any wait fails")
 	_ = flag.Set("test.parallel", "6") // The tests mostly wait for timeouts and leases.
