@@ -96,10 +96,15 @@ func (b *batch) Committed(recent *rowCache) { recent.keep(b.tx) }
 type rowCache struct {
 	mu              sync.Mutex
 	fresh, older    map[Key]Row
+	freshBytes      int // written to fresh, including rows that were replaced since
 	failures, pause int
 }
 
-const recentRows = 4096
+// A generation of a [rowCache] is full at either of these limits.
+const (
+	recentRows  = 4096
+	recentBytes = 8 << 20
+)
 
 func (r *rowCache) row(k Key) Row {
 	r.mu.Lock()
@@ -117,10 +122,15 @@ func (r *rowCache) keep(tx *Tx) {
 		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // a driver may renumber a Sequence key
 			continue
 		}
-		if r.fresh == nil || len(r.fresh) >= recentRows {
+		if r.fresh == nil || len(r.fresh) >= recentRows || r.freshBytes >= recentBytes {
 			r.fresh, r.older = make(map[Key]Row, recentRows), r.fresh
+			r.freshBytes = 0
 		}
+
 		r.fresh[c.key] = c.current
+		for _, value := range c.current {
+			r.freshBytes += len(value.Text)
+		}
 	}
 }
 

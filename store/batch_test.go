@@ -3,6 +3,7 @@ package store_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -99,4 +100,25 @@ func TestRowCache_BacksOffExponentially(t *testing.T) {
 	recent.Learn(false)
 	check(t, "trusted after a failure", recent.Trusted(), false)
 	check(t, "trusted after a short pause", !recent.Trusted() && recent.Trusted(), true)
+}
+
+func TestBatch_CacheIsLimitedInBytes(t *testing.T) {
+	t.Parallel()
+	d, large := &database{}, strings.Repeat("x", 1<<20)
+	var recent store.RowCache
+	for i := range 20 {
+		b := store.NewBatch(ops(take(fmt.Sprint(i), large)))
+		check(t, "error", d.update(b.Op().Decide), nil)
+		b.Committed(&recent)
+	}
+
+	for name, want := range map[string]bool{"0": false, "19": true} {
+		cached := false
+		b := store.NewBatch(ops(func(tx *store.Tx) error {
+			cached = seats.Get(tx, store.S(name)) != nil
+			return nil
+		}))
+		b.Speculate(&d.instance, &recent)
+		check(t, "row "+name+" is cached", cached, want)
+	}
 }
