@@ -5,31 +5,12 @@ package control
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
-	"github.com/retryproof/retryproof/internal/scheduler"
 )
-
-// firstUnfinished returns one unfinished request of each operation that has any. It does not take the
-// names from the manifest, because a process that only starts work in its own transactions stores none.
-func (s *Service) firstUnfinished(ctx context.Context) (found []engine.Guard, _ error) {
-	var after scheduler.Cursor
-	for {
-		count := len(found)
-		err := engine.EachUnresolved(ctx, s.DB, s.Name, "", after, func(g *engine.Guard, at scheduler.Cursor) bool {
-			found = append(found, *g)
-			after = scheduler.Cursor{Queue: at.Queue, Lane: math.MaxInt64}
-			return false
-		})
-		if err != nil || len(found) == count {
-			return found, err
-		}
-	}
-}
 
 // NotRunning returns the IDs of the queues that have unfinished operations or, if hasEvents is set,
 // unsent events, and that no process has run recently.
@@ -38,15 +19,15 @@ func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string,
 	if err != nil {
 		return nil, err
 	}
-	unfinished, err := s.firstUnfinished(ctx)
+	unfinished, err := engine.UnresolvedNames(ctx, s.DB, s.Name)
 	if err != nil {
 		return nil, err
 	}
 
 	now := s.Clock.Now()
-	for _, g := range unfinished {
-		if !stored.Runs(manifest.Operation, g.Name, now) {
-			ids = append(ids, QueueID(manifest.Operation, g.Name))
+	for _, name := range unfinished {
+		if !stored.Runs(manifest.Operation, name, now) {
+			ids = append(ids, QueueID(manifest.Operation, name))
 		}
 	}
 	if hasEvents && !stored.Runs("outbox", s.Name, now) {
@@ -58,17 +39,17 @@ func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string,
 // ReportAbandoned opens a conflict for each operation that has unfinished requests, but that no
 // running process defines.
 func (s *Service) ReportAbandoned(ctx context.Context) error {
-	unfinished, err := s.firstUnfinished(ctx)
+	unfinished, err := engine.UnresolvedNames(ctx, s.DB, s.Name)
 	if err != nil {
 		return err
 	}
 
-	for _, g := range unfinished {
-		problem := s.checkDefined(g.Name)
+	for _, name := range unfinished {
+		problem := s.checkDefined(name)
 		if problem == nil {
 			continue
 		}
-		if _, err := s.ReportStranded(ctx, "operation "+g.Name, problem.Error()); err != nil {
+		if _, err := s.ReportStranded(ctx, "operation "+name, problem.Error()); err != nil {
 			return err
 		}
 	}

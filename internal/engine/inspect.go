@@ -89,6 +89,13 @@ func EachUnresolved(ctx context.Context, db store.DB, service, name string, afte
 	return work.Unfinished(ctx, db, service, name, after, func(row *guardRow, at scheduler.Cursor) bool { return f(&row.guard, at) })
 }
 
+// UnresolvedNames returns the names of the service's operations that have unfinished requests,
+// without reading their inputs. The manifest may lack some, because a process that only starts work
+// in its own transactions stores none.
+func UnresolvedNames(ctx context.Context, db store.DB, service string) ([]string, error) {
+	return work.QueueNames(ctx, db, service)
+}
+
 // Inspect returns a source that can only read the unfinished operations with a name.
 func Inspect(s *scheduler.Scheduler, name string) scheduler.Source {
 	return &scheduler.Queue[guardRow]{Scheduler: s, Table: work, Name: name}

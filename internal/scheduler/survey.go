@@ -62,7 +62,7 @@ func (t *Table[T]) Survey(
 ) (truncated []string, err error) {
 	names := []string{queue}
 	if queue == "" {
-		if names, err = t.queueNames(ctx, db, service); err != nil {
+		if names, err = t.QueueNames(ctx, db, service); err != nil {
 			return nil, err
 		}
 	}
@@ -101,8 +101,8 @@ func (t *Table[T]) Survey(
 	return truncated, nil
 }
 
-// queueNames returns the sorted names of the service's queues that have unfinished work.
-func (t *Table[T]) queueNames(ctx context.Context, db store.DB, service string) ([]string, error) {
+// QueueNames returns the sorted names of the service's queues that have unfinished work.
+func (t *Table[T]) QueueNames(ctx context.Context, db store.DB, service string) ([]string, error) {
 	var names []string
 	err := t.dueQueues(ctx, db, service, Never, func(name string) { names = append(names, name) })
 	return slices.Compact(names), err
