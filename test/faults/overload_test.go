@@ -24,7 +24,7 @@ import (
 )
 
 // These drills check that background work harms no provider, request or other tenant. They assert
-// counts. Times and memory depend on the machine, so they are logged.
+// counts. Times depend on the machine, so they are only logged.
 
 // sized returns the value for the size at which the drills run.
 func sized[T any](short, full T) T {
@@ -268,6 +268,9 @@ func TestDrill_LargeInputsUseBoundedMemory(t *testing.T) {
 
 	t.Logf("%d inputs of 1 MiB, at most %d at once; peak RSS %d MB", n, calls.mostAtOnce(), p.peakMegabytes())
 	wantAtMost(t, "MiB in flight", calls.mostAtOnce(), 8)
+	if *fullDrills { // the short run may have the race detector, which multiplies memory
+		wantAtMost(t, "peak RSS in MB", p.peakMegabytes(), 300)
+	}
 }
 
 func TestDrill_OversizedInputIsRejectedWithTheLimit(t *testing.T) {
