@@ -86,7 +86,7 @@ type Cursor struct {
 // Unfinished calls f for the service's unfinished rows after a position, until f returns false. A
 // non-empty queue selects only that queue's rows.
 func (t *Table[T]) Unfinished(ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) bool) error {
-	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: 100}
+	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: 16}
 	if queue != "" {
 		list.Prefix, after.Queue = append(list.Prefix, blob(queue)), queue
 	}
@@ -100,10 +100,28 @@ func (t *Table[T]) Unfinished(ctx context.Context, db store.DB, service, queue s
 		list.After = append(list.After, t.parse(after.ID)...)
 	}
 
-	return t.Each(ctx, db, list, func(row *T) bool {
-		i := t.item(row)
-		return f(row, Cursor{i.queue, i.lane, i.due, t.id(row)})
-	})
+	for {
+		rows, err := t.Rows(ctx, db, list)
+		if err != nil {
+			return err
+		}
+
+		bytes := 0
+		for _, row := range rows {
+			i := t.item(row)
+			if !f(row, Cursor{i.queue, i.lane, i.due, t.id(row)}) {
+				return nil
+			}
+			bytes += i.bytes
+		}
+		if len(rows) < list.Limit {
+			return nil
+		}
+
+		// Pages hold whole inputs, so they grow only while those are small.
+		list.After = t.Encode(rows[len(rows)-1]).Pick(t.Order(Index.Name))
+		list.Limit = min(100, max(1, len(rows)*byteBudget/(bytes+1)))
+	}
 }
 
 // id returns the row's key as one string.

@@ -31,6 +31,7 @@ var notGenerated = map[string]string{
 	"retryproof.RecoveryConfig.Unchecked":     "the check looks for every call",
 	"retryproof.Event.Trace":                  "it only affects traces",
 	"retryproof.Config.Unrelated":             "it only affects whether a release may start; see test/drivers",
+	"retryproof.Failure.Conclusive":           "no provider here can prove that; the payment explorer's can",
 	"retryproof.Failure.Data":                 "keys.Middleware sets it for each decline",
 	"retryproof.Failure.Message":              "it is only shown to the client",
 	"retryproof.MismatchError.Reference":      "it only names the conflict",
