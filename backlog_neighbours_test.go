@@ -191,3 +191,18 @@ func TestInterval_IsPerOperation(t *testing.T) {
 		w.run().wantDone(p, "a", 12*time.Second, retryproof.At(time.Now().Add(10*time.Second)))
 	})
 }
+
+func TestBacklog_ThrottledRetriesPauseNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		for tenant := range 5 {
+			w.start(1, fmt.Sprint(tenant), "throttled")
+		}
+		w.run()
+
+		time.Sleep(125 * time.Second) // each has just been rejected for the third time
+		w.wantDone(p, "healthy", 5*time.Second)
+	})
+}

@@ -194,10 +194,18 @@ func (l *load) recordFailure(r report, now time.Time) {
 	f, d := l.track(r.flow)
 
 	if r.throttled() || r.timedOut() || RetryAfter(r.Cause) > 0 {
+		resumeAt := now.Add(min(RetryAfter(r.Cause), maxPause))
 		f.window.slowDown(r, now)
+		f.window.pauseUntil(resumeAt)
+
 		d.slowed.add(r.flow, now)
 		if d.slowed.agreeSince(now.Add(-pacedFor)) {
 			d.window.slowDown(r, now)
+
+			// A few items that are always rejected would otherwise renew everyone's pause.
+			if !r.retry {
+				d.window.pauseUntil(resumeAt)
+			}
 		}
 	}
 

@@ -93,7 +93,7 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 	w.size = min(w.size+growth, float64(l.shared()))
 }
 
-// slowDown records a rate limit, a timeout or a Retry-After.
+// slowDown lowers the size after a rate limit or a timeout.
 func (w *window) slowDown(r report, now time.Time) {
 	switch {
 	case r.throttled() && r.began.After(w.throttledAt):
@@ -105,8 +105,6 @@ func (w *window) slowDown(r report, now time.Time) {
 	case r.throttled(), r.timedOut():
 		w.size = max(w.size-1, w.size*shrink, min(w.size, 1))
 	}
-
-	w.pauseUntil(now.Add(min(RetryAfter(r.Cause), maxPause)))
 }
 
 func latest(times ...time.Time) time.Time {
