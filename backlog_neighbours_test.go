@@ -206,3 +206,23 @@ func TestBacklog_ThrottledRetriesPauseNoOtherTenant(t *testing.T) {
 		w.wantDone(p, "healthy", 5*time.Second)
 	})
 }
+
+func TestRunOnce_FindsWorkBehindFailingTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		w.start(40, "t0", "bad")
+		w.start(40, "t1", "bad")
+		for tenant := range 10 {
+			w.start(10, fmt.Sprint("ok", tenant), "")
+		}
+
+		for _, task := range w.client.Tasks() {
+			for started := 1; started > 0; {
+				started, _ = task.RunOnce(t.Context()) // the bad items fail
+			}
+		}
+		equal(t, "accepted", p.accepted, 100)
+	})
+}

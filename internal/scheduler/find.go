@@ -60,17 +60,31 @@ type sample struct {
 
 	backlog bool // there may be more due rows
 	partial bool // some of those may be able to start although none of the candidates can
+	resumed bool // it omits the lanes before a bookmark
 
 	contended bool // it omits rows that another replica may be claiming
 }
 
-// find returns the first due rows of as many lanes as a few queries allow. Without a backlog, one query
-// finds everything. With one, it reads two pages of each group: the first, and one that moves through
-// the group's other tenants from turn to turn.
+// find returns a sample. If the bookmarks have led it past the only work that can start, it takes
+// another, because a caller without Client.Run stops at the first empty turn.
 func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
+	found, err := q.scan(ctx, now)
+	if err != nil {
+		return sample{}, err
+	}
+	if found.resumed && !found.partial && !q.admitsAny(found.candidates, now) {
+		return q.scan(ctx, now)
+	}
+	return found, nil
+}
+
+// scan returns the first due rows of as many lanes as a few queries allow. Without a backlog, one query
+// finds everything. With one, it reads two pages of each group: the first, and one that moves through
+// the group's other tenants from turn to turn. It reads on while nothing can start.
+func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 	marks := &q.bookmarks
 	after := marks.queue
-	found := sample{backlog: after > 0}
+	found := sample{backlog: after > 0, resumed: after > 0}
 
 	var entered int64 // the group whose first page has been read
 	for pages := 0; pages < maxPages || entered != 0; pages++ {
@@ -95,6 +109,9 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 			marks.queue, found.partial = 0, true
 			return found, q.spread(ctx, now)
 
+		case group == entered && pages < maxPages && !q.admitsAny(found.candidates, now):
+			after = lane
+
 		case group == entered:
 			marks.groups[group], found.partial = lane, true
 			after, entered = group, 0
@@ -104,6 +121,7 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 
 		case q.admitsOthers(last, now):
 			after, entered = max(lane, marks.groups[group]), group
+			found.resumed = found.resumed || after > lane
 			delete(marks.groups, group)
 
 		default:
@@ -206,10 +224,14 @@ func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
 func (q *Queue[T]) admitsOthers(row *T, now time.Time) bool {
 	c := q.candidate(row, now)
 	c.tenant, c.due, c.bytes = "\x00", now, 0
+	return q.admitsAny([]candidate{c}, now)
+}
 
+// admitsAny reports whether the policy would start one of the candidates.
+func (q *Queue[T]) admitsAny(due []candidate, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	chosen, _ := choose(q.load, []candidate{c}, 0, now)
+	chosen, _ := choose(q.load, due, 0, now)
 	return len(chosen) > 0
 }
 
