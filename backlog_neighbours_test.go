@@ -191,3 +191,38 @@ func TestInterval_IsPerOperation(t *testing.T) {
 		w.run().wantDone(p, "a", 12*time.Second, retryproof.At(time.Now().Add(10*time.Second)))
 	})
 }
+
+func TestBacklog_ThrottledRetriesPauseNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		for tenant := range 5 {
+			w.start(1, fmt.Sprint(tenant), "throttled")
+		}
+		w.run()
+
+		time.Sleep(125 * time.Second) // each has just been rejected for the third time
+		w.wantDone(p, "healthy", 5*time.Second)
+	})
+}
+
+func TestRunOnce_FindsWorkBehindFailingTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		w.start(40, "t0", "bad")
+		w.start(40, "t1", "bad")
+		for tenant := range 10 {
+			w.start(10, fmt.Sprint("ok", tenant), "")
+		}
+
+		for _, task := range w.client.Tasks() {
+			for started := 1; started > 0; {
+				started, _ = task.RunOnce(t.Context()) // the bad items fail
+			}
+		}
+		equal(t, "accepted", p.accepted, 100)
+	})
+}
