@@ -108,7 +108,7 @@ type app struct {
 	*retryproof.Client[store.DB]
 	db    *faultyDB
 	clock *clocktest.Clock
-	log   strings.Builder
+	log   logBuffer
 
 	mu     sync.Mutex
 	events []string
@@ -269,4 +269,22 @@ func (a *app) wantDeadLetters(subscription string, want ...string) {
 	if !slices.Equal(got, want) {
 		a.Errorf("got dead letters %.20q, want %.20q", got, want)
 	}
+}
+
+// logBuffer can be read while background work is logging.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }

@@ -331,6 +331,7 @@ func TestBreaker_StarvesNoItem(t *testing.T) {
 	t.Parallel()
 	calls := map[string]int{}
 	m := newMailer(newApp(t), func(op *mailOperation) {
+		op.Recovery.Concurrency = 1
 		op.Call = func(_ context.Context, key, _ string) (string, error) {
 			calls[key]++
 			return "", retryproof.NoEffect(nil)

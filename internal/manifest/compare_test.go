@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -68,11 +69,12 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 		db := memory.New()
 		for i, r := range tt.releases {
 			keeper := &Keeper{
-				DB:       db,
-				Service:  r.Service,
-				Clock:    clocktest.New(time.Now()),
-				Logger:   slog.New(slog.DiscardHandler),
-				Describe: func() Release { return r },
+				DB:         db,
+				Service:    r.Service,
+				Clock:      clocktest.New(time.Now()),
+				Logger:     slog.New(slog.DiscardHandler),
+				Describe:   func() Release { return r },
+				BeforeDrop: func(context.Context, string) error { return nil },
 			}
 			err := keeper.Check(t.Context())
 

@@ -196,7 +196,10 @@ func (l *load) hasWorker(c candidate, now time.Time) bool {
 	if d.breaker.prefersNewest(now) && now.Sub(c.due) > recent {
 		return d.running < workers
 	}
-	return d.running < workers+l.reserved() || d.running == d.retrying
+
+	// If even the reserved workers hang, one more tenant gets a try each second.
+	stalled := now.Sub(latest(d.freshAt, d.window.succeededAt)) > time.Second
+	return d.running < workers+l.reserved() || d.running == d.retrying || stalled
 }
 
 // readyAt returns the earliest time at which rate limits and breakers let c start.

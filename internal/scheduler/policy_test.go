@@ -156,6 +156,20 @@ func TestChoose_KeepsWorkersFromTenantWithManyDestinations(t *testing.T) {
 	}
 }
 
+func TestChoose_PassesHangingReservedWorkers(t *testing.T) {
+	t.Parallel()
+	l := newLoad(limits{concurrency: 100})
+	for _, c := range parseWork("a a a a a a a a b c d e") {
+		l.start(c, epoch)
+	}
+
+	for after, want := range map[time.Duration]int{0: 0, 2 * time.Second: 1} {
+		if chosen, _ := choose(l, parseWork("a f g"), 0, epoch.Add(after)); len(chosen) != want {
+			t.Errorf("after %v: chose %v, want %d", after, chosen, want)
+		}
+	}
+}
+
 func TestLoad_DeletesUnusedState(t *testing.T) {
 	t.Parallel()
 	l := newLoad(limits{concurrency: 8})

@@ -13,8 +13,9 @@ import (
 type Provider interface {
 	// Send submits a notification for the address n.To, without retries of its own.
 	//
-	// An error with the outcome NotDone is retried, unless its code is CodePermanent or CodeInvalid. Use
-	// those only for problems with this message or address, never for outages or account problems.
+	// If nothing was sent, return an error from retrytype.Reject or retryproof.Throttled. It is retried,
+	// unless its code is CodePermanent or CodeInvalid. Use those only for problems with this message or
+	// address, never for outages or account problems. Any other error is an unknown outcome.
 	// After an error that wraps push.ErrGone, the device is unregistered.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
