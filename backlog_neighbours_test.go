@@ -95,6 +95,21 @@ func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
 	}
 }
 
+func TestBacklog_RepeatableWorkPassesSeveralHangingTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p, func(op *mailOperation) { op.Timeout = 30 * time.Second })
+		for i := range 12 {
+			w.start(5, fmt.Sprint(i), "hangs")
+		}
+		w.run()
+
+		elapse(3 * time.Second)
+		w.wantDone(p, "healthy", 5*time.Second)
+	})
+}
+
 func TestBacklog_EveryLongLaneGetsTurns(t *testing.T) {
 	t.Parallel()
 	for _, destinations := range []int{1, 3, 24} {

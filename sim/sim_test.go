@@ -23,7 +23,12 @@ func TestMain(m *testing.M) {
 func TestRun_NoViolations(t *testing.T) {
 	t.Parallel()
 	var counts Counts
-	for seed := uint64(1); seed <= seeds(500); seed++ {
+
+	// The rarest paths may need more seeds.
+	for seed := uint64(1); seed <= seeds(500) || uncovered(counts) != nil; seed++ {
+		if seed > seeds(2000) {
+			t.Fatalf("no seed has covered %v", uncovered(counts))
+		}
 		r, err := Run(PlanOf(seed))
 		if err != nil {
 			t.Fatal(err)
@@ -33,12 +38,16 @@ func TestRun_NoViolations(t *testing.T) {
 		}
 		counts.Add(r.Counts)
 	}
+}
+
+func uncovered(counts Counts) (paths []string) {
 	v := reflect.ValueOf(counts)
 	for i := range v.NumField() {
 		if v.Field(i).Int() == 0 {
-			t.Errorf("Counts.%s = 0, want every path covered", v.Type().Field(i).Name)
+			paths = append(paths, v.Type().Field(i).Name)
 		}
 	}
+	return paths
 }
 
 func TestRun_IsDeterministic(t *testing.T) {

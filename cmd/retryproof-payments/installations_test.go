@@ -220,6 +220,7 @@ func TestInstallations_ShareProviderAndQueue(t *testing.T) {
 			for _, s := range []*shop{a, b} {
 				_, _ = s.system.RelayOnce(t.Context(), 0)
 				_, _ = s.system.WorkOnce(t.Context())
+				_, _ = s.system.NotifyOnce(t.Context())
 			}
 			m.clock.Advance(time.Second)
 		}

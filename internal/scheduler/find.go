@@ -94,6 +94,9 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 		}
 		q.collect(&found, rows, now)
 
+		if !full && !found.backlog {
+			clear(marks.groups)
+		}
 		if !full {
 			marks.queue = 0
 			return found, nil

@@ -27,6 +27,7 @@ var notGenerated = map[string]string{
 	"idempotency.Problem":    "the library fills it in",
 
 	"retryproof.Config.BackgroundConnections": "the size of the pool varies its default",
+	"retryproof.Config.ShutdownTimeout":       "it cuts calls short, as the kills do",
 	"retryproof.Config.Propagator":            "it only affects traces",
 	"retryproof.RecoveryConfig.Unchecked":     "the check looks for every call",
 	"retryproof.Event.Trace":                  "it only affects traces",
