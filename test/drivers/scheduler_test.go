@@ -86,7 +86,8 @@ func runStarted[Tx any](t *testing.T, db store.Transactor[Tx], total int) {
 		op, err = retryproof.Define(replica, "mail", retryproof.Operation[Tx, int, int, int]{
 			Repeat: retryproof.Never(),
 			Call: func(_ context.Context, _ string, n int) (int, error) {
-				if calls.Add(1) <= 8 { // an outage opens this replica's breaker
+				// Each replica begins in an outage. One item must not absorb it all, since its backoff doubles.
+				if calls.Add(1) <= 8 && rejections[n].Add(1) <= 2 {
 					return 0, retryproof.NoEffect(nil)
 				}
 				if n%10 == 0 && rejections[n].Add(1) == 1 {
@@ -131,6 +132,11 @@ func runStarted[Tx any](t *testing.T, db store.Transactor[Tx], total int) {
 		select {
 		case <-committed:
 		case <-ctx.Done():
+			for n := range effects {
+				if effects[n].Load() == 0 {
+					t.Errorf("operation %d has had no effect, after %d rejections", n, rejections[n].Load())
+				}
+			}
 			t.Fatal("some operations never finished")
 		}
 	}
