@@ -21,18 +21,30 @@ import (
 type Strong struct{ store.DB }
 
 // NewStrong opens the existing table config.Table, which must have the string partition key pk and
-// the binary sort key sk. Config.Tables, Migrate and Partitions do not apply.
+// the binary sort key sk. Config.Tables, Migrate and Partitions do not apply. It rejects a global
+// table that is eventually consistent.
 func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Strong, error) {
 	d, err := newDatabase(client, config)
 	if err != nil {
 		return Strong{}, err
 	}
 	d.partitions, d.singleItem = maxPartitions, true
-	present, err := d.exists(ctx)
-	if err == nil && !present {
-		err = store.Invalid("dynamodb: table " + d.config.Table + " does not exist; create it before calling NewStrong")
+
+	table, err := d.describe(ctx)
+	if err != nil {
+		return Strong{}, err
 	}
-	return Strong{d}, err
+	if table == nil {
+		return Strong{}, store.Invalid("dynamodb: table " + d.config.Table + " does not exist; create it before calling NewStrong")
+	}
+
+	// A table without replicas checks every condition in one place, whichever Region calls it.
+	global := len(table.Replicas) > 0 || table.GlobalTableVersion != nil
+	if global && table.MultiRegionConsistency != types.MultiRegionConsistencyStrong {
+		return Strong{}, store.Invalid("dynamodb: global table " + d.config.Table + " is eventually consistent, " +
+			"so two Regions could claim one key; create it with MultiRegionConsistency set to STRONG")
+	}
+	return Strong{d}, nil
 }
 
 // List always fails with CodeInvalid, because Strong supports only access by key.

@@ -62,20 +62,42 @@ func (s *Store) Drop(ctx context.Context) error {
 
 // exists reports whether the table exists. It fails if the table has a different key schema.
 func (d *database) exists(ctx context.Context) (bool, error) {
+	table, err := d.describe(ctx)
+	return table != nil, err
+}
+
+// describe returns the table's description, or nil if there is no table. It waits for a table that
+// another process is creating, because DynamoDB rejects reads and writes until then.
+func (d *database) describe(ctx context.Context) (*types.TableDescription, error) {
 	got, err := d.client.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table})
 	var missing *types.ResourceNotFoundException
 	if errors.As(err, &missing) {
-		return false, nil
+		return nil, nil
 	}
 	if err != nil {
-		return false, notDone(err)
+		return nil, notDone(err)
 	}
+
+	if got.Table.TableStatus == types.TableStatusCreating {
+		got, err = d.awaitActive(ctx)
+		if err != nil {
+			return nil, notDone(err)
+		}
+	}
+
 	have := got.Table.KeySchema
 	if len(have) != 2 || *have[0].AttributeName != partitionKey || *have[1].AttributeName != sortKey {
-		return false, store.Invalid(fmt.Sprintf("dynamodb: table %s must have the keys %s (string) and %s (binary)",
+		return nil, store.Invalid(fmt.Sprintf("dynamodb: table %s must have the keys %s (string) and %s (binary)",
 			d.config.Table, partitionKey, sortKey))
 	}
-	return true, nil
+	return got.Table, nil
+}
+
+func (d *database) awaitActive(ctx context.Context) (*dynamodb.DescribeTableOutput, error) {
+	waiter := dynamodb.NewTableExistsWaiter(d.client, func(o *dynamodb.TableExistsWaiterOptions) {
+		o.MinDelay = time.Second
+	})
+	return waiter.WaitForOutput(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute)
 }
 
 func (d *database) migrate(ctx context.Context) error {
@@ -129,8 +151,8 @@ func (d *database) create(ctx context.Context) error {
 	if err != nil && !errors.As(err, &present) {
 		return err
 	}
-	return dynamodb.NewTableExistsWaiter(d.client, func(o *dynamodb.TableExistsWaiterOptions) { o.MinDelay = time.Second }).
-		Wait(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute)
+	_, err = d.awaitActive(ctx)
+	return err
 }
 
 // layout returns the names of the fully built indexes from the table's metadata item, which it
