@@ -87,10 +87,16 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 
 // selectRegions returns NULL unless logical replication writes to the schema $1. Otherwise it lists the
 // publications of the whole schema, provided that every subscription also covers all of it.
+//
+// An upgrade by logical replication leaves a disabled subscription behind. That counts only if the
+// schema is also published, as in a Region whose replication is paused.
 const selectRegions = `WITH tables AS (
 		SELECT oid FROM pg_class WHERE relkind = 'r' AND relnamespace = to_regnamespace($1::text)),
 	subscribed AS (
-		SELECT count(*) FILTER (WHERE srsubstate = 'r') FROM pg_subscription_rel JOIN tables ON oid = srrelid GROUP BY srsubid)
+		SELECT count(*) FILTER (WHERE srsubstate = 'r') FROM pg_subscription_rel JOIN tables ON oid = srrelid
+		WHERE srsubid IN (SELECT s.oid FROM pg_subscription s WHERE subenabled)
+			OR EXISTS (SELECT FROM pg_publication_tables WHERE schemaname = $1::text)
+		GROUP BY srsubid)
 	SELECT CASE WHEN EXISTS (TABLE subscribed) THEN ARRAY(
 		SELECT pubname::text FROM pg_publication_tables WHERE schemaname = $1::text GROUP BY pubname
 		HAVING count(*) = ALL (SELECT count(*) FROM tables UNION TABLE subscribed)) END`
