@@ -261,7 +261,8 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 			return succeeded
 		case found != nil: // the record may be that of a declined payment
 			return failed
-		case !denied(status, err) && (err != nil || !a.search.plausible(ctx, none)):
+		case err != nil || !a.search.plausible(ctx, none):
+			// No status proves that the handler did not run. It may check a permission after it commits.
 			return unknown
 		}
 	}
@@ -277,13 +278,6 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 		return failed
 	}
 	return result
-}
-
-// denied reports whether a request's status shows that it never reached its handler. The lookup has the
-// same credentials and path, so it then fails too, with lookupErr.
-func denied(status int, lookupErr error) bool {
-	return status/100 == 3 || status == http.StatusUnauthorized || status == http.StatusForbidden ||
-		status != http.StatusBadRequest && errors.Is(lookupErr, statusError(status))
 }
 
 // relay prepares the upstream's response to be stored and sent to the client: it saves the list of

@@ -248,3 +248,16 @@ func TestCaller_HeaderFromUntrustedClientIsRemovedInEverySpelling(t *testing.T) 
 		t.Errorf("got %v, want only X-Other to reach the upstream", got)
 	}
 }
+
+func TestKeySpace_UserOfAnotherHostGetsNoReplay(t *testing.T) {
+	t.Parallel()
+	for _, header := range []string{"Host", "X-Forwarded-Host"} {
+		s := newShop(t)
+		p := start(t, s.URL, "caller: {header: X-User}\ntrusted_proxies: [127.0.0.1/32]\n"+plainRoute)
+
+		p.want(p.retry("k1", "X-User", "42", header, "a.example"), 201)
+		p.want(p.retry("k1", "X-User", "42", header, "b.example"), 422)
+		p.want(p.retry("k1", "X-User", "42", header, "A.example:443"), 201)
+		s.wantOrders(t, 1)
+	}
+}

@@ -24,6 +24,9 @@ type exchange struct {
 	// identity is set if the request is stored under its key alone. It is who sent it, as far as known.
 	identity url.Values
 
+	// userHost is the host on which the caller's user ID is valid, if hosts share their keys.
+	userHost string
+
 	relayedStatus int  // status of the upstream's response to this request, or 0 if there is none
 	addedWait     bool // true if the proxy, not the client, set the "Prefer: wait" header
 
@@ -56,6 +59,10 @@ func (x *exchange) serve() {
 		r.URL = new(*r.URL)
 		r.URL.RawQuery = x.identity.Encode() + "&" + r.URL.RawQuery
 	}
+	if x.userHost != "" {
+		r.URL = new(*r.URL)
+		r.URL.RawQuery = "retryproof-host=" + url.QueryEscape(x.userHost) + "&" + r.URL.RawQuery
+	}
 	x.proxy.protected.ServeHTTP(x, r)
 }
 
@@ -70,7 +77,15 @@ func (x *exchange) authenticate() (err error) {
 	if x.caller == "" && !x.anonymous {
 		return unauthorized("the request has no valid credentials", nil)
 	}
-	if s := x.proxy.config.Caller; s.Cookie == "" && s.APIKey == "" && !x.anonymous {
+
+	// Unlike a secret, a user ID may belong to different users on two hosts. The hosts may also be
+	// aliases, so it is safe neither to replay the request on the second one nor to run it again.
+	config := x.proxy.config
+	isUserID := x.caller != "" && config.Caller.Cookie == "" && config.Caller.APIKey == ""
+	if isUserID && !config.Upstream.KeysPerHost {
+		x.userHost = x.host()
+	}
+	if isUserID && !x.anonymous {
 		return nil
 	}
 
@@ -106,8 +121,12 @@ func (x *exchange) endpoint() string {
 	if !x.proxy.config.Upstream.KeysPerHost {
 		return x.method + " " + x.path
 	}
+	return x.method + " " + x.host() + x.path
+}
 
-	// The upstream may select the tenant by either name.
+// host returns the request's Host and trusted X-Forwarded-Host. The upstream may select the tenant
+// by either name.
+func (x *exchange) host() string {
 	host := hostName(x.request.Host)
 	if _, trusted := x.proxy.peer(x.request); trusted {
 		forwarded := hostName(strings.Join(x.request.Header["X-Forwarded-Host"], ","))
@@ -115,7 +134,7 @@ func (x *exchange) endpoint() string {
 			host += forwardedMark + forwarded
 		}
 	}
-	return x.method + " " + host + x.path
+	return host
 }
 
 // forwardedMark separates the Host from the X-Forwarded-Host in the string that scopes an
@@ -146,7 +165,8 @@ func (x *exchange) WriteHeader(status int) {
 	// Standard HTTP clients retry a 503, but treat a 409 as a failure and start over with a new
 	// key.
 	inProgress := status == http.StatusConflict && h.Get("Retry-After") != ""
-	reused := status == http.StatusUnprocessableEntity && x.identity != nil
+	sharesKeys := x.identity != nil || x.userHost != ""
+	reused := status == http.StatusUnprocessableEntity && sharesKeys
 	if x.held = (inProgress || reused) && !relayed && !replayed; !x.held {
 		x.ResponseWriter.WriteHeader(status)
 	}
@@ -172,5 +192,5 @@ func (x *exchange) Write(body []byte) (int, error) {
 	return len(body), nil
 }
 
-var errKeyReused = retrytype.Reject(retrytype.CodeKeyReused, "the idempotency key was used with another request or "+
+var errKeyReused = retrytype.Reject(retrytype.CodeKeyReused, "the idempotency key was used with another request, another host or "+
 	"other credentials; check whether that request succeeded before using a new key", nil)

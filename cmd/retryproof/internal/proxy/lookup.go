@@ -168,13 +168,6 @@ type search struct {
 	key  string
 }
 
-// statusError is the unexpected status of a lookup.
-type statusError int
-
-func (s statusError) Error() string {
-	return fmt.Sprintf("the lookup request to the upstream returned %d; expected HTTP status 200, 204 or 404", int(s))
-}
-
 // query asks the upstream for its record of the request with the given idempotency key, and returns
 // it as JSON. If there is none, the record is nil and the [absence] describes the upstream's "no
 // record" response.
@@ -196,7 +189,8 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 	case status == http.StatusNotFound || status == http.StatusNoContent:
 		return nil, none, nil
 	case status != http.StatusOK:
-		return nil, "", statusError(status)
+		return nil, "", fmt.Errorf("the lookup request to the upstream returned %d; "+
+			"expected HTTP status 200, 204 or 404", status)
 	}
 
 	value, err := decodeJSON(body)

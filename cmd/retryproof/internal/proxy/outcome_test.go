@@ -182,17 +182,24 @@ func TestOutcome_RejectionIsLookedUpBeforeKeyIsReleased(t *testing.T) {
 		{status: 400, commits: true, lookup: 404, want: 503, runs: 1},
 		{status: 400, commits: true, lookup: 400, want: 503, runs: 1},
 		{status: 429, commits: true, lookup: 500, want: 503, runs: 1},
-		{status: 429, lookup: 429, want: 429, runs: 2},
+		{status: 401, commits: true, lookup: 500, want: 503, runs: 1},
+		{status: 403, commits: true, lookup: 500, want: 503, runs: 1},
+		{status: 302, commits: true, lookup: 500, want: 503, runs: 1},
+		{status: 401, commits: true, lookup: 401, want: 503, runs: 1},
+		{status: 422, commits: true, lookup: 422, want: 503, runs: 1},
+		{status: 429, commits: true, lookup: 429, want: 503, runs: 1},
 		{status: 429, want: 429, runs: 2},
-		{status: 422, lookup: 422, want: 422, runs: 2},
+		{status: 422, want: 422, runs: 2},
 		{status: 400, want: 400, runs: 2},
-		{status: 401, lookup: 401, want: 401, runs: 2},
+		{status: 401, want: 401, runs: 2},
+		{status: 302, want: 302, runs: 2},
 	} {
 		var runs atomic.Int64
 		s.on("POST", func(w http.ResponseWriter, r *http.Request) {
 			if runs.Add(1); c.commits {
 				s.place(r)
 			}
+			w.Header().Set("Location", "/login?next=/orders")
 			w.WriteHeader(c.status)
 		})
 		if s.on("GET", s.list); c.lookup != 0 {

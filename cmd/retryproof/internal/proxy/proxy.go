@@ -176,7 +176,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	m, matched := findRoute(p.config.routes, r.Method, rawPath(r))
+	m, matched := p.routeOf(r)
 	hasKey := r.Header[idempotency.HeaderKey] != nil
 	if matched {
 		r.Pattern = m.text

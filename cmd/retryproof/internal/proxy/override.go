@@ -1,0 +1,98 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// methodField is the parameter with which an HTML form, which can only POST, names another method.
+const methodField = "_method"
+
+// routeOf returns the route of a request. A POST without a route may override its method, and then
+// reaches the same handler in the upstream as a request with that method.
+func (p *Proxy) routeOf(r *http.Request) (match, bool) {
+	routes, path := p.config.routes, rawPath(r)
+	m, matched := findRoute(routes, r.Method, path)
+	if matched || !strings.EqualFold(r.Method, http.MethodPost) {
+		return m, matched
+	}
+
+	// Uploads to other paths are streamed, so their bodies must not be read here.
+	parts := splitPath(path)
+	pathHasRoute := slices.ContainsFunc(routes, func(candidate *route) bool {
+		_, ok := candidate.bind(parts)
+		return ok
+	})
+	if !pathHasRoute {
+		return match{}, false
+	}
+
+	method := cmp.Or(
+		methodInBody(r, int64(p.config.Limits.RequestBytes)),
+		r.Header.Get("X-Http-Method-Override"),
+		r.Header.Get("X-Http-Method"),
+		r.Header.Get("X-Method-Override"),
+		r.URL.Query().Get(methodField),
+	)
+	return findRoute(routes, method, path)
+}
+
+// methodInBody returns the methodField in the first limit bytes of a form or JSON body, or "".
+func methodInBody(r *http.Request, limit int64) string {
+	mediaType, params, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+
+	switch {
+	case mediaType == "" || mediaType == "application/x-www-form-urlencoded":
+		form, _ := url.ParseQuery(string(peekBody(r, limit))) // keeps the valid fields
+		return form.Get(methodField)
+	case strings.HasSuffix(mediaType, "json"):
+		var object map[string]any
+		_ = json.Unmarshal(peekBody(r, limit), &object) // anything else names no method
+		method, _ := object[methodField].(string)
+		return method
+	case mediaType == "multipart/form-data":
+		return methodInParts(peekBody(r, limit), params["boundary"])
+	}
+	return ""
+}
+
+func methodInParts(body []byte, boundary string) string {
+	form := multipart.NewReader(bytes.NewReader(body), boundary)
+	for {
+		part, err := form.NextPart()
+		if err != nil {
+			return ""
+		}
+		if part.FormName() == methodField {
+			method, _ := io.ReadAll(part)
+			return string(method)
+		}
+	}
+}
+
+// peekBody returns up to limit bytes of the body, and leaves all of it to be read again.
+func peekBody(r *http.Request, limit int64) []byte {
+	var rest io.Reader = r.Body
+	start, err := io.ReadAll(io.LimitReader(rest, limit))
+	if err != nil {
+		rest = failedReader{err} // a truncated body must not look complete
+	}
+
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(start), rest), r.Body}
+	return start
+}
+
+type failedReader struct{ err error }
+
+func (f failedReader) Read([]byte) (int, error) { return 0, f.err }
