@@ -55,4 +55,10 @@
 //     from several goroutines or while iterating over rows.
 //   - A failed statement aborts the transaction. To continue after an expected error, use
 //     ON CONFLICT or a savepoint.
+//
+// # PgBouncer
+//
+// By default pgx prepares statements, which a transaction pooler may lose. If you pass your own pool
+// to the store, add default_query_exec_mode=exec to its URL, or set max_prepared_statements in
+// PgBouncer 1.21 or later.
 package postgres

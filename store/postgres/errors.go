@@ -65,7 +65,12 @@ func setupError(err error) error {
 var setupHints = map[string]string{
 	"42P01": "add the table to Config.Tables and set Config.Migrate",
 	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables",
+	"26000": poolerHint, // the prepared statement does not exist
+	"42P05": poolerHint, // it already exists
 }
+
+const poolerHint = "behind a transaction pooler such as PgBouncer, add default_query_exec_mode=exec to " +
+	"the URL of your pgx pool, or set max_prepared_statements in PgBouncer 1.21 or later"
 
 // withNames wraps err without redacting the server's message. Use it for errors that mention only
 // the names of tables or schemas, not row values.
