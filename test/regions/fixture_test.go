@@ -100,6 +100,8 @@ func newWorld(t *testing.T, keys store.DB) *world {
 func (w *world) replicate() {
 	w.r1.psql(guide(w.t, publishSQL), "here=r1", "next_id=1001")
 	w.r2.psql(guide(w.t, publishSQL), "here=r2", "next_id=1002")
+	w.r1.exec("ALTER PUBLICATION r1 ADD TABLE marks")
+	w.r2.exec("ALTER PUBLICATION r2 ADD TABLE marks")
 	w.r1.psql(guide(w.t, subscribeSQL), "there=r2", "url="+w.r2.url())
 	w.r2.psql(guide(w.t, subscribeSQL), "there=r1", "url="+w.r1.url())
 }
