@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
@@ -44,7 +45,13 @@ func (s *System) PreparePayment(ctx context.Context, scope retrytype.Scope, orde
 		Description:  order.Description,
 		ReceiptEmail: order.ReceiptEmail,
 	}
-	return t, s.Charges.Restorer.BeforeClaim(ctx, scope, t)
+	if err := s.Charges.Restorer.BeforeClaim(ctx, scope, t); err != nil {
+		return t, err
+	}
+	if err := s.refreshCustomer(ctx, t); err != nil {
+		return t, errs.Unavailable("the customer's owner cannot be checked", err)
+	}
+	return t, nil
 }
 
 // payment returns the payments row for t with outcome o, without its idempotency key and

@@ -24,6 +24,14 @@ func (h escapingPSP) VerifyHeader(header http.Header, now time.Time) error {
 	return nil
 }
 
+// CustomerOwner implements [CustomerPSP]. If the wrapped PSP does not, no customer has an owner.
+func (h escapingPSP) CustomerOwner(ctx context.Context, id string) (string, error) {
+	if p, ok := h.PSP.(CustomerPSP); ok {
+		return p.CustomerOwner(ctx, id)
+	}
+	return "", nil
+}
+
 func escapeCharge(c psp.Charge) psp.Charge {
 	c.ID = retrytype.EscapeID(c.ID)
 	c.Reference = retrytype.EscapeID(c.Reference)

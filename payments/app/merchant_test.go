@@ -72,9 +72,9 @@ func TestMerchantPayment_PassesOnAndFingerprintsDetails(t *testing.T) {
 		return next(ctx, r)
 	})
 
-	details := []string{`"customer":"cus_1"`, `"description":"Tea"`, `"receipt_email":"ann@example.com"`}
+	details := []string{`"customer":"cus_m1_ann"`, `"description":"Tea"`, `"receipt_email":"ann@example.com"`}
 	want(t, w.send(sale(keyK1, "42", "pm_1", details...)), 201, "")
-	if got.Customer != "cus_1" || got.Description != "Tea" || got.ReceiptEmail != "ann@example.com" {
+	if got.Customer != "cus_m1_ann" || got.Description != "Tea" || got.ReceiptEmail != "ann@example.com" {
 		t.Errorf("the processor got %+v", got)
 	}
 
@@ -103,7 +103,7 @@ func TestMerchantPayment_RejectsBadInputBeforeCharge(t *testing.T) {
 
 	want(t, w.send(sale(keyK1, "42", "pm_1", `"merchant_id":"m2"`)), 403, retrytype.CodeForbidden)
 	want(t, w.send(request{token: "t-m1", key: keyK1}), 400, retrytype.CodeInvalid) // no buyer
-	for _, member := range []string{`"buyer":"u2"`, `"customer":"cus_1"`, `"capture_method":"manual"`} {
+	for _, member := range []string{`"buyer":"u2"`, `"customer":"cus_m1_ann"`, `"capture_method":"manual"`} {
 		body := strings.Replace(order(3000), "{", "{"+member+",", 1)
 		want(t, w.send(request{key: keyK1, body: body}), 400, retrytype.CodeInvalid)
 	}
@@ -274,7 +274,7 @@ func TestListPayments_PagesAndFilters(t *testing.T) {
 
 func TestCustomer_BelongsToOneMerchant(t *testing.T) {
 	t.Parallel()
-	const saved = `"customer":"cus_1"`
+	const saved = `"customer":"cus_m1_ann"`
 	w := newWorld(t, withLister)
 	restore := w.backUp()
 	want(t, w.send(sale("a", "1", "pm_1", saved)), 201, "")
@@ -295,7 +295,7 @@ func TestCustomer_BelongsToOneMerchant(t *testing.T) {
 
 func TestContactDetails_AreDeletedWithEveryFinalOutcome(t *testing.T) {
 	t.Parallel()
-	details := []string{`"customer":"cus_ann"`, `"description":"Tea for Ann, 1 High St"`, `"receipt_email":"ann@example.com"`}
+	details := []string{`"customer":"cus_m1_ann"`, `"description":"Tea for Ann, 1 High St"`, `"receipt_email":"ann@example.com"`}
 	w := newWorld(t, withLister)
 	restore := w.backUp()
 	want(t, w.send(sale("rebuilt", "0", "pm_1", details...)), 201, "")
@@ -312,7 +312,7 @@ func TestContactDetails_AreDeletedWithEveryFinalOutcome(t *testing.T) {
 
 	for _, table := range app.Tables() {
 		rows, err := w.store.List(t.Context(), store.List{Table: table, Limit: 1000})
-		for _, text := range []string{"cus_ann", "High St", "ann@example.com"} {
+		for _, text := range []string{"cus_m1_ann", "High St", "ann@example.com"} {
 			if err != nil || strings.Contains(fmt.Sprint(rows), text) {
 				t.Errorf("table %s keeps %q (%v)", table.Name, text, err)
 			}

@@ -18,6 +18,11 @@ import (
 
 // These tests cover rare orders of events, and records that were edited at the processor.
 
+// deletedCustomers is a processor whose customers belong to m1, and are deleted just before the charge.
+type deletedCustomers struct{ *processor }
+
+func (deletedCustomers) CustomerOwner(context.Context, string) (string, error) { return "m1", nil }
+
 func TestCancel_FreesTheOrderOfALostInvalidRequest(t *testing.T) {
 	t.Parallel()
 	for name, bad := range map[string]request{
@@ -26,7 +31,7 @@ func TestCancel_FreesTheOrderOfALostInvalidRequest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newWorld(t, func(w *world) { w.deps.PSP = deletedCustomers{w.psp} })
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 			want(t, w.send(bad), http.StatusAccepted, "")
 			want(t, w.send(cancelSale("a")), http.StatusAccepted, "")

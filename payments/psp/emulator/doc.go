@@ -24,7 +24,7 @@
 //   - Only some of Stripe's test cards exist; they behave as named. A challenge has no web page:
 //     end it with [Core.CompleteChallenge].
 //   - A charge has at most one dispute, and there are no fees. Any ID that starts with cus_ is a
-//     customer. No receipts are sent.
+//     customer, and cus_m1_ann has the metadata merchant_id=m1. No receipts are sent.
 //   - Webhooks may be duplicated or reordered.
 //   - Search results may be stale; see [Config].SearchLag.
 //   - A successful refund can fail later ([FailLater]), as with Stripe's test card

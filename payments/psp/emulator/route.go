@@ -51,6 +51,7 @@ var routes = map[string]route{
 	"GET refunds":                {operation: OperationRetrieve, params: refundListParams, read: listRefunds},
 	"GET refunds/*":              {operation: OperationRetrieve, read: readRefund},
 	"GET disputes":               {operation: OperationRetrieve, params: listParams, read: listDisputes},
+	"GET customers/*":            {operation: OperationRetrieve, read: readCustomer},
 	"GET account":                {operation: OperationRetrieve, read: readAccount},
 }
 
@@ -87,6 +88,19 @@ func checkIntent(c *Core, k *call) *failure {
 
 func readIntent(c *Core, k *call, now time.Time) (any, *failure) {
 	return c.intents[k.objectID].render(now), nil
+}
+
+// readCustomer derives a customer from its ID: cus_m1_ann belongs to the merchant m1.
+func readCustomer(_ *Core, k *call, _ time.Time) (any, *failure) {
+	name, ok := strings.CutPrefix(k.objectID, "cus_")
+	if !ok {
+		return nil, missing("customer", k.objectID, "id")
+	}
+	metadata := map[string]string{}
+	if end := strings.LastIndex(name, "_"); end > 0 {
+		metadata["merchant_id"] = name[:end]
+	}
+	return map[string]any{"id": k.objectID, "object": "customer", "metadata": metadata}, nil
 }
 
 func listIntents(c *Core, k *call, now time.Time) (any, *failure) {

@@ -36,6 +36,7 @@ func TestStripeMock_AcceptsEveryCall(t *testing.T) {
 		"Account":            errOf(c.Account(ctx)),
 		"Charge":             errOf(c.Charge(ctx, full)),
 		"Charge unconfirmed": errOf(c.Charge(ctx, unconfirmed)),
+		"CustomerOwner":      errOf(c.CustomerOwner(ctx, "cus_1")),
 		"Retrieve":           errOf(c.Retrieve(ctx, "pi_1")),
 		"Find":               errOf(c.Find(ctx, "pay_7")),
 		"Cancel":             errOf(c.Cancel(ctx, "pi_1", "")),
