@@ -159,10 +159,15 @@ func (r Reader) Notification(ctx context.Context, buyer, eventID string) (*notif
 // Notifier returns what sends the buyers' notifications, or nil if they get none.
 func (s *System) Notifier() *notify.Notifier[*store.Tx] { return s.notifier }
 
-// outdated reports whether n announces a payment that has since been fully refunded, in which case
-// it is not sent. If the payment cannot be read it reports false, because an extra notification is
-// better than none.
+// outdated reports whether n announces a refund that has since been returned, or a payment that has
+// been fully refunded, in which case it is not sent. If that cannot be read it reports false,
+// because an extra notification is better than none.
 func (s *System) outdated(ctx context.Context, n notify.Message) bool {
+	if n.Type == EventRefunded {
+		refund, err := s.reader.Refund(ctx, retrytype.ID(n.ReplaceID))
+		return err == nil && refund.Reversed()
+	}
+
 	id := paymentOf(n.EventID)
 	if id == "" {
 		return false

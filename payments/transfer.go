@@ -127,6 +127,7 @@ type Record struct {
 
 	secret      string // the client secret of a charge that requires 3-D Secure
 	confirmable bool   // the charge failed, but can still succeed with another card until it is canceled
+	returned    bool   // the funds of the refund came back
 	rejection   error  // set if the card processor rejected the charge or refund request itself
 }
 
@@ -174,6 +175,7 @@ func RefundRecord(r psp.Refund) Record {
 		CreatedAt: r.Created,
 		Backup:    r.Backup,
 		replayed:  r.Replayed,
+		returned:  r.Returned,
 	}
 	if r.Returned {
 		out.State = retrytype.StateSucceeded

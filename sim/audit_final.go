@@ -197,7 +197,7 @@ func (a *auditor) checkSucceeded(t *transfer, amount int64) {
 	case t.credited != amount:
 		a.violate(ViolationWrongAmount, "payment or refund %s has amount %d, but %d was posted to the merchant's account",
 			t.id, amount, t.credited)
-	case t.pushes == 0 && t.refunded < amount && a.notifiedRefunds(t) < amount:
+	case !t.notice.shown && t.refunded < amount && a.notifiedRefunds(t) < amount:
 		// A fully refunded payment needs only the refund's notification.
 		a.violate(ViolationMissingNotice, "payment or refund %s is SUCCEEDED but the buyer was not notified", t.id)
 	}
@@ -207,7 +207,7 @@ func (a *auditor) checkSucceeded(t *transfer, amount int64) {
 // that the bank later reversed.
 func (a *auditor) notifiedRefunds(payment *transfer) (sum int64) {
 	for _, t := range a.transfers {
-		if t.paymentID == payment.id && t.pushes > 0 {
+		if t.paymentID == payment.id && t.notice.shown {
 			sum += t.amount
 		}
 	}

@@ -43,6 +43,7 @@ type notice struct {
 	created    store.Write // the write that inserted its record
 	claims     int         // the attempts that were claimed before it was marked as sent
 	markedSent bool
+	shown      bool // the buyer got it, or that of the reversal which replaces it
 }
 
 // mirrorNotification updates the auditor's view of a notification's record.
@@ -75,6 +76,10 @@ func (a *auditor) notificationWritten(row *Access, n Notification) {
 func (a *auditor) pushed(n push.Notification) {
 	t := a.transfer(n.ID)
 	t.pushes++
+	t.notice.shown = true
+	if n.Type == payments.EventRefundReversed && n.ReplaceID != "" {
+		a.transfer(n.ReplaceID).notice.shown = true
+	}
 
 	fromService := n.ID != ""
 	if fromService && t.pushes > t.notice.claims {

@@ -84,6 +84,13 @@ func (a *auditor) checkRefundResponse(m Message, r Reply) {
 		a.violate(ViolationLostEffect, "refund %s was reported as SUCCEEDED but never executed", p.ID)
 	}
 
+	if p.State == "REVERSED" {
+		if !a.transfer(p.ID).reversed {
+			a.violate(ViolationContradictory, "refund %s was reported as REVERSED but never returned", p.ID)
+		}
+		p.State = "SUCCEEDED" // the only state that a reversal may follow
+	}
+
 	m.Key = m.Path + " " + m.Key // refund keys are scoped to their payment
 	a.checkConsistent(m, p.ID, p.State, r.Began)
 }

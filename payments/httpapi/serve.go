@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -34,11 +35,32 @@ func (s *Server) serve(op *payments.Operation, route route) http.Handler {
 	})
 
 	handler := idempotency.Serve(keys, op.Runner, route.decode, idempotency.WithEndpoint(route.endpoint))
-	handler.Render = func(t payments.Transfer, body []byte) idempotency.Response {
-		return response(t, http.StatusCreated, body)
-	}
+	handler.Render = s.succeededResponse
 	handler.Failed, handler.Pending, handler.Describe = failedResponse, s.pendingResponse, route.describe
 	return handler
+}
+
+// succeededResponse returns 201 with the stored body, or 402 for a refund that has been returned
+// since, because the buyer is then still owed the money.
+func (s *Server) succeededResponse(t payments.Transfer, body []byte) idempotency.Response {
+	if t.RefundID == "" {
+		return response(t, http.StatusCreated, body)
+	}
+	ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), responseReadTimeout)
+	defer cancel()
+
+	refund, err := s.reader.Refund(ctx, t.RefundID)
+	if err != nil {
+		problem := idempotency.ProblemOf(errs.Unavailable("the refund's current state cannot be read", err))
+		unread := response(t, problem.Status, conv.JSON(problem))
+		unread.Header.Set("Content-Type", idempotency.ProblemType)
+		unread.Header.Set("Retry-After", "1")
+		return unread
+	}
+	if refund.Reversed() {
+		return response(t, http.StatusPaymentRequired, append(conv.JSON(refund.View()), '\n'))
+	}
+	return response(t, http.StatusCreated, body)
 }
 
 // response returns a response about t, with the URL at which a client can poll it.
@@ -80,16 +102,15 @@ func failedResponse(t payments.Transfer, failure *retryproof.Failure) idempotenc
 	return rejected
 }
 
-// challengeReadTimeout limits the database read that adds an open 3-D Secure challenge to a 202
-// response. If the read times out, the response is sent without the challenge.
-const challengeReadTimeout = time.Second
+// responseReadTimeout limits the database read that brings a response up to date.
+const responseReadTimeout = time.Second
 
 // pendingResponse returns the 202 response for a payment or refund whose outcome is not yet known.
 // It includes the client secret if a 3-D Secure challenge is open.
 func (s *Server) pendingResponse(t payments.Transfer, _ retrytype.ID) idempotency.Response {
 	body := t.Result(payments.Outcome{State: retrytype.StateUnknown})
 	if t.RefundID == "" {
-		ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), challengeReadTimeout)
+		ctx, cancel := s.deps.Clock.WithTimeout(context.Background(), responseReadTimeout)
 		defer cancel()
 
 		if p, _ := payments.PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID)); p != nil && p.ClientSecret != "" {
