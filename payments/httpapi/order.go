@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/mail"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,6 +56,10 @@ func checkOrder(o payments.Order, merchants []string, currencies psp.Currencies)
 	)
 }
 
+// publicDomain matches an address whose domain could exist on the internet. Package mail also
+// accepts local names, as in ann@example, for which the processor would reject the whole charge.
+var publicDomain = regexp.MustCompile(`@([\pL\pN]([\pL\pM\pN-]*[\pL\pM\pN])?\.)+([\pL\pM]{2,}|xn--[a-z0-9-]+)$`)
+
 func checkOptional(o payments.Order) error {
 	for _, f := range optionalFields(&o) {
 		limit := maxFieldBytes
@@ -69,6 +74,9 @@ func checkOptional(o payments.Order) error {
 	if o.ReceiptEmail != "" {
 		if address, err := mail.ParseAddress(o.ReceiptEmail); err != nil || address.Address != o.ReceiptEmail {
 			return errs.Invalid("receipt_email must be an address such as ann@example.com, without a name")
+		}
+		if !publicDomain.MatchString(o.ReceiptEmail) {
+			return errs.Invalid("receipt_email must end in a complete domain name, such as example.com")
 		}
 	}
 	return nil

@@ -93,8 +93,8 @@ func failedResponse(t payments.Transfer, failure *retryproof.Failure) idempotenc
 		Title:  "The card processor rejected the request",
 		Status: http.StatusFailedDependency,
 		Detail: "the card was neither charged nor declined " +
-			"(check the payment method and customer IDs, then use a new idempotency key; " +
-			"the server's log has the reason)",
+			"(the server's log has the reason and any field that the processor named; " +
+			"correct the request, then use a new idempotency key)",
 		Code:      CodeProcessorRejected,
 		Operation: t.ID(),
 	}))

@@ -52,6 +52,7 @@ func provider() pushtest.Provider {
 			rejection(410, "Unregistered", retrytype.NotDone, retrytype.CodePermanent),
 			rejection(400, "BadDeviceToken", retrytype.NotDone, retrytype.CodePermanent),
 			rejection(400, "PayloadEmpty", retrytype.NotDone, retrytype.CodeInvalid),
+			rejection(400, "DeviceTokenNotForTopic", retrytype.NotDone, retrytype.CodeUnavailable),
 			rejection(400, "TopicDisallowed", retrytype.NotDone, retrytype.CodeUnavailable),
 			rejection(403, "InvalidProviderToken", retrytype.NotDone, retrytype.CodeUnavailable),
 			rejection(429, "TooManyRequests", retrytype.NotDone, retrytype.CodeRateLimited),

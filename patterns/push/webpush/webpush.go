@@ -156,7 +156,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	sent := &trackingClient{client: c.config.HTTP}
 	resp, err := webpushlib.SendNotificationWithContext(ctx, message, to, &webpushlib.Options{
 		HTTPClient:      sent,
-		Subscriber:      c.config.Contact,
+		Subscriber:      strings.TrimPrefix(c.config.Contact, "mailto:"), // webpush-go adds the prefix
 		VAPIDPublicKey:  c.config.PublicKey,
 		VAPIDPrivateKey: c.config.PrivateKey,
 		Topic:           replaces,

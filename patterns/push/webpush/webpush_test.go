@@ -14,11 +14,16 @@ import (
 
 func open(t *testing.T, s *httptest.Server, hosts ...string) *webpush.Client {
 	t.Helper()
+	return openWithContact(t, s, pushtest.Contact, hosts...)
+}
+
+func openWithContact(t *testing.T, s *httptest.Server, contact string, hosts ...string) *webpush.Client {
+	t.Helper()
 	public, private := pushtest.VAPIDKeys(t)
 	c, err := webpush.New(webpush.Config{
 		PublicKey:  public,
 		PrivateKey: private,
-		Contact:    pushtest.Contact,
+		Contact:    contact,
 		Hosts:      hosts,
 		HTTP:       s.Client(),
 	})
@@ -37,13 +42,18 @@ func rejection(status int, outcome retrytype.Outcome, code retrytype.Code) pusht
 	}
 }
 
-func TestClient_Conformance(t *testing.T) {
+func TestClient_Conformance(t *testing.T) { conform(t, pushtest.Contact) }
+
+func TestClient_AcceptsMailtoContact(t *testing.T) { conform(t, "mailto:"+pushtest.Contact) }
+
+func conform(t *testing.T, contact string) {
+	t.Helper()
 	b := pushtest.NewBrowser(t)
 	busy := rejection(429, retrytype.NotDone, retrytype.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "120", 2*time.Minute
 	pushtest.Run(t, pushtest.Provider{
 		Open: func(t *testing.T, s *httptest.Server) (pushtest.Driver, string) {
-			return open(t, s, s.Listener.Addr().String()), b.Subscription(s.URL + "/wpush/secret")
+			return openWithContact(t, s, contact, s.Listener.Addr().String()), b.Subscription(s.URL + "/wpush/secret")
 		},
 		Read:     b.ReadWebPush,
 		Accepted: pushtest.Response{Status: 201, Header: map[string]string{"Location": "https://push.example/m/7"}},
