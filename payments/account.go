@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/payments/internal/errs"
@@ -38,12 +39,18 @@ type AccountPSP interface {
 // charge that the database records. While the processor is unreachable, only credentials that an
 // earlier call has verified are accepted.
 //
-// Another account or mode returns CodeInvalid and changes nothing. Credentials that cannot be
-// verified now return CodeUnavailable.
+// Another account or mode, or a [Lister] that is denied one of its lists, returns CodeInvalid and
+// changes nothing. Credentials that cannot be verified now return CodeUnavailable.
 func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
 	callCtx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
 	defer cancel()
 	given, unreachable := processor.Account(callCtx)
+
+	if lister, ok := processor.(Lister); ok && unreachable == nil {
+		if err := checkReads(ctx, lister); err != nil {
+			return err
+		}
+	}
 
 	bound, err := readBinding(ctx, db, given.Credential)
 	if err != nil {
@@ -64,6 +71,34 @@ func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
 		}
 	}
 	return bind(ctx, db, given)
+}
+
+// checkReads returns an error that names every list that the credentials may not read. The check for
+// lost commits could never finish without them. Other errors are ignored, because an outage ends.
+func checkReads(ctx context.Context, lister Lister) error {
+	ctx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
+	defer cancel()
+
+	var denied []string
+	note := func(name string, err error) {
+		if retrytype.CodeOf(err) == retrytype.CodeForbidden {
+			denied = append(denied, name)
+		}
+	}
+
+	from := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC) // any interval needs the permission
+	to := from.Add(time.Second)
+	_, _, err := lister.List(ctx, from, to, "", 1)
+	note("PaymentIntents", err)
+	_, _, err = lister.ListRefunds(ctx, from, to, "", 1)
+	note("Refunds", err)
+	_, _, err = lister.ListDisputes(ctx, from, to, "", 1)
+	note("Disputes", err)
+
+	if len(denied) > 0 {
+		return errs.Invalid("the processor's API key needs permission to read " + strings.Join(denied, " and "))
+	}
+	return nil
 }
 
 // binding is what a database knows about its processor. mode and id are empty until they are known.

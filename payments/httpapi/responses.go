@@ -15,24 +15,44 @@ type currentPayment struct {
 	Refunded     int64  `json:"refunded,omitempty"`
 	Disputed     int64  `json:"disputed,omitempty"`
 	ClientSecret string `json:"client_secret,omitempty"`
+	// Unchecked reports that Refunded and Disputed may lack changes that the database has lost.
+	Unchecked bool `json:"unchecked,omitempty"`
 }
 
 func currentOf(p payments.Payment) currentPayment {
-	return currentPayment{p.View(), p.Refunded, p.Disputed, p.ClientSecret}
+	return currentPayment{
+		PaymentView:  p.View(),
+		Refunded:     p.Refunded,
+		Disputed:     p.Disputed,
+		ClientSecret: p.ClientSecret,
+	}
 }
 
 // jsonType and noStore are the Content-Type and Cache-Control header values. All responses share
 // them, so they must not be modified.
 var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 
-// showPayment serves GET /payments/{id}.
+// showPayment serves GET /payments/{id}. A final state holds whatever later commits the database has
+// lost, so a caller that can do without current amounts need not wait for the check, which needs the
+// processor.
 func (s *Server) showPayment(r *http.Request) (any, error) {
+	before := s.client.Checked(r.Context())
 	p, who, err := s.authorizedPayment(r)
+	if err != nil {
+		return nil, err
+	}
+	unchecked := cmp.Or(before, s.client.Checked(r.Context()))
+	stateSuffices := p.State.Final() && r.URL.Query().Get("allow_unchecked") == "true"
+	if unchecked != nil && !stateSuffices {
+		return nil, unchecked
+	}
+
 	body := currentOf(p)
+	body.Unchecked = unchecked != nil
 	if who.String() != p.Caller {
 		body.ClientSecret = "" // only the payer may complete the challenge
 	}
-	return body, err
+	return body, nil
 }
 
 // showRefunds serves GET /payments/{id}/refunds.

@@ -36,7 +36,7 @@ func (s *Server) routes() http.Handler {
 		"POST /payments/{id}/cancel":          endpoint(s.cancelPayment),
 		"POST /payments/{id}/refunds/resolve": endpoint(s.resolveRefund),
 		"GET /payments/{id}/refunds":          s.checked(s.showRefunds),
-		"GET /payments/{id}":                  s.checked(s.showPayment),
+		"GET /payments/{id}":                  endpoint(s.showPayment),
 		"GET /payments/{id}/adjustments":      s.checked(s.showAdjustments),
 		"GET /payments/{id}/hops":             endpoint(s.showHops),
 		"GET /devices/{device}/last-action":   s.checked(s.lastAction),

@@ -9,7 +9,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	stripesdk "github.com/stripe/stripe-go/v85"
@@ -122,6 +124,7 @@ func classifyResponse(e *stripesdk.Error) *retrytype.Error {
 		out.Hint = "check the API key"
 	case status == http.StatusForbidden:
 		notDone(retrytype.CodeForbidden)
+		out.Hint = "the API key must be able to write PaymentIntents and Refunds, and to read Disputes and Customers"
 	case status == http.StatusNotFound:
 		notDone(retrytype.CodeNotFound)
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
@@ -148,11 +151,16 @@ func replayedRejection(err error) (code, requestID string) {
 	return cmp.Or(string(e.Code), "invalid_request"), e.RequestID
 }
 
+// permission matches the name of a permission in Stripe's message to a restricted key. The rest of
+// the message is not logged, because it quotes part of the key.
+var permission = regexp.MustCompile(`\brak_[a-z_]+`)
+
 // describe summarizes an error response, omitting fields that may contain secrets.
 func describe(e *stripesdk.Error) string {
 	text := fmt.Sprintf("the PSP returned %d %s", e.HTTPStatusCode, e.Type)
 	for _, part := range []struct{ name, value string }{
 		{"", string(e.Code)}, {"parameter ", e.Param}, {"request ", e.RequestID},
+		{"missing permission ", strings.Join(permission.FindAllString(e.Msg, -1), ", ")},
 	} {
 		if part.value != "" {
 			text += " " + part.name + part.value
