@@ -253,13 +253,14 @@ components:
   schemas:
     Order:
       type: object
-      description: Processor options such as capture_method are rejected. Other members are ignored and not fingerprinted
-      required: [order_id, amount, currency, payment_method]
+      description: Needs exactly one of payment_method and confirmation_token. Processor options such as capture_method are rejected. Other members are ignored and not fingerprinted
+      required: [order_id, amount, currency]
       properties:
         order_id: {type: string, minLength: 1, maxLength: 200}
         amount: {type: integer, format: int64, minimum: 1}
         currency: {type: string, pattern: "^[A-Z]{3}$"}
-        payment_method: {type: string, minLength: 1, maxLength: 200}
+        payment_method: {type: string, nullable: true, minLength: 1, maxLength: 200}
+        confirmation_token: {type: string, nullable: true, pattern: "^ctoken_", maxLength: 200, description: "From Stripe's Payment Element. Responses show it as payment_method"}
         buyer: {type: string, nullable: true, maxLength: 200, description: "The merchant's ID for its customer. Required with a merchant's token, and rejected with a buyer's"}
         merchant_id: {type: string, minLength: 1, maxLength: 200, description: "Required with a buyer's token. A merchant's token implies it"}
         customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Only for the merchant in its metadata[merchant_id]"}

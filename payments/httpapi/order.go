@@ -50,7 +50,6 @@ func checkOrder(o payments.Order, merchants []string, currencies psp.Currencies)
 	}
 	return cmp.Or(
 		checkMerchant(o.MerchantID, merchants),
-		checkField("payment_method", o.Method),
 		currencies.CheckCharge(o.Amount, o.Currency),
 		checkOptional(o),
 	)
@@ -157,12 +156,17 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 		return payments.Order{}, err
 	}
 
+	method, err := methodField(members)
+	if err != nil {
+		return payments.Order{}, err
+	}
+
 	o := payments.Order{MerchantID: merchant}
 	required := []orderField{
 		{"order_id", &o.OrderID},
 		{"merchant_id", &o.MerchantID},
 		{"currency", &o.Currency},
-		{"payment_method", &o.Method},
+		{method, &o.Method},
 	}
 	for i, f := range append(required, optionalFields(&o)...) {
 		optional := i >= len(required) || *f.value != ""
@@ -181,7 +185,35 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 	if o.Amount, err = readAmount(members); err != nil {
 		return payments.Order{}, err
 	}
-	return o, cmp.Or(checkSender(o, merchant), checkOrder(o, merchants, currencies))
+	return o, cmp.Or(checkSender(o, merchant), checkOrder(o, merchants, currencies), checkMethod(method, o.Method))
+}
+
+// The two members that can name an order's card.
+const (
+	fieldMethod = "payment_method"
+	fieldToken  = "confirmation_token"
+)
+
+// methodField returns the name of the member that names the order's card.
+func methodField(members []idempotency.Member) (string, error) {
+	hasToken := slices.ContainsFunc(members, func(m idempotency.Member) bool {
+		return foldName(m.Name) == foldName(fieldToken) && string(m.Value) != "null"
+	})
+	if !hasToken {
+		return fieldMethod, nil
+	}
+	if m, ok := memberNamed(members, fieldMethod); ok && string(m.Value) != "null" {
+		return "", errs.Invalid("send only one of payment_method and confirmation_token")
+	}
+	return fieldToken, nil
+}
+
+// checkMethod checks the value of the member that names the order's card.
+func checkMethod(field, value string) error {
+	if psp.IsConfirmationToken(value) != (field == fieldToken) {
+		return errs.Invalid("an ID that starts with ctoken_ belongs in confirmation_token, and any other in payment_method")
+	}
+	return checkField(field, value)
 }
 
 // unsupportedOptions are the parameters of Stripe's PaymentIntents and Charges that change when,
@@ -189,7 +221,7 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 // would move money in a way that the caller did not intend.
 var unsupportedOptions = []string{
 	"amount_details", "application_fee", "application_fee_amount", "automatic_payment_methods",
-	"capture", "capture_method", "confirm", "confirmation_method", "confirmation_token",
+	"capture", "capture_method", "confirm", "confirmation_method",
 	"destination", "error_on_requires_action", "excluded_payment_method_types", "mandate",
 	"mandate_data", "off_session", "on_behalf_of", "payment_method_configuration",
 	"payment_method_data", "payment_method_options", "payment_method_types", "radar_options",

@@ -75,6 +75,10 @@ func (r CancelReason) DeclineCode() string {
 	return "canceled"
 }
 
+// IsConfirmationToken reports whether a payment method is given as a single-use token from Stripe's
+// Payment Element.
+func IsConfirmationToken(method string) bool { return strings.HasPrefix(method, "ctoken_") }
+
 // ChargeRequest is a request to charge a card. Retries must use identical fields.
 type ChargeRequest struct {
 	// Key is the idempotency key to send to the PSP. The service derives it from the installation
@@ -87,7 +91,7 @@ type ChargeRequest struct {
 	Amount int64
 	// Currency is ISO 4217, upper case.
 	Currency string
-	// Method is the payment method, for example "pm_1".
+	// Method is the payment method, for example "pm_1", or a token; see [IsConfirmationToken].
 	Method string
 	// Customer is the PSP's ID of the customer that Method belongs to, such as "cus_1". Optional.
 	Customer string

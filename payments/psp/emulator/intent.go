@@ -16,11 +16,11 @@ func checkCreate(c *Core, k *call) *failure {
 	f := k.form
 	_, _, badPrice := f.price()
 	confirm, badConfirm := f.flag("confirm")
-	if fail := cmp.Or(badPrice, badConfirm); fail != nil {
+	if fail := cmp.Or(badPrice, badConfirm, c.checkToken(f)); fail != nil {
 		return fail
 	}
 
-	method, customer, email := f.values["payment_method"], f.values["customer"], f.values["receipt_email"]
+	method, customer, email := f.method(), f.values["customer"], f.values["receipt_email"]
 	switch {
 	case f.explicitTypes && f.automatic:
 		return invalid("", "automatic_payment_methods",
@@ -35,7 +35,7 @@ func checkCreate(c *Core, k *call) *failure {
 		return cmp.Or(f.checkRedirects(f.explicitTypes, f.needsReturnURL()), c.checkMethod(method))
 	}
 
-	for _, name := range []string{"error_on_requires_action", "off_session", "return_url"} {
+	for _, name := range []string{"error_on_requires_action", "off_session", "return_url", "confirmation_token"} {
 		if _, given := f.values[name]; given {
 			return invalid("", name, name+" can only be used with confirm=true.")
 		}
@@ -102,7 +102,8 @@ func executeCreate(c *Core, w *write) *failure {
 		Seq:            seq,
 		Amount:         amount,
 		Currency:       currency,
-		Method:         w.form.values["payment_method"],
+		Method:         w.form.method(),
+		Token:          w.form.values["confirmation_token"],
 		Description:    w.form.values["description"],
 		Metadata:       w.form.metadata,
 		Created:        w.now,

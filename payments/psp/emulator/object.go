@@ -35,6 +35,8 @@ type intent struct {
 	// ReceiptEmail is stored, but no receipt is sent.
 	Customer     string `json:"customer,omitempty"`
 	ReceiptEmail string `json:"receipt_email,omitempty"`
+	// Token is the confirmation token that the PaymentIntent has used up, if any.
+	Token string `json:"token,omitempty"`
 	// ExplicitTypes reports whether the PaymentIntent was created with payment_method_types.
 	ExplicitTypes bool `json:"explicit_types,omitempty"`
 	// NeedsReturnURL reports whether the PaymentIntent accepts payment methods that redirect the

@@ -29,7 +29,7 @@ var (
 	}
 	createParams = append([]string{
 		"amount", "currency", "confirm", "metadata", "description", "payment_method_types",
-		"automatic_payment_methods", "statement_descriptor_suffix", "customer",
+		"automatic_payment_methods", "statement_descriptor_suffix", "customer", "confirmation_token",
 	}, confirmParams...)
 	cancelParams     = []string{"cancellation_reason"}
 	refundParams     = []string{"payment_intent", "amount", "reason", "metadata"}

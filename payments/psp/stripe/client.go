@@ -244,7 +244,12 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 	}
 	if !r.Unconfirmed {
 		p.Confirm, p.UseStripeSDK = new(true), new(true)
-		p.PaymentMethod, p.Customer, p.ReceiptEmail = new(r.Method), optional(r.Customer), optional(r.ReceiptEmail)
+		p.Customer, p.ReceiptEmail = optional(r.Customer), optional(r.ReceiptEmail)
+		if psp.IsConfirmationToken(r.Method) {
+			p.ConfirmationToken = new(r.Method)
+		} else {
+			p.PaymentMethod = new(r.Method)
+		}
 	}
 
 	p.Description = optional(r.Description)

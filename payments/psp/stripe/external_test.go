@@ -30,6 +30,8 @@ func TestStripeMock_AcceptsEveryCall(t *testing.T) {
 	full.Customer, full.Description, full.ReceiptEmail = "cus_1", "Order 42", "ada@example.com"
 	full.Backup = strings.Repeat("a", 700)
 	unconfirmed.Unconfirmed = true
+	token := request("k")
+	token.Method = "ctoken_1"
 	refund := psp.RefundRequest{Key: "k", Reference: "ref_1", Payment: "pay_7", ChargeID: "pi_1", Amount: 1, Currency: "USD"}
 
 	for name, err := range map[string]error{
@@ -37,6 +39,7 @@ func TestStripeMock_AcceptsEveryCall(t *testing.T) {
 		"Charge":             errOf(c.Charge(ctx, full)),
 		"Charge unconfirmed": errOf(c.Charge(ctx, unconfirmed)),
 		"CustomerOwner":      errOf(c.CustomerOwner(ctx, "cus_1")),
+		"Charge with token":  errOf(c.Charge(ctx, token)),
 		"Retrieve":           errOf(c.Retrieve(ctx, "pi_1")),
 		"Find":               errOf(c.Find(ctx, "pay_7")),
 		"Cancel":             errOf(c.Cancel(ctx, "pi_1", "")),
