@@ -100,6 +100,26 @@ func TestShop_ExampleSurvivesKills(t *testing.T) {
 	}
 }
 
+func TestShop_OrderCanBePaidAgain(t *testing.T) {
+	t.Parallel()
+	testservice.Interop(t)
+	w := newShopWorld(t, nil)
+
+	first := w.checkout("refunded", "pm_card_visa", "SUCCEEDED")
+	w.post(w.shop+"/refund", `{"order":"refunded","amount":3000,"request":"r1"}`)
+	if second := w.checkout("refunded", "pm_card_visa", "SUCCEEDED"); second["id"] == first["id"] {
+		t.Error("the refunded payment was replayed")
+	}
+	w.checkout("refunded", "pm_card_visa", "SUCCEEDED") // a double click
+
+	w.checkout("abandoned", "pm_card_authenticationRequired", "REQUIRES_ACTION")
+	w.checkout("abandoned", "pm_card_visa", "SUCCEEDED")
+	w.checkout("abandoned", "pm_card_visa", "SUCCEEDED")
+	if got := len(w.core.Charges()); got != 3 {
+		t.Errorf("got %d charges, want 3", got)
+	}
+}
+
 func newShopWorld(t *testing.T, flags []string, killAt ...string) *shopWorld {
 	t.Helper()
 	w := &shopWorld{

@@ -38,7 +38,7 @@ db = sqlite3.connect(os.environ.get("SHOP_DB", "shop.db"), check_same_thread=Fal
 db.executescript("""
     CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, buyer TEXT, amount INTEGER);
     CREATE TABLE IF NOT EXISTS events (id TEXT PRIMARY KEY, type TEXT, change INTEGER);
-    CREATE TABLE IF NOT EXISTS failures (order_id TEXT, payment_id TEXT, PRIMARY KEY (order_id, payment_id));
+    CREATE TABLE IF NOT EXISTS ended (order_id TEXT, payment_id TEXT, PRIMARY KEY (order_id, payment_id));
     CREATE TABLE IF NOT EXISTS shipments (order_id TEXT, payment_id TEXT);
 """)
 
@@ -48,7 +48,7 @@ def call(path, key=None, body=None):
     headers = {"Authorization": "Bearer " + os.environ["PAYMENTS_TOKEN"]}
     if key:
         headers.update({"Idempotency-Key": key, "Content-Type": "application/json"})
-    data = json.dumps(body).encode() if body else None
+    data = json.dumps(body).encode() if body is not None else None
     request = urllib.request.Request(os.environ["PAYMENTS_URL"] + path, data, headers)
 
     for _ in range(60):
@@ -70,15 +70,15 @@ def call(path, key=None, body=None):
     return 202, {"state": "PROCESSING"}  # not a failure: a webhook will bring the result
 
 
-def checkout(form):
+def checkout(form, may_restart=True):
     with lock, db:
         order = (form["order"], form["buyer"], PRICES[form["item"]])
         db.execute("INSERT OR IGNORE INTO orders VALUES (?, ?, ?)", order)
         buyer, amount = db.execute("SELECT buyer, amount FROM orders WHERE id = ?", order[:1]).fetchone()
-        (attempt,) = db.execute("SELECT count(*) FROM failures WHERE order_id = ?", order[:1]).fetchone()
+        (attempt,) = db.execute("SELECT count(*) FROM ended WHERE order_id = ?", order[:1]).fetchone()
 
-    # A double click or a restart repeats the key. After a failure, even the same card gets a new one.
-    # If the state is REQUIRES_ACTION, the browser passes client_secret to Stripe.js.
+    # A double click or a restart repeats the key. After a failure or a full refund, even the same
+    # card gets a new one. If the state is REQUIRES_ACTION, the browser passes client_secret to Stripe.js.
     status, payment = call("/payments", f"{form['order']}:{attempt}:{form['payment_method']}", {
         "order_id": form["order"],
         "buyer": buyer,
@@ -87,9 +87,36 @@ def checkout(form):
         "payment_method": form["payment_method"],
     })
     if payment.get("state") == "FAILED":
-        with lock, db:
-            db.execute("INSERT OR IGNORE INTO failures VALUES (?, ?)", (form["order"], payment["id"]))
+        end(form["order"], payment["id"])
+    elif payment.get("state") == "SUCCEEDED":
+        # This may be the replay of a payment that has been refunded since.
+        found, current = call(f"/payments/{payment['id']}")
+        if found != 200:
+            return 202, {"id": payment["id"], "state": "PROCESSING"}
+        if current.get("refunded", 0) >= amount and may_restart:
+            end(form["order"], payment["id"])
+            return checkout(form, may_restart=False)
+    elif payment.get("code") == "state-changed" and may_restart and cancel_challenge(form["order"]):
+        return checkout(form, may_restart=False)
     return status, payment
+
+
+def end(order, payment_id):
+    """Notes that a payment no longer pays for its order, so that the next one gets a new key."""
+    with lock, db:
+        db.execute("INSERT OR IGNORE INTO ended VALUES (?, ?)", (order, payment_id))
+
+
+def cancel_challenge(order):
+    """Cancels a 3-D Secure challenge that the buyer has left for another card. Returns whether it did."""
+    _, page = call("/payments?" + urllib.parse.urlencode({"order_id": order}))
+    for payment in page.get("payments", []):
+        if payment["state"] == "REQUIRES_ACTION":
+            status, _ = call(f"/payments/{payment['id']}/cancel", body={})
+            if status == 200:  # 409 means that the buyer has passed it after all
+                end(order, payment["id"])
+                return True
+    return False
 
 
 def refund(form):
@@ -116,7 +143,7 @@ def receive(body, headers):
         is_new = db.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", row).rowcount
 
         if event["type"] == "payment.failed":
-            db.execute("INSERT OR IGNORE INTO failures VALUES (?, ?)", (data["order_id"], data["payment_id"]))
+            db.execute("INSERT OR IGNORE INTO ended VALUES (?, ?)", (data["order_id"], data["payment_id"]))
         if is_new and event["type"] == "payment.succeeded" and data["currency"] == "USD" and "duplicate_of" not in data:
             db.execute(
                 "INSERT INTO shipments SELECT id, ? FROM orders WHERE id = ? AND amount = ?",
