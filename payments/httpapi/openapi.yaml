@@ -65,6 +65,7 @@ paths:
     get:
       operationId: showPayment
       summary: Retrieve a payment
+      parameters: [{name: allow_unchecked, in: query, schema: {type: boolean}, description: Return a finished payment even while the database may have lost commits}]
       responses:
         "200": {$ref: "#/components/responses/Payment"}
         default: {$ref: "#/components/responses/Problem"}
@@ -252,16 +253,17 @@ components:
   schemas:
     Order:
       type: object
-      description: Processor options such as capture_method are rejected. Other members are ignored and not fingerprinted
-      required: [order_id, amount, currency, payment_method]
+      description: Needs exactly one of payment_method and confirmation_token. Processor options such as capture_method are rejected. Other members are ignored and not fingerprinted
+      required: [order_id, amount, currency]
       properties:
         order_id: {type: string, minLength: 1, maxLength: 200}
         amount: {type: integer, format: int64, minimum: 1}
         currency: {type: string, pattern: "^[A-Z]{3}$"}
-        payment_method: {type: string, minLength: 1, maxLength: 200}
+        payment_method: {type: string, nullable: true, minLength: 1, maxLength: 200}
+        confirmation_token: {type: string, nullable: true, pattern: "^ctoken_", maxLength: 200, description: "From Stripe's Payment Element. Responses show it as payment_method"}
         buyer: {type: string, nullable: true, maxLength: 200, description: "The merchant's ID for its customer. Required with a merchant's token, and rejected with a buyer's"}
         merchant_id: {type: string, minLength: 1, maxLength: 200, description: "Required with a buyer's token. A merchant's token implies it"}
-        customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Merchants only"}
+        customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Only for the merchant in its metadata[merchant_id]"}
         description: {type: string, nullable: true, maxLength: 1000, description: Passed on to the processor}
         receipt_email: {type: string, nullable: true, maxLength: 200, description: Where the processor sends a receipt}
     Event:
@@ -297,7 +299,8 @@ components:
       properties: {id: {type: string}, state: {type: string, enum: [PROCESSING, REQUIRES_ACTION, SUCCEEDED, FAILED, VOID]}, amount: {type: integer, format: int64},
         currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string}, payment_method: {type: string},
         buyer: {type: string}, decline_code: {type: string}, refunded: {type: integer, format: int64},
-        disputed: {type: integer, format: int64}, failure_code: {type: string}, client_secret: {type: string}}
+        disputed: {type: integer, format: int64}, failure_code: {type: string}, client_secret: {type: string},
+        unchecked: {type: boolean, description: "The database may have lost commits, so refunded and disputed may be out of date"}}
     Payments:
       type: object
       additionalProperties: false
