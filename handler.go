@@ -146,6 +146,9 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		if first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now); err != nil {
 			return err
 		}
+		if err := core.CheckLineage(ctx, c.db); err != nil {
+			return err
+		}
 
 		began := c.config.Clock.Now()
 		defer func() { handling = c.config.Clock.Now().Sub(began) }()

@@ -1,5 +1,11 @@
 package core
 
+import (
+	"context"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
 // Lineage returns the result of db's method Lineage, which changes when the database may have lost
 // commits, or "" if it has none.
 func Lineage(db any) string {
@@ -7,4 +13,21 @@ func Lineage(db any) string {
 		return db.Lineage()
 	}
 	return ""
+}
+
+type lineageKey struct{}
+
+// PinLineage returns a context for work that is about to be read from db; see [CheckLineage].
+func PinLineage(ctx context.Context, db any) context.Context {
+	return context.WithValue(ctx, lineageKey{}, Lineage(db))
+}
+
+// CheckLineage returns an error if db has failed over since [PinLineage], because the new primary may
+// not have the transaction that created the work. Call it inside the transaction that does the work.
+func CheckLineage(ctx context.Context, db any) error {
+	pinned, _ := ctx.Value(lineageKey{}).(string)
+	if pinned == "" || pinned == Lineage(db) {
+		return nil
+	}
+	return retrytype.Reject(retrytype.CodeUnavailable, "the database has failed over since the event was read", nil)
 }

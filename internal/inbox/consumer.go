@@ -34,6 +34,7 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/budget"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
@@ -214,6 +215,9 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 		return 0, nil
 	}
 
+	if _, local := source.(localSource); local {
+		ctx = core.PinLineage(ctx, c.records.DB)
+	}
 	deliveries, err := c.receive(ctx, source)
 	if err != nil || len(deliveries) == 0 {
 		return 0, err

@@ -93,6 +93,9 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 		defer wake.Notify()
 
 		err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, seen Subscriptions) error {
+			if err := core.CheckLineage(ctx, q.DB); err != nil {
+				return err
+			}
 			subscribed = len(seen) > 0
 			if !subscribed {
 				return nil

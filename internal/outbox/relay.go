@@ -119,6 +119,10 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	if r.config.Gate.Closed(ctx, false) {
 		return 0, nil
 	}
+	if r.local != nil {
+		ctx = core.PinLineage(ctx, r.local.DB)
+	}
+
 	now := r.config.Clock.Now()
 	claim := ClaimParams{Now: now, Until: now.Add(r.config.Lease)}
 	batch, err := r.claim(ctx, &claim)

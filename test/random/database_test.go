@@ -355,6 +355,9 @@ func stateOf(row store.Row) retrytype.State {
 func (t *watcher) report(r *replica, name string) {
 	t.log(r, "commits "+name)
 	for id, state := range t.states.Range {
+		if name == "operation.claim" && state == retrytype.StateUnknown {
+			r.noteRecovery(id.(retrytype.ID))
+		}
 		r.noteClaim(id.(retrytype.ID), state == retrytype.StatePending)
 	}
 }

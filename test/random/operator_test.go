@@ -171,13 +171,17 @@ func (w *world) redriveAll() {
 	}
 }
 
+// lookedRestored reports whether there was a long silence, which to a shop with a check looks like a restore.
+func (w *world) lookedRestored() bool {
+	silent := w.has(downtime) || w.has(freezes, databaseOutages) && w.wasSilent.Load()
+	return silent && w.has(restoreCheck)
+}
+
 // finishByHand is the operator who ends everything that the library could not.
 func (w *world) finishByHand() {
 	w.cured.Store(true)
 
-	// To a shop with a check, a long silence after a kill looks like a restore.
-	silent := w.has(downtime) || w.has(freezes, databaseOutages) && w.wasSilent.Load()
-	if silent && w.has(restoreCheck) && !w.has(failover, restore) {
+	if w.lookedRestored() && !w.has(failover, restore) {
 		if !w.insist(command(admin.NothingLost, "downtime")) {
 			w.violate(uselessAction, nil, "the operator cannot state that the downtime lost nothing")
 		}

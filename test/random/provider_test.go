@@ -52,6 +52,11 @@ func (w *world) newProvider(name string) *provider {
 	}
 	if w.sometimes(lowCapacity, 70) {
 		p.workers = make(chan struct{}, oneOf(w, 2, 4))
+
+		// A fixed concurrency must fit in the timeout. With less room, the shop would have to lower it.
+		if w.has(timeouts) && w.has(replicas) {
+			p.latency = min(p.latency, 80*time.Millisecond)
+		}
 	}
 	return p
 }

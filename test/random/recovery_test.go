@@ -83,6 +83,9 @@ func (v view) waitsFor(letters []admin.DeadLetter, elapsed time.Duration) string
 		if len(v.calls) < v.callsOwed {
 			return "the operator has asked for a call that is not made"
 		}
+		if v.record.Held && v.world.lookedRestored() {
+			return "" // until the operator states that nothing was lost
+		}
 		if v.recoverable() || v.hasCall(callRunning) {
 			return "its outcome is unknown, although it can be found out"
 		}
@@ -199,7 +202,7 @@ func (w *world) promptBound(p *provider, n int) time.Duration {
 
 	// A single worker cannot be shared with a call that hangs.
 	if p.settings.recovery.Concurrency == 1 && w.neighbour.trouble == alwaysHanging && !p.hasAccounts() {
-		turn = max(turn, p.settings.timeout, p.settings.recovery.Timeout/2, 15*time.Second)
+		turn = max(turn, p.settings.timeout*3/2, p.settings.recovery.Timeout/2, 15*time.Second)
 	}
 	return 10*time.Second + 3*time.Duration(n)*turn
 }

@@ -42,9 +42,10 @@ type replica struct {
 	offline  spell
 	frozen   spell
 
-	mu       sync.Mutex
-	claims   map[retrytype.ID]bool // the attempts whose end it has not stored
-	troubles [][2]time.Time        // when its database was failing or slow, or it was frozen
+	mu           sync.Mutex
+	claims       map[retrytype.ID]bool // the attempts whose end it has not stored
+	ownRecovered sync.Map              // see noteRecovery
+	troubles     [][2]time.Time        // when its database was failing or slow, or it was frozen
 }
 
 func (r *replica) String() string { return r.name }
@@ -165,7 +166,9 @@ func (r *replica) exit(forced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, claimed := range r.claims {
-		if claimed && forced {
+		at, recovered := r.ownRecovered.Load(id)
+		stillStoring := recovered && time.Since(at.(time.Time)) < 5*time.Second
+		if forced && (claimed || stillStoring) {
 			r.world.interrupted.Store(id, true)
 		}
 	}
@@ -175,6 +178,17 @@ func (r *replica) replace() {
 	time.Sleep(r.world.upTo(3 * time.Second))
 	if !r.replaced.Swap(true) {
 		r.world.startReplica(r.slot)
+	}
+}
+
+// noteRecovery records that r has taken a record over. If that was from its own earlier attempt, whose
+// result it could not store in time, it needs a moment more to store that.
+func (r *replica) noteRecovery(id retrytype.ID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.claims[id] {
+		r.ownRecovered.Store(id, time.Now())
 	}
 }
 

@@ -174,7 +174,10 @@ func (v view) eventsHandled() bool {
 // hasReasonToBeUnknown reports whether an injected fault kept a call's outcome from being stored.
 func (v view) hasReasonToBeUnknown() bool {
 	_, interrupted := v.world.interrupted.Load(v.record.ID)
-	mayBeLost := v.doubted && v.world.has(failover, restore)
+
+	// A copy may be sent before a loss is ruled out. If it is declined, that says nothing about the original.
+	declinedCopy := v.declined && v.provider != nil && v.provider.maxCalls > 0
+	mayBeLost := v.doubted && (v.world.has(failover, restore) || declinedCopy)
 	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt()
 }
 
