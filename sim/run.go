@@ -175,6 +175,11 @@ func (w *World) drain(timeout time.Duration, active *int) {
 		w.Run(w.now + step)
 		step = min(2*step, 32*time.Second)
 
+		// Held work keeps its reservation, so the books are final only once an operator has ended it.
+		if !w.hasOperator && w.audit.anyHeld() {
+			w.startOperator()
+		}
+
 		if *active > 0 {
 			deadline = w.now + timeout
 		} else if w.settled() {
