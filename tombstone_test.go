@@ -1,10 +1,12 @@
 package retryproof_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -75,4 +77,24 @@ func TestDo_TakesFreedKeyWhileKeyStoreIsDown(t *testing.T) {
 	keys.fail()
 	u.must(u.do())
 	u.wantSucceeded(2)
+}
+
+func TestVoid_StrongClaimAloneIsNotReportedAsVoid(t *testing.T) {
+	t.Parallel()
+	m := newMailer(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+	m.db.intercept = func(name string, call func() error) error {
+		if strings.HasPrefix(name, "operation.") {
+			return store.Unavailable(errBoom)
+		}
+		return call()
+	}
+	_, _, err := m.op.Void(t.Context(), scope)
+	equal(t, "the status check", retrytype.CodeOf(err), retrytype.CodeUnavailable)
+
+	m.db.intercept = nil
+	for range 2 {
+		_, err = m.op.Do(t.Context(), scope, "ann")
+		equal(t, "the request", retrytype.CodeOf(err), retrytype.CodeVoid)
+		m.clock.Advance(2 * m.Config().Retention)
+	}
 }

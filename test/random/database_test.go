@@ -355,7 +355,7 @@ func stateOf(row store.Row) retrytype.State {
 func (t *watcher) report(r *replica, name string) {
 	t.log(r, "commits "+name)
 	for id, state := range t.states.Range {
-		if name == "operation.claim" && state == retrytype.StateUnknown {
+		if state == retrytype.StateUnknown {
 			r.noteRecovery(id.(retrytype.ID))
 		}
 		r.noteClaim(id.(retrytype.ID), state == retrytype.StatePending)

@@ -181,8 +181,8 @@ func (r *replica) replace() {
 	}
 }
 
-// noteRecovery records that r has taken a record over. If that was from its own earlier attempt, whose
-// result it could not store in time, it needs a moment more to store that.
+// noteRecovery records that r has marked a record as unknown. If an earlier attempt of r has a result
+// that it could not store in time, it needs a moment more to store that.
 func (r *replica) noteRecovery(id retrytype.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
