@@ -1,10 +1,12 @@
 package retryproof_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -96,5 +98,29 @@ func TestVoid_StrongClaimAloneIsNotReportedAsVoid(t *testing.T) {
 		_, err = m.op.Do(t.Context(), scope, "ann")
 		equal(t, "the request", retrytype.CodeOf(err), retrytype.CodeVoid)
 		m.clock.Advance(2 * m.Config().Retention)
+	}
+}
+
+func TestDo_RecordLostDuringCallIsStoredAgain(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []error{nil, errBoom} {
+		a, calls := newApp(t), 0
+		m := newMailer(a, func(op *mailOperation) {
+			op.Call = func(ctx context.Context, _, _ string) (string, error) {
+				calls++
+				attempt, _ := retryproof.AttemptFromContext(ctx)
+				a.must(a.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+					tx.SetRow(engine.RecordsTable().At(store.S(attempt.ID)), nil)
+					return nil
+				}}))
+				return "sent", cause
+			}
+		})
+
+		for range 2 {
+			_, err := m.op.Do(t.Context(), scope, "ann")
+			equal(t, "succeeded", err == nil, cause == nil)
+		}
+		equal(t, "calls", calls, 1)
 	}
 }

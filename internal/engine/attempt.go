@@ -18,6 +18,9 @@ type Provider struct {
 	// Gate returns an error while the database may have lost commits and has not been checked.
 	Gate func(context.Context) error
 
+	// HasCheck reports whether the application rebuilds lost records from the provider.
+	HasCheck func() bool
+
 	// Lost reports whether a record that was due at t may lack attempts. It performs no I/O.
 	Lost func(t time.Time) bool
 

@@ -26,6 +26,25 @@ type stored struct {
 
 // storeResult writes an attempt's result. It may be called again after an error.
 func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
+	out, err := e.writeResult(ctx, a, r)
+	recordLost := err == nil && out.Guard == nil && r.sent
+	if !recordLost || a.request == nil || e.provider.HasCheck() {
+		return out, err
+	}
+
+	// A failover has lost the record during the call, and no check will rebuild it. Without one, the
+	// client's retry would call again.
+	err = e.retry(ctx, a.id, func(ctx context.Context) error {
+		_, err := e.store.Begin(ctx, e.beginParams(a))
+		return err
+	})
+	if err != nil {
+		return stored{}, perhapsRecorded(err)
+	}
+	return e.writeResult(ctx, a, r)
+}
+
+func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
 	if r.conclusive() {
 		return e.finish(ctx, a, r)
 	}
