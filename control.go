@@ -30,8 +30,7 @@ func (c *Client[Tx]) initControl() {
 		Logger:   c.config.Logger,
 		Manifest: c.manifest,
 
-		Retentions:      []time.Duration{c.config.Retention, c.config.OperationRetention},
-		WakeAfterCommit: c.wakeAfterCommit,
+		Retentions: []time.Duration{c.config.Retention, c.config.OperationRetention},
 
 		Scheduler: &scheduler.Scheduler{
 			DB:      c.db,
@@ -80,7 +79,7 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 }
 
 func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
-	return &control.Operation{
+	op := &control.Operation{
 		Runner:    r,
 		Label:     r.label,
 		SampleKey: r.sampleKey,
@@ -98,8 +97,13 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		},
 		Resolve:     r.resolveAction,
 		ReplyFields: codec.Fields[Reply],
-		HasLookup:   r.op.Lookup != nil,
+		Timeout:     max(r.op.Timeout, r.op.Recovery.Timeout/2),
+		Local:       r.isLocal(),
 	}
+	if r.op.Lookup != nil {
+		op.Lookup = r.lookup
+	}
+	return op
 }
 
 // typedReference matches a provider's reference that an operator may enter. It catches invisible

@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -164,6 +165,9 @@ func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
 
 // fieldsOf describes a type in a way that renaming or moving it does not change.
 func fieldsOf(t reflect.Type) (names []string) {
+	if t.Implements(reflect.TypeFor[step.AnyInput]()) {
+		t = t.Field(0).Type // the state is what tells sagas apart
+	}
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}

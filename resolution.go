@@ -28,6 +28,9 @@ type Record[In any] struct {
 	// has expired or was erased.
 	Result string
 
+	// Failure is why the request has failed. It is nil in every other state.
+	Failure *Failure
+
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
 	Attempts  int    // times that background work, a client's retry or an operator took the request over
 	CreatedAt time.Time
@@ -64,6 +67,9 @@ func newRecord[In any](g *engine.Guard) (record Record[In], err error) {
 	}
 	if g.State == engine.Succeeded {
 		record.Result = string(g.Result)
+	}
+	if g.State == engine.Failed {
+		record.Failure = decodeFailure(g.Result)
 	}
 	if g.Input != nil {
 		record.Input, err = decodeInput[In](g.Input)

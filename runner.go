@@ -85,6 +85,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records = c.records(r.name)
 	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
 	r.records.Repeat, r.records.Version, r.records.CheckRules = op.Repeat.rule, op.Version, r.checkRules
+	r.records.AlwaysReview = r.isUndo
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
 	}

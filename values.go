@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -32,13 +33,24 @@ func fingerprintOf[In any](in In) (retrytype.Fingerprint, error) {
 	if _, err := encode("input", in); err != nil {
 		return "", err
 	}
-	err := codec.CheckUntyped(in)
-	var data []byte
-	if err == nil {
-		data, err = codec.Canonical(in)
-	}
+	f, err := defaultFingerprint(in)
 	if err != nil {
 		return "", invalid("the input cannot be fingerprinted: %v", err)
+	}
+	return f, nil
+}
+
+func defaultFingerprint[In any](in In) (retrytype.Fingerprint, error) {
+	if ofSaga, ok := any(in).(step.AnyInput); ok {
+		return ofSaga.StepFingerprint()
+	}
+
+	if err := codec.CheckUntyped(in); err != nil {
+		return "", err
+	}
+	data, err := codec.Canonical(in)
+	if err != nil {
+		return "", err
 	}
 	return retrytype.FingerprintOf(retrytype.Text("input", string(data))), nil
 }

@@ -39,7 +39,7 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 		r.Actions = append(r.Actions, Resolve)
 	case stage == engine.StageFailed:
 		r.Actions = append(r.Actions, DismissFailure)
-	case g.State == engine.Scheduled:
+	case g.State == engine.Scheduled && !isSagaRoot(g):
 		r.Actions = append(r.Actions, Cancel)
 	}
 }
@@ -48,6 +48,8 @@ func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) strin
 	switch {
 	case stage == engine.StageFailed && failureCode == "expired":
 		return "The work expired before the provider accepted a call."
+	case stage == engine.StageFailed && isUndo(g):
+		return "This undo was rejected, so the step that it compensates is still in effect."
 	case stage == engine.StageFailed:
 		return "The provider rejected the call, and the application has no Abort function to handle that."
 	case stage == scheduler.Retrying && g.State == engine.Unknown:
@@ -74,7 +76,7 @@ func (a *Admin) retryHelps(g *engine.Guard) bool {
 		return true
 	case g.Halted, g.SavedReply != nil: // it runs Commit again
 		return true
-	case op != nil && op.HasLookup:
+	case op != nil && op.Lookup != nil:
 		return true
 	}
 

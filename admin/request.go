@@ -71,6 +71,9 @@ type Request struct {
 	Input    string     `json:"input,omitempty"`
 	Result   string     `json:"result,omitempty"`
 	Evidence []Evidence `json:"evidence,omitempty"`
+
+	// Saga is set by [Admin.Request] if the record belongs to a saga. Input is then the saga's state.
+	Saga *Saga `json:"saga,omitempty"`
 }
 
 // Evidence is an entry in the history of an operation, such as an operator's decision on its
@@ -132,6 +135,9 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	if g.API == engine.APIOnce {
 		return r, nil
 	}
+	if err := a.addSaga(ctx, &r, g); err != nil {
+		return Request{}, err
+	}
 	if r.Evidence, err = a.Evidence(ctx, id); err != nil || g.State.Final() {
 		return r, err
 	}
@@ -190,7 +196,7 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 	for _, id := range a.candidates(q) {
 		r, err := a.Request(ctx, id)
 		if err == nil {
-			r.Input, r.Result, r.Evidence = "", "", nil
+			r.Input, r.Result, r.Evidence, r.Saga = "", "", nil, nil
 			page.Items = append(page.Items, r)
 		} else if retrytype.CodeOf(err) != retrytype.CodeNotFound {
 			return page, err
@@ -214,7 +220,7 @@ func (a *Admin) candidates(q Search) []retrytype.ID {
 	ids := []retrytype.ID{retrytype.ID(q.Key), request}
 	if q.Endpoint != "" {
 		for _, name := range a.service.OperationNames() {
-			ids = append(ids, a.service.IDs.Child(request, name))
+			ids = append(ids, a.service.IDs.Child(request, name), a.service.IDs.OfStep(scope, name))
 		}
 	}
 	return ids
@@ -301,8 +307,8 @@ func (r Request) texts() []string {
 // Conflict reports that a provider's evidence contradicts an operation's record: for example, a
 // call succeeded after it had been recorded as failed. The stored state does not change. Conflicts
 // also come from [retryproof.Client.RecordConflict], and from a Commit function that ends its
-// transaction itself. A subscription or saga that no process can run is a conflict too, with an ID
-// such as "saga booking". An operator corrects the cause and then submits [Dismiss].
+// transaction itself. A subscription or operation that no process can run is a conflict too, with an ID
+// such as "operation charge". An operator corrects the cause and then submits [Dismiss].
 type Conflict struct {
 	ID retrytype.ID `json:"id"`
 

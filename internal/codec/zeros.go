@@ -18,6 +18,15 @@ type marked struct {
 
 func isMarked(data []byte) bool { return bytes.HasPrefix(data, []byte(`{"$zeros":`)) }
 
+// Plain returns stored JSON without its list of explicit zeros, for a reader that lacks the type.
+func Plain(data []byte) []byte {
+	var m marked
+	if isMarked(data) && json.Unmarshal(data, &m) == nil {
+		return m.Value
+	}
+	return data
+}
+
 // mark returns the stored form of data, which is JSON for type t. It fails if data cannot be read back.
 func mark(data []byte, t reflect.Type) ([]byte, error) {
 	decoded := reflect.New(t).Interface()

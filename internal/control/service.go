@@ -20,7 +20,6 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
-	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -42,9 +41,6 @@ type Service struct {
 
 	// Retentions are the periods after which finished operations are pruned.
 	Retentions []time.Duration
-
-	// WakeAfterCommit wakes a task when the transaction in ctx, which has given it work, ends.
-	WakeAfterCommit func(ctx context.Context, task *worker.Signal)
 
 	// Detached is true in an admin tool that connects to the database without the application's
 	// retryproof.Client. Such a tool does not run Erase actions, because it cannot know whether the
@@ -74,9 +70,14 @@ type Operation struct {
 	Cancel      func(ctx context.Context, id retrytype.ID, actor, reason string) error
 	Resolve     func(context.Context, *Action) error
 	ReplyFields func() []string // returns the names of the JSON fields of a reply
-	HasLookup   bool
-	SampleKey   func() string // as in manifest.Queue
-	SendsOnce   bool          // if set, package retrytest does not simulate an SDK that resends
+	SampleKey   func() string   // as in manifest.Queue
+	SendsOnce   bool            // if set, package retrytest does not simulate an SDK that resends
+
+	// Lookup is nil if the operation has none. With it and the fields below, one step of a saga
+	// learns about another.
+	Lookup  func(context.Context, engine.Guard) (engine.Finding, error)
+	Timeout time.Duration // of its longest call
+	Local   bool          // it calls no provider
 }
 
 // Register makes op available to operator actions under the given name.
@@ -131,7 +132,7 @@ func (s *Service) OperationNames() []string {
 	return slices.Sorted(maps.Keys(s.operations))
 }
 
-// ReportStranded logs that the work under a stored name, such as "saga booking", cannot proceed, and
+// ReportStranded logs that the work under a stored name, such as "operation charge", cannot proceed, and
 // opens a conflict with that name as its ID. While the conflict is open, it does nothing.
 func (s *Service) ReportStranded(ctx context.Context, name, problem string) (added bool, err error) {
 	evidence := engine.NewEvidence(engine.EvidenceConflict, "stranded", s.Name, problem, s.Clock.Now())

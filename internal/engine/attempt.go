@@ -28,6 +28,18 @@ type Provider struct {
 	// end. It performs no I/O.
 	UnsafeAfterLoss func(g *Guard) bool
 
+	// InDoubtSince reports whether g is part of larger work that may have lost progress, and when that
+	// began. It performs no I/O.
+	InDoubtSince func(g *Guard) (time.Time, bool)
+
+	// Recall searches for what such work did before the loss. Unless it returns an empty finding
+	// and no error, that is the result of the attempt.
+	Recall func(ctx context.Context, g Guard) (Finding, error)
+
+	// RolledBack is set if the operation has no effect but its Commit. It returns the outcome of an
+	// attempt whose Commit has failed.
+	RolledBack func(cause error) (Finding, error)
+
 	// Ready returns an error if this process cannot work on g. The finding may then name the
 	// service that can.
 	Ready func(ctx context.Context, g Guard) (Finding, error)
@@ -136,6 +148,13 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 		}
 	}
 
+	if g.State == Unknown && g.SavedReply == nil {
+		f, err := withoutPanic(func() (Finding, error) { return e.provider.Recall(ctx, g) })
+		if err != nil || f.State != "" {
+			return result{Finding: f, err: err}
+		}
+	}
+
 	switch {
 	case g.State == Scheduled: // it was claimed too late for a call
 		return result{Finding: e.provider.Expired()}
@@ -233,18 +252,18 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) res
 	return e.lookUp(ctx, g, r)
 }
 
-// searchLag is how long after a call the provider may still be working on it, or its search may
+// SearchLag is how long after a call the provider may still be working on it, or its search may
 // not show it.
-const searchLag = time.Minute
+const SearchLag = time.Minute
 
 // searchIsComplete reports whether a lookup must by now show every earlier call that the provider has
 // accepted. That may be a recent repetition, however old the first call is.
 func (g *Guard) searchIsComplete(now time.Time) bool {
 	if g.Reason == ReasonRepeatFailed {
-		return !g.RejectedSince.IsZero() && now.Sub(g.RejectedSince) > searchLag
+		return !g.RejectedSince.IsZero() && now.Sub(g.RejectedSince) > SearchLag
 	}
 	onlyFirstCall := g.Calls == 2 && g.Reason != ReasonLostCommits
-	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+searchLag
+	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+SearchLag
 }
 
 // confirmFailure checks the failure of a repeated call. It may be the replay of a decline, or only

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -44,6 +45,11 @@ func (ids IDs) Child(parent retrytype.ID, name string) retrytype.ID {
 	// No request has an empty endpoint, so a client cannot choose a key that has this ID.
 	scope := retrytype.Scope{Caller: string(parent), Key: retrytype.Key(name)}
 	return retrytype.RequestID(defaultPrefix, core.WithoutRegion(ids.Service), scope)
+}
+
+// OfStep returns the ID of the named operation's record in the saga with the given scope.
+func (ids IDs) OfStep(saga retrytype.Scope, operation string) retrytype.ID {
+	return ids.Child(step.Scope(saga, operation).Parent, operation)
 }
 
 // OfProviderKey returns the IDs, one per prefix, of which at most one is that of the record with this

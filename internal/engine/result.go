@@ -107,6 +107,13 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		out, err = e.Transition(ctx, s)
 	}
 
+	rolledBack := isHookError(err) && !errors.Is(err, core.ErrEnded)
+	if rolledBack && r.State == Succeeded && e.provider.RolledBack != nil {
+		r.Finding, r.err = e.provider.RolledBack(err)
+		r.sent = false
+		return e.writeResult(ctx, a, r)
+	}
+
 	switch {
 	case isHookError(err), isPermanent(err):
 		return e.saveReply(ctx, a, r, err)

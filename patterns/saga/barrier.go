@@ -21,9 +21,9 @@ const (
 
 // barrier is the record that a service keeps of one action that a saga asked it to run.
 type barrier struct {
-	key       string // Call.OriginalKey
+	key       string // the key that the step has sent
 	state     string
-	result    []byte // replayed to retries; nil if it exceeded MaxResultBytes
+	result    []byte // replayed to retries; nil if it exceeded maxResultBytes
 	createdAt time.Time
 	updatedAt time.Time
 }
@@ -38,8 +38,14 @@ var barriers = store.NewTable("saga_barriers", func(b *barrier, c *store.Columns
 	c.Time("updated_at", &b.updatedAt)
 })
 
+// Tables returns the table that a [Participant] needs. A service that only runs sagas needs none.
+func Tables() []*store.Schema { return []*store.Schema{barriers.Schema} }
+
+// maxResultBytes is the largest result that a barrier keeps.
+const maxResultBytes = 8 << 10
+
 // Participant makes a step's action and compensation safe to retry and to receive out of order, as
-// [Step.Cancel] requires, for a called service that cannot ensure this itself. It stores a
+// [Step.AbandonAfter] requires, for a called service that cannot ensure this itself. It stores a
 // record, the barrier, per action, so an action that arrives after its compensation is rejected.
 //
 // Guarantees: an action does not start once its barrier is CANCELLED. Cancel returns nil only if
@@ -69,15 +75,15 @@ func (p *Participant) In(tx store.DB) *Participant {
 	return &Participant{db: tx, clock: p.clock}
 }
 
-// Do calls run to execute the action identified by c.OriginalKey, and stores its result. If the
+// Do calls run to execute the action with the given key, and stores its result. If the
 // action is already DONE, Do returns the stored result instead. If it was already compensated
 // (CANCELLED), run is not called and the error is a [*retryproof.Failure] with the code "void".
 func (p *Participant) Do(
 	ctx context.Context,
-	c Call,
+	key string,
 	run func(ctx context.Context) ([]byte, error),
 ) ([]byte, error) {
-	m, err := p.mark(ctx, c.OriginalKey, barrierStarted)
+	m, err := p.mark(ctx, key, barrierStarted)
 	if err != nil {
 		return nil, retryproof.NoEffect(err) // no external call was made yet
 	}
@@ -94,12 +100,12 @@ func (p *Participant) Do(
 		return nil, err
 	}
 
-	moved, err := p.move(ctx, c.OriginalKey, barrierStarted, barrierDone, result)
+	moved, err := p.move(ctx, key, barrierStarted, barrierDone, result)
 	if err != nil {
 		return nil, unknownOutcome(err)
 	}
 	if !moved { // lost a race with another attempt or a compensation
-		return p.settled(ctx, c.OriginalKey)
+		return p.settled(ctx, key)
 	}
 	return result, nil
 }
@@ -120,7 +126,7 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 	return nil, voided("saga: the step was undone by its compensation while it was running")
 }
 
-// Cancel compensates the action identified by c.OriginalKey: it calls undo if the action ran, and
+// Cancel compensates the action with the given key: it calls undo if the action ran, and
 // permanently blocks further attempts of the action.
 //
 // If an attempt has no recorded outcome, Cancel calls settle, which must retry the action with its
@@ -129,10 +135,10 @@ func (p *Participant) settled(ctx context.Context, key string) ([]byte, error) {
 // longer take effect. After any other error, the compensation must be retried.
 func (p *Participant) Cancel(
 	ctx context.Context,
-	c Call,
+	key string,
 	settle, undo func(ctx context.Context) ([]byte, error),
 ) error {
-	m, err := p.mark(ctx, c.OriginalKey, barrierCancelled)
+	m, err := p.mark(ctx, key, barrierCancelled)
 	if err != nil || m.state == barrierCancelled {
 		return err
 	}
@@ -176,9 +182,9 @@ func (p *Participant) Cancel(
 // mark inserts a barrier in the given state unless its key exists, and returns the stored one.
 func (p *Participant) mark(ctx context.Context, key, state string) (*barrier, error) {
 	if key == "" {
-		return nil, store.Invalid("saga: Call.OriginalKey is required")
+		return nil, store.Invalid("saga: the step's key is required")
 	}
-	if err := retrytype.CheckIDs("saga: Call.OriginalKey", key); err != nil {
+	if err := retrytype.CheckIDs("saga: the step's key", key); err != nil {
 		return nil, err
 	}
 
@@ -193,7 +199,7 @@ func (p *Participant) mark(ctx context.Context, key, state string) (*barrier, er
 
 // move changes the state and result of a barrier. It returns false if its state was not from.
 func (p *Participant) move(ctx context.Context, key, from, to string, result []byte) (bool, error) {
-	if len(result) > MaxResultBytes {
+	if len(result) > maxResultBytes {
 		result = nil
 	}
 

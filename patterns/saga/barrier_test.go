@@ -9,16 +9,17 @@ import (
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
 	t.Parallel()
-	l := newFixture(t)
-	p := saga.NewParticipant(l.client())
+	db := memory.New()
+	p := saga.NewParticipant(newClient(t, db))
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return []byte{byte('0' + runs)}, nil }
 	for range 3 {
-		got, err := p.Do(t.Context(), saga.Call{OriginalKey: "k"}, run)
+		got, err := p.Do(t.Context(), "k", run)
 		if string(got) != "1" || err != nil {
 			t.Errorf("got %q, %v, want the first result", got, err)
 		}
@@ -28,10 +29,10 @@ func TestParticipant_ReplaysFirstResult(t *testing.T) {
 
 func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	t.Parallel()
-	l := newFixture(t)
-	p := saga.NewParticipant(l.client())
+	db := memory.New()
+	p := saga.NewParticipant(newClient(t, db))
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
-	c := saga.Call{OriginalKey: "k"}
+	c := "k"
 	for range 2 {
 		if err := p.Cancel(t.Context(), c, never, never); err != nil {
 			t.Errorf("got %v, want nothing to undo", err)
@@ -76,9 +77,9 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 	for name, test := range tests { // order: parallel
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newFixture(t)
-			p := saga.NewParticipant(l.client())
-			c := saga.Call{OriginalKey: "k"}
+			db := memory.New()
+			p := saga.NewParticipant(newClient(t, db))
+			c := "k"
 			_, _ = p.Do(t.Context(), c, test.original)
 			err := p.Cancel(t.Context(), c, test.settle, test.undo)
 			check(t, "done", err == nil, test.done)
@@ -93,23 +94,23 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 
 func TestParticipant_RequiresKey(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newFixture(t).client())
+	p := saga.NewParticipant(newClient(t, memory.New()))
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
 
-	_, err := p.Do(t.Context(), saga.Call{}, never)
+	_, err := p.Do(t.Context(), "", never)
 	check(t, "Do", retrytype.CodeOf(err), retrytype.CodeInvalid)
-	check(t, "Cancel", retrytype.CodeOf(p.Cancel(t.Context(), saga.Call{}, never, never)), retrytype.CodeInvalid)
+	check(t, "Cancel", retrytype.CodeOf(p.Cancel(t.Context(), "", never, never)), retrytype.CodeInvalid)
 }
 
 // The action cannot move its barrier out of CANCELLED, nor replace another attempt's result.
 func TestParticipant_FirstToFinishWins(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newFixture(t).client())
+	p := saga.NewParticipant(newClient(t, memory.New()))
 	returns := func(result string) func(context.Context) ([]byte, error) {
 		return func(context.Context) ([]byte, error) { return []byte(result), nil }
 	}
 
-	cancelled, repeated := saga.Call{OriginalKey: "cancelled"}, saga.Call{OriginalKey: "repeated"}
+	cancelled, repeated := "cancelled", "repeated"
 	_, err := p.Do(t.Context(), cancelled, func(ctx context.Context) ([]byte, error) {
 		return nil, p.Cancel(ctx, cancelled, returns("settled"), returns("undone"))
 	})
@@ -127,10 +128,10 @@ func TestParticipant_FirstToFinishWins(t *testing.T) {
 
 func TestParticipant_DoesNotStoreLargeResult(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newFixture(t).client())
-	large := func(context.Context) ([]byte, error) { return make([]byte, saga.MaxResultBytes+1), nil }
-	for _, want := range []int{saga.MaxResultBytes + 1, 0} {
-		got, err := p.Do(t.Context(), saga.Call{OriginalKey: "k"}, large)
+	p := saga.NewParticipant(newClient(t, memory.New()))
+	large := func(context.Context) ([]byte, error) { return make([]byte, 8<<10+1), nil }
+	for _, want := range []int{8<<10 + 1, 0} {
+		got, err := p.Do(t.Context(), "k", large)
 		check(t, "the result's length", len(got), want)
 		check(t, "the error", err, nil)
 	}
@@ -138,14 +139,14 @@ func TestParticipant_DoesNotStoreLargeResult(t *testing.T) {
 
 func TestParticipantIn_BarrierCommitsWithTransaction(t *testing.T) {
 	t.Parallel()
-	l := newFixture(t)
-	p, c := saga.NewParticipant(l.client()), saga.Call{OriginalKey: "k"}
+	db := memory.New()
+	p, c := saga.NewParticipant(newClient(t, db)), "k"
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return nil, nil }
 
-	for _, want := range []error{errBroken, nil, nil} {
-		err := l.memory.Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, tx store.DB) error {
-			_, err := p.In(l.memory.Within(tx)).Do(ctx, c, run)
+	for _, want := range []error{errors.New("broken"), nil, nil} {
+		err := db.Transact(t.Context(), store.TxOptions{}, func(ctx context.Context, tx store.DB) error {
+			_, err := p.In(db.Within(tx)).Do(ctx, c, run)
 			return errors.Join(err, want)
 		})
 		check(t, "the transaction ended as intended", errors.Is(err, want), true)

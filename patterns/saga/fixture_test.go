@@ -2,201 +2,271 @@ package saga_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"runtime"
-	"slices"
+	"math"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-var start = time.Date(2026, 3, 29, 0, 59, 57, 0, time.UTC)
-
-// counter is a seeded source that differs per runner.
-type counter struct{ n uint64 }
-
-func (c *counter) Uint64() uint64 {
-	c.n++
-	return c.n * 0x9e3779b97f4a7c15
+type order struct {
+	Item     string
+	Discount *int     // an explicit zero has another stored form
+	Done     []string // the steps that have changed the state
 }
 
-// die simulates a crash by ending the goroutine.
-func die() { runtime.Goexit() }
+type (
+	step      = saga.Step[store.DB, order]
+	operation = retryproof.Operation[store.DB, order, string, order]
+)
 
-// dies runs step and reports whether it crashed.
-func dies(step func()) (died bool) {
-	died = true
-	var wait sync.WaitGroup
-	wait.Go(func() {
-		step()
-		died = false
+var (
+	scope   = retrytype.Scope{Caller: "ann", Key: "k1"}
+	tea     = order{Item: "tea", Discount: new(0)}
+	refused = &retryproof.Failure{Code: "refused", Conclusive: true}
+)
+
+type reservation struct {
+	item  string
+	count int
+}
+
+var reservations = store.NewTable("reservations", func(r *reservation, c *store.Columns) {
+	store.Text(c, "item", &r.item)
+	c.Key()
+	c.Sums()
+	store.Int(c, "count", &r.count)
+})
+
+// shop is a database and its providers, in virtual time. The providers can be searched, but do not
+// deduplicate.
+type shop struct {
+	*testing.T
+	db *memory.Store
+
+	mu       sync.Mutex
+	effects  []string          // the steps that have taken effect at a provider, in order
+	keys     map[string]string // by step
+	rejects  map[string]error  // what a step returns instead of taking effect
+	responds map[string]error  // what a step returns after taking effect
+}
+
+func inShop(t *testing.T, test func(*shop)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		test(&shop{T: t, db: memory.New(), keys: map[string]string{}, rejects: map[string]error{}, responds: map[string]error{}})
 	})
-	wait.Wait()
-	return died
 }
 
-// fixture holds the store and clock shared by a test's runners.
-type fixture struct {
-	t      *testing.T
-	clock  *clocktest.Clock
-	memory *memory.Store
-	store  store.DB // memory, or a wrapper that injects faults
-	rand   *counter
-	seen   []string
-	alarms []saga.Alarm
+func (s *shop) reject(name string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rejects[name] = err
 }
 
-func newFixture(t *testing.T) *fixture {
-	m := memory.NewFrom(&counter{})
-	return &fixture{t: t, clock: clocktest.New(start), memory: m, store: m, rand: &counter{}}
+func (s *shop) keyOf(name string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keys[name]
 }
 
-// Observe records each event with the part of its key that follows the saga's ID.
-func (l *fixture) Observe(o retryproof.Observation) {
-	_, call, _ := strings.Cut(o.ID, ":")
-	l.seen = append(l.seen, strings.TrimSpace(o.Event+" "+call))
+// write returns a step that adds n to the reserved stock.
+func (s *shop) write(name string, n int) step {
+	return saga.Tx(name, func(ctx context.Context, db store.DB, o *order) error {
+		o.Done = append(o.Done, name)
+		err := db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+			reservations.Add(tx, &reservation{o.Item, n})
+			return nil
+		}})
+		if err != nil {
+			return err
+		}
+
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.rejects[name]
+	})
 }
 
-func (l *fixture) client() *retryproof.Client[*store.Tx] {
-	l.t.Helper()
-	config := retryproof.Config{Service: "test", Clock: l.clock, Rand: l.rand, Observer: l, Logger: slog.New(slog.DiscardHandler)}
-	client, err := retryproof.New(store.Portable(l.store), config)
+func (s *shop) call(name string, configure ...func(*operation)) step {
+	op := operation{
+		Repeat:    retryproof.Never(),
+		SendsOnce: true,
+		Call: func(_ context.Context, key string, _ order) (string, error) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if err := s.rejects[name]; err != nil {
+				return "", err
+			}
+			s.effects, s.keys[name] = append(s.effects, name), key
+			return name, s.responds[name]
+		},
+		Lookup: func(_ context.Context, key string, _ order) (string, error) {
+			if s.keyOf(name) != key {
+				return "", retryproof.ErrNotFound
+			}
+			return name, nil
+		},
+		Commit: func(_ context.Context, _ store.DB, o order, reply string) (order, error) {
+			o.Done = append(o.Done, reply)
+			return o, nil
+		},
+	}
+	for _, change := range configure {
+		change(&op)
+	}
+	return saga.Call(name, op)
+}
+
+func withoutLookup(op *operation) { op.Lookup = nil }
+func repeated(op *operation)      { op.Repeat = retryproof.Within(time.Hour) }
+
+// replica is a process that runs the saga "checkout".
+type replica struct {
+	*shop
+	client   *retryproof.Client[store.DB]
+	checkout *saga.Saga[store.DB, order]
+	stop     func()
+}
+
+// deploy starts a replica whose saga reserves, charges, and then takes the given steps.
+func (s *shop) deploy(rest ...step) *replica {
+	return s.deploySteps(append([]step{s.reserve(), s.call("charge").Undo(s.call("refund"))}, rest...)...)
+}
+
+func (s *shop) reserve() step { return s.write("reserve", 1).Undo(s.write("release", -1)) }
+
+func (s *shop) deploySteps(steps ...step) *replica {
+	s.Helper()
+	client := newClient(s.T, s.db)
+	checkout, err := saga.Define(client, "checkout", steps...)
+	s.must(err)
+
+	ctx, cancel := context.WithCancel(s.Context())
+	done := make(chan error)
+	go func() { done <- client.Run(ctx) }()
+	stop := sync.OnceFunc(func() {
+		cancel()
+		check(s.T, "the error of Run", <-done, nil)
+	})
+	s.Cleanup(stop)
+	return &replica{shop: s, client: client, checkout: checkout, stop: stop}
+}
+
+func newClient(t *testing.T, db *memory.Store) *retryproof.Client[store.DB] {
+	t.Helper()
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		l.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return client
 }
 
-func (l *fixture) config() saga.Config {
-	return saga.Config{
-		AlertAfter: 3,
-		Alert:      func(_ context.Context, a saga.Alarm) { l.alarms = append(l.alarms, a) },
-	}
+func (r *replica) start(o order) error {
+	return r.client.Transact(r.Context(), func(ctx context.Context, tx store.DB) error {
+		return r.checkout.Start(ctx, tx, scope, o)
+	})
 }
 
-// runner returns a runner that represents a new process.
-func (l *fixture) runner(d ...saga.Definition) *saga.Runner {
-	l.t.Helper()
-	r, err := saga.New(l.client(), l.config(), d...)
+// wantAfter lets time pass, and then compares the saga, the providers' effects and the reserved stock.
+func (r *replica) wantAfter(d time.Duration, status saga.Status, effects string, reserved int) saga.Record[order] {
+	r.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+
+	record, err := r.checkout.Get(r.Context(), r.checkout.ID(scope))
+	r.must(err)
+	stock, err := reservations.Find(r.Context(), r.db, store.S("tea"))
+	r.must(err)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	check(r.T, "status", record.Status, status)
+	check(r.T, "effects", strings.Join(r.effects, " "), effects)
+	check(r.T, "reserved", stock.count, reserved)
+	return record
+}
+
+// request returns what the console shows for a step.
+func (r *replica) request(name string) admin.Request {
+	r.Helper()
+	console := admin.New(r.client)
+	root, err := console.Request(r.Context(), r.checkout.ID(scope))
+	r.must(err)
+
+	for _, each := range root.Saga.Steps {
+		if each.Name == name {
+			request, err := console.Request(r.Context(), each.ID)
+			r.must(err)
+			return request
+		}
+	}
+	r.Fatalf("the saga has no step %q", name)
+	return admin.Request{}
+}
+
+func (r *replica) act(kind admin.Kind, name string) {
+	r.Helper()
+	r.submit(r.client, kind, string(r.request(name).ID))
+}
+
+func (s *shop) submit(client *retryproof.Client[store.DB], kind admin.Kind, target string) {
+	s.Helper()
+	command := admin.Command{Kind: kind, Targets: []string{target}, Actor: "olga", Reason: "checked"}
+	actions, err := admin.New(client).Submit(s.Context(), command)
+	s.must(err)
+	check(s.T, "the action ("+actions[0].Detail+")", actions[0].Status, admin.Done)
+}
+
+func (r *replica) wantConflicts(n int) {
+	r.Helper()
+	page, err := admin.New(r.client).Conflicts(r.Context(), admin.Filter{})
+	r.must(err)
+	check(r.T, "conflicts", len(page.Items), n)
+}
+
+func (s *shop) backup() *memory.Store {
+	time.Sleep(time.Second / 2)
+	synctest.Wait()
+	backup := memory.New()
+	backup.SetID(s.db.ID())
+	for _, table := range append(retryproof.Tables(), reservations.Schema) {
+		rows, err := s.db.List(s.Context(), store.List{Table: table, Limit: math.MaxInt})
+		s.must(err)
+		for _, row := range rows {
+			s.must(backup.Session().Write(s.Context(), []store.Write{{Key: table.Of(row), Row: row}}))
+		}
+	}
+	return backup
+}
+
+// restore stops the replica, and replaces the database as the restore guide says.
+func (r *replica) restore(backup *memory.Store) {
+	r.Helper()
+	r.stop()
+	r.db = backup
+	r.submit(newClient(r.T, backup), admin.Restored, "backup")
+}
+
+func (s *shop) must(err error) {
+	s.Helper()
 	if err != nil {
-		l.t.Fatal(err)
+		s.Fatal(err)
 	}
-	return r
 }
-
-func (l *fixture) start(r *saga.Runner, name string, id retrytype.ID) saga.Record {
-	l.t.Helper()
-	rec, err := r.Start(l.t.Context(), saga.Start{ID: id, Name: name, Input: []byte("12A")})
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	return rec
-}
-
-func (l *fixture) read(id retrytype.ID) saga.Record {
-	l.t.Helper()
-	rec, err := saga.Read(l.t.Context(), l.memory, id)
-	if err != nil || rec == nil {
-		l.t.Fatalf("got %v, %v, want the saga %s", rec, err, id)
-	}
-	return *rec
-}
-
-// once calls RunOnce and reports an injected crash. It ignores errors.
-func (l *fixture) once(r *saga.Runner) (n int, crashed bool) {
-	var err error
-	crashed = dies(func() { n, err = r.RunOnce(l.t.Context()) })
-	return n, crashed || errors.Is(err, worker.ErrGoexit)
-}
-
-// settle calls RunOnce until the saga is final, skipping leases and backoff between calls.
-func (l *fixture) settle(id retrytype.ID, d saga.Definition) saga.Record {
-	l.t.Helper()
-	r := l.runner(d)
-	for range 60 {
-		if rec := l.read(id); rec.State.Final() {
-			return rec
-		}
-		if _, crashed := l.once(r); crashed {
-			r = l.runner(d)
-		}
-		l.clock.Advance(20 * time.Minute)
-	}
-
-	l.t.Fatalf("the saga does not end: %+v, alarms %v", l.read(id), len(l.alarms))
-	return saga.Record{}
-}
-
-var installation = memory.NewFrom(&counter{}).ID()
-
-// nameOf returns the name that was hashed into key, if tests refer to it, and otherwise key.
-func nameOf(key string) string {
-	for _, id := range []string{"o_1:", "pay_7:"} {
-		for _, call := range []string{"seat", "charge", "cancel:seat", "cancel:refund"} {
-			if key == retrytype.KeyCompact.Derive(installation.Name(id+call)) {
-				return id + call
-			}
-		}
-	}
-	return key
-}
-
-// callee is a provider that honors idempotency keys and never expires them.
-type callee struct {
-	outcomes map[string]string // key → result
-	calls    []string          // every call that arrived, by key
-	net      map[string]int64  // net amount by kind
-}
-
-func newCallee() *callee { return &callee{outcomes: map[string]string{}, net: map[string]int64{}} }
-
-// do applies an effect once per key.
-func (c *callee) do(key, kind string, amount int64) string {
-	key = nameOf(key)
-	c.calls = append(c.calls, key)
-	if r, known := c.outcomes[key]; known {
-		return r
-	}
-	c.net[kind] += amount
-	r := fmt.Sprintf("%s_%d", kind, len(c.outcomes)+1)
-	c.outcomes[key] = r
-	return r
-}
-
-func (c *callee) count(key string) int {
-	n := 0
-	for _, k := range c.calls {
-		if k == key {
-			n++
-		}
-	}
-	return n
-}
-
-func done(context.Context, saga.Call) ([]byte, error) { return nil, nil }
 
 func check[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {
 		t.Errorf("%s: got %v, want %v", what, got, want)
 	}
-}
-
-func keysOf(rec saga.Record) []string {
-	var out []string
-	for _, e := range rec.Log {
-		out = append(out, e.Key+"="+string(e.State))
-	}
-	return slices.Clip(out)
 }

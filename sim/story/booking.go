@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -16,12 +18,16 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// sagaWriteTimeout is how long a saga's lease outlasts a call, to write its outcome.
-const sagaWriteTimeout = time.Second
+// bookingScope identifies the saga by the client's idempotency key.
+var bookingScope = retrytype.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1}
 
-// bookingID is the saga's ID, derived from the client's idempotency key.
-var bookingID = retrytype.DeriveScoped("book",
-	retrytype.Scope{Endpoint: "bookings", Caller: buyer, Key: keyK1})
+// booking is the state of a saga.
+type booking struct{ ChargeID string }
+
+type (
+	bookingStep = saga.Step[*store.Tx, booking]
+	bookingCall = func(ctx context.Context, key string, b booking) (string, error)
+)
 
 // flight is a booking saga that reserves a seat and charges a card.
 type flight struct {
@@ -33,6 +39,8 @@ type flight struct {
 	delayHold bool
 	// cancelled makes the airline reject the ticket sale.
 	cancelled bool
+	// latest is the server that was started last.
+	latest *bookingServer
 }
 
 // bookingServer is a simulated server that runs the booking saga.
@@ -41,7 +49,7 @@ type bookingServer struct {
 	server
 	// tag labels the server's lines in the timeline.
 	tag         string
-	runner      *saga.Runner
+	runner      *sagaRunner
 	participant *saga.Participant
 }
 
@@ -49,36 +57,99 @@ type bookingServer struct {
 func (f *flight) addServer(name, tag string) *bookingServer {
 	st, s := f.st, &bookingServer{flight: f, tag: tag}
 	s.p, s.d = st.w.AddProcess(name)
-	client := st.sagaClient(s.d.DB, s.d)
-	client.AddObserver(s)
-
 	s.participant = saga.NewParticipant(st.sagaClient(st.store, s.d))
-	seat := saga.Step{Name: "seat", Action: s.hold, CancelName: "release", Cancel: s.release}
+
+	seat := s.step("seat", s.hold).Undo(s.step("release", s.release))
 	if f.delayHold {
-		seat.MaxAttempts = 1
+		seat = seat.AbandonAfter(0)
 	}
-	s.runner = st.sagaRunner(client, "booking", seat,
-		saga.Step{Name: "charge", Action: s.charge, CancelName: "refund", Cancel: s.refund},
-		saga.Step{Name: "ticket", Action: s.sell})
+	s.runner = st.defineSaga(st.sagaClient(s.d.DB, s.d), "booking",
+		seat,
+		s.step("charge", s.charge).Undo(s.step("refund", s.refund)),
+		s.step("ticket", s.sell),
+	)
+
+	f.latest = s
 	return s
 }
 
-// sagaRunner returns a runner for the saga with the given name and steps.
-func (st *stage) sagaRunner(client *retryproof.Client[*store.Tx], name string, steps ...saga.Step) *saga.Runner {
-	config := saga.Config{CallTimeout: st.p.Deadline, MinBackoff: time.Millisecond}
-	r, err := saga.New(client, config, saga.Definition{Name: name, Steps: steps})
-	st.recordErr(err)
-	return r
+// step returns a step whose calls appear in the timeline.
+func (s *bookingServer) step(name string, call bookingCall) bookingStep {
+	return s.st.sagaStep("book_7", name, func(ctx context.Context, key string, b booking) (string, error) {
+		s.st.addLine("saga log", s.tag, "log", "book_7:%s is claimed, before the call", name)
+		reply, err := call(ctx, key, b)
+
+		outcome := choose(err == nil, "succeeds", "has an unknown outcome")
+		if _, rejected := errors.AsType[*retryproof.Failure](err); rejected {
+			outcome = "is rejected"
+		}
+		s.st.addLine("saga log", s.tag, "log", "book_7:%s %s", name, outcome)
+		return reply, err
+	})
 }
 
-// advanceSaga starts or resumes a saga, runs it as far as possible and returns its state.
-func (st *stage) advanceSaga(r *saga.Runner, start saga.Start) saga.State {
-	rec, err := r.Start(background, start)
-	if err == nil {
-		rec, err = r.Advance(background, start.ID)
-	}
+// sagaStep returns a step whose provider deduplicates. call may return the ID of a charge.
+func (st *stage) sagaStep(sagaName, name string, call bookingCall) bookingStep {
+	return saga.Call(name, retryproof.Operation[*store.Tx, booking, string, booking]{
+		Call: func(ctx context.Context, key string, b booking) (string, error) {
+			if st.names.find(key) == "" {
+				st.names.register(sagaName+":"+name, key)
+			}
+			return call(ctx, key, b)
+		},
+		Commit: func(_ context.Context, _ *store.Tx, b booking, chargeID string) (booking, error) {
+			return booking{ChargeID: cmp.Or(chargeID, b.ChargeID)}, nil
+		},
+		Repeat:    retryproof.Within(23 * time.Hour),
+		SendsOnce: true,
+		Timeout:   st.p.Deadline,
+	})
+}
+
+// sagaRunner is a saga in one process. Like an AWS Lambda function, that process runs its client's
+// tasks only when it is invoked.
+type sagaRunner struct {
+	st     *stage
+	client *retryproof.Client[*store.Tx]
+	saga   *saga.Saga[*store.Tx, booking]
+}
+
+func (st *stage) defineSaga(client *retryproof.Client[*store.Tx], name string, steps ...bookingStep) *sagaRunner {
+	st.runsSagas = true
+	defined, err := saga.Define(client, name, steps...)
 	st.recordErr(err)
-	return rec.State
+	return &sagaRunner{st: st, client: client, saga: defined}
+}
+
+// advance starts the saga unless it exists, runs it as far as possible and returns its status.
+func (r *sagaRunner) advance(scope retrytype.Scope) saga.Status {
+	err := r.client.Transact(background, func(ctx context.Context, tx *store.Tx) error {
+		return r.saga.Start(ctx, tx, scope, booking{})
+	})
+	r.st.recordErr(err)
+
+	r.runDue()
+	return r.get(scope).Status
+}
+
+// runDue runs the steps that are due, and those that follow them.
+func (r *sagaRunner) runDue() {
+	for ran := true; ran; {
+		ran = false
+		for _, task := range r.client.Tasks() {
+			if strings.HasPrefix(task.Name, "recover:") {
+				n, err := task.RunOnce(background)
+				r.st.recordErr(err)
+				ran = ran || n > 0
+			}
+		}
+	}
+}
+
+func (r *sagaRunner) get(scope retrytype.Scope) saga.Record[booking] {
+	record, err := r.saga.Get(background, r.saga.ID(scope))
+	r.st.recordErr(err)
+	return record
 }
 
 // sagaClient returns a client on db for the sagas and barriers of the process that owns d.
@@ -89,35 +160,13 @@ func (st *stage) sagaClient(db store.DB, d payments.Deps) *retryproof.Client[*st
 	return client
 }
 
-// Observe adds the saga's progress, such as a started or compensated step, to the timeline.
-func (s *bookingServer) Observe(o retryproof.Observation) {
-	what := map[string]string{
-		saga.ObservedCalled:       "STARTED, before the call",
-		saga.ObservedDone:         "DONE",
-		saga.ObservedRejected:     "REJECTED",
-		saga.ObservedUnknown:      "UNKNOWN",
-		saga.ObservedInterrupted:  "was STARTED by a server that crashed",
-		saga.ObservedCompensating: "compensates the started steps in reverse order",
-		saga.ObservedCompleted:    "COMPLETED",
-		saga.ObservedCompensated:  "COMPENSATED",
-	}[o.Event]
-	if what == "" {
-		return
-	}
-
-	if o.ID != string(bookingID) {
-		what = s.st.names.show(o.ID) + " " + what
-	}
-	s.st.addLine("saga log", s.tag, "log", "%s", what)
-}
-
 // callAirline runs do with network latency in both directions. The airline returns no data.
-func (s *bookingServer) callAirline(ctx context.Context, do func() error) ([]byte, error) {
+func (s *bookingServer) callAirline(ctx context.Context, do func() error) (string, error) {
 	if err := s.d.Clock.Sleep(ctx, s.st.p.Network); err != nil {
-		return nil, err
+		return "", err
 	}
 	err := do()
-	return nil, cmp.Or(s.d.Clock.Sleep(ctx, s.st.p.Network), err)
+	return "", cmp.Or(s.d.Clock.Sleep(ctx, s.st.p.Network), err)
 }
 
 // effect is an action that a saga participant runs behind its barrier.
@@ -132,7 +181,7 @@ func (s *bookingServer) setSeat(state string) effect {
 	}
 }
 
-func (s *bookingServer) sell(ctx context.Context, _ saga.Call) ([]byte, error) {
+func (s *bookingServer) sell(ctx context.Context, _ string, _ booking) (string, error) {
 	return s.callAirline(ctx, func() error {
 		if s.cancelled {
 			s.st.addLine("airline", s.tag, "seat", "the flight is cancelled: no ticket")
@@ -143,28 +192,28 @@ func (s *bookingServer) sell(ctx context.Context, _ saga.Call) ([]byte, error) {
 	})
 }
 
-func (s *bookingServer) hold(ctx context.Context, c saga.Call) ([]byte, error) {
+func (s *bookingServer) hold(ctx context.Context, key string, _ booking) (string, error) {
 	if s.delayHold {
 		s.delayHold = false
-		s.holdLate(c)
-		return nil, s.d.Clock.Sleep(ctx, 24*time.Hour*365) // blocks until the call times out
+		s.holdLate(key)
+		return "", s.d.Clock.Sleep(ctx, 24*time.Hour*365) // blocks until the call times out
 	}
 
 	return s.callAirline(ctx, func() error {
-		_, err := s.participant.Do(background, c, s.setSeat("HELD"))
+		_, err := s.participant.Do(background, key, s.setSeat("HELD"))
 		return err
 	})
 }
 
-// holdLate makes the reservation c reach the airline at Params.LateAt.
-func (s *bookingServer) holdLate(c saga.Call) {
+// holdLate makes the reservation reach the airline at Params.LateAt.
+func (s *bookingServer) holdLate(key string) {
 	st := s.st
 	st.addLine("network", s.tag, "stuck", "the reservation call is delayed until %s", Seconds(st.p.LateAt))
 
 	p, airline := st.w.AddProcess("airline")
 	st.w.Go(p, st.p.LateAt-st.w.Now(), func() {
-		st.addLine("airline", "late", "arrive", "the delayed original arrives, key %s", st.names.key(c.Key))
-		_, err := saga.NewParticipant(st.sagaClient(st.store, airline)).Do(background, c, s.setSeat("HELD"))
+		st.addLine("airline", "late", "arrive", "the delayed original arrives, key %s", st.names.key(key))
+		_, err := saga.NewParticipant(st.sagaClient(st.store, airline)).Do(background, key, s.setSeat("HELD"))
 		what := "done"
 		if err != nil {
 			what = err.Error()
@@ -177,52 +226,41 @@ func (s *bookingServer) holdLate(c saga.Call) {
 	})
 }
 
-func (s *bookingServer) release(ctx context.Context, c saga.Call) ([]byte, error) {
+func (s *bookingServer) release(ctx context.Context, _ string, _ booking) (string, error) {
 	return s.callAirline(ctx, func() error {
 		before := s.seat
-		err := s.participant.Cancel(background, c, s.setSeat("HELD"), s.setSeat("FREE"))
+		err := s.participant.Cancel(background, saga.UndoneKey(ctx), s.setSeat("HELD"), s.setSeat("FREE"))
 		if before == s.seat {
 			s.st.addLine("airline", s.tag, "mark", "no seat is held: writes a CANCELLED barrier for %s",
-				s.st.names.key(c.OriginalKey))
+				s.st.names.key(saga.UndoneKey(ctx)))
 		}
 		return err
 	})
 }
 
-// chargeCard returns the effect that charges the card and returns the charge's ID.
-func (s *bookingServer) chargeCard(c saga.Call) effect {
-	return func(ctx context.Context) ([]byte, error) {
-		got, err := s.d.PSP.Charge(ctx, s.st.chargeRequest(c.OriginalKey, string(c.SagaID)))
-		if err == nil && got.State == psp.Declined {
-			return nil, &retryproof.Failure{Code: "card-declined", Message: "the card was declined"}
-		}
-		return []byte(got.ID), err
+func (s *bookingServer) charge(ctx context.Context, key string, _ booking) (string, error) {
+	got, err := s.d.PSP.Charge(ctx, s.st.chargeRequest(key, "book_7"))
+	if err == nil && got.State == psp.Declined {
+		return "", &retryproof.Failure{Code: "card-declined", Message: "the card was declined", Reference: got.ID}
 	}
+	return got.ID, err
 }
 
-func (s *bookingServer) charge(ctx context.Context, c saga.Call) ([]byte, error) {
-	return s.participant.Do(ctx, c, s.chargeCard(c))
-}
-
-func (s *bookingServer) refund(ctx context.Context, c saga.Call) ([]byte, error) {
-	return nil, s.participant.Cancel(ctx, c, s.chargeCard(c), func(ctx context.Context) ([]byte, error) {
-		id, _ := c.Result("charge")
-		_, err := s.d.PSP.Refund(ctx, psp.RefundRequest{
-			Key:       c.Key,
-			Reference: string(c.SagaID) + ":refund",
-			ChargeID:  string(id),
-			Payment:   string(c.SagaID),
-			Amount:    s.st.p.Amount,
-			Currency:  currency,
-		})
-		return nil, err
+func (s *bookingServer) refund(ctx context.Context, key string, b booking) (string, error) {
+	_, err := s.d.PSP.Refund(ctx, psp.RefundRequest{
+		Key:       key,
+		Reference: "book_7:refund",
+		ChargeID:  b.ChargeID,
+		Payment:   "book_7",
+		Amount:    s.st.p.Amount,
+		Currency:  currency,
 	})
+	return "", err
 }
 
 // startBooking sends the phone's first booking request (A1) for flight f, and returns f.
 func (st *stage) startBooking(f *flight) *flight {
 	f.st, f.seat = st, "FREE"
-	st.names.register("book_7", string(bookingID))
 	f.book(0, "api-1", "A1")
 	return f
 }
@@ -236,8 +274,8 @@ func (f *flight) book(at time.Duration, node, tag string) {
 		what := fmt.Sprintf("sends %s: seat 12A, %s, key K1", tag, dollars(st.p.Amount))
 		st.call(request{tag: tag}, s.p, what, func(a *Response) {
 			st.addLine(node, tag, "start", "starts or resumes saga book_7, whose ID is derived from K1")
-			state := st.advanceSaga(s.runner, saga.Start{ID: bookingID, Name: "booking", Input: []byte("12A")})
-			a.Status = cmp.Or(map[saga.State]int{saga.Completed: 201, saga.Compensated: 409}[state], 202)
+			state := s.runner.advance(bookingScope)
+			a.Status = cmp.Or(map[saga.Status]int{saga.Completed: 201, saga.Compensated: 409}[state], 202)
 			a.BodyState = string(state)
 		})
 	})
@@ -256,12 +294,14 @@ func (f *flight) finish(t time.Duration) {
 		}))
 	}
 
-	rec, err := saga.Read(background, st.store, bookingID)
-	st.recordErr(err)
-	rec = cmp.Or(rec, &saga.Record{State: "none"})
-	st.setFinal("the saga", rec.State)
+	var record saga.Record[booking]
+	st.w.Go(f.latest.p, 0, func() { record = f.latest.runner.get(bookingScope) })
+	st.runUntil(st.w.Now() + time.Second)
+
+	reached := slices.DeleteFunc(record.Steps, func(s saga.StepRecord) bool { return s.State == "" })
+	st.setFinal("the saga", record.Status)
 	st.setFinal("seat 12A", f.seat)
-	st.setFinal("the saga's log", listOf(rec.Log, func(e saga.Entry) string {
-		return st.names.show(e.Key) + " " + string(e.State)
+	st.setFinal("the saga's log", listOf(reached, func(s saga.StepRecord) string {
+		return s.Name + " " + string(s.State)
 	}))
 }

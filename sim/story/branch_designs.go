@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -90,7 +91,7 @@ func (n *naive) sagaWithKeys(s server) error {
 func (n *naive) sagaWithoutKeys(s server) error {
 	return n.saga(s, retrytype.ID(s.randomID("saga")), func(key string) error {
 		if err := n.charge(s, key); err != nil {
-			return retrytype.Reject("timeout", "the charge timed out", err)
+			return &retryproof.Failure{Code: "timeout", Message: "the charge timed out"}
 		}
 		return nil
 	})
@@ -98,14 +99,14 @@ func (n *naive) sagaWithoutKeys(s server) error {
 
 // saga runs a two-step order saga: reserve, then charge.
 func (n *naive) saga(s server, id retrytype.ID, charge func(key string) error) error {
-	n.names.register(string(id), string(id))
-	nothing := func(context.Context, saga.Call) ([]byte, error) { return nil, nil }
-	pay := func(_ context.Context, c saga.Call) ([]byte, error) { return nil, charge(c.Key) }
-	r := n.sagaRunner(n.sagaClient(n.store, s.d), "order",
-		saga.Step{Name: "reserve", Action: nothing, Cancel: nothing, CancelName: "release"},
-		saga.Step{Name: "charge", Action: pay, Cancel: nothing, CancelName: "refund"})
+	nothing := func(context.Context, string, booking) (string, error) { return "", nil }
+	pay := func(_ context.Context, key string, _ booking) (string, error) { return "", charge(key) }
+	r := n.defineSaga(n.sagaClient(n.store, s.d), "order",
+		n.sagaStep(string(id), "reserve", nothing).Undo(n.sagaStep(string(id), "release", nothing)),
+		n.sagaStep(string(id), "charge", pay),
+	)
 
-	state := n.advanceSaga(r, saga.Start{ID: id, Name: "order", Input: []byte(order)})
+	state := r.advance(retrytype.Scope{Key: retrytype.Key(id)})
 	if state != saga.Completed {
 		return fmt.Errorf("the order saga did not complete; its state is %s", state)
 	}

@@ -19,8 +19,8 @@ func sagaConstraints(p Params) []constraint {
 			"max(2·network, 2·psp_latency) < deadline: the airline and the payment provider must respond in time",
 		},
 		{
-			leaves+p.Deadline+2*p.Network < p.ClientTimeout,
-			"5·network + deadline < client_timeout: the first request must finish before the retry",
+			leaves+p.Deadline+2*p.Network+time.Second < p.ClientTimeout,
+			"5·network + deadline + 1 s < client_timeout: the step must be due again before the retry",
 		},
 		{
 			leaves+2*p.PSPLatency+3*p.Network < p.ClientTimeout,
@@ -49,11 +49,7 @@ func runSagaCrash(st *stage) {
 		s := f.addServer("api-2", "resume")
 		st.w.Go(s.p, 0, func() {
 			st.addLine("api-2", "resume", "resume", "scans for abandoned sagas")
-			n, err := s.runner.RunOnce(background)
-			st.recordErr(err)
-			if n == 0 {
-				st.addLine("api-2", "resume", "nothing", "finds nothing to do")
-			}
+			s.runner.runDue()
 		})
 	})
 	f.finish(st.p.ResumeAt)
@@ -75,8 +71,7 @@ var sagaBranches = []scenario{{
 	expect: func(p Params, r *Result) {
 		r.expectResponse(chosen, "A1", "A1", "409 COMPENSATED", 0)
 		expectFlight(p, r, "COMPENSATED", "FREE", 0,
-			"book_7:seat DONE, book_7:charge REJECTED, book_7:cancel:refund DONE, "+
-				"book_7:cancel:release DONE")
+			"seat SUCCEEDED, charge FAILED, release SUCCEEDED")
 	},
 }, {
 	id:    "saga-refund",
@@ -89,10 +84,9 @@ var sagaBranches = []scenario{{
 		back := chargeSentAt(p) + 3*p.PSPLatency + 2*p.Network
 		r.expectResponse(chosen, "A1", "A1", "409 COMPENSATED", 0)
 		r.expectFinal(chosen, "refunds",
-			fmt.Sprintf("re_1 (book_7:cancel:refund) %s at %s", amount(p.Amount), Seconds(back)))
+			fmt.Sprintf("re_1 (book_7:refund) %s at %s", amount(p.Amount), Seconds(back)))
 		expectFlight(p, r, "COMPENSATED", "FREE", 1,
-			"book_7:seat DONE, book_7:charge DONE, book_7:ticket REJECTED, "+
-				"book_7:cancel:refund DONE, book_7:cancel:release DONE")
+			"seat SUCCEEDED, charge SUCCEEDED, ticket FAILED, refund SUCCEEDED, release SUCCEEDED")
 		r.expectViolation("none")
 	},
 }, {
@@ -114,8 +108,8 @@ var sagaBranches = []scenario{{
 		"log with the same keys.",
 	constraints: func(p Params) []constraint {
 		return append(sagaConstraints(p), constraint{
-			p.ResumeAt > chargeSentAt(p)+p.Deadline+sagaWriteTimeout+p.Margin,
-			"3·network + deadline + 1 s + margin < resume_at: the crashed server's lease must have expired",
+			p.ResumeAt > chargeSentAt(p)+15*time.Second+p.Margin,
+			"3·network + 15 s + margin < resume_at: the crashed server's lease must have expired",
 		})
 	},
 	program: runSagaCrash,
@@ -140,7 +134,7 @@ var sagaBranches = []scenario{{
 	expect:  expectLateOriginal,
 }}
 
-const bookedLog = "book_7:seat DONE, book_7:charge DONE, book_7:ticket DONE"
+const bookedLog = "seat SUCCEEDED, charge SUCCEEDED, ticket SUCCEEDED"
 
 func expectLateOriginal(p Params, r *Result) {
 	// If it arrives before the release, it is done and then undone.
@@ -148,7 +142,7 @@ func expectLateOriginal(p Params, r *Result) {
 	r.expectFinal(chosen, "the delayed original", late)
 	r.expectResponse(chosen, "A1", "A1", "409 COMPENSATED", 0)
 	expectFlight(p, r, "COMPENSATED", "FREE", 0,
-		"book_7:seat UNKNOWN, book_7:cancel:release DONE")
+		"seat FAILED, release SUCCEEDED")
 }
 
 // expectFlight checks the outcome of the flight booking saga: its final state, the seat's state,

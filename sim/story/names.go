@@ -91,13 +91,6 @@ func (n *names) key(key string) string {
 		if key != "" && key == installation.ProviderKey(retrytype.ID(k.ID), retrytype.KeyCompact) {
 			return k.Name + choose(strings.HasPrefix(k.ID, "ref_"), ":refund", ":charge")
 		}
-
-		// The steps of a saga hash their names.
-		for _, call := range []string{":charge", ":refund", ":seat", ":cancel:refund"} {
-			if key == retrytype.KeyCompact.Derive(n.prefix+k.ID+call) {
-				return k.Name + call
-			}
-		}
 	}
 	return n.show(key)
 }

@@ -162,7 +162,7 @@ func (p *Params) branchFields() []field {
 		{"move_at", "10", chosen, &p.MoveAt,
 			"when the user moves an email from the inbox to the archive (branch M)"},
 		{"delete_at", "40", chosen, &p.DeleteAt, "when the user deletes the email (branch M)"},
-		{"resume_at", "12", chosen, &p.ResumeAt,
+		{"resume_at", "20", chosen, &p.ResumeAt,
 			"when a second server resumes the crashed booking saga (branch saga-crash)"},
 		{"late_at", "60", chosen, &p.LateAt,
 			"when the delayed seat reservation reaches the airline (branch saga-late)"},

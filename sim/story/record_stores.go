@@ -29,6 +29,9 @@ const (
 // observe adds a database call to the timeline. The simulator reports every committed call,
 // including those whose caller crashes before it sees the result.
 func (st *stage) observe(call sim.StoreCall) {
+	if st.runsSagas { // their operations are not payments
+		return
+	}
 	if isSending(call) {
 		st.recordSending(call)
 		return

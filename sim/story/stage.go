@@ -45,6 +45,8 @@ func newDB() store.DB { return memory.NewFrom(sim.FixedRand{}) }
 
 // stage holds the state of a running scenario.
 type stage struct {
+	runsSagas bool // instead of the payment service
+
 	p     Params
 	env   environment
 	w     *sim.World

@@ -106,9 +106,6 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 	if c.Work.Stage == "finished" {
 		return requests.list(ctx, c, out, c.Work.Stage, query)
 	}
-	if c.API == "" {
-		fmt.Fprintln(out.Stderr, "sagas are listed only with --api")
-	}
 	return work.list(ctx, c, out, c.Work.Stage, query)
 }
 

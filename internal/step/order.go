@@ -1,0 +1,159 @@
+package step
+
+import (
+	"slices"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Undoing reports whether the record is that of an undo.
+func (p Position) Undoing() bool { return p.Failed != "" }
+
+// Next returns the position that follows p once its step has ended. It reports false at the end of
+// the saga.
+func (p Position) Next(succeeded bool) (Position, bool) {
+	var remaining []string
+	switch {
+	case p.Undoing():
+		undos := p.UndosAfter(p.Failed)
+		remaining = undos[slices.Index(undos, p.Step)+1:]
+	case succeeded:
+		remaining = p.StepsAfter(p.Step)
+	default:
+		p.Failed = p.Step
+		remaining = p.UndosAfter(p.Failed)
+	}
+
+	if len(remaining) == 0 {
+		return Position{}, false
+	}
+	p.Step = remaining[0]
+	return p, true
+}
+
+// StepsAfter returns the steps with a record that follow the named one, or all of them for "".
+func (p Position) StepsAfter(name string) []string {
+	var steps []string
+	for _, entry := range p.Plan[p.index(name)+1:] {
+		if !entry.Inline {
+			steps = append(steps, entry.Name)
+		}
+	}
+	return steps
+}
+
+// UndosAfter returns the undos that follow the failure of the named step, in their order.
+func (p Position) UndosAfter(failed string) []string {
+	var undos []string
+	for _, entry := range slices.Backward(p.Plan[:p.index(failed)+1]) {
+		mayHaveEffect := entry.Name != failed || entry.Barrier
+		if mayHaveEffect && entry.Undo != "" {
+			undos = append(undos, entry.Undo)
+		}
+	}
+	return undos
+}
+
+// Needed returns the steps and undos that may still follow p.
+func (p Position) Needed() []string {
+	if p.Undoing() {
+		return p.UndosAfter(p.Failed)
+	}
+	last := p.Plan[len(p.Plan)-1].Name
+	return append(p.StepsAfter(p.Step), p.UndosAfter(last)...)
+}
+
+// Opposite returns the steps whose effect shows that the saga has gone the other way than p: for
+// a step, the undos that would follow its failure, and for an undo, the steps that were skipped.
+func (p Position) Opposite() []string {
+	if p.Undoing() {
+		return p.StepsAfter(p.Failed)
+	}
+	return p.UndosAfter(p.Step)
+}
+
+// Turn returns the position that a step of [Position.Opposite] would have had.
+func (p Position) Turn(opposite string) Position {
+	if p.Undoing() {
+		p.Failed = ""
+	} else {
+		p.Failed = p.Step
+	}
+	p.Step = opposite
+	return p
+}
+
+// Undone returns the step that the undo at p compensates, or "" if p is not that of an undo.
+func (p Position) Undone() string {
+	for _, entry := range p.Plan {
+		if p.Undoing() && entry.Undo == p.Step {
+			return entry.Name
+		}
+	}
+	return ""
+}
+
+func (p Position) index(name string) int {
+	return slices.IndexFunc(p.Plan, func(entry Entry) bool { return entry.Name == name })
+}
+
+// The states of a saga as a whole.
+const (
+	Running      = "RUNNING"
+	Completed    = "COMPLETED"
+	Compensating = "COMPENSATING"
+	Compensated  = "COMPENSATED"
+	UndoFailed   = "UNDO_FAILED"
+)
+
+// Progress is how far one step has come.
+type Progress struct {
+	Name  string
+	Undo  bool
+	State retrytype.State // empty if the saga has not reached it
+}
+
+// Survey returns the state of the saga, and the progress of its steps and of the undos that it
+// needs. read returns the state of a step's record. It is called in order, and only for steps that the
+// saga has reached, so the result is consistent even while the saga advances.
+func (p Position) Survey(read func(step string) (retrytype.State, error)) (string, []Progress, error) {
+	var steps []Progress
+	status, failed := Completed, ""
+	for _, entry := range p.Plan {
+		progress := Progress{Name: entry.Name}
+		switch {
+		case entry.Inline:
+			progress.State = retrytype.StateSucceeded
+		case status == Completed:
+			state, err := read(entry.Name)
+			if err != nil {
+				return "", nil, err
+			}
+			progress.State = state
+			if !state.Final() {
+				status = Running
+			} else if state != retrytype.StateSucceeded {
+				status, failed = Compensated, entry.Name
+			}
+		}
+		steps = append(steps, progress)
+	}
+
+	for _, undo := range p.UndosAfter(failed) {
+		progress := Progress{Name: undo, Undo: true}
+		if status != Compensating {
+			state, err := read(undo)
+			if err != nil {
+				return "", nil, err
+			}
+			progress.State = state
+			if !state.Final() {
+				status = Compensating
+			} else if state != retrytype.StateSucceeded {
+				status = UndoFailed
+			}
+		}
+		steps = append(steps, progress)
+	}
+	return status, steps, nil
+}

@@ -1,0 +1,64 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Restore compares a call that a provider has received with the database. Use it in the function of
+// [retryproof.Client.RequireCheck], for each recent call of this saga, oldest first. It is safe to repeat.
+//
+// key is what the step's Call received, and at is when the provider did. scope and state are the
+// arguments of [Saga.Start]. Send what you need to rebuild them to the provider, as metadata.
+//
+// If the database has lost the whole saga, Restore starts it again and reports true. Each step then
+// counts as possibly made: it is looked up, repeated if that is safe, or held for an operator.
+//
+// If a [Tx] step now returns a [*retryproof.Failure], or key belongs to no step of that saga, Restore opens
+// a conflict for an operator and reports false.
+func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S, key string, at time.Time) (bool, error) {
+	i := slices.IndexFunc(s.names, func(name string) bool { return s.providerKey(scope, name) == key })
+	if i < 0 {
+		return false, s.reportLost(ctx, scope, key, "no step of the saga with that scope has this key")
+	}
+
+	rebuilt, err := s.root.Restore(ctx, s.scopeOf(scope, ""), s.initial(state), at)
+	if failure, rejected := errors.AsType[*retryproof.Failure](err); rejected {
+		return false, s.reportLost(ctx, scope, key, "the lost saga cannot start again: "+failure.Error())
+	}
+	if err != nil {
+		return false, err
+	}
+	return rebuilt, s.restoreStep(ctx, scope, s.names[i], at)
+}
+
+// restoreStep records the proof of a loss if the database lacks a step's call.
+func (s *Saga[T, S]) restoreStep(ctx context.Context, saga retrytype.Scope, name string, at time.Time) error {
+	op, scope := s.operations[name], s.scopeOf(saga, name)
+	record, err := op.Get(ctx, op.ID(scope))
+
+	switch {
+	case retrytype.CodeOf(err) == retrytype.CodeNotFound:
+		// Its input depends on the steps before it, so the saga must reach it by itself.
+		return s.client.Control().Scheduler.Restore.FoundLost(ctx, at)
+	case record.State == retrytype.StateScheduled:
+		// The record keeps its input, so one that this release cannot decode does no harm.
+		_, err := op.Restore(ctx, scope, record.Input, at)
+		return err
+	case record.State == "":
+		return err
+	}
+	return nil
+}
+
+func (s *Saga[T, S]) reportLost(ctx context.Context, scope retrytype.Scope, key, problem string) error {
+	detail := fmt.Sprintf("saga %q: a provider has a call with the key %s, but %s", s.name, key, problem)
+	_, err := s.client.RecordConflict(ctx, s.ID(scope), "restore", detail)
+	return err
+}

@@ -1,0 +1,122 @@
+package saga_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// backupBefore starts the saga, and returns a backup in which the named step waits for a retry
+// that is due only after the restore.
+func (r *replica) backupBefore(name string) *memory.Store {
+	r.reject(name, retryproof.Throttled(2*time.Minute))
+	r.must(r.start(tea))
+	defer r.reject(name, nil)
+	return r.backup()
+}
+
+func TestRestore_DoesNotReviveACanceledSaga(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("ship", repeated))
+		backup := r.backupBefore("ship")
+		r.act(admin.Cancel, "ship")
+		r.wantAfter(time.Second, saga.Compensated, "charge refund", 0)
+
+		r.restore(backup)
+		r = s.deploy(s.call("ship", repeated))
+		r.wantAfter(5*time.Minute, saga.Compensated, "charge refund", 0)
+	})
+}
+
+func TestRestore_AdvancesASagaThatWasNotUndone(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("ship", repeated))
+		s.reject("ship", retryproof.NoEffect(nil))
+		s.must(r.start(tea))
+		r.restore(r.backup())
+
+		s.reject("ship", nil)
+		r = s.deploy(s.call("ship", repeated))
+		r.wantAfter(time.Minute, saga.Running, "charge", 1) // a refund might not be searchable yet
+		r.wantAfter(5*time.Minute, saga.Completed, "charge ship", 1)
+	})
+}
+
+func TestRestore_HoldsASagaWhoseUndoHasNoLookup(t *testing.T) {
+	t.Parallel()
+	for _, action := range []admin.Kind{admin.CallAgain, admin.NothingLost} {
+		inShop(t, func(s *shop) {
+			steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", withoutLookup)), s.call("ship", repeated)}
+			r := s.deploySteps(steps...)
+			r.restore(r.backupBefore("ship"))
+
+			r = s.deploySteps(steps...)
+			r.wantAfter(5*time.Minute, saga.Running, "charge", 1)
+			check(s.T, "stage", r.request("ship").Stage, "held")
+
+			r.act(action, "ship")
+			r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
+		})
+	}
+}
+
+func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.write("pack", 0), s.call("ship"))
+		backup := r.backupBefore("pack")
+		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
+
+		r.restore(backup)
+		s.reject("pack", refused)
+		r = s.deploy(s.write("pack", 0), s.call("ship"))
+		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
+		r.wantConflicts(1)
+	})
+}
+
+func TestRestore_RebuildsALostSaga(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("ship"))
+		backup, chargedAt := s.backup(), time.Now()
+		s.must(r.start(tea))
+		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
+		r.stop()
+
+		s.db = backup // nobody reports this restore
+		r = s.deploy(s.call("ship"))
+		for _, want := range []bool{true, false} {
+			rebuilt, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
+			s.must(err)
+			check(s.T, "rebuilt", rebuilt, want)
+		}
+
+		s.must(r.start(tea))
+		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
+		r.wantConflicts(0)
+	})
+}
+
+func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy()
+		backup, chargedAt := s.backup(), time.Now()
+		s.must(r.start(tea))
+		r.wantAfter(time.Minute, saga.Completed, "charge", 1)
+
+		r.restore(backup)
+		r = s.deploy()
+		s.reject("reserve", refused)
+		_, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
+		s.must(err)
+		r.wantConflicts(1)
+	})
+}

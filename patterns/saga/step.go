@@ -1,0 +1,156 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/step"
+)
+
+// Step is one step of a saga, or the undo of one. [Tx] and [Call] create it. T is the driver's
+// transaction type, and S is the saga's state.
+//
+// Its name is stored, and is part of the provider's key. It must be unique within the saga.
+type Step[T, S any] struct {
+	name    string
+	undo    *Step[T, S]
+	retired bool
+
+	barrier      bool
+	abandonAfter time.Duration
+
+	write func(context.Context, T, *S) error // set only by Tx
+
+	// define registers the step's operation. It hides the type of the provider's reply.
+	define func(saga *Saga[T, S], self Step[T, S]) (operation[T, S], error)
+
+	hasAbort bool
+	err      error // why the step is invalid
+}
+
+// Tx returns a step that only writes to the database. write may change the state, and its
+// transaction commits once.
+//
+// The steps before a saga's first [Call] run in the transaction of [Saga.Start], which returns
+// their error. Any other runs in a separate transaction. If it returns a [*retryproof.Failure],
+// that transaction rolls back and the saga is undone. After any other error it is retried.
+func Tx[T, S any](name string, write func(ctx context.Context, tx T, state *S) error) Step[T, S] {
+	op := localOperation[T, S, S]()
+	op.Commit = func(ctx context.Context, tx T, state S, _ step.Local) (S, error) {
+		err := write(ctx, tx, &state)
+		return state, err
+	}
+
+	s := Call(name, op)
+	s.write = write
+	if write == nil {
+		s.err = errors.New("its function is nil")
+	}
+	return s
+}
+
+// localOperation returns an operation whose call does nothing, and so can always be repeated.
+func localOperation[T, In, Out any]() retryproof.Operation[T, In, step.Local, Out] {
+	const century = 100 * 365 * 24 * time.Hour
+	nothing := func(context.Context, string, In) (step.Local, error) { return step.Local{}, nil }
+
+	return retryproof.Operation[T, In, step.Local, Out]{
+		Call:             nothing,
+		CallAfterRestore: nothing,
+		Repeat:           retryproof.Within(century),
+		SendsOnce:        true,
+		Recovery:         retryproof.RecoveryConfig{Unchecked: true},
+	}
+}
+
+// Call returns a step that calls a provider. The input of op is the saga's state, and op.Commit
+// returns the state for the next step. Without Commit, the state stays as it is.
+//
+// If the operation fails or an operator cancels it, the saga is undone. To wait for a webhook,
+// return a [*retryproof.WaitError] from op.Call, and pass the webhook to [Saga.Report].
+//
+// op.RenamedFrom is the former name of the step. op must not have Prepare; add a [Tx] step instead.
+// Redact, KeepForever and TombstoneRetention are not supported, because every step stores the state.
+func Call[T, S, Reply any](name string, op retryproof.Operation[T, S, Reply, S]) Step[T, S] {
+	s := Step[T, S]{name: name, hasAbort: op.Abort != nil}
+	if op.RenamedFrom != "" {
+		s.name = op.RenamedFrom
+	}
+	s.define = func(saga *Saga[T, S], self Step[T, S]) (operation[T, S], error) {
+		return defineOperation(saga, self, name, op)
+	}
+
+	switch {
+	case op.Call == nil:
+		s.err = errors.New("Operation.Call is required")
+	case op.Prepare != nil:
+		s.err = errors.New("a step cannot have Operation.Prepare; put a saga.Tx step before it")
+	case op.Redact != nil, op.KeepForever, op.TombstoneRetention != 0:
+		s.err = errors.New("a step cannot have Operation.Redact, KeepForever or TombstoneRetention")
+	}
+	return s
+}
+
+// Undo returns s with the step that compensates it. That runs if s has succeeded and a later step
+// fails. Undos run one at a time, in reverse order.
+//
+// An undo that ends with a [*retryproof.Failure] is listed for an operator, who can call it again,
+// and the remaining undos go on. After any other error they wait for it.
+//
+// Give an undo that calls a provider a Lookup. After a restore or failover, the saga uses it to learn
+// whether it was undone. Without one, the saga is held for an operator.
+func (s Step[T, S]) Undo(undo Step[T, S]) Step[T, S] {
+	s.undo = &undo
+	return s
+}
+
+// AbandonAfter returns s with a limit on how long its outcome may stay unknown. The first
+// inconclusive call that ends more than d after the step's first call fails it, with the code
+// "abandoned". The step's own undo then runs too, as it does after any other failure of s.
+//
+// Use it only if the called service has a barrier, as [Participant] provides: the undo must succeed if
+// the step never arrived, and the step must be rejected if it arrives later. The undo names the
+// step with [UndoneKey]. s must repeat its call [retryproof.Within] more than d.
+func (s Step[T, S]) AbandonAfter(d time.Duration) Step[T, S] {
+	s.barrier, s.abandonAfter = true, d
+	return s
+}
+
+// Retired returns s as a step that new sagas omit. Those that began with it still run it. To remove a
+// step, retire it, and delete it once those sagas have ended.
+func (s Step[T, S]) Retired() Step[T, S] {
+	s.retired = true
+	return s
+}
+
+// validate checks what can be known without the step's operation.
+func (s Step[T, S]) validate() error {
+	switch {
+	case s.name == "":
+		return errors.New("it has no name; create it with saga.Tx or saga.Call")
+	case s.err != nil:
+		return s.err
+	case s.barrier && s.undo == nil:
+		return errors.New("AbandonAfter requires Undo")
+	case s.undo == nil:
+		return nil
+	case s.barrier && (s.write != nil || s.undo.write != nil):
+		return errors.New("AbandonAfter requires the step and its undo to be calls")
+	case s.undo.hasAbort:
+		return errors.New("its undo cannot have Operation.Abort, because an operator handles that failure")
+	case s.undo.undo != nil, s.undo.retired:
+		return errors.New("its undo cannot have Undo or be Retired")
+	}
+	return nil
+}
+
+type undoneKey struct{}
+
+// UndoneKey returns the key that was sent with the step that is being undone. ctx is that of the
+// undo's Call or Lookup. For any other context, it returns "".
+func UndoneKey(ctx context.Context) string {
+	key, _ := ctx.Value(undoneKey{}).(string)
+	return key
+}

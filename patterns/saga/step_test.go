@@ -1,0 +1,65 @@
+package saga_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/patterns/saga"
+)
+
+func TestTx_FailureRollsBackAndUndoes(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.write("pack", 10), s.call("ship"))
+		s.reject("pack", refused)
+		s.must(r.start(tea))
+		r.wantAfter(time.Second, saga.Compensated, "charge refund", 0)
+		r.wantConflicts(0)
+	})
+}
+
+func TestTx_ErrorIsRetriedAndNeverUnknown(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.write("pack", 10), s.call("ship"))
+		s.reject("pack", errors.New("no such column"))
+		s.must(r.start(tea))
+		r.wantAfter(time.Minute, saga.Running, "charge", 1)
+		check(s.T, "stage", r.request("pack").Stage, "retrying")
+
+		s.reject("pack", nil)
+		r.act(admin.Retry, "pack")
+		r.wantAfter(5*time.Second, saga.Completed, "charge ship", 11)
+	})
+}
+
+func TestRetired_IsLeftOutOfNewSagas(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("insure").Retired(), s.call("ship"))
+		s.must(r.start(tea))
+		r.wantAfter(time.Second, saga.Completed, "charge ship", 1)
+	})
+}
+
+func TestAbandonAfter_UndoesTheUnknownStep(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.responds["ship"] = errors.New("timeout")
+		recall := s.call("recall", func(op *operation) {
+			call := op.Call
+			op.Call = func(ctx context.Context, key string, o order) (string, error) {
+				check(s.T, "the undone key", saga.UndoneKey(ctx), s.keyOf("ship"))
+				return call(ctx, key, o)
+			}
+		})
+		r := s.deploy(s.call("ship", repeated, withoutLookup).Undo(recall).AbandonAfter(time.Millisecond))
+		s.must(r.start(tea))
+
+		record := r.wantAfter(time.Minute, saga.Compensated, "charge ship ship recall refund", 0)
+		check(s.T, "failure", record.Failure.Code, "abandoned")
+	})
+}

@@ -1,0 +1,162 @@
+package retryproof
+
+// This file holds the rules that an operation follows if it is a step of a saga; see package step.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/step"
+)
+
+// position returns where g belongs in its saga. It reports false unless g is a step or an undo.
+func (r *Runner[Tx, In, Reply, Out]) position(g *engine.Guard) (step.Position, bool) {
+	if _, ofSaga := any((*In)(nil)).(step.AnyInput); !ofSaga {
+		return step.Position{}, false
+	}
+	at, ok := step.PositionOf(g.Input)
+	return at, ok && at.Step != ""
+}
+
+// isLocal reports whether the operation is a step that only writes to the database.
+func (r *Runner[Tx, In, Reply, Out]) isLocal() bool {
+	_, local := any((*Reply)(nil)).(*step.Local)
+	return local
+}
+
+// localOutcome returns the outcome of a local step whose transaction has rolled back with err.
+func (r *Runner[Tx, In, Reply, Out]) localOutcome(err error) (engine.Finding, error) {
+	if failure, rejected := errors.AsType[*Failure](err); rejected {
+		return r.failed("call", failure), nil
+	}
+	return engine.Finding{}, err
+}
+
+// isUndo reports whether g is an undo. Its Abort only moves on to the next undo, so its failure
+// still needs an operator.
+func (r *Runner[Tx, In, Reply, Out]) isUndo(g *engine.Guard) bool {
+	at, _ := r.position(g)
+	return at.Undoing()
+}
+
+// checkSteps returns an error if this release lacks a step that may follow g.
+func (r *Runner[Tx, In, Reply, Out]) checkSteps(g *engine.Guard) error {
+	at, ok := r.position(g)
+	if !ok {
+		return nil
+	}
+	for _, name := range at.Needed() {
+		if r.client.control.Operation(step.Operation(at.Saga, name)) == nil {
+			return fmt.Errorf("%w: saga %q was started with the step %q; define it, as Retired if new sagas should omit it",
+				engine.ErrUnreadable, at.Saga, name)
+		}
+	}
+	return nil
+}
+
+// positionBeforeLoss is like position, but reports true only if the database may have lost some of
+// the saga's progress.
+func (r *Runner[Tx, In, Reply, Out]) positionBeforeLoss(g *engine.Guard) (step.Position, bool) {
+	at, ok := r.position(g)
+	return at, ok && r.client.control.Scheduler.Restore.Loss().MayHaveRun(at.StartedAt)
+}
+
+// sagaInDoubtSince returns when the saga of g began, if it may have lost progress.
+func (r *Runner[Tx, In, Reply, Out]) sagaInDoubtSince(g *engine.Guard) (time.Time, bool) {
+	at, inDoubt := r.positionBeforeLoss(g)
+	return at.StartedAt, inDoubt
+}
+
+// mayBeUndone reports whether the saga of g may have made an undo that no lookup would find.
+func (r *Runner[Tx, In, Reply, Out]) mayBeUndone(g *engine.Guard) bool {
+	at, inDoubt := r.positionBeforeLoss(g)
+	if !inDoubt || at.Undoing() {
+		return false
+	}
+	for _, name := range at.Opposite() {
+		undo := r.client.control.Operation(step.Operation(at.Saga, name))
+		if undo != nil && !undo.Local && undo.Lookup == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// recallSaga asks the providers which way a saga went before the database lost commits. Without
+// this, a restore could revive a checkout that was refunded, and ship it unpaid.
+//
+// It returns an empty finding if the attempt at g may go on.
+func (r *Runner[Tx, In, Reply, Out]) recallSaga(ctx context.Context, g engine.Guard) (engine.Finding, error) {
+	at, inDoubt := r.positionBeforeLoss(&g)
+	if !inDoubt {
+		return engine.Finding{}, nil
+	}
+
+	// An operator may choose to undo a saga that went on, but not to advance one that was undone.
+	if at.Undoing() && g.Calls <= g.Granted {
+		return engine.Finding{}, nil
+	}
+
+	found, searchErr := r.findOpposite(ctx, g, at)
+	if found == "" && searchErr == nil {
+		return engine.Finding{}, nil
+	}
+
+	// The step may have had its own outcome before the saga turned.
+	if r.op.Lookup != nil {
+		f, err := r.lookup(ctx, g)
+		if !errors.Is(err, ErrNotFound) {
+			return f, err
+		}
+	}
+
+	if searchErr != nil {
+		return engine.Finding{}, searchErr
+	}
+	detail := fmt.Sprintf("the saga made the call %q before the database lost commits", found)
+	if at.Undoing() {
+		return engine.Finding{Source: "lookup", State: engine.Unknown, Mismatch: detail}, nil
+	}
+	return r.failed("lookup", &Failure{Code: "undone", Message: detail}), nil
+}
+
+// findOpposite returns the first step of at.Opposite that its provider knows, or "".
+func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.Guard, at step.Position) (string, error) {
+	c := r.client
+	in, err := step.Raw(g.Input)
+	if err != nil {
+		return "", err
+	}
+
+	var tooEarly error
+	for _, name := range at.Opposite() {
+		other := g
+		other.Name = step.Operation(at.Saga, name)
+		other.Scope = step.Scope(g.Scope, other.Name)
+		other.ID = c.recordID(other.Scope, other.Name)
+		in.Position = at.Turn(name)
+		other.Input = mustJSON(in)
+
+		op := c.control.Operation(other.Name)
+		if op == nil || op.Lookup == nil {
+			continue
+		}
+
+		// A search shows only the calls that began before this time.
+		searchable := c.config.Clock.Now().Add(-op.Timeout - engine.SearchLag)
+
+		f, err := op.Lookup(ctx, other)
+		switch {
+		case f.State == engine.Succeeded, f.Mismatch != "", !f.WaitUntil.IsZero():
+			return name, nil
+		case err != nil && !errors.Is(err, ErrNotFound):
+			return "", fmt.Errorf("lookup of step %q after lost commits: %w", name, err)
+		case c.control.Scheduler.Restore.Loss().MayHaveRun(searchable):
+			tooEarly = fmt.Errorf("the database may have lost a call of step %q; waiting until a lookup would show it", name)
+		}
+	}
+	return "", tooEarly
+}
