@@ -59,6 +59,11 @@ func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 
 func (r *guardRow) erase() {
 	g := &r.guard
+
+	// An operator or a failover may have reopened the operation since the scan.
+	if !g.Erasable() {
+		return
+	}
 	g.Input, g.redactedInput, g.Result = nil, nil, g.RedactedResult
 	g.Destination = ""
 }
