@@ -118,6 +118,9 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 		if err := c.checkUncalled(lost); err != nil {
 			return nil, err
 		}
+		if _, inDoubt := r.Engine.provider.InDoubtSince(&c.row.guard); inDoubt {
+			return nil, errAttempted
+		}
 		if r.Abort != nil {
 			c.hooked = c.row.out()
 		}

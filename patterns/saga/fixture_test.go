@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -180,8 +181,7 @@ func (r *replica) start(o order) error {
 // wantAfter lets time pass, and then compares the saga, the providers' effects and the reserved stock.
 func (r *replica) wantAfter(d time.Duration, status saga.Status, effects string, reserved int) saga.Record[order] {
 	r.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	r.pass(d)
 
 	record, err := r.checkout.Get(r.Context(), r.checkout.ID(scope))
 	r.must(err)
@@ -235,8 +235,7 @@ func (r *replica) wantConflicts(n int) {
 }
 
 func (s *shop) backup() *memory.Store {
-	time.Sleep(time.Second / 2)
-	synctest.Wait()
+	s.pass(time.Second / 2)
 	backup := memory.New()
 	backup.SetID(s.db.ID())
 	for _, table := range append(retryproof.Tables(), reservations.Schema) {
@@ -255,6 +254,11 @@ func (r *replica) restore(backup *memory.Store) {
 	r.stop()
 	r.db = backup
 	r.submit(newClient(r.T, backup), admin.Restored, "backup")
+}
+
+func (s *shop) pass(d time.Duration) {
+	s.must(clock.System().Sleep(s.Context(), d))
+	synctest.Wait()
 }
 
 func (s *shop) must(err error) {

@@ -25,7 +25,7 @@ import (
 func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S, key string, at time.Time) (bool, error) {
 	i := slices.IndexFunc(s.names, func(name string) bool { return s.providerKey(scope, name) == key })
 	if i < 0 {
-		return false, s.reportLost(ctx, scope, key, "no step of the saga with that scope has this key")
+		return false, s.checkForeignKey(ctx, scope, key)
 	}
 
 	rebuilt, err := s.root.Restore(ctx, s.scopeOf(scope, ""), s.initial(state), at)
@@ -55,6 +55,20 @@ func (s *Saga[T, S]) restoreStep(ctx context.Context, saga retrytype.Scope, name
 		return err
 	}
 	return nil
+}
+
+// checkForeignKey handles a call that no step of this release has made. Another release may have
+// that step, so only a missing record needs an operator.
+func (s *Saga[T, S]) checkForeignKey(ctx context.Context, scope retrytype.Scope, key string) error {
+	config := s.client.Config()
+	ctx, cancel := config.Clock.WithTimeout(ctx, config.Timeout)
+	defer cancel()
+
+	record, err := s.client.Control().IDs.Find(ctx, s.client.DB(), retrytype.ID(key))
+	if err != nil || record != nil {
+		return err
+	}
+	return s.reportLost(ctx, scope, key, "no step of the saga with that scope has this key")
 }
 
 func (s *Saga[T, S]) reportLost(ctx context.Context, scope retrytype.Scope, key, problem string) error {

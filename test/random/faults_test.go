@@ -106,6 +106,7 @@ func (w *world) loseCommits() {
 	}
 	w.promote(backup)
 	w.rewind(takenAt)
+	w.rewindCheckouts()
 
 	if w.has(restore) {
 		must(w.console().Submit(background, command(admin.Restored, "backup")))
@@ -196,5 +197,5 @@ func (r *replica) compareWithProviders(ctx context.Context, _ bool) error {
 			r.world.log(j.Job, "%s rebuilds it", r)
 		}
 	}
-	return nil
+	return r.restoreCheckouts(ctx)
 }

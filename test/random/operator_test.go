@@ -131,7 +131,7 @@ func (w *world) steer() {
 		return // it has just finished
 	}
 
-	cancels := w.chance(40)
+	cancels := w.chance(40) && !isUndo(item)
 	for _, v := range w.observe() {
 		if v.record.ID == item.ID {
 			v.note(func(f *facts) {

@@ -294,6 +294,9 @@ func (w *world) checkOrder(views []view) {
 // checkConflicts verifies that every conflict has a cause.
 func (w *world) checkConflicts(views []view) {
 	for _, conflict := range must(w.console().Conflicts(background, admin.Filter{Limit: 500})).Items {
+		if w.lostNewStep(conflict.ID) {
+			continue
+		}
 		i := slices.IndexFunc(views, func(v view) bool { return v.record.ID == conflict.ID })
 		if i < 0 {
 			w.violate(needlessOperator, nil, "conflict %q: %s", conflict.ID, conflict.Detail)

@@ -56,6 +56,7 @@ var (
 	eventOptions   = newFeature("event-options")
 	callOptions    = newFeature("call-options")
 	httpOptions    = newFeature("http-options")
+	sagas          = newFeature("sagas")
 )
 
 // What clients do.
@@ -207,7 +208,7 @@ func newPlan(seed uint64, realTime bool) plan {
 		p.remove(strongClaims)
 	}
 	if p.has(strongClaims) {
-		p.remove(startBesideDo, backlog, badNeighbour)
+		p.remove(sagas, startBesideDo, backlog, badNeighbour)
 	}
 	// An SDK that resends without a key doubles the call by itself.
 	if p.has(addedKeys) {

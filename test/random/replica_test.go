@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -29,6 +30,7 @@ type replica struct {
 	client     *retryproof.Client[store.DB]
 	admin      *admin.Admin
 	runners    map[*provider]runner
+	checkout   *saga.Saga[store.DB, basket]
 	routes     *http.ServeMux
 	closePool  func() error
 

@@ -92,6 +92,9 @@ func (r *replica) buildShop() {
 		r.addRoutes(keys, p)
 	}
 
+	if w.has(sagas) {
+		r.defineCheckout()
+	}
 	if w.has(events) {
 		r.subscribe()
 	}

@@ -43,6 +43,8 @@ type world struct {
 	broker    *messageBroker
 	providers []*provider
 	neighbour neighbour
+	checkouts []*checkout
+	partners  map[string]partner // by step
 	slots     []atomic.Pointer[replica]
 
 	actors    group // clients, operators and faults
@@ -82,6 +84,7 @@ func newWorld(seed uint64, openPool poolOpener) *world {
 	w.keyStore = w.newServer(nil)
 	w.broker = w.newBroker()
 	w.providers = []*provider{w.newProvider("card"), w.newProvider("mail")}
+	w.planCheckouts()
 	w.slots = make([]atomic.Pointer[replica], 1+setting(w, replicas, 1, 2))
 	return w
 }
@@ -92,6 +95,7 @@ func (w *world) run() {
 	defer w.close()
 
 	w.scheduleClients()
+	w.scheduleCheckouts()
 	w.scheduleOperators()
 	w.scheduleFaults()
 	time.Sleep(w.faultsLast)
@@ -102,6 +106,7 @@ func (w *world) run() {
 
 	// An operator must be able to end the rest.
 	w.finishByHand()
+	w.finishCheckouts()
 	w.checkOutcomes()
 
 	// Late duplicates must get the same results, and change nothing.
