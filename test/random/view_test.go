@@ -178,6 +178,11 @@ func (v view) hasReasonToBeUnknown() bool {
 	// A copy may be sent before a loss is ruled out. If it is declined, that says nothing about the original.
 	declinedCopy := v.declined && v.provider != nil && v.provider.maxCalls > 0
 	mayBeLost := v.doubted && (v.world.has(failover, restore) || declinedCopy)
+
+	// After a real loss, the operator does not rule out the one that a later silence suggests.
+	if v.record.Held && v.world.lookedRestored() && v.world.has(failover, restore) {
+		return true
+	}
 	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt()
 }
 
