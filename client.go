@@ -16,6 +16,7 @@ import (
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/outbox"
+	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
@@ -57,6 +58,7 @@ type Client[Tx any] struct {
 	mu         sync.Mutex
 	operations map[string]bool
 	consumers  map[string]*subscription // by name and by former name
+	jobs       []*periodic.Job
 }
 
 // New returns a client on db, which comes from a driver such as store/postgres or store/sqlite.
@@ -103,7 +105,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 
 // Tables returns the schemas of the library's tables. Drivers use it to create and check them.
 func Tables() []*store.Schema {
-	return slices.Concat(engine.Tables(), control.Tables(), manifest.Tables(), outbox.Tables(), inbox.Tables())
+	return slices.Concat(engine.Tables(), control.Tables(), manifest.Tables(), outbox.Tables(), inbox.Tables(), periodic.Tables())
 }
 
 // Config returns the client's configuration with defaults applied.
@@ -148,6 +150,7 @@ type Task struct {
 	//	recover:<operation>     runs started operations and resolves unknown outcomes
 	//	lookups:<operation>     resumes the unknown outcomes of a release that had no Lookup
 	//	consume:<subscription>  handles messages
+	//	schedule:<name>         runs a job of Client.Every
 	//
 	// On a sharded database, most have a copy for each shard, such as "relay@shop:-80".
 	Name string
@@ -216,9 +219,21 @@ func (c *Client[Tx]) Tasks() []Task {
 }
 
 // FailingTasks returns the names of the tasks in [Client.Run] whose every call has failed, without
-// processing an item, for at least d. It performs no I/O and is meant for health checks.
+// processing an item, for at least d. That includes a job of [Client.Every] that has been failing in
+// any replica. It performs no I/O and is meant for health checks.
 func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
-	return c.tasks.Failing(c.config.Clock.Now().Add(-d))
+	since := c.config.Clock.Now().Add(-d)
+	names := c.tasks.Failing(since)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, job := range c.jobs {
+		if job.FailingSince(since) {
+			names = append(names, job.Task())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // minPruned is the number of expired rows that one pass of the "prune" task must delete for the

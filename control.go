@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
@@ -69,6 +70,8 @@ func (c *Client[Tx]) inspect(kind, name string) scheduler.Source {
 	switch kind {
 	case "operation":
 		return engine.Inspect(c.control.Scheduler, name)
+	case periodic.Kind:
+		return periodic.Inspect(c.control.Scheduler, name)
 	case "outbox":
 		return c.outbox().Work(gate, c.wakeRelay)
 	case "subscription":

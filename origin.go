@@ -42,6 +42,15 @@ func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.S
 	return origin
 }
 
+// originOfJob describes the transaction of [Client.Every] for a scheduled time.
+func (c *Client[Tx]) originOfJob(name string, due time.Time) *core.Origin {
+	return &core.Origin{
+		Name:   []string{"schedule", c.config.Service, name, fmt.Sprint(due.UnixMicro())},
+		Since:  due.UTC(),
+		Tenant: "schedule:" + name,
+	}
+}
+
 // origin describes the handler's transaction for m.
 func (m Message) origin() *core.Origin {
 	return &core.Origin{

@@ -1,0 +1,225 @@
+package periodic
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Job is one process's part in running a schedule. Set its fields, and then call [Job.Add].
+type Job struct {
+	Name    string
+	Times   Times
+	Timeout time.Duration
+	CatchUp int // how many due times are kept
+
+	// Check is called before any work. An error stops the job.
+	Check func(context.Context) error
+
+	// Transact calls advance and then the application's function, in one transaction.
+	Transact func(ctx context.Context, due time.Time, advance Advance) error
+
+	queue   *scheduler.Queue[plan]
+	addedAt time.Time
+	seen    atomic.Pointer[plan] // what this process has last read
+}
+
+// Advance moves a job's mark in the transaction tx, which must roll back after an error.
+type Advance func(ctx context.Context, tx store.DB) error
+
+const (
+	storeTimeout = 10 * time.Second
+
+	// recheck is how soon a process notices that a failing job has succeeded in another one.
+	recheck = 30 * time.Second
+)
+
+// Add adds the job to the tasks of s.
+func (j *Job) Add(s *scheduler.Scheduler) {
+	j.addedAt = s.Clock.Now()
+	j.queue = &scheduler.Queue[plan]{
+		Scheduler:   s,
+		Table:       plans,
+		Name:        j.Name,
+		Timeout:     j.Timeout,
+		Backoff:     backoff.Doubling{Min: time.Second, Max: 10 * time.Minute},
+		Concurrency: 1,
+		Guarded:     true,
+		Check:       j.prepare,
+		Run:         j.attempt,
+		Claimed: func(p *plan, now time.Time, _ bool) {
+			if p.triedAt.IsZero() {
+				p.triedAt = now
+			}
+		},
+	}
+	j.queue.Add(j.Task(), time.Second)
+}
+
+// Task returns the name of the job's task.
+func (j *Job) Task() string { return Kind + ":" + j.Name }
+
+// FailingSince reports whether the job's attempts in all processes have been failing since t.
+func (j *Job) FailingSince(t time.Time) bool {
+	p := j.seen.Load()
+	return p != nil && p.failing() && !p.triedAt.After(t)
+}
+
+func (j *Job) key() []store.Value { return []store.Value{store.S(j.queue.Service), store.S(j.Name)} }
+
+// prepare stores the plan if it is missing or too late for this schedule. It runs before each turn,
+// because a restore or another release can change the plan at any time.
+func (j *Job) prepare(ctx context.Context) error {
+	if err := j.Check(ctx); err != nil {
+		return err
+	}
+	q := j.queue
+	ctx, cancel := q.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	p, err := plans.Find(ctx, q.DB, j.key()...)
+	if err != nil {
+		return err
+	}
+	j.seen.Store(p)
+	if p == nil {
+		return j.create(ctx)
+	}
+	if p.failing() {
+		q.Wake().Expect(recheck)
+	}
+
+	next, err := j.Times.sooner(p, q.Clock.Now())
+	if err != nil || next.Equal(p.next) {
+		return err
+	}
+	_, err = q.Update(ctx, "replan", p, func(tx *store.Tx, stored *plan, now time.Time) {
+		if stored.Tries == 0 && stored.next.Equal(p.next) && stored.last.Equal(p.last) {
+			stored.moveTo(tx, next, now)
+		}
+	})
+	return err
+}
+
+// create plans the first time after the job was added, even if the database has been down since.
+func (j *Job) create(ctx context.Context) error {
+	first, err := j.Times.After(j.addedAt)
+	if err != nil {
+		return err
+	}
+	j.warnIfEnded(first)
+
+	now := j.queue.Clock.Now()
+	return j.queue.DB.Update(ctx, store.Op{Name: Kind + ".create", Now: now, Decide: func(tx *store.Tx) error {
+		if plans.Get(tx, j.key()...) == nil {
+			p := &plan{service: j.queue.Service, name: j.Name}
+			p.moveTo(tx, first, now)
+		}
+		return nil
+	}})
+}
+
+func (j *Job) warnIfEnded(next time.Time) {
+	if next.Equal(scheduler.Never) {
+		j.queue.Logger.Warn("the schedule has no further times, so its job will not run again", Kind, j.Name)
+	}
+}
+
+func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
+	q := j.queue
+
+	// An operator's retry makes the row due, but must not run a time that has yet to come.
+	if held.next.After(q.Clock.Now()) {
+		_, err := q.Update(ctx, "return", held, func(tx *store.Tx, p *plan, now time.Time) {
+			p.Return()
+			p.Release(now, p.next, nil)
+			p.triedAt = time.Time{}
+			plans.Save(tx, p, now)
+		})
+		return scheduler.Result{Err: err}
+	}
+
+	// A function that ignores its deadline would otherwise keep the job's only worker.
+	err := worker.Supervise(ctx, q.Clock, func() (err error) {
+		defer func() {
+			if value := recover(); value != nil {
+				err = errors.New("panic: " + clip.Panic(value))
+			}
+		}()
+
+		last, err := j.commit(ctx, held.next)
+		if err != nil {
+			return err
+		}
+		return j.planAfter(ctx, held, last)
+	})
+	if err != nil {
+		return scheduler.Result{Err: errors.Join(err, q.Fail(ctx, held, err))}
+	}
+
+	q.Wake().Notify() // the next time may be due already
+	return scheduler.Result{}
+}
+
+// committed ends a transaction whose planned time another attempt has dealt with.
+type committed struct{ due time.Time }
+
+func (*committed) Error() string { return "the scheduled time has already committed" }
+
+// commit runs the job unless the mark has reached planned, and returns the time of the mark.
+func (j *Job) commit(ctx context.Context, planned time.Time) (time.Time, error) {
+	q := j.queue
+	due, skipped, err := j.Times.catchUp(planned, q.Clock.Now(), j.CatchUp)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	decide := func(tx *store.Tx) error {
+		m := marks.Get(tx, j.key()...)
+		if m != nil && !m.due.Before(planned) {
+			return &committed{m.due}
+		}
+		marks.Put(tx, &mark{service: q.Service, name: j.Name, due: due})
+		return nil
+	}
+
+	// This comes before the commit, so that a crash cannot make the loss a silent one.
+	if skipped > 0 {
+		q.Logger.Warn("a scheduled job is further behind than WithCatchUp allows; skipping its oldest times",
+			Kind, j.Name, "skipped", skipped, "from", planned, "resuming_at", due.UTC())
+	}
+
+	err = j.Transact(ctx, due, func(ctx context.Context, tx store.DB) error {
+		return tx.Update(ctx, store.Op{Name: Kind + ".mark", Reads: []store.Key{marks.At(j.key()...)}, Decide: decide})
+	})
+	if earlier, ok := errors.AsType[*committed](err); ok {
+		return earlier.due, nil
+	}
+	return due, err
+}
+
+// planAfter ends the attempt that has committed last. If it fails, the next attempt finds the mark.
+func (j *Job) planAfter(ctx context.Context, held *plan, last time.Time) error {
+	next, replaced, err := j.Times.following(last)
+	if err != nil {
+		return err
+	}
+	if !replaced.IsZero() {
+		j.queue.Logger.Info("the schedule has changed; skipping its time in a period that already had a run",
+			Kind, j.Name, "ran", last, "skipped", replaced)
+	}
+	j.warnIfEnded(next)
+
+	_, err = j.queue.Update(ctx, "finish", held, func(tx *store.Tx, p *plan, now time.Time) {
+		p.last = last
+		p.moveTo(tx, next, now)
+	})
+	return err
+}
