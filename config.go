@@ -29,8 +29,8 @@ type Config struct {
 
 	// Unrelated declares that a new name is not a rename. Leave it empty until [ErrUnsafeRelease] asks for
 	// it. Each element is a name in the database that this program does not use: "service billing",
-	// "operation refund" or "subscription mail". A program whose Service can never change may
-	// use "service *". An operation must have no unfinished requests, unless another program runs it.
+	// "operation refund", "subscription mail" or "schedule invoices". A program whose Service can never
+	// change may use "service *". An operation must have no unfinished requests, unless another program runs it.
 	Unrelated []string
 
 	// Queue is the message broker that published events are sent to. [Client.Subscribe] also

@@ -31,12 +31,12 @@ import (
 // docs/library/deploys.md.
 var ErrUnsafeRelease = manifest.ErrUnsafe
 
-var unrelatedPattern = regexp.MustCompile(`^(service \*|(service|operation|subscription) [A-Za-z0-9._-]{1,64})$`)
+var unrelatedPattern = regexp.MustCompile(`^(service \*|(service|operation|subscription|schedule) [A-Za-z0-9._-]{1,64})$`)
 
 func checkUnrelated(names []string) error {
 	for _, name := range names {
 		if !unrelatedPattern.MatchString(name) {
-			return invalid(`Config.Unrelated contains %q; write "service NAME", "operation NAME" or "subscription NAME"`, name)
+			return invalid(`Config.Unrelated contains %q; write "service NAME", "operation NAME", "subscription NAME" or "schedule NAME"`, name)
 		}
 	}
 	return nil
@@ -159,6 +159,9 @@ func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
 		q.Alias = s.label
 		q.Shape = digest(s.types)
+	}
+	if kind == manifest.Schedule {
+		q.Shape = digest([]string{name}) // nothing shows that a job is that of another program
 	}
 	return q
 }

@@ -2,9 +2,11 @@ package admin
 
 import (
 	"encoding/json"
+	"strings"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -94,7 +96,8 @@ func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
 	if e.State == scheduler.Retrying {
 		r.Reason = "The last attempt did not finish the work, and another will follow."
 	}
-	if e.NextAt.After(a.now()) {
+	awaitsItsTime := e.State == scheduler.Scheduled && strings.HasPrefix(r.Queue, periodic.Kind+"/")
+	if e.NextAt.After(a.now()) && !awaitsItsTime {
 		r.Actions = append(r.Actions, Retry)
 	}
 	if e.CanCancel {

@@ -17,6 +17,8 @@ const (
 	FeatureOutbox Feature = "outbox"
 	// FeatureInbox selects the tables that deduplicate received events, which Client.Subscribe needs.
 	FeatureInbox Feature = "inbox"
+	// FeatureSchedules selects the tables of periodic jobs, which Client.Every needs.
+	FeatureSchedules Feature = "schedules"
 )
 
 // MigrationStep is one step of a driver's schema migration.

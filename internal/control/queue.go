@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -27,6 +28,9 @@ type Queue struct {
 	// Counts is nil if this process cannot read the queue. If Truncated is set, they are lower bounds.
 	Counts    map[scheduler.State]int `json:"counts"`
 	Truncated bool                    `json:"truncated,omitempty"`
+
+	// Schedule is set for a job of Client.Every.
+	Schedule *periodic.Status `json:"schedule,omitempty"`
 
 	Kind   string           `json:"-"`
 	Name   string           `json:"-"`
@@ -109,7 +113,33 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	// A release that did not declare a rename has left a queue under the new name.
 	queues := slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) })
 	leftOver := func(q *Queue) bool { return stored.StoredName(q.Kind, q.Name) != q.Name && q.knownEmpty(ctx) }
-	return slices.DeleteFunc(queues, leftOver), nil
+	queues = slices.DeleteFunc(queues, leftOver)
+
+	for _, q := range queues {
+		if err := s.addSchedule(ctx, q, stored); err != nil {
+			return nil, err
+		}
+	}
+	return queues, nil
+}
+
+// addSchedule sets q.Schedule if q is the queue of a periodic job.
+func (s *Service) addSchedule(ctx context.Context, q *Queue, stored *manifest.Manifest) error {
+	if q.Kind != periodic.Kind {
+		return nil
+	}
+	status, err := periodic.ReadStatus(ctx, s.DB, s.Name, q.Name)
+	if err != nil {
+		return err
+	}
+	q.Schedule = &status
+
+	// The row of a removed job stays due, and would count as waiting work forever.
+	status.Stopped = s.running(q.ID) == nil && !stored.Runs(q.Kind, q.Name, s.Clock.Now())
+	if status.Stopped {
+		q.Source, q.Counts = nil, map[scheduler.State]int{}
+	}
+	return nil
 }
 
 func (q *Queue) knownEmpty(ctx context.Context) bool {

@@ -203,6 +203,9 @@ func renamed(q Queue, former, unrelated string) error {
 	if q.Kind == Subscription {
 		remedy = fmt.Sprintf("pass `retryproof.RenamedFrom(%q)` to Subscribe", former)
 	}
+	if q.Kind == Schedule {
+		remedy = fmt.Sprintf("go on passing %q to Every, or both releases would run the job", former)
+	}
 	return Unsafe("%s %q is new, and %q is not defined. If it was renamed, %s. Otherwise add `%s` to Config",
 		q.Kind, q.Name, former, remedy, unrelated)
 }

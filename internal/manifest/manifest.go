@@ -22,6 +22,7 @@ const (
 	Service      = "service"
 	Operation    = "operation"
 	Subscription = "subscription"
+	Schedule     = "schedule"
 )
 
 const (
@@ -62,7 +63,9 @@ type Queue struct {
 func (q Queue) label() string { return q.Kind + " " + q.Name }
 
 // keyed reports whether the queue's name is part of stored keys.
-func (q Queue) keyed() bool { return q.Kind == Operation || q.Kind == Subscription }
+func (q Queue) keyed() bool {
+	return q.Kind == Operation || q.Kind == Subscription || q.Kind == Schedule
+}
 
 func (r Release) defines(q Queue) bool {
 	return slices.ContainsFunc(r.Queues, func(own Queue) bool { return own.label() == q.label() })

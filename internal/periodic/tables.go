@@ -12,12 +12,13 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/store"
 )
 
 // Kind is the kind of a job's queue.
-const Kind = "schedule"
+const Kind = manifest.Schedule
 
 type mark struct {
 	service, name string

@@ -253,6 +253,10 @@ func (w *world) callAgain(v view) {
 type queueStatus struct {
 	ID     string
 	Paused bool
+
+	Schedule struct {
+		NextRun time.Time `json:"next_run"`
+	}
 }
 
 // queues returns the queues that the console's overview shows.

@@ -39,6 +39,7 @@ var (
 	soldOut        = newFeature("sold-out")        // Prepare rejects some jobs
 	schedules      = newFeature("schedules")       // At and GiveUpAt
 	ownTransaction = newFeature("own-transaction") // Start in a transaction that the shop began
+	periodicJobs   = newFeature("every")           // a job runs on a schedule
 	hotRow         = newFeature("hot-row")         // all bookings update one row
 	replicas       = newFeature("replicas")
 	broker         = newFeature("broker")
@@ -202,6 +203,10 @@ func newPlan(seed uint64, realTime bool) plan {
 	// release made a call.
 	if p.has(failover, restore) {
 		p.remove(broker, addedBroker, delayedCalls, freezes, strongClaims, movedRoutes, addedKeys)
+	}
+	// Every rejects a sharded database.
+	if p.has(oneShard) {
+		p.remove(periodicJobs)
 	}
 	// Start needs a Region with strong claims.
 	if p.has(viaStart, followUps) {

@@ -98,6 +98,9 @@ func (r *replica) buildShop() {
 	if w.has(events) {
 		r.subscribe()
 	}
+	if w.has(periodicJobs) {
+		r.addPeriodicJob()
+	}
 	if w.has(restoreCheck) {
 		r.client.RequireCheck(r.compareWithProviders)
 	}

@@ -116,6 +116,7 @@ func (w *world) run() {
 	w.finishByHand()
 	w.checkOutcomes()
 
+	w.checkPeriodicJob()
 	w.checkHealthyWork()
 	for _, v := range w.observe() {
 		if v.healthy && max(len(v.effects), v.count(booked)) > 1 {

@@ -16,7 +16,7 @@ import (
 type generateFlags struct {
 	Dialect        string          `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
 	Format         string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features       []store.Feature `placeholder:"NAME" help:"keys, operations, outbox or inbox (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
+	Features       []store.Feature `placeholder:"NAME" help:"keys, operations, outbox, inbox or schedules (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
 	Namespace      string          `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
 	GlobalKeyspace string          `placeholder:"NAME" help:"For a sharded Vitess keyspace: the unsharded one for shared settings. Also prints the VSchema."`
 	Dir            string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`

@@ -25,13 +25,15 @@ func featureOf(t *store.Schema) store.Feature {
 		return store.FeatureOutbox
 	case "inbox":
 		return store.FeatureInbox
+	case "schedule", "schedules":
+		return store.FeatureSchedules
 	}
 	return ""
 }
 
 // CheckFeatures returns an error for the first unknown feature.
 func CheckFeatures(features []store.Feature) error {
-	known := []store.Feature{store.FeatureKeys, store.FeatureOperations, store.FeatureOutbox, store.FeatureInbox}
+	known := []store.Feature{store.FeatureKeys, store.FeatureOperations, store.FeatureOutbox, store.FeatureInbox, store.FeatureSchedules}
 	for _, f := range features {
 		if !slices.Contains(known, f) {
 			return store.Invalid(fmt.Sprintf("store: unknown feature %q; choose from %v", f, known))

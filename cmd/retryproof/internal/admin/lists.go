@@ -191,5 +191,32 @@ func printQueues(out cli.Output, queues []*control.Queue) error {
 			fmt.Fprintln(out.Stderr, "only a process that runs", clip.Line(q.ID), "can count its work; use --api")
 		}
 	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	return printSchedules(out, queues)
+}
+
+func printSchedules(out cli.Output, queues []*control.Queue) error {
+	var jobs []*control.Queue
+	for _, q := range queues {
+		if q.Schedule != nil {
+			jobs = append(jobs, q)
+		}
+	}
+	if len(jobs) == 0 {
+		return nil
+	}
+
+	fmt.Fprintln(out.Stdout)
+	t := cli.NewTable(out.Stdout)
+	t.Row("job", "last run", "next run", "last error")
+	for _, q := range jobs {
+		next := stamp(q.Schedule.NextRun)
+		if q.Schedule.Stopped {
+			next = "no process runs it"
+		}
+		t.Row(q.ID, stamp(q.Schedule.LastRun), next, clip.Line(q.Schedule.LastError))
+	}
 	return t.Flush()
 }
