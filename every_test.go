@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -238,4 +239,30 @@ func TestEvery_SlowAndFailingJobsDelayNoOther(t *testing.T) {
 		equal(t, "slow attempts", slow.Load(), 1)
 		equal(t, "failing", len(client.FailingTasks(0)), 0)
 	})
+}
+
+func TestEvery_RerunKeepsTheIDsAndAgeOfItsWork(t *testing.T) {
+	t.Parallel()
+	m := watchedMailer(newApp(t))
+	deliver := m.recordEventIDs()
+	m.must(m.Every("job", hourly, func(ctx context.Context, tx store.DB, _ time.Time) error {
+		if err := m.op.Start(ctx, tx, scope, "ann"); err != nil {
+			return err
+		}
+		return m.Publish(ctx, tx, retryproof.Event{})
+	}))
+	deliver()
+	rewind := m.snapshot()
+	m.runJobAfter(time.Hour)
+	first := deliver()
+	m.after(0, 1, retrytype.StateSucceeded)
+
+	rewind()
+	m.switchOver()
+	m.runDue() // it records the loss
+	m.runJobAfter(time.Minute)
+	if again := deliver(); len(first) != 1 || !slices.Equal(first, again) {
+		t.Errorf("got the events %q and then %q, want the same one", first, again)
+	}
+	m.after(time.Minute, 1, retrytype.StateUnknown)
 }
