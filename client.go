@@ -155,11 +155,15 @@ type Task struct {
 	// On a sharded database, most have a copy for each shard, such as "relay@shop:-80".
 	Name string
 
-	// RunOnce does a bounded amount of work and returns the number of items processed. If that
-	// number is not zero, RunOnce is called again immediately. It runs in every replica.
+	// RunOnce does a bounded amount of work and returns the number of items processed. It runs in
+	// every replica. For work that must happen once per period, use [Client.Every].
 	RunOnce func(ctx context.Context) (int, error)
 
-	// Interval is the pause after a call of RunOnce that found no work, plus up to 25% of jitter.
+	// Drain makes a call that has processed items be followed by the next one immediately. Set it only
+	// if RunOnce works off a backlog, and returns 0 once that is empty. Without it, the count is ignored.
+	Drain bool
+
+	// Interval is the pause between two calls of RunOnce, plus up to 25% of jitter.
 	// Errors are retried after at most about 10 seconds. Defaults to 1 second.
 	Interval time.Duration
 
@@ -168,7 +172,7 @@ type Task struct {
 	Timeout time.Duration
 
 	// Concurrency is the maximum number of concurrent calls of RunOnce while there is work.
-	// Defaults to 1.
+	// More than one requires Drain. Defaults to 1.
 	Concurrency int
 
 	loop worker.Loop // the rest of the schedule, if the task came from Client.Tasks
@@ -182,6 +186,7 @@ func (c *Client[Tx]) AddTask(t Task) error {
 		notNegative("Task.Interval", t.Interval),
 		notNegative("Task.Timeout", t.Timeout),
 		notNegative("Task.Concurrency", t.Concurrency),
+		require(t.Drain || t.Concurrency <= 1, "Task.Concurrency requires Task.Drain"),
 	)
 	if err != nil {
 		return err
@@ -190,12 +195,21 @@ func (c *Client[Tx]) AddTask(t Task) error {
 	loop := t.loop
 	loop.Name, loop.Step, loop.Concurrency = t.Name, t.RunOnce, t.Concurrency
 	if t.loop.Step == nil { // a client's own tasks take their connections themselves
-		loop.Step = func(ctx context.Context) (int, error) { return t.RunOnce(context.WithValue(ctx, taskKey{}, t.Name)) }
+		loop.Step = t.step
 	}
 	loop.Idle = cmp.Or(t.Interval, time.Second)
 	loop.Timeout = cmp.Or(t.Timeout, 10*time.Minute)
 	c.tasks.Add(loop)
 	return nil
+}
+
+// step runs one of the application's tasks.
+func (t Task) step(ctx context.Context) (int, error) {
+	n, err := t.RunOnce(context.WithValue(ctx, taskKey{}, t.Name))
+	if !t.Drain { // a count that never reaches zero would make the loop spin
+		return 0, err
+	}
+	return n, err
 }
 
 // Tasks returns the background tasks that [Client.Run] executes. Programs without a long-running
@@ -209,6 +223,7 @@ func (c *Client[Tx]) Tasks() []Task {
 		tasks = append(tasks, Task{
 			Name:        l.Name,
 			RunOnce:     func(ctx context.Context) (int, error) { return worker.Once(ctx, c.config.Clock, l.Step) },
+			Drain:       true,
 			Interval:    l.Idle,
 			Timeout:     l.Timeout,
 			Concurrency: max(l.Concurrency, 1),

@@ -53,3 +53,19 @@ func TestTask_HungStepIsCanceledAndReported(t *testing.T) {
 		}
 	})
 }
+
+func TestTask_RepeatsImmediatelyOnlyWithDrain(t *testing.T) {
+	t.Parallel()
+	for drain, want := range map[bool]int64{false: 1, true: 100} {
+		synctest.Test(t, func(t *testing.T) {
+			client := newClient(retryproof.Config{Service: "test"})
+			var calls atomic.Int64
+			count := func(context.Context) (int, error) { return int(100 - calls.Add(1)), nil }
+			equal(t, "error", client.AddTask(retryproof.Task{Name: "count", RunOnce: count, Drain: drain, Interval: time.Hour}), nil)
+			go func() { _ = client.Run(t.Context()) }()
+
+			time.Sleep(time.Minute)
+			equal(t, "calls", calls.Load(), want)
+		})
+	}
+}

@@ -126,8 +126,8 @@ func (s *System) subscribe() error {
 func (s *System) addTasks() error {
 	tasks := []retryproof.Task{
 		{Name: "backpressure", RunOnce: s.checkPressure, Interval: time.Second},
-		{Name: "hops", RunOnce: s.hops.Flush, Interval: 500 * time.Millisecond},
-		{Name: "prune:payments", RunOnce: s.prune, Interval: time.Minute},
+		{Name: "hops", RunOnce: s.hops.Flush, Drain: true, Interval: 500 * time.Millisecond},
+		{Name: "prune:payments", RunOnce: s.prune, Drain: true, Interval: time.Minute},
 	}
 	return errors.Join(conv.Each(tasks, s.client.AddTask)...)
 }

@@ -108,16 +108,18 @@ type item = map[string]types.AttributeValue
 // have no more work. It replaces Client.Run, because Lambda freezes the process between
 // invocations.
 func (f *function) runTasks(ctx context.Context) error {
+	var errs []error
 	for _, task := range f.client.Tasks() {
 		for {
 			n, err := task.RunOnce(ctx)
-			if err != nil {
-				return fmt.Errorf("%s: %w", task.Name, err)
+			if err != nil { // one failing task must not keep the others from running
+				errs = append(errs, fmt.Errorf("%s: %w", task.Name, err))
+				break
 			}
 			if n == 0 {
 				break
 			}
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }

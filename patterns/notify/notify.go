@@ -143,7 +143,7 @@ func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*No
 	}
 
 	expire := func(ctx context.Context) (int, error) { return store.Prune(ctx, n.db, n.now(), Tables(), nil) }
-	return n, client.AddTask(retryproof.Task{Name: "expire:" + name, RunOnce: expire, Interval: time.Hour})
+	return n, client.AddTask(retryproof.Task{Name: "expire:" + name, RunOnce: expire, Drain: true, Interval: time.Hour})
 }
 
 func (c Config) validate() error {

@@ -65,8 +65,8 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 	system.Charges.Restorer, system.Refunds.Restorer = s.charges, s.refunds
 
 	tasks := []retryproof.Task{
-		{Name: "replay", RunOnce: s.ReplayOnce, Interval: time.Minute},
-		{Name: "compare", RunOnce: s.CompareOnce, Interval: 5 * time.Second, Timeout: 6 * time.Hour},
+		{Name: "replay", RunOnce: s.ReplayOnce, Drain: true, Interval: time.Minute},
+		{Name: "compare", RunOnce: s.CompareOnce, Drain: true, Interval: 5 * time.Second, Timeout: 6 * time.Hour},
 	}
 	if s.deps.Lister != nil {
 		s.charges.listRemote = recordsOf(s.deps.Lister.List, payments.ChargeRecord)

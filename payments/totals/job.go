@@ -85,7 +85,7 @@ func New(system *payments.System, config Config) (*Job, error) {
 
 	// Postings may be deleted from the feed only if the job's last checkpoint is in the database.
 	feed.SetFence(j.stream.Fence)
-	return j, system.Client().AddTask(retryproof.Task{Name: JobName, RunOnce: j.paced, Interval: config.Interval})
+	return j, system.Client().AddTask(retryproof.Task{Name: JobName, RunOnce: j.paced, Drain: true, Interval: config.Interval})
 }
 
 func (j *Job) observe(what, id string) {
