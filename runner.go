@@ -107,6 +107,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Inline:          c.control.IsInline(r.label),
 		StrongClaims:    c.config.StrongClaims,
 		CallContext:     c.tasks.CallContext,
+		Stopping:        c.tasks.Stopping,
 		Clock:           c.config.Clock,
 		Rand:            c.config.Rand,
 		Logger:          c.config.Logger.With("operation", r.label),

@@ -76,6 +76,32 @@ func TestShutdown_ReturnsUnstartedClaim(t *testing.T) {
 	})
 }
 
+func TestShutdown_SendsNoCopyAfterLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+
+		var calls atomic.Int64
+		m := newMailer(newApp(t, systemClock), func(op *mailOperation) {
+			op.Repeat = retryproof.UpTo(3)
+			op.Call = func(context.Context, string, string) (string, error) {
+				calls.Add(1)
+				return "", errBoom
+			}
+			op.Lookup = func(context.Context, string, string) (string, error) {
+				stop()
+				time.Sleep(time.Second)
+				return "", retryproof.ErrNotFound
+			}
+		})
+		m.must(m.start("ann"))
+
+		m.must(m.Client.Run(ctx))
+		equal(t, "calls", calls.Load(), 1)
+	})
+}
+
 func TestShutdown_LeavesCallThatIgnoresItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -201,6 +201,11 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	}
 
 	if a.request == nil {
+		// A shutdown may have begun since the claim, as during a lookup.
+		if e.config.Stopping(ctx) {
+			return result{unstarted: true}
+		}
+
 		timeout := e.config.Deadline
 		if !first {
 			timeout = e.config.RecoveryTimeout / 2 // the rest is for a lookup

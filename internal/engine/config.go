@@ -49,6 +49,9 @@ type Config struct {
 
 	// CallContext returns the parent context of background calls, which a shutdown may cancel.
 	CallContext func() context.Context
+
+	// Stopping reports whether background work must start no more calls.
+	Stopping func(context.Context) bool
 }
 
 // storeRetries is how many times a store call is retried after a conflict or an unacknowledged
