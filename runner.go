@@ -388,6 +388,9 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	case d.Action == engine.Replay && !info.State.Final():
 		d.Action = engine.NotFinal
 	}
+	if d.Action == engine.NotFinal && r.engine.MayBeFreed(d.Guard) {
+		d.Cause = errors.Join(d.Cause, core.ErrNotAccepted)
+	}
 	if err := d.Err(); err != nil {
 		return zero, err
 	}

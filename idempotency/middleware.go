@@ -37,6 +37,9 @@ type External struct {
 	// Pending returns the response to send while a request's outcome is unknown. Its status
 	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
 	// webhook sender, would take 202 for success.
+	//
+	// Clients still get 503 if the handler was never seen to return, as after a crash. It may only be
+	// slow, and go on to release the key, so they have to keep retrying.
 	Pending func(id retrytype.ID) Response
 
 	// TrustRejections lets 400, 401, 429 and similar statuses release the idempotency key for another
@@ -302,7 +305,7 @@ func (x *middlewareRequest) respond(stored storedResponse, err error) {
 	switch pending := x.middleware.external.Pending; {
 	case err == nil:
 		x.replay(stored)
-	case pending != nil && x.pending(err):
+	case pending != nil && x.accepted(err):
 		x.writePending(pending(x.info.ID))
 	default:
 		x.fail(err)

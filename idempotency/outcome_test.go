@@ -188,6 +188,27 @@ func TestExternal_PendingOptsInTo202(t *testing.T) {
 	}
 }
 
+func TestExternal_No202WhileKeyMayBeReleased(t *testing.T) {
+	t.Parallel()
+	external := idempotency.External{
+		Repeat:  retryproof.Never(),
+		Pending: func(retrytype.ID) idempotency.Response { return idempotency.Response{} },
+	}
+
+	var w *fixture
+	var retry *http.Response
+	w = newExternal(t, external, func(rw http.ResponseWriter, _ *http.Request) {
+		w.clock.Advance(time.Minute)
+		retry = w.send(req{key: "K1"})
+		rw.WriteHeader(http.StatusTooManyRequests)
+	})
+
+	if got := w.send(req{key: "K1"}).StatusCode; got != http.StatusTooManyRequests {
+		t.Errorf("first request: got %d, want 429", got)
+	}
+	wantResponse(t, retry, 503, retrytype.CodeUnknown)
+}
+
 func TestExternal_LookupProvidesResponse(t *testing.T) {
 	t.Parallel()
 	found := func(status int) *idempotency.Response {

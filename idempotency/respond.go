@@ -2,11 +2,13 @@ package idempotency
 
 import (
 	"cmp"
+	"errors"
 	"log/slog"
 	"net/http"
 	"strconv"
 
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -60,11 +62,15 @@ func (x *exchange) markFinal() {
 	}
 }
 
-// pending reports whether err means that the operation is recorded and its outcome is unknown. It
-// reports false if the operation may not have been recorded, because 202 Accepted would then
-// promise work that may never finish.
+// pending reports whether err means that the operation is recorded and its outcome is unknown.
 func (x *exchange) pending(err error) bool {
 	return retrytype.CodeOf(err) == retrytype.CodeUnknown && x.info.State != ""
+}
+
+// accepted reports whether the operation is pending and will stay on record. Otherwise 202 Accepted
+// would promise work that may never finish.
+func (x *exchange) accepted(err error) bool {
+	return x.pending(err) && !errors.Is(err, core.ErrNotAccepted)
 }
 
 func (x *exchange) writePending(response Response) {

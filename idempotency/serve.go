@@ -165,7 +165,7 @@ func (route *Route[In, Out]) respondToError(x *exchange, in In, err error) {
 		x.fail(err)
 	case code == retrytype.CodeResultExpired && x.info.State == retrytype.StateSucceeded:
 		x.writeSucceeded()
-	case x.pending(err) && route.Pending != nil:
+	case x.accepted(err) && route.Pending != nil:
 		x.writePending(route.Pending(in, x.info.ID))
 	case code == retrytype.CodeKeyReused && x.info.State.Final() && route.Describe != nil:
 		x.writeProblem(x.keyReused(err, route.Describe(x.r.Context(), x.info.ID)))

@@ -57,6 +57,10 @@ func FirstTimeout(ctx context.Context) time.Duration {
 // manages, so part of it may have committed. It is exported as store.ErrEnded.
 var ErrEnded = errors.New("application code committed or rolled back a transaction that retryproof manages")
 
+// ErrNotAccepted is the cause of an unknown outcome whose record may yet be dropped, so that only
+// the client's retry would run the request.
+var ErrNotAccepted = errors.New("an earlier attempt has not ended, and may still free the key")
+
 // NewInstallationID returns an identifier for a new database by hashing token, a random string.
 func NewInstallationID(token string) retrytype.InstallationID {
 	digits := strings.TrimPrefix(string(retrytype.Derive("led", token)), "led_")

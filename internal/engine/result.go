@@ -77,6 +77,15 @@ func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 	return e.needsRequest() || !r.gated
 }
 
+// MayBeFreed reports whether an attempt that has lost its lease could still free the key of g. It
+// does so if its process has survived, and its call has had no effect.
+func (e *Engine) MayBeFreed(g *Guard) bool {
+	if g == nil || !e.needsRequest() {
+		return false
+	}
+	return g.Reason == ReasonInterrupted && !g.providerHasIt()
+}
+
 func isHookError(err error) bool {
 	_, ok := errors.AsType[*HookError](err)
 	return ok
