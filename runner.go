@@ -121,6 +121,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Engine:  r.engine,
 		Records: r.records,
 		Call:    r.call,
+		Prepare: r.prepareHook(),
 		Abort:   r.abortHook(engine.Void, nil),
 	}
 	q := &r.resolver.Queue

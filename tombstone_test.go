@@ -108,11 +108,7 @@ func TestDo_RecordLostDuringCallIsStoredAgain(t *testing.T) {
 		m := newMailer(a, func(op *mailOperation) {
 			op.Call = func(ctx context.Context, _, _ string) (string, error) {
 				calls++
-				attempt, _ := retryproof.AttemptFromContext(ctx)
-				a.must(a.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
-					tx.SetRow(engine.RecordsTable().At(store.S(attempt.ID)), nil)
-					return nil
-				}}))
+				a.loseRecord(ctx)
 				return "sent", cause
 			}
 		})
@@ -123,4 +119,35 @@ func TestDo_RecordLostDuringCallIsStoredAgain(t *testing.T) {
 		}
 		equal(t, "calls", calls, 1)
 	}
+}
+
+func TestStart_RecordLostDuringCallIsStoredAgain(t *testing.T) {
+	t.Parallel()
+	for want, cause := range map[retrytype.State]error{
+		retrytype.StateSucceeded: nil,
+		retrytype.StateFailed:    &retryproof.Failure{Code: "declined"},
+		retrytype.StateUnknown:   errBoom,
+	} {
+		a := newApp(t)
+		m := newMailer(a, func(op *mailOperation) {
+			op.Call = func(ctx context.Context, _, _ string) (string, error) {
+				a.loseRecord(ctx)
+				return "sent", cause
+			}
+		})
+		m.must(m.start("ann"))
+		m.wantStep("recover:mail", 1)
+
+		m.must(m.start("ann"))
+		equal(t, "state after the second Start", m.storedState(), want)
+	}
+}
+
+// loseRecord deletes the record of the running call, as a failover could.
+func (a *app) loseRecord(ctx context.Context) {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	a.must(a.db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		tx.SetRow(engine.RecordsTable().At(store.S(attempt.ID)), nil)
+		return nil
+	}}))
 }

@@ -28,17 +28,13 @@ type stored struct {
 func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
 	out, err := e.writeResult(ctx, a, r)
 	recordLost := err == nil && out.Guard == nil && r.sent
-	if !recordLost || a.request == nil || e.provider.HasCheck() {
+	if !recordLost || e.provider.HasCheck() {
 		return out, err
 	}
 
 	// A failover has lost the record during the call, and no check will rebuild it. Without one, the
 	// client's retry would call again.
-	err = e.retry(ctx, a.id, func(ctx context.Context) error {
-		_, err := e.store.Begin(ctx, e.beginParams(a))
-		return err
-	})
-	if err != nil {
+	if err := e.retry(ctx, a.id, a.reinsert); err != nil {
 		return stored{}, perhapsRecorded(err)
 	}
 	return e.writeResult(ctx, a, r)
