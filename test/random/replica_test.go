@@ -169,7 +169,7 @@ func (r *replica) exit(forced bool) {
 	defer r.mu.Unlock()
 	for id, claimed := range r.claims {
 		at, recovered := r.ownRecovered.Load(id)
-		stillStoring := recovered && time.Since(at.(time.Time)) < 5*time.Second
+		stillStoring := recovered && r.longestCalmSince(at.(time.Time)) < 5*time.Second
 		if forced && (claimed || stillStoring) {
 			r.world.interrupted.Store(id, true)
 		}
@@ -216,6 +216,18 @@ func (r *replica) hadTrouble(from, to time.Time) bool {
 	return slices.ContainsFunc(r.troubles, func(t [2]time.Time) bool {
 		return !t[0].After(to) && !t[1].Before(from)
 	})
+}
+
+// longestCalmSince returns the longest time without trouble since from. The caller holds r.mu.
+func (r *replica) longestCalmSince(from time.Time) (longest time.Duration) {
+	slices.SortFunc(r.troubles, func(a, b [2]time.Time) int { return a[0].Compare(b[0]) })
+	for _, t := range r.troubles {
+		if t[1].After(from) {
+			longest = max(longest, t[0].Sub(from))
+			from = t[1]
+		}
+	}
+	return max(longest, time.Since(from))
 }
 
 // maybeFail is called right after each commit and call, where a fault does the most harm.
