@@ -54,6 +54,9 @@ func (v violation) shortHistory() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s: %s %s\nfeatures: %v\n", v.rule, v.Job, v.text, w.only(allFeatures))
 
+	if v.poison != "" {
+		fmt.Fprintf(&text, "events: attempt limit %d, quiet %v\n", w.settings.maxAttempts, w.settings.quiet)
+	}
 	if v.expected != nil {
 		fmt.Fprintln(&text, "known defect:", v.expected.defect)
 	}

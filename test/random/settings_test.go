@@ -39,6 +39,8 @@ func (w *world) chooseSettings() settings {
 	if w.sometimes(poisonEvents, 80) || w.has(addedBroker) {
 		s.maxAttempts = 3
 	}
+	// Without a limit or other events, a poison event looks like an outage, and is retried for a day.
+	s.quiet = s.quiet && s.maxAttempts > 0
 
 	s.client = retryproof.Config{
 		Service:            service,
