@@ -142,6 +142,9 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 		sentAt:  time.Now(),
 	}
 	reply, result, err := p.sendWithRetries(ctx, r, request)
+	if isDecline(err) && p.settings.conclusive {
+		err = &retryproof.Failure{Code: "declined", Conclusive: true}
+	}
 
 	panics := w.fault(panickingCode, 5)
 	if panics || w.fault(foreignErrors, 10) {
@@ -253,7 +256,7 @@ func (p *provider) process(ctx context.Context, r *replica, request effect) (*ef
 	interrupted := func(otherwise callResult) callResult {
 		deadline, _ := ctx.Deadline()
 		switch {
-		case r.dead.Load():
+		case r.dead.Load(), r.shutdownTimedOut():
 			return callInDoubt
 		case time.Now().Before(deadline), time.Since(request.sentAt) < timeout/2:
 			return callCutShort

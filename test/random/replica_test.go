@@ -159,6 +159,12 @@ func (r *replica) stop() {
 	})
 }
 
+// shutdownTimedOut reports whether the shop's own limit on a shutdown has passed.
+func (r *replica) shutdownTimedOut() bool {
+	signaled, limit := r.stopping.Load(), r.world.settings.client.ShutdownTimeout
+	return signaled != nil && limit > 0 && time.Since(*signaled) >= limit
+}
+
 // exit cuts the process off. If that was forced on it, its attempts have a reason to be unknown.
 func (r *replica) exit(forced bool) {
 	r.stopping.CompareAndSwap(nil, new(time.Now()))

@@ -61,6 +61,8 @@ func (w *world) chooseSettings() settings {
 		},
 	}
 
+	s.client.ShutdownTimeout = setting(w, timeouts, 0, 0, 100*time.Millisecond, 5*time.Second)
+	s.client.BackgroundConnections = setting(w, limits, 0, 1, 2)
 	if w.sometimes(callOptions, 50) {
 		s.client.IDPrefixes = map[string]string{"do": "* /do/*", "moved": "* /*/*/moved"}
 	}
@@ -145,6 +147,7 @@ type operationSettings struct {
 	tombstones  time.Duration
 	sendsOnce   bool // declared only if it is true
 	checksReply bool
+	conclusive  bool // Call vouches for a decline, which has no reference
 	redacts     bool
 	lateIsFine  bool // a call may be repeated after a restore
 	emptyStruct bool // a careless Lookup returns an empty receipt rather than nil
@@ -158,6 +161,7 @@ func (w *world) chooseOperationSettings() operationSettings {
 		redacts:     w.sometimes(callOptions, 50),
 		sendsOnce:   w.chance(60),
 		checksReply: w.sometimes(callOptions, 50),
+		conclusive:  w.sometimes(callOptions, 50),
 		lateIsFine:  w.chance(50),
 		emptyStruct: w.chance(30),
 		recovery: retryproof.RecoveryConfig{
