@@ -153,3 +153,16 @@ func TestVersion_AddedHooksLeaveOlderRequestsAlone(t *testing.T) {
 	declared := newTopUp(old.replica(), func(op *topUpOperation) { op.Version, op.OtherVersions = 1, []int{0} })
 	declared.recoverAfter(5*time.Minute, 1)
 }
+
+func TestUpTo_FailureOfCopyIsFinalOnlyIfConclusive(t *testing.T) {
+	t.Parallel()
+	for conclusive, want := range map[bool]retrytype.State{false: retrytype.StateUnknown, true: retrytype.StateFailed} {
+		m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.UpTo(2) })
+		m.send = func() error { return errBoom }
+		m.must(m.start("ann"))
+		m.after(time.Hour, 1, retrytype.StateUnknown)
+
+		m.send = func() error { return &retryproof.Failure{Code: "bounced", Conclusive: conclusive} }
+		m.after(time.Hour, 2, want)
+	}
+}

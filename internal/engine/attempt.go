@@ -325,7 +325,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	r := e.send(ctx, a, g, call)
-	if r.State == Failed {
+	if r.State == Failed && !r.CoversEarlierCalls {
 		return unconfirmedFailure(r)
 	}
 	return r
