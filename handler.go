@@ -146,7 +146,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		if first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now); err != nil {
 			return err
 		}
-		if err := core.CheckLineage(ctx, c.db); err != nil {
+		if err := core.CheckLineage(ctx); err != nil {
 			return err
 		}
 

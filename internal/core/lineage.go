@@ -17,16 +17,21 @@ func Lineage(db any) string {
 
 type lineageKey struct{}
 
-// PinLineage returns a context for work that is about to be read from db; see [CheckLineage].
-func PinLineage(ctx context.Context, db any) context.Context {
-	return context.WithValue(ctx, lineageKey{}, Lineage(db))
+type pinnedLineage struct {
+	db      any
+	lineage string
 }
 
-// CheckLineage returns an error if db has failed over since [PinLineage], because the new primary may
+// PinLineage returns a context for work that is about to be read from db; see [CheckLineage].
+func PinLineage(ctx context.Context, db any) context.Context {
+	return context.WithValue(ctx, lineageKey{}, pinnedLineage{db: db, lineage: Lineage(db)})
+}
+
+// CheckLineage returns an error if the database of [PinLineage] has failed over, because the new primary may
 // not have the transaction that created the work. Call it inside the transaction that does the work.
-func CheckLineage(ctx context.Context, db any) error {
-	pinned, _ := ctx.Value(lineageKey{}).(string)
-	if pinned == "" || pinned == Lineage(db) {
+func CheckLineage(ctx context.Context) error {
+	pinned, _ := ctx.Value(lineageKey{}).(pinnedLineage)
+	if pinned.lineage == "" || pinned.lineage == Lineage(pinned.db) {
 		return nil
 	}
 	return retrytype.Reject(retrytype.CodeUnavailable, "the database has failed over since the event was read", nil)

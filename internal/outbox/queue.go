@@ -93,7 +93,7 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 		defer wake.Notify()
 
 		err := q.updateTopic(ctx, "queue.send", func(tx *store.Tx, seen Subscriptions) error {
-			if err := core.CheckLineage(ctx, q.DB); err != nil {
+			if err := core.CheckLineage(ctx); err != nil {
 				return err
 			}
 			subscribed = len(seen) > 0
@@ -264,6 +264,12 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 		all := true
 		for _, held := range rows {
 			row := queued.Get(tx, held.key()...)
+			if op == opAck && held.record == nil {
+				if err := core.CheckLineage(ctx); err != nil {
+					return false, err
+				}
+			}
+
 			current := row != nil && row.receipt == held.receipt
 			recorded := held.record == nil || tx.Row(*held.record) != nil
 			if current && recorded {
@@ -276,6 +282,8 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 	}, keys...)
 }
 
+const opAck = "queue.ack"
+
 // Ack deletes the delivered rows. It reports false if any receipt is no
 // longer current.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
@@ -283,7 +291,8 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 }
 
 // AckRecorded is like Ack, but keeps a message whose row in records, by receipt, does not exist. A
-// failover has then lost the transaction that handled it.
+// failover has then lost the transaction that handled it. A message without an entry in records,
+// whose row may be on another shard, is kept after any failover.
 func (q *Queue) AckRecorded(ctx context.Context, records map[string]store.Key, deliveries []queue.Delivery) (bool, error) {
 	rows := q.rowsOf(deliveries...)
 	for i, d := range deliveries {
@@ -294,7 +303,7 @@ func (q *Queue) AckRecorded(ctx context.Context, records map[string]store.Key, d
 
 	all := true
 	err := store.InParts(rows, func(part []*Row) error {
-		current, err := q.settle(ctx, "queue.ack", part, func(tx *store.Tx, row *Row) {
+		current, err := q.settle(ctx, opAck, part, func(tx *store.Tx, row *Row) {
 			queued.Delete(tx, row.key()...)
 		})
 		if err == nil && !current {
