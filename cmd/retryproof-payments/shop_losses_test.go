@@ -193,8 +193,8 @@ func (b *buyers) awaitTraffic() (payment string) {
 }
 
 func (b *buyers) pay(order int64, card string) map[string]any {
-	const form = `{"order":"%d","item":"tea","buyer":"b%[1]d","payment_method":%q,"attempt":"%d"}`
-	_, payment := b.try(b.shop+"/checkout", fmt.Sprintf(form, order, card, b.attempts.Add(1)))
+	const form = `{"order":"%d","item":"tea","buyer":"b%[1]d","confirmation_token":"ctoken_%d_%s"}`
+	_, payment := b.try(b.shop+"/checkout", fmt.Sprintf(form, order, b.attempts.Add(1), card))
 
 	b.mu.Lock()
 	defer b.mu.Unlock()

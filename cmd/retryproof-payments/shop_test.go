@@ -54,18 +54,18 @@ func TestShop_ExampleSurvivesKills(t *testing.T) {
 		"/v1/payment_intents pm_card_authenticationRequired", "/v1/refunds ",
 		"/webhooks payment.succeeded", "/webhooks payment.refunded", "/webhooks payment.disputed")
 
-	paid := w.checkout("paid", "pm_card_visa", "SUCCEEDED")
-	w.checkout("paid", "pm_card_visa", "SUCCEEDED") // a double click
-	if second := w.checkout("paid", "pm_card_mastercard", ""); second["code"] != "state-changed" {
+	paid := w.checkout("paid", "ctoken_1_pm_card_visa", "SUCCEEDED")
+	w.checkout("paid", "ctoken_1_pm_card_visa", "SUCCEEDED") // a double click
+	if second := w.checkout("paid", "ctoken_2_pm_card_mastercard", ""); second["code"] != "state-changed" {
 		t.Errorf("a second card for a paid order: got %v", second)
 	}
 
-	w.checkout("second-card", "pm_card_chargeDeclined", "FAILED")
+	w.checkout("second-card", "ctoken_3_pm_card_chargeDeclined", "FAILED")
 	w.post(w.processor+"/_emulator/methods", `{"method":"pm_card_chargeDeclined"}`) // a top-up
-	disputed := w.checkout("second-card", "pm_card_chargeDeclined", "SUCCEEDED")
+	disputed := w.checkout("second-card", "ctoken_4_pm_card_chargeDeclined", "SUCCEEDED")
 
 	for _, result := range []string{"pass", "fail"} {
-		challenge := w.checkout("challenge-"+result, "pm_card_authenticationRequired", "REQUIRES_ACTION")
+		challenge := w.checkout("challenge-"+result, "ctoken_"+result+"_pm_card_authenticationRequired", "REQUIRES_ACTION")
 		w.post(w.processor+"/_emulator/challenges", `{"client_secret":%q,"result":%q}`, challenge["client_secret"], result)
 	}
 
@@ -105,19 +105,49 @@ func TestShop_OrderCanBePaidAgain(t *testing.T) {
 	testservice.Interop(t)
 	w := newShopWorld(t, nil)
 
-	first := w.checkout("refunded", "pm_card_visa", "SUCCEEDED")
+	first := w.checkout("refunded", "ctoken_1_pm_card_visa", "SUCCEEDED")
 	w.post(w.shop+"/refund", `{"order":"refunded","amount":3000,"request":"r1"}`)
-	if second := w.checkout("refunded", "pm_card_visa", "SUCCEEDED"); second["id"] == first["id"] {
+	status := w.post(w.shop+"/status", `{"order":"refunded","confirmation_token":"ctoken_1_pm_card_visa"}`)
+	if status["state"] != "UNPAID" {
+		t.Errorf("after a full refund: got %v, want UNPAID", status)
+	}
+	if second := w.checkout("refunded", "ctoken_2_pm_card_visa", "SUCCEEDED"); second["id"] == first["id"] {
 		t.Error("the refunded payment was replayed")
 	}
-	w.checkout("refunded", "pm_card_visa", "SUCCEEDED") // a double click
+	w.checkout("refunded", "ctoken_2_pm_card_visa", "SUCCEEDED") // a double click
 
-	w.checkout("abandoned", "pm_card_authenticationRequired", "REQUIRES_ACTION")
-	w.checkout("abandoned", "pm_card_visa", "SUCCEEDED")
-	w.checkout("abandoned", "pm_card_visa", "SUCCEEDED")
+	w.checkout("abandoned", "ctoken_3_pm_card_authenticationRequired", "REQUIRES_ACTION")
+	w.checkout("abandoned", "ctoken_4_pm_card_visa", "SUCCEEDED")
+	w.checkout("abandoned", "ctoken_4_pm_card_visa", "SUCCEEDED")
 	if got := len(w.core.Charges()); got != 3 {
 		t.Errorf("got %d charges, want 3", got)
 	}
+}
+
+func TestShop_BadFieldIsNamedBeforeAnyCharge(t *testing.T) {
+	t.Parallel()
+	testservice.Interop(t)
+	w := newShopWorld(t, nil)
+	w.await(w.api+"/readyz", "", `{"status":"ready"}`)
+
+	const token = "ctoken_1_pm_card_visa"
+	valid := map[string]any{"order": "1", "item": "tea", "buyer": "ann", "confirmation_token": token}
+	for name := range valid {
+		for _, bad := range []any{nil, 7, "", "a\r\nb", strings.Repeat("x", 300)} {
+			form := maps.Clone(valid)
+			form[name] = bad
+			body, _ := json.Marshal(form)
+			status, got := callJSON(t, http.MethodPost, w.shop+"/checkout", "", string(body))
+			if status != http.StatusBadRequest || !strings.Contains(got, name) {
+				t.Errorf("%s: got %d %s", body, status, got)
+			}
+		}
+	}
+
+	if got := len(w.core.Charges()); got != 0 {
+		t.Errorf("got %d charges, want none", got)
+	}
+	w.checkout("1", token, "SUCCEEDED")
 }
 
 func newShopWorld(t *testing.T, flags []string, killAt ...string) *shopWorld {
@@ -259,11 +289,11 @@ func (w *shopWorld) post(url, format string, args ...any) (result map[string]any
 }
 
 // checkout buys tea and checks the payment's state, unless that is empty.
-func (w *shopWorld) checkout(order, card, state string) map[string]any {
+func (w *shopWorld) checkout(order, token, state string) map[string]any {
 	w.t.Helper()
-	payment := w.post(w.shop+"/checkout", `{"order":%q,"item":"tea","buyer":"ann","payment_method":%q}`, order, card)
+	payment := w.post(w.shop+"/checkout", `{"order":%q,"item":"tea","buyer":"ann","confirmation_token":%q}`, order, token)
 	if state != "" && payment["state"] != state {
-		w.t.Fatalf("order %s with %s: got %v, want %s", order, card, payment, state)
+		w.t.Fatalf("order %s with %s: got %v, want %s", order, token, payment, state)
 	}
 	return payment
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -127,6 +128,9 @@ func openTab(t *testing.T, url string, actions ...action) *tab {
 	return p
 }
 
+// handledURL matches the endpoints whose error responses the pages expect.
+var handledURL = regexp.MustCompile(`/payments|/story/run|/checkout$`)
+
 func (p *tab) onEvent(event any) {
 	message := ""
 	switch e := event.(type) {
@@ -145,7 +149,7 @@ func (p *tab) onEvent(event any) {
 	case *cdplog.EventEntryAdded:
 		// Chromium logs statuses such as 409 as errors, but the page handles them.
 		p.mu.Lock()
-		ignored := e.Entry.Source == cdplog.EntrySourceNetwork && (p.serverDies || strings.Contains(e.Entry.URL, "/payments") || strings.Contains(e.Entry.URL, "/story/run"))
+		ignored := e.Entry.Source == cdplog.EntrySourceNetwork && (p.serverDies || handledURL.MatchString(e.Entry.URL))
 		p.mu.Unlock()
 		if !ignored && (e.Entry.Level == cdplog.EntryLevelError || e.Entry.Level == cdplog.EntryLevelWarning) {
 			message = fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL)
