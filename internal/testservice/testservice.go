@@ -76,6 +76,20 @@ func StripeMock(t testing.TB) string {
 	return need(t, EnvStripeMock, "stripe-mock")
 }
 
+// StripeTestKey returns STRIPE_TEST_KEY, a key for Stripe's test mode. Without one the test is
+// skipped, even in CI. Any other key fails the test, because it could move real money.
+func StripeTestKey(t testing.TB) string {
+	t.Helper()
+	key := os.Getenv("STRIPE_TEST_KEY")
+	if key == "" {
+		t.Skip("set STRIPE_TEST_KEY to run against Stripe's test mode")
+	}
+	if !strings.HasPrefix(key, "sk_test_") && !strings.HasPrefix(key, "rk_test_") {
+		t.Fatal("STRIPE_TEST_KEY must be a test-mode key")
+	}
+	return key
+}
+
 // PgBouncer returns the postgres:// URL of a pooler in front of [Postgres]. Each transaction
 // may run on a different server connection.
 func PgBouncer(t testing.TB) string {

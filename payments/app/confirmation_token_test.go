@@ -1,6 +1,8 @@
 package app_test
 
 import (
+	"encoding/json"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -46,4 +48,31 @@ func TestConfirmationToken_BadInputIsNamedBeforeTheCharge(t *testing.T) {
 		}
 	}
 	w.wantNothing()
+}
+
+func TestMerchantPayment_EveryBadFieldIsNamedBeforeTheCharge(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	valid := map[string]any{
+		"order_id": "1", "buyer": "ann", "amount": 3000, "currency": "USD",
+		"confirmation_token": "ctoken_1_pm_1", "customer": "cus_m1_ann",
+		"description": "Tea", "receipt_email": "ann@example.com",
+	}
+	saleOf := func(order map[string]any) request {
+		body, _ := json.Marshal(order)
+		return request{token: "t-m1", key: "a", body: string(body)}
+	}
+
+	for name := range valid {
+		for _, bad := range []any{true, -1, 1, 1.5, []int{}, "a\nb", "a\x00", strings.Repeat("x", 1001)} {
+			order := maps.Clone(valid)
+			order[name] = bad
+			if got := w.send(saleOf(order)); got.status != 400 || !strings.Contains(got.body, name) {
+				t.Errorf("%s = %v: got %d %s", name, bad, got.status, got.body)
+			}
+		}
+	}
+
+	w.wantNothing()
+	want(t, w.send(saleOf(valid)), 201, "")
 }

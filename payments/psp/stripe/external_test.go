@@ -3,7 +3,6 @@ package stripe_test
 import (
 	"crypto/rand"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -70,14 +69,7 @@ func pageErr[T any](_ T, _ string, err error) error { return err }
 // mode. It needs a key: STRIPE_TEST_KEY=sk_test_… go test -run TestStripe_ ./payments/psp/stripe
 func TestStripe_Behavior(t *testing.T) {
 	t.Parallel()
-	key := os.Getenv("STRIPE_TEST_KEY")
-	if key == "" {
-		t.Skip("set STRIPE_TEST_KEY to run against Stripe's test mode")
-	}
-	if !strings.HasPrefix(key, "sk_test_") && !strings.HasPrefix(key, "rk_test_") {
-		t.Fatal("STRIPE_TEST_KEY must be a test-mode key")
-	}
-
+	key := testservice.StripeTestKey(t)
 	c, err := stripe.New(stripe.Config{APIKey: key, HTTPClient: &http.Client{Timeout: 30 * time.Second}})
 	if err != nil {
 		t.Fatal(err)
