@@ -239,7 +239,9 @@ func (c *Client) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, e
 		Currency: new(strings.ToLower(r.Currency)),
 		Metadata: map[string]string{referenceKey: r.Reference},
 		// Without explicit types, confirming requires a return_url
-		// (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods).
+		// (docs.stripe.com/changelog/2023-08-16/automatic-payment-methods). A shop's Payment Element
+		// must name the same types. API version 2026-09-30.endive removes this parameter, so
+		// upgrading stripe-go that far also affects every shop's checkout page.
 		PaymentMethodTypes: []*string{new("card")},
 	}
 	if !r.Unconfirmed {
