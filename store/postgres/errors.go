@@ -63,7 +63,7 @@ func setupError(err error) error {
 
 // setupHints maps the SQLSTATEs of setup mistakes to their fixes.
 var setupHints = map[string]string{
-	"42P01": "add the table to Config.Tables and set Config.Migrate",
+	"42P01": "unless a restore is running, add the table to Config.Tables and set Config.Migrate",
 	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables",
 	"26000": poolerHint, // the prepared statement does not exist
 	"42P05": poolerHint, // it already exists
@@ -111,6 +111,8 @@ func notDone(err error) error {
 		return store.ErrRaced
 	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
 		return errFormerPrimary
+	case state == "22P02" && strings.Contains(err.Error(), replacedTables):
+		return errReplaced
 	case state == "22P02": // primary.check
 		return errReplica
 	case state == "25P01": // SAVEPOINT outside a transaction

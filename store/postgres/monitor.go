@@ -26,6 +26,9 @@ type monitor struct {
 	// sweep triggers a ping of all idle connections after one connection has failed.
 	sweep sweep.Trigger
 
+	// tables triggers an inspection of tables that a restore has replaced.
+	tables sweep.Trigger
+
 	stop func()
 }
 
@@ -41,6 +44,12 @@ func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Conte
 		config, credentials := d.original.ConnConfig.Copy(), d.original.BeforeConnect
 		if credentials == nil || credentials(ctx, config) == nil {
 			d.probe(ctx, config, listHosts(config))
+		}
+	})
+
+	go d.monitor.tables.Serve(ctx, sweep.Interval, func() {
+		if err := d.followTables(ctx); err != nil && ctx.Err() == nil {
+			d.config.Logger.Warn("postgres: the store's tables cannot be used yet", "error", err)
 		}
 	})
 
@@ -112,6 +121,7 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 // call timed out or reached a read-only server, it also triggers a ping of all idle connections.
 func (d *database) observe(ctx context.Context, err error) {
 	d.monitor.probe.Request()
+	d.watchTables(err)
 	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
 		d.monitor.sweep.Request()
 	}

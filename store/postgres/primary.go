@@ -151,12 +151,13 @@ func (p *primary) seenAt() (host, bool) {
 	return *p.host.Load(), true
 }
 
-// Lineage returns the primary's system identifier and WAL timeline. They change in a failover, a
-// point-in-time recovery or a restore to another cluster, any of which may lose commits.
+// Lineage returns the primary's system identifier, its WAL timeline and the OID of one of the store's
+// tables. It changes in a failover, a point-in-time recovery or the restore of a dump, any of which may
+// lose commits.
 func (s *Store) Lineage() string {
-	p := s.db.primary.Load()
-	if p == nil {
+	p, generation := s.db.primary.Load(), s.db.Generation.Load()
+	if p == nil || generation == 0 {
 		return ""
 	}
-	return fmt.Sprint(p.cluster, "/", p.timeline)
+	return fmt.Sprint(p.cluster, "/", p.timeline, "/", generation)
 }

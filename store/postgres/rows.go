@@ -27,7 +27,8 @@ type statements struct {
 	// zero, which stops the COMMIT pipelined after it.
 	check *statement
 
-	readers readers
+	generation int64 // of the tables for which the statements were made
+	readers    readers
 }
 
 func columnList(columns []store.Column, separator string) string {
@@ -36,7 +37,8 @@ func columnList(columns []store.Column, separator string) string {
 
 // statements returns the SQL that reads and writes t, which is generated on first use.
 func (d *database) statements(t *store.Schema) *statements {
-	if s, ok := d.tables.Load(t); ok {
+	generation := d.Generation.Load()
+	if s, ok := d.tables.Load(t); ok && s.(*statements).generation == generation {
 		return s.(*statements)
 	}
 
@@ -57,7 +59,13 @@ func (d *database) statements(t *store.Schema) *statements {
 	given := sqltable.WithoutSequence(t, t.Columns)
 	checked := slices.Concat(keys, mutable, []store.Column{{Name: "old_version", Kind: store.Integer}})
 
+	precondition := d.precondition(t, generation)
+	newStatement := func(head string, columns []store.Column, tail string) *statement {
+		return &statement{head: head, tail: tail, precondition: precondition, columns: columns, texts: map[shape]string{}}
+	}
+
 	s := &statements{
+		generation: generation,
 		read:       newStatement(read, keys, join),
 		lock:       newStatement(read, keys, join+" ORDER BY t."+columnList(keys, ", t.")+" FOR UPDATE OF t"),
 		lockOrSkip: newStatement(read, keys, join+" FOR UPDATE OF t SKIP LOCKED"),
@@ -112,8 +120,8 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 
 // send executes a batch that does not commit any writes, so its errors never have an unknown
 // outcome.
-func send(ctx context.Context, to querier, b *pgx.Batch) error {
-	return notDone(to.SendBatch(ctx, b).Close())
+func (d *database) send(ctx context.Context, to querier, b *pgx.Batch) error {
+	return d.Error(to.SendBatch(ctx, b).Close())
 }
 
 // queueRead adds one SELECT per table of the sorted keys to b. The returned rows are filled in when
@@ -155,14 +163,14 @@ func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, choose func(*stat
 
 // list sends b, followed by the range query l with suffix appended, and returns that query's rows.
 func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List) (rows []store.Row, err error) {
-	statement, values := d.Dialect.List(l, sqltable.Names(l.Table.Columns))
+	statement, values := d.ListQuery(l, sqltable.Names(l.Table.Columns))
 	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
 		rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
 			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
 		})
 		return err
 	})
-	err = send(ctx, to, b)
+	err = d.send(ctx, to, b)
 	return rows, err
 }
 

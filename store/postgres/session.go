@@ -78,7 +78,7 @@ func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, err
 			if snapshot {
 				b.Queue("COMMIT")
 			}
-			return rows, send(ctx, conn, b)
+			return rows, d.send(ctx, conn, b)
 		})
 	})
 }
@@ -131,7 +131,7 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 	s.next = &pgx.Batch{}
 
 	rows := s.db.queueRead(b, keys, true)
-	s.err = send(ctx, s.conn, b)
+	s.err = s.db.send(ctx, s.conn, b)
 	return rows, s.err
 }
 
@@ -141,7 +141,7 @@ func (s *session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.R
 	s.next = &pgx.Batch{}
 
 	rows := s.db.queueSelect(b, keys, func(t *statements) *statement { return t.lockOrSkip })
-	s.err = send(ctx, s.conn, b)
+	s.err = s.db.send(ctx, s.conn, b)
 	return rows, s.err
 }
 
@@ -187,7 +187,7 @@ type txRows struct {
 func (r txRows) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	b := &pgx.Batch{}
 	rows := r.db.queueRead(b, keys, false)
-	return rows, send(ctx, r.tx, b)
+	return rows, r.db.send(ctx, r.tx, b)
 }
 
 func (r txRows) List(ctx context.Context, l store.List) ([]store.Row, error) {
@@ -217,7 +217,7 @@ func (s *savepointSession) batch() *pgx.Batch {
 func (s *savepointSession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	b := s.batch()
 	rows := s.db.queueRead(b, keys, true)
-	return rows, send(ctx, s.tx, b)
+	return rows, s.db.send(ctx, s.tx, b)
 }
 
 func (s *savepointSession) Write(ctx context.Context, writes []store.Write) error {
@@ -225,7 +225,7 @@ func (s *savepointSession) Write(ctx context.Context, writes []store.Write) erro
 	s.db.queue(b, writes, false)
 	b.Queue("RELEASE SAVEPOINT retryproof")
 
-	err := send(ctx, s.tx, b)
+	err := s.db.send(ctx, s.tx, b)
 	if err != nil {
 		s.Abort(ctx)
 	}

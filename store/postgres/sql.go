@@ -113,9 +113,8 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 	}
 
 	const undefinedTable = "42P01"
-	query := "SELECT EXISTS (SELECT FROM " + s.db.Name(store.Identities) + " WHERE value = $1)"
 	var same bool
-	err = s.handle.QueryRowContext(ctx, query, string(s.ID())).Scan(&same)
+	err = s.handle.QueryRowContext(ctx, s.db.hasIdentity(), string(s.ID())).Scan(&same)
 	if err == nil && !same || apptx.SQLState(err) == undefinedTable {
 		return store.Invalid("postgres: Config.URL and the database handle refer to different databases")
 	}

@@ -16,8 +16,9 @@ import (
 // Most columns of a wide table are NULL in most writes, and each argument costs CPU time on both
 // sides. So a column that is NULL in all rows is a constant in the SQL.
 type statement struct {
-	head, tail string
-	columns    []store.Column
+	head, tail   string
+	precondition string
+	columns      []store.Column
 
 	mu    sync.Mutex
 	texts map[shape]string
@@ -36,10 +37,6 @@ const maxShapes = 32
 
 // rowCount stands for the number of rows in a statement's tail.
 const rowCount = "$rows"
-
-func newStatement(head string, columns []store.Column, tail string) *statement {
-	return &statement{head: head, tail: tail, columns: columns, texts: map[shape]string{}}
-}
 
 // queue adds the statement for rows to b, unless there are none.
 func (s *statement) queue(b *pgx.Batch, rows []store.Row) {
@@ -114,7 +111,8 @@ func (s *statement) text(form shape) string {
 	}
 
 	tail := strings.ReplaceAll(s.tail, rowCount, fmt.Sprint("$", args+1))
-	return s.head + "(SELECT " + strings.Join(values, ", ") + ") u (" + columnList(s.columns, ", ") + ")" + tail
+	rows := "SELECT " + strings.Join(values, ", ") + " WHERE " + s.precondition
+	return s.head + "(" + rows + ") u (" + columnList(s.columns, ", ") + ")" + tail
 }
 
 // arrayOf returns one column of rows as an array argument.

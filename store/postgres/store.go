@@ -153,10 +153,10 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	d := &database{
 		config:   config.withDefaults(),
 		original: parsed.Copy(),
-		monitor:  monitor{probe: sweep.NewTrigger(), sweep: sweep.NewTrigger()},
+		monitor:  monitor{probe: sweep.NewTrigger(), sweep: sweep.NewTrigger(), tables: sweep.NewTrigger()},
 	}
 	d.Dialect = sqltable.Postgres(d.config.Schema)
-	d.Error = notDone
+	d.Error, d.Precondition = d.statementError, d.precondition
 	d.Start(d.config.Clock.Now())
 	if err := d.connect(ctx, parsed); err != nil {
 		return nil, setupError(err)
@@ -192,8 +192,14 @@ func (s *Store) initialize(ctx context.Context) error {
 		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")
 	}
 	err := sqltable.CheckTables(ctx, s, d.config.Migrate, d.config.SkipSchemaCheck, "URL")
-	if err != nil || d.config.SkipSchemaCheck {
+	if err != nil {
 		return err
+	}
+	if err := d.followTables(ctx); err != nil {
+		return err
+	}
+	if d.config.SkipSchemaCheck {
+		return nil
 	}
 	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 }

@@ -38,6 +38,10 @@ func (s *Store) Migrate(ctx context.Context) error {
 	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
 	defer cancel()
 
+	if err := s.db.awaitRestore(ctx); err != nil {
+		return err
+	}
+
 	// Check first, so that an up-to-date database requires no CREATE privilege.
 	if steps, err := s.Tables(ctx); err != nil || sqltable.Script(steps) == "" {
 		return err
@@ -71,6 +75,7 @@ func (s *Store) Drop(ctx context.Context) error {
 	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
 	defer cancel()
 
+	defer s.db.Generation.Store(0) // The next tables are not a restore.
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
 		return err
@@ -165,7 +170,13 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep,
 		}
 		return nil
 	})
-	return append([]store.MigrationStep{schema}, d.Steps(d.config.Tables, found)...), err
+	if err != nil {
+		return nil, err
+	}
+	if err := d.checkPrimaryKeys(found); err != nil {
+		return nil, err
+	}
+	return append([]store.MigrationStep{schema}, d.Steps(d.config.Tables, found)...), nil
 }
 
 func (d *database) exists(ctx context.Context, t *store.Schema) (found bool, err error) {

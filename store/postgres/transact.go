@@ -167,7 +167,7 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		rows = c.db.queueRead(b, config.Keys, config.Locked)
 	}
 
-	if err := send(ctx, c.conn, b); err != nil {
+	if err := c.db.send(ctx, c.conn, b); err != nil {
 		return nil, err
 	}
 	return rows, checkLock(acquired, rows)
@@ -181,7 +181,7 @@ func (c *pgxConn) Exec(ctx context.Context, statement string) error {
 func (c *pgxConn) Write(ctx context.Context, writes []store.Write) error {
 	b := &pgx.Batch{}
 	c.db.queue(b, writes, false)
-	return send(ctx, c.conn, b)
+	return c.db.send(ctx, c.conn, b)
 }
 
 func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
@@ -230,7 +230,7 @@ func (c *pgxConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, 
 		rollback(ctx, c.conn) // An aborted transaction cannot prepare the batch.
 	}
 	rows := c.db.queueRead(b, keys, false)
-	return rows, send(ctx, c.conn, b)
+	return rows, c.db.send(ctx, c.conn, b)
 }
 
 func (c *pgxConn) Check(context.Context, bool) error {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/store"
@@ -25,6 +26,11 @@ type DB struct {
 
 	// Error converts the driver's error for a statement other than COMMIT to a store error.
 	Error func(error) error
+
+	// Precondition, if set, returns an SQL condition that every statement on t includes. The condition
+	// either is true or raises an error. Statements are generated again when Generation changes.
+	Precondition func(t *store.Schema, generation int64) string
+	Generation   atomic.Int64
 
 	cache sync.Map // maps each *store.Schema to its generated *statements
 }
@@ -168,7 +174,7 @@ func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]
 
 // Rows runs the range query l on q and returns the matching rows.
 func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, error) {
-	statement, args := d.List(l, d.selectList(l.Table))
+	statement, args := d.ListQuery(l, d.selectList(l.Table))
 	return ListResult(l, func(t *store.Schema) ([]store.Row, error) { return d.scan(ctx, q, t, statement, args) })
 }
 
@@ -192,10 +198,14 @@ type statements struct {
 	// number is an INSERT statement that omits the auto-numbered column, so that the database assigns
 	// it.
 	number string
+
+	generation   int64
+	precondition string
 }
 
 func (d *DB) table(t *store.Schema) *statements {
-	if s, ok := d.cache.Load(t); ok {
+	generation := d.Generation.Load()
+	if s, ok := d.cache.Load(t); ok && s.(*statements).generation == generation {
 		return s.(*statements)
 	}
 	names, name := Names(t.Columns), d.Name(t)
@@ -233,8 +243,23 @@ func (d *DB) table(t *store.Schema) *statements {
 	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s",
 		s.insert, strings.Join(names[:t.Key], ", "), strings.Join(sums, ", "))
 
+	s.generation = generation
+	if d.Precondition != nil {
+		s.require(d.Precondition(t, generation))
+	}
 	d.cache.Store(t, s)
 	return s
+}
+
+// require adds a precondition to all statements.
+func (s *statements) require(precondition string) {
+	s.precondition = precondition
+	for _, filtered := range []*string{&s.read, &s.update, &s.remove, &s.check} {
+		*filtered += " AND " + precondition
+	}
+	for _, insert := range []*string{&s.insert, &s.add, &s.number} {
+		*insert += " RETURNING " + precondition
+	}
 }
 
 // statementFor returns the INSERT, UPDATE or DELETE statement that applies w, and its arguments.

@@ -201,9 +201,9 @@ func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string
 	return cmp.Or(err, Missing(steps, `set Config.Migrate or run "retryproof migrate --store `+url+` up"`))
 }
 
-// List returns the SELECT statement and its arguments for the range query l, with columns as the
+// ListQuery returns the SELECT statement and its arguments for the range query l, with columns as the
 // select list. If l.Summary is set, it selects the row count and a column's minimum instead.
-func (d Dialect) List(l store.List, columns []string) (sql string, args []store.Value) {
+func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store.Value) {
 	order, where := Order(l.Table, l.Index), []string(nil)
 	if l.Index != "" {
 		where = append(where, order[0]+" IS NOT NULL")
@@ -221,6 +221,9 @@ func (d Dialect) List(l store.List, columns []string) (sql string, args []store.
 		}
 		cursor := strings.Join(order[n:len(l.After)], ", ")
 		where = append(where, fmt.Sprintf("(%s) > (%s)", cursor, strings.Join(marks, ", ")))
+	}
+	if precondition := d.table(l.Table).precondition; precondition != "" {
+		where = append(where, precondition)
 	}
 	if where == nil {
 		where = []string{"true"}
