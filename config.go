@@ -93,6 +93,11 @@ type Config struct {
 	// to notice it finds every heartbeat that it saw on the former primary.
 	LosslessFailovers bool
 
+	// Superseded, if set, reports that another database has taken the place of this one, as when the
+	// application learns that a standby in another Region was promoted. Meanwhile operations wait as
+	// they do for [Client.RequireCheck], without which it has no effect. It must not block.
+	Superseded func() bool
+
 	// IDPrefixes replaces the "op" with which request IDs begin, for services that show them to
 	// customers. It maps a prefix to a [path.Match] pattern of endpoints, as in
 	// {"ref": "POST /payments/*/refunds"}. It cannot be changed after the first release. Optional.

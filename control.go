@@ -54,6 +54,7 @@ func (c *Client[Tx]) initControl() {
 		Clock:     c.config.Clock,
 		Logger:    c.config.Logger,
 		Tasks:     &c.tasks,
+		Veto:      c.config.Superseded,
 		StartedAt: c.config.Clock.Now(),
 	}
 

@@ -104,10 +104,32 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	return err == nil && guard.Owner == begin.Owner, err
 }
 
+// ReportLost is like [Runner.Restore] for a request that cannot be recreated, for example because the
+// provider's record lacks its input. It only records the proof that the database has lost commits, so
+// every replica waits for another check; see [Client.RequireCheck]. Report each request once.
+func (r *Runner[Tx, In, Reply, Out]) ReportLost(ctx context.Context, createdAt time.Time) error {
+	if createdAt.IsZero() {
+		return invalid("ReportLost requires a non-zero createdAt, the time at which the provider received the request")
+	}
+
+	gate := r.client.control.Scheduler.Restore
+	if err := gate.MarkRestored(ctx); err != nil {
+		return err
+	}
+	return gate.FoundLost(ctx, createdAt)
+}
+
+// MayHaveLost reports whether the database may have lost changes to a request that began at the given
+// time, as far as this process knows. It performs no I/O, so a hook can use it to learn that it may
+// have run before.
+func (r *Runner[Tx, In, Reply, Out]) MayHaveLost(began time.Time) bool {
+	return r.client.control.Scheduler.Restore.Lost(began)
+}
+
 // hasLostCall reports whether g lacks a call that the provider received at the given time. A provider
 // may list refused calls too, by its own clock, so a later time alone does not prove a loss.
 func (r *Runner[Tx, In, Reply, Out]) hasLostCall(g *engine.Guard, at time.Time) bool {
-	return g.NeverAttempted() || g.LacksCall(at) && r.client.control.Scheduler.Restore.Lost(g.UpdatedAt)
+	return g.NeverAttempted() || g.LacksCall(at) && r.MayHaveLost(g.UpdatedAt)
 }
 
 // findRestored returns the record of a request that is being restored, or nil. If another request has

@@ -42,7 +42,7 @@ type PSP interface {
 	Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error)
 }
 
-// Lister lists the processor's records created in [from, to), in a stable order. To get the
+// Lister lists the processor's records created in [from, to), newest first. To get the
 // following page, pass the returned cursor next as the argument after; next is empty on the last
 // page.
 type Lister interface {
@@ -83,6 +83,8 @@ type Deps struct {
 
 	// LosslessFailovers declares that a failover of DB loses no commits; see retryproof.Config.
 	LosslessFailovers bool
+	// Superseded reports that another database has replaced DB; see retryproof.Config. Optional.
+	Superseded func() bool
 	// Region is the name of this process's Region, if there are several that share DB. The process
 	// then writes only the payments and refunds of the merchants whose home it is. Optional.
 	Region string

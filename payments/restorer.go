@@ -50,7 +50,7 @@ func (o *Operation) Apply(ctx context.Context, r Record, source string) (rebuilt
 }
 
 // lost reports whether the database may have lost what happened to a request that began at t.
-func (s *System) lost(t time.Time) bool { return s.client.Control().Scheduler.Restore.Lost(t) }
+func (s *System) lost(t time.Time) bool { return s.Charges.Runner.MayHaveLost(t) }
 
 // successOf returns the event of a success that was recorded at the given time. If that may repeat a lost
 // commit, the event is dated when the request began, like that of a rebuilt request.

@@ -76,6 +76,7 @@ func (s *System) initClient() (err error) {
 		KeyStore:          s.deps.KeyStore,
 		StrongClaims:      s.deps.StrongClaims,
 		LosslessFailovers: s.deps.LosslessFailovers,
+		Superseded:        s.deps.Superseded,
 		IDPrefixes:        map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
 		Unrelated:         []string{"service *"}, // the name is fixed
 

@@ -177,11 +177,7 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		return err
 	}
 	if known == nil {
-		gate := o.s.system.Client().Control().Scheduler.Restore
-		if err := gate.MarkRestored(ctx); err != nil {
-			return err
-		}
-		if err := gate.FoundLost(ctx, r.CreatedAt); err != nil {
+		if err := o.Runner.ReportLost(ctx, r.CreatedAt); err != nil {
 			return err
 		}
 	}

@@ -111,12 +111,11 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
+	if s.region != nil {
+		s.deps.Superseded = s.region.Superseded
+	}
 	if s.system, err = app.New(s.deps, s.config); err != nil {
 		return cli.Misuse(err)
-	}
-
-	if s.region != nil {
-		s.system.Client().Control().Scheduler.Restore.Veto = s.region.Superseded
 	}
 
 	for _, m := range s.config.API.Merchants {
