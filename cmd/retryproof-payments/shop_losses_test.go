@@ -45,7 +45,7 @@ func TestShop_EveryOrderSurvivesLostCommits(t *testing.T) {
 		if stopped {
 			kill9(w.serve)
 		}
-		w.postgres("pg_restore", primary, "--clean", "--single-transaction", dump)
+		w.postgres("pg_restore", primary, "--clean", dump)
 		if stopped {
 			w.startServe()
 		}

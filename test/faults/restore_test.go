@@ -37,8 +37,8 @@ func (d *deployment) addPostgresRestore(primary func() string) {
 	d.faults["restore"] = func() func() {
 		dump := filepath.Join(d.t.TempDir(), "dump")
 		run("pg_dump", "--format", "custom", "--schema", "retryproof", "--file", dump)
-		pause(d.t.Context(), 5*time.Second) // The running replicas notice a restore by the heartbeats that it loses.
-		d.loseOrders(func() { run("pg_restore", "--clean", "--single-transaction", dump) })
+		pause(d.t.Context(), 5*time.Second)
+		d.loseOrders(func() { run("pg_restore", "--clean", "--if-exists", "--exit-on-error", dump) })
 		return nil
 	}
 }
