@@ -25,7 +25,7 @@ const (
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
 
-	// lateSuccess is the age from which a payment is credited in its own commit. Package repair looks
+	// lateSuccess is the age from which a request is posted in its own commit. Package repair looks
 	// for lost events by creation time and only once, so it may already have passed an older request.
 	lateSuccess = 5 * time.Minute
 )
@@ -38,7 +38,7 @@ var errOtherInstallation = retrytype.Reject(retrytype.CodeUnavailable,
 	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
-// cannot run in the message's transaction: flagging an order that was paid twice.
+// cannot run in the message's transaction: opening conflicts, as for an order that was paid twice.
 func (s *System) aroundCredit(
 	ctx context.Context,
 	m retryproof.Message,
@@ -50,6 +50,12 @@ func (s *System) aroundCredit(
 	s.lastMessage.Store(&LastMessage{At: now, DelaySeconds: max(0, now.Sub(m.SentAt).Seconds())})
 
 	if informational(m.Type) && (m.Source == "" || m.Source == string(s.deps.DB.ID())) {
+		var event eventBody
+		if json.Unmarshal(m.Body, &event) == nil { // a failed refund can leave an order paid twice
+			if err := s.reviewEvent(ctx, event); err != nil {
+				return err
+			}
+		}
 		return apply(ctx)
 	}
 	event, err := s.decodeMessage(m)
@@ -58,7 +64,7 @@ func (s *System) aroundCredit(
 	}
 	s.recordLag(m, event.MerchantID)
 
-	if err := s.flagDuplicateOrder(ctx, event); err != nil {
+	if err := s.reviewEvent(ctx, event); err != nil {
 		return err
 	}
 	return apply(ctx)
@@ -219,11 +225,11 @@ func (s *System) applyLostEvent(
 
 	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
 	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retrytype.ID, error) { return duplicateOf(tx, stored.Input) })
+		func(tx *store.Tx) (retrytype.ID, error) { return s.duplicateOf(tx, stored.Input) })
 	if err != nil {
 		return err
 	}
-	if err := s.flagDuplicateOrder(ctx, event); err != nil {
+	if err := s.reviewEvent(ctx, event); err != nil {
 		return err
 	}
 	if err := missed(ctx, event.At); err != nil {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/window"
-	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -61,44 +60,15 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 	return false
 }
 
-// duplicateOf returns an earlier payment of t's order, or "" if there is none. It also returns "" if t
-// was rebuilt from the processor's records after a database restore, because the earlier payment may
-// have a refund that is yet to be rebuilt; [System.FlagIfDuplicate] checks t later.
-func duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
-	if t.rebuilt() || t.RefundID != "" {
-		return "", nil
-	}
-	return otherLivePayment(tx, t)
-}
-
-// FlagIfDuplicate flags a successful payment for an operator to review if it was rebuilt after a
-// database restore and its order was already paid. Call it once the lost refunds are rebuilt too.
-func (s *System) FlagIfDuplicate(ctx context.Context, id retrytype.ID) error {
-	stored, err := s.Charges.Runner.Get(ctx, id)
-	if errs.IsNotFound(err) {
-		return nil
-	}
-	if err != nil || !stored.Input.rebuilt() {
-		return err
-	}
-
-	first, err := store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
-		func(tx *store.Tx) (retrytype.ID, error) { return otherLivePayment(tx, stored.Input) })
-	if err != nil {
-		return err
-	}
-	return s.flagDuplicateOrder(ctx, eventBody{PaymentID: id, DuplicateOf: first})
-}
-
-// flagDuplicateOrder flags the event's payment for an operator to review if another payment had
-// already paid the same order.
-func (s *System) flagDuplicateOrder(ctx context.Context, e eventBody) error {
-	if e.DuplicateOf == "" {
+// flagDuplicateOrder flags the payment id for an operator to review, because the payment first had
+// already paid its order. It does nothing if first is empty.
+func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID) error {
+	if first == "" {
 		return nil
 	}
 
-	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", e.DuplicateOf)
-	isNew, err := s.client.RecordConflict(ctx, e.PaymentID, "ledger", detail)
+	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", first)
+	isNew, err := s.client.RecordConflict(ctx, id, "ledger", detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_duplicate_orders_total", 1)
 	}

@@ -122,18 +122,35 @@ func orderTaken(by retrytype.ID) error {
 	}
 }
 
-// otherLivePayment returns an earlier successful payment of the same order as the
+// duplicateOf returns an earlier successful payment of the same order as the
 // payment t, or "" if there is none or either payment is fully refunded. It writes nothing, because
 // [Operation.ReplayEvent] may call it after t has been refunded.
-func otherLivePayment(tx *store.Tx, t Transfer) (retrytype.ID, error) {
+func (s *System) duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
+	if t.RefundID != "" {
+		return "", nil
+	}
+
 	holders, err := holdersOf(liveOrders.Get(tx, store.S(t.orderKey())))
 	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
-		if earlier.Unrefunded > 0 && p != nil && p.State == retrytype.StateSucceeded {
+		if s.paysOrder(earlier, p) {
 			return p.ID, nil
 		}
 	}
 	return "", err
+}
+
+// paysOrder reports whether p, the payment of holder, has succeeded and is not fully refunded.
+func (s *System) paysOrder(holder orderHolder, p *Payment) bool {
+	if p == nil || p.State != retrytype.StateSucceeded {
+		return false
+	}
+
+	// A pending refund may have succeeded in lost commits. If it fails, the order is reviewed again.
+	if s.lost(p.CreatedAt) && p.Refunded >= p.Amount {
+		return false
+	}
+	return holder.Unrefunded > 0
 }
 
 // refundOrder subtracts a successful refund from the amount paid for an order. Once that

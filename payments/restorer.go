@@ -52,6 +52,9 @@ func (o *Operation) Apply(ctx context.Context, r Record, source string) (rebuilt
 // lost reports whether the database may have lost what happened to a request that began at t.
 func (s *System) lost(t time.Time) bool { return s.Charges.Runner.MayHaveLost(t) }
 
+// everLost reports whether the database may have lost commits at any time.
+func (s *System) everLost() bool { return s.lost(time.Time{}) }
+
 // successOf returns the event of a success that was recorded at the given time. If that may repeat a lost
 // commit, the event is dated when the request began, like that of a rebuilt request.
 func (s *System) successOf(t Transfer, began, at time.Time) eventBody {

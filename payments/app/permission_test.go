@@ -1,14 +1,18 @@
 package app_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/psp/stripe"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
@@ -58,19 +62,62 @@ func TestPermissions_DeniedWriteIsNamedInTheLog(t *testing.T) {
 	}
 }
 
-func TestGate_FinishedPaymentIsReadableInAnOutage(t *testing.T) {
+func TestGate_StoredPaymentIsReadableInAnOutage(t *testing.T) {
 	t.Parallel()
 	eachLoss(t, func(t *testing.T, w *world, down *bool, lose func(func())) {
 		want(t, w.send(sale("paid", "1", "pm_1")), 201, "")
 		want(t, w.send(sale("open", "2", challengeCard)), 202, "")
+		w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
+		w.send(request{key: keyK1})
+		w.clock.Advance(10 * time.Second)
+		void := payments.Outcome{State: retrytype.StateVoid}
+		if err := w.system.Charges.Resolve(t.Context(), idOf("u1", keyK1), void, "olga", "not sent"); err != nil {
+			t.Fatal(err)
+		}
 		*down = true
 		lose(w.backUp())
 
-		const query = "?allow_unchecked=true"
-		wantUnchecked(t, w.getAsOperator(salePath("paid")))
-		paid := w.getAsOperator(salePath("paid") + query)
-		wantFields(t, paid, 200, map[string]any{"state": "SUCCEEDED", "unchecked": true})
-		wantUnchecked(t, w.getAsOperator(salePath("open")+query))
-		wantUnchecked(t, w.get(salePath("paid")+query)) // another caller's payment looks like a missing one
+		for key, state := range map[string]string{"paid": "SUCCEEDED", "open": "REQUIRES_ACTION"} {
+			wantFields(t, w.getAsOperator(salePath(key)), 200, map[string]any{"state": state, "unchecked": true})
+		}
+		wantUnchecked(t, w.get(pathK1))
+		wantUnchecked(t, w.getAsOperator(salePath("missing")))
+		wantUnchecked(t, w.get(salePath("paid"))) // another caller's payment looks like a missing one
+
+		wantUnchecked(t, w.get("/readyz?exclude=events"))
+		w.clock.Advance(30 * time.Second)
+		want(t, w.get("/readyz?exclude=events"), 200, "")
+		wantUnchecked(t, w.get("/readyz"))
 	})
+}
+
+// withoutDisputes is a processor that denies the list of disputes while denied is set.
+type withoutDisputes struct {
+	payments.Lister
+	denied bool
+}
+
+func (l *withoutDisputes) ListDisputes(ctx context.Context, from, to time.Time, after string, n int) ([]psp.Dispute, string, error) {
+	if l.denied {
+		return nil, "", retrytype.Reject(retrytype.CodeForbidden, "denied", nil)
+	}
+	return l.Lister.ListDisputes(ctx, from, to, after, n)
+}
+
+func TestGate_PaymentsDoNotWaitForDisputes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withLister)
+	w.send(request{key: keyK1})
+	restore := w.backUp()
+	w.dispute(1000)
+	w.postWebhooks()
+
+	lister := &withoutDisputes{Lister: w.deps.Lister, denied: true}
+	w.deps.Lister = lister
+	losses["restore of a fresh backup"](w, restore)
+	want(t, w.send(sale("a", "7", "pm_1")), 201, "")
+
+	lister.denied = false
+	w.catchUp()
+	w.wantProcessorBalance(5000)
 }

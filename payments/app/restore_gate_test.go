@@ -85,7 +85,9 @@ func (w *world) awaitCheck() {
 		w.runTask("check")
 		w.clock.Advance(10 * time.Second)
 	}
-	want(w.t, w.get("/readyz?exclude=events"), http.StatusOK, "")
+	if err := w.system.Client().Checked(w.t.Context()); err != nil {
+		w.t.Errorf("after the check: %v", err)
+	}
 }
 
 func wantUnchecked(t *testing.T, got response) {

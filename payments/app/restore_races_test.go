@@ -11,7 +11,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func TestGate_PaymentIsNotShownWithoutItsLostRefund(t *testing.T) {
+func TestGate_PaymentWithoutItsLostRefundIsMarkedUnchecked(t *testing.T) {
 	t.Parallel()
 	eachLoss(t, func(t *testing.T, w *world, down *bool, lose func(func())) {
 		w.send(request{key: keyK1})
@@ -20,7 +20,8 @@ func TestGate_PaymentIsNotShownWithoutItsLostRefund(t *testing.T) {
 		*down = true
 		lose(restore)
 
-		wantUnchecked(t, w.get(pathK1))
+		wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"unchecked": true})
+		wantUnchecked(t, w.get(pathK1+"/refunds"))
 		*down = false
 		w.awaitCheck()
 		wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"refunded": 1000.0})

@@ -65,7 +65,6 @@ paths:
     get:
       operationId: showPayment
       summary: Retrieve a payment
-      parameters: [{name: allow_unchecked, in: query, schema: {type: boolean}, description: Return a finished payment even while the database may have lost commits}]
       responses:
         "200": {$ref: "#/components/responses/Payment"}
         default: {$ref: "#/components/responses/Problem"}
@@ -300,7 +299,7 @@ components:
         currency: {type: string, pattern: "^[A-Z]{3}$"}, order_id: {type: string}, merchant_id: {type: string}, payment_method: {type: string},
         buyer: {type: string}, decline_code: {type: string}, refunded: {type: integer, format: int64},
         disputed: {type: integer, format: int64}, failure_code: {type: string}, client_secret: {type: string},
-        unchecked: {type: boolean, description: "The database may have lost commits, so refunded and disputed may be out of date"}}
+        unchecked: {type: boolean, description: "The database may have lost commits, so refunded, disputed and a state that is not final may be out of date"}}
     Payments:
       type: object
       additionalProperties: false

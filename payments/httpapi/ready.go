@@ -2,10 +2,12 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/hops"
@@ -50,7 +52,28 @@ func (s *Server) ready(r *http.Request) (any, error) {
 	case last.events != nil && exclude == "":
 		return nil, last.events
 	}
-	return map[string]string{"status": "ready"}, s.client.Checked(r.Context())
+
+	err := s.client.Checked(r.Context())
+	if err == nil {
+		s.uncheckedSince.Store(nil)
+		return map[string]string{"status": "ready"}, nil
+	}
+
+	// A check that takes this long holds back every replica. A load balancer that dropped them all would
+	// also cut off the reads and webhooks that still work.
+	s.uncheckedSince.CompareAndSwap(nil, &now)
+	since := s.uncheckedSince.Load()
+	overdue := since != nil && now.Sub(*since) >= stalledAfter
+	if exclude != "" && overdue && s.awaitsOnlyCheck(err) {
+		return map[string]string{"status": "unchecked"}, nil
+	}
+	return nil, err
+}
+
+// awaitsOnlyCheck reports whether a successful check would end err, an error of Client.Checked.
+func (s *Server) awaitsOnlyCheck(err error) bool {
+	superseded := s.deps.Superseded != nil && s.deps.Superseded()
+	return !superseded && !errors.Is(err, retryproof.ErrUnsafeRelease)
 }
 
 func (s *Server) probe(ctx context.Context, now time.Time) *probeResult {

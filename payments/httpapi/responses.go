@@ -6,6 +6,7 @@ import (
 
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // currentPayment is the JSON form of a payment, including the fields that can change later, such as
@@ -15,7 +16,7 @@ type currentPayment struct {
 	Refunded     int64  `json:"refunded,omitempty"`
 	Disputed     int64  `json:"disputed,omitempty"`
 	ClientSecret string `json:"client_secret,omitempty"`
-	// Unchecked reports that Refunded and Disputed may lack changes that the database has lost.
+	// Unchecked reports that the payment may lack changes, such as a refund, that the database has lost.
 	Unchecked bool `json:"unchecked,omitempty"`
 }
 
@@ -32,9 +33,9 @@ func currentOf(p payments.Payment) currentPayment {
 // them, so they must not be modified.
 var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 
-// showPayment serves GET /payments/{id}. A final state holds whatever later commits the database has
-// lost, so a caller that can do without current amounts need not wait for the check, which needs the
-// processor.
+// showPayment serves GET /payments/{id}. It does not wait for the check, which needs the processor, but
+// marks the payment as unchecked. The exception is VOID: lost commits may have contradicted it, and the
+// caller would pay again.
 func (s *Server) showPayment(r *http.Request) (any, error) {
 	before := s.client.Checked(r.Context())
 	p, who, err := s.authorizedPayment(r)
@@ -42,8 +43,7 @@ func (s *Server) showPayment(r *http.Request) (any, error) {
 		return nil, err
 	}
 	unchecked := cmp.Or(before, s.client.Checked(r.Context()))
-	stateSuffices := p.State.Final() && r.URL.Query().Get("allow_unchecked") == "true"
-	if unchecked != nil && !stateSuffices {
+	if unchecked != nil && p.State == retrytype.StateVoid {
 		return nil, unchecked
 	}
 

@@ -71,6 +71,7 @@ type Server struct {
 	handler func() http.Handler // returns the API, which is built on first use
 	keyring seal.Keyring
 
+	uncheckedSince atomic.Pointer[time.Time] // since when GET /readyz has found the database unchecked
 	lastProbe      atomic.Pointer[probeResult]
 	unauthorizedAt atomic.Int64 // when an authentication failure was last logged, in Unix nanoseconds
 	largeWebhooks  atomic.Int32 // how many large webhook bodies (over smallWebhookBytes) are being read now

@@ -130,7 +130,20 @@ func (s *Service) check(ctx context.Context, lost bool) error {
 	if err != nil {
 		return err
 	}
-	return s.bookAdjustments(ctx, sourceList, c.from.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew))
+
+	run, lister := s.booking(sourceList), s.deps.Lister
+	from, to := c.from.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew)
+	if err := compareListed(ctx, run, from, to, lister.ListRefunds, s.system.RefundMovement); err != nil {
+		return err
+	}
+
+	// A lost dispute is like one whose webhook is late, and cannot make money move twice. So payments
+	// do not wait for it, and repairLoss tries again.
+	if err := compareListed(ctx, run, from, to, lister.ListDisputes, s.system.DisputeMovement); err != nil {
+		s.deps.Logger.Warn("cannot check for lost disputes yet; payments go on", "error", err)
+		return s.recordLoss(ctx)
+	}
+	return nil
 }
 
 // CompareOnce rebuilds the charges and refunds that the processor has gained since any process last
@@ -196,8 +209,8 @@ func later(a, b time.Time) time.Time {
 // repairLoss applies the events of the lost period again, if there is one, and has its totals recounted.
 // Republishing them would not work, because the queue would drop them as duplicates. It also covers the
 // replayMinAge before the period, whose events may still have been in the queue. Once replayAfterLoss has
-// passed, it flags rebuilt payments whose order was already paid, books the reversals of older disputes
-// and refunds, and clears the loss.
+// passed, it books the reversals of older disputes and refunds, reviews the payments of the period, and
+// clears the loss.
 func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil
@@ -212,11 +225,9 @@ func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 		return err
 	}
 
-	flag := func(id retrytype.ID) error { return s.system.FlagIfDuplicate(ctx, id) }
-	if err := s.charges.eachSuccess(ctx, loss.lostFrom.Add(-processorSkew), to, flag); err != nil {
-		return err
-	}
-	if err := s.bookAdjustments(ctx, sourceList, loss.lostFrom.Add(-reversalPeriod), to); err != nil {
+	booked := s.bookAdjustments(ctx, sourceList, loss.lostFrom.Add(-reversalPeriod), to)
+	reviewed := s.review(ctx, loss.lostFrom.Add(-processorSkew), to)
+	if err := errors.Join(booked, reviewed); err != nil {
 		return err
 	}
 
@@ -226,4 +237,19 @@ func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 		}
 	})
 	return err
+}
+
+// review calls [payments.System.Review] for the payments that were made or refunded in [from, to).
+func (s *Service) review(ctx context.Context, from, to time.Time) error {
+	err := s.charges.eachSuccess(ctx, from, to, func(id retrytype.ID) error { return s.system.Review(ctx, id) })
+	if err != nil {
+		return err
+	}
+	return s.refunds.eachSuccess(ctx, from, to, func(id retrytype.ID) error {
+		refund, err := s.system.Reader().Refund(ctx, id)
+		if err != nil {
+			return err
+		}
+		return s.system.Review(ctx, refund.PaymentID)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -17,6 +18,8 @@ type Reconciliation struct {
 	Payments    reconcile.Report `json:"payments"`
 	Refunds     reconcile.Report `json:"refunds"`
 	Adjustments AdjustmentReport `json:"adjustments"`
+	// Unposted counts the successful payments and refunds that their merchant's balance still lacks.
+	Unposted int `json:"unposted"`
 	// OtherInstallations counts the charges and refunds at the processor that were skipped because
 	// another installation of this service, with its own database, created them.
 	OtherInstallations int `json:"other_installations"`
@@ -37,21 +40,63 @@ func (s *Service) Reconcile(
 	}
 
 	adjusted := adjustmentRun{s, actor, c.Settle, &out.Adjustments, map[string]bool{}}
-	compare := func(op *operation) (reconcile.Report, error) {
+	charges, refunds := s.charges.rebuilt.Load(), s.refunds.rebuilt.Load()
+	compare := func(op *operation, rebuiltBefore int64) (reconcile.Report, error) {
 		remote := &remoteBook{operation: op, settle: c.Settle, adjusted: adjusted.explained}
 		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
-		report.Settled += remote.rebuilt
+		if c.Settle {
+			report.Settled += int(op.rebuilt.Load() - rebuiltBefore)
+		}
 		out.OtherInstallations += remote.skipped
 		return report, err
 	}
-	if out.Payments, err = compare(s.charges); err != nil {
+	if out.Payments, err = compare(s.charges, charges); err != nil {
 		return out, err
 	}
 	if err = adjusted.reconcile(ctx, from, to); err != nil {
 		return out, err
 	}
-	out.Refunds, err = compare(s.refunds)
+	if out.Refunds, err = compare(s.refunds, refunds); err != nil {
+		return out, err
+	}
+	out.Unposted, err = s.reconcileLedger(ctx, from, to, c.Settle)
 	return out, err
+}
+
+// reconcileLedger counts the successful payments and refunds created in [from, to) that their merchant's
+// balance lacks. With settle, it first posts those that [Service.Replay] accepts.
+func (s *Service) reconcileLedger(ctx context.Context, from, to time.Time, settle bool) (unposted int, _ error) {
+	now := s.deps.Clock.Now()
+	oldest := now.Add(time.Hour - s.config.HistoryRetention)
+
+	for _, op := range []*operation{s.charges, s.refunds} {
+		err := op.eachLocal(ctx, from, to, func(e reconcile.Entry) error {
+			mayBeQueued := now.Sub(e.At) < replayMinAge
+			if e.State != retrytype.StateSucceeded || mayBeQueued {
+				return nil
+			}
+
+			id := retrytype.ID(e.Reference)
+			posted, err := ledger.Posted(ctx, s.deps.DB, id.Sub("SUCCEEDED"))
+			if err != nil || posted {
+				return err
+			}
+			if !settle || e.At.Before(oldest) {
+				unposted++
+				return nil
+			}
+
+			if err := s.system.Client().Checked(ctx); err != nil { // the transaction cannot wait for it
+				return err
+			}
+			_, err = op.ReplayEvent(ctx, id, s.totals.MarkMissed)
+			return err
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return unposted, nil
 }
 
 // entry completes one side's entry for a payment or refund.
@@ -64,8 +109,8 @@ func (s *Service) entry(e reconcile.Entry) reconcile.Entry {
 // refunds, except those of other installations.
 type remoteBook struct {
 	*operation
-	settle           bool // rebuild lost records as they are listed
-	skipped, rebuilt int
+	settle  bool // rebuild lost records as they are listed
+	skipped int
 
 	// adjusted holds the processor's IDs of the refunds that must not be reported as differences:
 	// those recorded as an [payments.Adjustment], and those made on another installation's charges.
@@ -78,9 +123,7 @@ type remoteBook struct {
 func (b *remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
 	page, next, err := b.listRemote(ctx, from, to, after, 0)
 	if err == nil && b.settle {
-		var rebuilt int
-		rebuilt, err = b.rebuildLost(ctx, page, "reconciliation")
-		b.rebuilt += rebuilt
+		err = b.rebuildLost(ctx, page, "reconciliation")
 	}
 
 	var entries []reconcile.Entry

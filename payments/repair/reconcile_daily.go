@@ -47,7 +47,12 @@ func (s *Service) reconcileDay(ctx context.Context, from, to time.Time) error {
 
 // bookAdjustments records the missing movements of the disputes and refunds created in [from, to).
 func (s *Service) bookAdjustments(ctx context.Context, actor string, from, to time.Time) error {
-	return adjustmentRun{s, actor, true, &AdjustmentReport{}, map[string]bool{}}.reconcile(ctx, from, to)
+	return s.booking(actor).reconcile(ctx, from, to)
+}
+
+// booking returns a run that records missing adjustments, and whose report is not needed.
+func (s *Service) booking(actor string) adjustmentRun {
+	return adjustmentRun{s, actor, true, &AdjustmentReport{}, map[string]bool{}}
 }
 
 // flagDifference records a conflict for an operator to review, if a difference found by the daily

@@ -88,6 +88,8 @@ type operation struct {
 	s     *Service
 	table *store.Schema // the payments or the refunds table, keyed by ID
 
+	rebuilt atomic.Int64 // the number of requests that this process has rebuilt
+
 	listRemote lister[payments.Record] // nil without Deps.Lister
 
 	// listLocal returns one page of the database's records created in [from, to), after the one with

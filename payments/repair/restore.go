@@ -16,14 +16,12 @@ import (
 )
 
 // rebuildLost rebuilds the records in a page from the processor that were made through this database but
-// no longer have a row in it, and returns how many it could. A row is committed before the processor is
-// called, so a request in flight is never mistaken for a lost one.
-func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, source string) (count int, _ error) {
-	ours := slices.DeleteFunc(slices.Clone(page), func(r payments.Record) bool {
-		return r.LocalID() == "" || r.Reference != o.s.system.Reference(r.LocalID())
-	})
+// no longer have a row in it. A row is committed before the processor is called, so a request in flight
+// is never mistaken for a lost one.
+func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, source string) error {
+	ours := slices.DeleteFunc(slices.Clone(page), func(r payments.Record) bool { return !o.s.owns(r) })
 	if len(ours) == 0 {
-		return 0, nil
+		return nil
 	}
 
 	var rows []store.Row
@@ -33,17 +31,19 @@ func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, sou
 		rows = append(rows, found...)
 		return err
 	})
+	if err != nil {
+		return err
+	}
 
-	for i := 0; i < len(ours) && err == nil; i++ {
+	for i, r := range slices.Backward(ours) {
 		if rows[i] != nil {
 			continue
 		}
-		var rebuilt bool
-		if rebuilt, err = o.Apply(ctx, ours[i], source); rebuilt { // a voided key has no row either
-			count++
+		if _, err := o.Apply(ctx, r, source); err != nil { // a voided key has no row either
+			return err
 		}
 	}
-	return count, err
+	return nil
 }
 
 // rebuildSince rebuilds the lost records that the processor has created since from, and returns the latest
@@ -53,8 +53,7 @@ func (o *operation) rebuildSince(ctx context.Context, from time.Time) (newest ti
 		for _, r := range page {
 			newest = later(newest, r.CreatedAt)
 		}
-		_, err := o.rebuildLost(ctx, page, sourceList)
-		return err
+		return o.rebuildLost(ctx, page, sourceList)
 	})
 	return newest, err
 }
@@ -74,6 +73,12 @@ func (o *operation) Rebuild(ctx context.Context, r payments.Record, source strin
 	b, err := openBackup(key, r)
 	if err != nil {
 		return false, o.recordMissing(ctx, r, source, err)
+	}
+
+	if o == o.s.charges {
+		if err := o.s.rebuildInOrder(ctx, r, source); err != nil {
+			return false, err
+		}
 	}
 
 	err = o.restore(ctx, b, r, source)
@@ -99,6 +104,11 @@ func (o *operation) restore(ctx context.Context, b backup, r payments.Record, so
 			return err
 		}
 	}
+	if t.RefundID != "" && r.State != retrytype.StateFailed {
+		if err := o.s.settleReplaced(ctx, t, source); err != nil {
+			return err
+		}
+	}
 
 	if t.Device != "" {
 		if _, err := o.s.system.RecordAction(ctx, t); err != nil {
@@ -111,6 +121,7 @@ func (o *operation) restore(ctx context.Context, b backup, r payments.Record, so
 		return err
 	}
 	if restored {
+		o.rebuilt.Add(1)
 		o.s.deps.Metrics.Add("retryproof_rebuilt_total", 1)
 		o.s.deps.Logger.Warn("rebuilt a "+o.Kind+" that the database had lost; the database was probably restored, failed over or copied",
 			o.Kind, t.ID(), "source", source)

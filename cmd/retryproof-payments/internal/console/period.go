@@ -52,7 +52,9 @@ func (r *ReconcileCommand) Run(ctx context.Context, out cli.Output) error {
 		err = writeReconciliation(out.Stdout, report)
 	}
 
-	if err == nil && (report.Payments.Open() || report.Refunds.Open() || report.Adjustments.Missing > 0) {
+	unbooked := report.Adjustments.Missing + report.Unposted
+	differs := report.Payments.Open() || report.Refunds.Open() || unbooked > 0
+	if err == nil && differs {
 		err = errors.New("reconcile: differences remain between the database and the provider's records; see the report")
 	}
 	return err
@@ -83,6 +85,9 @@ func writeReconciliation(w io.Writer, r repair.Reconciliation) error {
 	fmt.Fprint(w, "refunds, ")
 	err = errors.Join(err, r.Refunds.WriteText(w))
 
+	if r.Unposted > 0 {
+		fmt.Fprintf(w, "ledger: %d payments or refunds are missing from their merchant's balance\n", r.Unposted)
+	}
 	if a := r.Adjustments; a.Matched+a.Booked+a.Missing > 0 {
 		fmt.Fprintf(w, "adjustments: %d matched, %d booked, %d missing\n", a.Matched, a.Booked, a.Missing)
 		for _, d := range a.Differences {

@@ -1,0 +1,129 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Whether a payment is a duplicate depends on the payments and refunds before it. But the processor
+// lists its newest records first, and sends webhooks in any order. So the first lost payment that
+// turns up has the whole period rebuilt in its original order.
+
+// A step applies one of the processor's records.
+type step struct {
+	at    time.Time
+	apply func(context.Context) error
+}
+
+// inOrderKey marks the context of a step, which returns to [operation.Rebuild] through package payments.
+type inOrderKey struct{}
+
+// rebuildInOrder applies all records since the last comparison, oldest first, if the lost charge is
+// one of them.
+func (s *Service) rebuildInOrder(ctx context.Context, lost payments.Record, source string) error {
+	if ctx.Value(inOrderKey{}) != nil {
+		return nil
+	}
+	c, err := s.progress(ctx)
+	if err != nil {
+		return err
+	}
+	if lost.CreatedAt.Before(c.from) {
+		return nil
+	}
+
+	steps, err := s.history(ctx, c.from, source)
+	if err != nil {
+		if runner := s.charges.Runner; !runner.MayHaveLost(lost.CreatedAt) { // other requests must wait
+			err = errors.Join(err, runner.ReportLost(context.WithoutCancel(ctx), lost.CreatedAt))
+		}
+		return notChecked(err)
+	}
+
+	ctx = context.WithValue(ctx, inOrderKey{}, true)
+	for _, step := range steps {
+		if err := step.apply(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// history returns a step for each of the processor's charges and refunds since from, oldest first.
+func (s *Service) history(ctx context.Context, from time.Time, source string) ([]step, error) {
+	var steps []step
+	add := func(o *operation, r payments.Record) {
+		apply := func(ctx context.Context) error { return o.catchUp(ctx, r, source) }
+		steps = append(steps, step{r.CreatedAt, apply})
+	}
+
+	to := s.deps.Clock.Now().Add(processorSkew)
+	err := eachPage(ctx, s, from, to, s.charges.listRemote, func(page []payments.Record) error {
+		for _, r := range page {
+			add(s.charges, r)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	err = eachPage(ctx, s, from, to, s.deps.Lister.ListRefunds, func(page []psp.Refund) error {
+		for _, r := range page {
+			if record := payments.RefundRecord(r); s.owns(record) {
+				add(s.refunds, record)
+				continue
+			}
+			apply := func(ctx context.Context) error { return s.bookRefund(ctx, r, source) }
+			steps = append(steps, step{r.Created, apply})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// The processor counts whole seconds. Within one, refunds come first, and each rebuilds its own
+	// charge. An order that was paid, refunded and paid again is thus never taken for a duplicate.
+	slices.Reverse(steps)
+	slices.SortStableFunc(steps, func(a, b step) int { return a.at.Compare(b.at) })
+	return steps, nil
+}
+
+// owns reports whether r was made through this database.
+func (s *Service) owns(r payments.Record) bool {
+	return r.LocalID() != "" && r.Reference == s.system.Reference(r.LocalID())
+}
+
+// catchUp applies r if the database lacks its request or its success.
+func (o *operation) catchUp(ctx context.Context, r payments.Record, source string) error {
+	if !o.s.owns(r) {
+		return nil
+	}
+	stored, found, err := localBook{operation: o}.Get(ctx, string(r.LocalID()))
+	if err != nil {
+		return err
+	}
+
+	lacksSuccess := r.State == retrytype.StateSucceeded && !stored.State.Final()
+	if found && !lacksSuccess {
+		return nil
+	}
+	_, err = o.Apply(ctx, r, source)
+	return err
+}
+
+// bookRefund books a refund that was made outside this service.
+func (s *Service) bookRefund(ctx context.Context, r psp.Refund, source string) error {
+	m, err := s.system.RefundMovement(ctx, r)
+	if err != nil {
+		return err
+	}
+	return s.booking(source).compare(ctx, m)
+}

@@ -1,0 +1,153 @@
+package payments
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// A database that has lost commits cannot enforce every rule. The processor has no record of a voided
+// key, so that key can run again, and a rebuilt request cannot be rejected. A review opens a conflict
+// for what has slipped through.
+
+// delayedRequest is how long after a loss a voided refund and its replacement may both still arrive.
+const delayedRequest = 24 * time.Hour
+
+// Review opens a conflict if the order of a payment is paid twice, if its refunds exceed it, or if one
+// of them may have been made twice. Call it after a loss of commits. It is safe to repeat.
+func (s *System) Review(ctx context.Context, id retrytype.ID) error {
+	if err := s.client.Checked(ctx); err != nil { // a refund may be yet to be rebuilt
+		return err
+	}
+	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
+	if err != nil {
+		return err
+	}
+	if p == nil || p.State != retrytype.StateSucceeded {
+		return nil
+	}
+
+	if err := s.reviewOrder(ctx, p); err != nil {
+		return err
+	}
+	return s.reviewRefunds(ctx, p)
+}
+
+// reviewEvent opens the conflicts that an event calls for. If the database may have lost changes since
+// the payment began, the current state counts instead of the event's.
+func (s *System) reviewEvent(ctx context.Context, e eventBody) error {
+	id := e.PaymentID
+	switch {
+	case e.DuplicateOf != "":
+		if err := s.client.Checked(ctx); err != nil { // the loss may not be known yet
+			return err
+		}
+		id = e.DuplicateOf
+	case e.RefundID == "" || !s.everLost():
+		return nil
+	}
+
+	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
+	if err != nil {
+		return err
+	}
+	if p != nil && s.lost(p.CreatedAt) {
+		return s.Review(ctx, id)
+	}
+	return s.flagDuplicateOrder(ctx, e.PaymentID, e.DuplicateOf)
+}
+
+// reviewOrder flags all but the first of the payments that pay the order of p.
+func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
+	row, err := liveOrders.Find(ctx, s.deps.DB, store.S(p.refundOf("", 0).orderKey()))
+	if err != nil {
+		return err
+	}
+	holders, err := holdersOf(row)
+	if err != nil || len(holders) < 2 {
+		return err
+	}
+
+	var first retrytype.ID
+	for _, holder := range holders {
+		payment, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(holder.Payment))
+		if err != nil {
+			return err
+		}
+		if !s.paysOrder(holder, payment) {
+			continue
+		}
+		if first == "" {
+			first = payment.ID
+		} else if err := s.flagDuplicateOrder(ctx, payment.ID, first); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
+	if p.Refunded == 0 {
+		return nil
+	}
+	rebuilt, newer, err := s.refundsSinceBackup(ctx, p.ID)
+	if err != nil {
+		return err
+	}
+
+	var details []string
+	if len(rebuilt) > 0 && p.remaining() < 0 {
+		details = append(details, "after lost refunds were rebuilt, refunds and disputes exceed the payment's amount")
+	}
+
+	// Two refunds from before the loss were both wanted, since the database still had any void then.
+	earlier := map[int64]retrytype.ID{}
+	for _, r := range rebuilt {
+		earlier[r.Amount] = r.ID
+	}
+	for _, r := range newer {
+		if other, ok := earlier[r.Amount]; ok {
+			details = append(details, fmt.Sprintf("refunds %s and %s have the same amount, and one may have been "+
+				"voided in commits that the database has lost; check with the caller that both were wanted", other, r.ID))
+		} else if s.lost(r.CreatedAt.Add(-delayedRequest)) {
+			earlier[r.Amount] = r.ID
+		}
+	}
+
+	for _, detail := range details {
+		if _, err := s.client.RecordConflict(ctx, p.ID, "ledger", detail); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refundsSinceBackup returns the refunds of a payment that were rebuilt, and those that were requested
+// after them or after the latest loss. It omits those that have failed.
+func (s *System) refundsSinceBackup(ctx context.Context, id retrytype.ID) (rebuilt, newer []Refund, _ error) {
+	refunds, err := s.reader.Refunds(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for _, r := range refunds {
+		if r.Reserved() == 0 {
+			continue
+		}
+		stored, err := s.Refunds.Runner.Get(ctx, r.ID)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		followsRebuilt := len(rebuilt) > 0 && r.CreatedAt.After(rebuilt[0].CreatedAt.Add(time.Second))
+		if stored.Input.rebuilt() {
+			rebuilt = append(rebuilt, r)
+		} else if followsRebuilt || !s.lost(r.CreatedAt) {
+			newer = append(newer, r)
+		}
+	}
+	return rebuilt, newer, nil
+}
