@@ -154,7 +154,7 @@ func (s *Service) CompareOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
 	}
-	open := s.system.Client().Checked(ctx) == nil
+	open := s.checked(ctx)
 	c, err := s.progress(ctx)
 	if err != nil || !open {
 		return 0, err
@@ -167,6 +167,9 @@ func (s *Service) CompareOnce(ctx context.Context) (int, error) {
 	}
 	return 0, errors.Join(err, s.repairLoss(ctx, c))
 }
+
+// checked reports whether the database has passed its check.
+func (s *Service) checked(ctx context.Context) bool { return s.system.Client().Checked(ctx) == nil }
 
 // compare makes one pass.
 //

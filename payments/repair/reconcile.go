@@ -81,13 +81,10 @@ func (s *Service) reconcileLedger(ctx context.Context, from, to time.Time, settl
 			if err != nil || posted {
 				return err
 			}
-			if !settle || e.At.Before(oldest) {
+			replayable := settle && e.At.After(oldest)
+			if !replayable || !s.checked(ctx) {
 				unposted++
 				return nil
-			}
-
-			if err := s.system.Client().Checked(ctx); err != nil { // the transaction cannot wait for it
-				return err
 			}
 			_, err = op.ReplayEvent(ctx, id, s.totals.MarkMissed)
 			return err

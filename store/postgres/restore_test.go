@@ -32,9 +32,6 @@ func newDumped(t *testing.T) *dumped {
 	t.Helper()
 	d := &dumped{t: t, file: filepath.Join(t.TempDir(), "dump")}
 	d.config = postgres.Config{URL: testservice.FreshPostgres(t), Schema: uniqueName(), Tables: testTables, Migrate: true}
-	if _, err := exec.LookPath("pg_restore"); err != nil {
-		t.Skip(err)
-	}
 	d.native = open(t, d.config)
 	d.sql = newSQLStore(t, d.config.URL, postgres.Config{Schema: d.config.Schema, Tables: testTables})
 
@@ -50,7 +47,7 @@ func newDumped(t *testing.T) *dumped {
 
 func (d *dumped) run(program string, args ...string) string {
 	d.t.Helper()
-	cmd := exec.CommandContext(d.t.Context(), program, args...)
+	cmd := exec.CommandContext(d.t.Context(), testservice.Tool(d.t, program), args...)
 	cmd.Stderr = os.Stderr
 	output, err := cmd.Output()
 	must(d.t, err)
