@@ -32,7 +32,7 @@ func (st *stage) observe(call sim.StoreCall) {
 	if st.runsSagas { // their operations are not payments
 		return
 	}
-	if isSending(call) {
+	if isSending(call) && !accessTo(call, postingsTable).written { // a late success also starts its notification
 		st.recordSending(call)
 		return
 	}
@@ -204,7 +204,11 @@ func (st *stage) recordTakeover(call sim.StoreCall) {
 
 // recordTransition adds to the timeline an attempt to change the state of a payment or refund.
 func (st *stage) recordTransition(call sim.StoreCall) {
-	op, webhook := accessTo(call, operationsTable), accessTo(call, inboxTable)
+	op := first(accesses(call, operationsTable), func(a access) bool {
+		_, isNotification := sim.NotificationOf(a.table, a.values)
+		return a.exists() && !isNotification
+	})
+	webhook := accessTo(call, inboxTable)
 	if !op.exists() {
 		return
 	}
@@ -266,6 +270,7 @@ func (st *stage) recordStateChange(call sim.StoreCall, op access) {
 	if event := accessTo(call, outboxTable); event.written {
 		st.names.event(event.text("event_id"))
 		what += ", outbox row " + st.names.show(event.text("event_id"))
+		what += st.recordCredit(call, st.names.show(event.text("event_id")))
 	}
 	if accessTo(call, evidenceTable).written {
 		what += ", audit record"
@@ -304,7 +309,12 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 		return
 	}
 
-	what := "one transaction: inbox row " + event
+	st.addLine("ledger", st.tag(), "inbox", "one transaction: inbox row %s%s", event, st.recordCredit(call, event))
+}
+
+// recordCredit notes the merchant's credit or debit that a call has written for an event, if any. It
+// returns a description of that and of the buyer's notification.
+func (st *stage) recordCredit(call sim.StoreCall, event string) (what string) {
 	for _, posting := range accesses(call, postingsTable) {
 		to, isMerchant := strings.CutPrefix(posting.text("account"), payments.MerchantAccount(""))
 		if !posting.written || !isMerchant {
@@ -320,7 +330,7 @@ func (st *stage) recordInbox(call sim.StoreCall) {
 	if n, ok := writtenNotification(call); ok {
 		what += ", " + st.describeNotification(n)
 	}
-	st.addLine("ledger", st.tag(), "inbox", "%s", what)
+	return what
 }
 
 // writtenNotification returns the notification whose record a call has written, if there is one.
