@@ -54,7 +54,12 @@ func traits() queuetest.Traits {
 
 func TestSingleQueue_Conformance(t *testing.T) {
 	t.Parallel()
-	endpoint, traits := testservice.SQS(t), traits()
+	runSingleQueue(t, testservice.SQS(t))
+}
+
+func runSingleQueue(t *testing.T, endpoint string) {
+	t.Helper()
+	traits := traits()
 	traits.SingleSubscription = true
 
 	queuetest.Run(t, traits, func(t testing.TB, w queuetest.Windows) queuetest.Driver {
