@@ -93,7 +93,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c.wakeRelay = c.control.Scheduler.Signal("outbox", config.Service)
 	c.control.Scheduler.EachShard("prune", nil, func(shard *scheduler.Scheduler) {
 		step := func(ctx context.Context) (int, error) { return c.prune(ctx, shard.DB) }
-		shard.AddTask(worker.Loop{Name: "prune", Idle: time.Minute, MinBatch: minPruned, Step: step})
+		shard.AddTask(worker.Loop{Name: "prune", Idle: pruneInterval(db), MinBatch: minPruned, Step: step})
 	})
 	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
@@ -255,6 +255,14 @@ func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
 // next pass to start immediately. After fewer, the task pauses, so that it does not delete a steady
 // trickle of rows a few at a time.
 const minPruned = 500
+
+// pruneInterval returns the pause between passes of the "prune" task, each of which queries every table.
+func pruneInterval(db store.DB) time.Duration {
+	if _, metered := core.As[store.Metered](db); metered {
+		return 10 * time.Minute
+	}
+	return time.Minute
+}
 
 func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)

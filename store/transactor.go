@@ -18,7 +18,8 @@ type Transactor[T any] interface {
 	//
 	// A serialization failure or deadlock, whether reported to f or at COMMIT, is NotDone with
 	// CodeConflict, and running the transaction again may succeed. A COMMIT that was not
-	// acknowledged is Unknown.
+	// acknowledged is Unknown. If the database checks the application's own conditions at commit, one
+	// that does not hold is NotDone with CodeStateChanged.
 	//
 	// When ctx ends, the SQL drivers roll back and free the connection within about 100 ms, even if f
 	// has not returned. Later use of tx fails, and Transact returns when f does.
@@ -147,4 +148,11 @@ type Pooled interface {
 	// ConnectionPool returns a comparable value that identifies the pool, and how many connections it may
 	// open. Zero means no limit.
 	ConnectionPool() (pool any, size int)
+}
+
+// Metered is implemented by a [Transactor] that is billed for each request. Housekeeping then polls
+// less often.
+type Metered interface {
+	// BilledPerRequest only marks the type.
+	BilledPerRequest()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -21,6 +22,7 @@ import (
 
 const (
 	storeTimeout = 10 * time.Second
+	pollInterval = 5 * time.Second
 	runTimeout   = 30 * time.Second
 
 	// maxAge is how long an action may stay queued before it fails, so that an operator's decision
@@ -41,9 +43,22 @@ func (s *Service) AddTask() {
 		Concurrency: 1,
 		Check:       s.Manifest.Check,
 		Skip:        s.cannotRun,
+		SkipPoll:    s.skipPoll,
 		Run:         s.attempt,
 	}
-	s.actions.Add("admin", 5*time.Second)
+	s.actions.Add("admin", pollInterval)
+}
+
+// skipPoll polls for actions about once a minute if each query is billed and this process has no other
+// queue. It could then only erase data, which is not urgent.
+func (s *Service) skipPoll() bool {
+	_, metered := core.As[store.Metered](s.DB)
+	if !metered || len(s.Scheduler.Sources()) > 1 {
+		return false
+	}
+
+	const pollsPerMinute = int64(time.Minute / pollInterval)
+	return s.polls.Add(1)%pollsPerMinute != 0
 }
 
 // Submit assigns an ID to an operator action that the caller has validated, and stores it. One whose

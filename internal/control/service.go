@@ -14,6 +14,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -54,6 +55,7 @@ type Service struct {
 	Redrive, Discard func(ctx context.Context, subscription, id string) error
 
 	actions    *scheduler.Queue[Action]
+	polls      atomic.Int64 // see [Service.skipPoll]
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string

@@ -37,7 +37,12 @@ func (q *Queue[T]) addToPoll(interval time.Duration) {
 		name = "poll:" + q.Table.Kind + "/" + interval.String()
 	}
 
-	step := func(ctx context.Context) (int, error) { return 0, poll(ctx, s, q.Table, interval) }
+	step := func(ctx context.Context) (int, error) {
+		if q.SkipPoll != nil && q.SkipPoll() {
+			return 0, nil
+		}
+		return 0, poll(ctx, s, q.Table, interval)
+	}
 	s.AddTask(worker.Loop{Name: name, Idle: interval, Polls: true, Step: step})
 }
 

@@ -42,6 +42,10 @@ type Queue[T any] struct {
 	// Check, if set, is called before each claim. An error stops the queue.
 	Check func(context.Context) error
 
+	// SkipPoll, if set, reports that the next poll for due work is not worth its cost. Only a queue that
+	// has its table to itself may set it.
+	SkipPoll func() bool
+
 	// Guarded stops the queue while the database needs a check; see [restore.Gate.RequireCheck].
 	Guarded bool
 
