@@ -171,6 +171,8 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		return nil
 	case b.batch.Current.Load() != nil:
 		return err
+	case retrytype.CodeOf(err) == retrytype.CodeStateChanged:
+		return err // a handler's own condition, which the store checks at commit
 	case retrytype.CodeOf(err) == retrytype.CodeUnknown && !errors.Is(err, store.ErrEnded):
 		// No handler failed, so this is an outage and must not dead-letter the message.
 		return &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database did not confirm the commit of the " +

@@ -19,7 +19,8 @@ type Expiry struct {
 	// After is how long a row is kept after the time in the first column of Index.
 	After time.Duration
 
-	end func(tx *Tx, key Key, now time.Time) bool
+	end        func(tx *Tx, key Key, now time.Time) bool
+	disposable func(Row) bool
 }
 
 // Expires sets the table's retention policy and returns t.
@@ -37,6 +38,28 @@ func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bo
 		return v != nil && end(tx, t, v, now)
 	}
 	return t
+}
+
+// Disposable lets the database itself delete the expired rows for which is returns true, as DynamoDB's
+// TTL does. It may take days. Such a database omits these rows from [Expiry.Index], so [Prune], its keep
+// argument and [Table.EndedBy] do not apply to them. Call [Table.Expires] before Disposable.
+func (t *Table[T]) Disposable(is func(*T) bool) *Table[T] {
+	t.Expiry.disposable = func(r Row) bool { return is(t.Decode("", r)) }
+	return t
+}
+
+// DisposableAt returns the time after which a driver may delete r, and false if it never may.
+// See [Table.Disposable].
+func (s *Schema) DisposableAt(r Row) (time.Time, bool) {
+	if s.Expiry == nil || s.Expiry.disposable == nil {
+		return time.Time{}, false
+	}
+
+	at := r[s.Order(s.Expiry.Index)[0]]
+	if at.Kind == Null || !s.Expiry.disposable(r) {
+		return time.Time{}, false
+	}
+	return time.UnixMicro(at.Int).Add(s.Expiry.After), true
 }
 
 // pruneBatch is the number of rows that one call of [Prune] examines per table.

@@ -33,6 +33,8 @@ func unavailable(err error) error {
 	switch retrytype.CodeOf(err) {
 	case retrytype.CodeInvalid, retrytype.CodeTooLarge:
 		return err
+	case retrytype.CodePermanent:
+		return &retrytype.Error{Code: retrytype.CodePermanent, Message: "the database has rejected the request", Err: err}
 	case retrytype.CodeTooLate:
 		return retryable(retrytype.CodeTooLate, tooLateMessage, nil)
 	}

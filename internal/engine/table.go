@@ -36,7 +36,10 @@ const maxSmallResult = 8 << 10
 var guards = store.NewTable("operations", guardColumns,
 	scheduler.Index,
 	store.Index{Name: "prune", By: []string{"prune_at"}},
-).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard)
+).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard).Disposable(leavesNothing)
+
+// leavesNothing reports whether the row is simply deleted when it expires. An operation leaves a tombstone.
+func leavesNothing(r *guardRow) bool { return r.guard.API == APIOnce }
 
 var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "resolver", Describe: describe, HasShardKey: true}
 

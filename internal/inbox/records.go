@@ -20,7 +20,9 @@ var messages = store.NewTable("inbox", func(m *core.InboxEntry, c *store.Columns
 	c.ShardKey(new(string))
 	c.Changes()
 	c.Time("expires_at", &m.ExpiresAt)
-}, store.Index{Name: "expiry", By: []string{"expires_at"}}).Expires(store.Expiry{Index: "expiry"})
+}, store.Index{Name: "expiry", By: []string{"expires_at"}}).
+	Expires(store.Expiry{Index: "expiry"}).
+	Disposable(func(*core.InboxEntry) bool { return true })
 
 // DeadLetter is a message that could not be handled. The queue no longer has the message, so it is
 // never pruned.

@@ -1,11 +1,13 @@
 package dynamodb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"time"
 
@@ -80,16 +82,14 @@ func rejected(err error) bool {
 	return errors.As(err, &dial) && dial.Op == "dial"
 }
 
-// commit sends actions as one TransactWriteItems call. sums holds the indexes of the actions that
-// increment a shard of a counter, each conditional on the shard staying within its limit. If only
-// those conditions fail, commit returns errFull. A [Strong] store uses commitOne instead.
-func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem, sums []int) error {
+// commit sends tx as one TransactWriteItems call. A [Strong] store uses commitOne instead.
+func (d *database) commit(ctx context.Context, tx *transaction) error {
 	if d.singleItem {
-		return d.commitOne(ctx, actions)
+		return d.commitOne(ctx, tx.actions)
 	}
 	w := &attemptTracker{Retryer: d.retryer}
 	token := entropy.Token(d.config.Rand)
-	input := &dynamodb.TransactWriteItemsInput{TransactItems: actions, ClientRequestToken: &token}
+	input := &dynamodb.TransactWriteItemsInput{TransactItems: tx.actions, ClientRequestToken: &token}
 	_, err := d.client.TransactWriteItems(ctx, input, func(o *dynamodb.Options) { o.Retryer = w })
 	switch {
 	case err == nil:
@@ -102,19 +102,42 @@ func (d *database) commit(ctx context.Context, actions []types.TransactWriteItem
 	if !errors.As(err, &canceled) {
 		return notDone(err)
 	}
-	full := false
-	for i, reason := range canceled.CancellationReasons {
-		switch code := aws.ToString(reason.Code); {
-		case code == "ConditionalCheckFailed" && slices.Contains(sums, i):
-			full = true
-		case code == "ConditionalCheckFailed":
-			return fmt.Errorf("%w: %w", store.ErrRaced, err)
-		case code == "ValidationError" || code == "ItemCollectionSizeLimitExceeded":
-			return retrytype.Reject(retrytype.CodeInvalid, "dynamodb: an item in the transaction is invalid: "+aws.ToString(reason.Message), err)
+	return tx.explain(canceled.CancellationReasons, err)
+}
+
+// explain returns the error for a canceled transaction, which has one reason for each action.
+func (tx *transaction) explain(reasons []types.CancellationReason, err error) error {
+	var full, busy bool
+	var failed *ConditionError
+	firstRequired := len(tx.actions) - tx.required
+
+	for i, reason := range reasons {
+		switch aws.ToString(reason.Code) {
+		case "", "None":
+		case "ConditionalCheckFailed":
+			switch {
+			case slices.Contains(tx.sums, i):
+				full = true
+			case i < firstRequired:
+				return fmt.Errorf("%w: %w", store.ErrRaced, err)
+			case failed == nil:
+				failed = &ConditionError{Index: i - firstRequired, Item: reason.Item}
+			}
+		case "ValidationError", "ItemCollectionSizeLimitExceeded":
+			message := "dynamodb: an item in the transaction is invalid: " + aws.ToString(reason.Message)
+			return retrytype.Reject(retrytype.CodeInvalid, message, err)
+		default:
+			busy = true
 		}
 	}
+
 	if full {
 		return errFull
+	}
+
+	// A conflicting transaction may be a duplicate of this request, whose result must be replayed.
+	if failed != nil && !busy {
+		return retrytype.Reject(retrytype.CodeStateChanged, "a condition of the transaction does not hold", failed)
 	}
 	return fmt.Errorf("%w: %w", errBusy, err)
 }
@@ -137,9 +160,33 @@ func notDone(err error) error {
 			return fmt.Errorf("%w: %w", errBusy, err)
 		case "ValidationException":
 			return retrytype.Reject(retrytype.CodeInvalid, "dynamodb: request rejected as invalid", err)
+		case "AccessDeniedException":
+			return misconfigured("access denied", "allow "+grantFor(err)+" in the role's IAM policy", err)
+		case "UnrecognizedClientException":
+			return misconfigured("AWS does not know the credentials", "check the access key and the Region", err)
+		case "ResourceNotFoundException":
+			return misconfigured("a table does not exist", "check the Region, Config.Table and the tables given to Tx.Add", err)
 		}
 	}
 	return store.Unavailable(err)
+}
+
+func misconfigured(problem, hint string, cause error) error {
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "dynamodb: " + problem,
+		Hint:    hint,
+		Err:     cause,
+	}
+}
+
+var iamAction = regexp.MustCompile(`\b(dynamodb|kms):[A-Z]\w+`)
+
+// grantFor returns the IAM action that an AccessDeniedException names. The rest of its message
+// identifies the account, so it does not belong in a hint, which clients may see.
+func grantFor(err error) string {
+	return cmp.Or(iamAction.FindString(err.Error()), "the actions in docs/library/dynamodb.md")
 }
 
 // retryBusy calls do, and retries it with jittered backoff for at most wait while it returns

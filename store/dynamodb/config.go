@@ -30,8 +30,8 @@ type Config struct {
 	// are always included.
 	Tables []*store.Schema
 
-	// Migrate creates the DynamoDB table, with on-demand billing, and backfills missing indexes when
-	// the store is opened. By default, opening fails if either is missing.
+	// Migrate creates the DynamoDB table, with on-demand billing, enables its TTL and backfills missing
+	// indexes when the store is opened. By default, opening fails if any of them is missing.
 	Migrate bool
 
 	// SkipSchemaCheck opens a database whose schema may be incomplete. Such a store may only be
@@ -94,8 +94,8 @@ func (c Config) validate() error {
 
 	for _, t := range d.Tables {
 		for _, column := range t.Columns {
-			p.Check(!slices.Contains([]string{partitionKey, sortKey, rowKey}, column.Name),
-				"dynamodb: column name %s.%s is reserved for the driver's key attributes; rename the column", t.Name, column.Name)
+			p.Check(!slices.Contains([]string{partitionKey, sortKey, rowKey, ttlAttribute}, column.Name),
+				"dynamodb: column name %s.%s is reserved for the driver's attributes; rename the column", t.Name, column.Name)
 		}
 	}
 	return p.Err()

@@ -94,6 +94,10 @@ func (d *database) entries(t *store.Schema, row store.Row) (out []itemKey) {
 	if row == nil || d.singleItem {
 		return nil
 	}
+	if ttlOf(t, row) != nil {
+		return nil
+	}
+
 	n := d.partitionFor(encode(row[:t.Key]))
 	for _, ix := range t.Indexes {
 		if at, ok := indexed(t, ix.Name, row); ok {
@@ -161,6 +165,9 @@ func columns(t *store.Schema, row store.Row) item {
 		case v.Kind == store.String && v.Text != "":
 			out[t.Columns[i].Name] = &types.AttributeValueMemberS{Value: v.Text}
 		}
+	}
+	if ttl := ttlOf(t, row); ttl != nil {
+		out[ttlAttribute] = ttl
 	}
 	return out
 }

@@ -16,8 +16,10 @@
 //   - Key strings of 240 bytes or more that share their first 208 bytes sort by digest.
 //   - Read and write in one Region. Global tables replicate items individually, so a replica can
 //     expose part of a transaction.
-//   - Do not enable TTL on the table. [store.Prune] handles expiry, which sometimes has to keep
-//     part of a row.
+//   - The table needs TTL on the attribute retryproof_ttl, which deletes expired keys and inbox rows.
+//     [store.Prune] handles other rows, because it sometimes has to keep part of them.
+//
+// See docs/library/dynamodb.md for permissions and costs.
 package dynamodb
 
 import (
@@ -35,11 +37,9 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/retryproof/retryproof/internal/httppool"
 	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // Store is a DynamoDB store. It is safe for concurrent use.
@@ -87,7 +87,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}), config)
 }
 
-// New returns a store that uses client. It fails if the table or an index is missing and
+// New returns a store that uses client. It fails if the table, its TTL or an index is missing and
 // [Config.Migrate] is not set.
 func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, error) {
 	d, err := newDatabase(client, config)
@@ -100,7 +100,7 @@ func New(ctx context.Context, client *dynamodb.Client, config Config) (*Store, e
 		Instance:         &d.Instance,
 		WriteSpeculative: d.writeSpeculative,
 	})}
-	err = sqltable.CheckTables(ctx, s, config.Migrate, config.SkipSchemaCheck, "URL")
+	err = s.checkTables(ctx)
 	if err == nil && !config.SkipSchemaCheck {
 		err = store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 	}
@@ -115,6 +115,9 @@ func newDatabase(client *dynamodb.Client, config Config) (*database, error) {
 	d.Start(d.config.Clock.Now())
 	return d, config.validate()
 }
+
+// BilledPerRequest implements [store.Metered].
+func (*Store) BilledPerRequest() {}
 
 // Close does nothing, because the SDK client manages its own connections.
 func (s *Store) Close() error { return nil }
@@ -197,12 +200,11 @@ func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, erro
 // Write commits writes in one transaction. It ignores cancellation once it has started, because an
 // abandoned request may still commit.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
-	return s.write(ctx, writes, nil)
+	return s.write(ctx, writes, application{})
 }
 
-// write commits writes in one transaction together with appActions, the DynamoDB actions that the
-// application added with [Tx.Add].
-func (s *session) write(ctx context.Context, writes []store.Write, appActions []types.TransactWriteItem) error {
+// write commits writes in one transaction together with the application's actions.
+func (s *session) write(ctx context.Context, writes []store.Write, app application) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
@@ -213,7 +215,7 @@ func (s *session) write(ctx context.Context, writes []store.Write, appActions []
 		return err
 	}
 	return s.d.retryBusy(ctx, s.wait, func(busy bool) error {
-		err := s.commit(ctx, writes, appActions, func(tx *transaction, w store.Write) { tx.add(w, busy) })
+		err := s.commit(ctx, writes, app, func(tx *transaction, w store.Write) { tx.add(w, busy) })
 		if !errors.Is(err, errFull) {
 			return err
 		}
@@ -228,7 +230,7 @@ func (s *session) write(ctx context.Context, writes []store.Write, appActions []
 		if _, err := s.Read(ctx, sums); err != nil {
 			return err
 		}
-		return s.commit(ctx, writes, appActions, (*transaction).rebalance)
+		return s.commit(ctx, writes, app, (*transaction).rebalance)
 	})
 }
 
@@ -255,7 +257,7 @@ func (s *session) readDropped(ctx context.Context, writes []store.Write) ([]stor
 	return writes, err
 }
 
-func (s *session) commit(ctx context.Context, writes []store.Write, appActions []types.TransactWriteItem, add func(*transaction, store.Write)) error {
+func (s *session) commit(ctx context.Context, writes []store.Write, app application, add func(*transaction, store.Write)) error {
 	tx := &transaction{d: s.d, seen: maps.Clone(s.seen), tables: s.tables}
 	for _, w := range writes {
 		if w.Add {
@@ -265,11 +267,13 @@ func (s *session) commit(ctx context.Context, writes []store.Write, appActions [
 		}
 	}
 	tx.check()
-	tx.actions = append(tx.actions, appActions...)
+	tx.actions = append(tx.actions, app.optimistic...)
+	tx.actions = append(tx.actions, app.required...)
+	tx.required = len(app.required)
 	if err := tx.checkLimits(); err != nil || len(tx.actions) == 0 {
 		return err
 	}
-	return s.d.commit(ctx, tx.actions, tx.sums)
+	return s.d.commit(ctx, tx)
 }
 
 // Abort implements store.Session. It does nothing, because a session holds no locks.

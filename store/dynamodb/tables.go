@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 var keySchema = []types.KeySchemaElement{
@@ -29,20 +30,54 @@ func indexName(t *store.Schema, ix store.Index) string { return t.Name + "." + i
 // Tables returns the migration steps for the store's tables and whether each has been applied.
 func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 	present, err := s.db.exists(ctx)
-	out := []store.MigrationStep{{Object: "DynamoDB table " + s.db.config.Table, Applied: present}}
+	if err != nil {
+		return nil, err
+	}
+
 	var has []string
-	if present && err == nil {
-		has, err = s.db.layout(ctx)
+	lacksTTL := true
+	if present {
+		if lacksTTL, err = s.db.lacksTTL(ctx); err != nil {
+			return nil, err
+		}
+		if has, err = s.db.layout(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	out := []store.MigrationStep{
+		{Object: "DynamoDB table " + s.db.config.Table, Applied: present},
+		{Object: ttlStep, Applied: !lacksTTL},
 	}
 	for _, t := range s.db.config.Tables {
 		for _, ix := range t.Indexes {
 			out = append(out, store.MigrationStep{Object: "index " + indexName(t, ix), Applied: slices.Contains(has, indexName(t, ix))})
 		}
 	}
-	return out, err
+	return out, nil
 }
 
-// Migrate creates the table and backfills new indexes. Stop older application versions first: they
+// checkTables implements Config.Migrate and Config.SkipSchemaCheck.
+func (s *Store) checkTables(ctx context.Context) error {
+	if s.db.config.Migrate {
+		return s.Migrate(ctx)
+	}
+	if s.db.config.SkipSchemaCheck {
+		return nil
+	}
+
+	steps, err := s.Tables(ctx)
+	if err != nil {
+		return err
+	}
+	if table, ttl := steps[0], steps[1]; table.Applied && !ttl.Applied {
+		return missingTTL(s.db.config.Table)
+	}
+	url := "dynamodb://" + s.db.client.Options().Region + "/" + s.db.config.Table
+	return sqltable.Missing(steps, `set Config.Migrate or run "retryproof migrate --store `+url+` up"`)
+}
+
+// Migrate creates the table, enables TTL and backfills new indexes. Stop older application versions first: they
 // do not maintain the new indexes, so their writes would be missing there.
 func (s *Store) Migrate(ctx context.Context) error { return s.db.migrate(ctx) }
 
@@ -108,6 +143,10 @@ func (d *database) migrate(ctx context.Context) error {
 	if err != nil {
 		return notDone(err)
 	}
+	if err := d.enableTTL(ctx); err != nil {
+		return err
+	}
+
 	has, err := d.layout(ctx)
 	if err != nil {
 		return err
@@ -220,14 +259,14 @@ func (d *database) fillIndex(ctx context.Context, t *store.Schema, ix store.Inde
 		tx := &transaction{d: d, seen: map[itemKey]item{}, tables: s.tables}
 		for _, row := range rows {
 			at := d.itemKeys(t.Of(row))[0]
-			if entry, present := indexed(t, ix.Name, row); present {
+			if entry, present := indexed(t, ix.Name, row); present && ttlOf(t, row) == nil {
 				tx.seen[at], tx.tables[at] = columns(t, row), t
 				tx.put(itemKey{partition(t, ix.Name, d.partitionFor(at.sort)), entry}, item{rowKey: binaryValue(at.sort)}, nil, expression{})
 			}
 		}
 		tx.check()
 		if len(tx.actions) > 0 {
-			err = d.retryBusy(ctx, s.wait, func(bool) error { return d.commit(ctx, tx.actions, nil) })
+			err = d.retryBusy(ctx, s.wait, func(bool) error { return d.commit(ctx, tx) })
 		}
 		switch {
 		case err == nil:

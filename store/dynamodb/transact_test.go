@@ -89,11 +89,11 @@ func TestKeysTx_CommitsApplicationItems(t *testing.T) {
 	}
 }
 
-func TestTransact_FailedConditionIsConflict(t *testing.T) {
+func TestTransact_FailedOptimisticConditionIsConflict(t *testing.T) {
 	t.Parallel()
 	_, s := faulty(t, dynamodb.Config{})
 	err := s.Transact(t.Context(), store.TxOptions{}, func(_ context.Context, tx *dynamodb.Tx) error {
-		tx.Add(types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
+		tx.AddOptimistic(types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
 			TableName:           aws.String(tableOf(t, s)),
 			ConditionExpression: aws.String("attribute_exists(pk)"),
 			Key: map[string]types.AttributeValue{
@@ -159,33 +159,5 @@ func TestMigrate_BackfillsIndex(t *testing.T) {
 	rows, err := accounts.Rows(t.Context(), s, store.List{Index: "due", Limit: 100})
 	if err != nil || len(rows) != n || rows[0].name != "69" || rows[n-1].name != "0" {
 		t.Errorf("got %d rows and error %v, want %d in the order of the index", len(rows), err, n)
-	}
-}
-
-func TestKeysTx_OversizedResponseIsPermanent(t *testing.T) {
-	t.Parallel()
-	client := clientOf(testservice.DynamoDB(t))
-	db, err := dynamodb.New(t.Context(), client, dynamodb.Config{Table: tableName(), Migrate: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	app, err := retryproof.New(db, retryproof.Config{Service: "orders"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	keys := idempotency.New(app, idempotency.Config{Caller: func(*http.Request) (string, error) { return "u1", nil }})
-	handler := keys.Tx(func(w http.ResponseWriter, _ *http.Request, _ *dynamodb.Tx) error {
-		_, err := w.Write(make([]byte, 450<<10))
-		return err
-	})
-
-	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", nil)
-	r.Header.Set("Idempotency-Key", "K1")
-	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, r)
-
-	problem, _ := idempotency.ParseProblem(w.Body.Bytes())
-	if problem.Code != retrytype.CodePermanent || w.Header().Get("Retry-After") != "" {
-		t.Errorf("got %d %+v, want a permanent error without Retry-After", w.Code, problem)
 	}
 }

@@ -81,9 +81,11 @@ type transaction struct {
 	actions []types.TransactWriteItem
 	// sums holds the indexes in actions of the updates that increment a shard of a counter. A failed
 	// condition at one of these indexes can mean that the shard would overflow.
-	sums  []int
-	bytes int
-	err   error
+	sums []int
+	// required is the number of actions, at the end of actions, that come from [Tx.Add].
+	required int
+	bytes    int
+	err      error
 }
 
 // addSize checks an item against DynamoDB's size limits and adds its size to the transaction's
@@ -139,6 +141,13 @@ func (tx *transaction) change(p itemKey, t *store.Schema, row store.Row, conditi
 		} else {
 			remove = append(remove, e.name(c.Name))
 		}
+	}
+
+	// The TTL follows the row's new contents, so a row that replaces an expired one does not inherit it.
+	if ttl := now[ttlAttribute]; ttl != nil {
+		set = append(set, e.name(ttlAttribute)+" = "+e.value(ttl))
+	} else {
+		remove = append(remove, e.name(ttlAttribute))
 	}
 
 	change := "SET " + strings.Join(set, ", ") // Never empty, because it includes the version.

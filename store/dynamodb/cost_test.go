@@ -1,0 +1,194 @@
+package dynamodb_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/memory"
+)
+
+// The limits in this file are the figures in docs/library/dynamodb.md.
+
+var payload = strings.Repeat("x", 100)
+
+// metered runs f in virtual time, with an application that has the default settings.
+func metered(t *testing.T, withBroker bool, f func(*testing.T, *app, *meter)) {
+	t.Helper()
+	endpoint := testservice.DynamoDB(t)
+	synctest.Test(t, func(t *testing.T) {
+		var config retryproof.Config
+		if withBroker {
+			broker, err := memory.New(clock.System(), memory.Config{})
+			check(t, err)
+			config.Queue = broker
+		}
+		m := newMeter(t)
+		f(t, newApp(t, m.client(endpoint), tableName(), config), m)
+	})
+}
+
+// A job's setUp returns the function that does the job once.
+type job struct {
+	name          string
+	withBroker    bool
+	writes, reads float64
+	itemsLeft     int
+	setUp         func(*app) func()
+}
+
+var jobs = []job{
+	{name: "keys.Tx", writes: 2, reads: 1, setUp: func(a *app) func() {
+		return func() { equal(a.t, "response", a.respond("K1", payload), payload) }
+	}},
+	{name: "replay", writes: 0, reads: 1, setUp: func(a *app) func() {
+		a.respond("K1", payload)
+		return func() { equal(a.t, "response", a.respond("K1", "again"), payload) }
+	}},
+	{name: "Do", writes: 14, reads: 2, itemsLeft: 1, setUp: func(a *app) func() {
+		r := a.define(operation{})
+		return func() {
+			_, err := r.Do(a.t.Context(), scope("K1"), payload)
+			check(a.t, err)
+		}
+	}},
+	{name: "Start", writes: 20, reads: 14, itemsLeft: 1, setUp: func(a *app) func() {
+		r := a.define(operation{})
+		return func() {
+			a.start(r, "K1", payload)
+			equal(a.t, "calls", a.step("recover"), 1)
+		}
+	}},
+	{name: "Publish", withBroker: true, writes: 8, reads: 11, setUp: func(a *app) func() {
+		return func() {
+			a.publish(payload)
+			equal(a.t, "events sent", a.step("relay"), 1)
+		}
+	}},
+	{name: "Subscribe", withBroker: true, writes: 2, reads: 2, setUp: func(a *app) func() {
+		a.subscribe()
+		return func() {
+			message := queue.Message{ID: "e1", Group: "g", Type: "order.placed", Body: []byte(payload)}
+			check(a.t, a.Config().Queue.Send(a.t.Context(), message))
+			equal(a.t, "messages handled", a.step("consume"), 1)
+		}
+	}},
+	{name: "Publish and Subscribe without a broker", writes: 20, reads: 30, setUp: func(a *app) func() {
+		a.subscribe()
+		return func() {
+			a.publish(payload)
+			a.step("relay")
+			a.step("queue")
+			equal(a.t, "messages handled", a.step("consume"), 1)
+		}
+	}},
+}
+
+func TestCost_OfEachJob(t *testing.T) {
+	t.Parallel()
+	for _, job := range jobs {
+		t.Run(job.name, func(t *testing.T) {
+			t.Parallel()
+			metered(t, job.withBroker, job.measure)
+		})
+	}
+}
+
+func (j job) measure(t *testing.T, a *app, m *meter) {
+	t.Helper()
+	run := j.setUp(a)
+	a.step("")                                              // start-up
+	later := newApp(t, a.sdk, a.table, retryproof.Config{}) // the process that prunes has no cached rows
+
+	m.take()
+	run()
+	time.Sleep(100 * day)
+	later.step("prune")
+	used := m.take()
+
+	// A pass that finds nothing is part of the idle cost.
+	later.step("prune")
+	used.reads -= m.take().reads
+
+	a.runTTL(time.Now())
+	left := len(a.items("operations")) + len(a.items("inbox#")) + len(a.items("inbox/"))
+	equal(t, "items after the clean-up", left, j.itemsLeft)
+
+	t.Logf("%s: %v write and %v read units; writes by partition key: %v", j.name, used.writes, used.reads, used.byPartition)
+	if used.writes > j.writes || used.reads > j.reads {
+		t.Errorf("want at most %v write and %v read units", j.writes, j.reads)
+	}
+}
+
+func TestCost_OfAnIdleHour(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name                           string
+		operations, events, withBroker bool
+		requests                       int
+	}{
+		{name: "keys", requests: 1000},
+		{name: "operations", operations: true, requests: 18_000},
+		{name: "operations and events", operations: true, events: true, withBroker: true, requests: 31_000},
+		{name: "operations and events without a broker", operations: true, events: true, requests: 38_000},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			metered(t, c.withBroker, func(t *testing.T, a *app, m *meter) {
+				t.Helper()
+				parts := 1
+				if c.operations {
+					parts = 6 // ten minutes show the rate, and a whole hour of polls is slow
+					a.define(operation{})
+				}
+				if c.events {
+					a.subscribe()
+				}
+				equal(t, "response", a.respond("K1", payload), payload)
+
+				m.take()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour/time.Duration(parts))
+				defer cancel()
+				check(t, a.Run(ctx))
+
+				used := m.take()
+				requests := used.requests * parts
+				t.Logf("an idle hour with %s: %d requests, %v write and %v read units",
+					c.name, requests, used.writes*float64(parts), used.reads*float64(parts))
+				equal(t, "failing tasks", len(a.FailingTasks(0)), 0)
+				if requests > c.requests {
+					t.Errorf("want at most %d requests", c.requests)
+				}
+			})
+		})
+	}
+}
+
+func TestRun_WithKeysOnlyStillFindsActions(t *testing.T) {
+	t.Parallel()
+	metered(t, false, func(t *testing.T, a *app, _ *meter) {
+		t.Helper()
+		a.respond("K1", payload)
+		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+		defer cancel()
+		stopped := make(chan error, 1)
+		go func() { stopped <- a.Run(ctx) }()
+		time.Sleep(time.Second)
+
+		tool, err := admin.Open(ctx, a.DB(), "orders")
+		check(t, err)
+		_, err = tool.Submit(ctx, admin.Command{Kind: admin.Erase, Targets: []string{"u1"}, Actor: "ana", Reason: "requested"})
+		check(t, err)
+		equal(t, "response before the poll", a.respond("K1", "again"), payload)
+
+		check(t, <-stopped)
+		equal(t, "the response is still stored", a.respond("K1", "again") == payload, false)
+	})
+}

@@ -1,0 +1,107 @@
+package dynamodb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
+)
+
+const (
+	// ttlAttribute holds the Unix time in seconds after which DynamoDB may delete an item. With a
+	// common name such as "ttl", enabling it could delete the items of other users of the table.
+	ttlAttribute = "retryproof_ttl"
+
+	// ttlMargin delays that time, because DynamoDB's clock may be ahead of the application's.
+	ttlMargin = time.Hour
+
+	ttlStep = "TTL on attribute " + ttlAttribute
+)
+
+// ttlOf returns the value of a row's TTL attribute, or nil if DynamoDB must not delete the row.
+// A row with a TTL has no index entries, since DynamoDB would leave them behind.
+func ttlOf(t *store.Schema, row store.Row) types.AttributeValue {
+	at, disposable := t.DisposableAt(row)
+	if !disposable {
+		return nil
+	}
+
+	for _, ix := range t.Indexes {
+		if _, listed := indexed(t, ix.Name, row); listed && ix.Name != t.Expiry.Index {
+			return nil
+		}
+	}
+	return number(at.Add(ttlMargin).Unix())
+}
+
+// hasTTL reports whether TTL is enabled. It fails if the table expires items by another attribute.
+func (d *database) hasTTL(ctx context.Context) (bool, error) {
+	got, err := d.client.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &d.config.Table})
+	if err != nil {
+		return false, notDone(err)
+	}
+
+	ttl := got.TimeToLiveDescription
+	if ttl == nil {
+		return false, nil
+	}
+	if ttl.TimeToLiveStatus != types.TimeToLiveStatusEnabled && ttl.TimeToLiveStatus != types.TimeToLiveStatusEnabling {
+		return false, nil
+	}
+
+	if name := aws.ToString(ttl.AttributeName); name != ttlAttribute {
+		message := fmt.Sprintf("dynamodb: table %s has TTL on the attribute %s, not %s", d.config.Table, name, ttlAttribute)
+		return false, sqltable.Misuse(message, "a table has only one TTL attribute, so give the store a separate table")
+	}
+	return true, nil
+}
+
+// lacksTTL reports whether TTL is known to be disabled. DynamoDB throttles that query when many
+// replicas start together. That must not stop them, because a missing TTL costs only storage.
+func (d *database) lacksTTL(ctx context.Context) (bool, error) {
+	enabled, err := d.hasTTL(ctx)
+	if errors.Is(err, errBusy) {
+		return false, nil
+	}
+	return !enabled, err
+}
+
+// enableTTL enables TTL on the table. Several processes may call it concurrently.
+func (d *database) enableTTL(ctx context.Context) error {
+	return d.retryBusy(ctx, d.config.Timeout, func(bool) error {
+		if enabled, err := d.hasTTL(ctx); err != nil || enabled {
+			return err
+		}
+
+		_, updateErr := d.client.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{
+			TableName: &d.config.Table,
+			TimeToLiveSpecification: &types.TimeToLiveSpecification{
+				AttributeName: aws.String(ttlAttribute),
+				Enabled:       aws.Bool(true),
+			},
+		})
+		if updateErr == nil {
+			return nil
+		}
+
+		// DynamoDB rejects the request if another process was first.
+		if enabled, err := d.hasTTL(ctx); err != nil || enabled {
+			return err
+		}
+		return notDone(updateErr)
+	})
+}
+
+func missingTTL(table string) error {
+	command := "aws dynamodb update-time-to-live --table-name " + table +
+		" --time-to-live-specification Enabled=true,AttributeName=" + ttlAttribute
+	return sqltable.Misuse("dynamodb: table "+table+" has no TTL, so expired keys would never be deleted",
+		`set Config.Migrate or run "`+command+`"`)
+}
