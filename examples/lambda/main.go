@@ -57,7 +57,7 @@ func newFunction(keys, accounts string) (*function, error) {
 
 // handle credits the deposits in event and returns the messages that SQS must deliver again. The
 // event source mapping must enable ReportBatchItemFailures. An event without records, as sent by a
-// schedule, deletes expired idempotency keys.
+// schedule, runs the background tasks.
 func (f *function) handle(ctx context.Context, event events.SQSEvent) (events.SQSEventResponse, error) {
 	var response events.SQSEventResponse
 	if len(event.Records) == 0 {
@@ -104,7 +104,7 @@ func (f *function) credit(ctx context.Context, body string) error {
 
 type item = map[string]types.AttributeValue
 
-// runTasks runs the retryproof client's background tasks, such as deleting expired keys, until they
+// runTasks runs the retryproof client's background tasks, such as operator actions, until they
 // have no more work. It replaces Client.Run, because Lambda freezes the process between
 // invocations.
 func (f *function) runTasks(ctx context.Context) error {
