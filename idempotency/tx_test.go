@@ -59,7 +59,7 @@ func TestTx_NoSuccessStatusAfterRollback(t *testing.T) {
 	t.Parallel()
 
 	// A failed statement makes PostgreSQL reject the rest of the transaction.
-	aborted := retrytype.Reject(retrytype.CodePermanent, "secret table", nil)
+	aborted := retrytype.Reject(retrytype.CodePermanent, "secret table", store.ErrAborted)
 
 	for status := 200; status < 600 && !t.Failed(); status++ {
 		handlerFails := newTx(t, respondWith(status, errors.New("secret table")))

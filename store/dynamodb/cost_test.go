@@ -35,6 +35,12 @@ func metered(t *testing.T, withBroker bool, f func(*testing.T, *app, *meter)) {
 	})
 }
 
+// advance lets virtual time pass. It panics outside [metered].
+func (a *app) advance(d time.Duration) {
+	synctest.Wait()
+	check(a.t, a.Config().Clock.Sleep(a.t.Context(), d))
+}
+
 // A job's setUp returns the function that does the job once.
 type job struct {
 	name          string
@@ -109,7 +115,7 @@ func (j job) measure(t *testing.T, a *app, m *meter) {
 
 	m.take()
 	run()
-	time.Sleep(100 * day)
+	a.advance(100 * day)
 	later.step("prune")
 	used := m.take()
 
@@ -180,7 +186,7 @@ func TestRun_WithKeysOnlyStillFindsActions(t *testing.T) {
 		defer cancel()
 		stopped := make(chan error, 1)
 		go func() { stopped <- a.Run(ctx) }()
-		time.Sleep(time.Second)
+		a.advance(time.Second)
 
 		tool, err := admin.Open(ctx, a.DB(), "orders")
 		check(t, err)

@@ -27,15 +27,15 @@ func TestTTL_ReadsJudgeExpiry(t *testing.T) {
 	metered(t, false, func(t *testing.T, a *app, _ *meter) {
 		t.Helper()
 		a.respond("K1", "first")
-		time.Sleep(30*day - time.Second)
+		a.advance(30*day - time.Second)
 		equal(t, "deleted by a clock that is ahead", a.runTTL(time.Now().Add(15*time.Minute)), 0)
 		equal(t, "before expiry", a.respond("K1", "second"), "first")
 
-		time.Sleep(2 * day)
+		a.advance(2 * day)
 		equal(t, "expired but not deleted", a.respond("K1", "third"), "third")
 		equal(t, "deleted after the key was used again", a.runTTL(time.Now()), 0)
 
-		time.Sleep(31 * day)
+		a.advance(31 * day)
 		got := a.post("K1", func(*dynamodb.Tx) string {
 			a.runTTL(time.Now())
 			return "fourth"
@@ -55,11 +55,11 @@ func TestTTL_FollowsTheRetentionOfEachWriter(t *testing.T) {
 		other := newApp(t, a.sdk, a.table, retryproof.Config{Service: "search", Retention: day, Unrelated: []string{"service *"}})
 		other.respond("K1", "first")
 
-		time.Sleep(2 * day)
+		a.advance(2 * day)
 		equal(t, "deleted after 2 days", a.runTTL(time.Now()), 1)
 		equal(t, "the key of 30 days", lengthened.respond("K1", "second"), "first")
 
-		time.Sleep(57 * day)
+		a.advance(57 * day)
 		equal(t, "deleted after 59 days", a.runTTL(time.Now()), 1)
 		equal(t, "the key of 60 days", a.respond("K2", "second"), "first")
 	})
@@ -98,7 +98,7 @@ func TestTTL_SparesWorkAndGuards(t *testing.T) {
 		check(t, err)
 		spared("a success")
 
-		time.Sleep(100 * day)
+		a.advance(100 * day)
 		a.step("prune")
 		spared("a tombstone")
 		_, err = r.Do(ctx, scope("paid"), "pay")
