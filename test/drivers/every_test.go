@@ -64,18 +64,34 @@ func TestEvery_CommitsEachTimeOnceWithTwoReplicas(t *testing.T) {
 	})
 }
 
-// runEvery runs a job each second. Every attempt at its first time leaves the transaction idle for firstTakes.
+// runEvery runs a job each second. Every attempt at its first time leaves the transaction idle for
+// firstTakes, and ends only if a second job keeps running meanwhile.
 func runEvery[Tx any](t *testing.T, db store.Transactor[Tx], firstTakes time.Duration) {
 	const wanted = 5
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer stop()
+
+	beats := make(chan struct{})
+	beat := func(context.Context, Tx, time.Time) error {
+		select {
+		case beats <- struct{}{}:
+		default:
+		}
+		return nil
+	}
 
 	var first atomic.Int64
 	job := func(ctx context.Context, tx Tx, due time.Time) error {
 		first.CompareAndSwap(0, due.Unix())
 		switch due.Unix() - first.Load() {
 		case 0:
-			time.Sleep(firstTakes) // the server's timeouts use real time
+			for began := time.Now(); time.Since(began) < firstTakes; {
+				select {
+				case <-beats:
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
 		case wanted:
 			stop()
 		}
@@ -87,9 +103,10 @@ func runEvery[Tx any](t *testing.T, db store.Transactor[Tx], firstTakes time.Dur
 
 	var replicas sync.WaitGroup
 	for range 2 {
-		client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
+		client, err := retryproof.New(db, retryproof.Config{Service: "shop", ShutdownTimeout: 10 * time.Second})
 		must(t, err)
 		must(t, client.Every("tick", retryproof.Interval(time.Second), job))
+		must(t, client.Every("beat", retryproof.Interval(time.Second), beat))
 		replicas.Go(func() {
 			if err := client.Run(ctx); err != nil {
 				t.Error(err)
