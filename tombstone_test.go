@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
@@ -141,6 +142,27 @@ func TestStart_RecordLostDuringCallIsStoredAgain(t *testing.T) {
 		m.must(m.start("ann"))
 		equal(t, "state after the second Start", m.storedState(), want)
 	}
+}
+
+func TestStart_RecordLostDuringFailedCallGetsItsCopy(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	m := newMailer(a, func(op *mailOperation) {
+		op.Repeat = retryproof.UpTo(2)
+		op.Call = func(ctx context.Context, _, _ string) (string, error) {
+			if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Repeat {
+				return "sent", nil
+			}
+			a.loseRecord(ctx)
+			return "", errBoom
+		}
+	})
+	m.must(m.start("ann"))
+	m.wantStep("recover:mail", 1)
+
+	m.clock.Advance(time.Minute)
+	m.wantStep("recover:mail", 1)
+	equal(t, "state", m.storedState(), retrytype.StateSucceeded)
 }
 
 // loseRecord deletes the record of the running call, as a failover could.

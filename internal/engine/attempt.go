@@ -74,7 +74,7 @@ type attempt struct {
 	request *Request // nil in the background
 
 	// reinsert stores the claimed record again, if the database has lost it.
-	reinsert func(context.Context) error
+	reinsert func(context.Context, *result) error
 
 	// unconfirmed is set when the database did not acknowledge the claim, so that it may have
 	// committed, or still may.

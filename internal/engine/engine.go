@@ -73,7 +73,7 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		shardKey: core.ShardKey(ctx),
 		request:  &r,
 	}
-	a.reinsert = func(ctx context.Context) (err error) {
+	a.reinsert = func(ctx context.Context, _ *result) (err error) {
 		defer recoverHook(&err) // it may run in the background
 		_, err = e.store.Begin(ctx, e.beginParams(a))
 		return err

@@ -34,7 +34,8 @@ func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored
 
 	// A failover has lost the record during the call, and no check will rebuild it. Without one, the
 	// client's retry would call again.
-	if err := e.retry(ctx, a.id, a.reinsert); err != nil {
+	err = e.retry(ctx, a.id, func(ctx context.Context) error { return a.reinsert(ctx, r) })
+	if err != nil {
 		return stored{}, perhapsRecorded(err)
 	}
 	return e.writeResult(ctx, a, r)
