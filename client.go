@@ -67,7 +67,8 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	config = config.withDefaults()
 	err := errors.Join(
 		require(db != nil, "db is required"),
-		require(config.ShardKey != nil || core.Shards[store.DB](db) == nil, "Config.ShardKey is required on a sharded database"),
+		checkSharding(db, config),
+		checkStrongClaims(config),
 		config.validate(),
 	)
 	if err != nil {

@@ -103,14 +103,14 @@ type Config struct {
 	// {"ref": "POST /payments/*/refunds"}. It cannot be changed after the first release. Optional.
 	IDPrefixes map[string]string
 
-	// ShardKey returns the value by which a sharded database places the application's rows for a request,
-	// usually its tenant. The library's rows get the same value, and so do the request's events. It is
-	// required on a sharded database. Keys are unique only within a shard, so it must depend on nothing
-	// but the scope, and never change; it is also called with a made-up Caller, to detect a change.
-	// Scopes for which it returns "" share one key. To publish, a key must be a header value of at most 512 bytes.
+	// ShardKey declares the value by which a sharded database places the application's rows for a
+	// request, usually its tenant: [ShardByCaller] or [ShardByCallerUpTo]. The library's rows get the
+	// same value. Every event and message then needs a shard key too, and its ID and group belong to
+	// that key. See docs/library/scaling-out.md.
 	//
-	// Vitess stores the keys even before it is sharded; other databases ignore them.
-	ShardKey func(retrytype.Scope) string
+	// It is required on a sharded database. It cannot be added, changed or removed after the first
+	// release, because a duplicate would not find its record; see [ErrUnsafeRelease].
+	ShardKey ShardRule
 
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
 	// Without a secret, fingerprints are plain hashes, from which anyone who can read the database

@@ -67,8 +67,12 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 
 		m.Source, m.Service = retrytype.EscapeID(m.Source), retrytype.EscapeID(m.Service)
 		m.ID, m.Type, m.Group = retrytype.EscapeID(m.ID), retrytype.EscapeID(m.Type), retrytype.EscapeID(m.Group)
-		if b.client.config.ShardKey != nil {
-			m.shardKey = b.shardBy(m)
+		if b.shardBy != nil {
+			key, err := b.shardBy.keyOf(m)
+			if err != nil {
+				return err
+			}
+			m.shardKey = key
 			ctx = b.client.route(ctx, m.Scope()) // the batch has no other message
 		}
 		b.messages[i] = m
@@ -128,6 +132,9 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		if m.Service != "" {
 			keys[i].Source = retrytype.EscapeID(m.Source + "/" + m.Service)
 		}
+		if m.shardKey != "" { // two keys must not share a record just because they share a shard
+			keys[i].Source = retrytype.EscapeID(shardPrefix(m.shardKey) + keys[i].Source)
+		}
 		opts.Reads = append(opts.Reads, inbox.RowKey(keys[i]))
 	}
 
@@ -154,13 +161,6 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		defer func() { handling = c.config.Clock.Now().Sub(began) }()
 		return b.handleNew(ctx, tx, first)
 	})
-
-	// On a shard, the transaction sees only its own key's rows, so it would conflict forever with another's.
-	if retrytype.CodeOf(err) == retrytype.CodeConflict && c.control.Scheduler.Sharded() {
-		if rows, _ := c.db.Read(core.WithValuesOf(ctx), opts.Reads...); rows != nil && rows[0] != nil {
-			return retrytype.Reject(retrytype.CodePermanent, "a message with this ID was handled under another shard key", err)
-		}
-	}
 
 	switch {
 	case err == nil:

@@ -31,6 +31,8 @@ type Sender interface {
 
 // Event is a message for the transactional outbox. All fields are optional, and the strings are
 // UTF-8 of at most [retrytype.MaxIDBytes].
+//
+// If Config.ShardKey is set, ID and Group belong to the transaction's shard key, which takes 24 of their bytes.
 type Event struct {
 	ID      string            // subscribers deduplicate by ID and Type; see [Client.Publish] for the default
 	Type    string            // what happened, such as "order.placed"
@@ -75,6 +77,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		}
 		e.Group = cmp.Or(e.Group, e.ID)
 		setOriginHeader(&e, core.OriginTime(ctx, now))
+		if err := c.addShardKey(ctx, &e); err != nil {
+			return err
+		}
 		complete[i] = core.Event(e)
 	}
 

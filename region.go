@@ -45,6 +45,17 @@ func (c *Client[Tx]) initRegion() error {
 	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
 }
 
+// checkStrongClaims rejects a key store that is known to let two attempts hold one key.
+func checkStrongClaims(config Config) error {
+	if !config.StrongClaims {
+		return nil
+	}
+
+	keys, ok := core.As[interface{ Linearizable() bool }](config.KeyStore)
+	return require(!ok || keys.Linearizable(), "Config.StrongClaims requires a linearizable KeyStore, such as etcd; "+
+		"this one can lose a claim, or grant it in two Regions")
+}
+
 // checkFinished returns an error if the service left work behind before it named a Region, since
 // no process would run it.
 func (c *Client[Tx]) checkFinished(ctx context.Context) error {

@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -127,11 +126,8 @@ func (c *Client[Tx]) describe() manifest.Release {
 		Service:    c.config.Service,
 		Program:    program(),
 		Unrelated:  c.config.Unrelated,
+		ShardRule:  c.config.ShardKey.declaration(),
 		IDPrefixes: c.control.IDs.Prefixes,
-	}
-	if c.control.Scheduler.Sharded() {
-		sample := retrytype.Scope{Caller: "Org-1/user:2@example.com"}
-		release.ShardRule = strconv.Quote(c.config.ShardKey(sample))
 	}
 	if c.fence != nil {
 		release.Homes = c.fence.HomesID()
@@ -159,6 +155,7 @@ func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
 		q.Alias = s.label
 		q.Shape = digest(s.types)
+		q.ShardRule = s.shardBy.declaration()
 	}
 	if kind == manifest.Schedule {
 		q.Shape = digest([]string{name}) // nothing shows that a job is that of another program

@@ -1,36 +1,218 @@
 package retryproof
 
+// This file decides which shard key a request, an event or a message has. The rules are data rather
+// than functions, so that the manifest can store them and reject a release that changes one.
+
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
-// WithShardKey returns a copy of ctx with a shard key, for calls that have no scope to derive one from;
-// see Config.ShardKey. On a sharded database, [Client.Transact] needs it in order to publish. Calls that take
+// ShardRule declares which part of a request's scope is its shard key; see Config.ShardKey. With the
+// zero value, requests have no shard key.
+type ShardRule struct {
+	set       bool
+	separator string
+}
+
+// ShardByCaller makes Scope.Caller the shard key.
+func ShardByCaller() ShardRule { return ShardRule{set: true} }
+
+// ShardByCallerUpTo makes the part of Scope.Caller before the first separator the shard key. With "/",
+// the callers "acme/ann", "acme/bob" and "acme" all have the key "acme".
+func ShardByCallerUpTo(separator string) ShardRule { return ShardRule{set: true, separator: separator} }
+
+// KeyOf returns the shard key of a caller. Requests without a caller share the key "0".
+func (r ShardRule) KeyOf(caller string) string {
+	if !r.set {
+		return ""
+	}
+	if r.separator != "" {
+		caller, _, _ = strings.Cut(caller, r.separator)
+	}
+	return cmp.Or(caller, core.DefaultShardKey)
+}
+
+// declaration returns the rule as the manifest stores it, so the text must never change.
+func (r ShardRule) declaration() string {
+	switch {
+	case !r.set:
+		return ""
+	case r.separator == "":
+		return "ShardByCaller()"
+	}
+	return fmt.Sprintf("ShardByCallerUpTo(%q)", r.separator)
+}
+
+// WithShardKey returns a copy of ctx with a shard key, for calls that have no scope to derive one from.
+// If Config.ShardKey is set, [Client.Transact] needs it in order to publish. Calls that take
 // an ID, such as [Runner.Report], search every shard without it.
 func WithShardKey(ctx context.Context, key string) context.Context {
 	return core.WithShardKey(ctx, key)
 }
 
-// ShardBy derives the shard key of the handler's transaction from the message. The default is the
-// header "shardkey", which holds the key of the transaction that published it. key must return the same
-// for every delivery, and is called only if Config.ShardKey is set.
-func ShardBy(key func(Message) string) SubscribeOption {
-	return func(s *subscription) { s.shardBy = key }
+// ShardByHeader takes the shard key of the handler's transaction from a header of the message. It
+// requires Config.ShardKey. The default is the header "shardkey", which holds the key of the
+// transaction that published the message.
+//
+// A message without a key is dead-lettered. A subscription cannot change its rule; see [ErrUnsafeRelease].
+func ShardByHeader(name string) SubscribeOption {
+	return func(s *subscription) { s.shardBy = &messageRule{header: name} }
+}
+
+// ShardByJSONField is like [ShardByHeader], but takes the key from a string or a non-negative integer in
+// the message's body. ShardByJSONField("payee", "id") finds "42" in {"payee": {"id": 42}}.
+func ShardByJSONField(path ...string) SubscribeOption {
+	return func(s *subscription) { s.shardBy = &messageRule{path: slices.Clone(path)} }
+}
+
+// messageRule declares where a message has its shard key. One of the fields is set.
+type messageRule struct {
+	header string
+	path   []string
+}
+
+// declaration is like [ShardRule.declaration].
+func (r *messageRule) declaration() string {
+	if r == nil {
+		return ""
+	}
+	if r.header != "" {
+		return fmt.Sprintf("ShardByHeader(%q)", r.header)
+	}
+
+	var quoted []string
+	for _, name := range r.path {
+		quoted = append(quoted, fmt.Sprintf("%q", name))
+	}
+	return "ShardByJSONField(" + strings.Join(quoted, ", ") + ")"
+}
+
+// keyOf returns the shard key of m, or an error that dead-letters it. With a default key, the handler
+// would succeed only for the tenants that happen to share its shard.
+func (r *messageRule) keyOf(m Message) (string, error) {
+	key := m.Headers[r.header]
+	if r.header == "" {
+		key = jsonField(m.Body, r.path)
+	}
+	if !isShardKey(key) {
+		return "", &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodePermanent,
+			Message: "the message has no valid shard key for " + r.declaration(),
+			Hint:    "have its producer send it again with the key",
+		}
+	}
+	return key, nil
+}
+
+// jsonField returns the string or the digits at path, or "". Other numbers have several spellings.
+func jsonField(value []byte, path []string) string {
+	for _, name := range path {
+		var object map[string]json.RawMessage
+		if json.Unmarshal(value, &object) != nil {
+			return ""
+		}
+		value = object[name]
+	}
+
+	var text string
+	if json.Unmarshal(value, &text) == nil {
+		return text
+	}
+	if strings.Trim(string(value), "0123456789") == "" {
+		return string(value)
+	}
+	return ""
+}
+
+// isShardKey reports whether key can be both a header and the caller of a [Message.Scope].
+func isShardKey(key string) bool {
+	if key == "" || len(key) > retrytype.MaxIDBytes {
+		return false
+	}
+	return queue.CheckHeaders(map[string]string{core.ShardKeyHeader: key}) == nil
+}
+
+// initSharding completes the options of a new subscription.
+func (s *subscription) initSharding(rule ShardRule) error {
+	if !rule.set {
+		return require(s.shardBy == nil, "ShardByHeader and ShardByJSONField require Config.ShardKey")
+	}
+
+	s.batchSize = min(s.batchSize, 1) // a transaction has one shard key
+	s.shardBy = cmp.Or(s.shardBy, &messageRule{header: core.ShardKeyHeader})
+	return require(s.shardBy.header != "" || len(s.shardBy.path) > 0, "ShardByHeader and ShardByJSONField require a name")
+}
+
+// checkSharding rejects the settings that cannot work on a sharded database.
+func checkSharding(db store.DB, config Config) error {
+	if core.Shards(db) == nil {
+		return nil
+	}
+
+	_, fenced := core.As[fence](db)
+	regional := fenced || core.WithoutRegion(config.Service) != config.Service
+	return errors.Join(
+		require(config.ShardKey.set, "Config.ShardKey is required on a sharded database"),
+		require(!regional, "a sharded database cannot be combined with Regions, because its shards do not "+
+			"replicate in one order; remove the fence, and the Region in Config.Service"),
+		require(!config.LosslessFailovers, "Config.LosslessFailovers cannot be set on a sharded database, "+
+			"because its heartbeat does not reach the shards"),
+	)
 }
 
 // route returns ctx with the shard key of a request.
 func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.Context {
-	if c.config.ShardKey == nil {
-		return ctx
+	rule := c.config.ShardKey
+	if rule.set && c.ofMessage(scope) {
+		rule = ShardByCaller() // the caller is already a shard key
+	}
+	return core.WithShardKey(ctx, rule.KeyOf(scope.Caller))
+}
+
+// addShardKey gives e the shard key of its transaction, and makes its ID and group belong to that key.
+// Otherwise a broker would drop another tenant's event with the same ID, and tenants would share a
+// group for as long as they share a shard.
+func (c *Client[Tx]) addShardKey(ctx context.Context, e *Event) error {
+	if !c.config.ShardKey.set {
+		return nil
 	}
 
-	key := scope.Caller
-	if !c.ofMessage(scope) {
-		key = c.config.ShardKey(scope)
+	key := core.ShardKey(ctx)
+	if !isShardKey(key) {
+		return invalid("cannot publish with the shard key %.50q; begin the transaction with WithShardKey, "+
+			"and use a valid header value of 1 to %d bytes", key, retrytype.MaxIDBytes)
 	}
-	return core.WithShardKey(ctx, cmp.Or(key, core.DefaultShardKey))
+	prefix := shardPrefix(key)
+	e.ID, e.Group = prefix+e.ID, prefix+e.Group
+	e.Headers[core.ShardKeyHeader] = key
+	return nil
 }
+
+// cutShardPrefix reverses addShardKey for any subscriber, whether or not that has shard keys itself.
+func (m *Message) cutShardPrefix() {
+	key := m.Headers[core.ShardKeyHeader]
+	if key == "" {
+		return
+	}
+
+	prefix := shardPrefix(key)
+	if id, ok := strings.CutPrefix(m.ID, prefix); ok {
+		m.ID, m.Group = id, strings.TrimPrefix(m.Group, prefix)
+		m.Source += "/" + key
+	}
+}
+
+// shardPrefix has a fixed length, so that the limit on IDs is the same for every tenant.
+func shardPrefix(key string) string { return string(retrytype.Derive("s", key)[:23]) + "." }

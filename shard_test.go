@@ -16,8 +16,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/patterns/region"
+	memoryqueue "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -94,7 +97,7 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 		if _, err := retryproof.New(store.Portable(db), config); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("without a shard key: got %v, want CodeInvalid", err)
 		}
-		config.ShardKey = func(s retrytype.Scope) string { return s.Caller }
+		config.ShardKey = retryproof.ShardByCaller()
 		client, newErr := retryproof.New(store.Portable(db), config)
 
 		var mu sync.Mutex
@@ -151,27 +154,27 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 	})
 }
 
-func shardByEndpoint(c *retryproof.Config) {
-	c.ShardKey = func(s retrytype.Scope) string { return s.Endpoint }
+func shardByTenant(c *retryproof.Config) {
+	c.ShardKey = retryproof.ShardByCallerUpTo("/")
 }
 
 func TestShardKey_AppliesToEndpointsNamedLikeSubscriptions(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByEndpoint)
-	renewal := retrytype.Scope{Endpoint: "subscription renewal", Caller: "ann", Key: "k1"}
+	a := newApp(t, shardByTenant)
+	renewal := retrytype.Scope{Endpoint: "subscription renewal", Caller: "acme/ann", Key: "k1"}
 
 	key, err := retryproof.Once(t.Context(), a.Client, renewal, 0, func(ctx context.Context, _ store.DB) (string, error) {
 		return core.ShardKey(ctx), nil
 	})
 	a.must(err)
-	equal(t, "shard key", key, renewal.Endpoint)
+	equal(t, "shard key", key, "acme")
 }
 
 // The key becomes a header and the caller of Message.Scope, so the event would commit and then fail.
 func TestPublish_RejectsShardKeyThatMessagesCannotCarry(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByEndpoint)
-	for _, key := range []string{"ann ", "a\nb", "\xff"} {
+	a := newApp(t, shardByTenant)
+	for _, key := range []string{"", "ann ", "a\nb", "\xff"} {
 		err := a.Transact(retryproof.WithShardKey(t.Context(), key), func(ctx context.Context, tx store.DB) error {
 			return a.Publish(ctx, tx, retryproof.Event{})
 		})
@@ -182,15 +185,15 @@ func TestPublish_RejectsShardKeyThatMessagesCannotCarry(t *testing.T) {
 // On a sharded database, a transaction without a shard key cannot publish.
 func TestShardKey_AppliesToRequestsWithoutIdempotencyKey(t *testing.T) {
 	t.Parallel()
-	a, key := newApp(t, shardByEndpoint), ""
-	keys := idempotency.New(a.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	a, key := newApp(t, shardByTenant), ""
+	keys := idempotency.New(a.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "acme/ann", nil }})
 	route := keys.Tx(func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
 		key = core.ShardKey(r.Context())
 		return nil
 	}, idempotency.OptionalKey())
 
 	route.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders", nil))
-	equal(t, "shard key", key, "POST /orders")
+	equal(t, "shard key", key, "acme")
 }
 
 // oneShardDown cannot renew a lease without a shard key, because that would search every shard.
@@ -207,7 +210,7 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		config := retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)}
-		shardByEndpoint(&config)
+		shardByTenant(&config)
 		client, newErr := retryproof.New(oneShardDown{memory.New()}, config)
 
 		var calls atomic.Int64
@@ -239,7 +242,7 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 // Applying Config.ShardKey to a message's scope would map the key a second time.
 func TestShardKey_OfMessageAppliesInRegion(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByEndpoint, func(c *retryproof.Config) {
+	a := newApp(t, shardByTenant, func(c *retryproof.Config) {
 		c.Service, c.KeyStore, c.StrongClaims = "shop@r1", memory.New(), true
 	})
 
@@ -247,9 +250,137 @@ func TestShardKey_OfMessageAppliesInRegion(t *testing.T) {
 	a.must(a.Subscribe("receipts", func(ctx context.Context, _ store.DB, _ retryproof.Message) error {
 		key = core.ShardKey(ctx)
 		return nil
-	}, retryproof.ShardBy(func(retryproof.Message) string { return "ann" })))
+	}, retryproof.ShardByHeader("payee")))
 
-	a.must(a.publish(nil, retryproof.Event{}))
+	a.publishAs("bob", retryproof.Event{Headers: map[string]string{"payee": "acme/ann"}})
 	a.drain()
-	equal(t, "shard key", key, "ann")
+	equal(t, "shard key", key, "acme/ann")
+}
+
+func (a *app) publishAs(key string, events ...retryproof.Event) {
+	a.Helper()
+	a.must(a.Transact(retryproof.WithShardKey(a.Context(), key), func(ctx context.Context, tx store.DB) error {
+		return a.Publish(ctx, tx, events...)
+	}))
+}
+
+func TestShardKey_ChangedRuleStopsRelease(t *testing.T) {
+	t.Parallel()
+	a := newApp(t)
+	rejected := func(rule retryproof.ShardRule, opts ...retryproof.SubscribeOption) bool {
+		b := a.replica(func(c *retryproof.Config) { c.ShardKey = rule })
+		b.must(b.Subscribe("payouts", func(context.Context, store.DB, retryproof.Message) error { return nil }, opts...))
+		_, err := retryproof.Once(t.Context(), b.Client, scope, 0, func(context.Context, store.DB) (int, error) { return 0, nil })
+		return errors.Is(err, retryproof.ErrUnsafeRelease)
+	}
+	tenant, payee := retryproof.ShardByCallerUpTo("#"), retryproof.ShardByJSONField("payee", "id")
+
+	equal(t, "first release", rejected(tenant, payee), false)
+	equal(t, "other separator", rejected(retryproof.ShardByCallerUpTo("|"), payee), true)
+	equal(t, "whole caller", rejected(retryproof.ShardByCaller(), payee), true)
+	equal(t, "no rule", rejected(retryproof.ShardRule{}), true)
+	equal(t, "other field", rejected(tenant, retryproof.ShardByJSONField("payee.id")), true)
+	equal(t, "default header", rejected(tenant), true)
+	equal(t, "rollback", rejected(tenant, payee), false)
+}
+
+func TestShardByJSONField_DeadLettersMessagesWithoutKey(t *testing.T) {
+	t.Parallel()
+	a := newApp(t, shardByTenant)
+	a.must(a.Subscribe("payouts", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+		return credit(ctx, tx, core.ShardKey(ctx), 1)
+	}, retryproof.ShardByJSONField("payee", "id")))
+
+	// The last has the ID and the key of the one before it, so it alone is a duplicate.
+	for _, id := range []string{`"bob"`, `9007199254740993`, `"9007199254740993"`} {
+		a.publishAs("ann", retryproof.Event{ID: "1", Body: []byte(`{"payee": {"id": ` + id + ` }}`)})
+	}
+	invalid := []string{`{}`, `null`, `{"id": null}`, `{"id": ""}`, `{"id": 1e3}`, `{"id": "a\n"}`, `{"id": [1]}`, `{`}
+	for _, payee := range invalid {
+		a.publishAs("ann", retryproof.Event{Body: []byte(`{"payee": ` + payee + `}`)})
+	}
+	a.drain()
+
+	letters, err := a.DeadLetters(t.Context(), "payouts", nil, 100)
+	a.must(err)
+	equal(t, "dead letters", len(letters), len(invalid))
+	a.wantCreditedOnce("9007199254740993", "bob")
+}
+
+func (a *app) wantCreditedOnce(names ...string) {
+	a.Helper()
+	rows, err := accounts.Rows(a.Context(), a.db, store.List{Limit: 100})
+	a.must(err)
+
+	var got []string
+	for _, row := range rows {
+		got = append(got, slices.Repeat([]string{row.name}, row.balance)...)
+	}
+	equal(a.T, "credits", strings.Join(got, ", "), strings.Join(names, ", "))
+}
+
+// Ann's failing event must neither stand in for the others nor hold them back.
+func TestPublish_IDsAndGroupsBelongToShardKey(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"database", "broker", "unsharded subscriber"} {
+		synctest.Test(t, func(t *testing.T) {
+			broker, err := memoryqueue.New(clock.System(), memoryqueue.Config{Features: new(memoryqueue.SQSFIFO())})
+			connect := func(c *retryproof.Config) {
+				c.Clock = clock.System()
+				if path != "database" {
+					c.Queue = broker
+				}
+			}
+			publisher := newApp(t, connect, shardByTenant)
+			publisher.must(err)
+			subscriber := publisher.replica(connect, shardByTenant)
+			if path == "unsharded subscriber" {
+				subscriber = newApp(t, connect)
+			}
+
+			subscriber.must(subscriber.Subscribe("log", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+				if string(m.Body) == "ann" {
+					return errBoom
+				}
+				return credit(ctx, tx, string(m.Body)+" "+m.Group+" "+m.ID, 1)
+			}))
+			for _, tenant := range []string{"ann", "bob", "cy", "bob"} {
+				publisher.publishAs(tenant, retryproof.Event{ID: "1", Group: "orders", Body: []byte(tenant)})
+			}
+
+			var running sync.WaitGroup
+			t.Cleanup(running.Wait)
+			for _, a := range []*app{subscriber, publisher} {
+				running.Go(func() { _ = a.Run(t.Context()) })
+				time.Sleep(5 * time.Second)
+			}
+			subscriber.wantCreditedOnce("bob orders 1", "cy orders 1")
+		})
+	}
+}
+
+type lossyKeyStore struct{ store.DB }
+
+func (lossyKeyStore) Linearizable() bool { return false }
+
+func TestNew_RejectsUnsafeCombinations(t *testing.T) {
+	t.Parallel()
+	shards := &cluster{DB: memory.New()}
+	shards.add("ann")
+	sharded, single := store.Portable(shards), store.Portable(memory.New())
+	fenced := region.NewFenced(sharded, region.Fence{Here: "r1"})
+
+	for name, tt := range map[string]struct {
+		db     store.Transactor[*store.Tx]
+		config retryproof.Config
+	}{
+		"shards and homes":         {fenced, retryproof.Config{Service: "shop"}},
+		"shards and Regions":       {sharded, retryproof.Config{Service: "shop@r1", KeyStore: memory.New(), StrongClaims: true}},
+		"shards and heartbeat":     {sharded, retryproof.Config{Service: "shop", LosslessFailovers: true}},
+		"strong claims in a cache": {single, retryproof.Config{Service: "shop", KeyStore: lossyKeyStore{memory.New()}, StrongClaims: true}},
+	} {
+		shardByTenant(&tt.config)
+		_, err := retryproof.New(tt.db, tt.config)
+		equal(t, name, retrytype.CodeOf(err), retrytype.CodeInvalid)
+	}
 }

@@ -22,11 +22,11 @@ import (
 )
 
 // Message is an [Event] as a subscriber receives it. Messages are duplicates if they have the same
-// Source, Service, Type and ID.
+// Source, Service, Type and ID, and the same shard key if there is one.
 type Message struct {
 	// Source and Service identify the publisher by its [retrytype.InstallationID] and Config.Service. If the
 	// publisher does not use retryproof, Source is the CloudEvents source, if any, and Service is
-	// empty.
+	// empty. If the publisher sets Config.ShardKey, Source ends in "/" and the event's shard key.
 	Source  string
 	Service string
 
@@ -71,6 +71,7 @@ func newMessage(m queue.Message, attempt int) Message {
 	if source, id, ok := retrytype.CutInstallation(m.ID); ok {
 		message.Source, message.Service, message.ID = string(source), m.Source, id
 		message.Group = strings.TrimPrefix(m.Group, message.Source+":")
+		message.cutShardPrefix()
 	}
 	return message
 }
@@ -94,7 +95,7 @@ type subscription struct {
 	concurrency int
 	batchSize   int
 	identify    func(Message) (string, error)
-	shardBy     func(Message) string
+	shardBy     *messageRule // nil without Config.ShardKey
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
@@ -175,12 +176,12 @@ func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Con
 // An error from [retrytype.Reject] with [retrytype.CodePermanent] or [retrytype.CodeInvalid] dead-letters it immediately. handle
 // must have no effect outside tx.
 func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx Tx, m Message) error, opts ...SubscribeOption) error {
-	s := &subscription{concurrency: 16, shardBy: func(m Message) string { return m.Headers[core.ShardKeyHeader] }}
+	s := &subscription{concurrency: 16}
 	for _, opt := range opts {
 		opt(s)
 	}
-	if c.config.ShardKey != nil {
-		s.batchSize = min(s.batchSize, 1)
+	if err := s.initSharding(c.config.ShardKey); err != nil {
+		return err
 	}
 	s.label = name
 	stored := cmp.Or(s.formerName, name)

@@ -63,7 +63,7 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	config := retryproof.Config{
 		Service:  service,
 		Logger:   slog.New(slog.DiscardHandler),
-		ShardKey: func(retrytype.Scope) string { return "" }, // the tool makes no requests
+		ShardKey: retryproof.ShardByCaller(), // the tool makes no requests
 	}
 	c, err := retryproof.New(store.Portable(db), config)
 	if err != nil {

@@ -2,7 +2,6 @@ package idempotency
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,8 +67,7 @@ func (x *exchange) admit(void func() error) bool {
 	if err == nil {
 		err = x.read()
 	}
-	if err == nil && x.runtime.ShardKey != nil {
-		key := cmp.Or(x.runtime.ShardKey(x.scope), core.DefaultShardKey)
+	if key := x.runtime.ShardKey.KeyOf(x.scope.Caller); err == nil && key != "" {
 		x.r = x.r.WithContext(core.WithShardKey(x.r.Context(), key))
 	}
 	if err == nil && x.statusCheck {

@@ -60,9 +60,8 @@ func compareKeys(r Release, m *Manifest) error {
 	if m.established() && !maps.Equal(r.IDPrefixes, m.IDPrefixes) {
 		return Unsafe("request IDs differ from those of earlier releases. Restore `IDPrefixes: %#v` in Config", m.IDPrefixes)
 	}
-	if differ(r.ShardRule, m.ShardRule) {
-		return Unsafe("Config.ShardKey maps a sample request to %s, and did to %s in earlier releases. Restore the function",
-			r.ShardRule, m.ShardRule)
+	if err := compareShardRules(r, m); err != nil {
+		return err
 	}
 	if differ(r.Homes, m.Homes) {
 		return Unsafe("Fence.Homes or Config.StrongClaims differs from what %q has used. Restore it", m.Service)
@@ -79,6 +78,25 @@ func compareKeys(r Release, m *Manifest) error {
 		}
 		return Unsafe("operation %q derives other keys than in earlier releases. "+
 			"Restore its KeyFormat, or define a second operation", q.Name)
+	}
+	return nil
+}
+
+// compareShardRules returns an error if a duplicate could get another shard key in r than it did in m.
+func compareShardRules(r Release, m *Manifest) error {
+	if m.established() && r.ShardRule != m.ShardRule {
+		if m.ShardRule == "" {
+			return Unsafe("earlier releases have stored their records without shard keys. Remove Config.ShardKey")
+		}
+		return Unsafe("Config.ShardKey differs from earlier releases. Restore `ShardKey: retryproof.%s`", m.ShardRule)
+	}
+
+	for _, q := range r.Queues {
+		stored := m.find(q.Kind, q.Name)
+		if stored != nil && differ(q.ShardRule, stored.ShardRule) {
+			return Unsafe("subscription %q has %s, unlike in earlier releases. Pass `retryproof.%s` to Subscribe",
+				q.Name, q.ShardRule, stored.ShardRule)
+		}
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 		"evidently another service":    {releases: []Release{web("a"), release("mail", "mailer", "b")}},
 		"declared service":             {releases: []Release{web(), billing, web()}},
 		"declaring service goes first": {releases: []Release{billing, web()}},
-		"sharding a database":          {releases: []Release{web(), web().shardedBy("x"), web()}},
+		"same shard rule":              {releases: []Release{web().shardedBy("x"), web().shardedBy("x")}},
 
 		"rename":                      {[]Release{web("a"), web("b")}, `RenamedFrom: "a"`},
 		"rename beside a worker":      {[]Release{web("a", "m"), worker("m"), web("b", "m")}, `RenamedFrom: "a"`},
@@ -64,7 +64,9 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 		"renamed service and program": {[]Release{web("a"), release("store", "store", "a")}, `Service: "shop"`},
 		"the same with only Once":     {[]Release{web(), release("store", "store")}, `Unrelated: []string{"service shop"}`},
 		"renamed second service":      {[]Release{web(), billing, release("bills", "web").declaring("service shop")}, `Service: "billing"`},
-		"changed shard rule":          {[]Release{web().shardedBy("x"), web(), web().shardedBy("y")}, "Config.ShardKey"},
+		"changed shard rule":          {[]Release{web().shardedBy("x"), web().shardedBy("y")}, "ShardKey: retryproof.x"},
+		"removed shard rule":          {[]Release{web().shardedBy("x"), web()}, "ShardKey: retryproof.x"},
+		"added shard rule":            {[]Release{web(), web().shardedBy("x")}, "Remove Config.ShardKey"},
 	} {
 		db := memory.New()
 		for i, r := range tt.releases {

@@ -37,7 +37,7 @@ const (
 type Release struct {
 	Service    string   // with the Region, if any
 	Program    string   // the import path of the main package
-	ShardRule  string   // the shard key of a fixed request, if the database is sharded
+	ShardRule  string   // how requests get their shard keys, if they have any
 	Homes      string   // identifies how keys are assigned to Regions, if there are any
 	Unrelated  []string // as in retryproof.Config
 	IDPrefixes map[string]string
@@ -57,6 +57,9 @@ type Queue struct {
 
 	// Shape is a digest of an operation's input fields, or of a subscription's event types.
 	Shape string `json:"shape,omitempty"`
+
+	// ShardRule is how a subscription's messages get their shard keys, if they have any.
+	ShardRule string `json:"shard_rule,omitempty"`
 }
 
 // label returns the queue as it is written in Release.Unrelated.
@@ -119,8 +122,7 @@ func (m *Manifest) covers(r Release) bool {
 			return false
 		}
 	}
-	hasShardRule := r.ShardRule == "" || m.ShardRule != ""
-	return m.established() && hasShardRule
+	return m.established()
 }
 
 // add merges an accepted release into m. running is set if the process runs background tasks.
@@ -131,9 +133,7 @@ func (m *Manifest) add(r Release, now time.Time, running bool) {
 	m.Programs = union(m.Programs, r.Program)
 	m.Unrelated = union(m.Unrelated, r.Unrelated...)
 	m.Homes, m.IDPrefixes = r.Homes, r.IDPrefixes
-	if r.ShardRule != "" {
-		m.ShardRule = r.ShardRule
-	}
+	m.ShardRule = r.ShardRule
 	if running {
 		m.RunAt = now
 	}

@@ -35,6 +35,7 @@ func check(e core.Event) error {
 
 	own := maps.Clone(e.Headers)
 	delete(own, core.OriginHeader) // the application cannot allow for it
+	delete(own, core.ShardKeyHeader)
 	if len(core.EncodeHeaders(own)) > maxHeaderBytes {
 		return store.Invalid("outbox: Event.Headers exceeds 8 KiB; move the data to the body")
 	}

@@ -42,8 +42,8 @@ type Config struct {
 	SkipSchemaCheck bool
 
 	// AllowUnsafe names the risks that you accept: server variables whose values can lose commits,
-	// such as "sync_binlog", and application tables that do not use InnoDB. Opening the store fails if
-	// it finds such a variable or table that is not listed.
+	// such as "sync_binlog", and application tables that do not use InnoDB or, on Vitess, have another
+	// primary vindex than the store's. Opening the store fails if it finds such a variable or table that is not listed.
 	AllowUnsafe []string
 
 	// DisableXA is for servers and proxies that reject XA statements, and is implied on Vitess. It saves

@@ -81,7 +81,7 @@ func (d *database) loadSettings(ctx context.Context) error {
 		return err
 	}
 
-	rows = append(rows, [3]string{1: "0"}) // A limit of 0 returns no row.
+	rows = append(rows, [4]string{1: "0"}) // A limit of 0 returns no row.
 	s, limit := d.settings, rows[0][1]
 	s.schema, s.vitess = rows[0][0], strings.Contains(rows[0][2], "Vitess")
 	switch {

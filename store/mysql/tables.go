@@ -86,10 +86,8 @@ func (s *Store) checkTables(ctx context.Context) error {
 	}
 
 	errs := []error{sqltable.Missing(steps, `set Config.Migrate or apply the output of "retryproof migrate generate"`)}
-	for _, t := range s.db.config.Tables {
-		if s.db.sharded() && !s.db.dialect.IsGlobal(t) {
-			errs = append(errs, s.db.checkVSchema(ctx, s.db.table(t)))
-		}
+	if s.db.sharded() {
+		errs = append(errs, s.db.checkVSchema(ctx))
 	}
 	for _, row := range tables {
 		problem := fmt.Sprintf("table %s uses the %s engine, so its writes may survive a rollback and repeat on retry",
@@ -183,14 +181,14 @@ func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
 
 // catalog runs a query of information_schema. On a sharded keyspace, it combines the rows of the global
 // keyspace with those of any shard that responds.
-func (d *database) catalog(ctx context.Context, query string, args ...any) ([][3]string, error) {
+func (d *database) catalog(ctx context.Context, query string, args ...any) ([][4]string, error) {
 	rows, err := d.query(ctx, d.config.GlobalKeyspace, query, args...)
 	if err != nil {
 		return nil, err
 	}
 
 	for shard := range *d.shards.Load() {
-		var more [][3]string
+		var more [][4]string
 		if more, err = d.query(ctx, shard, query, args...); err == nil {
 			return append(rows, more...), nil
 		}
@@ -198,9 +196,9 @@ func (d *database) catalog(ctx context.Context, query string, args ...any) ([][3
 	return rows, err
 }
 
-// query runs a query for metadata on target; see [database.acquire]. It returns the first three of up to
+// query runs a query for metadata on target; see [database.acquire]. It returns the first four of up to
 // five columns as strings. NULL becomes "".
-func (d *database) query(ctx context.Context, target, query string, args ...any) (out [][3]string, err error) {
+func (d *database) query(ctx context.Context, target, query string, args ...any) (out [][4]string, err error) {
 	ctx, cancel := d.bound(ctx, 2*d.config.Timeout) // The catalog is slow on a server with many tables.
 	defer cancel()
 
@@ -218,9 +216,9 @@ func (d *database) query(ctx context.Context, target, query string, args ...any)
 
 	columns, err := rows.Columns()
 	for err == nil && rows.Next() {
-		var a, b, c sql.NullString
-		err = rows.Scan([]any{&a, &b, &c, new(any), new(any)}[:len(columns)]...)
-		out = append(out, [3]string{a.String, b.String, c.String})
+		var v [4]sql.NullString
+		err = rows.Scan([]any{&v[0], &v[1], &v[2], &v[3], new(any)}[:len(columns)]...)
+		out = append(out, [4]string{v[0].String, v[1].String, v[2].String, v[3].String})
 	}
 	return out, setupError(errors.Join(err, rows.Err()))
 }

@@ -47,7 +47,7 @@ func (d *database) checkKeyspace(ctx context.Context) error {
 	}
 
 	keyspaces, err := d.query(ctx, "", "SHOW VSCHEMA KEYSPACES")
-	sharded := slices.ContainsFunc(keyspaces, func(row [3]string) bool { return row[0] == name && row[1] == "true" })
+	sharded := slices.ContainsFunc(keyspaces, func(row [4]string) bool { return row[0] == name && row[1] == "true" })
 	switch {
 	case err != nil:
 		return err
@@ -83,19 +83,6 @@ func (d *database) followShards(ctx context.Context) {
 	for d.sharded() && clock.System().Sleep(ctx, 5*time.Second) == nil {
 		_ = d.loadShards(ctx) // The last list applies.
 	}
-}
-
-// checkVSchema returns an error unless vtgate routes t by its shard key, if it has one, and by nothing else.
-func (d *database) checkVSchema(ctx context.Context, t *table) error {
-	vindexes, err := d.query(ctx, "", "SHOW VSCHEMA VINDEXES ON "+t.name)
-	if err != nil && number(err) != erNoSuchTable {
-		return err
-	}
-	if byKey := len(vindexes) > 0 && vindexes[0][0] == "shard_key"; err != nil || byKey != (t.shardKey >= 0) {
-		return unsafeSetup("table "+t.name+" is not in the VSchema, or has the wrong primary vindex",
-			`apply the VSchema that "retryproof migrate generate" prints`)
-	}
-	return nil
 }
 
 // checkShardKeys returns an error if rows from before the keyspace was sharded have no shard key, because

@@ -22,13 +22,13 @@ func TestVitess_BadShardKeysAndLostShards(t *testing.T) { //nolint:paralleltest 
 	s := newShopOn(t, twoShards)
 
 	// The cases share a keyspace. The first needs it unopened, and the last kills a shard.
-	t.Run("rows without a key", s.rejectsRowsWithoutKey)     //nolint:paralleltest // likewise
-	t.Run("changed function", s.rejectsChangedShardKey)      //nolint:paralleltest // likewise
-	t.Run("event ID under two keys", s.deadLettersSharedID)  //nolint:paralleltest // likewise
-	t.Run("first shard down", s.startsAndServesWithoutShard) //nolint:paralleltest // likewise
+	t.Run("rows without a key", s.rejectsRowsWithoutKey)          //nolint:paralleltest // likewise
+	t.Run("changed rule", s.rejectsChangedShardKey)               //nolint:paralleltest // likewise
+	t.Run("event ID under two keys", s.handlesSharedIDForEachKey) //nolint:paralleltest // likewise
+	t.Run("first shard down", s.startsAndServesWithoutShard)      //nolint:paralleltest // likewise
 }
 
-func byCaller(s retrytype.Scope) string { return s.Caller }
+var byCaller = retryproof.ShardByCaller()
 
 // Such a row is on the wrong shard, so a retry of its request would run again.
 func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
@@ -43,11 +43,10 @@ func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
 }
 
 func (s *shop) rejectsChangedShardKey(t *testing.T) {
-	here, there := s.tenantsOn(twoShards[0], tenantNames(20))
-	scope, effects := retrytype.Scope{Endpoint: "order", Caller: here[0], Key: "k1"}, 0
+	scope, effects := retrytype.Scope{Endpoint: "order", Caller: "tenant-1", Key: "k1"}, 0
 
 	// release makes one request of each kind, and returns their codes.
-	release := func(key func(retrytype.Scope) string) [2]retrytype.Code {
+	release := func(key retryproof.ShardRule) [2]retrytype.Code {
 		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", Unrelated: []string{"service *"}, ShardKey: key})
 		must(t, err)
 		sms, err := retryproof.Define(client, "sms", retryproof.Operation[*sql.Tx, int, int, int]{
@@ -60,7 +59,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 		_, doErr := sms.Do(t.Context(), scope, 0)
 		return [2]retrytype.Code{retrytype.CodeOf(onceErr), retrytype.CodeOf(doErr)}
 	}
-	changed := func(retrytype.Scope) string { return there[0] }
+	changed := retryproof.ShardByCallerUpTo("-")
 
 	must(t,
 		equal("first release", release(byCaller), [2]retrytype.Code{}),
@@ -69,9 +68,9 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 		equal("effects", effects, 2))
 }
 
-// The second message can neither see nor insert its inbox row. Retrying it would block its group forever.
-func (s *shop) deadLettersSharedID(t *testing.T) {
-	tenants, _ := s.tenantsOn(twoShards[0], tenantNames(20))
+// It must not matter which tenants share a shard.
+func (s *shop) handlesSharedIDForEachKey(t *testing.T) {
+	tenants := tenantNames(6)
 	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", Unrelated: []string{"service *"}, ShardKey: byCaller, Logger: s.logger()})
 	must(t, err)
 	notify, err := retryproof.Define(client, "notify", retryproof.Operation[*sql.Tx, int, int, int]{
@@ -79,12 +78,12 @@ func (s *shop) deadLettersSharedID(t *testing.T) {
 		Call:   func(context.Context, string, int) (int, error) { return 0, nil },
 	})
 	must(t, err, client.Subscribe("log", func(ctx context.Context, tx *sql.Tx, m retryproof.Message) error {
-		return notify.Start(ctx, tx, m.Scope(), 0) // The conflict then arises inside the handler.
+		return notify.Start(ctx, tx, m.Scope(), 0)
 	}))
 
-	for _, tenant := range tenants[:2] {
+	for _, tenant := range append(tenants, tenants...) {
 		must(t, client.Transact(retryproof.WithShardKey(t.Context(), tenant), func(ctx context.Context, tx *sql.Tx) error {
-			return client.Publish(ctx, tx, retryproof.Event{ID: "order-1", Group: tenant})
+			return client.Publish(ctx, tx, retryproof.Event{ID: "order-1", Group: "orders"})
 		}))
 	}
 
@@ -93,7 +92,7 @@ func (s *shop) deadLettersSharedID(t *testing.T) {
 		return errors.Join(equal("events", s.count("retryproof_outbox_events"), 0), equal("messages", s.count("retryproof_queue_messages"), 0))
 	})
 	letters, err := client.DeadLetters(t.Context(), "log", nil, 10)
-	must(t, err, equal("dead letters", len(letters), 1))
+	must(t, err, equal("dead letters", len(letters), 0), equal("handled", s.count("retryproof_inbox"), len(tenants)))
 }
 
 // A route that an earlier release served in another way looks for that release's record too.

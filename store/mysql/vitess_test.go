@@ -117,6 +117,15 @@ func TestVitess_RejectsUnsafeSetups(t *testing.T) { //nolint:paralleltest // see
 		t.Errorf("got %v, want an error that names Config.ShardKey", err)
 	}
 
+	// Only the function of a vindex matters, and not its name.
+	k.declare(`{"vindexes": {"same": {"type": "xxhash"}, "other": {"type": "unicode_loose_md5"}}, "tables": {
+		"countries": {"type": "reference"},
+		"accounts": {"column_vindexes": [{"column": "tenant", "name": "same"}]},
+		"bookings": {"column_vindexes": [{"column": "tenant", "name": "other"}]}}}`)
+	reject("bookings", k.dsn(k.name), sharded)
+	sharded.AllowUnsafe = []string{"bookings"}
+	newStore(t, k.db, sharded)
+
 	execute(t, k.mysqld(k.name+"/80-"), "SET GLOBAL sync_binlog = 0")
 	reject("sync_binlog", k.dsn(k.name), sharded)
 }
@@ -297,14 +306,14 @@ func TestVitess_BrokerAndRateLimitSpanShards(t *testing.T) { //nolint:parallelte
 	must(t, err)
 
 	// One tenant's events credit the others.
-	payee := func(m retryproof.Message) string { return string(m.Body) }
+	payee := func(m retryproof.Message) string { return m.Headers["payee"] }
 	must(t, client.Subscribe("payouts", func(ctx context.Context, tx *sql.Tx, m retryproof.Message) error {
 		return errors.Join(addEntry(ctx, tx, "credit", payee(m), m.Headers["shardkey"]), email.Start(ctx, tx, m.Scope(), payee(m)))
-	}, retryproof.ShardBy(payee), retryproof.WithBatchSize(10)))
+	}, retryproof.ShardByHeader("payee"), retryproof.WithBatchSize(10)))
 
 	must(t, client.Transact(retryproof.WithShardKey(t.Context(), "ann"), func(ctx context.Context, tx *sql.Tx) (err error) {
 		for _, tenant := range append(tenants, tenants...) { // the second half are duplicates
-			err = errors.Join(err, client.Publish(ctx, tx, retryproof.Event{ID: tenant, Body: []byte(tenant)}))
+			err = errors.Join(err, client.Publish(ctx, tx, retryproof.Event{ID: tenant, Headers: map[string]string{"payee": tenant}}))
 		}
 		return err
 	}))

@@ -112,5 +112,9 @@ func (s *Store) CheckRegion(region string) error {
 		"see docs/library/scaling-out.md", s.db.regions))
 }
 
+// Linearizable reports whether no other server replicated to the store's tables when it was opened.
+// retryproof.New requires that of a key store for strong claims.
+func (s *Store) Linearizable() bool { return s.db.regions == nil }
+
 // Unwrap returns the [Store] that s is built on, for retryproof.New.
 func (s *SQL) Unwrap() any { return s.base }

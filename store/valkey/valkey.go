@@ -84,6 +84,10 @@ func Open(c Config) (*DB, error) {
 // Close closes the connections.
 func (db *DB) Close() error { return db.client.Close() }
 
+// Linearizable reports false, because eviction or a failover can lose a write. retryproof.New therefore
+// rejects the store for strong claims.
+func (*DB) Linearizable() bool { return false }
+
 // call runs request through the circuit breaker. Its error has the outcome NotDone (no effect) if
 // the breaker is open or the server returns an error, and Unknown if the server does not respond.
 func (db *DB) call(request func() error) error {

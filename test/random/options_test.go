@@ -34,6 +34,7 @@ var notGenerated = map[string]string{
 	"retryproof.Failure.Message":          "it is only shown to the client",
 	"retryproof.MismatchError.Reference":  "it only names the conflict",
 	"retryproof.Resolution":               "the operator's commands become resolutions",
+	"retryproof.ShardByJSONField":         "the oracle identifies an event by its body; ShardByHeader stands for it",
 	"retryproof.Task":                     "the library stores nothing about a task",
 	"retryproof.WithBody":                 "the oracle identifies an event by its body",
 

@@ -67,7 +67,8 @@ func (w *world) chooseSettings() settings {
 		s.client.IDPrefixes = map[string]string{"do": "* /do/*", "moved": "* /*/*/moved"}
 	}
 	if w.has(oneShard) {
-		s.client.ShardKey = func(scope retrytype.Scope) string { return scope.Caller }
+		s.client.ShardKey = retryproof.ShardByCaller()
+		s.client.LosslessFailovers = false
 	}
 
 	s.keys = idempotency.Config{
@@ -90,12 +91,14 @@ func (w *world) chooseSettings() settings {
 	s.subscribe = someOf(w, eventOptions,
 		retryproof.WithConcurrency(oneOf(w, 1, 2, 4)),
 		retryproof.WithHandlerTimeout(oneOf(w, 3*time.Second, time.Minute)),
-		retryproof.ShardBy(func(m retryproof.Message) string { return string(m.Body) }),
 		retryproof.WithMessageID(func(m retryproof.Message) (string, error) { return m.Headers["job"], nil }),
 		retryproof.WithMiddleware(func(ctx context.Context, _ retryproof.Message, next func(context.Context) error) error {
 			return next(ctx)
 		}),
 	)
+	if w.sometimes(oneShard, 50) {
+		s.subscribe = append(s.subscribe, retryproof.ShardByHeader("payee"))
+	}
 	s.subscribe = append(s.subscribe,
 		retryproof.WithBatchSize(setting(w, batches, 4, 32)),
 		retryproof.WithMaxAttempts(s.maxAttempts),
