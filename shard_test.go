@@ -351,7 +351,7 @@ func TestPublish_IDsAndGroupsBelongToShardKey(t *testing.T) {
 			var running sync.WaitGroup
 			t.Cleanup(running.Wait)
 			for _, a := range []*app{subscriber, publisher} {
-				running.Go(func() { _ = a.Run(t.Context()) })
+				running.Go(func() { _ = a.Client.Run(t.Context()) })
 				time.Sleep(5 * time.Second)
 			}
 			subscriber.wantCreditedOnce("bob orders 1", "cy orders 1")

@@ -24,6 +24,7 @@
 #   RETRYPROOF_TEST_STRIPE_MOCK       stripe-mock, which validates requests to Stripe's API
 #   RETRYPROOF_TEST_ETCD              path of the etcd binary (not started)
 #   RETRYPROOF_TEST_PATRONI           PostgreSQL binaries for Patroni (only if LIST has patroni)
+#   RETRYPROOF_TEST_REGIONS           two servers for logical replication (only if LIST has regions)
 #   RETRYPROOF_TEST_VITESS            command that controls a Vitess cluster (only if LIST has vitess)
 #   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
 #   RETRYPROOF_TEST_INTEROP           lets tests download third-party libraries into bin/
@@ -648,6 +649,21 @@ find_or_build_etcd() {
   log "etcd $ETCD_VERSION at $bin/etcd"
 }
 
+# --- Regions -----------------------------------------------------------------
+
+start_regions() {
+  [[ -n ${RETRYPROOF_TEST_POSTGRES_16:-} ]] || find_or_install_postgres16
+  local pg_bin=${RETRYPROOF_TEST_POSTGRES_16:?} clusters=() name # cleanup finds them by their pid files
+  as_server mkdir "$dir/regions"
+  for name in r1 r2; do
+    new_primary "$dir/regions/$name"
+    printf '%s\n' max_{worker_processes,logical_replication_workers}=16 wal_retrieve_retry_interval=200ms \
+      >>"$dir/regions/$name/postgresql.conf"
+    as_server "$pg_bin/pg_ctl" restart -D "$dir/regions/$name" -w -l "$dir/regions/$name.log" >/dev/null
+    export RETRYPROOF_TEST_REGIONS+="$(pg_url "$port") "
+  done
+}
+
 # --- Vitess ------------------------------------------------------------------
 
 # build_vitess DIR: builds inside the downloaded module, which works even if it has replace directives.
@@ -756,7 +772,7 @@ main() {
   [[ ${1:-} == -- && $# -ge 2 ]] || usage
   shift
   for service in ${only//,/ }; do
-    [[ ,$all,patroni,vitess, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni,vitess"
+    [[ ,$all,patroni,vitess,regions, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni,vitess,regions"
   done
 
   trap cleanup EXIT
@@ -783,6 +799,7 @@ main() {
   if wanted stripe RETRYPROOF_TEST_STRIPE_MOCK; then start_stripe_mock; fi
   if wanted etcd RETRYPROOF_TEST_ETCD; then find_or_build_etcd; fi
   if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
+  if wanted regions RETRYPROOF_TEST_REGIONS; then start_regions; fi
   if wanted vitess RETRYPROOF_TEST_VITESS; then start_vitess; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
   if wanted interop RETRYPROOF_TEST_INTEROP; then allow_interop; fi

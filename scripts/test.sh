@@ -13,8 +13,9 @@
 #   flink     Flink job tests (need JDK 17 and Maven)
 #   lint      golangci-lint, actionlint and go.mod checks
 #
-# The group vitess is not part of --all. It tests the MySQL driver on a sharded Vitess cluster, and needs
-# micromamba. It takes several minutes, after building Vitess once in about 8 CPU minutes.
+# These groups are not part of --all. Each takes several minutes, and needs micromamba:
+#   vitess    the MySQL driver and the randomized test on sharded Vitess (built once, in 8 CPU minutes)
+#   regions   the randomized test on two PostgreSQL servers that replicate to each other
 #
 # services, browser, interop and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
@@ -63,7 +64,7 @@ parse_arguments() {
 
   local group
   for group in ${groups//,/ }; do
-    [[ ,$ALL_GROUPS,vitess, == *,$group,* ]] || die "unknown group $group"
+    [[ ,$ALL_GROUPS,vitess,regions, == *,$group,* ]] || die "unknown group $group"
   done
 
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
@@ -80,6 +81,7 @@ start_services() {
   if selected interop; then list+=,interop; fi
   if selected flink; then list+=,postgres,kafka; fi
   if selected vitess; then list+=,vitess; fi
+  if selected regions; then list+=,regions; fi
 
   if [[ -z $list ]]; then
     unset "${!RETRYPROOF_TEST_@}"
@@ -180,7 +182,12 @@ test_flink() {
 
 test_vitess() {
   [[ -n ${RETRYPROOF_TEST_VITESS:-} ]] || { echo "test.sh: Vitess did not start" >&2 && return 1; }
-  go list ./store/mysql >"$tmp/vitess" && go_test vitess -count=1 '-run=^TestVitess'
+  # One package at a time, because the driver's tests kill the gateway.
+  go list ./store/mysql ./test/random >"$tmp/vitess" && go_test vitess -p=1 -count=1 '-run=^TestVitess|HoldsOnVitess'
+}
+
+test_regions() {
+  go list ./test/random >"$tmp/regions" && go_test regions -count=1 -run=HoldsOnRegions
 }
 
 test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
@@ -206,7 +213,7 @@ tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT
 
-for group in go js flink vitess lint; do
+for group in go js flink vitess regions lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed

@@ -37,9 +37,9 @@ func (w *world) scheduleClients() {
 	})
 }
 
-// startTogether starts jobs in one transaction.
-func (w *world) startTogether(jobs []*job) {
-	w.onReplica(func(r *replica) {
+// startAt starts jobs in one transaction.
+func (w *world) startAt(at int, jobs []*job) {
+	w.onReplicaAt(at, func(r *replica) {
 		_ = r.client.Transact(background, func(ctx context.Context, tx store.DB) error { // the rows tell the result
 			for _, j := range jobs {
 				if err := r.start(ctx, tx, j, j.scope); err != nil {
@@ -114,8 +114,8 @@ func (w *world) checkStatus(j *job) status {
 	})
 }
 
-// exchange makes one request, and shows the response to the oracle.
-func (w *world) exchange(j *job, what string, request func(context.Context, *replica, string) response) status {
+// exchangeAt makes one request, and shows the response to the oracle.
+func (w *world) exchangeAt(at int, j *job, what string, request func(context.Context, *replica, string) response) status {
 	ctx := background
 	if w.fault(impatience, 30) {
 		var cancel context.CancelFunc
@@ -124,9 +124,9 @@ func (w *world) exchange(j *job, what string, request func(context.Context, *rep
 	}
 
 	name := fmt.Sprintf("request-%06x", w.rand.IntN(1<<24))
-	sentTo := w.database.primary.Load()
+	sentTo := w.sites[at].primary.Load()
 	var got response
-	responded := w.onReplica(func(r *replica) {
+	responded := w.onReplicaAt(at, func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
 		got = request(ctx, r, name)
 
@@ -136,7 +136,7 @@ func (w *world) exchange(j *job, what string, request func(context.Context, *rep
 			got = response{status: pending}
 		}
 	})
-	if !responded || sentTo.database != w.database.primary.Load().database {
+	if !responded || sentTo.database != w.sites[at].primary.Load().database {
 		got = response{status: pending}
 	}
 

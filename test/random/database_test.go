@@ -69,7 +69,9 @@ func (r *replica) connect(s *server) *connection {
 	size := oneOf(w, 3, 4)
 	if s.openPool != nil {
 		c.pool, r.closePool = s.openPool(size, false)
-		c.size = size
+		if !c.toVitess() {
+			c.size = size
+		}
 	} else if w.has(smallPool) {
 		c.slots, c.size = make(chan struct{}, size), size
 	}
@@ -91,12 +93,8 @@ func (c *connection) Lineage() string {
 	return strconv.Itoa(c.last.Load().timeline)
 }
 
-// shardedConnection presents a database as its own only shard.
+// shardedConnection presents a database as sharded.
 type shardedConnection struct{ *connection }
-
-func (c shardedConnection) Shards() map[string]store.DB {
-	return map[string]store.DB{"-": c.connection}
-}
 
 // use runs f with a connection from the pool, and records whether the replica had trouble with it.
 func (c *connection) use(ctx context.Context, f func(*primary, database) error) (err error) {
@@ -164,7 +162,7 @@ func (c *connection) Update(ctx context.Context, op store.Op) error {
 	if w.has(smallWrites) {
 		op.Decide = limitSize(op.Decide)
 	}
-	if w.fault(lateCommits, 2) {
+	if !c.toVitess() && w.fault(lateCommits, 2) { // a transaction there cannot stand for every update
 		return c.commitLate(ctx, store.TxOptions{Name: op.Name}, func(ctx context.Context, tx store.DB) error {
 			return tx.Update(ctx, op)
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
@@ -44,7 +45,8 @@ var poisons = []poison{handlerFails, handlerPanics, handlerHangs, handlerKills, 
 
 // publish publishes a job's events, and records their place in the tenant's group.
 func (r *replica) publish(ctx context.Context, tx store.DB, j *job) error {
-	position, err := next(ctx, tx, "published "+j.scope.Caller)
+	j.note(func(f *facts) { f.shardKey = core.ShardKey(ctx) })
+	position, err := r.next(ctx, tx, "published "+j.scope.Caller)
 	if err != nil {
 		return err
 	}
@@ -107,7 +109,7 @@ func (r *replica) ship(ctx context.Context, tx store.DB, m retryproof.Message) e
 		time.Sleep(w.upTo(oneOf(w, time.Second, 50*time.Second))) // it ignores its deadline
 	}
 
-	position, err := next(ctx, tx, "shipped "+m.Group)
+	position, err := r.next(ctx, tx, "shipped "+m.Group)
 	if err != nil {
 		return err
 	}

@@ -50,6 +50,8 @@ type facts struct {
 	calledAgain  int       // by an operator
 	delayedSends int       // sends that have yet to reach the provider
 
+	shardKey string // under which it has published
+
 	eventFaults  int  // injected failures of its event
 	eventDoomed  bool // its event was rejected for good, or canceled by an operator
 	deadLettered bool
@@ -173,7 +175,11 @@ func (w *world) newJob(api feature, tenant string, p *provider) *job {
 
 // randomJob returns a job that uses some of the seed's features.
 func (w *world) randomJob(api feature, parent *job) *job {
-	j := w.newJob(api, oneOf(w, "ann", "bob", "eve"), oneOf(w, w.providers...))
+	tenant := oneOf(w, "ann", "bob", "eve")
+	if parent != nil && w.partitioned() {
+		tenant = parent.scope.Caller
+	}
+	j := w.newJob(api, tenant, oneOf(w, w.providers...))
 	j.parent = parent
 	j.declined = api != viaOnce && w.sometimes(declines, 20)
 

@@ -22,9 +22,10 @@ func command(kind admin.Kind, target string) admin.Command {
 func (w *world) act(c admin.Command) admin.ActionStatus {
 	var actions []admin.Action
 	var err error
+	at := w.ownerOf(c.Targets[0])
 	if !w.healed.Load() && w.chance(20) {
-		actions, err = w.console().Submit(background, c)
-	} else if !w.onReplica(func(r *replica) { actions, err = r.admin.Submit(background, c) }) {
+		actions, err = w.consoleAt(at).Submit(background, c)
+	} else if !w.onReplicaAt(at, func(r *replica) { actions, err = r.admin.Submit(background, c) }) {
 		err = errConnection
 	}
 
@@ -301,7 +302,7 @@ func (w *world) sendContradictions() {
 		if v.record.State == retrytype.StateSucceeded {
 			report.Err = oneOf[error](w, nil, &retryproof.Failure{Code: "declined"}, &retryproof.MismatchError{Detail: "amount"})
 		}
-		w.onReplica(func(r *replica) {
+		w.onReplicaAt(w.ownerOf(string(v.record.ID)), func(r *replica) {
 			var err error
 			if w.chance(80) {
 				_, err = r.runners[v.provider].Report(background, v.record.ID, report)

@@ -42,6 +42,7 @@ const clockError = time.Second
 func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, in order) {
 	seen := j.seen()
 	attempt, _ := retryproof.AttemptFromContext(ctx)
+	w.owners.Store(string(attempt.ID), r.site())
 
 	if in != j.order {
 		w.violate(unwanted, j, "the call has the input %v instead of %v", in, j.order)
@@ -283,11 +284,12 @@ func (w *world) checkOrder(views []view) {
 
 	previous := map[string]view{}
 	for _, v := range views {
-		before, ok := previous[v.scope.Caller]
+		group := v.scope.Caller + "/" + v.shardKey // a group belongs to its shard key
+		before, ok := previous[group]
 		if ok && position(v, shipping) < position(before, shipping) {
 			w.violate(reordered, before.job, "the later event of %s was handled first", v.Job)
 		}
-		previous[v.scope.Caller] = v
+		previous[group] = v
 	}
 }
 

@@ -339,7 +339,7 @@ func (p *provider) sendWebhook(e *effect) {
 		ref := oneOf(w, e.attempt.ID, retrytype.ID(e.key))
 		var result retryproof.ReportResult
 		var err error
-		responded := w.onReplica(func(r *replica) {
+		responded := w.onReplicaAt(w.ownerOf(string(e.attempt.ID)), func(r *replica) {
 			result, err = r.runners[p].Report(background, ref, report)
 		})
 		w.log(e.job.Job, "webhook: %s (%v)", result, err)

@@ -110,7 +110,12 @@ func (w *world) replicas() []*replica {
 
 // onReplica runs a request on any replica. It reports false if the client got no response.
 func (w *world) onReplica(request func(*replica)) (responded bool) {
-	r := oneOf(w, w.replicas()...)
+	return w.onReplicaAt(w.rand.IntN(len(w.sites)), request)
+}
+
+// onReplicaAt is like onReplica for the replicas of one site.
+func (w *world) onReplicaAt(at int, request func(*replica)) (responded bool) {
+	r := oneOf(w, slices.DeleteFunc(w.replicas(), func(r *replica) bool { return r.site() != at })...)
 	r.requests.Add(1)
 	defer r.requests.Add(-1)
 	if r.stopping.Load() != nil {

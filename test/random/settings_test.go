@@ -124,6 +124,7 @@ func (r *replica) config() retryproof.Config {
 	config := w.settings.client
 	config.Clock = skewedClock{Clock: clock.System(), skew: r.skew}
 	config.Observer = r
+	config.Service = w.sites[r.site()].service
 
 	if w.has(keyStore, strongClaims) {
 		config.KeyStore = r.connect(w.keyStore)

@@ -34,6 +34,7 @@ var rows = store.NewTable("shop_rows", func(r *row, c *store.Columns) {
 	store.Text(c, "job", &r.job)
 	store.Text(c, "id", &r.id)
 	c.Key()
+	c.ShardKey(new(string))
 	store.Text(c, "kind", &r.kind)
 	store.Text(c, "value", &r.value)
 })
@@ -46,6 +47,7 @@ type counter struct {
 var counters = store.NewTable("shop_counters", func(r *counter, c *store.Columns) {
 	store.Text(c, "name", &r.name)
 	c.Key()
+	c.ShardKey(new(string))
 	c.Changes()
 	store.Int(c, "value", &r.value)
 })
@@ -71,11 +73,14 @@ const plannedPanic = "planned panic"
 // buildShop is the start-up code of the application.
 func (r *replica) buildShop() {
 	w := r.world
-	connection := r.connect(w.database)
+	connection := r.connect(w.sites[r.site()].server)
 	r.connection = connection
 	var db database = connection
 	if w.has(oneShard) {
 		db = shardedConnection{connection}
+	}
+	if !w.has(strongClaims) {
+		db = w.fenced(r.site(), db)
 	}
 	r.client = must(retryproof.New(db, r.config()))
 	r.admin = admin.New(r.client)
@@ -144,7 +149,7 @@ func noteNothing(*facts) {}
 // book records a job as done, and sets off what follows from it.
 func (r *replica) book(ctx context.Context, tx store.DB, j *job, value string) error {
 	if r.world.has(hotRow) && !j.healthy {
-		if _, err := next(ctx, tx, "bookings"); err != nil {
+		if _, err := r.next(ctx, tx, "bookings"); err != nil {
 			return err
 		}
 	}

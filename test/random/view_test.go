@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -17,12 +16,6 @@ type view struct {
 	world  *world
 	rows   []*row
 	record admin.Request // what the console shows; zero if nothing
-}
-
-// console returns a console that reads the database without faults.
-func (w *world) console() *admin.Admin {
-	config := retryproof.Config{Service: service, Logger: discard, Rand: w.rand}
-	return admin.New(must(retryproof.New(w.database.primary.Load().database, config)))
 }
 
 // observe returns a view of every job. It reads the records before the rows, so a finished record
@@ -73,10 +66,6 @@ func (w *world) view(j *job) view {
 }
 
 func (w *world) readRowsOf(j *job) []*row { return w.readRows(store.S(j.Job)) }
-
-func (w *world) readRows(prefix ...store.Value) []*row {
-	return must(rows.Rows(background, w.database.primary.Load(), store.List{Prefix: prefix, Limit: 1 << 20}))
-}
 
 func (v view) values(kind string) []string {
 	var values []string

@@ -38,7 +38,8 @@ type world struct {
 	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
 	settings  settings
-	database  *server
+	sites     []site
+	database  *server // of the first site
 	keyStore  *server
 	broker    *messageBroker
 	providers []*provider
@@ -51,6 +52,7 @@ type world struct {
 	processes group // replicas and their unfinished I/O
 
 	byScope     sync.Map // retrytype.Scope to *job
+	owners      sync.Map // the ID of a record or of other work to the index of its site
 	interrupted sync.Map // the IDs of the operations whose process died during an attempt
 
 	mu         sync.Mutex
@@ -64,15 +66,20 @@ type world struct {
 // newWorld returns the world of a seed. Without openPool it uses the memory store, and must run in
 // virtual time.
 func newWorld(seed uint64, openPool poolOpener) *world {
+	return newWorldOf(newPlan(seed, openPool != nil), seed, openPool)
+}
+
+// newWorldOf returns a world with the given plan, and a site for each database.
+func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 	w := &world{
 		seed:     seed,
 		rand:     rand.New(&lockedSource{source: rand.NewPCG(seed, 2)}),
-		realTime: openPool != nil,
+		realTime: databases[0] != nil,
 		began:    time.Now(),
 		byName:   map[string]*job{},
 		keysUsed: map[retrytype.Scope]int{},
 	}
-	w.plan = newPlan(seed, w.realTime)
+	w.plan = p
 	w.severity = oneOf(w, 1, 1, 2, 4)
 	w.faultsLast = oneOf[time.Duration](w, 5, 20, 20, 60, 60, 240) * time.Second
 	if w.realTime {
@@ -80,12 +87,19 @@ func newWorld(seed uint64, openPool poolOpener) *world {
 	}
 
 	w.settings = w.chooseSettings()
-	w.database = w.newServer(openPool)
+	for i, openPool := range databases {
+		s := site{server: w.newServer(openPool), service: service}
+		if len(databases) > 1 {
+			s.service += "@" + homes.Regions[i]
+		}
+		w.sites = append(w.sites, s)
+	}
+	w.database = w.sites[0].server
 	w.keyStore = w.newServer(nil)
 	w.broker = w.newBroker()
 	w.providers = []*provider{w.newProvider("card"), w.newProvider("mail")}
 	w.planCheckouts()
-	w.slots = make([]atomic.Pointer[replica], 1+setting(w, replicas, 1, 2))
+	w.slots = make([]atomic.Pointer[replica], len(w.sites)+setting(w, replicas, 1, 2))
 	return w
 }
 
@@ -170,7 +184,9 @@ func (w *world) close() {
 	w.actors.Wait()
 	w.killAll()
 	w.processes.Wait()
-	w.database.close()
+	for _, s := range w.sites {
+		s.close()
+	}
 
 	// A bubble must not end before the goroutines of its dead processes have.
 	if !w.realTime {
