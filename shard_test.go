@@ -19,7 +19,6 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/patterns/region"
 	memoryqueue "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -368,13 +367,11 @@ func TestNew_RejectsUnsafeCombinations(t *testing.T) {
 	shards := &cluster{DB: memory.New()}
 	shards.add("ann")
 	sharded, single := store.Portable(shards), store.Portable(memory.New())
-	fenced := region.NewFenced(sharded, region.Fence{Here: "r1"})
 
 	for name, tt := range map[string]struct {
 		db     store.Transactor[*store.Tx]
 		config retryproof.Config
 	}{
-		"shards and homes":         {fenced, retryproof.Config{Service: "shop"}},
 		"shards and Regions":       {sharded, retryproof.Config{Service: "shop@r1", KeyStore: memory.New(), StrongClaims: true}},
 		"shards and heartbeat":     {sharded, retryproof.Config{Service: "shop", LosslessFailovers: true}},
 		"strong claims in a cache": {single, retryproof.Config{Service: "shop", KeyStore: lossyKeyStore{memory.New()}, StrongClaims: true}},

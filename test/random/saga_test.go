@@ -245,7 +245,10 @@ func (w *world) finishCheckouts() {
 
 func (w *world) finishCheckout(c *checkout) (ended bool) {
 	w.startCheckout(c) // the client's retry
-	sagas := w.replicas()[0].checkout
+	if w.regional() {
+		w.observe() // finds the Region of each step
+	}
+	sagas := oneOf(w, w.replicas()...).checkout
 	record, err := sagas.Get(background, sagas.ID(c.job.scope))
 	if err != nil {
 		return false
