@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -89,7 +90,13 @@ func (d regionalDatabase) copyTo(other regionalDatabase) {
 	other.psql(execute(d.t, "", filepath.Join(d.bin, "pg_dump"), "-d", d.url))
 }
 
+// subscribing prevents a deadlock: CREATE SUBSCRIPTION waits for the other server's transactions.
+var subscribing sync.Mutex
+
 func (d regionalDatabase) subscribe(other regionalDatabase, publication string) {
+	subscribing.Lock()
+	defer subscribing.Unlock()
+
 	const create = "CREATE SUBSCRIPTION %s CONNECTION '%s' PUBLICATION %s WITH (origin = none, copy_data = false)"
 	d.psql(fmt.Sprintf(create, d.name, other.url, publication))
 	d.t.Cleanup(func() { d.psql("DROP SUBSCRIPTION " + d.name) })
