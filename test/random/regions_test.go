@@ -30,7 +30,7 @@ func TestContract_HoldsOnRegions(t *testing.T) {
 	runSeeds(t, 16, 8, func(t *testing.T, seed uint64) *world {
 		p := newPlan(seed, true)
 		p[strongClaims] = seed%2 == 0
-		p.remove(broker, addedBroker) // Subscribe rejects them
+		p.remove(broker, addedBroker, periodicJobs) // the library rejects them
 
 		r1, r2 := newRegionalDatabase(t, servers[0]), newRegionalDatabase(t, servers[1])
 		r1.copyTo(r2)

@@ -22,7 +22,8 @@ func TestContract_HoldsOnVitess(t *testing.T) {
 
 	runSeeds(t, 8, 4, func(t *testing.T, seed uint64) *world {
 		p := newPlan(seed, true)
-		p[oneShard] = true // the connection then reports the real shards
+		p[oneShard] = true     // the connection then reports the real shards
+		p.remove(periodicJobs) // the library rejects them
 
 		w := newWorldOf(p, seed, k.addTables(t))
 		w.run()
