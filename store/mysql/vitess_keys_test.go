@@ -56,7 +56,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 		must(t, err)
 
 		_, onceErr := retryproof.Once(t.Context(), client, scope, 0, func(context.Context, *sql.Tx) (int, error) { effects++; return 0, nil })
-		_, doErr := sms.Do(t.Context(), scope, 0)
+		_, doErr := sms.Do(t.Context(), retrytype.Scope{Caller: scope.Caller, Key: "k2"}, 0)
 		return [2]retrytype.Code{retrytype.CodeOf(onceErr), retrytype.CodeOf(doErr)}
 	}
 	changed := retryproof.ShardByCallerUpTo("-")

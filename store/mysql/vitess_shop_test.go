@@ -298,7 +298,8 @@ func (s *shop) awaitEffects(tenants []string) {
 func (s *shop) verify(tenants []string) {
 	s.t.Helper()
 	s.awaitEffects(tenants)
-	for _, rows := range []string{"outbox_events", "queue_messages", "operations WHERE state <> 'SUCCEEDED'", "outbox_dead_letters"} {
+	const unfinished = "operations WHERE state NOT IN ('SUCCEEDED', '')" // the key of a transaction has no state
+	for _, rows := range []string{"outbox_events", "queue_messages", unfinished, "outbox_dead_letters"} {
 		await(s.t, rows, func(context.Context) error { return equal("rows", s.count("retryproof_"+rows), 0) })
 	}
 	s.awaitEffects(tenants)

@@ -176,7 +176,7 @@ func (w *world) chooseOperationSettings() operationSettings {
 			AlertAfter:  setting(w, callOptions, 0, 2),
 		},
 	}
-	if !s.keepForever {
+	if !s.keepForever && !w.regional() {
 		s.tombstones = setting(w, retentions, 0, 120*day)
 	}
 	return s
