@@ -307,6 +307,8 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}
 
+	searchedAt := e.config.Clock.Now()
+
 	// An operator who asks for the call has accepted a copy, even if the search is down.
 	found := e.lookUp(ctx, g, result{})
 	switch {
@@ -325,10 +327,26 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	r := e.send(ctx, a, g, call)
-	if r.State == Failed && !r.CoversEarlierCalls {
-		return unconfirmedFailure(r)
+	if r.State != Failed || r.CoversEarlierCalls {
+		return r
 	}
-	return r
+
+	// The provider may only object to a duplicate, unless it has no trace of the first call.
+	neverArrived := errors.Is(found.err, ErrNotAtProvider) && e.searchShowsFirstCall(&g, searchedAt)
+	if neverArrived && g.Repeat.Window == 0 {
+		return r
+	}
+	return unconfirmedFailure(r)
+}
+
+// searchShowsFirstCall reports whether g has had one call before this attempt, which a lookup at the
+// given time would have found. A call that the database has lost may be as recent as that loss.
+func (e *Engine) searchShowsFirstCall(g *Guard, at time.Time) bool {
+	if g.Calls != 2 || g.providerHasIt() {
+		return false
+	}
+	searchable := at.Add(-g.Timeout - SearchLag)
+	return g.CreatedAt.Before(searchable) && !e.provider.Lost(searchable)
 }
 
 // lookUp adds the provider's search, if it has one, to what the attempt has learned so far.

@@ -120,3 +120,39 @@ func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
 		r.wantConflicts(1)
 	})
 }
+
+func TestCallAgain_EndsAHeldStepThatIsRefused(t *testing.T) {
+	t.Parallel()
+	plain := &retryproof.Failure{Code: "refused"}
+	slow := func(op *operation) { op.Timeout = time.Hour }
+
+	for name, c := range map[string]struct {
+		failure   error
+		configure func(*operation)
+		ends      bool
+	}{
+		"conclusively":                 {refused, withoutLookup, true},
+		"after a complete search":      {plain, func(*operation) {}, true},
+		"without a search":             {plain, withoutLookup, false},
+		"while a lost call may arrive": {plain, slow, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inShop(t, func(s *shop) {
+				steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", repeated)), s.call("ship", c.configure)}
+				r := s.deploySteps(steps...)
+				r.restore(r.backupBefore("ship"))
+				r = s.deploySteps(steps...)
+				r.wantAfter(5*time.Minute, saga.Running, "charge", 1)
+
+				s.reject("ship", c.failure)
+				r.act(admin.CallAgain, "ship")
+				if c.ends {
+					r.wantAfter(time.Minute, saga.Compensated, "charge refund", 0)
+				} else {
+					r.wantAfter(time.Minute, saga.Running, "charge", 1)
+				}
+			})
+		})
+	}
+}
