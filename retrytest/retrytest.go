@@ -33,6 +33,7 @@
 // may stay unknown if its call never took effect, may not be repeated and is not found by Lookup.
 // With retryproof.UpTo, the effects of the copies that it allows are not counted.
 // Operations from Runner.Start are tested too; those for a later time run immediately.
+// So are the steps and undos that a saga reaches. Count an effect and its undo as two totals.
 //
 // # Limits
 //
@@ -78,6 +79,12 @@ type Case[Tx any] struct {
 	// Message builds the message under test, for the application's subscriptions. It is called once
 	// for each unique key that the test generates. The message's ID and group default to key.
 	Message func(key string) queue.Message
+
+	// Webhook builds the request with which a provider announces the outcome of a call, as after a
+	// retryproof.WaitError. key is what Operation.Call has received. It is called for every call that has
+	// ended without an outcome, and returns nil if the provider has nothing to announce for that key.
+	// The test delivers the request to the router more than once, with faults. Optional.
+	Webhook func(key string) *http.Request
 
 	// Count returns the current total of each effect, such as the number of orders. Only changes in
 	// the totals are checked, so the database need not be empty, but nothing else may change them

@@ -52,6 +52,8 @@ type scenario[Tx any] struct {
 	before  Counts
 	racing  sync.WaitGroup
 	waited  bool
+
+	announced []string // the provider keys for which Case.Webhook is called
 }
 
 // runScenario tests c with the faults in seq. It returns the commits and external calls that were
@@ -129,6 +131,9 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	p.HTTP = &http.Client{Transport: p.Transport(http.DefaultTransport)}
 	if r.handler, err = s.Start(p); err != nil {
 		return nil, fmt.Errorf("Case.Start: %w", err)
+	}
+	if r.handler == nil && s.Webhook != nil {
+		return nil, errors.New("Case.Start returned no handler for Case.Webhook")
 	}
 	if r.handler == nil && s.Request != nil {
 		return nil, errors.New("Case.Start returned no handler for Case.Request")
@@ -209,12 +214,21 @@ func (s *scenario[Tx]) complete(ctx context.Context) error {
 			s.current.runTasks("")
 		}
 		s.racing.Wait()
-		idle = clientDone && s.current.idle()
+		s.sendWebhooks()
+		s.racing.Wait()
+
+		idle = clientDone && s.current.idle() && !s.awaitsEffects()
 		if round > 2 && !idle {
 			s.foldRound(previous)
 		}
 	}
 	return s.checkEnd(final, idle)
+}
+
+// awaitsEffects reports whether effects are missing that may follow the end of an operation's wait, as
+// the later steps of a saga do.
+func (s *scenario[Tx]) awaitsEffects() bool {
+	return s.current.waits() && s.checkCounts(true) != nil
 }
 
 // checkEnd checks the effects after the last round. final reports whether the client has a final
@@ -229,6 +243,9 @@ func (s *scenario[Tx]) checkEnd(final, idle bool) error {
 		return s.checkAllOrNothing()
 	case len(s.plan) > 0 && (s.AllowUnknown || s.unprovable() || s.current.awaitsOperator()):
 		return s.checkCounts(false)
+	case s.awaitsEffects():
+		return cmp.Or(s.checkCounts(false), hinted(errors.New("an operation was still waiting after the last retry"),
+			"end its wait with Case.Webhook, or let the fake provider finish when it is called or searched again"))
 	case final && s.current.finishedOperations():
 		return cmp.Or(s.checkCounts(true), hinted(errors.New("an event or message was still unhandled after the last retry"),
 			"a subscriber keeps failing; the steps show its error"))
