@@ -1,0 +1,77 @@
+package browser
+
+import (
+	"context"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// startCheckout starts a saga whose shipment is refused. So is its refund, while the shop is broken.
+func (s *shop) startCheckout() retrytype.ID {
+	type order = map[string]string
+	write := func(context.Context, store.DB, *order) error { return nil }
+	call := func(name, refusal string) saga.Step[store.DB, order] {
+		return saga.Call(name, retryproof.Operation[store.DB, order, string, order]{
+			Repeat: retryproof.Never(),
+			Call: func(context.Context, string, order) (string, error) {
+				if refusal != "" && s.broken.Load() {
+					return "", &retryproof.Failure{Message: refusal}
+				}
+				return name, nil
+			},
+		})
+	}
+	checkout, err := saga.Define(s.client, "checkout",
+		saga.Tx("reserve", write).Undo(saga.Tx("release", write)),
+		call("charge", "").Undo(call("refund", "the account's balance is too low")),
+		call("ship", "the carrier does not serve that address"),
+	)
+	s.must(err)
+
+	scope := retrytype.Scope{Caller: "ann", Key: "cart-7"}
+	s.must(s.client.Transact(s.t.Context(), func(ctx context.Context, tx store.DB) error {
+		return checkout.Start(ctx, tx, scope, order{"item": "tea", "address": "Atlantis"})
+	}))
+	return checkout.ID(scope)
+}
+
+func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
+	s := newShop(t)
+	advance := func() {
+		for range 4 {
+			s.run("recover:")
+			s.clock.Advance(2 * time.Second)
+		}
+	}
+	s.broken.Store(true)
+	id := s.startCheckout()
+	advance()
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	page := server.URL + "/staff/retries/request?id=" + string(id)
+	p := openTab(t, page)
+	p.inspect("request")
+	p.await(`[...document.querySelectorAll('#saga li')].map((e) => e.querySelector('b').innerText + ' ' + e.querySelector('.badge').innerText)
+		.join().toLowerCase() === 'reserve succeeded,charge succeeded,ship failed,refund failed,release succeeded'`)
+
+	p.await(`(document.querySelector('#saga li:nth-child(4) a').click(), true)`)
+	p.await(`document.querySelector('#saga [aria-current] b')?.innerText === 'refund'`)
+	p.docsScreenshot("admin-saga", 1280, 800, chromedp.CaptureScreenshot())
+
+	s.broken.Store(false)
+	p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'topped up'`)
+	p.click("call-again")
+	p.await(`!!document.querySelector('[data-value=done]')`)
+	advance()
+	p.do(chromedp.Navigate(page))
+	p.await(`!!document.querySelector('#summary [data-value=COMPENSATED]')`)
+}
