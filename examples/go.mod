@@ -58,6 +58,8 @@ require (
 	github.com/bytedance/sonic/loader v0.5.0 // indirect
 	github.com/cloudwego/base64x v0.1.6 // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
+	github.com/emersion/go-sasl v0.0.0-20241020182733-b788ff22d5a6 // indirect
+	github.com/emersion/go-smtp v0.26.0
 	github.com/gabriel-vasile/mimetype v1.4.12 // indirect
 	github.com/gin-contrib/sse v1.1.0 // indirect
 	github.com/go-playground/locales v0.14.1 // indirect
@@ -88,12 +90,16 @@ require (
 	github.com/quic-go/quic-go v0.59.0 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0 // indirect
+	github.com/retryproof/retryproof/payments v0.0.0
+	github.com/stripe/stripe-go/v85 v85.0.0
 	github.com/tmthrgd/go-hex v0.0.0-20190904060850-447a3041c3bc // indirect
 	github.com/twitchyliquid64/golang-asm v0.15.1 // indirect
 	github.com/ugorji/go/codec v1.3.1 // indirect
 	github.com/vmihailenco/msgpack/v5 v5.4.1 // indirect
 	github.com/vmihailenco/tagparser/v2 v2.0.0 // indirect
+	github.com/wneessen/go-mail v0.8.1
 	go.mongodb.org/mongo-driver/v2 v2.5.0 // indirect
+	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/arch v0.22.0 // indirect
 	golang.org/x/crypto v0.61.0 // indirect
 	golang.org/x/net v0.65.0 // indirect
@@ -113,6 +119,7 @@ replace (
 	github.com/retryproof/retryproof/contrib/grpc => ../contrib/grpc
 	github.com/retryproof/retryproof/contrib/internal/rpc => ../contrib/internal/rpc
 	github.com/retryproof/retryproof/patterns => ../patterns
+	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/nats => ../queue/nats
 	github.com/retryproof/retryproof/store/dynamodb => ../store/dynamodb
 	github.com/retryproof/retryproof/store/mysql => ../store/mysql

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"github.com/retryproof/retryproof"
+)
+
+// carrier is the client of a parcel service that has no idempotency keys. Its parcels can be searched
+// by our reference, and it sends a signed webhook when it has collected one.
+type carrier struct {
+	url    string
+	secret string
+	http   *http.Client
+}
+
+type parcel struct {
+	Reference string            `json:"reference"`
+	Address   string            `json:"address"`
+	Metadata  map[string]string `json:"metadata"`
+	CreatedAt time.Time         `json:"created_at,omitzero"`
+	Tracking  string            `json:"tracking,omitempty"` // set once it is collected
+}
+
+func (p parcel) outcome() (string, error) {
+	if p.Tracking == "" {
+		return "", &retryproof.WaitError{For: "the pickup", Until: p.CreatedAt.Add(24 * time.Hour)}
+	}
+	return p.Tracking, nil
+}
+
+func (c carrier) ship(ctx context.Context, key string, order Order) (string, error) {
+	body, err := json.Marshal(parcel{Reference: key, Address: order.Address, Metadata: metadata(ctx, key, order)})
+	if err != nil {
+		return "", err
+	}
+
+	var created parcel
+	status, err := c.send(ctx, http.MethodPost, "/parcels", body, &created)
+	if status == http.StatusUnprocessableEntity {
+		return "", &retryproof.Failure{Code: "undeliverable", Message: "the carrier does not serve that address"}
+	}
+	if err != nil {
+		return "", err
+	}
+	return created.outcome()
+}
+
+func (c carrier) find(ctx context.Context, key string, _ Order) (string, error) {
+	var found []parcel
+	if _, err := c.send(ctx, http.MethodGet, "/parcels?reference="+key, nil, &found); err != nil {
+		return "", err
+	}
+	if len(found) == 0 {
+		return "", retryproof.ErrNotFound
+	}
+	return found[0].outcome()
+}
+
+func (c carrier) receivedSince(ctx context.Context, since time.Time) ([]received, error) {
+	var found []parcel
+	if _, err := c.send(ctx, http.MethodGet, fmt.Sprint("/parcels?since=", since.Unix()), nil, &found); err != nil {
+		return nil, err
+	}
+
+	var calls []received
+	for _, p := range found {
+		calls = append(calls, received{p.CreatedAt, p.Metadata})
+	}
+	return calls, nil
+}
+
+func (c carrier) send(ctx context.Context, method, path string, body []byte, reply any) (status int, err error) {
+	request, err := http.NewRequestWithContext(ctx, method, c.url+path, bytes.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	response, err := c.http.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	if response.StatusCode != http.StatusOK {
+		return response.StatusCode, fmt.Errorf("the carrier returned %s", response.Status)
+	}
+	return response.StatusCode, json.NewDecoder(response.Body).Decode(reply)
+}
+
+// verify checks the signature of a webhook, and returns its parcel.
+func (c carrier) verify(r *http.Request) (parcel, error) {
+	verifier, err := webhooks.NewWebhook(c.secret)
+	if err != nil {
+		return parcel{}, err
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20))
+	if err != nil {
+		return parcel{}, err
+	}
+	if err := verifier.Verify(body, r.Header); err != nil {
+		return parcel{}, err
+	}
+
+	var p parcel
+	err = json.Unmarshal(body, &p)
+	return p, err
+}

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/saga"
+)
+
+// Cart is what a customer submits.
+type Cart struct {
+	Item    string `json:"item"`
+	Cents   int64  `json:"cents"` // the price that the customer has seen
+	Card    string `json:"card"`  // the ID of a Stripe PaymentMethod
+	Address string `json:"address"`
+	Email   string `json:"email"`
+}
+
+// Order is the saga's state. It passes from step to step.
+type Order struct {
+	Cart
+	Payment  string `json:"payment,omitempty"`
+	Tracking string `json:"tracking,omitempty"`
+}
+
+type shop struct {
+	client  *retryproof.Client[*sql.Tx]
+	cards   cards
+	carrier carrier
+	mail    func(ctx context.Context, key string, order Order) (string, error)
+
+	checkout *saga.Saga[*sql.Tx, Order]
+	receipt  *retryproof.Runner[*sql.Tx, Order, string, string]
+}
+
+// call is a step whose provider replies with an ID.
+type call = retryproof.Operation[*sql.Tx, Order, string, Order]
+
+func (s *shop) defineCheckout() (err error) {
+	sameKey := retryproof.Within(23 * time.Hour) // Stripe deduplicates for 24 hours
+	never := retryproof.Never()                  // the carrier would send a second parcel
+
+	charge := call{Call: s.cards.charge, Lookup: s.cards.findCharge, Repeat: sameKey, Commit: paid}
+	refund := call{Call: s.cards.refund, Lookup: s.cards.findRefund, Repeat: sameKey}
+	ship := call{Call: s.carrier.ship, Lookup: s.carrier.find, Repeat: never, Commit: s.shipped}
+	ship.SendsOnce = true // so a refused connection is retried
+
+	s.checkout, err = saga.Define(s.client, "checkout",
+		saga.Tx("reserve", reserve).Undo(saga.Tx("release", release)),
+		saga.Call("charge", charge).Undo(saga.Call("refund", refund)),
+		saga.Call("ship", ship),
+	)
+	return err
+}
+
+func paid(_ context.Context, _ *sql.Tx, order Order, payment string) (Order, error) {
+	order.Payment = payment
+	return order, nil
+}
+
+func (s *shop) shipped(ctx context.Context, tx *sql.Tx, order Order, tracking string) (Order, error) {
+	order.Tracking = tracking
+	step, _ := retryproof.AttemptFromContext(ctx)
+	return order, s.receipt.Start(ctx, tx, step.Scope, order)
+}
+
+// The receipt is not a step, because a mistyped email address must not refund a shipped order.
+func (s *shop) defineReceipt() (err error) {
+	s.receipt, err = retryproof.Define(s.client, "receipt", retryproof.Operation[*sql.Tx, Order, string, string]{
+		Call:   s.mail,
+		Repeat: retryproof.UpTo(2), // a rare copy is better than no receipt
+	})
+	return err
+}
+
+func (s *shop) defineNightlyJob() error {
+	return s.client.Every("reorder", retryproof.Daily(2, 30, time.UTC), reorder)
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+func (s *shop) routes() *http.ServeMux {
+	caller := func(r *http.Request) (string, error) { return customer(r), nil }
+	keys := idempotency.New(s.client, idempotency.Config{Caller: caller})
+
+	mux := http.NewServeMux()
+	mux.Handle("POST /checkouts", keys.Tx(s.startCheckout))
+	mux.HandleFunc("GET /checkouts/{id}", s.showCheckout)
+	mux.HandleFunc("POST /webhooks/carrier", s.receivePickup)
+	return mux
+}
+
+// This demo has only one customer. Return your authenticated user's ID instead.
+func customer(*http.Request) string { return "ann" }
+
+func (s *shop) startCheckout(w http.ResponseWriter, r *http.Request, tx *sql.Tx) error {
+	cart, err := readCart(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return err
+	}
+	key, err := retrytype.ParseKey(r.Header.Get("Idempotency-Key"))
+	if err != nil {
+		return err
+	}
+
+	scope := retrytype.Scope{Caller: customer(r), Key: key}
+	err = s.checkout.Start(r.Context(), tx, scope, Order{Cart: cart})
+	if soldOut, ok := errors.AsType[*retryproof.Failure](err); ok {
+		http.Error(w, soldOut.Message, http.StatusUnprocessableEntity)
+	}
+	if err != nil {
+		return err // rolls back
+	}
+
+	id := string(s.checkout.ID(scope))
+	w.Header().Set("Location", "/checkouts/"+id)
+	return respond(w, http.StatusAccepted, map[string]string{"id": id})
+}
+
+func readCart(r *http.Request) (Cart, error) {
+	var cart Cart
+	if err := json.NewDecoder(r.Body).Decode(&cart); err != nil {
+		return cart, err
+	}
+	for _, field := range []string{cart.Item, cart.Card, cart.Address, cart.Email} {
+		if field == "" || len(field) > 500 { // Stripe's limit for metadata
+			return cart, errors.New("item, card, address and email must each have 1 to 500 bytes")
+		}
+	}
+	return cart, nil
+}
+
+type progress struct {
+	Status  saga.Status         `json:"status"`
+	Order   Order               `json:"order"`
+	Failure *retryproof.Failure `json:"failure,omitempty"`
+}
+
+func (s *shop) showCheckout(w http.ResponseWriter, r *http.Request) {
+	// After a restore, a paid checkout may be missing until the check has rebuilt it.
+	if err := s.client.Checked(r.Context()); err != nil {
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+
+	record, err := s.checkout.Get(r.Context(), retrytype.ID(r.PathValue("id")))
+	if err != nil {
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+	if record.Scope.Caller != customer(r) {
+		http.NotFound(w, r)
+		return
+	}
+	_ = respond(w, http.StatusOK, progress{record.Status, record.State, record.Failure})
+}
+
+// receivePickup ends the wait of the step "ship".
+func (s *shop) receivePickup(w http.ResponseWriter, r *http.Request) {
+	parcel, err := s.carrier.verify(r)
+	if err != nil {
+		http.Error(w, "the webhook could not be verified", http.StatusUnauthorized)
+		return
+	}
+
+	tracking, outcome := parcel.outcome()
+	report := retryproof.Report[any]{Source: "carrier", Reply: tracking, Err: outcome}
+	if _, err := s.checkout.Report(r.Context(), parcel.Reference, report); err != nil {
+		idempotency.ProblemOf(err).Write(w) // never 2xx, so the carrier delivers it again
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+func respond(w http.ResponseWriter, status int, body any) error {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	return json.NewEncoder(w).Encode(body)
+}
