@@ -19,6 +19,7 @@ var fullDrills = flag.Bool("full", false, "run the drills at full size; add -pat
 
 type drillSize struct {
 	calls          int
+	checkouts      int
 	kills          int
 	databaseOutage time.Duration // longer than a lease
 	mailOutage     time.Duration
@@ -26,9 +27,9 @@ type drillSize struct {
 
 func sizeOfDrills() drillSize {
 	if *fullDrills {
-		return drillSize{calls: 1000, kills: 20, databaseOutage: 2 * time.Minute, mailOutage: 5 * time.Minute}
+		return drillSize{calls: 1000, checkouts: 500, kills: 20, databaseOutage: 2 * time.Minute, mailOutage: 5 * time.Minute}
 	}
-	return drillSize{calls: 120, kills: 3, databaseOutage: 20 * time.Second, mailOutage: 15 * time.Second}
+	return drillSize{calls: 120, checkouts: 60, kills: 3, databaseOutage: 20 * time.Second, mailOutage: 15 * time.Second}
 }
 
 // warmUp books a tenth of a drill's calls without a fault, and returns the number of the rest.
