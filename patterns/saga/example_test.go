@@ -1,0 +1,69 @@
+package saga_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// The carrier refuses an order, so its charge is refunded.
+func Example() {
+	type Order struct{ Item string }
+
+	// A real Call sends key to its provider. With PostgreSQL, store.DB would be pgx.Tx or *sql.Tx.
+	provider := func(action string, outcome error) retryproof.Operation[store.DB, Order, string, Order] {
+		return retryproof.Operation[store.DB, Order, string, Order]{
+			Repeat: retryproof.Within(23 * time.Hour),
+			Call: func(_ context.Context, key string, order Order) (string, error) {
+				fmt.Println(action, order.Item)
+				return key, outcome
+			},
+		}
+	}
+	charge, refund := provider("charging for", nil), provider("refunding", nil)
+	ship := provider("shipping", &retryproof.Failure{Code: "undeliverable"})
+
+	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	checkout, err := saga.Define(client, "checkout",
+		saga.Call("charge", charge).Undo(saga.Call("refund", refund)),
+		saga.Call("ship", ship),
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, scope := context.Background(), retrytype.Scope{Caller: "ann", Key: "cart-7"}
+	err = client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+		return checkout.Start(ctx, tx, scope, Order{Item: "tea"})
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	// A service leaves this to client.Run.
+	for range 3 {
+		for _, task := range client.Tasks() {
+			if _, err := task.RunOnce(ctx); err != nil {
+				log.Fatal(err)
+			}
+		}
+	}
+
+	record, err := checkout.Get(ctx, checkout.ID(scope))
+	fmt.Println(record.Status, record.Failure, err)
+	// Output:
+	// charging for tea
+	// shipping tea
+	// refunding tea
+	// COMPENSATED undeliverable <nil>
+}
