@@ -65,7 +65,7 @@ func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
 
 	p.await(`(document.querySelector('#saga li:nth-child(4) a').click(), true)`)
 	p.await(`document.querySelector('#saga [aria-current] b')?.innerText === 'refund'`)
-	p.docsScreenshot("admin-saga", 1280, 800, chromedp.CaptureScreenshot())
+	p.docsScreenshot("admin-saga", 1280, 665, chromedp.CaptureScreenshot())
 
 	s.broken.Store(false)
 	p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'topped up'`)
