@@ -22,6 +22,7 @@ func (c *Client[Tx]) Control() *control.Service { return c.control }
 
 func (c *Client[Tx]) initControl() {
 	c.control = &control.Service{
+		MadeCall: c.madeCall,
 		Name:     c.config.Service,
 		IDs:      engine.IDs{Service: c.config.Service, Prefixes: maps.Clone(c.config.IDPrefixes)},
 		DB:       c.db,

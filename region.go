@@ -137,6 +137,45 @@ func (c *Client[Tx]) reserve(ctx context.Context, id retrytype.ID, scope retryty
 	return nil
 }
 
+// madeCall reports whether a call that a provider received at the given time belongs to this Region.
+// Another Region's record may be missing or stale because of the lag, which proves no loss.
+func (c *Client[Tx]) madeCall(ctx context.Context, id retrytype.ID, scope retrytype.Scope, at time.Time) (bool, error) {
+	if c.region == "" {
+		return true, nil
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+
+	record, err := engine.ReadRecord(ctx, c.db, id)
+	if err != nil {
+		return false, err
+	}
+	if record != nil {
+		return record.Service == c.config.Service, nil
+	}
+
+	// Either Region may have handled a message, so it takes another sign of a loss.
+	if c.ofMessage(scope) {
+		return c.control.Scheduler.Restore.Lost(at), nil
+	}
+
+	if c.fence != nil {
+		_, err = c.followCaller(ctx, scope)
+	} else {
+		err = c.reserve(ctx, id, scope)
+	}
+	if ofOtherRegion(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// ofOtherRegion reports whether followCaller or reserve has found that a key belongs to another Region.
+func ofOtherRegion(err error) bool {
+	code := retrytype.CodeOf(err)
+	return code == retrytype.CodeOtherRegion || code == retrytype.CodeInProgress
+}
+
 // pruneOwnKeys prunes the records of operations, and the keys of [Once] that belong to this Region.
 func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Time) ([]store.Key, error) {
 	return engine.PruneInRegion(ctx, db, c.config.Service, now, func(g *engine.Guard) bool {

@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/retrytype"
@@ -102,4 +103,36 @@ func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
 		}
 		after.must(onceReturning(after, 1, 1))
 	}
+}
+
+// The Regions have separate databases here, as if nothing had replicated yet.
+func TestRegion_RestoreDoesNotTakeLagForLoss(t *testing.T) {
+	t.Parallel()
+	keys := memory.New()
+	east := newTopUp(newApp(t, inRegion("east", keys)))
+	east.must(east.do())
+
+	calledAt := start.Add(-time.Minute)
+	for name, own := range map[string]bool{"west": false, "east": true} {
+		u := newTopUp(newApp(t, inRegion(name, keys)))
+		rebuilt, err := u.op.Restore(t.Context(), scope, 10, calledAt)
+		u.must(err)
+		equal(t, name+" has rebuilt it", rebuilt, own)
+		equal(t, name+" has recorded a loss", u.op.MayHaveLost(calledAt), own)
+	}
+}
+
+// The other Region's record looks as if it had never been called until the call's commit arrives.
+func TestRegion_RestoreLeavesStaleRecordToItsRegion(t *testing.T) {
+	t.Parallel()
+	keys := memory.New()
+	a := newApp(t, inRegion("east", keys))
+	east, west := newTopUp(a), newTopUp(a.replica(inRegion("west", keys)))
+	a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return east.op.Start(ctx, tx, scope, 10) }))
+
+	calledAt := start.Add(-time.Minute)
+	a.must(errOf(west.op.Restore(t.Context(), scope, 10, calledAt)))
+	equal(t, "west has recorded a loss", west.op.MayHaveLost(calledAt), false)
+	a.must(errOf(east.op.Restore(t.Context(), scope, 10, calledAt)))
+	equal(t, "east has recorded a loss", east.op.MayHaveLost(calledAt), true)
 }

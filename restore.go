@@ -55,9 +55,12 @@ func (c *Client[Tx]) passGate(ctx context.Context) error {
 //
 // It reports false if the request has a record. A SCHEDULED one that lacks this call becomes UNKNOWN.
 // That, like a missing record, proves a loss of commits, which an operator then cannot rule out.
-// It is safe to repeat.
+// It ignores the requests of another Region, and is safe to repeat.
 func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytype.Scope, in In, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
+	if ofOtherRegion(err) {
+		return false, nil
+	}
 	if err != nil {
 		return false, err
 	}
@@ -91,6 +94,9 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	}
 	if existing != nil && !r.hasLostCall(existing, createdAt) {
 		return false, nil
+	}
+	if own, err := r.client.madeCall(ctx, begin.GuardID, begin.Scope, createdAt); !own {
+		return false, err
 	}
 	if err := r.client.control.Scheduler.Restore.FoundLost(ctx, createdAt); err != nil {
 		return false, err

@@ -23,6 +23,10 @@ import (
 // If a [Tx] step now returns a [*retryproof.Failure], or key belongs to no step of that saga, Restore opens
 // a conflict for an operator and reports false.
 func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S, key string, at time.Time) (bool, error) {
+	if own, err := s.client.Control().MadeCall(ctx, s.ID(scope), s.scopeOf(scope, ""), at); !own {
+		return false, err
+	}
+
 	i := slices.IndexFunc(s.names, func(name string) bool { return s.providerKey(scope, name) == key })
 	if i < 0 {
 		return false, s.checkForeignKey(ctx, scope, key)
