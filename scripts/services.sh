@@ -310,8 +310,10 @@ start_pgbouncer() {
     missing pgbouncer "install it (Debian: apt-get install pgbouncer; macOS: brew install pgbouncer)"
     return
   fi
-  local try
-  as_server tee "$dir/users.txt" >/dev/null <<<'"retryproof" ""'
+  local try prepared=
+  # Versions from 1.21 can keep prepared statements. Tests need a pooler that does not.
+  (($("$pgbouncer" --version | sed -nE '1s/[^.]*\.([0-9]+).*/\1/p') < 21)) || prepared='max_prepared_statements = 0'
+  printf '"%s" ""\n' retryproof test_owner test_app | as_server tee "$dir/users.txt" >/dev/null
   for try in 1 2 3; do
     free_port
     as_server tee "$dir/pgbouncer.ini" >/dev/null <<EOF
@@ -325,6 +327,7 @@ auth_type = trust
 auth_file = $dir/users.txt
 pool_mode = transaction
 max_client_conn = 300
+$prepared
 EOF
     become "$pgbouncer" "$dir/pgbouncer.ini" >"$dir/pgbouncer.log" 2>&1 </dev/null &
     pids+=("$!")

@@ -2,8 +2,6 @@ package main
 
 import (
 	"net/http"
-	"net/url"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -39,25 +37,7 @@ func TestMigrate_ServeRunsWithoutDDLPrivileges(t *testing.T) {
 		t.Errorf("sql afterwards: got %d, %q, %q, want nothing", code, out, stderr)
 	}
 
-	guide, err := os.ReadFile("../../docs/payments/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	_, grants, _ := strings.Cut(string(guide), "```sql\n")
-	grants, _, _ = strings.Cut(grants, "```")
-	as, err := url.Parse(place)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	role := strings.TrimPrefix(as.Path, "/") // reuse the database's unique name
-	psql("CREATE ROLE " + role + " LOGIN PASSWORD 'app';" + strings.ReplaceAll(grants,
-		" TO app;", " TO "+role+";"))
-
-	t.Cleanup(func() { psql("DROP OWNED BY " + role + "; DROP ROLE " + role) })
-	as.User = url.UserPassword(role, "app")
-	s := startServe(t, t.TempDir(), "--store", as.String())
+	s := startServe(t, t.TempDir(), "--store", testservice.PostgresApp(t, place, "retryproof"))
 	if got := s.pay("k1", 3000); got.status != http.StatusCreated {
 		t.Errorf("got %d %s, want 201", got.status, got.body)
 	}

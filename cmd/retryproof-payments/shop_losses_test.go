@@ -30,7 +30,8 @@ func TestShop_EveryOrderSurvivesLostCommits(t *testing.T) {
 	t.Parallel()
 	testservice.Interop(t)
 	primary, standby := testservice.PostgresPair(t)
-	w := newShopWorld(t, []string{"--store", bothHosts(primary, standby), "--max-declines", "0"})
+	owner := testservice.AsRole(t, primary, testservice.OwnerRole)
+	w := newShopWorld(t, []string{"--store", bothHosts(owner, standby), "--max-declines", "0"})
 	w.await(w.api+"/readyz", "", `{"status":"ready"}`)
 	b := &buyers{shopWorld: w, orders: map[string]string{}}
 	stop := b.start()
@@ -71,6 +72,7 @@ func TestShop_EveryOrderSurvivesLostCommits(t *testing.T) {
 func TestRegions_FormerPrimaryStopsTakingPayments(t *testing.T) {
 	t.Parallel()
 	primary, _ := testservice.PostgresPair(t)
+	primary = testservice.AsRole(t, primary, testservice.OwnerRole)
 	i, w := &installation{t: t}, &shopWorld{t: t}
 	i.want(cli.ExitOK, "applied", "migrate", "up", "--store", primary)
 

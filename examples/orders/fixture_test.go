@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -39,13 +38,7 @@ func check(t *testing.T, err error) {
 
 func newPool(t *testing.T) *pgxpool.Pool {
 	t.Helper()
-	address, err := url.Parse(testservice.FreshPostgres(t))
-	check(t, err)
-	settings := address.Query()
-	settings.Set("search_path", "public") // the test role has the same name as the library's schema
-	address.RawQuery = settings.Encode()
-
-	pool, err := pgxpool.New(t.Context(), address.String())
+	pool, err := pgxpool.New(t.Context(), testservice.FreshPostgres(t))
 	check(t, err)
 	t.Cleanup(pool.Close)
 	_, err = pool.Exec(t.Context(), orders.Schema)

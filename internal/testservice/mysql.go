@@ -11,23 +11,46 @@ import (
 )
 
 // FreshMySQL creates a MySQL or MariaDB database and returns its mysql:// URL. The URL's user has
-// rights on that database only, as in production, so a statement that needs a global privilege
-// fails. The database and the user are dropped when the test ends.
+// the rights that the MySQL guide lists for migrations. The database and the user are dropped when
+// the test ends.
 //
 // The test binary must import go-sql-driver/mysql, which this module does not depend on.
 func FreshMySQL(t testing.TB) string {
 	t.Helper()
 	server := need(t, EnvMySQL, "MariaDB")
 	name := createMySQLDatabase(t, server)
+	return documentedUser(t, parseURL(t, server).JoinPath(name).String(), "migrator")
+}
 
-	password := rand.Text()
-	execMySQL(t, server, "CREATE USER "+name+" IDENTIFIED BY '"+password+"'")
-	t.Cleanup(func() { execMySQL(t, server, "DROP USER "+name) })
-	execMySQL(t, server, "GRANT ALL ON "+name+".* TO "+name)
+// MySQLApp returns the URL of a database from [FreshMySQL] for a new user, which has the rights that
+// the MySQL guide lists for a service.
+func MySQLApp(t testing.TB, database string) string {
+	t.Helper()
+	return documentedUser(t, database, "app")
+}
 
-	database := parseURL(t, server).JoinPath(name)
-	database.User = url.UserPassword(name, password)
-	return database.String()
+// MySQLAdmin runs a statement as the superuser. In it, {database} and {user} stand for those of the URL.
+func MySQLAdmin(t testing.TB, database, statement string) {
+	t.Helper()
+	address := parseURL(t, database)
+	names := strings.NewReplacer("{database}", address.Path[1:], "{user}", address.User.Username())
+	execMySQL(t, need(t, EnvMySQL, "MariaDB"), names.Replace(statement))
+}
+
+// documentedUser creates a user with the grant that the guide gives to role, and returns its URL.
+func documentedUser(t testing.TB, database, role string) string {
+	t.Helper()
+	address, password := parseURL(t, database), rand.Text()
+	address.User = url.UserPassword("test_"+strings.ToLower(rand.Text()), password)
+	database = address.String()
+
+	MySQLAdmin(t, database, "CREATE USER {user} IDENTIFIED BY '"+password+"'")
+	t.Cleanup(func() { MySQLAdmin(t, database, "DROP USER {user}") })
+
+	target := "shop.* TO " + role + ";"
+	grant := FindBlock(t, "library/mysql.md", target).Text
+	MySQLAdmin(t, database, strings.Replace(grant, target, "{database}.* TO {user}", 1))
+	return database
 }
 
 // FreshMySQLAsSuperuser is like [FreshMySQL], but returns a superuser's URL on a second server.

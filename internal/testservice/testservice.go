@@ -38,32 +38,6 @@ const (
 	EnvInterop         = "RETRYPROOF_TEST_INTEROP"
 )
 
-// Postgres returns the postgres:// URL of a PostgreSQL server.
-func Postgres(t testing.TB) string {
-	t.Helper()
-	return need(t, EnvPostgres, "PostgreSQL")
-}
-
-// PostgresReplica returns the postgres:// URL of a hot standby of [Postgres].
-func PostgresReplica(t testing.TB) string {
-	t.Helper()
-	return need(t, EnvPostgresReplica, "a PostgreSQL read replica")
-}
-
-// PostgresPair starts a private primary and hot standby and returns their superuser URLs.
-// The test may reconfigure, promote and stop them.
-func PostgresPair(t testing.TB) (primary, standby string) {
-	t.Helper()
-	command := need(t, EnvPostgresPair, "a PostgreSQL failover pair")
-	output, err := exec.Command(command).Output() //nolint:gosec // set by the developer
-	if urls := strings.Fields(string(output)); err == nil && len(urls) == 2 {
-		return urls[0], urls[1]
-	}
-
-	t.Fatalf("%s: %v\n%s", EnvPostgresPair, err, output)
-	return "", ""
-}
-
 // Postgres16 returns the directory of the binaries of PostgreSQL 16 or later.
 func Postgres16(t testing.TB) string {
 	t.Helper()
@@ -88,13 +62,6 @@ func StripeTestKey(t testing.TB) string {
 		t.Fatal("STRIPE_TEST_KEY must be a test-mode key")
 	}
 	return key
-}
-
-// PgBouncer returns the postgres:// URL of a pooler in front of [Postgres]. Each transaction
-// may run on a different server connection.
-func PgBouncer(t testing.TB) string {
-	t.Helper()
-	return need(t, EnvPgBouncer, "PgBouncer")
 }
 
 // NATS returns the nats:// URL of a NATS server with JetStream.

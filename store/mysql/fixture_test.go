@@ -21,6 +21,13 @@ var (
 // newDSN creates a database with an orders table. Parameters can be appended to the result.
 func newDSN(t testing.TB) string { return newDSNOn(t, testservice.FreshMySQL(t)) }
 
+// newDSNWith is like newDSN, for an application whose own statements need more privileges.
+func newDSNWith(t testing.TB, privileges string) string {
+	database := testservice.FreshMySQL(t)
+	testservice.MySQLAdmin(t, database, "GRANT "+privileges+" ON {database}.* TO {user}")
+	return newDSNOn(t, database)
+}
+
 func newDSNOn(t testing.TB, database string) string {
 	t.Helper()
 	dsn := testservice.MySQLDSN(t, database) + "?parseTime=true"

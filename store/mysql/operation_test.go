@@ -15,7 +15,7 @@ import (
 
 func TestOperation_ProcedureThatCommitsWritesNothing(t *testing.T) {
 	t.Parallel()
-	handle := connect(t, newDSN(t))
+	handle := connect(t, newDSNWith(t, "CREATE ROUTINE, EXECUTE"))
 	execute(t, handle, "CREATE TABLE credits (amount int)",
 		"CREATE PROCEDURE credit() BEGIN START TRANSACTION; INSERT INTO credits VALUES (10); COMMIT; END")
 
@@ -54,7 +54,7 @@ func TestSubscribe_ProcedureThatCommitsAffectsNoOtherMessage(t *testing.T) {
 }
 
 func subscribeWithProcedure(t *testing.T, config mysql.Config) {
-	handle := connect(t, newDSN(t))
+	handle := connect(t, newDSNWith(t, "CREATE ROUTINE, EXECUTE"))
 	execute(t, handle, "CREATE TABLE credits (amount int)",
 		"CREATE PROCEDURE credit() BEGIN START TRANSACTION; INSERT INTO credits VALUES (1000); COMMIT; END")
 

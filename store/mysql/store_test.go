@@ -18,6 +18,14 @@ import (
 // unusual holds session settings that must not affect the store.
 const unusual = "&charset=latin1&sql_mode='ANSI,NO_BACKSLASH_ESCAPES'&completion_type=1&clientFoundRows=true"
 
+// installed migrates a new database, and returns a DSN for a user with a service's documented grants.
+func installed(t *testing.T, tables ...*store.Schema) string {
+	database := testservice.FreshMySQL(t)
+	owner := connect(t, newDSNOn(t, database))
+	newStore(t, owner, mysql.Config{Features: keysOnly, Tables: tables})
+	return testservice.MySQLDSN(t, testservice.MySQLApp(t, database)) + "?parseTime=true"
+}
+
 func conformanceDatabase(t *testing.T, dsn string) storetest.Database {
 	config := mysql.Config{Features: keysOnly, Tables: storetest.Tables()}
 	db := storetest.FromTransactor(newStore(t, connect(t, dsn), config))
@@ -32,7 +40,7 @@ func TestStore_Conformance(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			storetest.Run(t, storetest.Traits{}, func(t *testing.T) storetest.Database {
-				return conformanceDatabase(t, newDSN(t)+params)
+				return conformanceDatabase(t, installed(t, storetest.Tables()...)+params)
 			})
 		})
 	}
@@ -40,7 +48,9 @@ func TestStore_Conformance(t *testing.T) {
 
 func TestTransact_Conformance(t *testing.T) {
 	t.Parallel()
-	txtest.Run(t, func(t *testing.T) txtest.Fixture { return newFixture(t, connect(t, newDSN(t))) })
+	txtest.Run(t, func(t *testing.T) txtest.Fixture {
+		return newFixture(t, connect(t, installed(t, txtest.Events.Schema)))
+	})
 }
 
 func TestClient_RunsOperationsAndSubscriptions(t *testing.T) {

@@ -102,7 +102,7 @@ func TestTransact_UpdateFindsRowNewerThanSnapshot(t *testing.T) {
 
 func TestTransact_NoStatementCanEndIt(t *testing.T) {
 	t.Parallel()
-	handle := connect(t, newDSN(t))
+	handle := connect(t, newDSNWith(t, "CREATE ROUTINE, EXECUTE, LOCK TABLES"))
 	fx := newFixture(t, handle)
 	execute(t, handle,
 		"CREATE PROCEDURE commits() COMMIT",
@@ -134,7 +134,7 @@ func TestTransact_NoStatementCanEndIt(t *testing.T) {
 
 func TestTransact_DeadlockHiddenByProcedureCommitsNothing(t *testing.T) {
 	t.Parallel()
-	handle := connect(t, newDSN(t))
+	handle := connect(t, newDSNWith(t, "CREATE ROUTINE, EXECUTE"))
 	fx := newFixture(t, handle)
 	execute(t, handle, `CREATE PROCEDURE quietly(n int) BEGIN
 		DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; INSERT INTO orders VALUES (n); END`)
@@ -242,7 +242,7 @@ func TestTransact_TemporaryTables(t *testing.T) {
 	for name, disableXA := range map[string]bool{"default": false, "DisableXA": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			handle := connect(t, newDSN(t))
+			handle := connect(t, newDSNWith(t, "CREATE TEMPORARY TABLES"))
 			s := newStore(t, handle, mysql.Config{
 				Features:  keysOnly,
 				Tables:    []*store.Schema{txtest.Events.Schema},

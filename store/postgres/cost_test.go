@@ -14,7 +14,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/txtest"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -136,9 +135,7 @@ func TestDo_RoundTrips(t *testing.T) {
 
 func TestDo_CommitsOnceWithAnySessionState(t *testing.T) {
 	t.Parallel()
-	role, admin := uniqueName(), testservice.Postgres(t)
-	runStatement(t, admin, "CREATE ROLE "+role)
-	t.Cleanup(func() { runStatement(t, admin, "DROP ROLE "+role) })
+	role := newRole(t)
 
 	for name, c := range map[string]struct{ isolation, before string }{
 		"serializable": {"serializable", ""},

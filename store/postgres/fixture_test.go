@@ -91,15 +91,51 @@ func withParams(t testing.TB, address string, pairs ...string) string {
 	return u.String()
 }
 
-// open opens and migrates a store that includes testTables.
+// open opens and migrates a store that includes testTables, as the owner.
 func open(t testing.TB, config postgres.Config) *postgres.Store {
 	t.Helper()
 	config.Tables, config.Migrate = append(config.Tables, testTables...), true
+	config.URL = asOwner(t, config.URL)
 
 	s, err := postgres.Open(t.Context(), config)
 	must(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	return s
+}
+
+// install migrates a schema as its owner, and gives the application's role the documented grants.
+func install(t testing.TB, config postgres.Config) {
+	t.Helper()
+	config.URL, config.Migrate = testservice.Postgres(t), true
+	s, err := postgres.Open(t.Context(), config)
+	must(t, err)
+	must(t, s.Close())
+	testservice.PostgresApp(t, config.URL, config.Schema)
+}
+
+func asApp(t testing.TB, address string) string {
+	return testservice.AsRole(t, address, testservice.AppRole)
+}
+
+func asOwner(t testing.TB, address string) string {
+	return testservice.AsRole(t, address, testservice.OwnerRole)
+}
+
+// newRole creates a role without rights that the owner may switch to.
+func newRole(t testing.TB) string {
+	role, admin := uniqueName(), testservice.PostgresAdmin(t, testservice.Postgres(t))
+	runStatement(t, admin, "CREATE ROLE "+role+" ROLE "+testservice.OwnerRole)
+	t.Cleanup(func() { runStatement(t, admin, "DROP ROLE "+role) })
+	return role
+}
+
+// configFor is like testConfig, but installs the tables first if the role in address may not.
+func configFor(t testing.TB, address string) postgres.Config {
+	config := testConfig(t)
+	if address == asApp(t, address) {
+		install(t, config)
+	}
+	return config
 }
 
 func newStore(t testing.TB, address string, config postgres.Config) *postgres.Store {
@@ -157,14 +193,14 @@ func eachDriver(t *testing.T, test func(*testing.T, openFixture)) {
 	t.Run("sql", func(t *testing.T) {
 		t.Parallel()
 		test(t, func(t *testing.T, address string) txtest.Fixture {
-			s := newSQLStore(t, address, testConfig(t))
+			s := newSQLStore(t, address, configFor(t, address))
 			return txtest.FromSQL(s, s.Pool())
 		})
 	})
 }
 
 func pgxFixture(t *testing.T, address string) txtest.Fixture {
-	s := newStore(t, address, testConfig(t))
+	s := newStore(t, address, configFor(t, address))
 	wrap := func(tx pgx.Tx) txtest.Tx {
 		return txtest.Tx{DB: s.Within(tx), Native: tx, Exec: txtest.Execer(tx.Exec), Commit: tx.Commit, Rollback: tx.Rollback}
 	}

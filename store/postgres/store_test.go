@@ -21,11 +21,12 @@ func runConformance(t *testing.T, connect func(*testing.T, postgres.Config) stor
 	free, parent := make(chan string, 100), t
 
 	storetest.Run(t, storetest.Traits{}, func(t *testing.T) storetest.Database {
-		config := postgres.Config{Tables: allTables, Migrate: true}
+		config := postgres.Config{Tables: allTables}
 		select {
 		case config.Schema = <-free:
 		default:
 			config.Schema = newSchema(parent)
+			install(t, config)
 		}
 
 		t.Cleanup(func() {
@@ -46,7 +47,7 @@ func runConformance(t *testing.T, connect func(*testing.T, postgres.Config) stor
 
 func TestStore_Conformance(t *testing.T) {
 	t.Parallel()
-	address := testservice.Postgres(t)
+	address := asApp(t, testservice.Postgres(t))
 	runConformance(t, func(t *testing.T, config postgres.Config) storetest.Database {
 		return storetest.FromTransactor(newStore(t, address, config))
 	})
@@ -54,7 +55,7 @@ func TestStore_Conformance(t *testing.T) {
 
 func TestSQL_ConformanceBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	address := withParams(t, testservice.PgBouncer(t), "default_query_exec_mode", "exec")
+	address := withParams(t, asApp(t, testservice.PgBouncer(t)), "default_query_exec_mode", "exec")
 	runConformance(t, func(t *testing.T, config postgres.Config) storetest.Database {
 		return storetest.FromTransactor(newSQLStore(t, address, config))
 	})
@@ -72,7 +73,7 @@ var unusualSettings = []string{
 // This variant also covers transactions that the application begins itself.
 func TestStore_ConformanceWithUnusualSettings(t *testing.T) {
 	t.Parallel()
-	address := withParams(t, testservice.Postgres(t), unusualSettings...)
+	address := withParams(t, asApp(t, testservice.Postgres(t)), unusualSettings...)
 
 	runConformance(t, func(t *testing.T, config postgres.Config) storetest.Database {
 		s := newStore(t, address, config)

@@ -181,7 +181,7 @@ func TestFailover_AbandonsOpenConnectionsToFormerPrimary(t *testing.T) {
 	t.Parallel()
 	first, second := testservice.PostgresPair(t)
 	standby, p := connectAdmin(t, second), newProxy(t, first)
-	s := newStore(t, p.url(t, first), postgres.Config{Schema: "split", Tables: testTables, Migrate: true})
+	s := newStore(t, p.url(t, asOwner(t, first)), postgres.Config{Schema: "split", Tables: testTables, Migrate: true})
 
 	standby.until("to_regclass('split.test_claims') IS NOT NULL")
 	standby.do("SELECT pg_promote()")

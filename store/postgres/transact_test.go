@@ -36,7 +36,7 @@ func assertSQL(condition string) string { return "DO $$ BEGIN ASSERT " + conditi
 func TestTransact_Conformance(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, open openFixture) {
-		txtest.Run(t, func(t *testing.T) txtest.Fixture { return open(t, application(t)) })
+		txtest.Run(t, func(t *testing.T) txtest.Fixture { return open(t, asApp(t, application(t))) })
 	})
 }
 
@@ -217,9 +217,7 @@ func TestTransact_AbortedTransactionNeverSucceeds(t *testing.T) {
 
 func TestTransact_HandlerMaySwitchRole(t *testing.T) {
 	t.Parallel()
-	role, admin := uniqueName(), testservice.Postgres(t)
-	runStatement(t, admin, "CREATE ROLE "+role)
-	t.Cleanup(func() { runStatement(t, admin, "DROP ROLE "+role) })
+	role := newRole(t)
 
 	eachDriver(t, func(t *testing.T, open openFixture) {
 		fx := open(t, application(t))

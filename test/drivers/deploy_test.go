@@ -2,7 +2,6 @@ package drivers
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -33,17 +31,13 @@ func TestOperation_ChargesOnceAcrossReleases(t *testing.T) {
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		db := openPostgres(t, postgres.Config{})
 		outliveReleases(t, db)
 		rejectRenamedService(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		db := openMySQL(t, mysql.Config{})
 		outliveReleases(t, db)
 		rejectRenamedService(t, db)
 	})

@@ -2,14 +2,11 @@ package drivers
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -33,21 +30,7 @@ func (db *beforeCommitDB) Transact(
 
 func TestFenced_LeaveCannotOvertakeApplicationTransaction(t *testing.T) {
 	t.Parallel()
-	schema := fmt.Sprintf("fenced_%x", rand.Uint64())
-	db, err := postgres.Open(t.Context(), postgres.Config{
-		URL:         testservice.Postgres(t),
-		Schema:      schema,
-		LockTimeout: time.Second,
-		Tables:      region.Tables(),
-		Migrate:     true,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_, _ = db.Pool().Exec(context.Background(), "DROP SCHEMA "+schema+" CASCADE")
-		_ = db.Close()
-	})
+	db := openPostgres(t, postgres.Config{LockTimeout: time.Second, Tables: region.Tables()})
 
 	hooked := &beforeCommitDB{Transactor: db}
 	homes := region.Homes{Regions: []string{"R1"}}

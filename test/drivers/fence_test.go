@@ -3,7 +3,6 @@ package drivers
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -48,27 +47,16 @@ type regionCopy struct {
 
 func newRegionCopy(t *testing.T, here string) regionCopy {
 	t.Helper()
-	server, name := testservice.Postgres(t), uniqueName()
-	runStatement(t, server, "CREATE DATABASE "+name+" TEMPLATE template0")
-	t.Cleanup(func() { runStatement(t, server, "DROP DATABASE "+name+" WITH (FORCE)") })
-	address, err := url.Parse(server)
-	if err != nil {
-		t.Fatal(err)
-	}
-	address.Path = "/" + name
-
-	db, err := postgres.Open(t.Context(), postgres.Config{
-		Migrate:     true,
-		URL:         address.String(),
+	owner := testservice.FreshPostgres(t)
+	db := openPostgres(t, postgres.Config{
+		URL:         owner,
 		Schema:      "fenced",
 		Tables:      append(region.Tables(), claims.Schema),
 		LockTimeout: time.Second,
 	})
-	must(t, err)
-	t.Cleanup(func() { _ = db.Close() })
 
 	fence := region.Fence{Here: here, Homes: region.Homes{Regions: []string{"R1"}}}
-	return regionCopy{region.NewFenced(db, fence), name, address.String()}
+	return regionCopy{region.NewFenced(db, fence), uniqueName(), testservice.PostgresAdmin(t, owner)}
 }
 
 // claimFor claims a key on behalf of caller and returns its owner.

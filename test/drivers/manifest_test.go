@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -49,11 +48,12 @@ func rejectRenamedService[Tx any](t *testing.T, db store.Transactor[Tx]) {
 
 func TestStart_ChecksReleaseWithOneConnection(t *testing.T) {
 	t.Parallel()
-	pool, err := sql.Open("pgx", testservice.Postgres(t))
+	config := installPostgres(t, postgres.Config{})
+	pool, err := sql.Open("pgx", config.URL)
 	must(t, err)
-	db, err := postgres.NewSQL(t.Context(), pool, postgres.Config{Schema: uniqueName(), Migrate: true})
+	db, err := postgres.NewSQL(t.Context(), pool, postgres.Config{Schema: config.Schema})
 	must(t, err)
-	t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close(), pool.Close())) })
+	t.Cleanup(func() { must(t, errors.Join(db.Close(), pool.Close())) })
 	pool.SetMaxOpenConns(1)
 
 	for _, tt := range []struct {

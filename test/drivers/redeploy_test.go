@@ -16,7 +16,6 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -27,18 +26,14 @@ func TestRoute_KeepsItsKeys(t *testing.T) {
 	t.Parallel()
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		db := openPostgres(t, postgres.Config{})
 		replaceExpiredKey(t, db, "native")
 		replaceExpiredKey(t, store.Portable(db), "portable")
 		moveRoute(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		db := openMySQL(t, mysql.Config{})
 		replaceExpiredKey(t, db, "native")
 		replaceExpiredKey(t, store.Portable(db), "portable")
 		moveRoute(t, db)

@@ -150,13 +150,8 @@ var psqlOnly = regexp.MustCompile(`(?m)^(--.*|\\.*|SET .*|SELECT pg_catalog.set_
 
 func postgresDatabase(t *testing.T) emptyDatabase {
 	t.Helper()
-	server, name := testservice.Postgres(t), uniqueName()
-	runStatement(t, server, "CREATE DATABASE "+name)
-	t.Cleanup(func() { runStatement(t, server, "DROP DATABASE "+name+" WITH (FORCE)") })
-
-	u, _ := url.Parse(server)
-	u.Path = "/" + name
-	handle := connect(t, "pgx", u.String())
+	address := testservice.FreshPostgres(t)
+	handle := connect(t, "pgx", address)
 
 	return emptyDatabase{
 		handle: handle,
@@ -164,7 +159,7 @@ func postgresDatabase(t *testing.T) emptyDatabase {
 			return postgres.NewSQL(t.Context(), handle, postgres.Config{Migrate: true})
 		}),
 		dump: func() string {
-			text, err := exec.CommandContext(t.Context(), "pg_dump", "--inserts", "--no-owner", "--schema", "retryproof", u.String()).Output()
+			text, err := exec.CommandContext(t.Context(), "pg_dump", "--inserts", "--no-owner", "--schema", "retryproof", address).Output()
 			must(t, err)
 			return psqlOnly.ReplaceAllString(string(text), "")
 		},

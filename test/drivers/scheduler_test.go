@@ -16,7 +16,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -35,17 +34,13 @@ func TestStart_TakesEffectOnceWithThreeReplicas(t *testing.T) {
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		db := openPostgres(t, postgres.Config{})
 		runStarted(t, db, 120)
 		skipLockedRows(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		db := openMySQL(t, mysql.Config{})
 		runStarted(t, db, 120)
 		skipLockedRows(t, db)
 	})
@@ -186,14 +181,13 @@ func skipLockedRows(t *testing.T, db store.DB) {
 
 func TestClaim_PassesRowFromClockThatIsAhead(t *testing.T) {
 	t.Parallel()
-	db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
-	must(t, err)
-	t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+	db := openPostgres(t, postgres.Config{})
 
 	// The first operation is in its tenant's lane, and so precedes the second, which was delayed.
 	now := time.Now()
 	var client *retryproof.Client[pgx.Tx]
 	var clock *clocktest.Clock
+	var err error
 	for i, ahead := range []time.Duration{time.Minute, -time.Second} {
 		clock = clocktest.New(now.Add(ahead))
 		client, err = retryproof.New(db, retryproof.Config{Service: "shop", Clock: clock, Timeout: time.Hour})

@@ -2,7 +2,6 @@ package drivers
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
@@ -25,16 +23,12 @@ func TestStatusCheck_AgreesWithConcurrentRequest(t *testing.T) {
 	t.Parallel()
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		db, err := postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		db := openPostgres(t, postgres.Config{})
 		raceStatusChecks(t, db)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: retryproof.Tables(), Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		db := openMySQL(t, mysql.Config{})
 		raceStatusChecks(t, db)
 	})
 }

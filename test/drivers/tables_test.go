@@ -62,32 +62,25 @@ func TestTables_HoldExtremeValuesOnEveryDriver(t *testing.T) {
 	t.Parallel()
 	tables := slices.Concat(retryproof.Tables(), app.Tables(), saga.Tables(), locator.Tables())
 
-	type database interface {
-		store.DB
-		Drop(context.Context) error
-		Close() error
-	}
-	for name, open := range map[string]func(*testing.T) (database, error){
-		"sqlite": func(t *testing.T) (database, error) {
-			return sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Tables: tables, Migrate: true})
+	for name, open := range map[string]func(*testing.T) store.DB{
+		"sqlite": func(t *testing.T) store.DB {
+			db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "db"), Tables: tables, Migrate: true})
+			must(t, err)
+			t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+			return db
 		},
-		"postgres": func(t *testing.T) (database, error) {
-			return postgres.Open(t.Context(), postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: tables, Migrate: true})
-		},
-		"mysql": func(t *testing.T) (database, error) {
-			return mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: tables, Migrate: true})
-		},
-		"dynamodb": func(t *testing.T) (database, error) {
-			return newDynamoDB(t, tables)
+		"postgres": func(t *testing.T) store.DB { return openPostgres(t, postgres.Config{Tables: tables}) },
+		"mysql":    func(t *testing.T) store.DB { return openMySQL(t, mysql.Config{Tables: tables}) },
+		"dynamodb": func(t *testing.T) store.DB {
+			db, err := newDynamoDB(t, tables)
+			must(t, err)
+			t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+			return db
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			db, err := open(t)
-			must(t, err)
-			t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
-
-			storetest.RunTables(t, db, tables)
+			storetest.RunTables(t, open(t), tables)
 		})
 	}
 }

@@ -30,7 +30,8 @@ type postgresServer struct {
 func startPair(t *testing.T) (primary, standby *postgresServer, url string) {
 	first, second := testservice.PostgresPair(t)
 	primary, standby = adoptServer(t, first), adoptServer(t, second)
-	return primary, standby, strings.Replace(first, "/retryproof?", ",127.0.0.1:"+standby.port+"/retryproof?", 1)
+	owner := testservice.AsRole(t, first, testservice.OwnerRole)
+	return primary, standby, strings.Replace(owner, "/retryproof?", ",127.0.0.1:"+standby.port+"/retryproof?", 1)
 }
 
 func adoptServer(t *testing.T, url string) *postgresServer {

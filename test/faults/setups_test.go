@@ -3,9 +3,7 @@
 package faults
 
 import (
-	"context"
 	"crypto/rand"
-	"net/url"
 	"strings"
 	"testing"
 
@@ -113,20 +111,5 @@ func connect(t *testing.T, address string) *pgxpool.Pool {
 
 // newDatabase creates a database on the shared PostgreSQL server and returns its URL.
 func newDatabase(t *testing.T) string {
-	address, err := url.Parse(testservice.Postgres(t))
-	must(t, err)
-
-	admin, name := connect(t, address.String()), uniqueName()
-	_, err = admin.Exec(t.Context(), "CREATE DATABASE "+name)
-	must(t, err)
-
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-
-		_, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
-	})
-
-	address.Path = "/" + name
-	return address.String()
+	return testservice.FreshPostgres(t)
 }

@@ -27,6 +27,9 @@ func TestContract_HoldsOnPostgres(t *testing.T) {
 		return func(size int, migrate bool) (database, func() error) {
 			config := postgres.Config{URL: url, Tables: shopTables, Migrate: migrate, MaxConns: size, Logger: discard}
 			db := must(postgres.Open(background, config))
+			if migrate { // The replicas, which connect later, get only a service's rights.
+				url = testservice.PostgresApp(t, url, "retryproof")
+			}
 			return driver[pgx.Tx]{db}, db.Close
 		}
 	})
@@ -37,9 +40,14 @@ func TestContract_HoldsOnMySQL(t *testing.T) {
 	testservice.FreshMySQL(t)
 
 	runInRealTime(t, func(t *testing.T) poolOpener {
-		dsn := testservice.MySQLDSN(t, testservice.FreshMySQL(t))
+		owner := testservice.FreshMySQL(t)
+		app := testservice.MySQLApp(t, owner)
 		return func(size int, migrate bool) (database, func() error) {
-			pool := must(sql.Open("mysql", dsn))
+			url := app
+			if migrate {
+				url = owner
+			}
+			pool := must(sql.Open("mysql", testservice.MySQLDSN(t, url)))
 			pool.SetMaxOpenConns(size)
 			db := must(mysql.New(background, pool, mysql.Config{Tables: shopTables, Migrate: migrate}))
 			return driver[*sql.Tx]{db}, pool.Close
