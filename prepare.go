@@ -30,6 +30,10 @@ func refusedByPrepare(db store.DB, err error) error {
 		return &certain
 	}
 
+	if judge, ok := core.As[interface{ Diagnose(error) error }](db); ok && judge.Diagnose(err) != nil {
+		return judge.Diagnose(err)
+	}
+
 	// The text of err may reveal tables or hosts, so clients do not get it.
 	if isDatabaseFailure(db, err) {
 		return retrytype.Reject(retrytype.CodeUnavailable, "the database failed, and the request had no effect", err)

@@ -47,6 +47,13 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 		return nil, invalid("Operation.TombstoneRetention cannot be used in a service with a Region")
 	}
 
+	// Without these tables a call would still be made, but its outcome could not be recovered.
+	if db, ok := core.As[interface{ RequireFeature(store.Feature) error }](c.db); ok {
+		if err := db.RequireFeature(store.FeatureOperations); err != nil {
+			return nil, err
+		}
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.operations[name] || c.operations[stored] {
@@ -262,7 +269,7 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 		return zero, orCollision(err, info)
 	}
 	if err != nil {
-		return zero, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+		return zero, engine.DatabaseFailed(err)
 	}
 	if g == nil || g.State == engine.Released {
 		return zero, options.Rejection
@@ -355,7 +362,7 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retry
 		return request, err
 	}
 	if err != nil {
-		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", Err: err}
+		return request, engine.DatabaseFailed(err)
 	}
 	return request, r.reserve(ctx, request)
 }

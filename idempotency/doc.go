@@ -34,6 +34,7 @@
 //	409 void                         the key was voided; see [WithStatusCheck]
 //	422 key-reused                   the key was used for a different request
 //	500 permanent                    the route is misconfigured; the log has the details
+//	500 misconfigured                the database lacks a grant, table or setting; see the log
 //	503 unavailable, conflict        this attempt had no effect; retry with the same key
 //	503 too-late                     the request was queued past its deadline; retry
 //	503 unknown                      the request may have taken effect; retry with the same key

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -62,6 +63,7 @@ var problemKinds = map[retrytype.Code]struct {
 	retrytype.CodeLimitExceeded: {422, "The requested amount exceeds the available amount"},
 	retrytype.CodeRateLimited:   {429, "Too many requests"},
 	retrytype.CodePermanent:     {500, "Internal server error"},
+	retrytype.CodeMisconfigured: {500, "The server is misconfigured"},
 	retrytype.CodeTooLate:       {503, "The request timed out while waiting to run"},
 	retrytype.CodeUnavailable:   {503, "Temporarily unavailable"},
 	retrytype.CodeConflict:      {503, "The request conflicted with a concurrent transaction"},
@@ -76,6 +78,9 @@ func ProblemOf(err error) Problem {
 	e, ok := errors.AsType[*retrytype.Error](err)
 	if !ok {
 		e = &retrytype.Error{}
+	}
+	if public := core.Misconfigured(err); public != nil {
+		e = public
 	}
 
 	code := e.Code

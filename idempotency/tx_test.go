@@ -217,7 +217,7 @@ func TestTx_RejectsExternalCalls(t *testing.T) {
 	w := newTx(t, func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
 		return retryproof.CheckExternalCall(r.Context())
 	})
-	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
+	wantResponse(t, w.send(req{key: "K1"}), 500, retrytype.CodePermanent)
 }
 
 func TestTx_KeyIsOneRowUntilPruned(t *testing.T) {

@@ -160,7 +160,7 @@ func (o *Operation) Report(
 		report.Reply, report.Err = reported.reply()
 	case !stored.State.Final():
 		report.Reply, report.Err = o.decide(ctx, stored.Input, reported)
-		if retrytype.CodeOf(report.Err) == retrytype.CodeUnavailable {
+		if code := retrytype.CodeOf(report.Err); code == retrytype.CodeUnavailable || code == retrytype.CodeMisconfigured {
 			return "", report.Err
 		}
 	default:

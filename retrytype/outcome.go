@@ -95,8 +95,13 @@ const (
 	CodeRateLimited Code = "rate-limited"
 
 	// CodePermanent (500) means that a retry cannot succeed, for example because of a
-	// misconfiguration.
+	// programming mistake.
 	CodePermanent Code = "permanent"
+
+	// CodeMisconfigured (500) means that a retry cannot succeed until an operator changes the
+	// setup of the database, such as a grant or a password. The request itself is not at fault,
+	// so background work waits as it does in an outage.
+	CodeMisconfigured Code = "misconfigured"
 
 	// CodeTooLate (503) means that the request reached its deadline before it could
 	// start, so this attempt did not run.

@@ -166,7 +166,7 @@ func testJoin[Tx any](t *testing.T, db store.Transactor[Tx], direct *sql.DB, pla
 		}
 	}
 
-	order(201).want(t, 503, false) // the unknown item makes COMMIT fail
+	order(201).want(t, 500, false) // the unknown item makes COMMIT fail
 	_, err = direct.Exec("INSERT INTO items VALUES ('tea')")
 	check(t, err)
 	order(500).want(t, 500, false)

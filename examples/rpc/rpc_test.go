@@ -3,6 +3,7 @@ package rpc_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -64,6 +65,19 @@ func TestTx_ErrorRollsBackAndFreesKey(t *testing.T) {
 		o.work = nil
 		if got := call(t.Context(), "Place", "k", tea); got.code != codes.OK || got.replayed || o.events(t) != 1 {
 			t.Errorf("then got %+v and %d events, want a first response and 1", got, o.events(t))
+		}
+	})
+}
+
+func TestTx_OversizedResponseIsNotRetryable(t *testing.T) {
+	each(t, func(t *testing.T, o *orders, call client) {
+		o.work = func(_ context.Context, order *shop.Order) error {
+			order.Item = strings.Repeat("x", 17<<20) // the receipt repeats it
+			return nil
+		}
+		got := call(t.Context(), "Place", "k", tea)
+		if got.code != codes.Internal || got.reason != "permanent" || got.waits || o.events(t) != 0 {
+			t.Errorf("got %+v and %d events, want a permanent error and none", got, o.events(t))
 		}
 	})
 }

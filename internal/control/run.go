@@ -224,7 +224,8 @@ func (a *Action) settle(err error) {
 	a.Detail = clip.Text(err.Error(), clip.Reason)
 
 	switch retrytype.CodeOf(err) {
-	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict, retrytype.CodeReadOnly:
+	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict,
+		retrytype.CodeReadOnly, retrytype.CodeMisconfigured:
 	default:
 		if !mayHaveWorked(err) {
 			a.end(Failed, a.Detail)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -37,6 +38,14 @@ func unavailable(err error) error {
 		return &retrytype.Error{Code: retrytype.CodePermanent, Message: "the database has rejected the request", Err: err}
 	case retrytype.CodeTooLate:
 		return retryable(retrytype.CodeTooLate, tooLateMessage, nil)
+	}
+	return DatabaseFailed(err)
+}
+
+// DatabaseFailed returns the error for a request that could not use the database. Its outcome is Unknown.
+func DatabaseFailed(err error) error {
+	if public := core.Misconfigured(err); public != nil {
+		return public
 	}
 	return retryable(retrytype.CodeUnavailable, "the database is unavailable", err)
 }

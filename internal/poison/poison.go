@@ -49,7 +49,8 @@ func (p *Policy) GivesUp(item *scheduler.Item, attempts int, waits backoff.Doubl
 // message. This holds even if other messages succeed, since they may not need that dependency.
 func IsOutage(err error) bool {
 	switch retrytype.CodeOf(err) {
-	case retrytype.CodeUnavailable, retrytype.CodeReadOnly, retrytype.CodeConflict, retrytype.CodeRateLimited:
+	case retrytype.CodeUnavailable, retrytype.CodeReadOnly, retrytype.CodeConflict, retrytype.CodeRateLimited,
+		retrytype.CodeMisconfigured:
 		return true
 	}
 	return false

@@ -19,8 +19,14 @@ import (
 // Error numbers that MySQL and MariaDB servers return.
 const (
 	erRecordChanged   = 1020 // write conflict on MariaDB with innodb_snapshot_isolation
+	erDatabaseDenied  = 1044
+	erAccessDenied    = 1045
+	erNoSuchDatabase  = 1049
+	erNoSuchColumn    = 1054
 	erDuplicateKey    = 1062
+	erHostDenied      = 1130
 	erTableDenied     = 1142
+	erColumnDenied    = 1143
 	erNoSuchTable     = 1146
 	erPacketTooLarge  = 1153
 	erExhausted       = 1203 // Vitess lacks some resource
@@ -35,8 +41,11 @@ const (
 	erXAState         = 1399 // the statement is not allowed in the current state of an XA transaction
 	erXADeadlock      = 1614
 	erOutOfRange      = 1690
+	erLoginDenied     = 1698
 	erReadOnlyTx      = 1792
 	erReadOnlyMode    = 1836
+	erPasswordExpired = 1862
+	erInsecure        = 3159
 	erLockNowait      = 3572
 	erCheckViolated   = 3819
 	erXATempTable     = 4091 // on MySQL; MariaDB uses the number for another error
@@ -76,11 +85,46 @@ func redact(err error) error {
 	return sqltable.Redact(fmt.Sprint("MySQL error ", number(err)), err)
 }
 
-// setupError wraps a connection or schema error as CodeUnavailable. It keeps the server's message,
+const (
+	loginHint = "check the user's name, password and host"
+	grantHint = "GRANT the user SELECT, INSERT, UPDATE and DELETE; to migrate, also CREATE, ALTER, INDEX and DROP"
+)
+
+// setupHints maps the errors of setup mistakes to their fixes.
+var setupHints = map[uint16]string{
+	erAccessDenied:    loginHint,
+	erHostDenied:      loginHint,
+	erLoginDenied:     loginHint,
+	erPasswordExpired: loginHint,
+	erInsecure:        "add tls=true to the URL or DSN",
+	erDatabaseDenied:  "check the database's name, and GRANT the user rights on it",
+	erNoSuchDatabase:  "create the database, or correct its name in the URL or DSN",
+	erNoSuchTable:     "migrate the database; the store's tables must be in Config.Features or Config.Tables",
+	erNoSuchColumn:    "migrate the database",
+	erTableDenied:     grantHint,
+	erColumnDenied:    grantHint,
+}
+
+// diagnose wraps an error that is due to a setup mistake or a limit. It returns nil for any other.
+func diagnose(err error) error {
+	if hint := setupHints[number(err)]; hint != "" {
+		return sqltable.Misconfigured("mysql: cannot use the database", hint, err)
+	}
+	if number(err) == erPacketTooLarge || errors.Is(err, gomysql.ErrPktTooLarge) {
+		const message = "mysql: a statement exceeds the server's max_allowed_packet or the DSN's maxAllowedPacket"
+		return retrytype.Reject(retrytype.CodeTooLarge, message, redact(err))
+	}
+	return nil
+}
+
+// setupError converts a connection or schema error to a store error. It keeps the server's message,
 // because such errors contain no row values.
 func setupError(err error) error {
 	if err == nil {
 		return nil
+	}
+	if mistake := diagnose(err); mistake != nil {
+		return mistake
 	}
 	return retrytype.Reject(retrytype.CodeUnavailable, "mysql: cannot use the database", err)
 }
@@ -113,14 +157,9 @@ func notDone(err error) error {
 		return errReadOnly
 	case erOutOfRange:
 		return store.Invalid("mysql: adding to a counter column overflows 64 bits")
-	case erNoSuchTable, erTableDenied:
-		return &retrytype.Error{
-			Outcome: retrytype.NotDone,
-			Code:    retrytype.CodeUnavailable,
-			Message: "mysql: cannot access the store's tables",
-			Hint:    "check Config.Features and Config.Tables, migrate, and grant SELECT, INSERT, UPDATE and DELETE",
-			Err:     err,
-		}
+	}
+	if mistake := diagnose(err); mistake != nil {
+		return mistake
 	}
 	return store.Unavailable(redact(err))
 }
@@ -168,3 +207,7 @@ func (*Store) IsFault(err error) bool {
 	objection := slices.Contains([]string{"01", "22", "23", "45"}, string(e.SQLState[:2]))
 	return !objection && e.Number != erIncorrectValue && e.Number != erCheckViolated
 }
+
+// Diagnose wraps an error of the application's statements that no retry can cure, such as a missing
+// grant, and returns nil for any other. The client uses it for errors of Operation.Prepare.
+func (*Store) Diagnose(err error) error { return diagnose(err) }

@@ -70,7 +70,7 @@ func TestPrepare_TellsFailuresFromObjections(t *testing.T) {
 		"SIGNAL SQLSTATE '45000'": retrytype.CodeStateChanged,
 		"SIGNAL SQLSTATE '23000'": retrytype.CodeStateChanged,
 		"KILL CONNECTION_ID()":    retrytype.CodeUnavailable,
-		"DELETE FROM missing":     retrytype.CodeUnavailable,
+		"DELETE FROM missing":     retrytype.CodeMisconfigured,
 	} {
 		_, err := op.Do(t.Context(), retrytype.Scope{Key: "k"}, statement)
 		if retrytype.CodeOf(err) != want {

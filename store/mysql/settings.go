@@ -166,5 +166,5 @@ const waiverHint = "accept the risk by listing the variable or table in Config.A
 	"allowUnsafe parameter"
 
 func unsafeSetup(problem, hint string) error {
-	return sqltable.Misuse("mysql: "+problem, hint)
+	return sqltable.Misconfigured("mysql: "+problem, hint, nil)
 }

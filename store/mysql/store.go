@@ -92,7 +92,8 @@ func (c boundedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 // connect, so set timeout=5s&readTimeout=15s in its DSN. Raise readTimeout if one of your queries
 // takes longer.
 //
-// New fails if a server setting is unsafe, or if tables are missing and [Config.Migrate] is not set.
+// New fails if a server setting is unsafe, if tables are missing and [Config.Migrate] is not set, or
+// if the user lacks a privilege on one of them.
 func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	if handle == nil || config.URL != "" {
 		return nil, store.Invalid("mysql: New requires a non-nil *sql.DB and an empty Config.URL; use Open for a URL")
@@ -179,4 +180,9 @@ func (s *Store) Close() error {
 // ConnectionPool implements [store.Pooled].
 func (s *Store) ConnectionPool() (pool any, size int) {
 	return s.db.handle, s.db.handle.Stats().MaxOpenConnections
+}
+
+// RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.
+func (s *Store) RequireFeature(feature store.Feature) error {
+	return sqltable.RequireFeature(s.db.config.Tables, feature)
 }

@@ -85,7 +85,11 @@ func (s *Store) checkTables(ctx context.Context) error {
 		return err
 	}
 
-	errs := []error{sqltable.Missing(steps, `set Config.Migrate or apply the output of "retryproof migrate generate"`)}
+	// The catalog hides a table from a user without rights on it.
+	const hint = `set Config.Migrate or apply the output of "retryproof migrate generate"; ` +
+		"if the table exists, GRANT the user SELECT, INSERT, UPDATE and DELETE on it"
+
+	errs := []error{sqltable.Missing(steps, hint), s.db.checkGrants(ctx)}
 	if s.db.sharded() {
 		errs = append(errs, s.db.checkVSchema(ctx))
 	}

@@ -36,6 +36,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 	config := apptx.Config{
 		Conn:      c,
+		Diagnose:  diagnose,
 		Instance:  s.db.Instance,
 		Isolation: min(max(opts.Isolation, s.db.settings.isolation), store.Serializable),
 		Now:       opts.Now,

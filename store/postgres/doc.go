@@ -60,5 +60,5 @@
 //
 // By default pgx prepares statements, which a transaction pooler may lose. If you pass your own pool
 // to the store, add default_query_exec_mode=exec to its URL, or set max_prepared_statements in
-// PgBouncer 1.21 or later.
+// PgBouncer 1.21 or later. [New] and [NewSQL] test the pooler, and fail if it loses one.
 package postgres

@@ -50,27 +50,50 @@ func setupError(err error) error {
 	}
 	e := *known
 	e.Err = sqltable.Redact("SQLSTATE "+server.Code+": "+server.Message, known.Err)
-	switch {
-	case e.Hint != "":
-	case server.Code == "3F000":
-		e.Hint = "no schema in search_path exists; create one or correct search_path"
-	case server.Code == "42501":
-		e.Hint = `run "retryproof migrate --store URL up" as a role that can create tables, ` +
-			"then grant the application's role access to them"
-	}
 	return &e
 }
 
 // setupHints maps the SQLSTATEs of setup mistakes to their fixes.
 var setupHints = map[string]string{
-	"42P01": "unless a restore is running, add the table to Config.Tables and set Config.Migrate",
-	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables",
+	"28000": "check the role's name, its LOGIN attribute, sslmode and pg_hba.conf",
+	"28P01": "check the role's name and password",
+	"3D000": "create the database, or correct its name in the URL",
+	"3F000": "create the schema, or correct search_path",
+	"42P01": "unless a restore is running, migrate; the store's tables must be in Config.Features or Config.Tables",
+	"42703": "migrate the database", // a column is missing
+	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables; " +
+		"to migrate, use a role that owns them and has CREATE on the database",
 	"26000": poolerHint, // the prepared statement does not exist
 	"42P05": poolerHint, // it already exists
 }
 
 const poolerHint = "behind a transaction pooler such as PgBouncer, add default_query_exec_mode=exec to " +
 	"the URL of your pgx pool, or set max_prepared_statements in PgBouncer 1.21 or later"
+
+// diagnose wraps an error that is due to a setup mistake or a restore. It returns nil for any other.
+func diagnose(err error) error {
+	state := apptx.SQLState(err)
+	if state == "08P01" { // PgBouncer has one code for all its errors, including outages.
+		switch text := withNames(err).Error(); {
+		case strings.Contains(text, "authentication failed"):
+			state = "28P01"
+		case strings.Contains(text, "no such database"):
+			state = "3D000"
+		}
+	}
+
+	// A table without its primary key is being restored; see database.precondition.
+	if state == "42P01" && strings.Contains(withNames(err).Error(), "_pkey") {
+		const message = "postgres: a table lacks its primary key, as during a restore"
+		return retrytype.Reject(retrytype.CodeUnavailable, message, withNames(err))
+	}
+
+	hint := setupHints[state]
+	if hint == "" {
+		return nil
+	}
+	return sqltable.Misconfigured("postgres: cannot use the database", hint, withNames(err))
+}
 
 // withNames wraps err without redacting the server's message. Use it for errors that mention only
 // the names of tables or schemas, not row values.
@@ -93,18 +116,12 @@ func notDone(err error) error {
 		return withOtherHosts(known, err)
 	}
 
-	code, message := retrytype.CodeUnavailable, "database unavailable; nothing was written"
-	state := apptx.SQLState(err)
-	if hint := setupHints[state]; hint != "" {
-		return &retrytype.Error{
-			Outcome: retrytype.NotDone,
-			Code:    code,
-			Message: "postgres: cannot access the store's tables",
-			Hint:    hint,
-			Err:     withNames(err),
-		}
+	if mistake := diagnose(err); mistake != nil {
+		return mistake
 	}
 
+	code, message := retrytype.CodeUnavailable, "database unavailable; nothing was written"
+	state := apptx.SQLState(err)
 	switch {
 	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012":
 		// 23505 is a duplicate key. 22012 is the division by zero of a failed statements.check.
@@ -162,6 +179,9 @@ func classifyCommitError(err error) error {
 // also runs the application's deferred constraints and triggers. Their violations are reported as
 // permanent errors, not conflicts, because a retry would fail again.
 func classifyAppCommitError(err error) error {
+	if rolledBack(err) && diagnose(err) != nil {
+		return diagnose(err)
+	}
 	if rolledBack(err) && !hasClass(apptx.SQLState(err), "25", "40", "53", "55", "57", "58") {
 		const message = "postgres: a deferred constraint or trigger rejected the commit"
 		return retrytype.Reject(retrytype.CodePermanent, message, redactError(err))
@@ -192,3 +212,7 @@ func hasClass(state string, prefixes ...string) bool {
 	}
 	return false
 }
+
+// Diagnose wraps an error of the application's statements that no retry can cure, such as a missing
+// grant, and returns nil for any other. The client uses it for errors of Operation.Prepare.
+func (*Store) Diagnose(err error) error { return diagnose(err) }

@@ -78,7 +78,7 @@ func TestOpen_ConcurrentMigrationsAgree(t *testing.T) {
 	must(t, s.Drop(t.Context()), s.Close())
 
 	_, err = postgres.Open(t.Context(), config)
-	wantNotDone(t, err, retrytype.CodePermanent)
+	wantNotDone(t, err, retrytype.CodeMisconfigured)
 }
 
 func TestNewSQL_RejectsDifferentDatabase(t *testing.T) {

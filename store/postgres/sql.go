@@ -107,6 +107,12 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 	ctx, cancel := s.db.config.boundSetup(ctx)
 	defer cancel()
 
+	if s.db.config.URL == "" { // The configuration was copied from the handle.
+		if err := s.db.checkPreparedStatements(ctx, s.db.original); err != nil {
+			return err
+		}
+	}
+
 	err := s.db.settings.scan(s.handle.QueryRowContext(ctx, selectSettings))
 	if err != nil || s.db.config.SkipSchemaCheck {
 		return err
@@ -118,7 +124,12 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 	if err == nil && !same || apptx.SQLState(err) == undefinedTable {
 		return store.Invalid("postgres: Config.URL and the database handle refer to different databases")
 	}
-	return notDone(err)
+	if err != nil {
+		return notDone(err)
+	}
+
+	// Config.URL may name another role than the handle does.
+	return checkGrants(s.handle.QueryRowContext(ctx, selectMissingGrants, s.db.tableNames()))
 }
 
 // Pool returns a handle that joins the transaction in the context and otherwise uses the handle

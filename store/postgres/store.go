@@ -79,6 +79,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 // [Config.MaxConns] private connections with the same configuration.
 //
 // New fails if the server is a read replica, if tables are missing and [Config.Migrate] is not set,
+// if the role lacks a privilege on one of them, if a pooler loses the pool's prepared statements,
 // or if [Config.Schema] is the pool's default schema.
 func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error) {
 	if pool == nil || config.URL != "" {
@@ -95,6 +96,10 @@ func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error)
 
 	s, err := open(ctx, pool.Config(), config)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.db.checkPreparedStatements(ctx, pool.Config()); err != nil {
+		s.db.pool.Close()
 		return nil, err
 	}
 	s.app = pool
@@ -200,6 +205,14 @@ func (s *Store) initialize(ctx context.Context) error {
 	}
 	if d.config.SkipSchemaCheck {
 		return nil
+	}
+
+	// A migration may have used up the first timeout.
+	setup, cancel = d.config.boundSetup(ctx)
+	defer cancel()
+
+	if err := checkGrants(d.pool.QueryRow(setup, selectMissingGrants, d.tableNames())); err != nil {
+		return err
 	}
 	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
 }
@@ -348,4 +361,9 @@ func (s *Store) Close() error {
 	case <-time.After(5 * time.Second):
 	}
 	return nil
+}
+
+// RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.
+func (s *Store) RequireFeature(feature store.Feature) error {
+	return sqltable.RequireFeature(s.db.config.Tables, feature)
 }

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -119,21 +120,25 @@ func retryLocked(ctx context.Context, pause time.Duration, f func() error) error
 // It waits up to 10 seconds, because autovacuum only yields to a transaction that has waited for
 // deadlock_timeout, which is longer than a migration's usual lock timeout.
 func (d *database) excludeVacuum(ctx context.Context, tx pgx.Tx) error {
-	var names []string
-	for _, table := range d.config.Tables {
-		names = append(names, d.Name(table))
-	}
-
 	const query = `SELECT coalesce(string_agg(name, ', '), '')
-		FROM unnest($1::text[]) name WHERE to_regclass(name) IS NOT NULL`
+		FROM unnest(string_to_array($1, ',')) name WHERE to_regclass(name) IS NOT NULL`
 	var existing string
-	if err := tx.QueryRow(ctx, query, names).Scan(&existing); err != nil || existing == "" {
+	if err := tx.QueryRow(ctx, query, d.tableNames()).Scan(&existing); err != nil || existing == "" {
 		return err
 	}
 
 	lock := "LOCK " + existing + " IN SHARE UPDATE EXCLUSIVE MODE"
 	_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '10s'; "+lock+"; "+shortLockWait)
 	return err
+}
+
+// tableNames returns the qualified names of the store's tables, separated by commas.
+func (d *database) tableNames() string {
+	var names []string
+	for _, table := range d.config.Tables {
+		names = append(names, d.Name(table))
+	}
+	return strings.Join(names, ",")
 }
 
 // migrationLock returns the advisory lock that serializes migrations. Each schema has its own, so

@@ -72,6 +72,7 @@ func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config 
 	keys := store.SortedKeys(opts.Reads)
 	return apptx.Config{
 		Conn:        conn,
+		Diagnose:    diagnose,
 		Instance:    &d.Instance,
 		Isolation:   isolation,
 		Now:         opts.Now,

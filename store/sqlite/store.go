@@ -209,3 +209,8 @@ func (s *Store) Update(ctx context.Context, op store.Op) error {
 // ConnectionPool implements [store.Pooled]. SQLite has one writer. With a size of two, background work
 // queues one transaction at a time for it, so a request waits for one at most.
 func (s *Store) ConnectionPool() (pool any, size int) { return s.db.app, 2 }
+
+// RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.
+func (s *Store) RequireFeature(feature store.Feature) error {
+	return sqltable.RequireFeature(s.db.config.Tables, feature)
+}

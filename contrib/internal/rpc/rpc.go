@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -222,6 +223,9 @@ func (s *Server[Tx]) publicError(ctx context.Context, r Request, id retrytype.ID
 		public.Code, public.Message = retrytype.CodeUnknown, "the RPC's transaction may have been committed"
 	case code == retrytype.CodeConflict:
 		public.Code = code
+	case errors.Is(err, store.ErrAborted): // the statement that failed may work next time
+	case core.Incurable(err) != nil:
+		public = core.Incurable(err)
 	}
 
 	s.client.Config().Logger.ErrorContext(ctx, "idempotent RPC failed", "method", r.Method, "id", id, "error", err)

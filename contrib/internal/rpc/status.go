@@ -40,6 +40,7 @@ var statusCodes = map[retrytype.Code]code.Code{
 	retrytype.CodeTooLarge:      code.Code_RESOURCE_EXHAUSTED,
 	retrytype.CodeRateLimited:   code.Code_RESOURCE_EXHAUSTED,
 	retrytype.CodePermanent:     code.Code_INTERNAL,
+	retrytype.CodeMisconfigured: code.Code_INTERNAL,
 }
 
 const domain = "github.com/retryproof/retryproof"

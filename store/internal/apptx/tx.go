@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -71,6 +72,10 @@ type Config struct {
 	// function. The store then always restores its own role for its statements. It is nil for a
 	// database without roles.
 	HiddenRoles *atomic.Bool
+
+	// Diagnose, if set, wraps a database error that no retry can cure, such as a missing grant. It
+	// returns nil for any other error.
+	Diagnose func(error) error
 
 	// Intercept, if set, wraps each application statement and takes over the job of rejecting those
 	// that end the transaction. It is for databases whose syntax differs from PostgreSQL's.
@@ -243,6 +248,11 @@ func (t *transaction) finish(err error) error {
 	conflict := t.conflicted || IsConflict(err) || retrytype.CodeOf(t.failure) == retrytype.CodeConflict
 	if conflict && retrytype.CodeOf(err) != retrytype.CodeConflict {
 		return store.Conflict(err)
+	}
+
+	// Adapters report any failure of the application's statements as temporary.
+	if t.Diagnose != nil && core.CauseCode(err) == retrytype.CodeUnavailable {
+		return cmp.Or(t.Diagnose(err), err)
 	}
 	return err
 }

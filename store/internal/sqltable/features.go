@@ -54,6 +54,17 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	})
 }
 
+// RequireFeature returns an error unless selected, a result of [Select], has all the tables of feature.
+func RequireFeature(selected []*store.Schema, feature store.Feature) error {
+	for _, t := range retryproof.Tables() {
+		if featureOf(t) == feature && !slices.Contains(selected, t) {
+			message := fmt.Sprintf("store: opened without the feature %q", feature)
+			return Misconfigured(message, "add it to the driver's Config.Features, and migrate", nil)
+		}
+	}
+	return nil
+}
+
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)
 

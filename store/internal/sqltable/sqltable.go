@@ -175,7 +175,7 @@ func (d Dialect) Drop(tables []*store.Schema) (script string) {
 func Missing(steps []store.MigrationStep, hint string) error {
 	for _, s := range steps {
 		if !s.Applied {
-			return Misuse("store: "+s.Object+" does not exist", hint)
+			return Misconfigured("store: "+s.Object+" does not exist", hint, nil)
 		}
 	}
 	return nil
