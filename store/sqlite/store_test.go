@@ -146,5 +146,5 @@ func TestNew_RejectsUnsafeHandles(t *testing.T) {
 func TestOpen_RejectsMissingTables(t *testing.T) {
 	t.Parallel()
 	_, err := sqlite.Open(t.Context(), sqlite.Config{Path: ":memory:"})
-	wantNotDone(t, err, retrytype.CodePermanent)
+	wantNotDone(t, err, retrytype.CodeMisconfigured)
 }

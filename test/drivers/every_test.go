@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
 	"github.com/retryproof/retryproof/store/postgres"
@@ -35,17 +34,12 @@ func TestEvery_CommitsEachTimeOnceWithTwoReplicas(t *testing.T) {
 
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		config := postgres.Config{URL: testservice.Postgres(t), Schema: uniqueName(), Tables: tables, Features: features, Migrate: true}
-		db, err := postgres.Open(t.Context(), config)
-		must(t, err)
-		t.Cleanup(func() { must(t, errors.Join(db.Drop(context.Background()), db.Close())) })
+		db := openPostgres(t, postgres.Config{Tables: tables, Features: features})
 		runEvery(t, db, long)
 	})
 	t.Run("mysql", func(t *testing.T) {
 		t.Parallel()
-		db, err := mysql.Open(t.Context(), mysql.Config{URL: testservice.FreshMySQL(t), Tables: tables, Features: features, Migrate: true})
-		must(t, err)
-		t.Cleanup(func() { must(t, db.Close()) })
+		db := openMySQL(t, mysql.Config{Tables: tables, Features: features})
 		runEvery(t, db, long)
 	})
 	t.Run("sqlite", func(t *testing.T) {
