@@ -4,16 +4,17 @@
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
 # LIST is comma-separated: postgres, replica, postgres16, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
-# mysql, valkey, stripe, etcd, chromium, interop. The default is all. The script exports the variables below and
+# mysql, mysql84, valkey, stripe, etcd, chromium, interop. The default is all. The script exports the variables below and
 # exits with CMD's status. If a variable is already set, its service is not started.
 #
 #   RETRYPROOF_TEST_POSTGRES          PostgreSQL with default durability (fsync on)
 #   RETRYPROOF_TEST_POSTGRES_REPLICA  a read-only hot standby
 #   RETRYPROOF_TEST_POSTGRES_PAIR     command that starts a primary and standby and prints their URLs
-#   RETRYPROOF_TEST_POSTGRES_16       binaries of PostgreSQL 16 or later, from conda-forge if necessary
+#   RETRYPROOF_TEST_POSTGRES_16       binaries of conda-forge's newest PostgreSQL, or else of a local 16 or later
 #   RETRYPROOF_TEST_PGBOUNCER         PgBouncer with pool_mode=transaction
 #   RETRYPROOF_TEST_MYSQL             MariaDB, or the MySQL server binary that $MYSQLD names
 #   RETRYPROOF_TEST_MYSQL_SPARE       a second server, whose global settings a test may change
+#   RETRYPROOF_TEST_MYSQL_84          path of MySQL 8.4's mysqld, from conda-forge (not started)
 #   RETRYPROOF_TEST_NATS              nats-server with JetStream, syncing every write
 #   RETRYPROOF_TEST_KAFKA             a single Apache Kafka broker
 #   RETRYPROOF_TEST_RABBITMQ          RabbitMQ without plugins
@@ -134,6 +135,7 @@ install() {
 conda_install() {
   local prefix=$dir/$1
   shift
+  [[ ! -d $prefix/bin ]] || return 0
   command -v micromamba >/dev/null || return 1
   log "installing $* from conda-forge"
   micromamba create -y -q -p "$prefix" --override-channels -c conda-forge "$@" >"$prefix.log" 2>&1 ||
@@ -277,13 +279,13 @@ new_pair() {
   pg_url "$port"
 }
 
-# Logical replication in both directions needs version 16.
+# Logical replication in both directions needs version 16. The newest also serves the tests of versions.
 find_or_install_postgres16() {
   local pg_bin # the other servers keep theirs
-  if find_postgres && (($("$pg_bin/postgres" -V | grep -oE '[0-9]+' | head -n 1) >= 16)); then
-    export RETRYPROOF_TEST_POSTGRES_16=$pg_bin
-  elif conda_install postgres16 'postgresql>=16'; then
+  if conda_install postgres16 'postgresql>=18'; then
     export RETRYPROOF_TEST_POSTGRES_16=$dir/postgres16/bin
+  elif find_postgres && (($("$pg_bin/postgres" -V | grep -oE '[0-9]+' | head -n 1) >= 16)); then
+    export RETRYPROOF_TEST_POSTGRES_16=$pg_bin
   else
     missing "PostgreSQL 16" "install it or a later version, or install micromamba"
   fi
@@ -376,6 +378,14 @@ start_mysql() {
   mysql_start "$dir/mysql" "${options[@]}"
   export RETRYPROOF_TEST_MYSQL="mysql://root@127.0.0.1:$port/"
   log "$("$mysqld" --version) on port $port"
+}
+
+install_mysql84() {
+  if conda_install mysql8 mysql-server=8.4; then
+    export RETRYPROOF_TEST_MYSQL_84=$dir/mysql8/bin/mysqld
+  else
+    missing "MySQL 8.4" "install micromamba"
+  fi
 }
 
 # --- NATS --------------------------------------------------------------------
@@ -720,10 +730,11 @@ find_or_install_chromium() {
 
 # --- tools -------------------------------------------------------------------
 
-# Tests use curl for the documented walkthrough and promtool for the alert rules.
+# Tests use curl and sqlite3 for the guides, and promtool for the alert rules.
 install_tools() {
   [[ -n ${CI:-} ]] || return 0
   command -v curl >/dev/null || install curl ca-certificates || true
+  command -v sqlite3 >/dev/null || install sqlite3 || true
   command -v promtool >/dev/null || install prometheus || true
 }
 
@@ -762,7 +773,7 @@ run_command() {
 }
 
 main() {
-  local all=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
+  local all=postgres,replica,postgres16,pgbouncer,mysql,mysql84,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
   local service
   only=$all
   [[ ${1:-} == run ]] || usage
@@ -793,6 +804,7 @@ main() {
   if wanted postgres16 RETRYPROOF_TEST_POSTGRES_16; then find_or_install_postgres16; fi
   if wanted pgbouncer RETRYPROOF_TEST_PGBOUNCER; then start_pgbouncer; fi
   if wanted mysql RETRYPROOF_TEST_MYSQL; then start_mysql; fi
+  if wanted mysql84 RETRYPROOF_TEST_MYSQL_84; then install_mysql84; fi
   if wanted nats RETRYPROOF_TEST_NATS; then start_nats; fi
   if wanted dynamodb RETRYPROOF_TEST_DYNAMODB; then start_dynamodb; fi
   if wanted sqs RETRYPROOF_TEST_SQS; then start_sqs; fi

@@ -6,6 +6,7 @@
 # Groups (the default is go; --all selects all of these):
 #   go        Go tests of every module, on in-memory and embedded backends
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
+#   versions  conformance and randomized tests on MySQL 8.4 and the newest PostgreSQL (need micromamba)
 #   browser   Go tests that drive Chromium
 #   interop   Go tests that download third-party libraries and frameworks
 #   race      the race detector for library packages (needs a C compiler)
@@ -26,7 +27,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly ALL_GROUPS=go,services,browser,interop,race,js,flink,lint
+readonly ALL_GROUPS=go,services,versions,browser,interop,race,js,flink,lint
 readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -35,7 +36,7 @@ race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)'
 race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
 readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 
-groups=go patterns=() go_flags=()
+groups=go patterns=() go_flags=() wrapper=()
 passed=0 failed=0 skipped=0 failed_groups='' left_out=''
 
 usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
@@ -77,6 +78,7 @@ parse_arguments() {
 start_services() {
   local list=''
   if selected services; then list+=,$SERVERS; fi
+  if selected versions; then list+=,postgres16,mysql84; fi
   if selected browser; then list+=,chromium; fi
   if selected interop; then list+=,interop; fi
   if selected flink; then list+=,postgres,kafka; fi
@@ -104,7 +106,7 @@ tally() {
   skipped=$((skipped + $(grep -cE "$4" "$1" || true)))
 }
 
-# go_test NAME FLAG... tests the packages listed in $tmp/NAME.
+# go_test NAME FLAG... tests the packages listed in $tmp/NAME, under the command in $wrapper if any.
 go_test() {
   local list=$tmp/$1 status=0 test='","Package":"[^"]*","Test"'
   shift
@@ -112,7 +114,7 @@ go_test() {
 
   # Many tests wait for I/O, so run more packages than there are cores. Vet is part of lint.
   # shellcheck disable=SC2046 # import paths contain no spaces
-  scripts/tool.sh gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$list.json" -- \
+  ${wrapper[@]+"${wrapper[@]}"} scripts/tool.sh gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$list.json" -- \
     -vet=off -timeout=20m -p "$(($(getconf _NPROCESSORS_ONLN) + 2))" "$@" \
     $(<"$list") ${go_flags[@]+"${go_flags[@]}"} || status=1
 
@@ -146,6 +148,21 @@ test_go() {
     status=1
   fi
   return "$status"
+}
+
+# The group services has the distribution's PostgreSQL and MariaDB. This one starts its own servers.
+test_versions() {
+  [[ -n ${RETRYPROOF_TEST_POSTGRES_16:-} && -n ${RETRYPROOF_TEST_MYSQL_84:-} ]] ||
+    { unavailable versions micromamba; return; }
+
+  local wrapper=(env -u RETRYPROOF_TEST_POSTGRES -u RETRYPROOF_TEST_MYSQL
+    "PATH=$RETRYPROOF_TEST_POSTGRES_16:$PATH" "MYSQLD=$RETRYPROOF_TEST_MYSQL_84"
+    scripts/services.sh run --only "postgres,mysql" --)
+  local tests='Store_Conformance|Transact_Conformance|Contract_HoldsOn(Postgres|MySQL)'
+  tests+='|Setup_.*|Tutorial_RunsAsOrdinaryMySQLUser'
+
+  go list ./test/random ./store/mysql ./store/postgres ./test/drivers ./examples/tutorial >"$tmp/versions" &&
+    go_test versions -count=1 "-run=^Test($tests)\$" -skip=Store_Conformance/unusual
 }
 
 test_js() {
@@ -213,7 +230,7 @@ tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT
 
-for group in go js flink vitess regions lint; do
+for group in go versions js flink vitess regions lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed
