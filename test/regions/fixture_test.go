@@ -19,10 +19,12 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -74,12 +76,15 @@ func newCopies(t *testing.T) *world {
 
 	w.r1.exec(orders.Schema + "; CREATE TABLE marks (id text)")
 	w.r1.open(postgres.Config{Migrate: true})
+	w.r1.psql(testservice.FindBlock(t, "payments/production.md", "GRANT USAGE").Text)
+	w.r1.exec("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app")
 	w.r2.psql(w.r1.run("", "pg_dump", "-d", w.r1.url()))
 	return w
 }
 
 func newSite(t *testing.T, name string) *site {
 	s := &site{server: newServer(t), name: name}
+	s.exec("CREATE ROLE app LOGIN")
 	s.http = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		(*s.handler.Load()).ServeHTTP(w, r)
 	}))
@@ -129,7 +134,15 @@ func (w *world) catchUp() {
 
 func (s *server) open(config postgres.Config) *postgres.Store {
 	config.Tables = region.Tables()
-	db, err := postgres.New(s.t.Context(), s.pool, config)
+	pool := s.pool
+	if !config.Migrate {
+		var err error
+		pool, err = pgxpool.New(s.t.Context(), testservice.AsRole(s.t, s.url(), "app"))
+		must(s.t, err)
+		s.t.Cleanup(pool.Close)
+	}
+
+	db, err := postgres.New(s.t.Context(), pool, config)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = db.Close() })
 	return db

@@ -2,7 +2,11 @@
 
 package regions
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/retryproof/retryproof/internal/testservice"
+)
 
 // A migration tool runs on each server, and records the same version on both.
 func TestRegions_MigrationKeepsReplicationRunning(t *testing.T) {
@@ -20,4 +24,35 @@ func TestRegions_MigrationKeepsReplicationRunning(t *testing.T) {
 	resume()
 
 	w.catchUp()
+}
+
+func TestRegions_SchemaChangeReplicates(t *testing.T) {
+	t.Parallel()
+	w := newCopies(t)
+	w.replicate()
+
+	alert := testservice.FindBlock(t, "payments/regions.md", "pg_stat_replication").Text
+	awaitAlert := func(want bool) {
+		t.Helper()
+		await(t, func() error { return equal("the alert", w.r1.psql(alert) != "", want) })
+	}
+	awaitAlert(false)
+
+	const migration = "ALTER TABLE marks ADD note text; CREATE TABLE coupons (code text PRIMARY KEY)"
+	w.r1.exec(migration)
+	w.r1.exec("INSERT INTO marks VALUES ('between the migrations')")
+	awaitAlert(true)
+	w.r2.exec(migration)
+	w.r2.until("EXISTS (TABLE marks)")
+
+	for _, step := range []int{addTableSQL, refreshSQL} {
+		w.r1.psql(guide(t, step), "here=r1", "there=r2")
+		w.r2.psql(guide(t, step), "here=r2", "there=r1")
+	}
+
+	w.r1.exec("INSERT INTO coupons VALUES ('from r1')")
+	w.r2.exec("INSERT INTO coupons VALUES ('from r2')")
+	w.r1.until("count(*) = 2 FROM coupons")
+	w.r2.until("count(*) = 2 FROM coupons")
+	awaitAlert(false)
 }

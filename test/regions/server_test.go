@@ -176,6 +176,8 @@ const (
 	subscribeSQL
 	failOverSQL
 	lostCommitsSQL
+	addTableSQL
+	refreshSQL
 )
 
 func guide(t *testing.T, block int) string {
