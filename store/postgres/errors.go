@@ -70,7 +70,7 @@ var setupHints = map[string]string{
 const poolerHint = "behind a transaction pooler such as PgBouncer, add default_query_exec_mode=exec to " +
 	"the URL of your pgx pool, or set max_prepared_statements in PgBouncer 1.21 or later"
 
-// diagnose wraps an error that is due to a setup mistake or a restore. It returns nil for any other.
+// diagnose wraps an error that is due to a setup mistake. It returns nil for any other.
 func diagnose(err error) error {
 	state := apptx.SQLState(err)
 	if state == "08P01" { // PgBouncer has one code for all its errors, including outages.
@@ -80,12 +80,6 @@ func diagnose(err error) error {
 		case strings.Contains(text, "no such database"):
 			state = "3D000"
 		}
-	}
-
-	// A table without its primary key is being restored; see database.precondition.
-	if state == "42P01" && strings.Contains(withNames(err).Error(), "_pkey") {
-		const message = "postgres: a table lacks its primary key, as during a restore"
-		return retrytype.Reject(retrytype.CodeUnavailable, message, withNames(err))
 	}
 
 	hint := setupHints[state]
