@@ -38,7 +38,7 @@ func (s *shop) rejectsRowsWithoutKey(t *testing.T) {
 
 	for range 2 {
 		_, err := mysql.New(t.Context(), s.db, mysql.Config{GlobalKeyspace: s.global})
-		wantNotDone(t, err, retrytype.CodePermanent)
+		wantNotDone(t, err, retrytype.CodeMisconfigured)
 	}
 }
 

@@ -97,7 +97,7 @@ func TestVitess_RejectsUnsafeSetups(t *testing.T) { //nolint:paralleltest // see
 	reject := func(name, dsn string, config mysql.Config) {
 		t.Helper()
 		_, err := mysql.New(t.Context(), connect(t, dsn), config)
-		if wantNotDone(t, err, retrytype.CodePermanent); !strings.Contains(fmt.Sprint(err), name) {
+		if wantNotDone(t, err, retrytype.CodeMisconfigured); !strings.Contains(fmt.Sprint(err), name) {
 			t.Errorf("got %v, want an error that names %s", err, name)
 		}
 	}
