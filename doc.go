@@ -1,14 +1,66 @@
 // Package retryproof makes retries safe with idempotency keys, recoverable external calls, and a
 // transactional outbox and inbox, all in the application's own database.
 //
-// Create one [Client] with [New] and start [Client.Run]. There is one way to do each job:
+// Create one [Client] with [New], and call [Client.Run] in every replica. The client does four jobs.
+// Below, Tx is your driver's transaction type, such as pgx.Tx or *sql.Tx.
 //
-//   - An HTTP handler that writes to the database: package idempotency.
-//   - Any other function that writes to the database, such as a scheduled job: [Once].
-//   - A call to an external service: [Define] an [Operation] and call [Runner.Do].
-//   - Sending events: [Client.Publish].
-//   - Handling events: [Client.Subscribe].
-//   - Inspecting and repairing all of these: package admin.
+// # A transaction
+//
+// [Once] commits your writes once per key. A retry gets the stored result.
+//
+//	scope := retrytype.Scope{Endpoint: "place-order", Caller: "ann", Key: "k1"}
+//	id, err := retryproof.Once(ctx, client, scope, order, func(ctx context.Context, tx Tx) (string, error) {
+//		return order.ID, insertOrder(ctx, tx, order)
+//	})
+//
+// For an HTTP handler, use package [github.com/retryproof/retryproof/idempotency].
+//
+// # A call now
+//
+// A call to another service cannot be rolled back. [Define] it as an [Operation] at start-up, and
+// choose with [Repeat] what follows a timeout or a crash.
+//
+//	pay, err := retryproof.Define(client, "pay", retryproof.Operation[Tx, Order, Charge, string]{
+//		Call:   chargeCard,                        // runs outside any transaction
+//		Repeat: retryproof.Within(23 * time.Hour), // the provider deduplicates by key for 24 hours
+//		Commit: markPaid,                          // your writes commit with the result
+//	})
+//
+// [Runner.Do] makes the call and waits for the result. If the process dies, [Client.Run] finishes
+// the operation in any replica.
+//
+//	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
+//	receipt, err := pay.Do(ctx, scope, order)
+//
+// # A call later
+//
+// [Runner.Start] stores a call in your transaction. It is made in the background, and only if the
+// transaction commits. Here, email is another operation.
+//
+//	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+//		if err := insertOrder(ctx, tx, order); err != nil {
+//			return err
+//		}
+//		scope := retrytype.Scope{Caller: "ann", Key: retrytype.Key(order.ID)}
+//		return email.Start(ctx, tx, scope, Email{To: "ann@example.com", Text: "Thank you"})
+//	})
+//
+// For work that recurs on a schedule, use [Client.Every].
+//
+// # An event
+//
+// [Client.Publish] stores an event with your writes.
+//
+//	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+//		if err := insertOrder(ctx, tx, order); err != nil {
+//			return err
+//		}
+//		return client.Publish(ctx, tx, retryproof.Event{Type: "order.placed", Body: []byte(order.ID)})
+//	})
+//
+// [Client.Subscribe] handles it in a transaction that commits once per event. It needs no broker.
+//
+//	err := client.Subscribe("shipping", ship, retryproof.Types("order.placed"))
 //
 // # Guarantees
 //
@@ -20,6 +72,9 @@
 // An external call cannot be rolled back, so its input is committed first. After a crash or timeout
 // its outcome is unknown until there is evidence: a repeated call with the same key, a lookup, a
 // webhook or an operator's decision.
+//
+// Stored work is never dropped. It succeeds, its failure is reported, or it waits for an operator
+// in the console of package [github.com/retryproof/retryproof/admin].
 //
 // Package [retrytype] declares the errors, keys and IDs. Every error has a [retrytype.Outcome].
 // If [retrytype.OutcomeOf] returns [retrytype.Unknown], retry with the same key.
