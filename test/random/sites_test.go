@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -144,9 +145,26 @@ func (w *world) console() consoles {
 	return consoles{Admin: all[0], world: w, all: all}
 }
 
+// EachOperation lists each record as its owner has it. A console also lists its copies of other sites' records.
 func (c consoles) EachOperation(ctx context.Context, f func(admin.Request) bool) error {
-	for at, console := range c.all {
-		err := console.EachOperation(ctx, func(r admin.Request) bool {
+	if !c.world.regional() {
+		return c.Admin.EachOperation(ctx, f)
+	}
+
+	for at, s := range c.world.sites {
+		own := map[retrytype.ID]bool{}
+		err := engine.EachGuard(ctx, s.primary.Load(), s.service, "", func(g *engine.Guard) bool {
+			own[g.ID] = g.Service == s.service || g.Service == service // the key of a transaction may name no Region
+			return true
+		})
+		if err != nil {
+			return err
+		}
+
+		err = c.all[at].EachOperation(ctx, func(r admin.Request) bool {
+			if !own[r.ID] {
+				return true
+			}
 			c.world.owners.Store(string(r.ID), at)
 			return f(r)
 		})
