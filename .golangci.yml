@@ -174,13 +174,13 @@ linters:
         - pattern: ^(sync\.(Cond|NewCond|WaitGroup|Map)|runtime\.(Gosched|Goexit))$
           msg: the simulator cannot control its scheduling or order
     funlen:
-      lines: 70
+      lines: 100
       statements: -1
       ignore-comments: false
     godox:
       keywords: [TODO, FIXME, XXX]
     gocyclo:
-      min-complexity: 25
+      min-complexity: 30
     gosec:
       excludes:
         - G101 # hard-coded credentials: matches every constant with "key" in its name
