@@ -125,11 +125,12 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	})
 
 	r.resolver = &engine.Resolver{
-		Engine:  r.engine,
-		Records: r.records,
-		Call:    r.call,
-		Prepare: r.prepareHook(),
-		Abort:   r.abortHook(engine.Void, nil),
+		Engine:   r.engine,
+		Records:  r.records,
+		Call:     r.call,
+		LostStep: r.lostStep,
+		Prepare:  r.prepareHook(),
+		Abort:    r.abortHook(engine.Void, nil),
 	}
 	q := &r.resolver.Queue
 	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check

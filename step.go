@@ -70,6 +70,27 @@ func (r *Runner[Tx, In, Reply, Out]) sagaInDoubtSince(g *engine.Guard) (time.Tim
 	return at.StartedAt, inDoubt
 }
 
+// lostStep implements engine.Resolver.LostStep. A step is not stored again by itself, because the steps
+// before it were lost too: it could release stock that is no longer reserved. Its saga will reach it
+// again, unless that is gone as well.
+func (r *Runner[Tx, In, Reply, Out]) lostStep(ctx context.Context, g *engine.Guard) (bool, error) {
+	at, ok := r.position(g)
+	if !ok || r.isLocal() {
+		return ok, nil
+	}
+
+	c := r.client
+	saga := c.control.IDs.OfStep(g.Scope, at.Saga)
+	root, err := engine.ReadRecord(ctx, c.db, saga)
+	if err != nil || root != nil {
+		return true, err
+	}
+
+	detail := fmt.Sprintf("the database lost saga %q during its call %q, which had the key %s", at.Saga, at.Step, r.providerKey(g.ID))
+	_, err = c.RecordConflict(ctx, saga, "recovery", detail)
+	return true, err
+}
+
 // mayBeUndone reports whether the saga of g may have made an undo that no lookup would find.
 func (r *Runner[Tx, In, Reply, Out]) mayBeUndone(g *engine.Guard) bool {
 	at, inDoubt := r.positionBeforeLoss(g)

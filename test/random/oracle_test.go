@@ -296,7 +296,7 @@ func (w *world) checkOrder(views []view) {
 // checkConflicts verifies that every conflict has a cause.
 func (w *world) checkConflicts(views []view) {
 	for _, conflict := range must(w.console().Conflicts(background, admin.Filter{Limit: 500})).Items {
-		if w.lostNewStep(conflict.ID) {
+		if w.explainsConflict(conflict.ID) {
 			continue
 		}
 		i := slices.IndexFunc(views, func(v view) bool { return v.record.ID == conflict.ID })

@@ -216,11 +216,21 @@ func (r *replica) restoreCheckouts(ctx context.Context) error {
 	return nil
 }
 
-// lostNewStep reports whether the old release may have had to rebuild a saga with a step that it lacks.
-func (w *world) lostNewStep(id retrytype.ID) bool {
-	return w.has(failover, restore) && w.has(deploys...) && slices.ContainsFunc(w.checkouts, func(c *checkout) bool {
-		return w.replicas()[0].checkout.ID(c.job.scope) == id && len(c.effectsOf("insure")) > 0
-	})
+// explainsConflict reports whether id is that of a lost saga that cannot be rebuilt: the shop has no
+// check, or the old release lacks one of its steps.
+func (w *world) explainsConflict(id retrytype.ID) bool {
+	i := slices.IndexFunc(w.checkouts, func(c *checkout) bool { return w.replicas()[0].checkout.ID(c.job.scope) == id })
+	if i < 0 || !w.has(failover, restore) {
+		return false
+	}
+
+	c := w.checkouts[i]
+	if w.has(restoreCheck) {
+		return w.has(deploys...) && len(c.effectsOf("insure")) > 0
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.vanished
 }
 
 // isUndo reports whether canceling the work would leave a step in effect.
