@@ -59,8 +59,8 @@ code ok store/postgres 'import "time"\n\nvar _ = time.Now'
 code godox style '// TODO: finish'
 code revive style 'func Undocumented() {}'
 code revive style "$(printf 'var _ int\\n%.0s' {1..500})"
-code funlen style "func _() {\n$(printf '_ = 1\\n%.0s' {1..71})}"
-code ok style "func _() {\n$(printf '_ = 1\\n%.0s' {1..70})}"
+code funlen style "func _() {\n$(printf '_ = 1\\n%.0s' {1..101})}"
+code ok style "func _() {\n$(printf '_ = 1\\n%.0s' {1..100})}"
 
 "$(go env GOROOT)/bin/gofmt" -w .
 GOWORK=off GOLANGCI_LINT_CACHE=$PWD/.cache "$repo/scripts/tool.sh" golangci-lint run \
