@@ -194,7 +194,9 @@ func (c *Client[Tx]) AddTask(t Task) error {
 	}
 
 	loop := t.loop
-	loop.Name, loop.Step, loop.Concurrency = t.Name, t.RunOnce, t.Concurrency
+	loop.Name = t.Name
+	loop.Step = t.RunOnce
+	loop.Concurrency = t.Concurrency
 	if t.loop.Step == nil { // a client's own tasks take their connections themselves
 		loop.Step = t.step
 	}

@@ -44,7 +44,8 @@ var (
 
 func (b *batchCall[Tx]) run(ctx context.Context) error {
 	deliveries := b.batch.Deliveries
-	b.messages, b.contexts = make([]Message, len(deliveries)), make([]context.Context, len(deliveries))
+	b.messages = make([]Message, len(deliveries))
+	b.contexts = make([]context.Context, len(deliveries))
 
 	for i, d := range deliveries {
 		b.blame(i)
@@ -61,12 +62,16 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 			}
 			m.ID = id
 		}
-		if m.ID = cmp.Or(m.ID, b.batch.FallbackID); m.ID == "" {
+		m.ID = cmp.Or(m.ID, b.batch.FallbackID)
+		if m.ID == "" {
 			return errNoID
 		}
 
-		m.Source, m.Service = retrytype.EscapeID(m.Source), retrytype.EscapeID(m.Service)
-		m.ID, m.Type, m.Group = retrytype.EscapeID(m.ID), retrytype.EscapeID(m.Type), retrytype.EscapeID(m.Group)
+		m.Source = retrytype.EscapeID(m.Source)
+		m.Service = retrytype.EscapeID(m.Service)
+		m.ID = retrytype.EscapeID(m.ID)
+		m.Type = retrytype.EscapeID(m.Type)
+		m.Group = retrytype.EscapeID(m.Group)
 		if b.shardBy != nil {
 			key, err := b.shardBy.keyOf(m)
 			if err != nil {
@@ -92,7 +97,10 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 	}
 
 	b.blame(i)
-	m, inner, called := b.messages[i], errSkipped, false
+	m := b.messages[i]
+	inner := errSkipped // the result of the rest of the batch
+	called := false
+
 	traced, end := b.client.startProcessing(ctx, b.consumer, m)
 	err := b.wrap(traced, m, 0, func(own context.Context) error {
 		b.contexts[i], called = own, true
@@ -109,7 +117,8 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 	end(err)
 
 	// Middleware may discard the error of its own message, but not that of the batch.
-	if len(b.messages) == 1 || !called && err != nil {
+	rejectedByMiddleware := !called && err != nil
+	if len(b.messages) == 1 || rejectedByMiddleware {
 		return err
 	}
 	return cmp.Or(inner, err)
@@ -150,7 +159,8 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	var handling time.Duration
 	b.batch.Current.Store(nil)
 	err := transact(ctx, opts, func(ctx context.Context, tx Tx) (err error) {
-		if first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now); err != nil {
+		first, err = inbox.Record(ctx, c.db.Within(tx), keys, opts.Now)
+		if err != nil {
 			return err
 		}
 		if err := core.CheckLineage(ctx); err != nil {
@@ -164,7 +174,8 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 
 	switch {
 	case err == nil:
-		b.batch.First, b.batch.Overhead = first, c.config.Clock.Now().Sub(opts.Now)-handling
+		b.batch.First = first
+		b.batch.Overhead = c.config.Clock.Now().Sub(opts.Now) - handling
 		if m := b.messages[0]; m.shardKey == m.Headers[core.ShardKeyHeader] {
 			b.batch.Records = records
 		}

@@ -17,8 +17,11 @@ func (c *Client[Tx]) Record(ctx context.Context, id retrytype.ID) (Record[[]byte
 	defer cancel()
 
 	g, err := engine.FindGuard(ctx, c.db, c.config.Service, id)
+	if err != nil {
+		return Record[[]byte]{}, err
+	}
 	if g == nil {
-		return Record[[]byte]{}, cmp.Or(err, engine.ErrNotFound)
+		return Record[[]byte]{}, engine.ErrNotFound
 	}
 	return newRecord[[]byte](g)
 }
@@ -54,10 +57,13 @@ func (c *Client[Tx]) RecordConflict(ctx context.Context, id retrytype.ID, actor,
 		return err
 	}
 	err = backoff.Retry(ctx, c.config.Clock, c.config.Rand, conflictRetries, write, func() { unconfirmed = true })
+	if err != nil {
+		return false, err
+	}
 
 	// An unacknowledged COMMIT may have added the conflict, so log it even at the risk of doing so twice.
-	if err != nil || !added && !unconfirmed {
-		return false, err
+	if !added && !unconfirmed {
+		return false, nil
 	}
 	c.config.Logger.Error("application reported evidence that contradicts an operation; "+
 		"review it in the admin console", "id", id, "detail", evidence.Detail)

@@ -68,7 +68,10 @@ func (m Message) firstPublished() time.Time {
 
 	// Another producer may omit the event's time, or put it in the future.
 	t, err := time.Parse(time.RFC3339, m.Headers["ce-time"])
-	if err != nil || !m.SentAt.IsZero() && m.SentAt.Before(t) {
+	if err != nil {
+		return m.SentAt
+	}
+	if !m.SentAt.IsZero() && m.SentAt.Before(t) {
 		return m.SentAt
 	}
 	return t

@@ -132,7 +132,8 @@ func (c *Client[Tx]) outbox() outbox.Records { return outbox.In(c.db, c.config.S
 // warnIfUnsent logs a warning if events have waited in the outbox for a minute and this client
 // publishes events but has nowhere to send them: neither a Config.Queue nor a subscription.
 func (c *Client[Tx]) warnIfUnsent(ctx context.Context) error {
-	if c.config.Queue != nil || !c.published.Load() || len(c.subscriptions()) > 0 {
+	hasDestination := c.config.Queue != nil || len(c.subscriptions()) > 0
+	if hasDestination || !c.published.Load() {
 		return nil
 	}
 
@@ -199,7 +200,8 @@ func (c *Client[Tx]) addRelays() {
 			shard.AddTask(worker.Loop{Name: "relay", Step: shard.Batching(step), Idle: idle, Polls: true, Wake: config.Wake})
 
 			// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
-			config.Wake, idle = config.Backlog, 30*c.config.Outbox.pollInterval()
+			config.Wake = config.Backlog
+			idle = 30 * c.config.Outbox.pollInterval()
 		}
 	})
 }

@@ -5,7 +5,6 @@ package retryproof
 // with strong claims, to the first Region that uses it.
 
 import (
-	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -39,7 +38,8 @@ func (c *Client[Tx]) initRegion() error {
 		return nil
 	}
 
-	if c.fence, _ = core.As[fence](c.db); c.fence != nil {
+	c.fence, _ = core.As[fence](c.db)
+	if c.fence != nil {
 		return require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions")
 	}
 	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
@@ -64,9 +64,15 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 	former.config.Service, former.config.Queue = name, nil
 
 	s, err := former.Stats(ctx)
+	if err != nil {
+		return err
+	}
 	finished := s.OutboxEvents+s.OutboxDeadLetters+s.InboxDeadLetters == 0 && s.ConsumerLag == 0
-	unfinished := func(*engine.Guard, scheduler.Cursor) bool { finished = false; return false }
-	if err = cmp.Or(err, engine.EachUnresolved(ctx, c.db, name, "", scheduler.Cursor{}, unfinished)); err != nil {
+	unfinished := func(*engine.Guard, scheduler.Cursor) bool {
+		finished = false
+		return false
+	}
+	if err := engine.EachUnresolved(ctx, c.db, name, "", scheduler.Cursor{}, unfinished); err != nil {
 		return err
 	}
 	if !finished {
@@ -189,13 +195,18 @@ func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Tim
 // reserve is like Client.reserve, but accepts another Region's request if this one could only read it.
 func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine.Request) error {
 	err := r.client.reserve(ctx, request.GuardID, request.Scope)
-	if err != nil {
-		ctx, cancel := r.client.bound(ctx)
-		defer cancel()
+	if err == nil {
+		return nil
+	}
 
-		if g, _ := engine.ReadRecord(ctx, r.client.db, request.GuardID); g != nil && (g.State.Final() || g.State == engine.Scheduled) {
-			return nil
-		}
+	ctx, cancel := r.client.bound(ctx)
+	defer cancel()
+	g, _ := engine.ReadRecord(ctx, r.client.db, request.GuardID) // after an error, the first one stands
+	if g == nil {
+		return err
+	}
+	if g.State.Final() || g.State == engine.Scheduled {
+		return nil
 	}
 	return err
 }

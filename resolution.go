@@ -104,11 +104,15 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 	err := engine.EachUnresolved(ctx, r.client.db, r.records.Service, r.name, scheduler.Cursor{}, func(g *engine.Guard, _ scheduler.Cursor) bool {
 		if g.State != engine.Scheduled {
 			record, err := newRecord[In](g)
-			records, decodeErr = append(records, record), cmp.Or(decodeErr, err)
+			records = append(records, record)
+			decodeErr = cmp.Or(decodeErr, err)
 		}
 		return len(records) < limit
 	})
-	return records, cmp.Or(err, decodeErr)
+	if err != nil {
+		return records, err
+	}
+	return records, decodeErr
 }
 
 // Report is an outcome that the provider announced, in a verified webhook for example.
@@ -155,7 +159,10 @@ const (
 //
 // id is the request's ID, or the key that Operation.Call has received, as in retrytype.ID(key).
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
-	if err := cmp.Or(CheckExternalCall(ctx), checkName("Report.Source", report.Source)); err != nil {
+	if err := CheckExternalCall(ctx); err != nil {
+		return "", err
+	}
+	if err := checkName("Report.Source", report.Source); err != nil {
 		return "", err
 	}
 
@@ -270,7 +277,10 @@ func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.I
 // It also returns the latter if an attempt could neither repeat the call nor look it up. It cannot
 // hurry the last call of [UpTo], which waits for a healthy provider.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
-	if err := cmp.Or(CheckExternalCall(ctx), control.CheckActor(actor)); err != nil {
+	if err := CheckExternalCall(ctx); err != nil {
+		return err
+	}
+	if err := control.CheckActor(actor); err != nil {
 		return err
 	}
 	if err := r.client.passGate(ctx); err != nil {

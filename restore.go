@@ -78,10 +78,12 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 		Now:     createdAt,
 		Until:   r.client.config.Clock.Now(),
 	}
-	if begin.Fingerprint, err = r.fingerprintOf(in, ""); err != nil {
+	begin.Fingerprint, err = r.fingerprintOf(in, "")
+	if err != nil {
 		return false, err
 	}
-	if begin.Input, err = encode("input", in); err != nil {
+	begin.Input, err = encode("input", in)
+	if err != nil {
 		return false, err
 	}
 

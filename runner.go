@@ -78,20 +78,27 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 
 // redact applies Operation.Redact to a stored input, which it keeps if that would lose other data.
 func (r *Runner[Tx, In, Reply, Out]) redact(stored []byte) []byte {
-	if in, err := decodeInput[In](stored); err == nil {
-		if redacted, err := codec.Encode(r.op.Redact(in)); err == nil {
-			return redacted
-		}
+	in, err := decodeInput[In](stored)
+	if err != nil {
+		return stored
 	}
-	return stored
+	redacted, err := codec.Encode(r.op.Redact(in))
+	if err != nil {
+		return stored
+	}
+	return redacted
 }
 
 // build creates the parts of the engine that run the operation.
 func (r *Runner[Tx, In, Reply, Out]) build() {
 	c, op := r.client, &r.op
 	r.records = c.records(r.name)
-	r.records.Timeout, r.records.Tombstones, r.records.KeyFormat = op.Timeout, op.TombstoneRetention, op.KeyFormat
-	r.records.Repeat, r.records.Version, r.records.CheckRules = op.Repeat.rule, op.Version, r.checkRules
+	r.records.Timeout = op.Timeout
+	r.records.Tombstones = op.TombstoneRetention
+	r.records.KeyFormat = op.KeyFormat
+	r.records.Repeat = op.Repeat.rule
+	r.records.Version = op.Version
+	r.records.CheckRules = r.checkRules
 	r.records.AlwaysReview = r.isUndo
 	if !op.KeepForever {
 		r.records.Retention = c.config.OperationRetention
@@ -133,9 +140,13 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Abort:    r.abortHook(engine.Void, nil),
 	}
 	q := &r.resolver.Queue
-	q.Scheduler, q.Check = c.control.Scheduler, c.manifest.Check
-	q.Rate, q.Concurrency, q.Timeout = op.Recovery.Rate, op.Recovery.Concurrency, op.Recovery.Timeout
-	q.Fixed, q.CallTimeout = op.Repeat.Window() == 0, op.Timeout
+	q.Scheduler = c.control.Scheduler
+	q.Check = c.manifest.Check
+	q.Rate = op.Recovery.Rate
+	q.Concurrency = op.Recovery.Concurrency
+	q.Timeout = op.Recovery.Timeout
+	q.Fixed = op.Repeat.Window() == 0
+	q.CallTimeout = op.Timeout
 	if !op.Recovery.Unchecked {
 		q.Restore.AllowCall(max(op.Timeout, op.Recovery.Timeout/2))
 	}
@@ -200,13 +211,13 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	ctx, end := r.startSpan(r.client.route(ctx, request.Scope), "request", request.GuardID)
 	defer endSpan(end, &err)
 
-	if err = r.client.passGate(ctx); err != nil {
+	if err := r.client.passGate(ctx); err != nil {
 		return zero, err
 	}
 	if options.Rejection != nil {
 		return r.replayOrReject(ctx, info, options)
 	}
-	if err = r.setInput(ctx, &request, in, options.Fingerprint); err != nil {
+	if err := r.setInput(ctx, &request, in, options.Fingerprint); err != nil {
 		return zero, err
 	}
 	request.Arrived = options.Arrived
@@ -218,12 +229,18 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 		return r.call(ctx, g, repeat)
 	})
 
+	// The engine claims the record, calls the provider and stores the result. With WithWait, a
+	// duplicate repeats this while the first request is running.
 	var d engine.Decision
 	backoff.Await(ctx, r.client.config.Clock, func() time.Duration {
 		d, err = r.engine.Do(ctx, request, call)
 		return r.engine.MaxWait(d, options.Wait)
 	})
-	if hook, ok := errors.AsType[*engine.HookError](err); ok && !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone {
+
+	// Prepare is the only hook that runs before the call.
+	hook, fromHook := errors.AsType[*engine.HookError](err)
+	beforeCall := !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone
+	if fromHook && beforeCall {
 		return zero, asInner(refusedByPrepare(r.client.db, hook.Err))
 	}
 	if err != nil {
@@ -238,13 +255,15 @@ const maxDestination = 200
 
 // setInput completes a request with its input and the trace of ctx.
 func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engine.Request, in In, ofRequest retrytype.Fingerprint) (err error) {
-	if request.Fingerprint, err = r.fingerprintOf(in, ofRequest); err != nil {
+	request.Fingerprint, err = r.fingerprintOf(in, ofRequest)
+	if err != nil {
 		return err
 	}
-	if request.Input, err = encode("input", in); err != nil {
+	request.Input, err = encode("input", in)
+	if err != nil {
 		return err
 	}
-	if _, err = decodeInput[In](request.Input); err != nil {
+	if _, err := decodeInput[In](request.Input); err != nil {
 		return retrytype.Reject(retrytype.CodeInvalid, "retryproof: the operation's input was encoded but cannot be decoded again; "+
 			"check its marshal and unmarshal methods", err)
 	}
@@ -255,7 +274,8 @@ func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engi
 
 	trace := map[string]string{}
 	r.client.injectTrace(ctx, trace)
-	request.Trace, request.Prepare = trace[core.TraceParent], r.prepareHook()
+	request.Trace = trace[core.TraceParent]
+	request.Prepare = r.prepareHook()
 	return nil
 }
 
@@ -295,11 +315,16 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 // input has its own fingerprint, which then defines what a retry must repeat.
 func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engine.Decision, id retrytype.ID, options core.Options) {
 	first, wanted := options.FirstInput.(*In)
+	if !wanted {
+		return
+	}
+
 	g := d.Guard
-	if wanted && g == nil && d.Action == engine.Replay && options.Fingerprint != "" {
+	replayedFromKeyStore := g == nil && d.Action == engine.Replay
+	if replayedFromKeyStore && options.Fingerprint != "" {
 		g, _ = r.find(ctx, id)
 	}
-	if !wanted || g == nil || g.Input == nil {
+	if g == nil || g.Input == nil {
 		return
 	}
 	if in, err := decodeInput[In](g.Input); err == nil {
@@ -314,10 +339,10 @@ func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engin
 func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.Scope) (out Out, info Info, err error) {
 	request, err := r.newRequest(ctx, scope)
 	info.ID = request.GuardID
-	if err == nil {
-		err = r.client.passGate(ctx)
-	}
 	if err != nil {
+		return out, info, err
+	}
+	if err := r.client.passGate(ctx); err != nil {
 		return out, info, err
 	}
 
@@ -335,10 +360,15 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope retrytype.S
 // request, and is the one that is stored. The input's own still matches a record from [Runner.Restore].
 func (r *Runner[Tx, In, Reply, Out]) fingerprintOf(in In, ofRequest retrytype.Fingerprint) (retrytype.Fingerprint, error) {
 	f, err := fingerprintOf(in)
-	if f = r.client.keyring.Forms(f); ofRequest != "" {
-		f = core.Either(r.client.keyring.Forms(ofRequest), f)
+	if err != nil {
+		return "", err
 	}
-	return f, err
+
+	forms := r.client.keyring.Forms(f)
+	if ofRequest == "" {
+		return forms, nil
+	}
+	return core.Either(r.client.keyring.Forms(ofRequest), forms), nil
 }
 
 func (r *Runner[Tx, In, Reply, Out]) identify(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
@@ -354,7 +384,10 @@ func (r *Runner[Tx, In, Reply, Out]) newRequest(ctx context.Context, scope retry
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
 	}
-	if err := cmp.Or(CheckExternalCall(ctx), err); err != nil {
+	if err := CheckExternalCall(ctx); err != nil {
+		return request, err
+	}
+	if err != nil {
 		return request, err
 	}
 
@@ -374,21 +407,29 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	var zero Out
 	var stored []byte
 	if d.Key != nil {
-		info.Fingerprint, info.ExpiresAt = d.Key.Fingerprint, d.Key.ExpiresAt
+		info.Fingerprint = d.Key.Fingerprint
+		info.ExpiresAt = d.Key.ExpiresAt
 
 		// A strong claim outlives a Region that is lost together with the record.
-		if cached := d.Key.Response; cached != nil && cached.Body != nil && !r.client.config.StrongClaims {
+		cached := d.Key.Response
+		hasResult := cached != nil && cached.Body != nil
+		if hasResult && !r.client.config.StrongClaims {
 			info.State, stored = cached.State, cached.Body
 		}
 	}
 
-	if d.Action == engine.Replay && stored == nil && d.Guard == nil {
+	lacksResult := stored == nil && d.Guard == nil
+	if d.Action == engine.Replay && lacksResult {
 		// Read the result from the operation's permanent record. If that fails, or the record has
 		// not been replicated to this Region yet, the outcome is reported as unknown.
 		d.Guard, d.Cause = r.find(ctx, info.ID)
 	}
-	if g := d.Guard; g != nil && (stored == nil || d.Response == nil) {
-		info.State, info.Fingerprint, stored = g.State, g.Fingerprint, g.Result
+
+	fromCache := stored != nil && d.Response != nil
+	if g := d.Guard; g != nil && !fromCache {
+		info.State = g.State
+		info.Fingerprint = g.Fingerprint
+		stored = g.Result
 	}
 
 	switch {
@@ -405,7 +446,8 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	}
 
 	info.Replayed = !d.Ran
-	if config := &r.client.config; info.ExpiresAt.IsZero() && d.Guard != nil {
+	config := &r.client.config
+	if info.ExpiresAt.IsZero() && d.Guard != nil {
 		info.ExpiresAt = d.Guard.ResultKeptUntil(config.Clock.Now(), config.Retention)
 	}
 	if info.State == retrytype.StateFailed {

@@ -69,7 +69,9 @@ func newMessage(m queue.Message, attempt int) Message {
 		Attempt: attempt,
 	}
 	if source, id, ok := retrytype.CutInstallation(m.ID); ok {
-		message.Source, message.Service, message.ID = string(source), m.Source, id
+		message.Source = string(source)
+		message.Service = m.Source
+		message.ID = id
 		message.Group = strings.TrimPrefix(m.Group, message.Source+":")
 		message.cutShardPrefix()
 	}
@@ -80,9 +82,6 @@ func newMessage(m queue.Message, attempt int) Message {
 // newer release may understand. The message is retried, so that an upgraded replica can handle it,
 // and is dead-lettered if none does.
 var ErrUnknownType = inbox.ErrUnknownType
-
-// SubscribeOption is an option of [Client.Subscribe].
-type SubscribeOption func(*subscription)
 
 type subscription struct {
 	*inbox.Consumer
@@ -99,64 +98,6 @@ type subscription struct {
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
-}
-
-// Types limits the subscription to messages with one of the given Message.Type values. Others are
-// acknowledged without a transaction or, without Config.Queue, never stored. During a deployment
-// that adds a type, old replicas leave its messages to new ones.
-func Types(types ...string) SubscribeOption {
-	return func(s *subscription) {
-		s.types = append(outbox.Types{}, slices.Sorted(slices.Values(append(s.types, types...)))...)
-	}
-}
-
-// RenamedFrom declares that the subscription was renamed. Its waiting messages, handled IDs and
-// dead letters stay under the name it first had, so old and new releases can run together. Keep the
-// option for as long as the subscription exists. Methods of [Client] accept either name.
-func RenamedFrom(name string) SubscribeOption {
-	return func(s *subscription) { s.formerName = name }
-}
-
-// WithConcurrency sets how many transactions each process runs concurrently for the subscription.
-// The default is 16. Each holds a database connection, so Config.BackgroundConnections may allow fewer.
-func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.concurrency = n } }
-
-// WithBatchSize lets up to n waiting messages share a transaction, which is faster for handlers that
-// only insert rows. The default is 1. A message never waits for a batch to fill, and batches shrink
-// if they are slow or conflict. Do not use it if the handler updates rows that other messages update
-// too, or changes transaction-wide state, as SET LOCAL does. With Config.ShardKey it has no effect.
-//
-// In a batch, the middleware calls of all messages are nested around the one transaction.
-// Middleware must then not hold a lock while it calls next, because next runs the middleware for
-// the later messages. next may also return the error of another message.
-func WithBatchSize(n int) SubscribeOption { return func(s *subscription) { s.batchSize = n } }
-
-// WithMessageID takes each message's ID from extract, for producers that put it in the body or a
-// custom header. The ID must be the same when a message is resent. An error or an empty ID
-// dead-letters the message.
-func WithMessageID(extract func(Message) (string, error)) SubscribeOption {
-	return func(s *subscription) { s.identify = extract }
-}
-
-// WithMaxAttempts sets the number of attempts after which a failing message is dead-lettered. Only
-// an error of the database, or with a code such as [retrytype.CodeUnavailable], is retried past that limit, for
-// one to two days. No retry comes sooner than the error's RetryAfter.
-//
-// Without this option a message gets 20 attempts, which take about 15 minutes. If no other message
-// succeeds in that time, the cause may be an outage, so its retries continue too.
-func WithMaxAttempts(n int) SubscribeOption { return func(s *subscription) { s.maxAttempts = n } }
-
-// WithHandlerTimeout limits the time of one transaction. The default is 80% of the
-// queue's visibility timeout, or 24 seconds if the queue has none.
-func WithHandlerTimeout(d time.Duration) SubscribeOption {
-	return func(s *subscription) { s.timeout = d }
-}
-
-// WithMiddleware runs m around every delivery, including duplicates, outside the transaction.
-// Calling next runs the transaction and the handler. The message is acknowledged if m returns nil,
-// unless its batch fails; see [WithBatchSize]. The first middleware added is the outermost.
-func WithMiddleware(m func(ctx context.Context, m Message, next func(context.Context) error) error) SubscribeOption {
-	return func(s *subscription) { s.middleware = append(s.middleware, m) }
 }
 
 // Subscribe makes [Client.Run] pass each message to handle. The message's identity commits in the
@@ -291,7 +232,8 @@ func (c *Client[Tx]) pollQueue(ctx context.Context, local *outbox.Queue) (handle
 			continue
 		}
 		n, failed := all[name].RunOnce(ctx, local)
-		handled, err = handled+n, errors.Join(err, failed)
+		handled += n
+		err = errors.Join(err, failed)
 	}
 	return handled, err
 }
@@ -311,7 +253,10 @@ func (c *Client[Tx]) ignored(ctx context.Context, s *subscription, all []queue.D
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 	stored, err := c.local.Subscriptions(ctx)
-	return slices.DeleteFunc(others, func(d queue.Delivery) bool { return err != nil || stored.Added(s.consumer, s.types, d.Type) })
+	if err != nil {
+		return nil // a newer release may want any of them
+	}
+	return slices.DeleteFunc(others, func(d queue.Delivery) bool { return stored.Added(s.consumer, s.types, d.Type) })
 }
 
 // afterSubscribing wraps a background task so that it first creates all of the client's
@@ -342,7 +287,8 @@ func (c *Client[Tx]) createSubscriptions(ctx context.Context) error {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			ctx, cancel := c.bound(ctx)
 			err := broker.Subscribe(ctx, name)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				return fmt.Errorf("create subscription %s: %w", name, err)
 			}
 		}
@@ -359,7 +305,10 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	now, names, created := c.config.Clock.Now().UTC(), slices.Sorted(maps.Keys(all)), int(c.subscribed.Load()) == len(all)
+	now := c.config.Clock.Now().UTC()
+	names := slices.Sorted(maps.Keys(all))
+	created := int(c.subscribed.Load()) == len(all)
+
 	topic := c.source().Features().TopicID
 	if !created && topic != "" {
 		if err := c.reportReplaced(ctx, names, topic); err != nil {

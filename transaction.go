@@ -93,10 +93,13 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 		err := c.transact(ctx, opts, fn)
 
 		// The transaction has rolled back, so there is now a connection with which to await the check.
-		if errors.Is(err, restore.ErrUnchecked) && !errors.Is(err, store.ErrEnded) && c.Checked(ctx) == nil {
+		awaitsCheck := errors.Is(err, restore.ErrUnchecked) && !errors.Is(err, store.ErrEnded)
+		if awaitsCheck && c.Checked(ctx) == nil {
 			err = c.transact(ctx, opts, fn)
 		}
-		if retrytype.CodeOf(err) != retrytype.CodeConflict || retrytype.OutcomeOf(err) != retrytype.NotDone || attempt == maxTxAttempts {
+
+		conflicted := retrytype.CodeOf(err) == retrytype.CodeConflict && retrytype.OutcomeOf(err) == retrytype.NotDone
+		if !conflicted || attempt == maxTxAttempts {
 			return err
 		}
 		if c.config.Clock.Sleep(ctx, delays.Drawn(attempt, c.config.Rand)) != nil {

@@ -86,7 +86,8 @@ func decodeResult[Out any](data []byte) (out Out, err error) {
 			Message: "the request succeeded, but its result is no longer stored",
 		}
 	}
-	if out, err = codec.Decode[Out](data); err != nil {
+	out, err = codec.Decode[Out](data)
+	if err != nil {
 		return out, &retrytype.Error{
 			Outcome: retrytype.Done,
 			Code:    retrytype.CodeUnavailable, // during a deploy, another replica may be able to read it
