@@ -23,6 +23,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // tokenLifetime is how long DynamoDB deduplicates requests by ClientRequestToken:
@@ -161,24 +162,17 @@ func notDone(err error) error {
 		case "ValidationException":
 			return retrytype.Reject(retrytype.CodeInvalid, "dynamodb: request rejected as invalid", err)
 		case "AccessDeniedException":
-			return misconfigured("access denied", "allow "+grantFor(err)+" in the role's IAM policy", err)
+			return sqltable.Misconfigured("dynamodb: access denied",
+				"allow "+grantFor(err)+" in the role's IAM policy", err)
 		case "UnrecognizedClientException":
-			return misconfigured("AWS does not know the credentials", "check the access key and the Region", err)
+			return sqltable.Misconfigured("dynamodb: AWS does not know the credentials",
+				"check the access key and the Region", err)
 		case "ResourceNotFoundException":
-			return misconfigured("a table does not exist", "check the Region, Config.Table and the tables given to Tx.Add", err)
+			return sqltable.Misconfigured("dynamodb: a table does not exist",
+				"check the Region, Config.Table and the tables given to Tx.Add", err)
 		}
 	}
 	return store.Unavailable(err)
-}
-
-func misconfigured(problem, hint string, cause error) error {
-	return &retrytype.Error{
-		Outcome: retrytype.NotDone,
-		Code:    retrytype.CodePermanent,
-		Message: "dynamodb: " + problem,
-		Hint:    hint,
-		Err:     cause,
-	}
 }
 
 var iamAction = regexp.MustCompile(`\b(dynamodb|kms):[A-Z]\w+`)

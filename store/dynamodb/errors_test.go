@@ -70,10 +70,10 @@ func TestKeysTx_DoesNotRetryPermanentErrors(t *testing.T) {
 		logged  string
 	}{
 		{actions: []types.TransactWriteItem{insert(a.table, "taken")}, code: retrytype.CodeStateChanged},
-		{actions: []types.TransactWriteItem{insert("absent", "1")}, code: retrytype.CodePermanent, logged: "Tx.Add"},
+		{actions: []types.TransactWriteItem{insert("absent", "1")}, code: retrytype.CodeMisconfigured, logged: "Tx.Add"},
 		{actions: tooMany, code: retrytype.CodePermanent, logged: "limit is 100"},
 		{size: 450 << 10, code: retrytype.CodePermanent, logged: "limit is 409600"},
-		{fault: denied, code: retrytype.CodePermanent, logged: "allow dynamodb:PutItem"},
+		{fault: denied, code: retrytype.CodeMisconfigured, logged: "allow dynamodb:PutItem"},
 		{fault: failing(400, "ValidationException"), code: retrytype.CodePermanent, logged: "ValidationException"},
 	} {
 		runs := 0
@@ -152,7 +152,7 @@ func TestDo_ReportsPermanentErrors(t *testing.T) {
 
 	x.next("TransactWriteItems", times(50, denied)...)
 	_, err = r.Do(t.Context(), scope("K2"), "other")
-	equal(t, "code without a grant", retrytype.CodeOf(err), retrytype.CodePermanent)
+	equal(t, "code without a grant", retrytype.CodeOf(err), retrytype.CodeMisconfigured)
 }
 
 func TestSubscribe_BlamesAFailedConditionOnItsMessage(t *testing.T) {

@@ -58,7 +58,7 @@ func (d *database) hasTTL(ctx context.Context) (bool, error) {
 
 	if name := aws.ToString(ttl.AttributeName); name != ttlAttribute {
 		message := fmt.Sprintf("dynamodb: table %s has TTL on the attribute %s, not %s", d.config.Table, name, ttlAttribute)
-		return false, sqltable.Misuse(message, "a table has only one TTL attribute, so give the store a separate table")
+		return false, sqltable.Misconfigured(message, "a table has only one TTL attribute, so give the store a separate table", nil)
 	}
 	return true, nil
 }
@@ -102,6 +102,6 @@ func (d *database) enableTTL(ctx context.Context) error {
 func missingTTL(table string) error {
 	command := "aws dynamodb update-time-to-live --table-name " + table +
 		" --time-to-live-specification Enabled=true,AttributeName=" + ttlAttribute
-	return sqltable.Misuse("dynamodb: table "+table+" has no TTL, so expired keys would never be deleted",
-		`set Config.Migrate or run "`+command+`"`)
+	return sqltable.Misconfigured("dynamodb: table "+table+" has no TTL, so expired keys would never be deleted",
+		`set Config.Migrate or run "`+command+`"`, nil)
 }

@@ -153,7 +153,7 @@ func TestNew_RequiresTTL(t *testing.T) {
 
 	setTTL("retryproof_ttl", false)
 	err := open(false)
-	equal(t, "without TTL", retrytype.CodeOf(err), retrytype.CodePermanent)
+	equal(t, "without TTL", retrytype.CodeOf(err), retrytype.CodeMisconfigured)
 	wantText(t, fmt.Sprint(err), "aws dynamodb update-time-to-live --table-name "+a.table)
 
 	x.next("UpdateTimeToLive", func(w http.ResponseWriter, forward func([]byte) []byte, body []byte) {
@@ -167,5 +167,5 @@ func TestNew_RequiresTTL(t *testing.T) {
 	check(t, open(false))
 
 	setTTL("expires_at", true)
-	equal(t, "with another attribute", retrytype.CodeOf(open(true)), retrytype.CodePermanent)
+	equal(t, "with another attribute", retrytype.CodeOf(open(true)), retrytype.CodeMisconfigured)
 }
