@@ -70,5 +70,9 @@ jobs:
             ~/.cache
           key: all-${{ hashFiles('**/go.sum', 'scripts/tool.sh') }}
           restore-keys: all-
-      - run: apt-get update && apt-get install -y --no-install-recommends python3-pip python3-venv
+      - run: apt-get update && apt-get install -y --no-install-recommends bzip2 python3-pip python3-venv
+      - name: Install micromamba, for MySQL 8.4 and the newest PostgreSQL
+        run: |
+          curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
+            tar -xj -C /usr/local bin/micromamba
       - run: scripts/test.sh --all

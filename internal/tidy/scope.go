@@ -9,9 +9,9 @@ import (
 // simulatedPath matches the files that run in the simulator and must be deterministic.
 // .golangci.yml uses the same pattern to select the files for the forbidigo linter.
 var simulatedPath = regexp.MustCompile(`^((idempotency|retrytype|sim)/.*` +
-	`|internal/(backoff|buffered|clip|codec|core|engine|inbox|manifest|outbox|restore|rowsort|worker)/` +
+	`|internal/(backoff|buffered|clip|codec|core|engine|inbox|manifest|outbox|periodic|restore|rowsort|step|worker)/` +
 	`|payments/((app|httpapi|internal/\w+|ledger|psp|psp/emulator|repair|totals)/)?` +
-	`|patterns/\w+/(delivery/|emulator/)?` +
+	`|patterns/\w+/(emulator/)?` +
 	`|(queue|store)/(memory/)?)?\w+\.go$`)
 
 // simulatedCode reports whether f runs on the deterministic simulator's scheduler.

@@ -28,6 +28,7 @@ var notGenerated = map[string]string{
 
 	"retryproof.Config.Propagator":        "it only affects traces",
 	"retryproof.RecoveryConfig.Unchecked": "the check looks for every call",
+	"retryproof.TopologyConfig.Superseded": "no seed keeps a former primary running",
 	"retryproof.Event.Trace":              "it only affects traces",
 	"retryproof.Config.Unrelated":         "it only affects whether a release may start; see test/drivers",
 	"retryproof.Failure.Data":             "keys.Middleware sets it for each decline",
