@@ -140,7 +140,7 @@ type Task struct {
 	//
 	//	admin                   runs the actions that operators have queued
 	//	check                   runs the function of RequireCheck
-	//	heartbeat               watches the database for Config.LosslessFailovers
+	//	heartbeat               watches the database for Config.Topology.LosslessFailovers
 	//	manifest                compares the names with earlier releases, and marks them as running
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
@@ -236,10 +236,8 @@ func (c *Client[Tx]) Tasks() []Task {
 	return tasks
 }
 
-// FailingTasks returns the names of the tasks in [Client.Run] whose every call has failed, without
-// processing an item, for at least d. That includes a job of [Client.Every] that has been failing in
-// any replica. It performs no I/O and is meant for health checks.
-func (c *Client[Tx]) FailingTasks(d time.Duration) []string {
+// failingTasks implements admin.Admin.FailingTasks.
+func (c *Client[Tx]) failingTasks(d time.Duration) []string {
 	since := c.config.Clock.Now().Add(-d)
 	names := c.tasks.Failing(since)
 

@@ -19,19 +19,19 @@ func TestNew_NamesEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	_, err := retryproof.New[store.DB](nil, retryproof.Config{
-		Service:        "a/b",
-		InboxRetention: -1,
-		Timeout:        -1,
-		ClockSkew:      -1,
-		StrongClaims:   true,
-		Outbox:         retryproof.OutboxConfig{Relays: -1, PollInterval: -1, Lease: -1, MaxAttempts: -1},
+		Service:   "a/b",
+		Retention: retryproof.RetentionConfig{Inbox: -1},
+		Timeout:   -1,
+		ClockSkew: -1,
+		Topology:  retryproof.TopologyConfig{StrongClaims: true},
+		Outbox:    retryproof.OutboxConfig{Relays: -1, PollInterval: -1, Lease: -1, MaxAttempts: -1},
 	})
-	a.wantInvalid(err, "db", "Service", "InboxRetention", "Timeout", "ClockSkew", "KeyStore",
+	a.wantInvalid(err, "db", "Service", "Retention.Inbox", "Timeout", "ClockSkew", "KeyStore",
 		"Relays", "PollInterval", "Lease", "MaxAttempts")
 
-	config := retryproof.Config{Service: "a", Retention: 11 * time.Second}
+	config := retryproof.Config{Service: "a", Retention: retryproof.RetentionConfig{Results: 11 * time.Second}}
 	a.must(errOf(retryproof.New(a.db, config)))
-	config.Retention--
+	config.Retention.Results--
 	a.wantInvalid(errOf(retryproof.New(a.db, config)), "Retention")
 }
 

@@ -38,20 +38,8 @@ type Config struct {
 	// service's own subscriptions through the database.
 	Queue Sender
 
-	// Retention is how long results are stored for replay. It must exceed the longest time for
-	// which clients retry, because [Once] treats an expired key as new and runs again. An
-	// [Operation] never runs again, even after its result has expired. Defaults to 30 days.
-	Retention time.Duration
-
-	// OperationRetention is how long the input of a finished [Operation] (an external call) is
-	// stored, along with its result if that is at most 8 KiB, unless Operation.KeepForever is set.
-	// Then only a tombstone remains, which keeps a retry from running. It must be at least Retention.
-	// Defaults to 90 days, or to Retention if that is longer.
-	OperationRetention time.Duration
-
-	// InboxRetention is how long the IDs of handled messages are stored. A message that the queue
-	// accepted longer ago may be a duplicate, so it is dead-lettered. Defaults to 30 days.
-	InboxRetention time.Duration
+	// Retention sets how long keys, results and message IDs are stored. The defaults are 30 days or more.
+	Retention RetentionConfig
 
 	// Timeout limits each transaction whose context has no deadline. It is also the default of
 	// Operation.Timeout, which limits external calls. Defaults to 10 seconds.
@@ -79,38 +67,13 @@ type Config struct {
 	// prune it, so use a store that expires rows itself.
 	KeyStore store.DB
 
-	// StrongClaims makes KeyStore, rather than the main database, decide which attempt holds the
-	// idempotency key of an [Operation]. KeyStore must then be linearizable across Regions, as etcd
-	// is, and [Runner.Do] fails while it is down. If Service names a Region and callers have no homes,
-	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
-	StrongClaims bool
-
-	// LosslessFailovers declares that the database only promotes standbys that have every commit, as
-	// with synchronous replication. A failover then holds no work. Set it in every replica.
-	//
-	// It never covers a restore. To tell the two apart, [Client.Run] writes a heartbeat every two
-	// seconds. A failover counts as lossless only if it takes less than a minute, and the first process
-	// to notice it finds every heartbeat that it saw on the former primary.
-	LosslessFailovers bool
-
-	// Superseded, if set, reports that another database has taken the place of this one, as when the
-	// application learns that a standby in another Region was promoted. Meanwhile operations wait as
-	// they do for [Client.RequireCheck], without which it has no effect. It must not block.
-	Superseded func() bool
+	// Topology describes a database with standbys, Regions or shards. A single database needs none of it.
+	Topology TopologyConfig
 
 	// IDPrefixes replaces the "op" with which request IDs begin, for services that show them to
 	// customers. It maps a prefix to a [path.Match] pattern of endpoints, as in
 	// {"ref": "POST /payments/*/refunds"}. It cannot be changed after the first release. Optional.
 	IDPrefixes map[string]string
-
-	// ShardKey declares the value by which a sharded database places the application's rows for a
-	// request, usually its tenant: [ShardByCaller] or [ShardByCallerUpTo]. The library's rows get the
-	// same value. Every event and message then needs a shard key too, and its ID and group belong to
-	// that key. See docs/library/scaling-out.md.
-	//
-	// It is required on a sharded database. It cannot be added, changed or removed after the first
-	// release, because a duplicate would not find its record; see [ErrUnsafeRelease].
-	ShardKey ShardRule
 
 	// FingerprintSecrets are optional HMAC keys for the stored fingerprints (hashes) of requests.
 	// Without a secret, fingerprints are plain hashes, from which anyone who can read the database
@@ -147,12 +110,62 @@ type Config struct {
 	Rand rand.Source
 }
 
+// RetentionConfig sets how long finished work is stored. [Client.Run] deletes what has expired.
+type RetentionConfig struct {
+	// Results is how long results are stored for replay. It must exceed the longest time for
+	// which clients retry, because [Once] treats an expired key as new and runs again. An
+	// [Operation] never runs again, even after its result has expired. Defaults to 30 days.
+	Results time.Duration
+
+	// Operations is how long the input of a finished [Operation] (an external call) is
+	// stored, along with its result if that is at most 8 KiB, unless Operation.KeepForever is set.
+	// Then only a tombstone remains, which keeps a retry from running. It must be at least Results.
+	// Defaults to 90 days, or to Results if that is longer.
+	Operations time.Duration
+
+	// Inbox is how long the IDs of handled messages are stored. A message that the queue
+	// accepted longer ago may be a duplicate, so it is dead-lettered. Defaults to 30 days.
+	Inbox time.Duration
+}
+
+// TopologyConfig describes a database that is more than one server. See docs/library/lost-commits.md
+// for standbys, and docs/library/scaling-out.md for Regions and shards.
+type TopologyConfig struct {
+	// LosslessFailovers declares that the database only promotes standbys that have every commit, as
+	// with synchronous replication. A failover then holds no work. Set it in every replica.
+	//
+	// It never covers a restore. To tell the two apart, [Client.Run] writes a heartbeat every two
+	// seconds. A failover counts as lossless only if it takes less than a minute, and the first process
+	// to notice it finds every heartbeat that it saw on the former primary.
+	LosslessFailovers bool
+
+	// Superseded, if set, reports that another database has taken the place of this one, as when the
+	// application learns that a standby in another Region was promoted. Meanwhile operations wait as
+	// they do for [Client.RequireCheck], without which it has no effect. It must not block.
+	Superseded func() bool
+
+	// StrongClaims makes Config.KeyStore, rather than the main database, decide which attempt holds the
+	// idempotency key of an [Operation]. KeyStore must then be linearizable across Regions, as etcd
+	// is, and [Runner.Do] fails while it is down. If Service names a Region and callers have no homes,
+	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
+	StrongClaims bool
+
+	// ShardKey declares the value by which a sharded database places the application's rows for a
+	// request, usually its tenant: [ShardByCaller] or [ShardByCallerUpTo]. The library's rows get the
+	// same value. Every event and message then needs a shard key too, and its ID and group belong to
+	// that key. See docs/library/scaling-out.md.
+	//
+	// It is required on a sharded database. It cannot be added, changed or removed after the first
+	// release, because a duplicate would not find its record; see [ErrUnsafeRelease].
+	ShardKey ShardRule
+}
+
 const defaultRetention = 30 * 24 * time.Hour
 
 func (c Config) withDefaults() Config {
-	c.Retention = cmp.Or(c.Retention, defaultRetention)
-	c.OperationRetention = cmp.Or(c.OperationRetention, max(c.Retention, 3*defaultRetention))
-	c.InboxRetention = cmp.Or(c.InboxRetention, defaultRetention)
+	c.Retention.Results = cmp.Or(c.Retention.Results, defaultRetention)
+	c.Retention.Operations = cmp.Or(c.Retention.Operations, max(c.Retention.Results, 3*defaultRetention))
+	c.Retention.Inbox = cmp.Or(c.Retention.Inbox, defaultRetention)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
 	c.Propagator = cmp.Or[Propagator](c.Propagator, w3cPropagator{})
@@ -168,14 +181,14 @@ func (c Config) validate() error {
 		checkName("Config.Service", service),
 		require(!regional || namePattern.MatchString(region), "the Region in Config.Service is not a valid name"),
 		checkUnrelated(c.Unrelated),
-		notNegative("Config.InboxRetention", c.InboxRetention),
+		notNegative("Config.Retention.Inbox", c.Retention.Inbox),
 		notNegative("Config.Timeout", c.Timeout),
 		notNegative("Config.ShutdownTimeout", c.ShutdownTimeout),
 		notNegative("Config.BackgroundConnections", c.BackgroundConnections),
 		notNegative("Config.ClockSkew", c.ClockSkew),
-		require(c.Retention >= c.Timeout+c.ClockSkew, "Config.Retention must be at least Timeout + ClockSkew"),
-		require(c.OperationRetention >= c.Retention, "Config.OperationRetention must be at least Retention"),
-		require(!c.StrongClaims || c.KeyStore != nil, "Config.StrongClaims requires Config.KeyStore"),
+		require(c.Retention.Results >= c.Timeout+c.ClockSkew, "Config.Retention.Results must be at least Timeout + ClockSkew"),
+		require(c.Retention.Operations >= c.Retention.Results, "Config.Retention.Operations must be at least Retention.Results"),
+		require(!c.Topology.StrongClaims || c.KeyStore != nil, "Config.Topology.StrongClaims requires Config.KeyStore"),
 		require(!slices.ContainsFunc(c.FingerprintSecrets, isWeakSecret),
 			"each of Config.FingerprintSecrets must have at least 32 bytes"),
 		checkIDPrefixes(c.IDPrefixes),

@@ -32,7 +32,7 @@ func (c *Client[Tx]) initControl() {
 		Logger:   c.config.Logger,
 		Manifest: c.manifest,
 
-		Retentions: []time.Duration{c.config.Retention, c.config.OperationRetention},
+		Retentions: []time.Duration{c.config.Retention.Results, c.config.Retention.Operations},
 
 		Scheduler: &scheduler.Scheduler{
 			DB:      c.db,
@@ -45,8 +45,17 @@ func (c *Client[Tx]) initControl() {
 		},
 		Inspect:    c.inspect,
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
-		Discard:    c.Discard,
-		Redrive:    func(ctx context.Context, subscription, id string) error { return c.Redrive(ctx, subscription, id) },
+
+		Operator: control.Operator{
+			Stats:          c.stats,
+			Lag:            c.lagOf,
+			FailingTasks:   c.failingTasks,
+			DeadLetters:    c.deadLetters,
+			Redrive:        c.redrive,
+			Discard:        c.discard,
+			Unsubscribe:    c.unsubscribe,
+			RecordConflict: c.recordConflict,
+		},
 	}
 	c.control.Scheduler.Restore = &restore.Gate{
 		DB:        c.db,
@@ -55,12 +64,12 @@ func (c *Client[Tx]) initControl() {
 		Clock:     c.config.Clock,
 		Logger:    c.config.Logger,
 		Tasks:     &c.tasks,
-		Veto:      c.config.Superseded,
+		Veto:      c.config.Topology.Superseded,
 		StartedAt: c.config.Clock.Now(),
 	}
 
 	c.control.AddTask()
-	if c.config.LosslessFailovers {
+	if c.config.Topology.LosslessFailovers {
 		c.control.Scheduler.Restore.TrustFailovers()
 	}
 }

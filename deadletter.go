@@ -6,26 +6,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// DeadLetter is an event that could not be sent, or a message that a subscription could not handle.
-// It stays in the database until it is redriven or discarded.
-type DeadLetter struct {
-	Subscription string // the subscription that failed; empty for an unsent outbox event
-	ID           string // the ID to pass to [Client.Redrive] or [Client.Discard]
-	Message      Message
-	Reason       string // the error of the last failed attempt
-	At           time.Time
-}
-
-// DeadLetters returns up to limit dead letters of a subscription, or of the outbox if subscription
+// deadLetters returns up to limit dead letters of a subscription, or of the outbox if subscription
 // is empty, oldest first. Pass nil as after for the first page, and the last dead letter of the
 // previous page for the next one.
-func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error) {
+func (c *Client[Tx]) deadLetters(ctx context.Context, subscription string, after *control.DeadLetter, limit int) ([]control.DeadLetter, error) {
 	if err := checkLimit(limit); err != nil {
 		return nil, err
 	}
@@ -33,7 +24,7 @@ func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after
 	defer cancel()
 
 	if after == nil {
-		after = &DeadLetter{}
+		after = &control.DeadLetter{}
 	}
 	if subscription == "" {
 		return c.deadEvents(ctx, after, limit)
@@ -41,65 +32,50 @@ func (c *Client[Tx]) DeadLetters(ctx context.Context, subscription string, after
 
 	rows, err := c.inbox(subscription).DeadLetters(ctx, inbox.DeadLetter{Key: after.ID, DeadLetteredAt: after.At}, limit)
 
-	var page []DeadLetter
+	var page []control.DeadLetter
 	for _, row := range rows {
-		page = append(page, DeadLetter{
-			Subscription: subscription,
-			ID:           row.Key,
-			Message:      newMessage(row.Message, row.Attempts),
-			Reason:       row.Reason,
-			At:           row.DeadLetteredAt,
+		page = append(page, control.DeadLetter{
+			ID:      row.Key,
+			Message: newMessage(row.Message, row.Attempts),
+			Reason:  row.Reason,
+			At:      row.DeadLetteredAt,
 		})
 	}
 	return page, err
 }
 
-func (c *Client[Tx]) deadEvents(ctx context.Context, after *DeadLetter, limit int) ([]DeadLetter, error) {
+func (c *Client[Tx]) deadEvents(ctx context.Context, after *control.DeadLetter, limit int) ([]control.DeadLetter, error) {
 	rows, err := c.outbox().DeadLetters(ctx, outbox.DeadLetter{Key: after.ID, DeadLetteredAt: after.At}, limit)
 
-	var page []DeadLetter
+	var page []control.DeadLetter
 	for _, row := range rows {
 		message := newMessage(row.Message(), row.Attempts)
-		page = append(page, DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt})
+		page = append(page, control.DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt})
 	}
 	return page, err
 }
 
 var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 
-// RedriveOption is an option of [Client.Redrive].
-type RedriveOption func(*redriveOptions)
-
-type redriveOptions struct{ body []byte }
-
-// WithBody makes [Client.Redrive] retry the dead letter with a corrected body. The ID of the event
-// or message is unchanged.
-func WithBody(body []byte) RedriveOption {
-	return func(o *redriveOptions) { o.body = append([]byte{}, body...) }
-}
-
-// Redrive retries a dead letter. If subscription is empty, the dead letter is an unsent event, and
+// redrive retries a dead letter, with another body unless that is nil.
+// If subscription is empty, the dead letter is an unsent event, and
 // returns to the outbox. Otherwise the subscription's handler runs immediately, and the message
-// remains a dead letter if the handler fails. Redrive returns [retrytype.CodeNotFound] if there is no such
+// remains a dead letter if the handler fails. It returns [retrytype.CodeNotFound] if there is no such
 // dead letter, or this client has no such subscription. It must not be called in a transaction.
 //
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
 // not a duplicate.
-func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts ...RedriveOption) error {
+func (c *Client[Tx]) redrive(ctx context.Context, subscription, id string, body []byte) error {
 	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
 	if _, nested := c.Tx(ctx); nested {
 		return invalid("Redrive must not be called inside a transaction")
-	}
-	var options redriveOptions
-	for _, opt := range opts {
-		opt(&options)
 	}
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	if subscription == "" {
-		found, err := c.outbox().Redrive(ctx, id, options.body)
+		found, err := c.outbox().Redrive(ctx, id, body)
 		if err == nil && !found {
 			err = errNoDeadLetter
 		}
@@ -111,12 +87,12 @@ func (c *Client[Tx]) Redrive(ctx context.Context, subscription, id string, opts 
 	if consumer == nil {
 		return retrytype.Reject(retrytype.CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
-	return consumer.Redrive(ctx, id, options.body)
+	return consumer.Redrive(ctx, id, body)
 }
 
-// Discard permanently deletes a dead letter of a subscription, or of the outbox if subscription is
+// discard permanently deletes a dead letter of a subscription, or of the outbox if subscription is
 // empty. It returns [retrytype.CodeNotFound] if there is none.
-func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error {
+func (c *Client[Tx]) discard(ctx context.Context, subscription, id string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
@@ -131,40 +107,21 @@ func (c *Client[Tx]) Discard(ctx context.Context, subscription, id string) error
 	return err
 }
 
-// Stats describes the backlog of one service: its unsent events, unhandled messages, dead letters
-// and operations that await an operator's review.
-type Stats struct {
-	OutboxEvents      int64     // number of events committed but not yet sent
-	OldestEventAt     time.Time // earliest Event.At of an unsent event; zero if there is none
-	OutboxDeadLetters int64
-	InboxDeadLetters  int64
-
-	// Conflicts counts the external calls that await an operator's review (see package admin)
-	// because evidence, such as a provider's response, contradicts their stored input or outcome.
-	Conflicts int64
-
-	// ConsumerLag is the number of unhandled messages of the client's slowest subscription (see
-	// [Client.Lag]), or -1 if it could not be measured. If the database serves as the queue
-	// (Config.Queue is nil), it covers all of the service's subscriptions, not only this client's.
-	ConsumerLag int64
-}
-
-// Stats counts the service's unsent events, unhandled messages, dead letters, and external calls
-// with conflicting evidence that awaits an operator's review.
-func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
+// stats implements admin.Admin.Stats.
+func (c *Client[Tx]) stats(ctx context.Context) (control.Stats, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	events, err := c.outbox().Stats(ctx)
 	if err != nil {
-		return Stats{}, err
+		return control.Stats{}, err
 	}
 	conflicts, err := engine.CountConflicts(ctx, c.db, c.config.Service)
 	if err != nil {
-		return Stats{}, err
+		return control.Stats{}, err
 	}
 	messages, err := inbox.CountDeadLetters(ctx, c.db, c.config.Service)
-	return Stats{
+	return control.Stats{
 		OutboxEvents:      events.Waiting,
 		OldestEventAt:     events.OldestAt,
 		OutboxDeadLetters: events.DeadLetters,
@@ -174,8 +131,8 @@ func (c *Client[Tx]) Stats(ctx context.Context) (Stats, error) {
 	}, err
 }
 
-// Lag returns the approximate number of messages that a subscription has yet to handle.
-func (c *Client[Tx]) Lag(ctx context.Context, subscription string) (int64, error) {
+// lagOf implements admin.Admin.Lag.
+func (c *Client[Tx]) lagOf(ctx context.Context, subscription string) (int64, error) {
 	if c.source() == nil {
 		return 0, invalid("cannot measure consumer lag: " +
 			"the value in Config.Queue has no methods for receiving messages; " +

@@ -21,7 +21,7 @@ import (
 func TestPrune_KeepsInboxOfOtherService(t *testing.T) {
 	t.Parallel()
 	s := newSubscriber(t, nil) // keeps IDs for 30 days
-	other := s.replica(asOtherService, func(c *retryproof.Config) { c.InboxRetention = time.Hour })
+	other := s.replica(asOtherService, func(c *retryproof.Config) { c.Retention.Inbox = time.Hour })
 	s.send("a", "")
 	s.consume(1)
 

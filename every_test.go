@@ -73,7 +73,7 @@ func TestEvery_RejectsInvalidArguments(t *testing.T) {
 	a.wantInvalid(a.Every("b", scheduleFunc(time.Time.UTC), recordRun), "Next")
 
 	regional := newApp(t, func(c *retryproof.Config) {
-		c.Service, c.StrongClaims, c.KeyStore = "shop@eu", true, memory.New()
+		c.Service, c.Topology.StrongClaims, c.KeyStore = "shop@eu", true, memory.New()
 	})
 	a.wantInvalid(regional.Every("b", hourly, recordRun), "Region")
 }

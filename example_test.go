@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
@@ -98,7 +99,7 @@ func ExampleClient_Publish() {
 		}))
 	}
 
-	stats, err := client.Stats(ctx)
+	stats, err := admin.New(client).Stats(ctx)
 	check(err)
 	fmt.Println("events:", stats.OutboxEvents)
 	// Output:

@@ -36,7 +36,7 @@ var (
 	errTooOld = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
-		Message: "the message is older than Config.InboxRetention, so it may have been handled already",
+		Message: "the message is older than Config.Retention.Inbox, so it may have been handled already",
 		Hint:    "check its effect, then redrive or discard it",
 	}
 	errSkipped = errors.New("message not handled: subscriber middleware skipped another message in the same batch")
@@ -136,7 +136,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 			Source:    m.Source,
 			Type:      m.Type,
 			EventID:   m.ID,
-			ExpiresAt: opts.Now.Add(c.config.InboxRetention),
+			ExpiresAt: opts.Now.Add(c.config.Retention.Inbox),
 		}
 		if m.Service != "" {
 			keys[i].Source = retrytype.EscapeID(m.Source + "/" + m.Service)
@@ -217,7 +217,7 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 // tooOld reports whether the inbox may have forgotten m. An operator's redrive is never too old.
 func (b *batchCall[Tx]) tooOld(m Message) bool {
 	config := &b.client.config
-	return b.batch.FallbackID == "" && !m.SentAt.IsZero() && config.Clock.Now().Sub(m.SentAt) > config.InboxRetention
+	return b.batch.FallbackID == "" && !m.SentAt.IsZero() && config.Clock.Now().Sub(m.SentAt) > config.Retention.Inbox
 }
 
 // messageContext is the context that a handler receives for one message of a batch. Values that the

@@ -55,7 +55,7 @@ func (s *notifier) wantTaken(a *app) {
 	a.wantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
 	equal(a, "state after Void", info.State, retrytype.StateSucceeded)
 
-	if !a.Config().StrongClaims { // Start would need a Region
+	if !a.Config().Topology.StrongClaims { // Start would need a Region
 		err = a.Transact(a.Context(), func(ctx context.Context, tx store.DB) error { return s.Start(ctx, tx, scope, 10) })
 		a.wantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
 	}
@@ -80,7 +80,7 @@ func TestKey_OfOperationStopsOthersEvenAsTombstone(t *testing.T) {
 	for range 2 {
 		email.wantTaken(a)
 		a.wantError(a.inOnce(creditAnn), retrytype.NotDone, retrytype.CodeKeyReused)
-		a.clock.Advance(a.Config().OperationRetention + time.Hour)
+		a.clock.Advance(a.Config().Retention.Operations + time.Hour)
 		a.must(errOf(a.step("prune")))
 	}
 	a.wantError(u.do(), retrytype.Done, retrytype.CodeResultExpired)

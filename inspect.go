@@ -30,15 +30,8 @@ func (c *Client[Tx]) Record(ctx context.Context, id retrytype.ID) (Record[[]byte
 // unacknowledged COMMIT.
 const conflictRetries = 4
 
-// RecordConflict logs an inconsistency that the application has detected, such as an order that was
-// paid twice, and stores it as a conflict on operation id for an operator to review. It reports
-// whether the conflict is new. The same detail is recorded only once per operation, even after the
-// conflict is dismissed.
-//
-// The operation need not exist: after a restore from backup, a provider may report one that the
-// database has lost. For such an operation, nothing is recorded while it has an open conflict, and
-// a dismissed conflict can be opened again.
-func (c *Client[Tx]) RecordConflict(ctx context.Context, id retrytype.ID, actor, detail string) (bool, error) {
+// recordConflict implements admin.Admin.RecordConflict.
+func (c *Client[Tx]) recordConflict(ctx context.Context, id retrytype.ID, actor, detail string) (bool, error) {
 	err := cmp.Or(
 		CheckExternalCall(ctx),
 		require(id != "" && actor != "" && detail != "", "RecordConflict requires non-empty id, actor and detail arguments"),

@@ -162,7 +162,7 @@ func TestNothingLost_NeverCoversALaterLoss(t *testing.T) {
 
 func TestLosslessFailovers_CoversOnlyAWitnessedFailover(t *testing.T) {
 	t.Parallel()
-	lossless := func(c *retryproof.Config) { c.LosslessFailovers = true }
+	lossless := func(c *retryproof.Config) { c.Topology.LosslessFailovers = true }
 	for _, event := range []string{"switchover", "recovery", "long outage", "no witness"} {
 		t.Run(event, func(t *testing.T) {
 			t.Parallel()

@@ -83,7 +83,7 @@ func eachKeyStore(t *testing.T, test func(*app)) {
 			t.Parallel()
 			test(newApp(t, func(c *retryproof.Config) {
 				if mode != "single" {
-					c.KeyStore, c.StrongClaims = memory.New(), mode == "strong"
+					c.KeyStore, c.Topology.StrongClaims = memory.New(), mode == "strong"
 				}
 			}))
 		})

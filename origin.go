@@ -29,9 +29,9 @@ func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.S
 	case state == "":
 		origin.Name = append(origin.Name, g.Owner, fmt.Sprint(g.CreatedAt.UnixMicro()))
 	case state == engine.Pending:
-		origin.Name = append(origin.Name, g.FreedBy, generation(g.CreatedAt, config.Retention))
+		origin.Name = append(origin.Name, g.FreedBy, generation(g.CreatedAt, config.Retention.Results))
 	case r.op.TombstoneRetention > 0:
-		origin.Name = append(origin.Name, generation(g.CreatedAt, config.OperationRetention+r.op.TombstoneRetention))
+		origin.Name = append(origin.Name, generation(g.CreatedAt, config.Retention.Operations+r.op.TombstoneRetention))
 	}
 
 	// Its claim would have made it unknown if it had been due before a loss.

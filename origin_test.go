@@ -99,7 +99,7 @@ func TestOnce_EventIDsSurviveALossButNotAnExpiry(t *testing.T) {
 	rewind()
 	equal(t, "same ID after a loss", slices.Equal(first, order()), true)
 
-	a.clock.Advance(a.Config().Retention + time.Minute)
+	a.clock.Advance(a.Config().Retention.Results + time.Minute)
 	equal(t, "events after the expiry", len(order()), 1)
 }
 
@@ -169,7 +169,7 @@ func TestDatabaseQueue_DeliversAgainWhatAFailoverHasLost(t *testing.T) {
 func TestKeyStore_ReplaysNoSuccessWhoseRecordWasLost(t *testing.T) {
 	t.Parallel()
 	for _, strong := range []bool{false, true} {
-		m := watchedMailer(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), strong }))
+		m := watchedMailer(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = memory.New(), strong }))
 		rewind := m.snapshot()
 		m.must(errOf(m.op.Do(t.Context(), scope, "ann")))
 		rewind()

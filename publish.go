@@ -32,7 +32,7 @@ type Sender interface {
 // Event is a message for the transactional outbox. All fields are optional, and the strings are
 // UTF-8 of at most [retrytype.MaxIDBytes].
 //
-// If Config.ShardKey is set, ID and Group belong to the transaction's shard key, which takes 24 of their bytes.
+// If Config.Topology.ShardKey is set, ID and Group belong to the transaction's shard key, which takes 24 of their bytes.
 type Event struct {
 	ID      string            // subscribers deduplicate by ID and Type; see [Client.Publish] for the default
 	Type    string            // what happened, such as "order.placed"

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -104,7 +105,7 @@ func TestRedrive_ResendsEvent(t *testing.T) {
 	a.wantLog("level=ERROR")
 
 	broker.err = nil
-	a.must(a.Redrive(t.Context(), "", "e1", retryproof.WithBody([]byte("fixed"))))
+	a.must(admin.New(a.Client).RedriveWithBody(t.Context(), "/e1", []byte("fixed"), "olga", "typo"))
 	a.wantError(a.Redrive(t.Context(), "", "e1"), retrytype.NotDone, retrytype.CodeNotFound)
 	a.wantStep("relay", 1)
 	equal(t, "body", string(broker.sent[0].Body), "fixed")

@@ -136,7 +136,7 @@ func TestDefine_DetectsRenameAfterRetention(t *testing.T) {
 		Repeat: retryproof.Never(),
 		Call:   func(context.Context, string, int) (int, error) { calls++; return 1, nil }})
 	b.must(err)
-	b.clock.Advance(b.Config().Retention + 16*time.Minute)
+	b.clock.Advance(b.Config().Retention.Results + 16*time.Minute)
 	_, _ = op.Do(t.Context(), scope, 10)
-	equal(t, "second charges after "+b.Config().Retention.String(), calls, 0)
+	equal(t, "second charges after "+b.Config().Retention.Results.String(), calls, 0)
 }

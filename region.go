@@ -42,17 +42,17 @@ func (c *Client[Tx]) initRegion() error {
 	if c.fence != nil {
 		return require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions")
 	}
-	return require(c.config.StrongClaims, "a service with a Region requires region.NewFenced or Config.StrongClaims")
+	return require(c.config.Topology.StrongClaims, "a service with a Region requires region.NewFenced or Config.Topology.StrongClaims")
 }
 
 // checkStrongClaims rejects a key store that is known to let two attempts hold one key.
 func checkStrongClaims(config Config) error {
-	if !config.StrongClaims {
+	if !config.Topology.StrongClaims {
 		return nil
 	}
 
 	keys, ok := core.As[interface{ Linearizable() bool }](config.KeyStore)
-	return require(!ok || keys.Linearizable(), "Config.StrongClaims requires a linearizable KeyStore, such as etcd; "+
+	return require(!ok || keys.Linearizable(), "Config.Topology.StrongClaims requires a linearizable KeyStore, such as etcd; "+
 		"this one can lose a claim, or grant it in two Regions")
 }
 
@@ -63,7 +63,7 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 	former := Client[Tx]{db: c.db, config: c.config, local: &outbox.Queue{DB: c.db, Service: name}}
 	former.config.Service, former.config.Queue = name, nil
 
-	s, err := former.Stats(ctx)
+	s, err := former.stats(ctx)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (c *Client[Tx]) reserve(ctx context.Context, id retrytype.ID, scope retryty
 		Scope: retrytype.Scope{Key: retrytype.Key(id)},
 		Owner: c.region,
 		Until: c.config.Clock.Now(),
-		Keep:  c.config.Retention,
+		Keep:  c.config.Retention.Results,
 	})
 	switch {
 	case err != nil:

@@ -15,7 +15,7 @@ import (
 
 func inRegion(name string, keys store.DB) func(*retryproof.Config) {
 	return func(c *retryproof.Config) {
-		c.Service, c.KeyStore, c.StrongClaims = "shop@"+name, keys, true
+		c.Service, c.KeyStore, c.Topology.StrongClaims = "shop@"+name, keys, true
 	}
 }
 
@@ -73,7 +73,7 @@ func TestRegion_EventHasOneIdentity(t *testing.T) {
 func TestNew_RejectsMalformedRegion(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"shop@", "@east", "shop@east@west", "shop@east/1"} {
-		_, err := retryproof.New(memory.New(), retryproof.Config{Service: service, KeyStore: memory.New(), StrongClaims: true})
+		_, err := retryproof.New(memory.New(), retryproof.Config{Service: service, KeyStore: memory.New(), Topology: retryproof.TopologyConfig{StrongClaims: true}})
 		equal(t, service, retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }

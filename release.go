@@ -126,7 +126,7 @@ func (c *Client[Tx]) describe() manifest.Release {
 		Service:    c.config.Service,
 		Program:    program(),
 		Unrelated:  c.config.Unrelated,
-		ShardRule:  c.config.ShardKey.declaration(),
+		ShardRule:  c.config.Topology.ShardKey.declaration(),
 		IDPrefixes: c.control.IDs.Prefixes,
 	}
 	if c.fence != nil {

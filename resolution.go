@@ -193,7 +193,7 @@ func (r *Runner[Tx, In, Reply, Out]) report(ctx context.Context, id retrytype.ID
 			Consumer:  string(id),
 			Source:    report.Source,
 			EventID:   retrytype.EscapeID(report.EventID),
-			ExpiresAt: config.Clock.Now().Add(config.InboxRetention),
+			ExpiresAt: config.Clock.Now().Add(config.Retention.Inbox),
 		}
 		actor += "-" + message.EventID
 	}

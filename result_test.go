@@ -21,7 +21,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 		retrytype.StateSucceeded: "",
 		retrytype.StateFailed:    retrytype.CodeFailed,
 	} {
-		u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+		u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = memory.New(), true }))
 		u.commitErr = errBoom
 		u.wantUnknown(u.do())
 		u.wantUnknown(u.do())
@@ -43,7 +43,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 
 func TestStrongClaims_VoidOverridesUncommittedSuccess(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+	u := newTopUp(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = memory.New(), true }))
 	u.call = func() error { // only the key store learns of the success
 		u.db.fail()
 		return nil
@@ -107,7 +107,7 @@ func TestOperationRetention_DeletesInputButKeepsKey(t *testing.T) {
 func TestOperationRetention_MustCoverRetention(t *testing.T) {
 	t.Parallel()
 	for retention, valid := range map[time.Duration]bool{month: true, month - 1: false} {
-		_, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", OperationRetention: retention})
+		_, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", Retention: retryproof.RetentionConfig{Operations: retention}})
 		equal(t, "accepted", err == nil, valid)
 	}
 }

@@ -101,7 +101,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.CheckRules = r.checkRules
 	r.records.AlwaysReview = r.isUndo
 	if !op.KeepForever {
-		r.records.Retention = c.config.OperationRetention
+		r.records.Retention = c.config.Retention.Operations
 	}
 	if !c.control.IsInline(r.label) { // an inline call may rely on its lease to outlast an earlier one
 		r.records.Lease = scheduler.Lease
@@ -113,13 +113,13 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.engine = engine.New(c.withKeyStore(r.records), r.provider(), engine.Config{
 		Deadline:        op.Timeout,
 		Margin:          c.config.ClockSkew,
-		ResponseTTL:     c.config.Retention,
+		ResponseTTL:     c.config.Retention.Results,
 		WriteTimeout:    max(c.config.Timeout, minWriteTimeout),
 		RecoveryTimeout: op.Recovery.Timeout,
 		AlertAfter:      op.Recovery.AlertAfter,
 		Repeat:          op.Repeat.rule,
 		Inline:          c.control.IsInline(r.label),
-		StrongClaims:    c.config.StrongClaims,
+		StrongClaims:    c.config.Topology.StrongClaims,
 		CallContext:     c.tasks.CallContext,
 		Stopping:        c.tasks.Stopping,
 		Clock:           c.config.Clock,
@@ -177,7 +177,7 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 	switch {
 	case c.config.KeyStore == nil:
 		return engine.Split(engine.NoKeys{}, guards)
-	case c.config.StrongClaims:
+	case c.config.Topology.StrongClaims:
 		return engine.Strong(keys, guards)
 	}
 	return engine.Split(keys, guards)
@@ -413,7 +413,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 		// A strong claim outlives a Region that is lost together with the record.
 		cached := d.Key.Response
 		hasResult := cached != nil && cached.Body != nil
-		if hasResult && !r.client.config.StrongClaims {
+		if hasResult && !r.client.config.Topology.StrongClaims {
 			info.State, stored = cached.State, cached.Body
 		}
 	}
@@ -448,7 +448,7 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	info.Replayed = !d.Ran
 	config := &r.client.config
 	if info.ExpiresAt.IsZero() && d.Guard != nil {
-		info.ExpiresAt = d.Guard.ResultKeptUntil(config.Clock.Now(), config.Retention)
+		info.ExpiresAt = d.Guard.ResultKeptUntil(config.Clock.Now(), config.Retention.Results)
 	}
 	if info.State == retrytype.StateFailed {
 		return zero, asInner(decodeFailure(stored))

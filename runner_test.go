@@ -20,7 +20,7 @@ func (u *topUp) void() error {
 }
 
 func withKeyStore(keys store.DB, strong bool) func(*retryproof.Config) {
-	return func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = keys, strong }
+	return func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = keys, strong }
 }
 
 func TestDo_StoreCallsAndInfo(t *testing.T) {

@@ -16,7 +16,7 @@ var oldSecret, newSecret = strings.Repeat("o", 32), strings.Repeat("n", 32)
 func (a *app) withSecrets(secrets ...string) *app {
 	first := a.Config()
 	return a.replica(func(c *retryproof.Config) {
-		c.FingerprintSecrets, c.KeyStore, c.StrongClaims = secrets, first.KeyStore, first.StrongClaims
+		c.FingerprintSecrets, c.KeyStore, c.Topology.StrongClaims = secrets, first.KeyStore, first.Topology.StrongClaims
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// ShardRule declares which part of a request's scope is its shard key; see Config.ShardKey. With the
+// ShardRule declares which part of a request's scope is its shard key; see Config.Topology.ShardKey. With the
 // zero value, requests have no shard key.
 type ShardRule struct {
 	set       bool
@@ -55,14 +55,14 @@ func (r ShardRule) declaration() string {
 }
 
 // WithShardKey returns a copy of ctx with a shard key, for calls that have no scope to derive one from.
-// If Config.ShardKey is set, [Client.Transact] needs it in order to publish. Calls that take
+// If Config.Topology.ShardKey is set, [Client.Transact] needs it in order to publish. Calls that take
 // an ID, such as [Runner.Report], search every shard without it.
 func WithShardKey(ctx context.Context, key string) context.Context {
 	return core.WithShardKey(ctx, key)
 }
 
 // ShardByHeader takes the shard key of the handler's transaction from a header of the message. It
-// requires Config.ShardKey. The default is the header "shardkey", which holds the key of the
+// requires Config.Topology.ShardKey. The default is the header "shardkey", which holds the key of the
 // transaction that published the message.
 //
 // A message without a key is dead-lettered. A subscription cannot change its rule; see [ErrUnsafeRelease].
@@ -147,7 +147,7 @@ func isShardKey(key string) bool {
 // initSharding completes the options of a new subscription.
 func (s *subscription) initSharding(rule ShardRule) error {
 	if !rule.set {
-		return require(s.shardBy == nil, "ShardByHeader and ShardByJSONField require Config.ShardKey")
+		return require(s.shardBy == nil, "ShardByHeader and ShardByJSONField require Config.Topology.ShardKey")
 	}
 
 	s.batchSize = min(s.batchSize, 1) // a transaction has one shard key
@@ -164,17 +164,17 @@ func checkSharding(db store.DB, config Config) error {
 	_, fenced := core.As[fence](db)
 	regional := fenced || core.WithoutRegion(config.Service) != config.Service
 	return errors.Join(
-		require(config.ShardKey.set, "Config.ShardKey is required on a sharded database"),
+		require(config.Topology.ShardKey.set, "Config.Topology.ShardKey is required on a sharded database"),
 		require(!regional, "a sharded database cannot be combined with Regions, because its shards do not "+
 			"replicate in one order; remove the fence, and the Region in Config.Service"),
-		require(!config.LosslessFailovers, "Config.LosslessFailovers cannot be set on a sharded database, "+
+		require(!config.Topology.LosslessFailovers, "Config.Topology.LosslessFailovers cannot be set on a sharded database, "+
 			"because its heartbeat does not reach the shards"),
 	)
 }
 
 // route returns ctx with the shard key of a request.
 func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.Context {
-	rule := c.config.ShardKey
+	rule := c.config.Topology.ShardKey
 	if rule.set && c.ofMessage(scope) {
 		rule = ShardByCaller() // the caller is already a shard key
 	}
@@ -185,7 +185,7 @@ func (c *Client[Tx]) route(ctx context.Context, scope retrytype.Scope) context.C
 // Otherwise a broker would drop another tenant's event with the same ID, and tenants would share a
 // group for as long as they share a shard.
 func (c *Client[Tx]) addShardKey(ctx context.Context, e *Event) error {
-	if !c.config.ShardKey.set {
+	if !c.config.Topology.ShardKey.set {
 		return nil
 	}
 

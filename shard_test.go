@@ -96,7 +96,7 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 		if _, err := retryproof.New(store.Portable(db), config); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			t.Errorf("without a shard key: got %v, want CodeInvalid", err)
 		}
-		config.ShardKey = retryproof.ShardByCaller()
+		config.Topology.ShardKey = retryproof.ShardByCaller()
 		client, newErr := retryproof.New(store.Portable(db), config)
 
 		var mu sync.Mutex
@@ -154,7 +154,7 @@ func TestShards_RunBackgroundWorkIndependently(t *testing.T) {
 }
 
 func shardByTenant(c *retryproof.Config) {
-	c.ShardKey = retryproof.ShardByCallerUpTo("/")
+	c.Topology.ShardKey = retryproof.ShardByCallerUpTo("/")
 }
 
 func TestShardKey_AppliesToEndpointsNamedLikeSubscriptions(t *testing.T) {
@@ -238,11 +238,11 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 	})
 }
 
-// Applying Config.ShardKey to a message's scope would map the key a second time.
+// Applying Config.Topology.ShardKey to a message's scope would map the key a second time.
 func TestShardKey_OfMessageAppliesInRegion(t *testing.T) {
 	t.Parallel()
 	a := newApp(t, shardByTenant, func(c *retryproof.Config) {
-		c.Service, c.KeyStore, c.StrongClaims = "shop@r1", memory.New(), true
+		c.Service, c.KeyStore, c.Topology.StrongClaims = "shop@r1", memory.New(), true
 	})
 
 	var key string
@@ -267,7 +267,7 @@ func TestShardKey_ChangedRuleStopsRelease(t *testing.T) {
 	t.Parallel()
 	a := newApp(t)
 	rejected := func(rule retryproof.ShardRule, opts ...retryproof.SubscribeOption) bool {
-		b := a.replica(func(c *retryproof.Config) { c.ShardKey = rule })
+		b := a.replica(func(c *retryproof.Config) { c.Topology.ShardKey = rule })
 		b.must(b.Subscribe("payouts", func(context.Context, store.DB, retryproof.Message) error { return nil }, opts...))
 		_, err := retryproof.Once(t.Context(), b.Client, scope, 0, func(context.Context, store.DB) (int, error) { return 0, nil })
 		return errors.Is(err, retryproof.ErrUnsafeRelease)
@@ -372,9 +372,9 @@ func TestNew_RejectsUnsafeCombinations(t *testing.T) {
 		db     store.Transactor[*store.Tx]
 		config retryproof.Config
 	}{
-		"shards and Regions":       {sharded, retryproof.Config{Service: "shop@r1", KeyStore: memory.New(), StrongClaims: true}},
-		"shards and heartbeat":     {sharded, retryproof.Config{Service: "shop", LosslessFailovers: true}},
-		"strong claims in a cache": {single, retryproof.Config{Service: "shop", KeyStore: lossyKeyStore{memory.New()}, StrongClaims: true}},
+		"shards and Regions":       {sharded, retryproof.Config{Service: "shop@r1", KeyStore: memory.New(), Topology: retryproof.TopologyConfig{StrongClaims: true}}},
+		"shards and heartbeat":     {sharded, retryproof.Config{Service: "shop", Topology: retryproof.TopologyConfig{LosslessFailovers: true}}},
+		"strong claims in a cache": {single, retryproof.Config{Service: "shop", KeyStore: lossyKeyStore{memory.New()}, Topology: retryproof.TopologyConfig{StrongClaims: true}}},
 	} {
 		shardByTenant(&tt.config)
 		_, err := retryproof.New(tt.db, tt.config)

@@ -87,7 +87,7 @@ func (r *Runner[Tx, In, Reply, Out]) lostStep(ctx context.Context, g *engine.Gua
 	}
 
 	detail := fmt.Sprintf("the database lost saga %q during its call %q, which had the key %s", at.Saga, at.Step, r.providerKey(g.ID))
-	_, err = c.RecordConflict(ctx, saga, "recovery", detail)
+	_, err = c.recordConflict(ctx, saga, "recovery", detail)
 	return true, err
 }
 

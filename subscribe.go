@@ -26,7 +26,7 @@ import (
 type Message struct {
 	// Source and Service identify the publisher by its [retrytype.InstallationID] and Config.Service. If the
 	// publisher does not use retryproof, Source is the CloudEvents source, if any, and Service is
-	// empty. If the publisher sets Config.ShardKey, Source ends in "/" and the event's shard key.
+	// empty. If the publisher sets Config.Topology.ShardKey, Source ends in "/" and the event's shard key.
 	Source  string
 	Service string
 
@@ -37,14 +37,14 @@ type Message struct {
 	Headers map[string]string
 	Trace   string    // the W3C trace context from the header "traceparent"
 	Attempt int       // the number of this delivery, starting at 1
-	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a [DeadLetter]
+	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a dead letter
 
 	consumer, shardKey string
 }
 
 // Scope returns an idempotency scope for work that the message causes, such as an operation that the
 // handler starts. It is the same for every redelivery and duplicate, also after [RenamedFrom], and
-// differs between subscriptions. Its caller is the message's shard key, if Config.ShardKey is set.
+// differs between subscriptions. Its caller is the message's shard key, if Config.Topology.ShardKey is set.
 func (m Message) Scope() retrytype.Scope {
 	key := retrytype.Derive("msg", m.Source, m.Service, m.Type, m.ID)
 	return retrytype.Scope{Endpoint: messageEndpoint + m.consumer, Caller: m.shardKey, Key: retrytype.Key(key)}
@@ -94,7 +94,7 @@ type subscription struct {
 	concurrency int
 	batchSize   int
 	identify    func(Message) (string, error)
-	shardBy     *messageRule // nil without Config.ShardKey
+	shardBy     *messageRule // nil without Config.Topology.ShardKey
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
@@ -102,12 +102,12 @@ type subscription struct {
 
 // Subscribe makes [Client.Run] pass each message to handle. The message's identity commits in the
 // same transaction as the handler's writes (the inbox pattern), so a redelivery within
-// Config.InboxRetention has no effect.
+// Config.Retention.Inbox has no effect.
 //
 // Every subscription receives every message of its [Types], and the replicas of a service share the work. name has
 // the same syntax as Config.Service. Subscribe to all names before calling Run: a new subscription
 // may not receive events that were sent before it existed. To rename one, use [RenamedFrom], and
-// to remove one, [Client.Unsubscribe]. A subscription that no process has defined for 10 minutes is
+// to remove one, admin.Admin.Unsubscribe. A subscription that no process has defined for 10 minutes is
 // reported as a conflict in package admin.
 //
 // Messages come from Config.Queue. Without one, they are the service's own events, which are then
@@ -121,7 +121,7 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	for _, opt := range opts {
 		opt(s)
 	}
-	if err := s.initSharding(c.config.ShardKey); err != nil {
+	if err := s.initSharding(c.config.Topology.ShardKey); err != nil {
 		return err
 	}
 	s.label = name
@@ -337,13 +337,8 @@ func (c *Client[Tx]) reportReplaced(ctx context.Context, names []string, topic s
 	return err
 }
 
-// Unsubscribe deletes a subscription that the service no longer consumes, and its waiting messages,
-// from the database. A subscription keeps collecting events until it is deleted. If Config.Queue is
-// set, delete it at the broker afterwards.
-//
-// It returns [retrytype.CodeInProgress] until no process has run the subscription for 10 minutes, because a
-// deployment that removes it may still be aborted. After any other error, call Unsubscribe again.
-func (c *Client[Tx]) Unsubscribe(ctx context.Context, name string) error {
+// unsubscribe implements admin.Admin.Unsubscribe.
+func (c *Client[Tx]) unsubscribe(ctx context.Context, name string) error {
 	err := errors.Join(
 		checkName("the subscription's name", name),
 		require(c.consumer(name) == nil, "cannot delete a subscription that this Client consumes; "+

@@ -22,7 +22,7 @@ func Types(types ...string) SubscribeOption {
 
 // RenamedFrom declares that the subscription was renamed. Its waiting messages, handled IDs and
 // dead letters stay under the name it first had, so old and new releases can run together. Keep the
-// option for as long as the subscription exists. Methods of [Client] accept either name.
+// option for as long as the subscription exists. Package admin accepts either name.
 func RenamedFrom(name string) SubscribeOption {
 	return func(s *subscription) { s.formerName = name }
 }
@@ -34,7 +34,7 @@ func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.c
 // WithBatchSize lets up to n waiting messages share a transaction, which is faster for handlers that
 // only insert rows. The default is 1. A message never waits for a batch to fill, and batches shrink
 // if they are slow or conflict. Do not use it if the handler updates rows that other messages update
-// too, or changes transaction-wide state, as SET LOCAL does. With Config.ShardKey it has no effect.
+// too, or changes transaction-wide state, as SET LOCAL does. With Config.Topology.ShardKey it has no effect.
 //
 // In a batch, the middleware calls of all messages are nested around the one transaction.
 // Middleware must then not hold a lock while it calls next, because next runs the middleware for

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
@@ -378,7 +379,7 @@ func TestRedrive_AppliesMessageOnce(t *testing.T) {
 	s.wantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Redrive(ctx, "billing", "b") }))
 	s.want(1, 0, 2)
 
-	s.must(s.Redrive(ctx, "billing", "a", retryproof.WithBody([]byte("fixed"))))
+	s.must(admin.New(s.Client).RedriveWithBody(ctx, "billing/a", []byte("fixed"), "olga", "typo"))
 	s.must(s.Redrive(ctx, "billing", "b"))
 	s.want(2, 0, 0)
 	for _, err := range []error{s.Redrive(ctx, "billing", "a"), s.Redrive(ctx, "other", "a"), s.Discard(ctx, "billing", "a")} {

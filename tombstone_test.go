@@ -84,7 +84,7 @@ func TestDo_TakesFreedKeyWhileKeyStoreIsDown(t *testing.T) {
 
 func TestVoid_StrongClaimAloneIsNotReportedAsVoid(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.StrongClaims = memory.New(), true }))
+	m := newMailer(newApp(t, func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = memory.New(), true }))
 	m.db.intercept = func(name string, call func() error) error {
 		if strings.HasPrefix(name, "operation.") {
 			return store.Unavailable(errBoom)
@@ -98,7 +98,7 @@ func TestVoid_StrongClaimAloneIsNotReportedAsVoid(t *testing.T) {
 	for range 2 {
 		_, err = m.op.Do(t.Context(), scope, "ann")
 		equal(t, "the request", retrytype.CodeOf(err), retrytype.CodeVoid)
-		m.clock.Advance(2 * m.Config().Retention)
+		m.clock.Advance(2 * m.Config().Retention.Results)
 	}
 }
 

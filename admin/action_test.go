@@ -258,7 +258,7 @@ func TestDismiss_LostReplyKeepsNewerConflict(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	id := s.unknown("ann", "k")
-	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged twice: ch_2"))
+	must(admin.New(s.client).RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged twice: ch_2"))
 
 	s.db.update = func(name string, call func() error) error {
 		if err := call(); err != nil || name != "conflict.dismiss" {
@@ -268,7 +268,7 @@ func TestDismiss_LostReplyKeepsNewerConflict(t *testing.T) {
 		return store.Unconfirmed(errTimeout)
 	}
 	s.submit(s.Admin, command(admin.Dismiss, id), admin.Unconfirmed)
-	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged again: ch_3"))
+	must(admin.New(s.client).RecordConflict(t.Context(), retrytype.ID(id), "audit", "charged again: ch_3"))
 
 	s.clock.Advance(5 * time.Second)
 	s.step("admin")

@@ -92,7 +92,7 @@ func (a *activity) snapshot() (minutes []minute, recent []event) {
 // Only the first call has an effect.
 func (a *Admin) watchActivity() (err error) {
 	sample := func(ctx context.Context) (int, error) {
-		stats, err := a.client.Stats(ctx)
+		stats, err := a.Stats(ctx)
 		a.activity.recordLag(stats.OldestEventAt)
 		return 0, err
 	}

@@ -5,7 +5,7 @@
 // Mount [Admin.Handler] in the service, or call the methods of [Admin] from your own tools. The
 // command "retryproof admin" does the same through that handler, or with only a database URL.
 //
-// Every change goes through [Admin.Submit], which stores an audit record before anything runs.
+// An operator's change goes through [Admin.Submit], which stores an audit record before anything runs.
 package admin
 
 import (
@@ -39,10 +39,7 @@ type Admin struct {
 // parameter for the transaction.
 type client interface {
 	AddObserver(retryproof.Observer)
-	FailingTasks(time.Duration) []string
 	AddTask(retryproof.Task) error
-	Stats(context.Context) (retryproof.Stats, error)
-	DeadLetters(context.Context, string, *retryproof.DeadLetter, int) ([]retryproof.DeadLetter, error)
 }
 
 // New returns an Admin for the client's service. It performs no I/O.
@@ -63,7 +60,7 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	config := retryproof.Config{
 		Service:  service,
 		Logger:   slog.New(slog.DiscardHandler),
-		ShardKey: retryproof.ShardByCaller(), // the tool makes no requests
+		Topology: retryproof.TopologyConfig{ShardKey: retryproof.ShardByCaller()}, // the tool makes no requests
 	}
 	c, err := retryproof.New(store.Portable(db), config)
 	if err != nil {
@@ -141,7 +138,7 @@ func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 
 // status also returns the result of [Admin.countOperations].
 func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string]*control.Queue, error) {
-	stats, err := a.client.Stats(ctx)
+	stats, err := a.Stats(ctx)
 	if err != nil {
 		return Status{}, nil, err
 	}
@@ -153,7 +150,7 @@ func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string
 		OutboxEvents:      stats.OutboxEvents,
 		OldestEventAt:     stats.OldestEventAt,
 		ConsumerLag:       stats.ConsumerLag,
-		FailingTasks:      a.client.FailingTasks(time.Minute),
+		FailingTasks:      a.FailingTasks(time.Minute),
 	}
 	if a.service.Detached {
 		s.ConsumerLag = -1

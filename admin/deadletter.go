@@ -3,10 +3,12 @@ package admin
 import (
 	"context"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
 	"github.com/retryproof/retryproof/retrytype"
@@ -15,7 +17,7 @@ import (
 // DeadLetter is an event that could not be sent, or a message that could not be handled.
 type DeadLetter struct {
 	// ID identifies the dead letter as a target of [Redrive] or [Discard]. It consists of the
-	// subscription's name, a slash and the percent-encoded ID of the [retryproof.DeadLetter].
+	// subscription's name, a slash and a percent-encoded key.
 	ID string `json:"id"`
 
 	// Subscription names the subscription that could not handle the message. It is empty for an
@@ -32,6 +34,9 @@ type DeadLetter struct {
 	Attempts int       `json:"attempts"`
 	Reason   string    `json:"reason"` // the error of the last failed attempt
 	At       time.Time `json:"at"`
+
+	// Message is the complete message, with its headers and its exact body.
+	Message retryproof.Message `json:"-"`
 }
 
 // DeadLetters lists the dead letters of the outbox and then of each subscription, oldest first.
@@ -63,24 +68,26 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 
 func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscription string) error {
 	for {
-		var after *retryproof.DeadLetter
+		var after *control.DeadLetter
 		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == subscription && !p.last.At.IsZero() {
-			after = &retryproof.DeadLetter{Subscription: subscription, ID: id, At: p.last.At}
+			after = &control.DeadLetter{ID: id, At: p.last.At}
 		}
 
-		rows, err := a.client.DeadLetters(ctx, subscription, after, engine.ScanPage)
+		rows, err := a.service.DeadLetters(ctx, subscription, after, engine.ScanPage)
 		for _, d := range rows {
+			message := d.Message.(retryproof.Message)
 			item := DeadLetter{
+				Message:      message,
 				ID:           subscription + "/" + url.PathEscape(d.ID),
 				Subscription: subscription,
-				Type:         retrytype.EscapeID(d.Message.Type),
-				Group:        retrytype.EscapeID(d.Message.Group),
-				Body:         codec.Display(d.Message.Body),
-				Attempts:     d.Message.Attempt,
+				Type:         retrytype.EscapeID(message.Type),
+				Group:        retrytype.EscapeID(message.Group),
+				Body:         codec.Display(message.Body),
+				Attempts:     message.Attempt,
 				Reason:       d.Reason,
 				At:           d.At,
 			}
-			if !p.offer(item, cursor{Name: subscription, At: d.At, ID: url.PathEscape(d.ID)}, item.ID, d.Message.ID, item.Type, item.Reason) {
+			if !p.offer(item, cursor{Name: subscription, At: d.At, ID: url.PathEscape(d.ID)}, item.ID, message.ID, item.Type, item.Reason) {
 				return err
 			}
 		}
@@ -88,4 +95,28 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscr
 			return err
 		}
 	}
+}
+
+// RedriveWithBody is like the action [Redrive], but replaces the body, which may be malformed. The ID
+// of the event or message stays the same. id is that of a [DeadLetter]; actor and reason are as in [Command].
+//
+// The body is not kept in the audit log, so the action cannot be queued. It returns
+// [retrytype.CodeNotFound] unless the Admin's client has the subscription.
+func (a *Admin) RedriveWithBody(ctx context.Context, id string, body []byte, actor, reason string) error {
+	if err := retryproof.CheckExternalCall(ctx); err != nil {
+		return err
+	}
+	if err := control.CheckAudit(actor, reason); err != nil {
+		return err
+	}
+	subscription, target, _ := strings.Cut(id, "/")
+	key, err := url.PathUnescape(target)
+	if err != nil || key == "" {
+		return invalid("%.100q is not the ID of a dead letter", id)
+	}
+
+	action := &control.Action{Kind: control.Redrive, Name: subscription, Target: target, Actor: actor, Reason: reason}
+	return a.service.Audit(ctx, action, func() error {
+		return a.service.Redrive(ctx, subscription, key, append([]byte{}, body...)) // nil would keep the body
+	})
 }

@@ -129,7 +129,7 @@ func TestRetention_ClearsErrorsInAuditRecords(t *testing.T) {
 	failed := s.submit(s.Admin, resolution(retrytype.StateSucceeded, `{"id": "ch_1"}`, id), admin.Failed)
 	s.commitErr = nil
 	s.submit(s.Admin, resolution(retrytype.StateSucceeded, `{"id": "ch_1"}`, id), admin.Done)
-	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address))
+	must(admin.New(s.client).RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address))
 	s.submit(s.Admin, command(admin.Dismiss, id), admin.Done)
 
 	s.clock.Advance(89 * day)
@@ -140,5 +140,5 @@ func TestRetention_ClearsErrorsInAuditRecords(t *testing.T) {
 	s.step("prune")
 	equal(t, "copies", s.copies(s.db, address), 0)
 	equal(t, "reason", s.wantStatus(failed, admin.Failed).Reason, "ticket 7")
-	equal(t, "recorded again", must(s.client.RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address)), false)
+	equal(t, "recorded again", must(admin.New(s.client).RecordConflict(t.Context(), retrytype.ID(id), "bank", "paid by "+address)), false)
 }

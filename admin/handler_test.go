@@ -119,7 +119,7 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	s.callErr, s.handleErr = errors.New(markup), retrytype.Reject(retrytype.CodePermanent, markup, nil)
 
 	id := s.unknown(markup, markup)
-	must(s.client.RecordConflict(t.Context(), retrytype.ID(id), markup, markup))
+	must(admin.New(s.client).RecordConflict(t.Context(), retrytype.ID(id), markup, markup))
 	s.deadLetters(retryproof.Event{ID: markup, Type: markup, Group: markup, Body: []byte(markup + "\xff")})
 	s.submit(s.Admin, admin.Command{Kind: admin.Retry, Targets: []string{markup}, Actor: markup, Reason: markup}, admin.Failed)
 

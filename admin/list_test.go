@@ -17,7 +17,7 @@ func TestLists_PageFilterAndExcludeOtherServices(t *testing.T) {
 		for i := range 5 {
 			text := "User" + strconv.Itoa(i)
 			id := service.unknown(text, "k")
-			must(service.client.RecordConflict(t.Context(), retrytype.ID(id), "audit", text))
+			must(admin.New(service.client).RecordConflict(t.Context(), retrytype.ID(id), "audit", text))
 			service.deadLetters(retryproof.Event{Type: text})
 			service.submit(service.Admin, command(admin.Erase, text), admin.Done)
 			service.clock.Advance(time.Duration(i%2) * time.Second) // some times are equal

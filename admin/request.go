@@ -306,7 +306,7 @@ func (r Request) texts() []string {
 
 // Conflict reports that a provider's evidence contradicts an operation's record: for example, a
 // call succeeded after it had been recorded as failed. The stored state does not change. Conflicts
-// also come from [retryproof.Client.RecordConflict], and from a Commit function that ends its
+// also come from admin.Admin.RecordConflict, and from a Commit function that ends its
 // transaction itself. A subscription or operation that no process can run is a conflict too, with an ID
 // such as "operation charge". An operator corrects the cause and then submits [Dismiss].
 type Conflict struct {

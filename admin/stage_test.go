@@ -128,7 +128,7 @@ func TestWork_FindsIdleWorkBehindBacklog(t *testing.T) {
 
 func TestWork_PagesThroughFinishedWorkNewestFirst(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, func(c *retryproof.Config, _ *operation) { c.OperationRetention = 45 * day })
+	s := newShop(t, func(c *retryproof.Config, _ *operation) { c.Retention.Operations = 45 * day })
 	s.callErr = nil
 	for i := range 150 { // these come first in the index, and are not listed
 		must(s.once("bob", strconv.Itoa(i)))

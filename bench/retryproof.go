@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/kafka"
@@ -164,7 +165,7 @@ const copyEvents = `INSERT INTO library.outbox_events
 	FROM library.outbox_events, generate_series(1, $2::int / $1::int) n
 	LIMIT $2::int - $1::int`
 
-// largeBacklog benchmarks an outbox with many unsent events. It times Client.Stats and verifies its
+// largeBacklog benchmarks an outbox with many unsent events. It times admin.Admin.Stats and verifies its
 // event count, then measures this process's peak memory while the events are relayed.
 func largeBacklog(t *trial) ([]float64, error) {
 	to := &receiver{}
@@ -181,13 +182,13 @@ func largeBacklog(t *trial) ([]float64, error) {
 	}
 
 	began := time.Now()
-	stats, err := client.Stats(t.ctx)
+	stats, err := admin.New(client).Stats(t.ctx)
 	took := time.Since(began)
 	if err != nil {
 		return nil, err
 	}
 	if stats.OutboxEvents != int64(t.backlog) {
-		return nil, fmt.Errorf("Client.Stats reports %d outbox events, want %d", stats.OutboxEvents, t.backlog)
+		return nil, fmt.Errorf("admin.Admin.Stats reports %d outbox events, want %d", stats.OutboxEvents, t.backlog)
 	}
 
 	t.background(client.Run)

@@ -55,7 +55,7 @@ func scenarios() []scenario {
 		{"idle", "Idle payment service", []string{"database round trips/s", "% of a core"}, []*contender{
 			{name: "retryproof", run: serveIdle},
 		}},
-		{"backlog", "Large backlog", []string{"ms per Client.Stats call", "peak memory in MB while relaying"}, []*contender{
+		{"backlog", "Large backlog", []string{"ms per admin.Admin.Stats call", "peak memory in MB while relaying"}, []*contender{
 			{name: "retryproof", run: largeBacklog},
 		}},
 	})

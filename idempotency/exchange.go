@@ -67,7 +67,7 @@ func (x *exchange) admit(void func() error) bool {
 	if err == nil {
 		err = x.read()
 	}
-	if key := x.runtime.ShardKey.KeyOf(x.scope.Caller); err == nil && key != "" {
+	if key := x.runtime.Topology.ShardKey.KeyOf(x.scope.Caller); err == nil && key != "" {
 		x.r = x.r.WithContext(core.WithShardKey(x.r.Context(), key))
 	}
 	if err == nil && x.statusCheck {

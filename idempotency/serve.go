@@ -29,7 +29,7 @@ type Route[In, Out any] struct {
 
 	// Pending returns the response to send while the operation's outcome is unknown. Its status
 	// defaults to 202. If Pending is nil, clients get 503. Leave it nil if any client, such as a
-	// webhook sender, would take 202 for success. With retryproof.Config.StrongClaims, clients
+	// webhook sender, would take 202 for success. With retryproof.Config.Topology.StrongClaims, clients
 	// still get 503 while an interrupted attempt could free the key.
 	Pending func(in In, id retrytype.ID) Response
 

@@ -20,7 +20,7 @@ const statusParameter = "idempotency=resolve"
 //
 // If the key was never used, the check voids it: a delayed request with that key can never run, so
 // the client may safely start over. A voided key is stored permanently. A transactional route
-// deletes a used key after retryproof.Config.Retention and cannot tell it from an unused one, so a
+// deletes a used key after retryproof.Config.Retention.Results and cannot tell it from an unused one, so a
 // later check reports VOID, unless it carries Repeatability-First-Sent and deadline.Gate rejects it.
 //
 // The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -219,7 +220,7 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 		detail := fmt.Sprintf("dispute or refund %s of charge %s does not match this payment's successful charge, "+
 			"or the amounts recorded for it; check it at the processor",
 			m.Adjustments[0].Ref, m.chargeID)
-		_, conflictErr := s.client.RecordConflict(ctx, m.PaymentID, source, detail)
+		_, conflictErr := admin.New(s.client).RecordConflict(ctx, m.PaymentID, source, detail)
 		err = cmp.Or(conflictErr, err)
 	}
 	return booked, err
@@ -270,7 +271,7 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 		err = ErrNotAdjustable
 	} else if exceeds {
 		detail := "after dispute or refund " + m.Adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
-		_, err = s.client.RecordConflict(ctx, id, source, detail)
+		_, err = admin.New(s.client).RecordConflict(ctx, id, source, detail)
 	}
 	return len(booked), err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -150,7 +151,7 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 		return 0, nil
 	}
 
-	stats, err := s.client.Stats(ctx)
+	stats, err := admin.New(s.client).Stats(ctx)
 	if err != nil {
 		return 0, err
 	}

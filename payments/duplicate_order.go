@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -68,7 +69,7 @@ func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID)
 	}
 
 	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", first)
-	isNew, err := s.client.RecordConflict(ctx, id, "ledger", detail)
+	isNew, err := admin.New(s.client).RecordConflict(ctx, id, "ledger", detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_duplicate_orders_total", 1)
 	}

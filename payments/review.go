@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -118,7 +119,7 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 	}
 
 	for _, detail := range details {
-		if _, err := s.client.RecordConflict(ctx, p.ID, "ledger", detail); err != nil {
+		if _, err := admin.New(s.client).RecordConflict(ctx, p.ID, "ledger", detail); err != nil {
 			return err
 		}
 	}

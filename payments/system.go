@@ -67,18 +67,22 @@ func New(deps Deps, config Config) (*System, error) {
 
 func (s *System) initClient() (err error) {
 	s.client, err = retryproof.New(store.Portable(s.fencedDB()), retryproof.Config{
-		Service:           ServiceName,
-		Queue:             tracedQueue{s.deps.Queue, s.deps.Tracer},
-		Retention:         s.config.ResponseTTL,
-		InboxRetention:    s.config.InboxRetention,
-		Timeout:           s.config.Deadline,
-		ClockSkew:         s.config.Margin,
-		KeyStore:          s.deps.KeyStore,
-		StrongClaims:      s.deps.StrongClaims,
-		LosslessFailovers: s.deps.LosslessFailovers,
-		Superseded:        s.deps.Superseded,
-		IDPrefixes:        map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
-		Unrelated:         []string{"service *"}, // the name is fixed
+		Service: ServiceName,
+		Queue:   tracedQueue{s.deps.Queue, s.deps.Tracer},
+		Retention: retryproof.RetentionConfig{
+			Results: s.config.ResponseTTL,
+			Inbox:   s.config.InboxRetention,
+		},
+		Timeout:   s.config.Deadline,
+		ClockSkew: s.config.Margin,
+		KeyStore:  s.deps.KeyStore,
+		Topology: retryproof.TopologyConfig{
+			StrongClaims:      s.deps.StrongClaims,
+			LosslessFailovers: s.deps.LosslessFailovers,
+			Superseded:        s.deps.Superseded,
+		},
+		IDPrefixes: map[string]string{"pay": "payments", "ref": "payments/*/refunds"},
+		Unrelated:  []string{"service *"}, // the name is fixed
 
 		FingerprintSecrets: s.config.FingerprintSecrets,
 		Outbox: retryproof.OutboxConfig{

@@ -87,7 +87,7 @@ type replica struct {
 	world   *world
 	handler http.Handler
 	tasks   func() []retryproof.Task
-	stats   func(context.Context) (retryproof.Stats, error)
+	stats   func(context.Context) (control.Stats, error)
 	control *control.Service
 	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/testservice"
@@ -297,11 +298,11 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 			client := r.system.Client()
 
 			// Remove any dead letter with this ID left by an earlier input.
-			err := client.Discard(t.Context(), "merchant-credit", id)
+			err := client.Control().Discard(t.Context(), "merchant-credit", id)
 			if err != nil && retrytype.CodeOf(err) != retrytype.CodeNotFound {
 				t.Fatal(err)
 			}
-			before, err := client.Stats(t.Context())
+			before, err := admin.New(client).Stats(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -321,7 +322,7 @@ func FuzzMessage_AppliedOrDeadLettered(f *testing.F) {
 				t.Errorf("%s: the next credit: got %d, %v, want 3000", name, balance, err)
 			}
 
-			after, err := client.Stats(t.Context())
+			after, err := admin.New(client).Stats(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -165,7 +165,7 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.api = server.URL + "/admin/"
 
 	id, letter := u.admin(0, "UNKNOWN", "unknown"), u.admin(0, "billing", "dead-letters")
-	_, err = u.client.RecordConflict(t.Context(), retrytype.ID(id), "test", "paid twice")
+	_, err = admin.New(u.client).RecordConflict(t.Context(), retrytype.ID(id), "test", "paid twice")
 	u.must(err)
 	u.admin(2, "target", "redrive --reason r "+id)
 	u.admin(2, "--reply", "resolve --state SUCCEEDED --reply ch_1 --reason r "+id)

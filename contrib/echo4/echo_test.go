@@ -13,6 +13,7 @@ import (
 	"github.com/labstack/echo/v4"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	retryecho "github.com/retryproof/retryproof/contrib/echo4"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
@@ -55,7 +56,7 @@ func (f fixture) postTwice(h http.Handler, status int, writes int64) {
 		r.Header.Set(idempotency.HeaderKey, "k")
 		h.ServeHTTP(w, r)
 
-		stats, err := f.client.Stats(f.Context())
+		stats, err := admin.New(f.client).Stats(f.Context())
 		if err != nil || w.Code != status || stats.OutboxEvents != writes {
 			f.Errorf("got %d %s with %d writes (%v), want %d with %d", w.Code, w.Body, stats.OutboxEvents, err, status, writes)
 		}

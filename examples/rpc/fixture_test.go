@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/examples/rpc"
 	"github.com/retryproof/retryproof/examples/rpc/shop"
 	"github.com/retryproof/retryproof/store"
@@ -107,7 +108,7 @@ func (o *orders) Watch(order *shop.Order, s grpc.ServerStreamingServer[shop.Rece
 // events returns the number of committed outbox events.
 func (o *orders) events(t *testing.T) int {
 	t.Helper()
-	stats, err := o.client.Stats(t.Context())
+	stats, err := admin.New(o.client).Stats(t.Context())
 	check(t, err)
 	return int(stats.OutboxEvents)
 }

@@ -275,7 +275,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if err != nil {
 		return err
 	}
-	return s.Redrive(ctx, a.Name, letter)
+	return s.Redrive(ctx, a.Name, letter, nil)
 }
 
 // checkNotRevived returns an error if the database may have lost the end of a queued action. The

@@ -54,8 +54,9 @@ type Service struct {
 	// Inspect returns a source with which to read a queue that this process does not run, or nil.
 	Inspect func(kind, name string) scheduler.Source
 
-	Subscribed       func(subscription string) bool
-	Redrive, Discard func(ctx context.Context, subscription, id string) error
+	Subscribed func(subscription string) bool
+
+	Operator
 
 	actions    *scheduler.Queue[Action]
 	polls      atomic.Int64 // see [Service.skipPoll]

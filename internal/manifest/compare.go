@@ -64,7 +64,7 @@ func compareKeys(r Release, m *Manifest) error {
 		return err
 	}
 	if differ(r.Homes, m.Homes) {
-		return Unsafe("Fence.Homes or Config.StrongClaims differs from what %q has used. Restore it", m.Service)
+		return Unsafe("Fence.Homes or Config.Topology.StrongClaims differs from what %q has used. Restore it", m.Service)
 	}
 
 	for _, q := range r.Queues {
@@ -86,9 +86,9 @@ func compareKeys(r Release, m *Manifest) error {
 func compareShardRules(r Release, m *Manifest) error {
 	if m.established() && r.ShardRule != m.ShardRule {
 		if m.ShardRule == "" {
-			return Unsafe("earlier releases have stored their records without shard keys. Remove Config.ShardKey")
+			return Unsafe("earlier releases have stored their records without shard keys. Remove Config.Topology.ShardKey")
 		}
-		return Unsafe("Config.ShardKey differs from earlier releases. Restore `ShardKey: retryproof.%s`", m.ShardRule)
+		return Unsafe("Config.Topology.ShardKey differs from earlier releases. Restore `ShardKey: retryproof.%s`", m.ShardRule)
 	}
 
 	for _, q := range r.Queues {

@@ -66,7 +66,7 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 		"renamed second service":      {[]Release{web(), billing, release("bills", "web").declaring("service shop")}, `Service: "billing"`},
 		"changed shard rule":          {[]Release{web().shardedBy("x"), web().shardedBy("y")}, "ShardKey: retryproof.x"},
 		"removed shard rule":          {[]Release{web().shardedBy("x"), web()}, "ShardKey: retryproof.x"},
-		"added shard rule":            {[]Release{web(), web().shardedBy("x")}, "Remove Config.ShardKey"},
+		"added shard rule":            {[]Release{web(), web().shardedBy("x")}, "Remove Config.Topology.ShardKey"},
 	} {
 		db := memory.New()
 		for i, r := range tt.releases {

@@ -60,7 +60,7 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	s.lineage = lineage
 }
 
-// TrustFailovers implements retryproof.Config.LosslessFailovers.
+// TrustFailovers implements retryproof.Config.Topology.LosslessFailovers.
 func (g *Gate) TrustFailovers() {
 	g.lossless.Store(true)
 	step := func(ctx context.Context) (int, error) {

@@ -48,7 +48,7 @@ type Config struct {
 	GiveUpAfter time.Duration
 
 	// Retention is the least time for which a duplicate of a finished notification is recognized. The
-	// default and minimum is the client's InboxRetention. In a service with a Region, there is no limit.
+	// default and minimum is the client's Retention.Inbox. In a service with a Region, there is no limit.
 	Retention time.Duration
 
 	// Outdated is called before each send. If it returns true, the message is rejected instead. Optional.
@@ -123,7 +123,7 @@ func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*No
 	}
 	config.Timeout = cmp.Or(config.Timeout, 25*time.Second)
 	config.GiveUpAfter = cmp.Or(config.GiveUpAfter, 24*time.Hour)
-	config.Retention = max(config.Retention, client.Config().InboxRetention)
+	config.Retention = max(config.Retention, client.Config().Retention.Inbox)
 
 	n := &Notifier[Tx]{Reader: NewReader(client, name), client: client, config: config}
 	for _, provider := range slices.Sorted(maps.Keys(config.Channels)) {

@@ -188,14 +188,14 @@ func TestRun_DropsMessageThatBecomesOutdated(t *testing.T) {
 func TestRun_SendsWithStrongClaimsAndRegions(t *testing.T) {
 	t.Parallel()
 	for name, config := range map[string]retryproof.Config{
-		"strong claims": {StrongClaims: true},
+		"strong claims": {Topology: retryproof.TopologyConfig{StrongClaims: true}},
 		"a Region":      {Service: "shop@eu"},
-		"both":          {Service: "shop@eu", StrongClaims: true},
+		"both":          {Service: "shop@eu", Topology: retryproof.TopologyConfig{StrongClaims: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(w *world) {
 				w.config = config
-				if config.StrongClaims {
+				if config.Topology.StrongClaims {
 					w.config.KeyStore = memory.New()
 				} else { // the recipient's home does not matter
 					homes := region.Homes{Regions: []string{"eu", "us"}, Table: map[string]string{"ann": "us"}}

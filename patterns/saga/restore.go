@@ -77,6 +77,6 @@ func (s *Saga[T, S]) checkForeignKey(ctx context.Context, scope retrytype.Scope,
 
 func (s *Saga[T, S]) reportLost(ctx context.Context, scope retrytype.Scope, key, problem string) error {
 	detail := fmt.Sprintf("saga %q: a provider has a call with the key %s, but %s", s.name, key, problem)
-	_, err := s.client.RecordConflict(ctx, s.ID(scope), "restore", detail)
+	_, err := s.client.Control().RecordConflict(ctx, s.ID(scope), "restore", detail)
 	return err
 }

@@ -38,7 +38,7 @@ func newService(t *testing.T) *service {
 	t.Helper()
 	t.Parallel()
 	db, now := memory.New(), clocktest.New(start)
-	client, err := retryproof.New(db, retryproof.Config{Service: "subscriptions", Retention: retention, Clock: now})
+	client, err := retryproof.New(db, retryproof.Config{Service: "subscriptions", Retention: retryproof.RetentionConfig{Results: retention}, Clock: now})
 	if err != nil {
 		t.Fatal(err)
 	}

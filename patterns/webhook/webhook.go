@@ -110,7 +110,7 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], 
 
 	// The record outlives any redelivery of the message that caused it. Writable Regions cannot delete it.
 	if !strings.Contains(client.Config().Service, "@") {
-		op.TombstoneRetention = client.Config().InboxRetention
+		op.TombstoneRetention = client.Config().Retention.Inbox
 	}
 
 	var err error

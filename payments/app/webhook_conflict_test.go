@@ -86,7 +86,7 @@ func TestConflict_SurvivesCrashBeforeAlert(t *testing.T) {
 	if got := listed[admin.Conflict](w, "conflicts"); len(got) != 1 {
 		t.Errorf("got %+v, want one open conflict", got)
 	}
-	if stats, err := w.system.Client().Stats(t.Context()); err != nil || stats.Conflicts != 1 {
+	if stats, err := admin.New(w.system.Client()).Stats(t.Context()); err != nil || stats.Conflicts != 1 {
 		t.Errorf("got %+v, %v, want one conflict", stats, err)
 	}
 }

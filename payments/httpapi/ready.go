@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/internal/hops"
@@ -105,7 +106,7 @@ func (s *Server) checkClaims(ctx context.Context) error {
 // receive them from it.
 func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
 	const impact = "payments are accepted, but crediting them to merchants is delayed: "
-	for _, task := range s.client.FailingTasks(stalledAfter) {
+	for _, task := range admin.New(s.client).FailingTasks(stalledAfter) {
 		if task == "relay" || strings.HasPrefix(task, "consume:") {
 			return retrytype.Reject(retrytype.CodeUnavailable, impact+"background task "+task+" keeps failing", nil)
 		}
@@ -115,7 +116,7 @@ func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
 	}
 
 	// Another process may have sent the events since.
-	stats, err := s.client.Stats(ctx)
+	stats, err := admin.New(s.client).Stats(ctx)
 	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
 		return retrytype.Reject(retrytype.CodeUnavailable, impact+"events cannot be sent to the queue", err)
 	}

@@ -174,7 +174,7 @@ func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
 }
 
 func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
-	stats, err := r.client.Stats(ctx)
+	stats, err := admin.New(r.client).Stats(ctx)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
@@ -201,7 +202,7 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 // recordConflict flags for an operator that a payment or refund contradicts the processor's
 // records, and counts the conflict in the metrics if it is new.
 func (s *Service) recordConflict(ctx context.Context, id retrytype.ID, source, detail string) error {
-	isNew, err := s.system.Client().RecordConflict(ctx, id, source, detail)
+	isNew, err := admin.New(s.system.Client()).RecordConflict(ctx, id, source, detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_psp_conflicts_total", 1)
 	}

@@ -168,7 +168,7 @@ func TestCost_OfAnIdleHour(t *testing.T) {
 				requests := used.requests * parts
 				t.Logf("an idle hour with %s: %d requests, %v write and %v read units",
 					c.name, requests, used.writes*float64(parts), used.reads*float64(parts))
-				equal(t, "failing tasks", len(a.FailingTasks(0)), 0)
+				equal(t, "failing tasks", len(admin.New(a.Client).FailingTasks(0)), 0)
 				if requests > c.requests {
 					t.Errorf("want at most %d requests", c.requests)
 				}

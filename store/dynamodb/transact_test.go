@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/testservice"
 	"github.com/retryproof/retryproof/retrytype"
@@ -82,7 +83,7 @@ func TestKeysTx_CommitsApplicationItems(t *testing.T) {
 		}
 	}
 
-	stats, err := app.Stats(t.Context())
+	stats, err := admin.New(app).Stats(t.Context())
 	items, scanErr := client.Scan(t.Context(), &sdk.ScanInput{TableName: &orders, ConsistentRead: aws.Bool(true)})
 	if err != nil || scanErr != nil || stats.OutboxEvents != 1 || items.Count != 1 {
 		t.Errorf("got %d events (%v) and %d orders (%v), want one each", stats.OutboxEvents, err, items.Count, scanErr)

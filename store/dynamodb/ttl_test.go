@@ -50,9 +50,9 @@ func TestTTL_FollowsTheRetentionOfEachWriter(t *testing.T) {
 	metered(t, false, func(t *testing.T, a *app, _ *meter) {
 		t.Helper()
 		a.respond("K1", "first")
-		lengthened := newApp(t, a.sdk, a.table, retryproof.Config{Retention: 60 * day})
+		lengthened := newApp(t, a.sdk, a.table, retryproof.Config{Retention: retryproof.RetentionConfig{Results: 60 * day}})
 		lengthened.respond("K2", "first")
-		other := newApp(t, a.sdk, a.table, retryproof.Config{Service: "search", Retention: day, Unrelated: []string{"service *"}})
+		other := newApp(t, a.sdk, a.table, retryproof.Config{Service: "search", Retention: retryproof.RetentionConfig{Results: day}, Unrelated: []string{"service *"}})
 		other.respond("K1", "first")
 
 		a.advance(2 * day)

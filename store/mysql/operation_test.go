@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/mysql"
 )
@@ -78,12 +79,12 @@ func subscribeWithProcedure(t *testing.T, config mysql.Config) {
 	defer cancel()
 
 	var total int
-	var dead []retryproof.DeadLetter
-	for total < others || len(dead) == 0 {
+	var dead admin.Page[admin.DeadLetter]
+	for total < others || len(dead.Items) == 0 {
 		for _, task := range client.Tasks() {
 			_, _ = task.RunOnce(ctx)
 		}
-		dead, err = client.DeadLetters(ctx, "billing", nil, 2)
+		dead, err = admin.New(client).DeadLetters(ctx, admin.Filter{})
 		must(t, err, handle.QueryRow("SELECT coalesce(sum(amount), 0) FROM credits").Scan(&total))
 		if total > others {
 			t.Fatalf("credited %d, want %d", total, others)

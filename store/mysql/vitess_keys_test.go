@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
@@ -47,7 +48,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 
 	// release makes one request of each kind, and returns their codes.
 	release := func(key retryproof.ShardRule) [2]retrytype.Code {
-		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", Unrelated: []string{"service *"}, ShardKey: key})
+		client, err := retryproof.New(s.open(), retryproof.Config{Service: "till", Unrelated: []string{"service *"}, Topology: retryproof.TopologyConfig{ShardKey: key}})
 		must(t, err)
 		sms, err := retryproof.Define(client, "sms", retryproof.Operation[*sql.Tx, int, int, int]{
 			Repeat: retryproof.Never(),
@@ -71,7 +72,7 @@ func (s *shop) rejectsChangedShardKey(t *testing.T) {
 // It must not matter which tenants share a shard.
 func (s *shop) handlesSharedIDForEachKey(t *testing.T) {
 	tenants := tenantNames(6)
-	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", Unrelated: []string{"service *"}, ShardKey: byCaller, Logger: s.logger()})
+	client, err := retryproof.New(s.open(), retryproof.Config{Service: "desk", Unrelated: []string{"service *"}, Topology: retryproof.TopologyConfig{ShardKey: byCaller}, Logger: s.logger()})
 	must(t, err)
 	notify, err := retryproof.Define(client, "notify", retryproof.Operation[*sql.Tx, int, int, int]{
 		Repeat: retryproof.Never(),
@@ -91,8 +92,8 @@ func (s *shop) handlesSharedIDForEachKey(t *testing.T) {
 	await(t, "the queue", func(context.Context) error {
 		return errors.Join(equal("events", s.count("retryproof_outbox_events"), 0), equal("messages", s.count("retryproof_queue_messages"), 0))
 	})
-	letters, err := client.DeadLetters(t.Context(), "log", nil, 10)
-	must(t, err, equal("dead letters", len(letters), 0), equal("handled", s.count("retryproof_inbox"), len(tenants)))
+	letters, err := admin.New(client).DeadLetters(t.Context(), admin.Filter{})
+	must(t, err, equal("dead letters", len(letters.Items), 0), equal("handled", s.count("retryproof_inbox"), len(tenants)))
 }
 
 // A route that an earlier release served in another way looks for that release's record too.

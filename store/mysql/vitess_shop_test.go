@@ -56,7 +56,7 @@ func serveShop(listen, database, provider string) error {
 
 func newClient(db *mysql.Store, config retryproof.Config) (*retryproof.Client[*sql.Tx], error) {
 	config.Service = "shop"
-	config.ShardKey = retryproof.ShardByCaller()
+	config.Topology.ShardKey = retryproof.ShardByCaller()
 	return retryproof.New(db, config)
 }
 

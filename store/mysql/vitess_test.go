@@ -113,8 +113,8 @@ func TestVitess_RejectsUnsafeSetups(t *testing.T) { //nolint:paralleltest // see
 
 	k.migrate(keysOnly)
 	_, err := retryproof.New(newStore(t, k.db, sharded), retryproof.Config{Service: "shop"})
-	if !strings.Contains(fmt.Sprint(err), "Config.ShardKey") {
-		t.Errorf("got %v, want an error that names Config.ShardKey", err)
+	if !strings.Contains(fmt.Sprint(err), "Config.Topology.ShardKey") {
+		t.Errorf("got %v, want an error that names Config.Topology.ShardKey", err)
 	}
 
 	// Only the function of a vindex matters, and not its name.
@@ -244,7 +244,7 @@ func TestVitess_OperatorsAndPruningCoverAllShards(t *testing.T) { //nolint:paral
 		must(t, err, equal("report", result, retryproof.ReportConflict))
 		submit(t, console, admin.Command{Kind: admin.Dismiss, Targets: []string{string(r.ID)}})
 	}
-	_, err = client.RecordConflict(ctx, "lost", "audit", "the provider has a charge without a record")
+	_, err = admin.New(client).RecordConflict(ctx, "lost", "audit", "the provider has a charge without a record")
 	must(t, err, equal("credits", s.count("entries"), len(tenants)))
 
 	// No relay has run, so every event can be dead-lettered and redriven.
@@ -269,7 +269,7 @@ func TestVitess_OperatorsAndPruningCoverAllShards(t *testing.T) { //nolint:paral
 
 	now.offset.Store(int64(100 * 24 * time.Hour))
 	successor, err := newClient(s.open(), retryproof.Config{Clock: now, Logger: s.logger()})
-	must(t, err, successor.Unsubscribe(ctx, "log"), equal("messages", s.count("retryproof_queue_messages"), 0))
+	must(t, err, admin.New(successor).Unsubscribe(ctx, "log"), equal("messages", s.count("retryproof_queue_messages"), 0))
 
 	runTasks(t, successor, "prune@")
 	must(t, equal("inbox", s.count("retryproof_inbox"), 0), equal("tombstones", s.count("retryproof_operations WHERE caller = ''"), 2*len(tenants)))

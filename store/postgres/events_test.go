@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -88,7 +89,7 @@ func TestPublish_OrderIgnoresClocks(t *testing.T) {
 	}
 
 	broker.err = nil
-	must(t, a.Redrive(t.Context(), "", "99"))
+	must(t, a.Control().Redrive(t.Context(), "", "99", nil))
 	drainTasks(t, a)
 	if !slices.EqualFunc(broker.bodies, want, bytes.Equal) {
 		t.Errorf("sent %s, want %s", broker.bodies, want)
@@ -117,7 +118,7 @@ func TestStats_CountsInDatabase(t *testing.T) {
 		SELECT CASE n WHEN 0 THEN 'other' ELSE 'orders' END, n % 64, n, n, n FROM generate_series(0, `+strconv.Itoa(backlog)+") n")
 
 	p.roundTrips.Store(0)
-	got, err := client.Stats(t.Context())
+	got, err := admin.New(client).Stats(t.Context())
 	must(t, err)
 	if trips := p.roundTrips.Load(); got.OutboxEvents != backlog || got.OldestEventAt.UnixMicro() != 1 || trips > 25 {
 		t.Errorf("got %+v in %d round trips, want %d events in at most 25", got, trips, backlog)
@@ -184,10 +185,10 @@ func TestSubscribe_ReplicasShareDatabaseQueueInOrder(t *testing.T) {
 		}
 	}
 
-	for stats := (retryproof.Stats{ConsumerLag: -1}); stats != (retryproof.Stats{}); {
+	for stats := (admin.Stats{ConsumerLag: -1}); stats != (admin.Stats{}); {
 		must(t, clock.System().Sleep(ctx, 50*time.Millisecond))
 		var err error
-		stats, err = publisher.Stats(ctx)
+		stats, err = admin.New(publisher).Stats(ctx)
 		must(t, err)
 	}
 
@@ -219,7 +220,7 @@ func TestSubscribe_BrokenDeferredTriggerDeadLettersNothing(t *testing.T) {
 	publishEvents(t, client, make([]retryproof.Event, 20)...)
 	drainTasks(t, client)
 
-	if stats, err := client.Stats(t.Context()); err != nil || stats.InboxDeadLetters != 0 {
+	if stats, err := admin.New(client).Stats(t.Context()); err != nil || stats.InboxDeadLetters != 0 {
 		t.Errorf("got %+v, %v; want no dead letter while every message fails", stats, err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/queue"
@@ -240,7 +241,7 @@ func (r *recordedShop) check() {
 		must(r, err)
 		r.want("state of "+name, record.State, state)
 	}
-	stats, err := r.client.Stats(ctx)
+	stats, err := admin.New(r.client).Stats(ctx)
 	must(r, err)
 	r.want("stats", fmt.Sprint(stats.OutboxEvents, stats.ConsumerLag, stats.OutboxDeadLetters, stats.InboxDeadLetters, stats.Conflicts), "1 2 1 1 1")
 
@@ -252,9 +253,9 @@ func (r *recordedShop) check() {
 
 	r.publish(r.client, "handled")
 	for _, subscription := range []string{"", "shipping"} {
-		letters, err := r.client.DeadLetters(ctx, subscription, nil, 10)
+		letters, err := r.client.Control().DeadLetters(ctx, subscription, nil, 10)
 		must(r, err)
-		must(r, r.client.Redrive(ctx, subscription, letters[0].ID))
+		must(r, r.client.Control().Redrive(ctx, subscription, letters[0].ID, nil))
 	}
 	for range 3 {
 		r.work(r.client, "")

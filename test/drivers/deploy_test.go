@@ -74,7 +74,7 @@ func outliveReleases[Tx any](t *testing.T, db store.Transactor[Tx]) {
 	renamed.wantRecovered(1)
 	renamed.wantDo("declared rename", yen, "")
 
-	s.clock.Advance(renamed.client.Config().OperationRetention + time.Hour)
+	s.clock.Advance(renamed.client.Config().Retention.Operations + time.Hour)
 	renamed.step("prune")
 	renamed.wantDo("retry against the tombstone", yen, retrytype.CodeResultExpired)
 	renamed.wantDo("other input against the tombstone", withCurrency{3000, "USD"}, retrytype.CodeKeyReused)

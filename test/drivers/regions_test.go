@@ -67,9 +67,9 @@ func median(b *testing.B, do func() error) {
 func startService(b *testing.B, claims store.DB, c region.Config) *httptest.Server {
 	b.Helper()
 	client, err := retryproof.New(memory.New(), retryproof.Config{
-		Service:      "orders",
-		KeyStore:     claims,
-		StrongClaims: claims != nil,
+		Service:  "orders",
+		KeyStore: claims,
+		Topology: retryproof.TopologyConfig{StrongClaims: claims != nil},
 	})
 	if err != nil {
 		b.Fatal(err)

@@ -67,7 +67,7 @@ func openSender(ctx context.Context, c senderConfig) (s sender, _ error) {
 	}
 	context.AfterFunc(ctx, func() { _ = db.Close() })
 
-	s.client, err = retryproof.New(db, retryproof.Config{Service: "sender", LosslessFailovers: c.LosslessFailovers})
+	s.client, err = retryproof.New(db, retryproof.Config{Service: "sender", Topology: retryproof.TopologyConfig{LosslessFailovers: c.LosslessFailovers}})
 	if err != nil {
 		return s, err
 	}

@@ -56,7 +56,7 @@ func (w *world) switchOver() {
 	absent := slices.ContainsFunc(witnesses, func(r *replica) bool {
 		return r.stopping.Load() != nil || !r.undisturbedSince(since)
 	})
-	if w.settings.client.LosslessFailovers && !absent && slices.Equal(witnesses, w.replicas()) {
+	if w.settings.client.Topology.LosslessFailovers && !absent && slices.Equal(witnesses, w.replicas()) {
 		return
 	}
 

@@ -307,7 +307,7 @@ func (w *world) sendContradictions() {
 			if w.chance(80) {
 				_, err = r.runners[v.provider].Report(background, v.record.ID, report)
 			} else {
-				_, err = r.client.RecordConflict(background, v.record.ID, "audit", "paid twice")
+				_, err = admin.New(r.client).RecordConflict(background, v.record.ID, "audit", "paid twice")
 			}
 			if err == nil && w.act(command(admin.Dismiss, string(v.record.ID))) != admin.Done && !w.realTime {
 				w.violate(lost, v.job, "a contradiction (%v) has opened no conflict", report.Err)

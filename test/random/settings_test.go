@@ -43,16 +43,20 @@ func (w *world) chooseSettings() settings {
 	s.quiet = s.quiet && s.maxAttempts > 0
 
 	s.client = retryproof.Config{
-		Service:            service,
-		Timeout:            setting(w, timeouts, 0, 3*time.Second, 20*time.Second),
-		ClockSkew:          setting(w, timeouts, 0, 3*time.Second),
-		Retention:          setting(w, retentions, 3*day),
-		OperationRetention: setting(w, retentions, 0, 3*day, 35*day),
-		InboxRetention:     setting(w, retentions, 0, 15*day),
-		LosslessFailovers:  w.sometimes(switchover, 40) && !w.has(failover) || w.sometimes(restore, 40),
-		StrongClaims:       w.has(strongClaims),
-		Logger:             discard,
-		Rand:               w.rand,
+		Service:   service,
+		Timeout:   setting(w, timeouts, 0, 3*time.Second, 20*time.Second),
+		ClockSkew: setting(w, timeouts, 0, 3*time.Second),
+		Retention: retryproof.RetentionConfig{
+			Results:    setting(w, retentions, 3*day),
+			Operations: setting(w, retentions, 0, 3*day, 35*day),
+			Inbox:      setting(w, retentions, 0, 15*day),
+		},
+		Topology: retryproof.TopologyConfig{
+			LosslessFailovers: w.sometimes(switchover, 40) && !w.has(failover) || w.sometimes(restore, 40),
+			StrongClaims:      w.has(strongClaims),
+		},
+		Logger: discard,
+		Rand:   w.rand,
 		Outbox: retryproof.OutboxConfig{
 			Relays:       setting(w, eventOptions, 0, 3),
 			PollInterval: setting(w, eventOptions, 0, 500*time.Millisecond),
@@ -67,8 +71,8 @@ func (w *world) chooseSettings() settings {
 		s.client.IDPrefixes = map[string]string{"do": "* /do/*", "moved": "* /*/*/moved"}
 	}
 	if w.has(oneShard) {
-		s.client.ShardKey = retryproof.ShardByCaller()
-		s.client.LosslessFailovers = false
+		s.client.Topology.ShardKey = retryproof.ShardByCaller()
+		s.client.Topology.LosslessFailovers = false
 	}
 
 	s.keys = idempotency.Config{
@@ -106,9 +110,9 @@ func (w *world) chooseSettings() settings {
 	return s
 }
 
-func (s settings) retention() time.Duration { return cmp.Or(s.client.Retention, 30*day) }
+func (s settings) retention() time.Duration { return cmp.Or(s.client.Retention.Results, 30*day) }
 
-func (s settings) inboxRetention() time.Duration { return cmp.Or(s.client.InboxRetention, 30*day) }
+func (s settings) inboxRetention() time.Duration { return cmp.Or(s.client.Retention.Inbox, 30*day) }
 
 // arrival returns when a load balancer received a request. Some have been queued for too long.
 func (w *world) arrival() time.Time {

@@ -122,7 +122,7 @@ func (shardView) Transact(context.Context, store.TxOptions, txFunc) error {
 func (w *world) consoleAt(at int) *admin.Admin {
 	config := retryproof.Config{
 		Service:  w.sites[at].service,
-		ShardKey: w.settings.client.ShardKey,
+		Topology: retryproof.TopologyConfig{ShardKey: w.settings.client.Topology.ShardKey},
 		Logger:   discard,
 		Rand:     w.rand,
 	}

@@ -153,7 +153,7 @@ func (w *world) deploy(s *site) {
 	t, db, here := w.t, s.open(postgres.Config{}), s.name
 	config := retryproof.Config{Service: "orders@" + here, Logger: slog.New(slog.DiscardHandler)}
 	if w.keys != nil {
-		config.KeyStore, config.StrongClaims = w.keys, true
+		config.KeyStore, config.Topology.StrongClaims = w.keys, true
 		client, err := retryproof.New(db, config)
 		must(t, err)
 		s.handler.Store(new(w.serve(s, client)))

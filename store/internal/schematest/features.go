@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/txtest"
@@ -32,7 +33,7 @@ func Features[Tx any](t *testing.T, open func(*testing.T, []store.Feature) store
 
 			txtest.RunTasks(t, client)
 			c.use(t, client)
-			_, err = client.Stats(t.Context())
+			_, err = admin.New(client).Stats(t.Context())
 			txtest.Must(t, err)
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
@@ -71,7 +72,7 @@ func (s service[T]) liveSubscription(t *testing.T) {
 
 	next, err := retryproof.New(s.Client.DB(), config)
 	Must(t, err)
-	if err := next.Unsubscribe(t.Context(), "mail"); retrytype.CodeOf(err) != retrytype.CodeInProgress {
+	if err := admin.New(next).Unsubscribe(t.Context(), "mail"); retrytype.CodeOf(err) != retrytype.CodeInProgress {
 		t.Errorf("got %v, want CodeInProgress", err)
 	}
 }
@@ -285,9 +286,9 @@ func (s service[T]) subscription(t *testing.T) {
 	}))
 
 	s.runUntil(t, func() bool {
-		dead, err := s.DeadLetters(t.Context(), "billing", nil, good+1)
+		dead, err := admin.New(s.Client).DeadLetters(t.Context(), admin.Filter{Limit: good + 1})
 		Must(t, err)
-		return s.count(t, 400)+len(dead) > good
+		return s.count(t, 400)+len(dead.Items) > good
 	})
 	s.wantRows(t, 400, good)
 	s.wantRows(t, 500, 0)

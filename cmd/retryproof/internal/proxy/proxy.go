@@ -124,7 +124,7 @@ func (p *Proxy) protect() (err error) {
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
 		Service:            c.service(),
 		Unrelated:          c.otherServices(),
-		Retention:          c.Retention,
+		Retention:          retryproof.RetentionConfig{Results: c.Retention},
 		Timeout:            c.lease(),
 		ClockSkew:          c.ClockSkew,
 		Logger:             p.log,
