@@ -3,6 +3,7 @@ package retryproof_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -265,4 +266,26 @@ func TestEvery_RerunKeepsTheIDsAndAgeOfItsWork(t *testing.T) {
 		t.Errorf("got the events %q and then %q, want the same one", first, again)
 	}
 	m.after(time.Minute, 1, retrytype.StateUnknown)
+}
+
+func TestEvery_RunsEachDateOnceAfterAChangeOfLocation(t *testing.T) {
+	t.Parallel()
+	for _, hours := range []int{-5, 9} {
+		first := newApp(t)
+		var days []int
+		run := func(_ context.Context, _ store.DB, due time.Time) error {
+			days = append(days, due.Day())
+			return nil
+		}
+
+		for _, loc := range []*time.Location{time.UTC, time.FixedZone("", hours*3600)} {
+			a := first.replica()
+			a.must(a.Every("billing", retryproof.Daily(2, 30, loc), run))
+			for range 54 {
+				a.must(errOf(a.step("schedule:billing")))
+				a.clock.Advance(time.Hour)
+			}
+		}
+		equal(t, "days", fmt.Sprint(days), "[1 2 3 4 5]")
+	}
 }

@@ -63,6 +63,9 @@ func (d daily) reaches(wall time.Time) time.Time {
 		return after
 	}
 	change, _ := before.ZoneBounds()
+	if change.Day() != wall.Day() { // the clocks skip the end of the day
+		return change.Add(-time.Second)
+	}
 	return change
 }
 

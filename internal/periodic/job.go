@@ -154,7 +154,7 @@ func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 			}
 		}()
 
-		last, err := j.commit(ctx, held.next)
+		last, err := j.commit(ctx, held.planned())
 		if err != nil {
 			return err
 		}
@@ -200,7 +200,7 @@ func (j *Job) commit(ctx context.Context, planned time.Time) (time.Time, error) 
 		return tx.Update(ctx, store.Op{Name: Kind + ".mark", Reads: []store.Key{marks.At(j.key()...)}, Decide: decide})
 	})
 	if earlier, ok := errors.AsType[*committed](err); ok {
-		return earlier.due, nil
+		return earlier.due.In(planned.Location()), nil
 	}
 	return due, err
 }

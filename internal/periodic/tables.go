@@ -38,6 +38,7 @@ type plan struct {
 
 	last    time.Time // a copy of the mark, made after the commit
 	next    time.Time // the scheduled time to run next, or scheduler.Never
+	offset  int       // the seconds east of UTC in which next was planned
 	triedAt time.Time // when that was first attempted
 	scheduler.Item
 }
@@ -51,6 +52,7 @@ var plans = &scheduler.Table[plan]{
 		c.Changes()
 		c.Time("last_run_at", &p.last)
 		c.Time("next_run_at", &p.next)
+		store.Int(c, "utc_offset", &p.offset)
 		c.Time("first_attempt_at", &p.triedAt)
 		p.Columns(c)
 	}, scheduler.Index),
@@ -69,12 +71,17 @@ func Tables() []*store.Schema { return []*store.Schema{plans.Schema, marks.Schem
 
 func (p *plan) ended() bool { return p.next.Equal(scheduler.Never) }
 
+// planned returns the next time with the date and clock that its schedule gave it. A later release may
+// use another location.
+func (p *plan) planned() time.Time { return p.next.In(time.FixedZone("", p.offset)) }
+
 // failing reports whether an attempt at the next time has failed, or its process has stopped.
 func (p *plan) failing() bool { return p.Tries > 1 || p.LastError() != "" }
 
 // moveTo stores the plan with another next time, and without attempts.
 func (p *plan) moveTo(tx *store.Tx, next, now time.Time) {
 	p.next, p.triedAt = next, time.Time{}
+	_, p.offset = next.Zone()
 	p.Item = scheduler.Item{NextAt: next}
 	plans.Save(tx, p, now)
 }

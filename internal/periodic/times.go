@@ -59,10 +59,27 @@ func (times Times) following(last time.Time) (next, replaced time.Time, err erro
 	}
 	changed := earlier.Equal(first)
 
+	// After a change of location, go on from the same date and clock in the new one.
+	if changed && !first.Equal(scheduler.Never) && !sameOffset(last, first.Location()) {
+		year, month, day := last.Date()
+		moved := time.Date(year, month, day, last.Hour(), last.Minute(), last.Second(), 0, first.Location())
+		next, replaced, err = times.following(moved)
+		if err != nil || next.After(last) {
+			return next, replaced, err
+		}
+		return first, next, nil // that time precedes the mark, so it can no longer commit
+	}
+
 	if changed && samePeriod(last, first, second) {
 		return second, first, nil
 	}
 	return first, time.Time{}, nil
+}
+
+func sameOffset(t time.Time, loc *time.Location) bool {
+	_, own := t.Zone()
+	_, other := t.In(loc).Zone()
+	return own == other
 }
 
 // sooner returns p.next or, if this schedule would lose a whole period by waiting for that, its own
@@ -121,7 +138,11 @@ func (times Times) catchUp(planned, now time.Time, limit int) (due time.Time, sk
 		return due, 0, err
 	}
 
-	kept := []time.Time{planned.In(next.Location())}
+	if sameOffset(planned, next.Location()) {
+		planned = planned.In(next.Location())
+	}
+
+	kept := []time.Time{planned}
 	for !next.After(now) {
 		kept = append(kept, next)
 		if len(kept) > limit {
