@@ -46,6 +46,8 @@ func (c *Client[Tx]) initControl() {
 		Inspect:    c.inspect,
 		Subscribed: func(name string) bool { return c.consumer(name) != nil },
 
+		ReportLostSaga: c.reportLostSaga,
+
 		Operator: control.Operator{
 			Stats:          c.stats,
 			Lag:            c.lagOf,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/step"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // position returns where g belongs in its saga. It reports false unless g is a step or an undo.
@@ -47,6 +48,10 @@ func (r *Runner[Tx, In, Reply, Out]) checkSteps(g *engine.Guard) error {
 	at, ok := r.position(g)
 	if !ok {
 		return nil
+	}
+	if r.isLocal() && at.IsCall(at.Step) {
+		return fmt.Errorf("%w: the step %q was a call when its saga began; retire that, and give the Tx step another name",
+			engine.ErrUnreadable, at.Step)
 	}
 	for _, name := range at.Needed() {
 		if r.client.control.Operation(step.Operation(at.Saga, name)) == nil {
@@ -87,14 +92,41 @@ func (r *Runner[Tx, In, Reply, Out]) lostStep(ctx context.Context, g *engine.Gua
 	}
 
 	detail := fmt.Sprintf("the database lost saga %q during its call %q, which had the key %s", at.Saga, at.Step, r.providerKey(g.ID))
-	_, err = c.recordConflict(ctx, saga, "recovery", detail)
-	return true, err
+	return true, c.reportLostSaga(ctx, at.Saga, g.Scope, detail)
 }
 
-// mayBeUndone reports whether the saga of g may have made an undo that no lookup would find.
-func (r *Runner[Tx, In, Reply, Out]) mayBeUndone(g *engine.Guard) bool {
+// reportLostSaga implements control.Service.ReportLostSaga.
+func (c *Client[Tx]) reportLostSaga(ctx context.Context, saga string, scope retrytype.Scope, detail string) error {
+	ctx, cancel := c.bound(c.route(ctx, scope))
+	defer cancel()
+
+	id := c.control.IDs.OfStep(scope, saga)
+	if _, err := c.recordConflict(ctx, id, "restore", detail); err != nil {
+		return err
+	}
+
+	// Without a root, the client's retry would start the saga as new, and make every call again.
+	now := c.config.Clock.Now()
+	_, err := c.records(saga).RecordGuard(ctx, engine.BeginParams{
+		Scope:   step.Scope(scope, saga),
+		GuardID: id,
+		Now:     now,
+		Until:   now,
+		Void:    true,
+	})
+	return err
+}
+
+// mayHaveTurned reports whether the saga of g may have gone the other way, with a call that no lookup would find.
+func (r *Runner[Tx, In, Reply, Out]) mayHaveTurned(g *engine.Guard) bool {
 	at, inDoubt := r.positionBeforeLoss(g)
-	if !inDoubt || at.Undoing() {
+	if !inDoubt {
+		return false
+	}
+
+	// A provider's refusal covers the lost calls. A Tx step or an abandoned one may have succeeded before.
+	refused := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed)
+	if refused {
 		return false
 	}
 	for _, name := range at.Opposite() {
@@ -116,13 +148,12 @@ func (r *Runner[Tx, In, Reply, Out]) recallSaga(ctx context.Context, g engine.Gu
 		return engine.Finding{}, nil
 	}
 
-	// An operator may choose to undo a saga that went on, but not to advance one that was undone.
-	if at.Undoing() && g.Calls <= g.Granted {
-		return engine.Finding{}, nil
-	}
-
 	found, searchErr := r.findOpposite(ctx, g, at)
-	if found == "" && searchErr == nil {
+
+	// An operator may have an undo made although a search fails, but not against its result.
+	granted := at.Undoing() && g.Calls <= g.Granted
+	mayProceed := searchErr == nil || granted
+	if found == "" && mayProceed {
 		return engine.Finding{}, nil
 	}
 
@@ -172,6 +203,13 @@ func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.
 		f, err := op.Lookup(ctx, other)
 		switch {
 		case f.State == engine.Succeeded, f.Mismatch != "", !f.WaitUntil.IsZero():
+			return name, nil
+		case f.State == engine.Failed && !at.Undoing():
+			// The undo was attempted, and an operator may have settled it by hand. But some lookups
+			// also fail a call that they cannot find, which must not end a step that may have succeeded.
+			if f.Reference == "" && r.op.Lookup == nil && !r.isLocal() {
+				return "", fmt.Errorf("the lookup of step %q returned a Failure without a Reference", name)
+			}
 			return name, nil
 		case err != nil && !errors.Is(err, ErrNotFound):
 			return "", fmt.Errorf("lookup of step %q after lost commits: %w", name, err)

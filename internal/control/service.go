@@ -56,6 +56,10 @@ type Service struct {
 
 	Subscribed func(subscription string) bool
 
+	// ReportLostSaga opens a conflict for a saga that has lost a call. If the whole saga is lost, it
+	// also keeps that from starting again.
+	ReportLostSaga func(ctx context.Context, saga string, scope retrytype.Scope, detail string) error
+
 	Operator
 
 	actions    *scheduler.Queue[Action]

@@ -93,6 +93,24 @@ func (p Position) Undone() string {
 	return ""
 }
 
+// HasBarrier reports whether the named step had a barrier when the saga began.
+func (p Position) HasBarrier(name string) bool {
+	i := p.index(name)
+	return i >= 0 && p.Plan[i].Barrier
+}
+
+// Has reports whether the plan has the named step or undo.
+func (p Position) Has(name string) bool {
+	return slices.ContainsFunc(p.Plan, func(entry Entry) bool { return entry.Name == name || entry.Undo == name })
+}
+
+// IsCall reports whether the named step or undo called a provider when the saga began.
+func (p Position) IsCall(name string) bool {
+	return slices.ContainsFunc(p.Plan, func(entry Entry) bool {
+		return entry.Name == name && entry.Calls || entry.Undo == name && entry.UndoCalls
+	})
+}
+
 func (p Position) index(name string) int {
 	return slices.IndexFunc(p.Plan, func(entry Entry) bool { return entry.Name == name })
 }

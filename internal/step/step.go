@@ -22,6 +22,10 @@ type Entry struct {
 	// Inline reports that the step ran in the transaction that started the saga. It has no record.
 	Inline bool `json:"inline,omitempty"`
 
+	// Calls and UndoCalls report that the step or its undo calls a provider.
+	Calls     bool `json:"calls,omitempty"`
+	UndoCalls bool `json:"undo_calls,omitempty"`
+
 	// Barrier reports that the undo is safe whether or not the step has taken effect.
 	Barrier bool `json:"barrier,omitempty"`
 }

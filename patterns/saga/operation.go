@@ -81,7 +81,10 @@ func sameFunc(a, b any) bool { return reflect.ValueOf(a).Pointer() == reflect.Va
 
 func (r *runner[T, S, Reply]) call(ctx context.Context, key string, in step.Input[S]) (Reply, error) {
 	reply, err := r.op.Call(r.withUndoneKey(ctx, in), key, in.State)
-	if err == nil || !r.step.barrier {
+
+	// The stored plan decides whether the step's own undo follows its failure.
+	mayAbandon := r.step.barrier && in.Position.HasBarrier(r.step.name)
+	if err == nil || !mayAbandon {
 		return reply, err
 	}
 

@@ -56,11 +56,15 @@ func (s *Saga[T, S]) ID(scope retrytype.Scope) retrytype.ID {
 
 // Get returns the saga with the given ID, or [retrytype.CodeNotFound]. It returns
 // [retrytype.CodeResultExpired] once the state has expired, as the input and result of an operation
-// do, or was erased. Call it outside a transaction.
+// do, or was erased, and [retrytype.CodeUnknown] for a lost saga that [Saga.Restore] could not rebuild.
+// Call it outside a transaction.
 func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error) {
 	root, err := s.root.Get(ctx, id)
 	if err != nil {
 		return Record[S]{}, err
+	}
+	if root.State == retrytype.StateVoid {
+		return Record[S]{}, errLost
 	}
 	if root.Input.Position.Plan == nil {
 		return Record[S]{}, errExpired

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -21,15 +22,37 @@ import (
 // counts as possibly made: it is looked up, repeated if that is safe, or held for an operator.
 //
 // If a [Tx] step now returns a [*retryproof.Failure], or key belongs to no step of that saga, Restore opens
-// a conflict for an operator and reports false.
+// a conflict for an operator and reports false. A saga that could not be rebuilt cannot be started again.
 func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S, key string, at time.Time) (bool, error) {
 	if own, err := s.client.Control().MadeCall(ctx, s.ID(scope), s.scopeOf(scope, ""), at); !own {
 		return false, err
 	}
 
+	root, err := s.client.Record(ctx, s.ID(scope))
+	lost := retrytype.CodeOf(err) == retrytype.CodeNotFound
+	if err != nil && !lost {
+		return false, err
+	}
+	if root.State == retrytype.StateVoid {
+		return false, nil // an earlier check has left it to an operator
+	}
+
 	i := slices.IndexFunc(s.names, func(name string) bool { return s.providerKey(scope, name) == key })
 	if i < 0 {
 		return false, s.checkForeignKey(ctx, scope, key)
+	}
+
+	position, known := step.PositionOf(root.Input)
+	if lost {
+		position, known = s.initial(state).Position, true
+	}
+	if known && !position.Has(s.names[i]) {
+		return false, s.reportLost(ctx, scope, key, "the rebuilt saga lacks that step")
+	}
+
+	// A step can run before its root, so a root without an attempt must not count as proof of a loss.
+	if !lost {
+		return false, s.restoreStep(ctx, scope, s.names[i], at)
 	}
 
 	rebuilt, err := s.root.Restore(ctx, s.scopeOf(scope, ""), s.initial(state), at)
@@ -77,6 +100,5 @@ func (s *Saga[T, S]) checkForeignKey(ctx context.Context, scope retrytype.Scope,
 
 func (s *Saga[T, S]) reportLost(ctx context.Context, scope retrytype.Scope, key, problem string) error {
 	detail := fmt.Sprintf("saga %q: a provider has a call with the key %s, but %s", s.name, key, problem)
-	_, err := s.client.Control().RecordConflict(ctx, s.ID(scope), "restore", detail)
-	return err
+	return s.client.Control().ReportLostSaga(ctx, s.name, s.scopeOf(scope, ""), detail)
 }

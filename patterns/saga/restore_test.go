@@ -1,12 +1,14 @@
 package saga_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -78,6 +80,9 @@ func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
 		r = s.deploy(s.write("pack", 0), s.call("ship"))
 		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
 		r.wantConflicts(1)
+
+		r.act(admin.CallAgain, "refund")
+		r.wantAfter(time.Minute, saga.Compensating, "charge ship", 1)
 	})
 }
 
@@ -118,6 +123,9 @@ func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
 		_, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
 		s.must(err)
 		r.wantConflicts(1)
+
+		s.reject("reserve", nil)
+		check(s.T, "a retry", retrytype.CodeOf(r.start(tea)), retrytype.CodeUnknown)
 	})
 }
 
@@ -155,4 +163,63 @@ func TestCallAgain_EndsAHeldStepThatIsRefused(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRestore_HoldsAnUndoIfALaterCallHasNoLookup(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", repeated)), s.write("pack", 0), s.call("ship", withoutLookup)}
+		r := s.deploySteps(steps...)
+		backup := r.backupBefore("pack")
+		s.pass(3 * time.Minute)
+
+		r.restore(backup)
+		s.reject("pack", refused)
+		s.deploySteps(steps...).wantAfter(6*time.Minute, saga.Compensating, "charge ship", 1)
+	})
+}
+
+func TestRestore_DoesNotShipAfterAFailedRefund(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		failed := func(op *operation) {
+			op.Lookup = func(context.Context, string, order) (string, error) { return "", refused }
+		}
+		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", failed)), s.call("ship", repeated)}
+		r := s.deploySteps(steps...)
+		r.restore(r.backupBefore("ship"))
+		s.deploySteps(steps...).wantAfter(6*time.Minute, saga.UndoFailed, "charge", 0)
+	})
+}
+
+func TestRestore_DoesNotRebuildWithoutTheCalledStep(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploySteps(s.call("charge"))
+		backup, chargedAt := s.backup(), time.Now()
+		s.must(r.start(tea))
+		s.pass(time.Minute)
+
+		r.restore(backup)
+		r = s.deploySteps(s.call("charge").Retired(), s.call("pay", repeated))
+		rebuilt, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
+		s.must(err)
+		check(s.T, "rebuilt", rebuilt, false)
+		r.wantConflicts(1)
+	})
+}
+
+func TestRestore_TakesAWaitingRootForNoLoss(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(s.call("ship"))
+		s.pass(time.Second)
+		s.submit(r.client, admin.Pause, "operation/checkout")
+		s.pass(time.Minute)
+		r.backupBefore("ship")
+
+		_, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), time.Now())
+		s.must(err)
+		r.wantAfter(5*time.Minute, saga.Completed, "charge ship", 1)
+	})
 }

@@ -88,9 +88,10 @@ func (s *Saga[T, S]) addToPlan(next Step[T, S]) {
 		return
 	}
 
-	entry := step.Entry{Name: next.name, Barrier: next.barrier}
+	entry := step.Entry{Name: next.name, Barrier: next.barrier, Calls: next.write == nil}
 	if next.undo != nil {
 		entry.Undo = next.undo.name
+		entry.UndoCalls = next.undo.write == nil
 	}
 
 	beforeFirstCall := len(s.inline) == len(s.plan)
@@ -123,7 +124,22 @@ func (s *Saga[T, S]) defineRoot() (err error) {
 //
 // If a step returns an error, Start returns that error and stores nothing.
 func (s *Saga[T, S]) Start(ctx context.Context, tx T, scope retrytype.Scope, state S) error {
-	return s.root.Start(ctx, tx, s.scopeOf(scope, ""), s.initial(state))
+	if scope.Parent != "" { // the children of two steps would be the same saga
+		return store.Invalid("saga: Scope.Parent must be empty; inside an operation, make a key from Attempt.ID")
+	}
+
+	err := s.root.Start(ctx, tx, s.scopeOf(scope, ""), s.initial(state))
+	if retrytype.CodeOf(err) == retrytype.CodeVoid {
+		return errLost // "void" would invite the client to pay again with a new key
+	}
+	return err
+}
+
+// errLost describes a saga whose root is void; see [Saga.Restore].
+var errLost = &retrytype.Error{
+	Code:    retrytype.CodeUnknown,
+	Message: "the database has lost this saga, which may have taken effect",
+	Hint:    "an operator must settle its conflict",
 }
 
 func (s *Saga[T, S]) initial(state S) step.Input[S] {
@@ -159,7 +175,7 @@ func (s *Saga[T, S]) advance(ctx context.Context, tx T, in step.Input[S], succee
 	err := op.Start(ctx, tx, s.scopeOf(attempt.Scope, next.Step), in)
 
 	// When an operator calls a failed undo again, the next one may have ended long ago.
-	if retrytype.CodeOf(err) == retrytype.CodeStateChanged {
+	if next.Undoing() && retrytype.CodeOf(err) == retrytype.CodeStateChanged {
 		return nil
 	}
 	return err

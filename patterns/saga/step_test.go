@@ -63,3 +63,30 @@ func TestAbandonAfter_UndoesTheUnknownStep(t *testing.T) {
 		check(s.T, "failure", record.Failure.Code, "abandoned")
 	})
 }
+
+func TestAbandonAfter_SparesSagasThatBeganWithoutIt(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		ship := s.call("ship", repeated, withoutLookup).Undo(s.call("recall"))
+		s.reject("ship", errors.New("timeout"))
+		r := s.deploy(ship)
+		s.must(r.start(tea))
+		r.stop()
+
+		s.deploy(ship.AbandonAfter(time.Minute)).wantAfter(5*time.Minute, saga.Running, "charge", 1)
+	})
+}
+
+func TestTx_DoesNotFinishAFormerCall(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.reject("charge", errors.New("timeout"))
+		r := s.deploySteps(s.reserve(), s.call("charge", repeated), s.call("ship"))
+		s.must(r.start(tea))
+		s.pass(time.Second)
+		r.stop()
+
+		s.reject("charge", nil)
+		s.deploySteps(s.reserve(), s.write("charge", 0), s.call("ship")).wantAfter(time.Minute, saga.Running, "", 1)
+	})
+}

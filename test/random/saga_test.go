@@ -261,7 +261,9 @@ func (w *world) finishCheckout(c *checkout) (ended bool) {
 	sagas := oneOf(w, w.replicas()...).checkout
 	record, err := sagas.Get(background, sagas.ID(c.job.scope))
 	if err != nil {
-		return false
+		// A lost saga that cannot be rebuilt ends in a conflict.
+		conflicts := must(w.console().Conflicts(background, admin.Filter{Contains: string(sagas.ID(c.job.scope))}))
+		return retrytype.CodeOf(err) == retrytype.CodeUnknown && len(conflicts.Items) > 0
 	}
 	w.log(c.job.Job, "it is %s: %v", record.Status, record.Steps)
 
@@ -304,7 +306,7 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	switch {
 	case happened:
 		action.Outcome, action.Reply = retrytype.StateSucceeded, fmt.Appendf(nil, "%q", name)
-	case refunded, c.rejects(name):
+	case refunded && !isUndo(step), c.rejects(name):
 		action.Outcome = retrytype.StateFailed
 	default:
 		action.Kind = admin.CallAgain
