@@ -15,7 +15,10 @@ import (
 const selectMissingGrants = `SELECT coalesce(string_agg(statement, '; ' ORDER BY statement), '') FROM (
 	SELECT format('GRANT %s ON %s TO %I', string_agg(privilege, ', '), name, current_user) AS statement
 	FROM unnest(string_to_array($1, ',')) name, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
-	WHERE NOT has_table_privilege(name, privilege) GROUP BY name) missing`
+	WHERE NOT has_table_privilege(name, privilege) GROUP BY name
+	UNION ALL SELECT format('ALTER TABLE %s DISABLE ROW LEVEL SECURITY', name)
+	FROM unnest(string_to_array($1, ',')) name
+	WHERE row_security_active(name) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = name::regclass)) missing`
 
 // checkGrants reads the result of selectMissingGrants. Some tables are first written after an
 // external call, which is too late to find that a privilege is missing.

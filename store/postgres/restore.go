@@ -50,7 +50,8 @@ func (d *database) checkPrimaryKeys(found sqltable.Found) error {
 		if found.Columns[t.Name] != nil && !slices.Contains(found.Indexes, primaryKey(t)) {
 			return sqltable.Reject(retrytype.CodeUnavailable,
 				"postgres: table "+d.Name(t)+" lacks its primary key "+primaryKey(t),
-				"if a restore is running, wait for it; if one has failed, run it again",
+				"if a restore is running, wait for it; if one has failed, run it again; "+
+					"if the key has another name, rename its index to "+primaryKey(t),
 			)
 		}
 	}
@@ -108,6 +109,15 @@ func (d *database) checkRestored(ctx context.Context) error {
 	defer cancel()
 
 	return d.inTx(ctx, func(tx pgx.Tx) error {
+		// The application's indexes, triggers and foreign keys can come after the store's.
+		var restoring bool
+		if err := tx.QueryRow(ctx, "SELECT "+restoreRuns).Scan(&restoring); err != nil {
+			return err
+		}
+		if restoring {
+			return retrytype.Reject(retrytype.CodeUnavailable, "postgres: pg_restore is still running", nil)
+		}
+
 		steps, err := d.steps(ctx, tx)
 		if err != nil {
 			return err
@@ -135,11 +145,13 @@ func (d *database) hasIdentity() string {
 	return "SELECT EXISTS (SELECT FROM " + d.Name(store.Identities) + " WHERE value = $1)"
 }
 
+const restoreRuns = `EXISTS (SELECT FROM pg_stat_activity
+	WHERE datname = current_database() AND application_name = 'pg_restore')`
+
 // awaitRestore waits while the database has no tables and pg_restore is connected to it. Creating them
 // would begin a new installation, which knows none of the earlier requests.
 func (d *database) awaitRestore(ctx context.Context) error {
-	const query = `SELECT to_regclass($1) IS NULL AND EXISTS (SELECT FROM pg_stat_activity
-		WHERE datname = current_database() AND application_name = 'pg_restore')`
+	const query = "SELECT to_regclass($1) IS NULL AND " + restoreRuns
 
 	for {
 		var restoring bool

@@ -185,3 +185,23 @@ func TestRestore_NoTablesAreCreatedBesideIt(t *testing.T) {
 	must(t, restore.Close(t.Context()))
 	open(t, postgres.Config{URL: address})
 }
+
+// The application's indexes and triggers may be restored after the store's tables are complete.
+func TestRestore_LastsUntilPgRestoreDisconnects(t *testing.T) {
+	t.Parallel()
+	d := newDumped(t)
+	restoring, err := pgx.Connect(t.Context(), withParams(t, d.config.URL, "application_name", "pg_restore"))
+	must(t, err)
+	d.run("pg_restore", "--clean", "--dbname", d.config.URL, d.file)
+
+	watching, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	for watching.Err() == nil {
+		if d.uses()["read"]() == nil {
+			t.Fatal("the store is usable while pg_restore is connected")
+		}
+	}
+
+	must(t, restoring.Close(t.Context()))
+	d.awaitUsable()
+}
