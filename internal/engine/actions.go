@@ -13,37 +13,46 @@ import (
 //
 // For FAILED and VOID it first acquires the operation's lease, because a running recovery attempt
 // may be repeating the external call.
-func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, f Finding, by, reason string) error {
+func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, finding Finding, by, reason string) error {
 	e := r.Engine
-	if g, _ := r.Records.Find(ctx, id); g != nil && g.State == Scheduled && f.State == Void { // an error recurs below
+	// If the database is down, leaseFor reports that when it reads the record again.
+	found, _ := r.Records.Find(ctx, id)
+	neverCalled := found != nil && found.State == Scheduled
+	if neverCalled && finding.State == Void {
 		return r.Cancel(ctx, r.Records, id, by, reason)
 	}
-	if err := r.leaseFor(ctx, id, by, f.State != Succeeded); err != nil {
+
+	needsLease := finding.State != Succeeded
+	if err := r.leaseFor(ctx, id, by, needsLease); err != nil {
 		return err
 	}
 
-	s := f.transition(id, by, e.config.Clock.Now())
-	s.From, s.Fenced, s.Manual = []retrytype.State{Unknown}, f.State != Succeeded, true
-	s.Evidence = NewEvidence(EvidenceResolution, "", by, reason, s.Now)
-	s.Note = func(g *Guard) *Evidence {
-		if !s.Moves(g) || !g.savedSuccessRefutes(f.State) {
+	params := finding.transition(id, by, e.config.Clock.Now())
+	params.From = []retrytype.State{Unknown}
+	params.Fenced = needsLease
+	params.Manual = true
+	params.Evidence = NewEvidence(EvidenceResolution, "", by, reason, params.Now)
+	params.Note = func(g *Guard) *Evidence {
+		if !params.Moves(g) || !g.savedSuccessRefutes(finding.State) {
 			return nil
 		}
-		return f.conflict(by, s.Now)(g)
+		return finding.conflict(by, params.Now)(g)
 	}
 
-	out, err := e.Transition(ctx, s)
-	switch {
-	case err != nil:
+	out, err := e.Transition(ctx, params)
+	if err != nil {
 		return err
-	case s.landed(out.Guard):
-	case out.Guard != nil && f.State == Void && out.Guard.savedSuccessRefutes(Void):
-		return errVoidAfterSuccess
-	default:
+	}
+	if !params.landed(out.Guard) {
+		hasSavedSuccess := out.Guard != nil && out.Guard.savedSuccessRefutes(Void)
+		if hasSavedSuccess && finding.State == Void {
+			return errVoidAfterSuccess
+		}
 		return notUnknown(out.Guard)
 	}
-	if g := out.Guard; f.Reference != "" && f.Reference != g.Reference {
-		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed", g.State, g.Reference)
+	if g := out.Guard; finding.Reference != "" && finding.Reference != g.Reference {
+		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed",
+			g.State, g.Reference)
 		return retrytype.Reject(retrytype.CodeStateChanged, message, nil)
 	}
 
@@ -73,22 +82,34 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 	case g.State == Scheduled:
 		return r.Queue.Retry(ctx, url.PathEscape(string(id)))
 	case !r.retryHelps(ctx, *g):
-		return stateChanged("an attempt now could neither repeat the call nor look it up", "record the outcome, or call again")
+		return stateChanged("an attempt now could neither repeat the call nor look it up",
+			"record the outcome, or call again")
 	}
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
 	}
 
 	now := r.Engine.config.Clock.Now()
-	s := TransitionParams{ID: id, From: []retrytype.State{Unknown}, To: Unknown, By: by, Fenced: true, Manual: true, Now: now}
-	s.NextAt = g.dueBy(now)
-	defer r.Queue.Wake().Notify()
-	s.Evidence = NewAction(by, "requested a recovery attempt", s.Now)
-	out, err := r.Engine.Transition(ctx, s)
-	if err == nil && !out.Moved {
-		err = notUnknown(out.Guard)
+	params := TransitionParams{
+		ID:     id,
+		From:   []retrytype.State{Unknown},
+		To:     Unknown,
+		By:     by,
+		Fenced: true,
+		Manual: true,
+		Now:    now,
 	}
-	return err
+	params.NextAt = g.dueBy(now)
+	defer r.Queue.Wake().Notify()
+	params.Evidence = NewAction(by, "requested a recovery attempt", params.Now)
+	out, err := r.Engine.Transition(ctx, params)
+	if err != nil {
+		return err
+	}
+	if !out.Moved {
+		return notUnknown(out.Guard)
+	}
+	return nil
 }
 
 // retryHelps reports whether an attempt that an operator asks for could advance g.
@@ -103,7 +124,7 @@ func (r *Resolver) retryHelps(ctx context.Context, g Guard) bool {
 		return true
 	}
 
-	// It may have to follow its caller to another Region.
+	// An attempt also helps if it would hand the operation to the caller's new home Region.
 	f, _ := e.provider.Ready(ctx, g)
 	return f.Service != ""
 }
@@ -118,11 +139,22 @@ func (r *Resolver) leaseFor(ctx context.Context, id retrytype.ID, by string, exc
 	defer cancel()
 
 	g, err := r.Records.Find(ctx, id)
-	if err == nil && g != nil && (g.State == Pending || g.State == Unknown && exclusive) {
-		g, err = e.lease(ctx, *g, by, r.Queue.Timeout)
-	}
-	if err != nil || !exclusive || g == nil || g.State != Unknown || g.Owner == by {
+	if err != nil || g == nil {
 		return err
+	}
+
+	needsLease := g.State == Pending || (g.State == Unknown && exclusive)
+	if !needsLease {
+		return nil
+	}
+	g, err = e.lease(ctx, *g, by, r.Queue.Timeout)
+	if err != nil || g == nil {
+		return err
+	}
+
+	leasedByOther := g.State == Unknown && g.Owner != by
+	if !exclusive || !leasedByOther {
+		return nil
 	}
 	return &retrytype.Error{
 		Outcome:    retrytype.NotDone,
@@ -137,5 +169,6 @@ func notUnknown(g *Guard) error {
 	if g == nil {
 		return ErrNotFound
 	}
-	return retrytype.Reject(retrytype.CodeStateChanged, fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
+	return retrytype.Reject(retrytype.CodeStateChanged,
+		fmt.Sprintf("the operation is %s, not UNKNOWN; nothing was changed", g.State), nil)
 }

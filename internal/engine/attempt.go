@@ -106,7 +106,11 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 	returned := false
 	defer func() {
 		if !returned && a.request != nil {
-			_, _ = e.storeOrKeep(ctx, a, result{sent: true, reason: ReasonError, err: errors.New("the call panicked")})
+			_, _ = e.storeOrKeep(ctx, a, result{
+				sent:   true,
+				reason: ReasonError,
+				err:    errors.New("the call panicked"),
+			})
 		}
 	}()
 
@@ -177,7 +181,8 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 
 	case g.Calls == 1:
 		r := e.send(ctx, a, g, call)
-		if r.State == Failed && r.MayBeResent && e.provider.Lookup != nil {
+		doubtfulFailure := r.State == Failed && r.MayBeResent
+		if doubtfulFailure && e.provider.Lookup != nil {
 			return e.confirmFailure(ctx, g, r)
 		}
 		return r
@@ -191,15 +196,20 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 // send makes the call, if there is still time for it.
 func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) result {
 	c := e.config.Clock
-	began, first := c.Now(), g.Calls == 1
+	began := c.Now()
+	first := g.Calls == 1
 
 	// After the lease, another attempt may be calling, or an operator may have ended the operation.
-	if clock.TooLate(g.Until, began) || first && g.GivesUp(began) {
+	if clock.TooLate(g.Until, began) {
+		return result{unstarted: true}
+	}
+	if first && g.GivesUp(began) {
 		return result{unstarted: true}
 	}
 
 	// A call that starts with little time left would probably end as unknown.
-	if a.until.Sub(began) < min(e.config.Deadline, e.config.RecoveryTimeout)/2 && g.Repeat.Window == 0 {
+	shortOfTime := a.until.Sub(began) < min(e.config.Deadline, e.config.RecoveryTimeout)/2
+	if shortOfTime && g.Repeat.Window == 0 {
 		return result{unstarted: true}
 	}
 
@@ -296,7 +306,8 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 }
 
 func unconfirmedFailure(failure result) result {
-	err := fmt.Errorf("the provider rejected the repeated call (%s), and no lookup or Failure.Reference ties that to the first", failure.Summary)
+	err := fmt.Errorf("the provider rejected the repeated call (%s), "+
+		"and no lookup or Failure.Reference ties that to the first", failure.Summary)
 	return result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed}
 }
 
@@ -363,7 +374,8 @@ func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
 	default:
 		err = fmt.Errorf("%w; lookup: %w", r.err, err)
 	}
-	r.Finding, r.err, r.contacted = f, err, true
+	r.Finding, r.err = f, err
+	r.contacted = true
 	return r
 }
 

@@ -88,7 +88,8 @@ func (k Claims) id(s retrytype.Scope) string {
 
 // updateClaim runs decide in one transaction on the row of a claim, which is nil if it is absent.
 func updateClaim[T any](
-	ctx context.Context, k Claims, name string, s retrytype.Scope, now time.Time, decide func(*store.Tx, *claimRow) T,
+	ctx context.Context, k Claims, name string, s retrytype.Scope, now time.Time,
+	decide func(*store.Tx, *claimRow) T,
 ) (T, error) {
 	id := store.S(k.id(s))
 	return store.UpdateResult(ctx, store.Named(k.DB, name), now, func(tx *store.Tx) (T, error) {
@@ -110,8 +111,12 @@ func (k Claims) put(tx *store.Tx, c Claim, keep time.Duration) *Claim {
 // ClaimKey inserts a [Claim] unless an unexpired one exists, and returns the stored claim.
 func (k Claims) ClaimKey(ctx context.Context, b BeginParams) (*Claim, error) {
 	return updateClaim(ctx, k, "claim.begin", b.Scope, b.Now, func(tx *store.Tx, row *claimRow) *Claim {
-		if c := k.read(row, b.Now); c != nil && (!b.Void || c.State != ClaimReleased) {
-			return c
+		existing := k.read(row, b.Now)
+
+		// A released key is unused, so it can still be voided.
+		voidsReleased := b.Void && existing != nil && existing.State == ClaimReleased
+		if existing != nil && !voidsReleased {
+			return existing
 		}
 		return k.put(tx, newClaim(b), b.Keep)
 	})
@@ -139,7 +144,9 @@ func (k Claims) Complete(ctx context.Context, c Completion) (bool, error) {
 
 	return updateClaim(ctx, k, "claim.complete", c.Scope, time.Time{}, func(tx *store.Tx, row *claimRow) bool {
 		switch {
-		case row == nil || row.claim.Owner != c.Owner || row.claim.State != InProgress && row.claim.State != Complete:
+		case row == nil || row.claim.Owner != c.Owner:
+			return false
+		case row.claim.State != InProgress && row.claim.State != Complete:
 			return false
 		case row.response.State != "" && row.response.State != next.State:
 			// Under [Strong], an owner caches the state before its commit step runs, and reports an
@@ -150,7 +157,9 @@ func (k Claims) Complete(ctx context.Context, c Completion) (bool, error) {
 			return next.Body == nil || bytes.Equal(row.response.Body, next.Body)
 		}
 
-		row.claim.State, row.claim.ExpiresAt, row.response = Complete, c.ExpiresAt, next
+		row.claim.State = Complete
+		row.claim.ExpiresAt = c.ExpiresAt
+		row.response = next
 		claims.Put(tx, row)
 		return true
 	})
@@ -161,11 +170,19 @@ func (k Claims) Complete(ctx context.Context, c Completion) (bool, error) {
 func (k Claims) ReleaseKey(ctx context.Context, l ReleaseParams) error {
 	_, err := updateClaim(ctx, k, "claim.release", l.Scope, l.Now, func(tx *store.Tx, row *claimRow) *Claim {
 		c := row.live(l.Now)
-		switch own := heldBy(c, l.Owner); {
+		own := heldBy(c, l.Owner)
+		unclaimed := c == nil || c.State == ClaimReleased
+		switch {
 		case l.Until.IsZero() && own:
 			claims.Delete(tx, store.S(row.id))
-		case !l.Until.IsZero() && (own || c == nil || c.State == ClaimReleased):
-			k.put(tx, Claim{Scope: l.Scope, GuardID: l.GuardID, State: ClaimReleased, Owner: l.Owner, ExpiresAt: micro(l.Until)}, 0)
+		case !l.Until.IsZero() && (own || unclaimed):
+			k.put(tx, Claim{
+				Scope:     l.Scope,
+				GuardID:   l.GuardID,
+				State:     ClaimReleased,
+				Owner:     l.Owner,
+				ExpiresAt: micro(l.Until),
+			}, 0)
 		}
 		return nil
 	})

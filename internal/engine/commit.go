@@ -12,7 +12,8 @@ import (
 
 // errNotMoved reports that a state change was rejected because the operation changed concurrently.
 // Returning it rolls back the writes of the application's Commit function.
-var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged, "the operation's state was changed concurrently", nil)
+var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged,
+	"the operation's state was changed concurrently", nil)
 
 // Transition implements [Guards]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
@@ -24,7 +25,13 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 
 	var result TransitionResult
 	var ran atomic.Bool // the store may call the function below on another goroutine
-	opts := store.TxOptions{Name: opTransition, Lock: string(s.ID), Now: s.Now, Reads: []store.Key{guards.At(store.S(s.ID))}, ForUpdate: true}
+	opts := store.TxOptions{
+		Name:      opTransition,
+		Lock:      string(s.ID),
+		Now:       s.Now,
+		Reads:     []store.Key{guards.At(store.S(s.ID))},
+		ForUpdate: true,
+	}
 	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
 		within := r
@@ -102,8 +109,11 @@ func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResu
 		return TransitionResult{}, hookFailed(err)
 	}
 	result, err := r.transition(ctx, s)
-	if err == nil && !result.Moved {
-		err = errNotMoved
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	if !result.Moved {
+		return result, errNotMoved
+	}
+	return result, nil
 }

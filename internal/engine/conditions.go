@@ -18,9 +18,22 @@ func micro(t time.Time) time.Time {
 
 func newClaim(b BeginParams) Claim {
 	if b.Void {
-		return Claim{Scope: b.Scope, GuardID: b.GuardID, State: ClaimVoid, Owner: b.Owner, ExpiresAt: micro(b.Until)}
+		return Claim{
+			Scope:     b.Scope,
+			GuardID:   b.GuardID,
+			State:     ClaimVoid,
+			Owner:     b.Owner,
+			ExpiresAt: micro(b.Until),
+		}
 	}
-	return Claim{Scope: b.Scope, GuardID: b.GuardID, Fingerprint: core.StoredForm(b.Fingerprint), State: InProgress, Owner: b.Owner, Until: micro(b.Until)}
+	return Claim{
+		Scope:       b.Scope,
+		GuardID:     b.GuardID,
+		Fingerprint: core.StoredForm(b.Fingerprint),
+		State:       InProgress,
+		Owner:       b.Owner,
+		Until:       micro(b.Until),
+	}
 }
 
 func (r Records) newGuard(b BeginParams) Guard {
@@ -40,7 +53,9 @@ func (r Records) newGuard(b BeginParams) Guard {
 		return g
 	}
 
-	g.Input, g.Trace, g.Fingerprint = b.Input, b.Trace, core.StoredForm(b.Fingerprint)
+	g.Input = b.Input
+	g.Trace = b.Trace
+	g.Fingerprint = core.StoredForm(b.Fingerprint)
 	g.Destination = b.Destination
 	if b.Scope.Caller == "" {
 		g.Tenant = b.Tenant
@@ -48,14 +63,20 @@ func (r Records) newGuard(b BeginParams) Guard {
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" {
-		g.State, g.NextAt, g.Age = Scheduled, micro(b.DueAt), b.Age
+		g.State = Scheduled
+		g.NextAt = micro(b.DueAt)
+		g.Age = b.Age
 		g.StartAt, g.GiveUpAt = micro(b.StartAt), b.GiveUpAt
 		return g
 	}
 
-	g.State, g.Owner, g.Until = Pending, b.Owner, micro(b.Until)
+	g.State = Pending
+	g.Owner = b.Owner
+	g.Until = micro(b.Until)
 	if b.Called {
-		g.Calls, g.Reason, g.CreatedAt = 1, ReasonLostCommits, micro(b.CalledAt)
+		g.Calls = 1
+		g.Reason = ReasonLostCommits
+		g.CreatedAt = micro(b.CalledAt)
 	}
 	g.count(b.Owner)
 	return g
@@ -69,24 +90,33 @@ func heldBy(c *Claim, owner string) bool {
 
 // takeOverClaim returns the claim to write if a.Owner may take over c, and otherwise nil.
 func takeOverClaim(c *Claim, a TakeOverParams) *Claim {
-	if c == nil || c.State == ClaimReleased && c.Owner == a.ClaimFrom {
-		n := newClaim(a.BeginParams)
-		return &n
+	vacant := c == nil || (c.State == ClaimReleased && c.Owner == a.ClaimFrom)
+	if vacant {
+		next := newClaim(a.BeginParams)
+		return &next
 	}
 	stale := c.State == InProgress && clock.Stale(c.Until, a.Now, a.Margin)
-	if c.Owner != a.ClaimFrom || !stale && !awaitsResult(c) {
+	if c.Owner != a.ClaimFrom {
 		return nil
 	}
-	n := *c
-	n.State, n.Owner, n.Until, n.ExpiresAt = InProgress, a.Owner, micro(a.Until), time.Time{}
-	return &n
+	if !stale && !awaitsResult(c) {
+		return nil
+	}
+	next := *c
+	next.State = InProgress
+	next.Owner = a.Owner
+	next.Until = micro(a.Until)
+	next.ExpiresAt = time.Time{}
+	return &next
 }
 
 // takeOver makes a.Owner the owner of an unfinished operation whose lease has expired, and reports
 // whether it did.
 func (g *Guard) takeOver(a TakeOverParams) bool {
-	changed := g.Owner != a.GuardFrom
-	if g.State != Pending && g.State != Unknown || changed || !clock.Stale(g.Until, a.Now, a.Margin) {
+	if g.State != Pending && g.State != Unknown {
+		return false
+	}
+	if g.Owner != a.GuardFrom || !clock.Stale(g.Until, a.Now, a.Margin) {
 		return false
 	}
 
@@ -104,7 +134,9 @@ func (g *Guard) takeOver(a TakeOverParams) bool {
 // move applies the state change s to the operation record g and ends its lease. The caller must
 // first check with s.Moves that the change is allowed.
 func (g *Guard) move(s TransitionParams) {
-	g.State, g.ChangedBy, g.UpdatedAt = s.To, s.By, micro(s.Now)
+	g.State = s.To
+	g.ChangedBy = s.By
+	g.UpdatedAt = micro(s.Now)
 	g.Release(s.Now, s.NextAt, nil)
 	g.Halted = g.Halted && !s.Manual
 	if !s.To.Final() {
@@ -116,18 +148,29 @@ func (g *Guard) move(s TransitionParams) {
 
 	// A second success is no conflict if the application or an operator has accepted a copy.
 	acceptsCopies := g.Repeat.Calls > 0 || g.Granted > 0
-	if g.Calls == 1 || !acceptsCopies || s.To != Succeeded {
+	mayHaveCopies := acceptsCopies && g.Calls != 1
+	if !mayHaveCopies || s.To != Succeeded {
 		g.Calls = 0
 	}
 
 	// The rest matters only to another attempt.
 	g.SavedState, g.SavedReply = "", nil
-	g.Trace, g.callers, g.Reason, g.RejectedSince = "", "", "", time.Time{}
-	g.Timeout, g.Repeat, g.Granted, g.Held, g.GiveUpAt = 0, Repeat{}, 0, false, time.Time{}
+	g.Trace = ""
+	g.callers = ""
+	g.Reason = ""
+	g.RejectedSince = time.Time{}
+	g.Timeout = 0
+	g.Repeat = Repeat{}
+	g.Granted = 0
+	g.Held = false
+	g.GiveUpAt = time.Time{}
 
 	// An operator may have a failed call made again, under the same rules.
 	if s.To != Failed || g.API == APIDo {
-		g.Version, g.Prepared, g.Destination, g.Tenant = 0, false, "", ""
+		g.Version = 0
+		g.Prepared = false
+		g.Destination = ""
+		g.Tenant = ""
 		return
 	}
 	g.Aborted = s.Commit != nil

@@ -137,7 +137,9 @@ func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
 	d := Next(snapshot, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
 	switch d.Action {
 	case Run, Takeover, Abandon, Broken: // another owner is between two writes
-		d.Action, d.RetryAfter, d.CompleteKey = Busy, time.Second, false
+		d.Action = Busy
+		d.RetryAfter = time.Second
+		d.CompleteKey = false
 	}
 	e.finishClaim(ctx, a, d)
 	return d, nil
@@ -156,7 +158,8 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 	for range maxSteps {
 		now := e.config.Clock.Now()
 		d := Next(snapshot, a.owner, a.request.Fingerprint, now, e.policy)
-		wouldRun := d.Action == Run || d.Action == Takeover || d.Guard == nil && d.Key == nil
+		noRecords := d.Guard == nil && d.Key == nil
+		wouldRun := d.Action == Run || d.Action == Takeover || noRecords
 
 		var err error
 		switch {
@@ -304,25 +307,38 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 // slow can still store its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) (err error) {
 	snapshot.Guard, err = e.lease(ctx, *d.Guard, a.owner, 0)
-	if err != nil || snapshot.Guard == nil || snapshot.Guard.Owner != a.owner {
+	if err != nil {
 		return err
+	}
+	if snapshot.Guard == nil || snapshot.Guard.Owner != a.owner {
+		return nil // another attempt changed the record first
 	}
 	e.observe(ObservedAbandon, a.id)
 
 	now := e.config.Clock.Now()
-	s := TransitionParams{ID: a.id, From: []retrytype.State{Unknown}, To: Unknown, By: a.owner, Fenced: true, Now: now, NextAt: now}
-	if e.config.Repeat.Calls > 0 { // after a database outage, that owner is about to make a copy needless
-		s.NextAt = now.Add(recheckPause / 2)
+	params := TransitionParams{
+		ID:     a.id,
+		From:   []retrytype.State{Unknown},
+		To:     Unknown,
+		By:     a.owner,
+		Fenced: true,
+		Now:    now,
+		NextAt: now,
+	}
+	if e.config.Repeat.Calls > 0 {
+		// After a database outage, the former owner is about to store its reply. Waiting for that
+		// avoids a second call.
+		params.NextAt = now.Add(recheckPause / 2)
 	}
 	if e.provider.Lost(d.Guard.Due()) {
-		s.NextAt = d.Guard.dueBy(now)
+		params.NextAt = d.Guard.dueBy(now)
 	}
 	if d.Key != nil {
-		s.Complete = e.completion(a)
-		s.Complete.Owner = d.Key.Owner
+		params.Complete = e.completion(a)
+		params.Complete.Owner = d.Key.Owner
 	}
 
-	out, err := e.Transition(ctx, s)
+	out, err := e.Transition(ctx, params)
 	snapshot.Guard = out.Guard
 	return err
 }
@@ -385,7 +401,8 @@ var eventOfAction = map[Action]string{
 // that would block later retries, and returns the decision d.
 func (e *Engine) respond(ctx context.Context, a *attempt, d Decision) Decision {
 	// The request may have replaced an expired claim, which must not block later retries.
-	if (d.Action == Mismatch || d.Action == Incomparable || d.Action == Voided) && heldBy(d.Key, a.owner) {
+	rejected := d.Action == Mismatch || d.Action == Incomparable || d.Action == Voided
+	if rejected && heldBy(d.Key, a.owner) {
 		e.undo(ctx, a)
 	}
 	e.finishClaim(ctx, a, d)

@@ -48,8 +48,11 @@ func (g Guard) Erasable() bool {
 // keyStore. The caller must check [Guard.Erasable] first.
 func (g Guard) Erase(ctx context.Context, db, keyStore store.DB) error {
 	// The guard comes first, because a retry copies its result to the claim.
-	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).erase); err != nil || keyStore == nil || g.API == APIOnce {
+	if err := modify(ctx, db, guards, string(g.ID), (*guardRow).erase); err != nil {
 		return err
+	}
+	if keyStore == nil || g.API == APIOnce {
+		return nil
 	}
 
 	claim := Claims{Service: g.Service, Name: g.Name}.id(g.Scope)
@@ -64,7 +67,9 @@ func (r *guardRow) erase() {
 	if !g.Erasable() {
 		return
 	}
-	g.Input, g.redactedInput, g.Result = nil, nil, g.RedactedResult
+	g.Input = nil
+	g.redactedInput = nil
+	g.Result = g.RedactedResult
 	g.Destination = ""
 }
 

@@ -113,7 +113,9 @@ type Conflict struct {
 }
 
 // ListConflicts returns up to limit open conflicts of a service with IDs greater than after.
-func ListConflicts(ctx context.Context, db store.DB, service string, after retrytype.ID, limit int) ([]*Conflict, error) {
+func ListConflicts(
+	ctx context.Context, db store.DB, service string, after retrytype.ID, limit int,
+) ([]*Conflict, error) {
 	list := store.List{Prefix: []store.Value{store.S(service)}, Limit: limit}
 	if after != "" {
 		list.After = []store.Value{store.S(service), store.S(after)}
@@ -134,7 +136,8 @@ func DismissConflict(ctx context.Context, db store.DB, service string, id retryt
 				return nil
 			}
 			if conflicts.Get(tx, store.S(service), store.S(id)) == nil {
-				return retrytype.Reject(retrytype.CodeNotFound, "the operation has no open conflict to dismiss", nil)
+				return retrytype.Reject(retrytype.CodeNotFound,
+					"the operation has no open conflict to dismiss", nil)
 			}
 			conflicts.Delete(tx, store.S(service), store.S(id))
 			return nil

@@ -54,7 +54,9 @@ func (f Finding) transition(id retrytype.ID, by string, now time.Time) Transitio
 	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
 	if f.decisive() {
 		s.From, s.To = []retrytype.State{Scheduled, Pending, Unknown}, f.State
-		s.Reference, s.Result, s.Commit = f.Reference, f.Result, f.Commit
+		s.Reference = f.Reference
+		s.Result = f.Result
+		s.Commit = f.Commit
 		s.Evidence = NewEvidence(EvidenceResolution, "", by, f.String(), now)
 	}
 	return s
@@ -76,16 +78,23 @@ func (f Finding) conflict(by string, now time.Time) func(*Guard) *Evidence {
 // strings. name identifies the audit trail entry. It does not depend on f.Source, so a disagreement
 // is recorded once even if several sources report it.
 func (f Finding) contradiction(g *Guard) (name, detail string) {
-	ours, theirs := g.State == Succeeded, f.State == Succeeded
+	storedSuccess := g.State == Succeeded
+	reportedSuccess := f.State == Succeeded
+	bothFinal := g.State.Final() && f.State.Final()
+	otherReference := g.Reference != "" && f.Reference != "" && f.Reference != g.Reference
+	secondSuccess := storedSuccess && reportedSuccess && otherReference
+
 	switch {
-	case g.State.Final() && f.State.Final() && ours != theirs:
+	case bothFinal && storedSuccess != reportedSuccess:
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is recorded as %s", f, g.State)
 	case g.savedSuccessRefutes(f.State):
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the provider earlier reported a success", f)
 	case f.Mismatch != "":
-		return f.Reference, fmt.Sprintf("%s reported %s: %s", f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
-	case ours && theirs && g.Reference != "" && f.Reference != "" && f.Reference != g.Reference && g.Calls <= 1:
-		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s", f, g.Reference)
+		return f.Reference, fmt.Sprintf("%s reported %s: %s",
+			f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
+	case secondSuccess && g.Calls <= 1:
+		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s",
+			f, g.Reference)
 	}
 	return "", ""
 }
@@ -93,15 +102,20 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 // Report records an outcome of the operation id that the provider sent unprompted, such as in a
 // webhook. If message is not nil, it is recorded in the inbox in the same transaction, so a
 // redelivery changes nothing.
-func (e *Engine) Report(ctx context.Context, id retrytype.ID, f Finding, by string, message *core.InboxEntry) (TransitionResult, error) {
+func (e *Engine) Report(
+	ctx context.Context, id retrytype.ID, f Finding, by string, message *core.InboxEntry,
+) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message
 
 	out, err := e.Transition(ctx, s)
-	if err == nil && out.Guard == nil {
-		err = ErrNotFound
+	if err != nil {
+		return out, err
 	}
-	return out, err
+	if out.Guard == nil {
+		return out, ErrNotFound
+	}
+	return out, nil
 }
 
 // ErrNotFound reports that no operation has the given ID.

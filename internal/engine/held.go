@@ -83,7 +83,8 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 	}
 
 	if loss.RuledOut(g.CreatedAt) {
-		note := NewAction(g.Owner, "released, because an operator has stated that nothing was lost", r.Queue.Clock.Now())
+		note := NewAction(g.Owner,
+			"released, because an operator has stated that nothing was lost", r.Queue.Clock.Now())
 		err := ReleaseHeld(ctx, r.Records.DB, r.Records.Service, g.ID, loss, note)
 		r.Queue.Wake().Notify()
 		return false, err
@@ -120,7 +121,9 @@ func (g *Guard) dueBy(now time.Time) time.Time {
 // addLostCall counts a call that the provider received at the given time. The record may not even be
 // due, if the lost commits have brought it forward.
 func (g *Guard) addLostCall(at time.Time) {
-	g.State, g.Reason, g.Calls = Unknown, ReasonLostCommits, 1
+	g.State = Unknown
+	g.Reason = ReasonLostCommits
+	g.Calls = 1
 	g.CreatedAt, g.Age = micro(at), 0
 	g.Release(at, at, nil)
 }

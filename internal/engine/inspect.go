@@ -9,7 +9,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// belongsTo reports whether the row is an operation of the service. A tombstone no longer says.
+// belongsTo reports whether the row is an operation of the service. A tombstone does not store
+// its service, so it belongs to every one.
 func (r *guardRow) belongsTo(service string) bool {
 	return r.guard.API != APIOnce && r.guard.OfService(service)
 }
@@ -24,7 +25,10 @@ func sameService(a, b string) bool { return core.WithoutRegion(a) == core.Withou
 // foreign reports whether the row is an operation that another Region runs. This copy may be out of
 // date, and writing it would overwrite the original. r may be nil.
 func (r *guardRow) foreign(service string) bool {
-	return r != nil && r.guard.State != Released && !r.guard.Tombstone() && r.guard.Service != service
+	if r == nil || r.guard.State == Released {
+		return false
+	}
+	return !r.guard.Tombstone() && r.guard.Service != service
 }
 
 var errForeign = retrytype.Reject(retrytype.CodeOtherRegion, "another Region runs this operation", nil)
@@ -46,7 +50,10 @@ func EachGuard(ctx context.Context, db store.DB, service string, after retrytype
 		list.After = []store.Value{store.S(after)}
 	}
 	return guards.Each(ctx, db, list, func(row *guardRow) bool {
-		return !row.belongsTo(service) || row.guard.Tombstone() || f(&row.guard)
+		if !row.belongsTo(service) || row.guard.Tombstone() {
+			return true
+		}
+		return f(&row.guard)
 	})
 }
 
@@ -68,9 +75,12 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 		conflict := Conflict{Service: service, ID: id, Detail: e.Detail, At: e.At}
 		isNew := conflicts.Get(tx, store.S(service), store.S(id)) == nil
 
-		if row := guards.Get(tx, store.S(id)); row != nil && row.belongsTo(service) && !row.foreign(service) {
+		row := guards.Get(tx, store.S(id))
+		exists := row != nil && row.belongsTo(service)
+		if exists && !row.foreign(service) {
 			conflict.Operation = row.guard.Name
-			if isNew = addEvidence(tx, id, e); isNew {
+			isNew = addEvidence(tx, id, e)
+			if isNew {
 				row.contested = true
 				guards.Put(tx, row)
 			}
@@ -85,8 +95,16 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 
 // EachUnresolved calls f for the [Guard] of each of the service's unfinished operations after a
 // position, until f returns false. A non-empty name selects only the operations with that name.
-func EachUnresolved(ctx context.Context, db store.DB, service, name string, after scheduler.Cursor, f func(*Guard, scheduler.Cursor) bool) error {
-	return work.Unfinished(ctx, db, service, name, after, func(row *guardRow, at scheduler.Cursor) bool { return f(&row.guard, at) })
+func EachUnresolved(
+	ctx context.Context,
+	db store.DB,
+	service, name string,
+	after scheduler.Cursor,
+	f func(*Guard, scheduler.Cursor) bool,
+) error {
+	return work.Unfinished(ctx, db, service, name, after, func(row *guardRow, at scheduler.Cursor) bool {
+		return f(&row.guard, at)
+	})
 }
 
 // UnresolvedNames returns the names of the service's operations that have unfinished requests,

@@ -107,7 +107,9 @@ func (l *lastCalls) begin(firstAt, now time.Time) (end func(), ok bool) {
 func (l *lastCalls) succeeded(began time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.succeededAt, l.failing, l.failedProbes = began, false, 0
+	l.succeededAt = began
+	l.failing = false
+	l.failedProbes = 0
 }
 
 func (l *lastCalls) failed(now time.Time) {

@@ -131,7 +131,8 @@ func (d Decision) Err() error {
 	case Incomparable:
 		return core.ErrSecretMissing
 	case Voided:
-		return retrytype.Reject(retrytype.CodeVoid, "this idempotency key was voided; send the request with a new key", nil)
+		return retrytype.Reject(retrytype.CodeVoid,
+			"this idempotency key was voided; send the request with a new key", nil)
 	case Busy:
 		return &retrytype.Error{
 			Code:       retrytype.CodeInProgress,
@@ -154,7 +155,9 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	c, g := snapshot.Key, snapshot.Guard
 
 	if g != nil && g.State == Released {
-		d.ReleasedBy, d.Guard, g = g.Owner, nil, nil
+		d.ReleasedBy = g.Owner
+		d.Guard = nil
+		g = nil
 	}
 	if c != nil && c.State == ClaimReleased {
 		c, d.Key = nil, nil
@@ -181,7 +184,9 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 		c, d.Key = nil, nil
 	}
 	if c != nil && c.State == Complete && c.Response != nil {
-		d.Action, d.Response, d.State = Replay, c.Response, c.Response.State
+		d.Action = Replay
+		d.Response = c.Response
+		d.State = c.Response.State
 		return d
 	}
 	if g == nil {
@@ -218,7 +223,8 @@ func mismatchOf(stored, request retrytype.Fingerprint) Action {
 func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
 	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
-		d.Action, d.RetryAfter = Busy, retryDelay(c.Until, now, p.Deadline, p.Margin)
+		d.Action = Busy
+		d.RetryAfter = retryDelay(c.Until, now, p.Deadline, p.Margin)
 	case c == nil && d.ReleasedBy == "", p.StrongClaims && p.guardIsMissing(d) && p.Rerun == RerunNever:
 		d.Action = Broken
 	default:
@@ -234,9 +240,11 @@ func pendingGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	case g.Owner == owner:
 		d.Action = Run
 	case !clock.Stale(g.Until, now, p.Margin):
-		d.Action, d.RetryAfter = Busy, retryDelay(g.Until, now, p.Deadline, p.Margin)
+		d.Action = Busy
+		d.RetryAfter = retryDelay(g.Until, now, p.Deadline, p.Margin)
 	case claimedByOther(d.Key, owner, now, p): // that request is about to take over
-		d.Action, d.RetryAfter = Busy, retryDelay(d.Key.Until, now, p.Deadline, p.Margin)
+		d.Action = Busy
+		d.RetryAfter = retryDelay(d.Key.Until, now, p.Deadline, p.Margin)
 	case p.Rerun == RerunNever:
 		d.Action = Abandon
 	default:

@@ -37,13 +37,17 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 	case g.API != APIStart && !allowsCopy:
 		return stateChanged("the operation belongs to a client's request", "record its outcome instead")
 	case g.Aborted:
-		return stateChanged("Operation.Abort has undone the operation", "the application must start it with a new key")
+		return stateChanged("Operation.Abort has undone the operation",
+			"the application must start it with a new key")
 	case g.Redacted:
-		return stateChanged("Operation.Redact has trimmed the input", "the application must start it with a new key")
+		return stateChanged("Operation.Redact has trimmed the input",
+			"the application must start it with a new key")
 	case g.Input == nil:
-		return stateChanged("the operation's input is no longer stored", "the application must start it with a new key")
+		return stateChanged("the operation's input is no longer stored",
+			"the application must start it with a new key")
 	case g.SavedState != "" || g.Halted:
-		return stateChanged("the provider has replied, and only recording that fails", "fix Operation.Commit or Abort")
+		return stateChanged("the provider has replied, and only recording that fails",
+			"fix Operation.Commit or Abort")
 	case g.counts(g.Owner) && g.Leased(now, 0):
 		return retrytype.Reject(retrytype.CodeInProgress, "a call is in progress", nil)
 	}
@@ -68,9 +72,14 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 
 		switch g.State {
 		case Failed:
-			g.State, g.Reference, g.Result, g.NeedsReview = Scheduled, "", nil, false
+			g.State = Scheduled
+			g.Reference = ""
+			g.Result = nil
+			g.NeedsReview = false
 			g.redactedInput = nil
-			g.ExpiresAt, row.prune, row.deleteAt = time.Time{}, time.Time{}, time.Time{}
+			g.ExpiresAt = time.Time{}
+			row.prune = time.Time{}
+			row.deleteAt = time.Time{}
 		case Pending:
 			g.Reason = ReasonInterrupted
 			fallthrough
@@ -80,7 +89,9 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 			calls := g.Calls
 			g.withdrawLost()
 			g.Calls = calls
-			g.State, g.Granted, g.Held = Unknown, g.Calls+1, false
+			g.State = Unknown
+			g.Granted = g.Calls + 1
+			g.Held = false
 		}
 
 		g.GiveUpAt, g.Tries = time.Time{}, 0
@@ -122,7 +133,8 @@ func act(
 		case !c.note(action):
 			return false, nil
 		case c.row.guard.advancedSince(seen):
-			return false, stateChanged("the operation was called or has ended since this action was submitted", "check it again")
+			return false, stateChanged("the operation was called or has ended since this action was submitted",
+				"check it again")
 		}
 
 		result, err := apply(c.row)

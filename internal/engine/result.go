@@ -41,12 +41,14 @@ func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored
 	return e.writeResult(ctx, a, r)
 }
 
+// writeResult finishes the operation, frees its key or schedules another attempt.
 func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
 	if r.conclusive() {
 		return e.finish(ctx, a, r)
 	}
 
-	if a.request != nil && !r.sent && e.mayFreeKey(a, r) {
+	requestHadNoEffect := a.request != nil && !r.sent
+	if requestHadNoEffect && e.mayFreeKey(a, r) {
 		freed, err := e.release(ctx, a)
 		if freed && err == nil {
 			e.observe(ObservedReleased, a.id)
@@ -54,7 +56,8 @@ func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored
 		}
 
 		// If Abort fails, the operation stays, and the scheduler makes the call after all.
-		if err != nil && (!isHookError(err) || e.needsRequest()) {
+		leftToScheduler := isHookError(err) && !e.needsRequest()
+		if err != nil && !leftToScheduler {
 			return stored{}, perhapsRecorded(err)
 		}
 	}
@@ -100,35 +103,52 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		}
 	}
 
-	s := r.transition(a.id, a.owner, e.config.Clock.Now())
-	s.Complete = e.completion(a)
+	params := r.transition(a.id, a.owner, e.config.Clock.Now())
+	params.Complete = e.completion(a)
+
+	// An outcome without a source is not from the provider: the operation has expired before its
+	// first call. That is true only while no other attempt has begun.
 	expired := r.Source == ""
-	if expired { // this holds only while no other attempt has begun
-		s.From, s.Fenced, s.Evidence = []retrytype.State{Scheduled}, true, nil
+	if expired {
+		params.From = []retrytype.State{Scheduled}
+		params.Fenced = true
+		params.Evidence = nil
 	}
 
-	out, err := e.Transition(ctx, s)
-	if err == nil && !out.Moved && s.Complete != nil && out.Guard != nil && out.Guard.State == Unknown {
-		s.Complete = nil // a later request holds the claim
-		out, err = e.Transition(ctx, s)
+	out, err := e.Transition(ctx, params)
+	stillUnknown := !out.Moved && out.Guard != nil && out.Guard.State == Unknown
+	claimTakenOver := stillUnknown && params.Complete != nil
+	if err == nil && claimTakenOver {
+		// A later request holds the claim, so store the outcome without completing that.
+		params.Complete = nil
+		out, err = e.Transition(ctx, params)
 	}
 
 	rolledBack := isHookError(err) && !errors.Is(err, core.ErrEnded)
-	if rolledBack && r.State == Succeeded && e.provider.RolledBack != nil {
+	commitWasOnlyEffect := r.State == Succeeded && e.provider.RolledBack != nil
+	if rolledBack && commitWasOnlyEffect {
 		r.Finding, r.err = e.provider.RolledBack(err)
 		r.sent = false
 		return e.writeResult(ctx, a, r)
 	}
 
-	switch {
-	case isHookError(err), isPermanent(err):
+	if isHookError(err) || isPermanent(err) {
 		return e.saveReply(ctx, a, r, err)
-	case err != nil:
+	}
+	if err != nil {
 		return stored{}, err
-	case out.Guard == nil:
+	}
+	if out.Guard == nil {
 		e.config.Logger.Error("the database has lost the record of a call", "id", a.id, "outcome", r.State)
-	case out.Moved && out.Guard.API == APIStart && out.Guard.Tries == 1 && a.request == nil: // no request has a claim
-	case out.Moved && (s.Complete == nil || out.Guard.Tries > 0):
+		return stored{TransitionResult: out}, nil
+	}
+
+	onlyInBackground := out.Guard.API == APIStart && out.Guard.Tries == 1 && a.request == nil
+	claimMayLackResult := params.Complete == nil || out.Guard.Tries > 0
+	switch {
+	case out.Moved && onlyInBackground:
+	// No request has a claim in which to cache the result.
+	case out.Moved && claimMayLackResult:
 		_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
 	case out.Guard.savedSuccessRefutes(r.State):
 		refuted := *r
@@ -160,7 +180,9 @@ func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause err
 		failed.Save = nil
 		out, err = e.postpone(ctx, a, &failed)
 	}
-	if g := out.Guard; g != nil && isHookError(cause) && !g.Halted {
+	g := out.Guard
+	runsAgain := g != nil && !g.Halted
+	if runsAgain && isHookError(cause) {
 		out.replyUnsaved = g.SavedState != "" && g.SavedReply == nil
 	}
 	return out, err
@@ -190,7 +212,8 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 	}
 
 	// The update may outlive this call, so it gets copies.
-	ended, learned, jitter := *a, *r, entropy.Fraction(e.config.Rand)
+	ended, learned := *a, *r
+	jitter := entropy.Fraction(e.config.Rand)
 	end.Plan = func(g *Guard) (time.Time, *Evidence) {
 		next := e.nextAttempt(g, &ended, &learned, jitter)
 		return next, e.alertFor(g, &ended, &learned, next)
@@ -241,25 +264,27 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 		return now // a background attempt confirms the loss, and alerts
 	}
 
-	elsewhere := r.Service != "" || errors.Is(r.err, ErrUnreadable)
-	if g.State == Unknown && !elsewhere && !e.canAdvance(g, g.Repeat, now) {
+	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
+	stuck := g.State == Unknown && !e.canAdvance(g, g.Repeat, now)
+	if stuck && !needsOtherProcess {
 		if g.Waiting(now) {
-			return g.WaitUntil.Add(waitGrace) // for the alert
+			return g.WaitUntil.Add(waitGrace) // that attempt alerts if there is still no outcome
 		}
 		return scheduler.Never
 	}
 
+	hasCopiesLeft := g.State == Unknown && g.Calls < g.Repeat.Calls
 	pause := retryPause.After(g.Tries)
 	switch {
 	case a.request != nil:
 		pause = 0
 	case r.sent && g.Calls == 1: // the backoff from earlier refusals could outlast the window
 		pause = retryPause.Min
-	case elsewhere:
+	case needsOtherProcess:
 		pause = min(pause, recheckPause)
 	case r.err == nil && !r.contacted:
 		pause = recheckPause
-	case g.State == Unknown && g.Calls < g.Repeat.Calls && errors.Is(r.err, ErrNotAtProvider):
+	case hasCopiesLeft && errors.Is(r.err, ErrNotAtProvider):
 		pause = min(pause, recheckPause)
 	}
 	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
@@ -342,49 +367,56 @@ type Ending struct {
 // if it has lost its lease, but it then leaves a running attempt alone. end reports whether it has
 // scheduled the record, and returns the alert that it has added, if any.
 func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
-	g := &c.row.guard
-	holder := g.Owner == by
-	if !holder && !g.counts(by) && end.SavedState == "" {
-		if end.Unconfirmed { // a claim that has read the row must fail to commit
-			g.UpdatedAt = g.UpdatedAt.Add(time.Microsecond)
+	guard := &c.row.guard
+	holdsLease := guard.Owner == by
+	hasNews := guard.counts(by) || end.SavedState != ""
+	if !holdsLease && !hasNews {
+		if end.Unconfirmed {
+			// The attempt's claim may still be on its way. Changing the row makes that claim fail,
+			// instead of counting a call that will never be made.
+			guard.UpdatedAt = guard.UpdatedAt.Add(time.Microsecond)
 			c.put()
 		}
 		return false, nil
 	}
 
-	if end.Reason == ReasonRepeatFailed && (g.Reason != ReasonRepeatFailed || g.RejectedSince.IsZero()) {
-		g.RejectedSince = micro(c.now)
+	alreadyRejected := guard.Reason == ReasonRepeatFailed && !guard.RejectedSince.IsZero()
+	if end.Reason == ReasonRepeatFailed && !alreadyRejected {
+		guard.RejectedSince = micro(c.now)
 	}
 	if end.Sent || end.Reason == ReasonMismatch {
-		g.Reason = end.Reason
+		guard.Reason = end.Reason
 	}
 	if !end.Sent {
-		g.withdraw(by)
+		guard.withdraw(by)
 	}
 	if !end.WaitUntil.IsZero() {
-		g.WaitUntil = micro(end.WaitUntil)
+		guard.WaitUntil = micro(end.WaitUntil)
 	}
-	g.saveReply(end.SavedState, end.SavedReply)
+	guard.saveReply(end.SavedState, end.SavedReply)
 
 	uncalled := c.uncalled()
-	if !holder && g.Owner != "" && !uncalled {
+	leasedByOther := !holdsLease && guard.Owner != ""
+	if leasedByOther && !uncalled {
 		c.put()
 		return false, nil
 	}
 
-	g.State, g.ChangedBy, g.UpdatedAt = Unknown, by, micro(c.now)
+	guard.State = Unknown
+	guard.ChangedBy = by
+	guard.UpdatedAt = micro(c.now)
 	if uncalled {
-		g.unclaim()
+		guard.unclaim()
 	}
 	if end.Service != "" {
-		g.Service = end.Service
+		guard.Service = end.Service
 	}
-	if end.Cause == nil && g.Owner != "" {
-		g.Return()
+	if end.Cause == nil && guard.Owner != "" {
+		guard.Return()
 	}
 
-	next, alert := end.Plan(g)
-	g.Release(c.now, next, end.Cause)
+	next, alert := end.Plan(guard)
+	guard.Release(c.now, next, end.Cause)
 	if !c.note(alert) {
 		alert = nil
 	}
@@ -414,10 +446,14 @@ func (c *change) uncalled() bool {
 
 // unclaim returns a record that was never called to the state SCHEDULED.
 func (g *Guard) unclaim() {
-	g.State, g.Reason, g.Held, g.Granted = Scheduled, "", false, 0
+	g.State = Scheduled
+	g.Reason = ""
+	g.Held = false
+	g.Granted = 0
 
 	// A client that waited for the result would not expect it later than a repeated call.
-	if g.API == APIDo && g.Repeat.Window > 0 && g.GiveUpAt.IsZero() {
+	needsDeadline := g.API == APIDo && g.Repeat.Window > 0
+	if needsDeadline && g.GiveUpAt.IsZero() {
 		g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)
 	}
 }

@@ -20,7 +20,8 @@ func (r Records) Schedule(ctx context.Context, b BeginParams) error {
 		return err
 	}
 
-	_, err = update(ctx, r, store.Op{Name: "operation.start", Now: b.Now}, b.GuardID, nil, func(c *change) (bool, error) {
+	op := store.Op{Name: "operation.start", Now: b.Now}
+	_, err = update(ctx, r, op, b.GuardID, nil, func(c *change) (bool, error) {
 		absent := c.row == nil || c.row.guard.State == Released
 		switch {
 		case r.takenByOther(c.row):
@@ -69,7 +70,8 @@ func (c *change) startAgain(b BeginParams) error {
 	inFuture := b.StartAt.After(b.Now) || g.StartAt.After(b.Now)
 	switch {
 	case g.State == Void:
-		return stateChanged("the operation was canceled", "start it with a new key; to move it, use Reschedule instead of Cancel")
+		return stateChanged("the operation was canceled",
+			"start it with a new key; to move it, use Reschedule instead of Cancel")
 	case g.State == Failed:
 		return stateChanged("the operation has failed", "start it with a new key, or call it again in the console")
 	case g.API != APIStart && g.Calls <= 1 && g.State != Succeeded:
@@ -82,7 +84,12 @@ func (c *change) startAgain(b BeginParams) error {
 }
 
 func stateChanged(message, hint string) error {
-	return &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeStateChanged, Message: message, Hint: hint}
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: message,
+		Hint:    hint,
+	}
 }
 
 var errAttempted = stateChanged("the operation may have been called already", "")
@@ -146,7 +153,12 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			if _, err := check(c); err != nil {
 				return false, err
 			}
-			c.move(TransitionParams{To: Void, By: by, Now: now, Evidence: NewEvidence(EvidenceResolution, "", by, reason, now)})
+			c.move(TransitionParams{
+				To:       Void,
+				By:       by,
+				Now:      now,
+				Evidence: NewEvidence(EvidenceResolution, "", by, reason, now),
+			})
 			c.put()
 			return true, nil
 		})
@@ -165,13 +177,16 @@ func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParam
 		return err
 	}
 
-	_, err = update(ctx, records, opOn("operation.reschedule", b.GuardID, b.Now), b.GuardID, nil, func(c *change) (bool, error) {
+	op := opOn("operation.reschedule", b.GuardID, b.Now)
+	_, err = update(ctx, records, op, b.GuardID, nil, func(c *change) (bool, error) {
 		if err := c.checkUncalled(lost); err != nil {
 			return false, err
 		}
 
 		g := &c.row.guard
-		g.StartAt, g.GiveUpAt, g.UpdatedAt = micro(b.StartAt), b.GiveUpAt, micro(b.Now)
+		g.StartAt = micro(b.StartAt)
+		g.GiveUpAt = b.GiveUpAt
+		g.UpdatedAt = micro(b.Now)
 		g.Age = b.Age
 		g.Release(b.Now, b.DueAt, nil)
 		c.put()

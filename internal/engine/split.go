@@ -117,7 +117,9 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 		return Snapshot{Guard: guard}, nil
 	}
 	claim, err := s.keys.FindClaim(ctx, read)
-	if err == nil && !claimFirst && guard != nil && guard.Owner == a.Owner {
+	wonGuard := guard != nil && guard.Owner == a.Owner
+	needsClaim := wonGuard && !claimFirst
+	if err == nil && needsClaim {
 		claim, err = s.keys.TakeOverKey(ctx, a)
 	}
 	return Snapshot{Key: orNone(claim, err), Guard: guard}, nil

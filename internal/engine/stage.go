@@ -51,7 +51,9 @@ type Survey struct {
 }
 
 // Run calls f for the operations, as [scheduler.Table.Survey] does.
-func (s Survey) Run(ctx context.Context, db store.DB, f func(*Guard, scheduler.Cursor) scheduler.Visit) (truncated []string, _ error) {
+func (s Survey) Run(
+	ctx context.Context, db store.DB, f func(*Guard, scheduler.Cursor) scheduler.Visit,
+) (truncated []string, _ error) {
 	if s.Failed {
 		s.Service = failedOf(s.Service)
 	}
@@ -115,10 +117,16 @@ func tooWide(span time.Duration, rows int) bool { return rows > maxWindowRows &&
 
 // window returns the operations that finished in the span before until, newest first, and the number of
 // rows that it has read. It stops early if the span is [tooWide].
-func (r Finished) window(ctx context.Context, until time.Time, span time.Duration) (found []*Guard, read int, _ error) {
+func (r Finished) window(
+	ctx context.Context, until time.Time, span time.Duration,
+) (found []*Guard, read int, _ error) {
 	for _, retention := range r.Retentions {
 		end := until.Add(retention)
-		list := store.List{Index: "prune", After: []store.Value{store.N(end.Add(-span).UnixMicro())}, Limit: ScanPage}
+		list := store.List{
+			Index: "prune",
+			After: []store.Value{store.N(end.Add(-span).UnixMicro())},
+			Limit: ScanPage,
+		}
 
 		err := guards.Each(ctx, r.DB, list, func(row *guardRow) bool {
 			if row.prune.After(end) {
@@ -135,7 +143,9 @@ func (r Finished) window(ctx context.Context, until time.Time, span time.Duratio
 		}
 	}
 
-	slices.SortFunc(found, func(a, b *Guard) int { return cmp.Or(b.UpdatedAt.Compare(a.UpdatedAt), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(found, func(a, b *Guard) int {
+		return cmp.Or(b.UpdatedAt.Compare(a.UpdatedAt), cmp.Compare(a.ID, b.ID))
+	})
 	return found, read, nil
 }
 
@@ -149,7 +159,8 @@ func (r Finished) retentionOf(row *guardRow) time.Duration {
 	return 0
 }
 
-// addStoredRetentions adds the retentions of the oldest rows, for a tool that lacks the service's configuration.
+// addStoredRetentions adds the retentions of the oldest rows, for a tool that lacks the service's
+// configuration.
 func (r *Finished) addStoredRetentions(ctx context.Context) error {
 	retentions := slices.Clone(r.Retentions)
 	read, operations := 0, 0

@@ -178,7 +178,10 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
 		return false
 	}
-	if g.savedSuccessRefutes(s.To) && (!s.Manual || s.To == Void) {
+
+	// Only an operator may overrule a success that the provider has reported, and not with VOID.
+	mayOverrule := s.Manual && s.To != Void
+	if g.savedSuccessRefutes(s.To) && !mayOverrule {
 		return false
 	}
 	return !s.Fenced || g.Owner == s.By
@@ -220,7 +223,8 @@ type Completion struct {
 // from returns c with its Response set to the result of g, if that operation succeeded or failed.
 func (c Completion) from(g *Guard) Completion {
 	// The failure of a started operation is not cached, because an operator may call it again.
-	if g.State == Succeeded || g.State == Failed && g.API != APIStart {
+	failedForGood := g.State == Failed && g.API != APIStart
+	if g.State == Succeeded || failedForGood {
 		c.Response = &Response{State: g.State, Body: g.Result}
 	}
 	return c

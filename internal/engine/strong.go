@@ -35,7 +35,14 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	// The claim expires, so a key is reported as void only once its guard is. The status check that
 	// wrote the claim may have failed before that.
 	if claim.State == ClaimVoid {
-		void := BeginParams{Scope: b.Scope, GuardID: b.GuardID, Owner: claim.Owner, Now: b.Now, Until: claim.Until, Void: true}
+		void := BeginParams{
+			Scope:   b.Scope,
+			GuardID: b.GuardID,
+			Owner:   claim.Owner,
+			Now:     b.Now,
+			Until:   claim.Until,
+			Void:    true,
+		}
 		guard, err := s.guards.RecordGuard(ctx, void)
 		return Snapshot{Key: claim, Guard: guard}, err
 	}
@@ -110,8 +117,11 @@ func (s strong) Transition(ctx context.Context, set TransitionParams) (Transitio
 // does nothing if another owner has taken over the claim.
 func (s strong) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	claim, err := s.keys.FindClaim(ctx, GetParams{Scope: r.Scope, GuardID: r.GuardID, Now: r.Now})
-	if err != nil || claim != nil && claim.Owner != r.Owner {
+	if err != nil {
 		return false, err
+	}
+	if claim != nil && claim.Owner != r.Owner {
+		return false, nil
 	}
 	gone, err := s.guards.ReleaseGuard(ctx, r)
 	if err != nil {

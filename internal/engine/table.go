@@ -41,7 +41,13 @@ var guards = store.NewTable("operations", guardColumns,
 // leavesNothing reports whether the row is simply deleted when it expires. An operation leaves a tombstone.
 func leavesNothing(r *guardRow) bool { return r.guard.API == APIOnce }
 
-var work = &scheduler.Table[guardRow]{Table: guards, Kind: "operation", Actor: "resolver", Describe: describe, HasShardKey: true}
+var work = &scheduler.Table[guardRow]{
+	Table:       guards,
+	Kind:        "operation",
+	Actor:       "resolver",
+	Describe:    describe,
+	HasShardKey: true,
+}
 
 func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	g := &r.guard
@@ -143,7 +149,8 @@ func (r *guardRow) writerColumns(c *store.Columns) {
 
 	api := &g.API
 	if g.Service != "" && g.Name == "" {
-		g.API, api = APIOnce, new(API)
+		g.API = APIOnce
+		api = new(API)
 	}
 	store.Raw(c, "api", api)
 }
@@ -156,7 +163,8 @@ func (r *guardRow) expiryColumns(c *store.Columns) {
 	// A key of Once is pruned when it expires, so one column holds both times.
 	expiresAt := &g.ExpiresAt
 	if g.API == APIOnce {
-		g.ExpiresAt, expiresAt = r.prune, new(time.Time)
+		g.ExpiresAt = r.prune
+		expiresAt = new(time.Time)
 	}
 	c.Time("expires_at", expiresAt)
 }
@@ -184,7 +192,8 @@ func pruneGuard(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Ti
 			prune:    r.deleteAt,
 		}
 	default:
-		g.Result, r.prune = nil, g.ExpiresAt
+		g.Result = nil
+		r.prune = g.ExpiresAt
 	}
 
 	t.Put(tx, r)

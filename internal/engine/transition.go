@@ -31,11 +31,15 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 		return TransitionResult{}, notRecorded(err)
 	}
 
-	out.Moved = out.Moved || unconfirmed && s.landed(out.Guard)
-	if out.Moved && s.To == Failed && out.Guard.API == APIStart && !s.Manual {
+	if unconfirmed && s.landed(out.Guard) {
+		out.Moved = true
+	}
+	failedByItself := out.Moved && s.To == Failed && !s.Manual
+	if failedByItself && out.Guard.API == APIStart {
 		e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
 	}
-	if out.Note != nil && (out.Noted || unconfirmed) {
+	mayBeNew := out.Noted || unconfirmed
+	if out.Note != nil && mayBeNew {
 		e.announce(out.Guard, out.Note)
 	}
 	return out, nil
@@ -49,7 +53,8 @@ func (e *Engine) announce(g *Guard, note *Evidence) {
 	switch note.Kind {
 	case EvidenceConflict:
 		e.observe(ObservedConflict, id)
-		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console", "id", id, "detail", note.Detail)
+		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console",
+			"id", id, "detail", note.Detail)
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
 		e.config.Logger.Error("operation is stuck; manual resolution required",

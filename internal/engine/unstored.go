@@ -14,9 +14,9 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// What a live process knows, it stores. A reply, a refusal or the fact that it never called stays in
-// memory until the database takes it. Otherwise a database restart would make every running call
-// unknown.
+// If an attempt cannot store its result, that stays in memory until the database accepts it. The
+// result may be a reply, a rejection, or the fact that no call was made. Without this, a database
+// restart would leave every running call with an unknown outcome.
 
 const (
 	// maxUnstored is the number of waiting results at which an operation starts no new calls.
@@ -86,7 +86,8 @@ func (e *Engine) checkRoom() error {
 func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored, error) {
 	r.at = e.config.Clock.Now()
 	out, err := e.storeResult(ctx, a, &r)
-	if out.replyUnsaved || err != nil && !isPermanent(err) {
+	mayStoreLater := err != nil && !isPermanent(err)
+	if out.replyUnsaved || mayStoreLater {
 		e.keep(a, r)
 	}
 	return out, err
@@ -126,26 +127,27 @@ func (e *Engine) StoreResults(ctx context.Context) (int, error) {
 	var done atomic.Int64
 	var outage atomic.Pointer[error]
 
-	worker.Each(e.config.Clock, u.take(e.config.Clock.Now()), storeWorkers, func(k *keptResult) {
+	worker.Each(e.config.Clock, u.take(e.config.Clock.Now()), storeWorkers, func(kept *keptResult) {
 		if outage.Load() != nil {
-			u.add(k)
+			u.add(kept)
 			return
 		}
 
-		out, err := e.storeResult(core.WithShardKey(core.WithValuesOf(ctx), k.attempt.shardKey), &k.attempt, &k.result)
+		onShard := core.WithShardKey(core.WithValuesOf(ctx), kept.attempt.shardKey)
+		out, err := e.storeResult(onShard, &kept.attempt, &kept.result)
 		switch {
 		case out.replyUnsaved, isHookError(err):
-			k.hookFailures++
-			k.notBefore = e.config.Clock.Now().Add(hookPause.After(k.hookFailures))
-			u.add(k)
+			kept.hookFailures++
+			kept.notBefore = e.config.Clock.Now().Add(hookPause.After(kept.hookFailures))
+			u.add(kept)
 			return
 		case isPermanent(err):
-			e.config.Logger.Error("the database rejects the result of a call", "id", k.attempt.id, "error", err)
+			e.config.Logger.Error("the database rejects the result of a call", "id", kept.attempt.id, "error", err)
 		case err != nil:
 			// The others go first next time, in case the fault lies with this one.
-			k.notBefore = e.config.Clock.Now().Add(4 * storePause)
+			kept.notBefore = e.config.Clock.Now().Add(4 * storePause)
 			outage.Store(&err)
-			u.add(k)
+			u.add(kept)
 			return
 		}
 		u.count.Add(-1)
@@ -185,6 +187,7 @@ func (e *Engine) drain(ctx context.Context) {
 	}
 
 	if n := u.count.Load(); n > 0 {
-		e.config.Logger.Error("stopping with results that the database has not taken; their outcomes will be unknown", "results", n)
+		e.config.Logger.Error("stopping with results that the database has not taken; their outcomes will be unknown",
+			"results", n)
 	}
 }

@@ -48,25 +48,33 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 // Status derives an idempotency key's status, as [Engine.Void] returns it, from the stored records.
 // Unlike [Next], it compares no request fingerprint and never takes over the operation.
 func (e *Engine) Status(snapshot Snapshot) Decision {
-	c, g := snapshot.Key, snapshot.Guard
-	if c != nil && c.Response != nil && (g == nil || c.Fingerprint.Same(g.Fingerprint)) {
-		return Decision{Action: Replay, State: c.Response.State, Response: c.Response, Key: c, Guard: g}
+	claim, guard := snapshot.Key, snapshot.Guard
+	cached := claim != nil && claim.Response != nil
+	if cached && (guard == nil || claim.Fingerprint.Same(guard.Fingerprint)) {
+		return Decision{
+			Action:   Replay,
+			State:    claim.Response.State,
+			Response: claim.Response,
+			Key:      claim,
+			Guard:    guard,
+		}
 	}
-	if g == nil {
-		return Decision{Action: Busy, Key: c}
+	if guard == nil {
+		return Decision{Action: Busy, Key: claim}
 	}
 
 	now := e.config.Clock.Now()
-	d := Decision{Action: NotFinal, State: g.State, Guard: g, Key: c}
+	d := Decision{Action: NotFinal, State: guard.State, Guard: guard, Key: claim}
 	switch {
-	case g.State == Void:
+	case guard.State == Void:
 		d.Action = Voided
-	case g.State.Final():
+	case guard.State.Final():
 		d.Action = Replay
-	case g.State == Scheduled:
+	case guard.State == Scheduled:
 		d.Action, d.RetryAfter = Busy, time.Second
-	case g.State == Pending && !clock.Stale(g.Until, now, e.config.Margin):
-		d.Action, d.RetryAfter = Busy, retryDelay(g.Until, now, e.config.Deadline, e.config.Margin)
+	case guard.State == Pending && !clock.Stale(guard.Until, now, e.config.Margin):
+		d.Action = Busy
+		d.RetryAfter = retryDelay(guard.Until, now, e.config.Deadline, e.config.Margin)
 	}
 	return d
 }

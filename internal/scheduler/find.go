@@ -72,7 +72,8 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 	if err != nil {
 		return sample{}, err
 	}
-	if found.resumed && !found.partial && !q.admitsAny(found.candidates, now) {
+	onlyStartUnread := found.resumed && !found.partial
+	if onlyStartUnread && !q.admitsAny(found.candidates, now) {
 		return q.scan(ctx, now)
 	}
 	return found, nil
@@ -94,10 +95,11 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 		}
 		q.collect(&found, rows, now)
 
-		if !full && !found.backlog {
-			clear(marks.groups)
-		}
 		if !full {
+			// This is the end of the due work, so the next turn starts from the beginning.
+			if !found.backlog {
+				clear(marks.groups)
+			}
 			marks.queue = 0
 			return found, nil
 		}
@@ -107,37 +109,57 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 		lane := q.Table.item(last).lane
 		group := groupOf(lane)
 
-		switch {
-		case lane == laterLane:
-			marks.queue, found.partial = 0, true
+		if lane == laterLane {
+			// These rows are not sorted by flow. Move them to their own lanes for the next turn.
+			marks.queue = 0
+			found.partial = true
 			return found, q.spread(ctx, now)
+		}
 
-		case group == entered && pages < maxPages && !q.admitsAny(found.candidates, now):
-			after = lane
+		if group == entered {
+			if pages < maxPages && !q.admitsAny(found.candidates, now) {
+				after = lane // nothing can start yet, so try the group's next tenants
+				continue
+			}
 
-		case group == entered:
-			marks.groups[group], found.partial = lane, true
-			after, entered = group, 0
+			// Leave the group. The next turn continues with its remaining tenants.
+			marks.groups[group] = lane
+			found.partial = true
+			after = group
+			entered = 0
+			continue
+		}
 
-		case pages >= maxPages: // the next turn begins with this group
-			after, entered = group-1<<tenantBits, 0
-
+		// The page has ended in a new group.
+		switch {
+		case pages >= maxPages:
+			// Stop just before the group, so that the next turn begins with it.
+			after = group - (1 << tenantBits)
+			entered = 0
 		case q.admitsOthers(last, now):
-			after, entered = max(lane, marks.groups[group]), group
-			found.resumed = found.resumed || after > lane
+			// The destination has room, so read its other tenants, from where the last turn stopped.
+			after = max(lane, marks.groups[group])
+			entered = group
+			if after > lane {
+				found.resumed = true
+			}
 			delete(marks.groups, group)
-
 		default:
-			after, entered = group, 0
+			// The destination can take no more work, so skip the rest of its group.
+			after = group
+			entered = 0
 		}
 	}
 
-	marks.queue, found.partial = after, true
+	marks.queue = after
+	found.partial = true
 	return found, nil
 }
 
 // readPage returns the rows that follow a lane, and reports whether more due rows may follow those.
-func (q *Queue[T]) readPage(ctx context.Context, after int64, now time.Time) (rows []listed[T], full bool, err error) {
+func (q *Queue[T]) readPage(
+	ctx context.Context, after int64, now time.Time,
+) (rows []listed[T], full bool, err error) {
 	size := pageSize
 	rows, err = q.list(ctx, after, size)
 	if err != nil {
@@ -226,7 +248,9 @@ func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
 // admitsOthers reports whether work like row could start if it were another tenant's, and had just arrived.
 func (q *Queue[T]) admitsOthers(row *T, now time.Time) bool {
 	c := q.candidate(row, now)
-	c.tenant, c.due, c.bytes = "\x00", now, 0
+	c.tenant = "\x00" // stands for a tenant that has nothing running
+	c.due = now
+	c.bytes = 0
 	return q.admitsAny([]candidate{c}, now)
 }
 

@@ -23,7 +23,9 @@ func (g *Gate) Names() (kind, name string) { return g.Kind, g.Name }
 // last value applies.
 func (g *Gate) Closed(ctx context.Context, hasWork bool) bool {
 	now := g.Scheduler.Clock.Now()
-	if (hasWork || g.closed.Load()) && now.Sub(time.UnixMicro(g.readAt.Load())) >= time.Second {
+	matters := hasWork || g.closed.Load()
+	outdated := now.Sub(time.UnixMicro(g.readAt.Load())) >= time.Second
+	if matters && outdated {
 		ctx, cancel := g.Scheduler.Clock.WithTimeout(ctx, time.Second)
 		defer cancel()
 

@@ -92,7 +92,8 @@ func (i *Item) LastError() (last string) {
 // Interrupted returns how many consecutive attempts before the running one never ended.
 func (i *Item) Interrupted() (n int) {
 	for _, a := range i.History() {
-		if n++; a.Error != "" {
+		n++
+		if a.Error != "" {
 			n = 0
 		}
 	}
@@ -102,7 +103,9 @@ func (i *Item) Interrupted() (n int) {
 // Release ends the lease and makes the item due at next. It adds cause to the timeline, unless that
 // is nil.
 func (i *Item) Release(now, next time.Time, cause error) {
-	i.Owner, i.Until, i.NextAt = "", time.Time{}, next.Truncate(clock.Precision)
+	i.Owner = ""
+	i.Until = time.Time{}
+	i.NextAt = next.Truncate(clock.Precision)
 	if cause == nil {
 		return
 	}

@@ -82,7 +82,9 @@ func (l *load) track(of flow) (f, d *health) {
 // copyFor returns a copy of the part of l that concerns the candidates, with all of them tracked.
 func (l *load) copyFor(candidates []candidate) *load {
 	part := newLoad(l.limits)
-	part.running, part.started, part.panics = l.running, l.started, l.panics
+	part.running = l.running
+	part.started = l.started
+	part.panics = l.panics
 
 	for _, c := range candidates {
 		f, d := part.track(c.flow)
@@ -191,20 +193,21 @@ func (l *load) recordSuccess(r report, now time.Time) {
 }
 
 func (l *load) recordFailure(r report, now time.Time) {
-	f, d := l.track(r.flow)
+	own, dest := l.track(r.flow)
 
-	if r.throttled() || r.timedOut() || RetryAfter(r.Cause) > 0 {
+	overloaded := r.throttled() || r.timedOut() || RetryAfter(r.Cause) > 0
+	if overloaded {
 		resumeAt := now.Add(min(RetryAfter(r.Cause), maxPause))
-		f.window.slowDown(r, now)
-		f.window.pauseUntil(resumeAt)
+		own.window.slowDown(r, now)
+		own.window.pauseUntil(resumeAt)
 
-		d.slowed.add(r.flow, now)
-		if d.slowed.agreeSince(now.Add(-pacedFor)) {
-			d.window.slowDown(r, now)
+		dest.slowed.add(r.flow, now)
+		if dest.slowed.agreeSince(now.Add(-pacedFor)) {
+			dest.window.slowDown(r, now)
 
 			// A few items that are always rejected would otherwise renew everyone's pause.
 			if !r.retry {
-				d.window.pauseUntil(resumeAt)
+				dest.window.pauseUntil(resumeAt)
 			}
 		}
 	}
@@ -215,18 +218,18 @@ func (l *load) recordFailure(r report, now time.Time) {
 	}
 
 	// Rejections return sooner than successes, so a few in a row are normal near a rate limit.
-	if r.throttled() && now.Sub(f.window.succeededAt) < 2*time.Second {
+	if r.throttled() && now.Sub(own.window.succeededAt) < 2*time.Second {
 		return
 	}
 
 	pause := r.probePause()
-	f.breaker.fail(r.flow, now)
-	f.breaker.tripped = f.breaker.failures >= breakAfter
-	if f.breaker.tripped {
-		f.breaker.open(pause, now)
+	own.breaker.fail(r.flow, now)
+	own.breaker.tripped = own.breaker.failures >= breakAfter
+	if own.breaker.tripped {
+		own.breaker.open(pause, now)
 	}
 
-	shared := &d.breaker
+	shared := &dest.breaker
 	if r.Panicked {
 		shared = &l.panics
 	}

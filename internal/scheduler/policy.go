@@ -60,11 +60,11 @@ const (
 //
 // It changes none of its arguments.
 func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []candidate, wait time.Duration) {
-	l := current.copyFor(due)
-	fresh, retries := l.order(due, now)
+	planned := current.copyFor(due)
+	fresh, retries := planned.order(due, now)
 
 	for len(chosen) < maxClaim && len(fresh)+len(retries) > 0 {
-		retrysTurn := l.started%retryShare == retryShare-1 || len(fresh) == 0
+		retrysTurn := planned.started%retryShare == retryShare-1 || len(fresh) == 0
 
 		var c candidate
 		if retrysTurn && len(retries) > 0 {
@@ -73,10 +73,10 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 			c, fresh = fresh[0], fresh[1:]
 		}
 
-		if !l.hasWorker(c, now) {
+		if !planned.hasWorker(c, now) {
 			continue
 		}
-		if at := l.readyAt(c, now); at.After(now) {
+		if at := planned.readyAt(c, now); at.After(now) {
 			wait = sooner(wait, at.Sub(now))
 			continue
 		}
@@ -85,7 +85,7 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 			continue
 		}
 
-		l.start(c, now)
+		planned.start(c, now)
 		bytes += c.bytes
 		chosen = append(chosen, c)
 	}
@@ -125,15 +125,15 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 	ahead := map[int64]int{}
 	for i := range places {
 		p := &places[i]
-		f, d := l.flows[p.flow], l.destinations[p.destination]
-		if !p.retry && d.breaker.prefersNewest(now) {
-			p.round = f.breaker.failures // the best probe comes from a tenant that has not failed
+		own, dest := l.flows[p.flow], l.destinations[p.destination]
+		if !p.retry && dest.breaker.prefersNewest(now) {
+			p.round = own.breaker.failures // the best probe comes from a tenant that has not failed
 			continue
 		}
 
 		lane := p.lane(p.retry)
-		p.round = f.running + ahead[lane]
-		p.waited = now.Sub(latest(p.due, f.startedAt))
+		p.round = own.running + ahead[lane]
+		p.waited = now.Sub(latest(p.due, own.startedAt))
 		ahead[lane]++
 	}
 	slices.SortStableFunc(places, byPlace)
@@ -156,50 +156,79 @@ func (l *load) prefersNewest(c candidate, now time.Time) bool {
 
 // hasWorker reports whether the running attempts leave room for c.
 func (l *load) hasWorker(c candidate, now time.Time) bool {
-	f, d, tenant := l.flows[c.flow], l.destinations[c.destination], l.tenants[c.tenant]
-
-	// However many destinations hang, a tenant gets half of the queue, and half is kept for
-	// destinations that have nothing running.
-	half := l.total() / 2
-	switch {
-	case l.running >= l.total(), tenant.running >= half:
+	if !l.withinFixedLimits(c) {
 		return false
-	case l.running >= half && d.running > 0:
-		return false
-	case c.bytes > 0 && tenant.bytes >= byteBudget/2:
-		return false
-	case d.running >= l.concurrency, f.running >= max(1, l.concurrency-1):
-		return false
-	case c.local:
-		return true
+	}
+	if c.local {
+		return true // it makes no call, so the health of its destination does not matter
 	}
 
-	workers := d.window.workers(l.limits, now)
-	inWindow := d.running < workers && f.running < f.window.workers(l.limits, now)
-	probing := f.breaker.isOpen(now)
+	own, dest := l.flows[c.flow], l.destinations[c.destination]
+	workers := dest.window.workers(l.limits, now)
+	inWindow := dest.running < workers && own.running < own.window.workers(l.limits, now)
+	probing := own.breaker.isOpen(now)
 
 	if c.retry {
-		// Retries that hang would otherwise collect every worker that new work frees.
-		overShare := now.Sub(d.freshAt) < recent && 2*d.retrying >= workers
-		if overShare || probing && f.retrying > 0 {
+		// While new work is arriving, retries get half of the workers. Retries that hang would
+		// otherwise collect every worker that new work frees.
+		hasNewWork := now.Sub(dest.freshAt) < recent
+		if hasNewWork && 2*dest.retrying >= workers {
 			return false
+		}
+		if probing && own.retrying > 0 {
+			return false // an open breaker allows one retry at a time
 		}
 		return inWindow
 	}
 
-	if f.running > f.retrying {
+	runsNewWork := own.running > own.retrying
+	if runsNewWork {
 		return inWindow && !probing
 	}
 
-	// The tenant has no new work running, so it may use a reserved worker. Those are not spent on the
-	// backlog of a failing destination.
-	if d.breaker.prefersNewest(now) && now.Sub(c.due) > recent {
-		return d.running < workers
+	// The tenant has no new work running, so it may use a reserved worker. Those are not spent on
+	// the backlog of a failing destination.
+	isBacklog := now.Sub(c.due) > recent
+	if isBacklog && dest.breaker.prefersNewest(now) {
+		return dest.running < workers
+	}
+	if dest.running < workers+l.reserved() {
+		return true
+	}
+	if dest.running == dest.retrying {
+		return true // retries alone must not keep new work out
 	}
 
 	// If even the reserved workers hang, one more tenant gets a try each second.
-	stalled := now.Sub(latest(d.freshAt, d.window.succeededAt)) > time.Second
-	return d.running < workers+l.reserved() || d.running == d.retrying || stalled
+	lastProgress := latest(dest.freshAt, dest.window.succeededAt)
+	return now.Sub(lastProgress) > time.Second
+}
+
+// withinFixedLimits reports whether c fits the limits that do not depend on the results of calls.
+func (l *load) withinFixedLimits(c candidate) bool {
+	own, dest := l.flows[c.flow], l.destinations[c.destination]
+	tenant := l.tenants[c.tenant]
+
+	if l.running >= l.total() || dest.running >= l.concurrency {
+		return false
+	}
+
+	// However many of its destinations hang, a tenant gets half of the workers and of the memory.
+	half := l.total() / 2
+	if tenant.running >= half {
+		return false
+	}
+	if c.bytes > 0 && tenant.bytes >= byteBudget/2 {
+		return false
+	}
+
+	// Half of the workers are kept for destinations that have nothing running.
+	if l.running >= half && dest.running > 0 {
+		return false
+	}
+
+	// A tenant leaves one of a destination's workers to the others, unless there is only one.
+	return own.running < max(1, l.concurrency-1)
 }
 
 // readyAt returns the earliest time at which rate limits and breakers let c start.

@@ -32,7 +32,8 @@ func (q *Queue[T]) applyRate(ctx context.Context, chosen []candidate) ([]candida
 	key, now := q.settingsKey(q.id()), q.Clock.Now()
 	spacing := time.Duration(float64(time.Second) / q.Rate)
 
-	granted, err := store.UpdateResult(ctx, store.Named(q.DB, "queue.rate"), now, func(tx *store.Tx) (grant, error) {
+	named := store.Named(q.DB, "queue.rate")
+	granted, err := store.UpdateResult(ctx, named, now, func(tx *store.Tx) (grant, error) {
 		row := q.decode(q.id(), tx.Row(key))
 		if now.Sub(row.rateAt) > paceSlack { // an idle queue saves nothing up
 			row.rateAt = now

@@ -146,11 +146,15 @@ func (q *Queue[T]) Fail(ctx context.Context, held *T, cause error) error {
 
 // Update calls change with the stored version of a row, if that has the same Item.Owner, and reports
 // whether it did. It runs even if ctx is canceled. name describes the update, as in store.Op.
-func (q *Queue[T]) Update(ctx context.Context, name string, held *T, change func(tx *store.Tx, row *T, now time.Time)) (bool, error) {
+func (q *Queue[T]) Update(
+	ctx context.Context, name string, held *T, change func(tx *store.Tx, row *T, now time.Time),
+) (bool, error) {
 	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
-	key, owner, now := q.Table.key(held), q.Table.item(held).Owner, q.Clock.Now()
+	key := q.Table.key(held)
+	owner := q.Table.item(held).Owner
+	now := q.Clock.Now()
 	return store.UpdateResult(ctx, store.Named(q.DB, q.Table.Kind+"."+name), now, func(tx *store.Tx) (bool, error) {
 		row := q.Table.Get(tx, key.Values()...)
 		ours := row != nil && q.Table.item(row).Owner == owner

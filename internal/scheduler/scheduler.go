@@ -133,18 +133,21 @@ func (s *Scheduler) SetPaused(ctx context.Context, kind, name string, paused boo
 	}
 	seen := s.decode(id, rows[0]).switches
 
-	return s.DB.Update(ctx, store.Op{Name: "queue.pause", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
+	op := store.Op{Name: "queue.pause", Now: s.Clock.Now(), Reads: []store.Key{key}}
+	op.Decide = func(tx *store.Tx) error {
 		// An update can reach the database after its caller has given up and sent the opposite command.
 		row := s.decode(id, tx.Row(key))
 		if row.switches != seen && row.paused != paused {
-			return retrytype.Reject(retrytype.CodeStateChanged, "another command has just paused or resumed the queue", nil)
+			return retrytype.Reject(retrytype.CodeStateChanged,
+				"another command has just paused or resumed the queue", nil)
 		}
 
 		row.paused = paused
 		row.switches++
 		queues.Put(tx, row)
 		return nil
-	}})
+	}
+	return s.DB.Update(ctx, op)
 }
 
 // Paused reports whether an operator has paused a queue.
@@ -207,5 +210,10 @@ func (r databaseRow) Update(ctx context.Context, change func(*restore.State)) er
 		queues.Put(tx, row)
 		return nil
 	}
-	return r.s.DB.Update(ctx, store.Op{Name: "queue.configure", Now: r.s.Clock.Now(), Reads: []store.Key{key}, Decide: decide})
+	return r.s.DB.Update(ctx, store.Op{
+		Name:   "queue.configure",
+		Now:    r.s.Clock.Now(),
+		Reads:  []store.Key{key},
+		Decide: decide,
+	})
 }

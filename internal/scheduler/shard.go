@@ -46,8 +46,16 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 		shards := core.Shards(s.DB)
 		for _, name := range slices.Sorted(maps.Keys(shards)) {
 			shard, _ := s.shards.LoadOrStore(name, &Scheduler{
-				DB: shards[name], Service: s.Service, Skew: s.Skew, Clock: s.Clock, Rand: s.Rand, Logger: s.Logger, Tasks: s.Tasks,
-				Restore: s.Restore, Shard: name, whole: s,
+				DB:      shards[name],
+				Service: s.Service,
+				Skew:    s.Skew,
+				Clock:   s.Clock,
+				Rand:    s.Rand,
+				Logger:  s.Logger,
+				Tasks:   s.Tasks,
+				Restore: s.Restore,
+				Shard:   name,
+				whole:   s,
 			})
 			if _, known := added.LoadOrStore(name, nil); !known {
 				add(shard.(*Scheduler))
@@ -69,7 +77,8 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 // AddTask adds a task to the client. That of a shard has the shard's name appended, and does nothing
 // once resharding has replaced the shard.
 func (s *Scheduler) AddTask(l worker.Loop) {
-	if step := l.Step; s.Shard != "" {
+	if s.Shard != "" {
+		step := l.Step
 		l.Name += "@" + s.Shard
 		l.Step = func(ctx context.Context) (int, error) {
 			if core.Shards(s.whole.DB)[s.Shard] == nil {
@@ -91,7 +100,9 @@ func (s *Scheduler) Batching(step func(context.Context) (int, error)) func(conte
 	return func(ctx context.Context) (int, error) {
 		began := s.Clock.Now()
 		n, err := step(ctx)
-		if others := time.Duration(len(core.Shards(s.whole.DB)) - 1); n > 0 && n < pageSize {
+		others := time.Duration(len(core.Shards(s.whole.DB)) - 1)
+		smallBatch := n > 0 && n < pageSize
+		if smallBatch {
 			_ = s.Clock.Sleep(ctx, min(others*s.Clock.Now().Sub(began), time.Second))
 		}
 		return n, err

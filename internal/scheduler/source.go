@@ -56,21 +56,31 @@ const MaxListed = 1000
 // The errors of a [Source].
 var (
 	ErrNotFound = retrytype.Reject(retrytype.CodeNotFound, "the work has finished, or does not exist", nil)
-	ErrRunning  = retrytype.Reject(retrytype.CodeInProgress, "an attempt is running; try again when it has ended", nil)
+	ErrRunning  = retrytype.Reject(retrytype.CodeInProgress,
+		"an attempt is running; try again when it has ended", nil)
 )
 
 // Names implements [Source].
 func (q *Queue[T]) Names() (kind, name string) { return q.Table.Kind, q.Name }
 
 func (q *Queue[T]) entry(row *T, now time.Time) Entry {
-	i, work := q.Table.Describe(row)
-	e := Entry{q.Table.id(row), Retrying, work.Tenant, work.Input, i.Tries, i.History(), i.due, q.Abandon != nil}
+	item, work := q.Table.Describe(row)
+	e := Entry{
+		ID:        q.Table.id(row),
+		State:     Retrying,
+		Tenant:    work.Tenant,
+		Input:     work.Input,
+		Attempts:  item.Tries,
+		History:   item.History(),
+		NextAt:    item.due,
+		CanCancel: q.Abandon != nil,
+	}
 	switch {
-	case i.Leased(now, 0):
+	case item.Leased(now, 0):
 		e.State = Running
-	case !i.due.After(now):
+	case !item.due.After(now):
 		e.State = Waiting
-	case i.Tries == 0:
+	case item.Tries == 0:
 		e.State = Scheduled
 	}
 	return e
@@ -83,20 +93,27 @@ func (q *Queue[T]) Each(ctx context.Context, state State, f func(Entry) bool) er
 		after.Lane = laterLane - 1
 	}
 
-	now, examined := q.Clock.Now(), 0
+	now := q.Clock.Now()
+	examined := 0
 	return q.Table.Unfinished(ctx, q.DB, q.Service, q.Name, after, func(row *T, _ Cursor) bool {
 		e := q.entry(row, now)
 		examined++
-		return (e.State != state || f(e)) && examined < MaxListed
+		if e.State == state && !f(e) {
+			return false
+		}
+		return examined < MaxListed
 	})
 }
 
 func (q *Queue[T]) read(ctx context.Context, id string) (*T, error) {
 	row, err := q.Table.Find(ctx, q.DB, q.Table.parse(id)...)
-	if err == nil && (row == nil || !q.holds(row)) {
+	if err != nil {
+		return nil, err
+	}
+	if row == nil || !q.holds(row) {
 		return nil, ErrNotFound
 	}
-	return row, err
+	return row, nil
 }
 
 // Find implements [Source].
@@ -111,10 +128,13 @@ func (q *Queue[T]) Find(ctx context.Context, id string) (Entry, error) {
 // idle returns a row that no attempt holds.
 func (q *Queue[T]) idle(ctx context.Context, id string) (*T, error) {
 	row, err := q.read(ctx, id)
-	if err == nil && q.Table.item(row).Leased(q.Clock.Now(), q.Skew) {
+	if err != nil {
+		return nil, err
+	}
+	if q.Table.item(row).Leased(q.Clock.Now(), q.Skew) {
 		return nil, ErrRunning
 	}
-	return row, err
+	return row, nil
 }
 
 // Retry implements [Source].
@@ -126,7 +146,8 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 
 	defer q.Signal(q.Names()).Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
-		// Work that is due keeps its time, which shows whether it may have lost attempts; see [restore.Gate.LostBefore].
+		// Work that is due keeps its time, which shows whether it may have lost attempts; see
+		// [restore.Gate.LostBefore].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
 			i.NextAt = now
 			q.Table.Save(tx, row, now)

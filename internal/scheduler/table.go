@@ -42,22 +42,28 @@ func (w Work) flow() flow { return flow{destination: w.Destination, tenant: w.Te
 
 // Save writes a row, with the index columns by which it is found when it is due.
 func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
-	i, work := t.Describe(row)
-	i.service, i.queue, i.lane, i.due = "", "", 0, time.Time{}
+	item, work := t.Describe(row)
+	item.service = ""
+	item.queue = ""
+	item.lane = 0
+	item.due = time.Time{}
 
 	if !work.Done {
-		i.service, i.queue, i.lane, i.due = work.Service, work.Queue, laterLane, i.NextAt
-		if i.Until.After(i.due) {
-			i.due = i.Until
+		item.service = work.Service
+		item.queue = work.Queue
+		item.lane = laterLane
+		item.due = item.NextAt
+		if item.Until.After(item.due) {
+			item.due = item.Until
 		}
-		if i.due.IsZero() {
-			i.due = now
+		if item.due.IsZero() {
+			item.due = now
 		}
-		if !i.due.After(now) {
-			i.lane = work.flow().lane(i.Tries > 0)
+		if !item.due.After(now) {
+			item.lane = work.flow().lane(item.Tries > 0)
 		}
 		if len(work.Input) > largeInput {
-			i.bytes = len(work.Input)
+			item.bytes = len(work.Input)
 		}
 	}
 	t.Put(tx, row)
@@ -85,10 +91,13 @@ type Cursor struct {
 
 // Unfinished calls f for the service's unfinished rows after a position, until f returns false. A
 // non-empty queue selects only that queue's rows.
-func (t *Table[T]) Unfinished(ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) bool) error {
+func (t *Table[T]) Unfinished(
+	ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) bool,
+) error {
 	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: 16}
 	if queue != "" {
-		list.Prefix, after.Queue = append(list.Prefix, blob(queue)), queue
+		list.Prefix = append(list.Prefix, blob(queue))
+		after.Queue = queue
 	}
 	if after.Lane != 0 {
 		list.After = []store.Value{blob(service), blob(after.Queue), store.N(after.Lane)}
@@ -147,8 +156,15 @@ func (t *Table[T]) parse(id string) []store.Value {
 
 // dueQueues calls f with the name of each of the service's queues that has due work. A queue's first
 // row shows that, so unless queues are long it takes one query.
-func (t *Table[T]) dueQueues(ctx context.Context, db store.DB, service string, now time.Time, f func(string)) error {
-	list := store.List{Index: Index.Name, Prefix: []store.Value{blob(service)}, Limit: pageSize, MaxBlob: maxScannedBlob}
+func (t *Table[T]) dueQueues(
+	ctx context.Context, db store.DB, service string, now time.Time, f func(string),
+) error {
+	list := store.List{
+		Index:   Index.Name,
+		Prefix:  []store.Value{blob(service)},
+		Limit:   pageSize,
+		MaxBlob: maxScannedBlob,
+	}
 	for {
 		rows, err := t.Rows(ctx, db, list)
 		for _, row := range rows {

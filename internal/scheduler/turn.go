@@ -79,7 +79,8 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	defer q.mu.Unlock()
 
 	// Every new row wakes the queue. While it is full, that must not cost a query each.
-	if q.load.running > 0 && !q.freed && now.Sub(q.fullAt) < turnPause {
+	stillFull := q.load.running > 0 && !q.freed
+	if stillFull && now.Sub(q.fullAt) < turnPause {
 		q.wake.Expect(turnPause)
 		return false
 	}
@@ -106,7 +107,8 @@ func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 // choose applies the policy. The inputs of the chosen rows count against the process's budget until
 // unreserve is called.
 func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Duration, unreserve func()) {
-	now, budget := q.Clock.Now(), &q.root().bytes
+	now := q.Clock.Now()
+	budget := &q.root().bytes
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
