@@ -77,7 +77,8 @@ func (t *transaction) lock(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
-	if t.mu.Lock(); t.ended {
+	t.mu.Lock()
+	if t.ended {
 		t.mu.Unlock()
 		return store.Invalid("store: transaction has already ended")
 	}

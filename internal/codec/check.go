@@ -28,7 +28,7 @@ func CheckUntyped[T any](v T) error {
 	return checkValue(reflect.ValueOf(v))
 }
 
-func checkValue(v reflect.Value) (err error) {
+func checkValue(v reflect.Value) error {
 	if !v.IsValid() {
 		return nil
 	}
@@ -42,14 +42,18 @@ func checkValue(v reflect.Value) (err error) {
 		return checkValue(v.Elem())
 	case reflect.Struct:
 		for _, field := range storedFields(v.Type()) {
-			err = cmp.Or(err, checkValue(v.FieldByIndex(field.Index)))
+			if err := checkValue(v.FieldByIndex(field.Index)); err != nil {
+				return err
+			}
 		}
 	default: // a slice, array or map
 		for _, element := range v.Seq2() {
-			err = cmp.Or(err, checkValue(element))
+			if err := checkValue(element); err != nil {
+				return err
+			}
 		}
 	}
-	return err
+	return nil
 }
 
 // shape is the cached result of checking whether a type's values can be encoded without loss.
@@ -120,7 +124,8 @@ func (s *shape) checkFields(t reflect.Type, visited map[reflect.Type]bool) error
 	for _, field := range storedFields(t) {
 		promoted := field.Anonymous && field.Type.Kind() == reflect.Struct
 		if !field.IsExported() && !promoted {
-			return fmt.Errorf("unexported field %v.%s would not be stored; export it or tag it `json:\"-\"`", t, field.Name)
+			return fmt.Errorf("unexported field %v.%s would not be stored; export it or tag it `json:\"-\"`",
+				t, field.Name)
 		}
 		if err := s.checkJSON(field.Type, visited); err != nil {
 			return err
@@ -138,14 +143,19 @@ func checkNames(t reflect.Type, taken map[string]bool) error {
 			inner = inner.Elem()
 		}
 		promoted := field.Anonymous && name == "" && inner.Kind() == reflect.Struct
-		if name = cmp.Or(name, field.Name); promoted {
-			name = "," + inner.String() // no JSON name has a comma; ends the recursion
+		name = cmp.Or(name, field.Name)
+		if promoted {
+			// Record the embedded type too, so that one which embeds itself ends the recursion.
+			// The comma keeps it apart from every JSON name.
+			name = "," + inner.String()
 		}
 
 		if taken[name] {
-			return fmt.Errorf("field %v.%s shares its JSON name with another field; tag one with a different name", t, field.Name)
+			return fmt.Errorf("field %v.%s shares its JSON name with another field; tag one with a different name",
+				t, field.Name)
 		}
-		if taken[name] = true; promoted {
+		taken[name] = true
+		if promoted {
 			if err := checkNames(inner, taken); err != nil {
 				return err
 			}

@@ -30,14 +30,20 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 		data = bytes.Clone(*p)
 	default:
 		data, err = json.Marshal(p)
-		if t := reflect.TypeOf(p).Elem(); err == nil && (shapeOf(t).optional || isMarked(data)) {
+		if err != nil {
+			return data, err
+		}
+		if t := reflect.TypeOf(p).Elem(); shapeOf(t).optional || isMarked(data) {
 			data, err = mark(data, t)
 		}
 	}
-	if err == nil && data == nil {
-		data = []byte{}
+	if err != nil {
+		return data, err
 	}
-	return data, err
+	if data == nil {
+		return []byte{}, nil
+	}
+	return data, nil
 }
 
 // Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
@@ -48,21 +54,25 @@ func Decode[T any](data []byte) (v T, err error) {
 }
 
 // DecodeInto is [Decode] into the zero value that pointer points to.
-func DecodeInto(data []byte, pointer any) (err error) {
+func DecodeInto(data []byte, pointer any) error {
 	switch p := pointer.(type) {
 	case binary:
-		if err = p.UnmarshalBinary(data); err == nil && json.Valid(data) {
-			err = checkLossless(data, p, p.MarshalBinary) // other formats define their own compatibility
+		if err := p.UnmarshalBinary(data); err != nil {
+			return err
 		}
+		if !json.Valid(data) {
+			return nil // other formats define their own compatibility
+		}
+		return checkLossless(data, p, p.MarshalBinary)
 	case *[]byte:
 		*p = bytes.Clone(data)
+		return nil
 	default:
 		if isMarked(data) {
 			return decodeMarked(data, p)
 		}
-		err = decodeJSON(data, p)
+		return decodeJSON(data, p)
 	}
-	return err
 }
 
 func decodeJSON(data []byte, pointer any) error {

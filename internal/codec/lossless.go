@@ -15,8 +15,11 @@ import (
 // It encodes v again and compares, which also covers custom marshalers and narrowed numbers.
 func checkLossless(stored []byte, v any, marshal func() ([]byte, error)) error {
 	again, err := marshal()
-	if err != nil || bytes.Equal(stored, again) || !json.Valid(again) {
+	if err != nil {
 		return err
+	}
+	if bytes.Equal(stored, again) || !json.Valid(again) {
+		return nil
 	}
 
 	var before, after any
@@ -61,7 +64,8 @@ func firstLoss(before, after any) (path string, lost bool) {
 		}
 		return "", false
 	}
-	return "", before != after && (!isZero(before) || !isZero(after))
+	bothZero := isZero(before) && isZero(after)
+	return "", before != after && !bothZero
 }
 
 // member finds a member as encoding/json finds a field: by its exact name, or else ignoring case.
@@ -92,16 +96,22 @@ func isZero(v any) bool {
 // Restores reports whether decoding data, the encoding of v, gives a value that behaves like v.
 func Restores[T any](data []byte, v T) bool {
 	restored, err := Decode[T](data)
-	if err != nil || implements[binary](reflect.TypeFor[T]()) {
-		return err == nil && Check[T]() == nil
+	if err != nil {
+		return false
+	}
+	if implements[binary](reflect.TypeFor[T]()) {
+		return Check[T]() == nil
 	}
 	return same(reflect.ValueOf(&v).Elem(), reflect.ValueOf(&restored).Elem())
 }
 
 // same is like reflect.DeepEqual, but trusts marshalers and treats nil as empty.
 func same(a, b reflect.Value) bool {
-	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
+	if !a.IsValid() || !b.IsValid() {
 		return !a.IsValid() && !b.IsValid()
+	}
+	if a.Type() != b.Type() {
+		return false
 	}
 	if t := a.Type(); implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t) {
 		return CheckType(t) == nil && a.IsZero() == b.IsZero()

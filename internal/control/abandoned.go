@@ -61,7 +61,8 @@ func (s *Service) checkDefined(operation string) error {
 	if s.Operation(operation) != nil || !s.Manifest.Abandoned(manifest.Operation, operation) {
 		return nil
 	}
-	return fmt.Errorf("no program that calls Client.Run defines operation %q; define it until its requests are finished or canceled", operation)
+	return fmt.Errorf("no program that calls Client.Run defines operation %q; "+
+		"define it until its requests are finished or canceled", operation)
 }
 
 // checkRunnable returns an error if an action needs an operation that no running process defines. Even

@@ -112,9 +112,16 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 ).Expires(store.Expiry{Index: "errors", After: engine.QuoteRetention}).EndedBy(clearError)
 
 // actionTable gives each kind and name a lane, because a process may be unable to run the actions for it.
-var actionTable = &scheduler.Table[Action]{Table: Actions, Kind: "action", Describe: func(a *Action) (*scheduler.Item, scheduler.Work) {
-	return &a.item, scheduler.Work{Service: a.service, Queue: "admin", Tenant: a.Kind + a.Name, Done: a.Status != Queued}
-}}
+var actionTable = &scheduler.Table[Action]{Table: Actions, Kind: "action", Describe: describe}
+
+func describe(a *Action) (*scheduler.Item, scheduler.Work) {
+	return &a.item, scheduler.Work{
+		Service: a.service,
+		Queue:   "admin",
+		Tenant:  a.Kind + a.Name,
+		Done:    a.Status != Queued,
+	}
+}
 
 func clearError(tx *store.Tx, t *store.Table[Action], a *Action, _ time.Time) bool {
 	a.Detail, a.erredAt = "", time.Time{}
@@ -128,7 +135,9 @@ func (a *Action) end(status, detail string) {
 	if status == Failed && a.unsure {
 		status = Unconfirmed
 	}
-	a.Status, a.Detail, a.erredAt = status, detail, time.Time{}
+	a.Status = status
+	a.Detail = detail
+	a.erredAt = time.Time{}
 	if status != Done {
 		a.erredAt = a.CreatedAt
 	}
@@ -155,7 +164,9 @@ func CheckAudit(actor, reason string) error {
 
 func checkText(field, text string, limit int) error {
 	control := func(r rune) bool { return unicode.IsControl(r) && r != '\n' }
-	if strings.TrimSpace(text) == "" || len(text) > limit || retrytype.CheckText("", text) != nil || strings.ContainsFunc(text, control) {
+	badLength := strings.TrimSpace(text) == "" || len(text) > limit
+	badCharacters := retrytype.CheckText("", text) != nil || strings.ContainsFunc(text, control)
+	if badLength || badCharacters {
 		return store.Invalid(fmt.Sprintf("the %s must be 1 to %d bytes of text without control characters", field, limit))
 	}
 	return nil

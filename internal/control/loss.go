@@ -35,7 +35,8 @@ func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
 	examined, complete := 0, true
 	var failure error
 	err = engine.EachUnresolved(ctx, s.DB, s.Name, "", position, func(g *engine.Guard, at scheduler.Cursor) bool {
-		if failure = s.releaseOne(ctx, a, g, loss); failure != nil {
+		failure = s.releaseOne(ctx, a, g, loss)
+		if failure != nil {
 			return false
 		}
 		position = at

@@ -53,17 +53,22 @@ func (q *Queue) Count(stage scheduler.State) string {
 }
 
 // Each calls f for the queue's work, until f returns false. It examines a bounded number of rows.
-func (q *Queue) Each(ctx context.Context, f func(scheduler.Entry) bool) (err error) {
-	more := q.Source != nil
+func (q *Queue) Each(ctx context.Context, f func(scheduler.Entry) bool) error {
+	if q.Source == nil {
+		return nil
+	}
+
 	for _, stage := range sourceStages {
-		if more && err == nil {
-			err = q.Source.Each(ctx, stage, func(e scheduler.Entry) bool {
-				more = f(restage(e))
-				return more
-			})
+		more := true
+		err := q.Source.Each(ctx, stage, func(e scheduler.Entry) bool {
+			more = f(restage(e))
+			return more
+		})
+		if err != nil || !more {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // Find returns the work with an ID, or scheduler.ErrNotFound. q may be nil.
@@ -173,12 +178,15 @@ func (s *Service) StoredName(ctx context.Context, kind, name string) (string, er
 // Locate splits a target into its queue, or nil, and the ID of the work in it, if it names any.
 func (s *Service) Locate(ctx context.Context, target string) (_ *Queue, id string, err error) {
 	queues, err := s.Queues(ctx)
+	if err != nil {
+		return nil, "", err
+	}
 	for _, q := range queues {
 		if id, ok := strings.CutPrefix(target+"/", q.ID+"/"); ok {
-			return q, strings.TrimSuffix(id, "/"), err
+			return q, strings.TrimSuffix(id, "/"), nil
 		}
 	}
-	return nil, "", err
+	return nil, "", nil
 }
 
 // running returns the source of a queue that this process runs, or nil.
@@ -194,5 +202,7 @@ func (s *Service) running(queueID string) scheduler.Source {
 // Sources returns the queues of this process, except that of the actions, which the audit log shows.
 func (s *Service) Sources() []scheduler.Source {
 	actions := QueueID(s.actions.Names())
-	return slices.DeleteFunc(s.Scheduler.Sources(), func(source scheduler.Source) bool { return QueueID(source.Names()) == actions })
+	return slices.DeleteFunc(s.Scheduler.Sources(), func(source scheduler.Source) bool {
+		return QueueID(source.Names()) == actions
+	})
 }

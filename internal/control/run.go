@@ -78,11 +78,15 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 
 	// The action is stored with its lease. Otherwise a worker could take it first, and the operator
 	// would not see the result.
-	if run = run && a.Status == Queued && !s.cannotRun(a); run {
+	runsNow := run && a.Status == Queued && !s.cannotRun(a)
+	if runsNow {
 		s.actions.Hold(a)
 	}
-	if err := s.save(ctx, *a); err != nil || !run {
+	if err := s.save(ctx, *a); err != nil {
 		return err
+	}
+	if !runsNow {
+		return nil
 	}
 
 	a.fresh = true
@@ -104,7 +108,10 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	if !wholeQueue { // the search for an operation needs every shard
 		g, err := s.IDs.Find(ctx, s.DB, retrytype.ID(a.Target))
 		if g != nil && g.API != engine.APIOnce {
-			a.Target, a.Name, a.seen, a.seenTries = string(g.ID), g.Name, g, g.Tries
+			a.Target = string(g.ID)
+			a.Name = g.Name
+			a.seen = g
+			a.seenTries = g.Tries
 			if inFlight(g, a, a.CreatedAt) {
 				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
 			}
@@ -122,7 +129,9 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 
 	onlyForOperations := a.Kind == Resolve || a.Kind == CallAgain || a.Kind == DismissFailure
 	q, id, err := s.Locate(ctx, target)
-	if q == nil || onlyForOperations || wholeQueue != (id == "") {
+	namesQueue := id == ""
+	suitsAction := !onlyForOperations && wholeQueue == namesQueue
+	if q == nil || !suitsAction {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
 		a.Name = q.ID
@@ -144,12 +153,14 @@ func (s *Service) save(ctx context.Context, a Action) error {
 	defer cancel()
 
 	key := Actions.At(store.S(s.Name), store.S(a.ID))
-	return s.DB.Update(ctx, store.Op{Name: "action.save", Now: s.Clock.Now(), Reads: []store.Key{key}, Decide: func(tx *store.Tx) error {
+	op := store.Op{Name: "action.save", Now: s.Clock.Now(), Reads: []store.Key{key}}
+	op.Decide = func(tx *store.Tx) error {
 		if tx.Row(key) == nil || a.Status != Queued {
 			actionTable.Save(tx, &a, a.CreatedAt)
 		}
 		return nil
-	}})
+	}
+	return s.DB.Update(ctx, op)
 }
 
 func (s *Service) expired(a *Action) bool {
@@ -180,7 +191,8 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 	a := *held
 	a.Detail = ""
 	a.unsure = a.unsure || a.item.Interrupted() > 0
-	err, now := s.execute(ctx, &a), s.Clock.Now()
+	err := s.execute(ctx, &a)
+	now := s.Clock.Now()
 	a.item.Release(now, s.actions.Next(&a.item, now, err), err)
 	a.settle(err)
 
@@ -192,7 +204,8 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 		return scheduler.Result{Err: err}
 	}
 
-	if *held = a; a.Status == Queued {
+	*held = a
+	if a.Status == Queued {
 		s.actions.Wake().Notify() // an erasure continues immediately
 	} else {
 		s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
@@ -206,7 +219,8 @@ func (a *Action) settle(err error) {
 	if err == nil {
 		a.item = scheduler.Item{}
 		if a.Kind == Erase {
-			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)", a.erased, a.kept)
+			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)",
+				a.erased, a.kept)
 		}
 		if a.cursor == "" {
 			a.end(Done, a.Detail)
@@ -299,7 +313,8 @@ func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 
 // steer retries or cancels an operation, or the work in another queue.
 func (s *Service) steer(ctx context.Context, a *Action) error {
-	op, id := s.Operation(a.Name), strings.TrimPrefix(a.Target, a.Name+"/")
+	op := s.Operation(a.Name)
+	id := strings.TrimPrefix(a.Target, a.Name+"/")
 	switch {
 	case op != nil && a.Kind == Retry:
 		return op.Retry(ctx, retrytype.ID(a.Target), a.Actor)
@@ -321,9 +336,11 @@ func (s *Service) resolve(ctx context.Context, a *Action) error {
 		return err
 	}
 
-	if g != nil && !g.State.Final() && a.Outcome != engine.Succeeded {
+	unfinished := g != nil && !g.State.Final()
+	if unfinished && a.Outcome != engine.Succeeded {
 		repeatable := g.Repeat.Calls+g.Granted > 0 || g.MayBeCalled(a.CreatedAt.Add(-time.Minute))
-		if repeatable && (g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())) {
+		attemptedSince := g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())
+		if repeatable && attemptedSince {
 			return errors.New("the provider may have been called again since this manual resolution was submitted; " +
 				"check the outcome at the provider and resubmit")
 		}
@@ -345,7 +362,8 @@ func (s *Service) erase(ctx context.Context, a *Action) error {
 		if err := s.erasePage(ctx, &page); err != nil {
 			return err
 		}
-		if *a = page; a.cursor == "" {
+		*a = page
+		if a.cursor == "" {
 			break
 		}
 	}
@@ -358,17 +376,23 @@ func (s *Service) erase(ctx context.Context, a *Action) error {
 
 func (s *Service) erasePage(ctx context.Context, a *Action) error {
 	batch, err := engine.Scan(ctx, s.DB, s.Name, a.cursor)
+	if err != nil {
+		return err
+	}
 	a.cursor = batch.Next
 
 	for _, g := range batch.Guards {
-		switch {
-		case err != nil || g.Scope.Caller != a.Target:
-		case g.Erasable():
-			a.erased++
-			err = g.Erase(ctx, s.DB, s.KeyStore)
-		default:
-			a.kept++
+		if g.Scope.Caller != a.Target {
+			continue
 		}
+		if !g.Erasable() {
+			a.kept++
+			continue
+		}
+		if err := g.Erase(ctx, s.DB, s.KeyStore); err != nil {
+			return err
+		}
+		a.erased++
 	}
-	return err
+	return nil
 }

@@ -28,7 +28,8 @@ import (
 // Service executes operator actions for one retryproof.Client, with that client's database,
 // operations and subscriptions.
 type Service struct {
-	// MadeCall reports whether a provider's call for a request, at the given time, is this Region's to restore.
+	// MadeCall reports whether a provider's call for a request, at the given time, is this Region's
+	// to restore.
 	MadeCall func(context.Context, retrytype.ID, retrytype.Scope, time.Time) (bool, error)
 
 	IDs engine.IDs

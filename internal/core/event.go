@@ -42,11 +42,14 @@ func (e Event) Check() error {
 func (k InboxEntry) Check() error {
 	switch {
 	case k.EventID == "":
-		return retrytype.Reject(retrytype.CodeInvalid, "inbox: the message has no event ID, which is required to detect duplicates", nil)
+		return retrytype.Reject(retrytype.CodeInvalid,
+			"inbox: the message has no event ID, which is required to detect duplicates", nil)
 	case k.Consumer == "":
-		return retrytype.Reject(retrytype.CodeInvalid, "inbox: the consumer name is required to record a message", nil)
+		return retrytype.Reject(retrytype.CodeInvalid,
+			"inbox: the consumer name is required to record a message", nil)
 	case k.ExpiresAt.IsZero():
 		return retrytype.Reject(retrytype.CodeInvalid, "inbox: an expiry time is required to record a message", nil)
 	}
-	return retrytype.CheckIDs("an inbox entry's event ID, source, type or consumer", k.EventID, k.Source, k.Type, k.Consumer)
+	return retrytype.CheckIDs("an inbox entry's event ID, source, type or consumer",
+		k.EventID, k.Source, k.Type, k.Consumer)
 }

@@ -75,7 +75,8 @@ func DecodeHeaders(data []byte) map[string]string {
 			if n <= 0 || length > uint64(len(data)-n) {
 				return headers
 			}
-			pair[i], data = string(data[n:][:length]), data[n:][length:]
+			pair[i] = string(data[n:][:length])
+			data = data[n:][length:]
 		}
 		headers[pair[0]] = pair[1]
 	}

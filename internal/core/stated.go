@@ -40,7 +40,8 @@ func Stated[T error](err error) (T, bool) {
 		case interface{ Unwrap() error }:
 			err = e.Unwrap()
 		case interface{ Unwrap() []error }:
-			if err = nil; len(e.Unwrap()) == 1 {
+			err = nil
+			if len(e.Unwrap()) == 1 {
 				err = e.Unwrap()[0]
 			}
 		default:
@@ -67,7 +68,7 @@ func FailureOf[T error](err error) (failure T) {
 	return failure
 }
 
-// DescribesKey reports whether code tells a client what became of its idempotency key. In an error
+// DescribesKey reports whether code tells a client the state of its idempotency key. In an error
 // from the application's code, it is about another key, and must not be passed on.
 func DescribesKey(code retrytype.Code) bool {
 	switch code {

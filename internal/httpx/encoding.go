@@ -18,7 +18,8 @@ import (
 func Codings(h http.Header) []string {
 	var out []string
 	for _, coding := range List(h, "Content-Encoding") {
-		if coding = strings.ToLower(coding); coding != "identity" {
+		coding = strings.ToLower(coding)
+		if coding != "identity" {
 			out = append(out, strings.TrimPrefix(coding, "x-")) // x-gzip, x-compress
 		}
 	}
@@ -39,7 +40,8 @@ func accepts(request http.Header, want string) bool {
 		_, q, weighted := strings.Cut(params, "q=")
 		weight, err := strconv.ParseFloat(trimOWS(q), 64)
 		ok := !weighted || err == nil && weight > 0
-		switch name = trimOWS(name); {
+		name = trimOWS(name)
+		switch {
 		case strings.TrimPrefix(name, "x-") == want:
 			return ok
 		case name == "*":
@@ -70,7 +72,8 @@ func Decompress(body []byte, coding string, limit int64) (plain []byte, err erro
 	if err != nil {
 		return nil, err
 	}
-	if plain, err = io.ReadAll(io.LimitReader(from, limit+1)); int64(len(plain)) > limit {
+	plain, err = io.ReadAll(io.LimitReader(from, limit+1))
+	if int64(len(plain)) > limit {
 		return nil, ErrCannotDecompress
 	}
 	return plain, err
@@ -96,8 +99,18 @@ func Content(h http.Header, body []byte, limit int64) ([]byte, bool) {
 // as zlib, but some servers omit the zlib header (RFC 9110 §8.4.1.2), so both forms are accepted.
 func inflate(compressed []byte) (io.Reader, error) {
 	in := bytes.NewReader(compressed)
-	if len(compressed) >= 2 && compressed[0]&0x0f == 8 && (int(compressed[0])<<8|int(compressed[1]))%31 == 0 {
+	if hasZlibHeader(compressed) {
 		return zlib.NewReader(in)
 	}
 	return flate.NewReader(in), nil
+}
+
+// hasZlibHeader reports whether data begins with the two bytes that RFC 1950 §2.2 defines.
+func hasZlibHeader(data []byte) bool {
+	if len(data) < 2 {
+		return false
+	}
+	isDeflate := data[0]&0x0f == 8
+	header := int(data[0])<<8 | int(data[1])
+	return isDeflate && header%31 == 0
 }

@@ -30,7 +30,8 @@ func SplitList(lines ...string) []string {
 	var elements []string
 	for _, line := range lines {
 		for element := range strings.SplitSeq(line, ",") {
-			if element = trimOWS(element); element != "" {
+			element = trimOWS(element)
+			if element != "" {
 				elements = append(elements, element)
 			}
 		}

@@ -47,7 +47,8 @@ func ParseRetryAfter(value string, now time.Time) (time.Duration, bool) {
 }
 
 func deltaSeconds(s string) (time.Duration, bool) {
-	if s == "" || len(s) > 20 || strings.Trim(s, "0123456789") != "" {
+	onlyDigits := s != "" && strings.Trim(s, "0123456789") == ""
+	if !onlyDigits || len(s) > 20 {
 		return 0, false
 	}
 	n, err := strconv.ParseUint(s, 10, 64)

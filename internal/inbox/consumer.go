@@ -182,10 +182,12 @@ type hungHandler struct {
 // New returns a consumer that passes messages to handle, from a queue with the given features.
 // records identifies the subscription and stores its dead letters.
 func New(features queue.Features, records Records, handle Handler, config Config) (*Consumer, error) {
-	config.Timeout = cmp.Or(config.Timeout, cmp.Or(features.Visibility, 30*time.Second)/5*4)
+	visibility := cmp.Or(features.Visibility, 30*time.Second)
+	config.Timeout = cmp.Or(config.Timeout, visibility/5*4)
 
 	limited := features.Visibility > 0 && !features.ExtendsVisibility
-	if config.Timeout <= 0 || limited && config.Timeout >= features.Visibility {
+	outlastsVisibility := limited && config.Timeout >= features.Visibility
+	if config.Timeout <= 0 || outlastsVisibility {
 		return nil, store.Invalid(fmt.Sprintf(
 			"retryproof: WithHandlerTimeout is %v; it must be positive and below the queue's visibility timeout of %v",
 			config.Timeout, features.Visibility))
@@ -224,7 +226,13 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	}
 	defer worker.HelpWhileSlow(ctx, 500*time.Millisecond)()
 
-	r := &round{Consumer: c, source: source, features: source.Features(), pending: deliveries, began: c.config.Clock.Now()}
+	r := &round{
+		Consumer: c,
+		source:   source,
+		features: source.Features(),
+		pending:  deliveries,
+		began:    c.config.Clock.Now(),
+	}
 	r.recorded = map[string]store.Key{}
 	r.run(ctx)
 	c.resize(len(deliveries), r.began.Add(r.overhead)) // a smaller batch would not shorten the acknowledgement
@@ -256,7 +264,8 @@ func (c *Consumer) resize(n int, began time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	limit, target := max(c.config.MaxBatch, maxReceived), batchTarget
+	limit := max(c.config.MaxBatch, maxReceived)
+	target := batchTarget
 	if c.config.MaxBatch == 1 {
 		target = singleTarget
 	}
@@ -271,7 +280,8 @@ func (c *Consumer) resize(n int, began time.Time) {
 func (c *Consumer) shrink(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.size, c.growAfter = max(1, min(c.size, n/4)), c.config.Clock.Now().Add(growthPause)
+	c.size = max(1, min(c.size, n/4))
+	c.growAfter = c.config.Clock.Now().Add(growthPause)
 }
 
 type timeoutError struct{ error }
@@ -299,7 +309,8 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 		c.hung = append(c.hung, hungHandler{digest, &returned})
 		c.mu.Unlock()
 	}
-	if err != nil && context.Cause(timed) != nil && context.Cause(ctx) == nil {
+	timedOut := context.Cause(timed) != nil && context.Cause(ctx) == nil
+	if err != nil && timedOut {
 		message := fmt.Sprintf("the handler exceeded its timeout of %v", c.config.Timeout)
 		return timeoutError{&retrytype.Error{Code: retrytype.CodeUnknown, Message: message, Err: err}}
 	}
@@ -309,7 +320,8 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			text, d := clip.Panic(value), cmp.Or(b.Current.Load(), &b.Deliveries[0])
+			text := clip.Panic(value)
+			d := cmp.Or(b.Current.Load(), &b.Deliveries[0])
 			c.config.Logger.Error("message handler panicked",
 				"message", d.ID, "attempt", d.Attempt, "panic", text, "stack", string(debug.Stack()))
 			err = &retrytype.Error{Code: retrytype.CodeUnknown, Message: "the handler panicked: " + text}

@@ -33,6 +33,7 @@ func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
 
 	switch {
 	case f.verdict != "" || f.NextAt.Sub(now) >= minBackoff:
+		// The message is about to be dead-lettered, or was redelivered before it is due.
 	case f.crashes >= maxCrashes && r.config.Policy.Exhausted(f.Tries):
 		f.verdict = errCrashed.Error()
 	case f.timedOut && busy:
@@ -45,13 +46,16 @@ func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
 
 // end records a failed attempt in the message's row, and decides what happens next.
 func (r *round) end(f *failure, now time.Time, cause error) {
-	policy, unknownType := r.config.Policy, errors.Is(cause, ErrUnknownType)
+	policy := r.config.Policy
+	unknownType := errors.Is(cause, ErrUnknownType)
 	_, f.timedOut = errors.AsType[timeoutError](cause)
 	f.crashes = 0
 
 	// Bad messages often arrive together. Each would block the group for a full backoff.
 	wait := r.backoff().After(f.Tries)
-	if f.hurried && !policy.Exhausted(f.Tries) && !poison.IsOutage(cause) && !unknownType {
+	hurried := f.hurried && !policy.Exhausted(f.Tries)
+	waitingMayHelp := poison.IsOutage(cause) || unknownType
+	if hurried && !waitingMayHelp {
 		wait = r.backoff().Min
 	}
 	f.Release(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
@@ -81,7 +85,8 @@ func isPermanent(err error) bool {
 		return false
 	}
 	code := retrytype.CodeOf(err)
-	return retrytype.OutcomeOf(err) == retrytype.NotDone && (code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
+	return retrytype.OutcomeOf(err) == retrytype.NotDone &&
+		(code == retrytype.CodePermanent || code == retrytype.CodeInvalid)
 }
 
 var errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)

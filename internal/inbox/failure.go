@@ -66,7 +66,9 @@ func (r Records) failureKey(id string) store.Key {
 }
 
 // record applies change to the failure row of d, and creates the row if necessary.
-func (c *Consumer) record(ctx context.Context, op string, d queue.Delivery, change func(*failure, time.Time)) (*failure, error) {
+func (c *Consumer) record(
+	ctx context.Context, op string, d queue.Delivery, change func(*failure, time.Time),
+) (*failure, error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
@@ -107,7 +109,13 @@ type Work struct {
 
 func (w Work) entry(f *failure) scheduler.Entry {
 	e := scheduler.Entry{
-		ID: f.id, State: scheduler.Retrying, Tenant: f.group, Input: f.body, Attempts: f.Tries, History: f.History(), NextAt: f.NextAt,
+		ID:        f.id,
+		State:     scheduler.Retrying,
+		Tenant:    f.group,
+		Input:     f.body,
+		Attempts:  f.Tries,
+		History:   f.History(),
+		NextAt:    f.NextAt,
 		CanCancel: true,
 	}
 	if f.Leased(w.Scheduler.Clock.Now(), 0) {
@@ -123,23 +131,28 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 	}
 
 	examined := 0
-	return failures.Each(ctx, w.Records.DB, store.List{Prefix: []store.Value{store.S(w.Records.Name())}, Limit: 100}, func(f *failure) bool {
+	list := store.List{Prefix: []store.Value{store.S(w.Records.Name())}, Limit: 100}
+	return failures.Each(ctx, w.Records.DB, list, func(f *failure) bool {
 		e := w.entry(f)
 		examined++
-		return (e.State != state || f.verdict != "" || visit(e)) && examined < scheduler.MaxListed
+		listed := e.State == state && f.verdict == ""
+		if listed && !visit(e) {
+			return false
+		}
+		return examined < scheduler.MaxListed
 	})
 }
 
 // Find implements scheduler.Source.
 func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
-	switch f, err := failures.Find(ctx, w.Records.DB, w.Records.failureKey(id).Values()...); {
-	case err != nil:
+	f, err := failures.Find(ctx, w.Records.DB, w.Records.failureKey(id).Values()...)
+	if err != nil {
 		return scheduler.Entry{}, err
-	case f == nil || f.verdict != "":
-		return w.Queued.Find(ctx, id)
-	default:
-		return w.entry(f), nil
 	}
+	if f == nil || f.verdict != "" {
+		return w.Queued.Find(ctx, id)
+	}
+	return w.entry(f), nil
 }
 
 // Retry implements scheduler.Source. A broker redelivers the message within a minute.
@@ -154,7 +167,8 @@ var errNotFailing = store.Invalid("only a message that has failed can be retried
 
 func (w Work) release(ctx context.Context, id, verdict string) error {
 	key, now := w.Records.failureKey(id), w.Scheduler.Clock.Now()
-	position, err := store.UpdateResult(ctx, store.Named(w.Records.DB, "inbox.release"), now, func(tx *store.Tx) (string, error) {
+	named := store.Named(w.Records.DB, "inbox.release")
+	position, err := store.UpdateResult(ctx, named, now, func(tx *store.Tx) (string, error) {
 		f := failures.Get(tx, key.Values()...)
 		switch {
 		case f == nil || f.verdict != "":
@@ -162,17 +176,23 @@ func (w Work) release(ctx context.Context, id, verdict string) error {
 		case f.Leased(now, 0):
 			return "", scheduler.ErrRunning
 		}
-		f.NextAt, f.verdict, f.updatedAt = now, verdict, now
+		f.NextAt = now
+		f.verdict = verdict
+		f.updatedAt = now
 		failures.Put(tx, f)
 		return f.position, nil
 	}, key)
 
-	if err == nil {
-		_ = w.Queued.Retry(ctx, position) // it only saves the wait for the redelivery
-	} else if errors.Is(err, scheduler.ErrNotFound) {
-		if _, err = w.Queued.Find(ctx, id); err == nil {
-			return errNotFailing
+	if errors.Is(err, scheduler.ErrNotFound) {
+		if _, err := w.Queued.Find(ctx, id); err != nil {
+			return err
 		}
+		return errNotFailing
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	_ = w.Queued.Retry(ctx, position) // it only saves the wait for the redelivery
+	return nil
 }

@@ -62,7 +62,8 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 	store.Int(c, "parts", &p.parts)
 
 	headers := core.EncodeHeaders(p.Headers)
-	if c.Bytes("headers", &headers); p.Headers == nil {
+	c.Bytes("headers", &headers)
+	if p.Headers == nil {
 		p.Headers = core.DecodeHeaders(headers)
 	}
 
@@ -86,11 +87,11 @@ func RowKey(k core.InboxEntry) store.Key {
 // entry's expiry, so a message that keeps arriving is never pruned. k must pass its Check method.
 func Once(tx *store.Tx, k core.InboxEntry) bool {
 	m := messages.GetFresh(tx, RowKey(k).Values()...)
-	if first := m == nil; first || m.ExpiresAt.Before(k.ExpiresAt) {
+	first := m == nil
+	if first || m.ExpiresAt.Before(k.ExpiresAt) {
 		messages.Put(tx, &k)
-		return first
 	}
-	return false
+	return first
 }
 
 // Record calls [Once] to add each message in keys to the inbox, and reports which of them are new.
@@ -172,7 +173,12 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 	service, subscription := store.S(r.Service), store.S(r.Subscription)
 	q := store.List{Index: "age", Prefix: []store.Value{service, subscription}, Limit: limit}
 	if after.Key != "" {
-		q.After = []store.Value{service, subscription, store.N(after.DeadLetteredAt.UnixMicro()), store.S(r.digest(after.Key))}
+		q.After = []store.Value{
+			service,
+			subscription,
+			store.N(after.DeadLetteredAt.UnixMicro()),
+			store.S(r.digest(after.Key)),
+		}
 	}
 	rows, err := deadLetters.Rows(ctx, r.DB, q)
 	if err != nil {
@@ -211,7 +217,8 @@ func NextWithDeadLetters(ctx context.Context, db store.DB, service, after string
 // Discard deletes a dead letter and reports whether it existed.
 func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	key := r.deadLetterKey(id)
-	return store.UpdateResult(ctx, store.Named(r.DB, "inbox.discard"), time.Time{}, func(tx *store.Tx) (bool, error) {
+	named := store.Named(r.DB, "inbox.discard")
+	return store.UpdateResult(ctx, named, time.Time{}, func(tx *store.Tx) (bool, error) {
 		row := deadLetters.Get(tx, key...)
 		if row != nil {
 			row.delete(tx)

@@ -49,7 +49,9 @@ func (r *round) run(ctx context.Context) {
 	}
 
 	for _, d := range r.config.Ignored(ctx, r.pending) {
-		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool { return other.Receipt == d.Receipt })
+		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool {
+			return other.Receipt == d.Receipt
+		})
 		r.succeed(ctx, d)
 	}
 
@@ -103,10 +105,15 @@ func (r *round) extendEvery(ctx context.Context, interval time.Duration) (stop f
 
 // batchable returns how many of the next pending messages may share a transaction. A redelivered
 // message runs alone, because it may have failed or crashed the process before.
-func (r *round) batchable() (n int) {
+func (r *round) batchable() int {
 	limit := min(len(r.pending), r.batchSize(), r.config.MaxBatch)
-	for n < limit && r.pending[n].Attempt <= 1 && r.pending[n].Receipt != r.suspect && !r.isHung(r.pending[n]) {
-		n++
+	n := 0
+	for ; n < limit; n++ {
+		d := r.pending[n]
+		runsAlone := d.Attempt > 1 || d.Receipt == r.suspect || r.isHung(d)
+		if runsAlone {
+			break
+		}
 	}
 	return n
 }
@@ -136,19 +143,21 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 // attempt handles b in one transaction.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
 	began := r.config.Clock.Now()
-	err := r.applyWithTimeout(ctx, b)
-	if err == nil {
-		for i, key := range b.Records {
-			r.recorded[b.Deliveries[i].Receipt] = key
-		}
+	if err := r.applyWithTimeout(ctx, b); err != nil {
+		return err
 	}
-	if err == nil && slices.Contains(b.First, true) { // a duplicate skips the application's code
+
+	for i, key := range b.Records {
+		r.recorded[b.Deliveries[i].Receipt] = key
+	}
+	// A duplicate skips the application's code, so it does not show that the handler works.
+	if slices.Contains(b.First, true) {
 		r.config.Policy.Succeeded(began)
 	}
-	if err == nil && r.config.MaxBatch > 1 {
+	if r.config.MaxBatch > 1 {
 		r.overhead += b.Overhead
 	}
-	return err
+	return nil
 }
 
 // deliver handles d alone in one transaction, and then acknowledges it, dead-letters it or returns
@@ -162,8 +171,12 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 		defer func() { r.leaseEnd = time.Time{} }()
 
 		f, err := r.beginAttempt(ctx, d, busy)
-		if err != nil || f.Owner == "" {
-			r.settle(ctx, d, f, err)
+		if err != nil {
+			r.retryLater(ctx, d, err)
+			return
+		}
+		if f.Owner == "" { // no attempt has begun: the message must wait, or be dead-lettered
+			r.settle(ctx, d, f)
 			return
 		}
 	}
@@ -201,9 +214,14 @@ func (r *round) beginAttempt(ctx context.Context, d queue.Delivery, busy bool) (
 // succeed acknowledges a redelivery immediately, and others with the next flush.
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 	r.exhausted = ""
-	if d := deliveries[0]; d.Attempt <= 1 {
+	d := deliveries[0]
+	if d.Attempt <= 1 {
 		r.done = append(r.done, deliveries...)
-	} else if err := r.ack(ctx, d); errors.Is(err, errLate) {
+		return
+	}
+
+	err := r.ack(ctx, d)
+	if errors.Is(err, errLate) {
 		r.fail(ctx, d, err) // a message that is always late would block its group forever
 	} else if err != nil {
 		r.keepEnding(d, err)
@@ -221,33 +239,39 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	})
 	if err != nil {
 		r.keepEnding(d, cause)
+		r.retryLater(ctx, d, err)
+		return
 	}
 
-	r.settle(ctx, d, f, err)
-	if err == nil && f.verdict != "" && !isPermanent(cause) {
+	r.settle(ctx, d, f)
+	if f.verdict != "" && !isPermanent(cause) {
 		r.exhausted = d.Group
 	}
 }
 
-// settle carries out what the failure row f says, unless writing it has failed with err. A wait is
-// split into redeliveries at most maxBackoff apart, each of which notices an operator's decision.
-func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure, err error) {
-	if err == nil && f.verdict == "" {
-		r.nack(ctx, d, min(max(f.NextAt.Sub(f.updatedAt), 0), maxBackoff))
+// settle delays or dead-letters d, according to its failure row f. A wait is split into
+// redeliveries at most maxBackoff apart, each of which notices an operator's decision.
+func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure) {
+	if f.verdict == "" {
+		wait := max(f.NextAt.Sub(f.updatedAt), 0)
+		r.nack(ctx, d, min(wait, maxBackoff))
 		return
 	}
-	if err == nil {
-		err = r.deadLetter(ctx, d, f)
-	}
 
-	if r.report(err); err == nil {
-		if local, ok := r.source.(localSource); ok && !local.OnShard() { // dead letters are not sharded
-			r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(r.deadLetterID(d))...)
-		}
-		_ = r.ack(ctx, d) // it is reported
-	} else {
-		r.nack(ctx, d, r.backoff().After(d.Attempt))
+	if err := r.deadLetter(ctx, d, f); err != nil {
+		r.retryLater(ctx, d, err)
+		return
 	}
+	if local, ok := r.source.(localSource); ok && !local.OnShard() { // dead letters are not sharded
+		r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(r.deadLetterID(d))...)
+	}
+	_ = r.ack(ctx, d) // ack reports its own error
+}
+
+// retryLater reports an error of the database, and returns d to the queue.
+func (r *round) retryLater(ctx context.Context, d queue.Delivery, err error) {
+	r.report(err)
+	r.nack(ctx, d, r.backoff().After(d.Attempt))
 }
 
 // blocks reports whether the delivery later must wait for d, because both belong to the same
@@ -271,21 +295,26 @@ func (r *round) ack(ctx context.Context, d queue.Delivery) error {
 // flush acknowledges the messages in r.done, and reports any error.
 func (r *round) flush(ctx context.Context) error {
 	deliveries := r.done
-	if r.done = nil; len(deliveries) == 0 {
+	r.done = nil
+	if len(deliveries) == 0 {
 		return nil
 	}
 	ctx, cancel := r.bound(ctx)
 	defer cancel()
 
 	current, err := r.acknowledge(ctx, deliveries)
-	if err == nil && !current {
+	if err != nil {
+		r.report(err)
+		return err
+	}
+	if !current {
 		r.config.Observe(ObservedLate, deliveries[0])
-		err = errLate
+		r.report(errLate)
+		return errLate
 	}
-	if r.report(err); err == nil {
-		r.settled += len(deliveries)
-	}
-	return err
+
+	r.settled += len(deliveries)
+	return nil
 }
 
 func (r *round) acknowledge(ctx context.Context, deliveries []queue.Delivery) (bool, error) {
@@ -309,7 +338,8 @@ func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 		if ctx.Err() != nil {
 			r.pending = nil // letting them expire is faster than a timeout for each Nack
 		}
-	case delay > 0 && r.features.MaxNackDelay > 0: // without delayed redelivery, the worker loop must pause instead
+	case delay > 0 && r.features.MaxNackDelay > 0:
+		// Without delayed redelivery, the worker loop must pause instead.
 		r.settled++
 	}
 }

@@ -46,7 +46,8 @@ func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 
 	// This is the service's first start in its Region.
 	if r.Homes == "" {
-		return Unsafe("service %q runs in Regions. Name this one in Config, as in `Service: %q`", r.Service, family[1].Service)
+		return Unsafe("service %q runs in Regions. Name this one in Config, as in `Service: %q`",
+			r.Service, family[1].Service)
 	}
 	elsewhere := new(Manifest)
 	for _, m := range family {
@@ -58,7 +59,8 @@ func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 // compareKeys returns an error if r would derive or place a request's key otherwise than m.
 func compareKeys(r Release, m *Manifest) error {
 	if m.established() && !maps.Equal(r.IDPrefixes, m.IDPrefixes) {
-		return Unsafe("request IDs differ from those of earlier releases. Restore `IDPrefixes: %#v` in Config", m.IDPrefixes)
+		return Unsafe("request IDs differ from those of earlier releases. Restore `IDPrefixes: %#v` in Config",
+			m.IDPrefixes)
 	}
 	if err := compareShardRules(r, m); err != nil {
 		return err
@@ -88,7 +90,8 @@ func compareShardRules(r Release, m *Manifest) error {
 		if m.ShardRule == "" {
 			return Unsafe("earlier releases have stored their records without shard keys. Remove Config.ShardKey")
 		}
-		return Unsafe("Config.ShardKey differs from earlier releases. Restore `ShardKey: retryproof.%s`", m.ShardRule)
+		return Unsafe("Config.ShardKey differs from earlier releases. Restore `ShardKey: retryproof.%s`",
+			m.ShardRule)
 	}
 
 	for _, q := range r.Queues {
@@ -145,7 +148,8 @@ func resemblesService(r Release, other *Manifest) bool {
 		otherHasNames = otherHasNames || entry.keyed()
 	}
 
-	// A service that only uses Once has no names to tell it by, and its program may have been renamed with it.
+	// A service that only uses Once has no names to tell it by, and its program may have been
+	// renamed with it.
 	return !otherHasNames || !slices.ContainsFunc(r.Queues, Queue.keyed)
 }
 
@@ -200,7 +204,8 @@ func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 	}
 
 	for _, entry := range m.Entries {
-		if entry.Kind != Operation || r.defines(entry.Queue) || !slices.Contains(r.Unrelated, entry.label()) {
+		removed := entry.Kind == Operation && !r.defines(entry.Queue)
+		if !removed || !slices.Contains(r.Unrelated, entry.label()) {
 			continue
 		}
 

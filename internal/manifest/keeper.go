@@ -99,7 +99,9 @@ func (k *Keeper) snapshot() state {
 func (k *Keeper) Changed() {
 	k.update(func(s *state) {
 		s.changes++
-		s.rejected, s.compared, s.stored = nil, pass{}, pass{}
+		s.rejected = nil
+		s.compared = pass{}
+		s.stored = pass{}
 	})
 	k.Wake.Notify()
 }
@@ -314,7 +316,9 @@ func (k *Keeper) reject(cause error) error {
 	first := false
 	k.update(func(s *state) {
 		first = s.rejected == nil
-		s.rejected, s.compared, s.stored = err, pass{}, pass{}
+		s.rejected = err
+		s.compared = pass{}
+		s.stored = pass{}
 	})
 	if first {
 		k.Logger.Error("the service cannot start", "error", cause)
@@ -337,7 +341,8 @@ func (k *Keeper) warnIfNotRun(release Release, m *Manifest) {
 		}
 	}
 	if labels != nil {
-		k.Logger.Warn("no process runs this background work; call Client.Run in a program that defines it", "queues", labels)
+		k.Logger.Warn("no process runs this background work; call Client.Run in a program that defines it",
+			"queues", labels)
 	}
 }
 

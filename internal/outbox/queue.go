@@ -39,7 +39,13 @@ func (q *Queue) On(shard string, db store.DB) *Queue {
 	if shard == "" {
 		return q
 	}
-	part, _ := q.shards.LoadOrStore(shard, &Queue{DB: db, Service: q.Service, Clock: q.Clock, Rand: q.Rand, onShard: true})
+	part, _ := q.shards.LoadOrStore(shard, &Queue{
+		DB:      db,
+		Service: q.Service,
+		Clock:   q.Clock,
+		Rand:    q.Rand,
+		onShard: true,
+	})
 	return part.(*Queue)
 }
 
@@ -55,7 +61,8 @@ type reader struct {
 func (r *reader) move(to Cursor) (from Cursor) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	from, r.cursor = r.cursor, to
+	from = r.cursor
+	r.cursor = to
 	return from
 }
 
@@ -78,7 +85,12 @@ const (
 // Features reports FIFO order within each group, and a visibility
 // timeout that can be extended.
 func (*Queue) Features() queue.Features {
-	return queue.Features{Order: queue.FIFO, MaxNackDelay: time.Hour, Visibility: visibility, ExtendsVisibility: true}
+	return queue.Features{
+		Order:             queue.FIFO,
+		MaxNackDelay:      time.Hour,
+		Visibility:        visibility,
+		ExtendsVisibility: true,
+	}
 }
 
 // move takes events out of the outbox, and inserts one row for each subscription that wants their
@@ -107,7 +119,14 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 			for _, name := range seen.Names() {
 				for _, m := range messages {
 					if wanted(seen[name], m.Type) {
-						e := core.Event{ID: q.local(m.ID), Type: m.Type, Group: q.local(m.Group), Headers: m.Headers, Body: m.Body, At: now}
+						e := core.Event{
+							ID:      q.local(m.ID),
+							Type:    m.Type,
+							Group:   q.local(m.Group),
+							Headers: m.Headers,
+							Body:    m.Body,
+							At:      now,
+						}
 						row := newRow(tx, name, e)
 						row.shardKey = m.Headers[core.ShardKeyHeader]
 						queued.Insert(tx, row)
@@ -117,10 +136,14 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 			}
 			return nil
 		})
-		if err == nil && !subscribed {
-			return retrytype.Reject(retrytype.CodeUnavailable, "the service has no subscription to deliver events to; call Client.Subscribe", nil)
+		if err != nil {
+			return err
 		}
-		return err
+		if !subscribed {
+			return retrytype.Reject(retrytype.CodeUnavailable,
+				"the service has no subscription to deliver events to; call Client.Subscribe", nil)
+		}
+		return nil
 	})
 }
 
@@ -128,7 +151,11 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 // costs one query.
 func (q *Queue) Waiting(ctx context.Context, names []string) (waiting []string, _ error) {
 	for len(names) > 0 {
-		rows, err := queued.Rows(ctx, q.DB, store.List{After: []store.Value{store.S(names[0]), store.N(-1)}, Limit: 1, MaxBlob: 1})
+		rows, err := queued.Rows(ctx, q.DB, store.List{
+			After:   []store.Value{store.S(names[0]), store.N(-1)},
+			Limit:   1,
+			MaxBlob: 1,
+		})
 		if len(rows) == 0 {
 			return waiting, err
 		}
@@ -151,7 +178,14 @@ func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID(
 // visibility timeout. It never waits for messages.
 func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	r := q.reader(name)
-	s := &scan{db: q.DB, table: queued, owner: name, now: q.Clock.Now(), limit: min(limit, maxDeliveries), maxBlob: 1}
+	s := &scan{
+		db:      q.DB,
+		table:   queued,
+		owner:   name,
+		now:     q.Clock.Now(),
+		limit:   min(limit, maxDeliveries),
+		maxBlob: 1,
+	}
 
 	// Receivers that scan from the same position race for the same rows. A concurrent call therefore
 	// starts at a random slot, and so does the call after a lost race.
@@ -206,7 +240,8 @@ func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.D
 		keys[i] = queued.At(rows[i].key()...)
 	}
 
-	return store.UpdateResult(ctx, store.Named(q.DB, "queue.receive"), now, func(tx *store.Tx) (out []queue.Delivery, _ error) {
+	named := store.Named(q.DB, "queue.receive")
+	return store.UpdateResult(ctx, named, now, func(tx *store.Tx) (out []queue.Delivery, _ error) {
 		for _, group := range byGroup(rows) {
 			for _, listed := range group {
 				row := queued.Get(tx, listed.key()...)
@@ -241,7 +276,11 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	rows := make([]*Row, len(deliveries))
 	for i, d := range deliveries {
 		seq, token, _ := strings.Cut(d.Receipt, "/")
-		row := &Row{Event: core.Event{ID: q.local(d.ID), Group: q.local(d.Group)}, Owner: d.Subscription, receipt: token}
+		row := &Row{
+			Event:   core.Event{ID: q.local(d.ID), Group: q.local(d.Group)},
+			Owner:   d.Subscription,
+			receipt: token,
+		}
 		row.Slot = slotOf(row.Group)
 		row.Seq, _ = strconv.ParseInt(seq, 10, 64) // a malformed receipt matches no row
 		rows[i] = row
@@ -293,7 +332,9 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 // AckRecorded is like Ack, but keeps a message whose row in records, by receipt, does not exist. A
 // failover has then lost the transaction that handled it. A message without an entry in records,
 // whose row may be on another shard, is kept after any failover.
-func (q *Queue) AckRecorded(ctx context.Context, records map[string]store.Key, deliveries []queue.Delivery) (bool, error) {
+func (q *Queue) AckRecorded(
+	ctx context.Context, records map[string]store.Key, deliveries []queue.Delivery,
+) (bool, error) {
 	rows := q.rowsOf(deliveries...)
 	for i, d := range deliveries {
 		if key, ok := records[d.Receipt]; ok {
@@ -306,12 +347,18 @@ func (q *Queue) AckRecorded(ctx context.Context, records map[string]store.Key, d
 		current, err := q.settle(ctx, opAck, part, func(tx *store.Tx, row *Row) {
 			queued.Delete(tx, row.key()...)
 		})
-		if err == nil && !current {
+		if err != nil {
+			return err
+		}
+		if !current {
 			all = false
 		}
-		return err
+		return nil
 	})
-	return all && err == nil, err
+	if err != nil {
+		return false, err
+	}
+	return all, nil
 }
 
 // OnShard reports whether q is the part of a queue on one shard.

@@ -71,9 +71,10 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 // relays hold all the outbox partitions (slots) that it wanted.
 const maxClaimRounds = 8
 
-// Claim returns a batch that holds the oldest events of each of its groups, without gaps. It scans for due events, leases
-// the outbox partitions (slots) that hold them, and scans again, because the previous lease holder
-// may have sent some of the events meanwhile. An empty outbox costs one query.
+// Claim returns a batch that holds the oldest events of each of its groups, without gaps. It scans
+// for due events, leases the outbox partitions (slots) that hold them, and scans again, because the
+// previous lease holder may have sent some of the events meanwhile. An empty outbox costs one
+// query.
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	cursor := cmp.Or(c.Cursor, &Cursor{})
 	start := *cursor
@@ -81,7 +82,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 
 	for range maxClaimRounds {
 		candidates, end, err := s.from(ctx, start)
-		if *cursor = end; len(candidates) == 0 {
+		*cursor = end
+		if len(candidates) == 0 {
 			return nil, err
 		}
 
@@ -91,7 +93,10 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 		}
 		if len(mine) > 0 {
 			for slot := range s.exclude {
-				s.exclude[slot] = s.exclude[slot] || !slices.Contains(mine, slot) && inSlot(candidates, slot)
+				leasedByOther := !slices.Contains(mine, slot) && inSlot(candidates, slot)
+				if leasedByOther {
+					s.exclude[slot] = true
+				}
 			}
 			candidates = slices.DeleteFunc(candidates, func(row Row) bool { return s.exclude[row.Slot] })
 
@@ -144,7 +149,8 @@ func slotsIn(rows []Row) (list []int) {
 	var seen slotSet
 	for i := range rows {
 		if slot := rows[i].Slot; !seen[slot] {
-			list, seen[slot] = append(list, slot), true
+			list = append(list, slot)
+			seen[slot] = true
 		}
 	}
 	return list
@@ -171,9 +177,12 @@ func (r Records) leaseKeys(list []int) []store.Key {
 // may have acquired, so that their events need not wait for them to expire.
 func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int, error) {
 	acquire := func(again bool) ([]int, error) {
-		return store.UpdateResult(ctx, store.Named(r.db, "outbox.claim"), c.Now, func(tx *store.Tx) (mine []int, _ error) {
+		named := store.Named(r.db, "outbox.claim")
+		return store.UpdateResult(ctx, named, c.Now, func(tx *store.Tx) (mine []int, _ error) {
 			for _, slot := range wanted {
-				if l := leases.Get(tx, store.S(r.service), store.N(slot)); !l.held(c.Now) || again && l.relay == c.Relay {
+				l := leases.Get(tx, store.S(r.service), store.N(slot))
+				available := !l.held(c.Now) || (again && l.relay == c.Relay)
+				if available {
 					leases.Put(tx, &slotRow{r.service, slot, c.Relay, c.Until})
 					mine = append(mine, slot)
 				}
@@ -229,11 +238,13 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 		reads = append(reads, events.At(d.key()...), deadLetters.At(store.S(r.service), store.S(d.ID)))
 	}
 
-	return store.UpdateResult(ctx, store.Named(r.db, "outbox.finish"), f.Now, func(tx *store.Tx) (lost []Row, _ error) {
+	named := store.Named(r.db, "outbox.finish")
+	return store.UpdateResult(ctx, named, f.Now, func(tx *store.Tx) (lost []Row, _ error) {
 		var mine slotSet
 		for _, slot := range leased {
 			l := leases.Get(tx, store.S(r.service), store.N(slot))
-			if mine[slot] = l != nil && l.relay == f.Relay; mine[slot] && !slices.Contains(f.keep, slot) {
+			mine[slot] = l != nil && l.relay == f.Relay
+			if mine[slot] && !slices.Contains(f.keep, slot) {
 				leases.Put(tx, &slotRow{service: r.service, slot: slot})
 			}
 		}

@@ -152,7 +152,9 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 	r.mu.Lock()
 	r.claims++
 	cursor := r.cursor
-	c.Relay, c.Limit, c.Cursor = r.token+"-"+strconv.Itoa(r.claims), r.size, &cursor
+	c.Relay = r.token + "-" + strconv.Itoa(r.claims)
+	c.Limit = r.size
+	c.Cursor = &cursor
 	r.mu.Unlock()
 
 	batch, err := r.store.Claim(ctx, *c)

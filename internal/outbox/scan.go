@@ -55,21 +55,24 @@ func (s *scan) full() bool {
 // from returns the rows that are ready to send, beginning after start and wrapping around, and the
 // position at which the next scan continues.
 func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
-	s.rows, s.bytes, s.skipped = nil, 0, 0
+	s.rows = nil
+	s.bytes = 0
+	s.skipped = 0
 
 	var after []store.Value
 	if start.Slot > 0 || start.Group != "" {
 		after = []store.Value{store.S(s.owner), store.N(start.Slot), store.S(start.Group)}
 	}
-	err := s.collect(ctx, after, func(*Row) bool { return false })
-	if err == nil && after != nil {
-		err = s.collect(ctx, nil, start.before)
+	if err := s.collect(ctx, after, func(*Row) bool { return false }); err != nil {
+		return nil, start, err
+	}
+	if after != nil { // wrap around, and read up to the starting position
+		if err := s.collect(ctx, nil, start.before); err != nil {
+			return nil, start, err
+		}
 	}
 
-	switch {
-	case err != nil:
-		return nil, start, err
-	case s.full():
+	if s.full() {
 		return s.rows, s.end, nil
 	}
 	return s.rows, Cursor{}, nil // starting at the beginning takes one query instead of two
@@ -83,7 +86,8 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 		MaxBlob: s.maxBlob,
 	}
 
-	for blocked := ""; !s.full(); {
+	blocked := "" // the latest group with a row that is not due
+	for !s.full() {
 		page, err := s.table.Rows(ctx, s.db, list)
 		if err != nil {
 			return err
@@ -110,7 +114,8 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 		}
 
 		last := page[len(page)-1]
-		switch list.After = last.key(); {
+		list.After = last.key()
+		switch {
 		case s.exclude[last.Slot]:
 			list.After, list.Limit = list.After[:slotPrefix], minPage
 		case last.Group == blocked:
@@ -171,7 +176,8 @@ func (s *scan) loadBodies(ctx context.Context, rows []Row) ([]Row, error) {
 func byGroup(rows []Row) (groups [][]Row) {
 	for start, i := 0, 1; i <= len(rows); i++ {
 		if i == len(rows) || rows[i].Group != rows[start].Group {
-			groups, start = append(groups, rows[start:i:i]), i
+			groups = append(groups, rows[start:i:i])
+			start = i
 		}
 	}
 	return groups

@@ -87,7 +87,9 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 
 	var all lane
 	r.sendLanes(ctx, &all, lanes, until)
-	f.Sent, f.Failed, f.DeadLetters = all.outcome.Sent, all.outcome.Failed, all.outcome.DeadLetters
+	f.Sent = all.outcome.Sent
+	f.Failed = all.outcome.Failed
+	f.DeadLetters = all.outcome.DeadLetters
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -222,10 +224,14 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 		case ctx.Err() != nil || errors.Is(err, queue.ErrSkipped): // not a failure of the event
 			failedGroup = row.Group
 		default:
-			if r.fail(&row, err) && (itemized || n == 1) { // otherwise the error may concern another row
-				deadGroup, l.outcome.DeadLetters = row.Group, append(l.outcome.DeadLetters, row)
+			givesUp := r.fail(&row, err)
+			aboutThisRow := itemized || n == 1 // an error of a whole batch may concern another row
+			if givesUp && aboutThisRow {
+				deadGroup = row.Group
+				l.outcome.DeadLetters = append(l.outcome.DeadLetters, row)
 			} else {
-				failedGroup, l.outcome.Failed = row.Group, append(l.outcome.Failed, row)
+				failedGroup = row.Group
+				l.outcome.Failed = append(l.outcome.Failed, row)
 				l.err = fmt.Errorf("outbox: send %s: %w", row.ID, err)
 			}
 		}
@@ -242,9 +248,17 @@ func (r *Relay) noteSent(row Row) {
 func (r *Relay) fail(row *Row, cause error) bool {
 	r.config.Observe(ObservedFailed, row.Event)
 
-	now, wait := r.config.Clock.Now(), waits.Drawn(row.retries.Tries+1, r.config.Rand)
+	now := r.config.Clock.Now()
+	wait := waits.Drawn(row.retries.Tries+1, r.config.Rand)
 	row.Fail(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
 
-	permanent := retrytype.OutcomeOf(cause) == retrytype.NotDone && retrytype.CodeOf(cause) == retrytype.CodePermanent
-	return permanent || !poison.IsOutage(cause) && r.config.Policy.GivesUp(&row.retries, row.Attempts, waits, cause, now)
+	permanent := retrytype.OutcomeOf(cause) == retrytype.NotDone &&
+		retrytype.CodeOf(cause) == retrytype.CodePermanent
+	if permanent {
+		return true
+	}
+	if poison.IsOutage(cause) {
+		return false
+	}
+	return r.config.Policy.GivesUp(&row.retries, row.Attempts, waits, cause, now)
 }

@@ -101,7 +101,8 @@ func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.T
 	}
 
 	key := store.S(q.Service)
-	return q.DB.Update(ctx, store.Op{Name: op, Now: q.Clock.Now(), Reads: []store.Key{topics.At(key)}, Decide: func(tx *store.Tx) error {
+	update := store.Op{Name: op, Now: q.Clock.Now(), Reads: []store.Key{topics.At(key)}}
+	update.Decide = func(tx *store.Tx) error {
 		seen, err := topics.Get(tx, key).decode()
 		if err != nil {
 			return err
@@ -113,12 +114,15 @@ func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.T
 		text, err := json.Marshal(seen)
 		topics.Put(tx, &topic{q.Service, string(text)})
 		return err
-	}})
+	}
+	return q.DB.Update(ctx, update)
 }
 
 // Update changes the stored subscriptions in one write. change may run repeatedly.
 func (q *Queue) Update(ctx context.Context, change func(Subscriptions) error) error {
-	return q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, seen Subscriptions) error { return change(seen) })
+	return q.updateTopic(ctx, "queue.subscribe", func(_ *store.Tx, seen Subscriptions) error {
+		return change(seen)
+	})
 }
 
 // Subscriptions returns the stored subscriptions, including those that have no running consumer.
@@ -156,15 +160,16 @@ func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
 			}
 			return nil
 		})
-		for shard, db := range core.Shards(q.DB) { // order: shards are independent
-			if err == nil {
-				err = q.On(shard, db).Unsubscribe(ctx, name)
-			}
-		}
 		if err != nil {
 			return err
 		}
-		if rows, err = queued.Rows(ctx, q.DB, list); len(rows) == 0 {
+		for shard, db := range core.Shards(q.DB) { // order: shards are independent
+			if err := q.On(shard, db).Unsubscribe(ctx, name); err != nil {
+				return err
+			}
+		}
+		rows, err = queued.Rows(ctx, q.DB, list)
+		if len(rows) == 0 {
 			return err
 		}
 	}

@@ -30,7 +30,8 @@ func eventColumns(r *Row, c *store.Columns) {
 	store.Text(c, "trace", &r.Trace)
 
 	headers := core.EncodeHeaders(r.Headers)
-	if c.Bytes("headers", &headers); r.Headers == nil {
+	c.Bytes("headers", &headers)
+	if r.Headers == nil {
 		r.Headers = core.DecodeHeaders(headers)
 	}
 }

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -54,7 +53,13 @@ func (w Work) parse(position string) *Row {
 func (w Work) entry(row *Row) scheduler.Entry {
 	i := &row.retries
 	e := scheduler.Entry{
-		ID: row.position(), State: scheduler.Waiting, Tenant: row.Group, Input: row.Body, Attempts: i.Tries, History: i.History(), NextAt: i.NextAt,
+		ID:        row.position(),
+		State:     scheduler.Waiting,
+		Tenant:    row.Group,
+		Input:     row.Body,
+		Attempts:  i.Tries,
+		History:   i.History(),
+		NextAt:    i.NextAt,
 		CanCancel: w.table == events,
 	}
 	if i.Tries > 0 || i.NextAt.After(w.Scheduler.Clock.Now()) {
@@ -76,7 +81,8 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 			if e := w.entry(row); e.State == state && !visit(e) {
 				return nil
 			}
-			if list.After = row.key(); state == scheduler.Retrying {
+			list.After = row.key()
+			if state == scheduler.Retrying {
 				list.After = list.After[:groupPrefix] // only a group's first row is retried
 			}
 		}
@@ -90,8 +96,11 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 // Find implements scheduler.Source.
 func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
 	row, err := w.table.Find(ctx, w.Scheduler.DB, w.parse(id).key()...)
+	if err != nil {
+		return scheduler.Entry{}, err
+	}
 	if row == nil {
-		return scheduler.Entry{}, cmp.Or(err, scheduler.ErrNotFound)
+		return scheduler.Entry{}, scheduler.ErrNotFound
 	}
 	return w.entry(row), nil
 }
@@ -116,7 +125,9 @@ func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
 func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, time.Time)) error {
 	defer w.wake.Notify()
 
-	at, now, db := w.parse(id), w.Scheduler.Clock.Now(), w.Scheduler.DB
+	at := w.parse(id)
+	now := w.Scheduler.Clock.Now()
+	db := w.Scheduler.DB
 	for _, db = range core.Shards(db) { // order: one shard has the row, and with it the lease
 		if row, _ := w.table.Find(ctx, db, at.key()...); row != nil {
 			break

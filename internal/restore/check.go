@@ -75,7 +75,9 @@ func (g *Gate) checkReserved() bool {
 func (g *Gate) runCheck(ctx context.Context) error {
 	g.look(ctx)
 	g.mu.Lock()
-	v, check, longestCall := g.view, g.check, g.longestCall
+	v := g.view
+	check := g.check
+	longestCall := g.longestCall
 	g.mu.Unlock()
 
 	if g.passed(v) || v.failed {

@@ -56,7 +56,9 @@ func (l *Loss) notice(status lossStatus, now time.Time) {
 	if l.status == lossProven || l.status == lossReported {
 		l.certainAt = l.end()
 	}
-	l.status, l.recordedAt, l.alerted = status, now, false
+	l.status = status
+	l.recordedAt = now
+	l.alerted = false
 }
 
 // MarkRestored records an operator's report of a restore. Work that was due before now may then have
