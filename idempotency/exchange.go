@@ -63,25 +63,27 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 // with an error or to a status check. void must look up x.scope where the route records its keys,
 // void it if it is unused, and set x.info.
 func (x *exchange) admit(void func() error) bool {
-	err := x.checkNesting()
-	if err == nil {
-		err = x.read()
+	if err := x.checkNesting(); err != nil {
+		x.fail(err)
+		return false
 	}
-	if key := x.runtime.ShardKey.KeyOf(x.scope.Caller); err == nil && key != "" {
+	if err := x.read(); err != nil {
+		x.fail(err)
+		return false
+	}
+	if key := x.runtime.ShardKey.KeyOf(x.scope.Caller); key != "" {
 		x.r = x.r.WithContext(core.WithShardKey(x.r.Context(), key))
 	}
-	if err == nil && x.statusCheck {
+
+	if x.statusCheck {
 		x.checkStatus(void)
 		return false
 	}
-
-	if err == nil {
-		err = x.readFingerprint()
-	}
-	if err != nil {
+	if err := x.readFingerprint(); err != nil {
 		x.fail(err)
+		return false
 	}
-	return err == nil
+	return true
 }
 
 // checkNesting rejects a request inside another idempotent route or a transaction. Two routes would
@@ -120,8 +122,11 @@ func (x *exchange) read() (err error) {
 
 	x.r, x.statusCheck = cutStatusParameter(x.r)
 	x.scope.Endpoint = x.options.endpoint(x.r)
-	if x.scope.Key, err = x.readKey(); err != nil || x.keyless() {
+	if x.scope.Key, err = x.readKey(); err != nil {
 		return err
+	}
+	if x.keyless() {
+		return nil
 	}
 	return x.scope.Valid()
 }
@@ -196,7 +201,9 @@ func (x *exchange) readFingerprint() (err error) {
 // request returns a copy of the request with an unread body, for the application's code.
 func (x *exchange) request(ctx context.Context) *http.Request {
 	r := x.r.WithContext(context.WithValue(ctx, exchangeKey{}, x))
-	r.Body, r.ContentLength, r.TransferEncoding = http.NoBody, int64(len(x.body)), nil
+	r.Body = http.NoBody
+	r.ContentLength = int64(len(x.body))
+	r.TransferEncoding = nil
 	if len(x.body) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(x.body))
 	}
@@ -223,12 +230,14 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 				return 0
 			}
 		}
-		if err = attempt(detached); retrytype.CodeOf(err) != retrytype.CodeInProgress {
+		err = attempt(detached)
+		if retrytype.CodeOf(err) != retrytype.CodeInProgress {
 			return 0
 		}
 
 		wait, _ := httpx.PreferWait(x.r.Header.Values("Prefer"))
-		if wait = min(wait, x.config.MaxWait).Truncate(time.Second); wait > 0 {
+		wait = min(wait, x.config.MaxWait).Truncate(time.Second)
+		if wait > 0 {
 			x.w.Header().Set("Preference-Applied", fmt.Sprintf("wait=%d", wait/time.Second))
 		}
 		return wait

@@ -87,7 +87,8 @@ func (s *server) storable(h http.Header) http.Header {
 		}
 
 		if lower == "vary" {
-			if values = withoutCORS(values); len(values) == 0 {
+			values = withoutCORS(values)
+			if len(values) == 0 {
 				continue
 			}
 		}

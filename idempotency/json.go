@@ -15,9 +15,9 @@ func (m Member) Text() (string, bool) { return strictjson.DecodeString(m.Value) 
 
 // ObjectMembers parses a JSON object strictly and returns its members in their original order.
 //
-// Use it in the decode function of [Serve] when two different bodies must never decode to the same input. Unlike
-// encoding/json, it returns retrytype.CodeInvalid for duplicate names, invalid UTF-8 and lone
-// surrogates. It also rejects more than 128 levels of nesting and exponents beyond ±10⁹.
+// Use it in the decode function of [Serve] when two different bodies must never decode to the same
+// input. Unlike encoding/json, it returns retrytype.CodeInvalid for duplicate names, invalid UTF-8
+// and lone surrogates. It also rejects more than 128 levels of nesting and exponents beyond ±10⁹.
 func ObjectMembers(text []byte) ([]Member, error) {
 	parsed, err := strictjson.ObjectMembers(text)
 	if err != nil {

@@ -235,9 +235,12 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	current, _ := retryproof.AttemptFromContext(ctx)
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
-	if err != nil || found == nil {
+	if err == nil && found == nil {
+		err = retryproof.ErrNotFound
+	}
+	if err != nil {
 		// The wrapper's outcome is Unknown, whatever the outcome of err.
-		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: cmp.Or(err, retryproof.ErrNotFound)}
+		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: err}
 	}
 
 	response := found.orStatus(http.StatusOK)
@@ -319,8 +322,14 @@ func (x *middlewareRequest) responseAgreesWith(err error) bool {
 		return errors.Is(err, errReleased)
 	}
 
+	if retrytype.CodeOf(err) != retrytype.CodeUnknown {
+		return false
+	}
+
 	status := x.rec.status
+	if status >= http.StatusInternalServerError {
+		return true
+	}
 	redirect := status >= http.StatusMultipleChoices && status <= http.StatusSeeOther
-	return retrytype.CodeOf(err) == retrytype.CodeUnknown &&
-		(status >= http.StatusInternalServerError || redirect && x.inferred && errors.Is(err, errInconclusive))
+	return redirect && x.inferred && errors.Is(err, errInconclusive)
 }

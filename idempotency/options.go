@@ -127,9 +127,9 @@ func OptionalKey() Option {
 	return optionFunc(func(o *options) { o.keyOptional = true })
 }
 
-// IgnoreFields excludes fields of a form or JSON body from the default fingerprint, so that they may differ
-// between retries, as a CSRF token does. Each is a top-level name, or a JSON Pointer (RFC 6901) such as "/meta/sent_at"
-// that does not traverse an array.
+// IgnoreFields excludes fields of a form or JSON body from the default fingerprint, so that they
+// may differ between retries, as a CSRF token does. Each is a top-level name, or a JSON Pointer
+// (RFC 6901) such as "/meta/sent_at" that does not traverse an array.
 func IgnoreFields(names ...string) Option {
 	return optionFunc(func(o *options) { o.ignore = append(o.ignore, names...) })
 }

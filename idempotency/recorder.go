@@ -201,7 +201,8 @@ func (r *recorder) sniff(more []byte) {
 	}
 
 	_, set := r.snapshot["Content-Type"]
-	if set || r.snapshot.Get("Content-Encoding") != "" || r.snapshot.Get("Transfer-Encoding") != "" {
+	encoded := r.snapshot.Get("Content-Encoding") != "" || r.snapshot.Get("Transfer-Encoding") != ""
+	if set || encoded {
 		return
 	}
 

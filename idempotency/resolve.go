@@ -10,7 +10,9 @@ import (
 
 // Unresolved returns up to limit requests that are running or have an unknown outcome. The input of
 // each record is the request's fingerprint.
-func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Record[retrytype.Fingerprint], error) {
+func (m *Middleware) Unresolved(
+	ctx context.Context, limit int,
+) ([]retryproof.Record[retrytype.Fingerprint], error) {
 	found, err := m.runner.Unresolved(ctx, limit)
 
 	records := make([]retryproof.Record[retrytype.Fingerprint], len(found))
@@ -39,7 +41,9 @@ func (m *Middleware) Unresolved(ctx context.Context, limit int) ([]retryproof.Re
 // resolution.Reply is the response for retries. Its status must be 2xx or 3xx for SUCCEEDED (default
 // 200) and 4xx for FAILED (default 422). Without a body, retries get the request's ID and state as JSON.
 // Reply must be empty for VOID, and resolution.Failure must always be nil.
-func (m *Middleware) Resolve(ctx context.Context, id retrytype.ID, resolution retryproof.Resolution[Response]) error {
+func (m *Middleware) Resolve(
+	ctx context.Context, id retrytype.ID, resolution retryproof.Resolution[Response],
+) error {
 	failed := resolution.State == retrytype.StateFailed
 	reply := resolution.Reply
 	hasReply := reply.Status != 0 || len(reply.Header) > 0 || len(reply.Body) > 0
@@ -54,9 +58,11 @@ func (m *Middleware) Resolve(ctx context.Context, id retrytype.ID, resolution re
 
 	switch {
 	case resolution.Failure != nil:
-		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
+		return retrytype.Reject(retrytype.CodeInvalid,
+			"idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
 	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retrytype.StateVoid:
-		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Reply contradicts State; use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
+		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Reply contradicts State; "+
+			"use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
 	}
 
 	stored := m.server.toStore(storedResponse{Response: reply, bodyDropped: len(reply.Body) == 0}, failed)

@@ -40,7 +40,8 @@ func (x *exchange) replay(stored storedResponse) {
 	stored.Header = x.storable(stored.Header) // an earlier release may have stored headers that are now private
 
 	response, readable := stored.negotiate(x.r.Header, x.config.MaxResponse)
-	if (stored.bodyDropped || !readable) && bodyAllowed(response.Status) {
+	bodyMissing := stored.bodyDropped || !readable
+	if bodyMissing && bodyAllowed(response.Status) {
 		response = response.summarized(x.info.ID, stored.state())
 	}
 	x.writeFinal(response)
@@ -110,7 +111,8 @@ func (x *exchange) fail(err error) {
 
 	if p.Status >= http.StatusInternalServerError {
 		level := slog.LevelError
-		if x.pending(err) || p.Code == retrytype.CodeTooLate || x.r.Context().Err() != nil {
+		routine := x.pending(err) || p.Code == retrytype.CodeTooLate || x.r.Context().Err() != nil
+		if routine {
 			level = slog.LevelWarn
 		}
 		x.log(level, "idempotent request failed", err)

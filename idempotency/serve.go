@@ -74,7 +74,8 @@ func Serve[Tx, Body, In, Reply, Out any](
 	}
 
 	options := newOptions(opts)
-	require(keys.client.Control().NameOf(op) != "", "Serve requires keys and op to belong to the same retryproof.Client")
+	require(keys.client.Control().NameOf(op) != "",
+		"Serve requires keys and op to belong to the same retryproof.Client")
 
 	in, fingerprinter := reflect.TypeFor[In](), reflect.TypeFor[retryproof.Fingerprinter]()
 	options.ownFingerprint = in.Implements(fingerprinter) || reflect.PointerTo(in).Implements(fingerprinter)
@@ -110,9 +111,12 @@ func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		err = withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
 
+		problem := ProblemOf(err)
+		denied := problem.Code == retrytype.CodeUnauthorized || problem.Code == retrytype.CodeForbidden
+
 		// Without a fingerprint nothing can be replayed now, but a later retry may be.
-		p := ProblemOf(err)
-		if p.Code == retrytype.CodeUnauthorized || p.Code == retrytype.CodeForbidden || x.input == "" && p.RetryAfter > 0 {
+		mayReplayLater := x.input == "" && problem.RetryAfter > 0
+		if denied || mayReplayLater {
 			x.fail(err)
 			return
 		}
@@ -123,7 +127,8 @@ func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
 		core.WithRejection(err),
 	}
-	if route.Render != nil || route.Failed != nil || route.Pending != nil {
+	rendersInput := route.Render != nil || route.Failed != nil || route.Pending != nil
+	if rendersInput {
 		opts = append(opts, core.WithFirstInput(&first))
 	}
 
@@ -155,7 +160,8 @@ func (route *Route[In, Out]) respond(x *exchange, in In, out Out) {
 }
 
 func (route *Route[In, Out]) respondToError(x *exchange, in In, err error) {
-	code, failure := retrytype.CodeOf(err), core.FailureOf[*retryproof.Failure](err)
+	code := retrytype.CodeOf(err)
+	failure := core.FailureOf[*retryproof.Failure](err)
 	failed := failure != nil && x.info.State == retrytype.StateFailed // a Failure from Prepare is not stored
 
 	switch {

@@ -55,7 +55,8 @@ func (x *exchange) checkStatus(void func() error) {
 	var err error
 	switch {
 	case !x.options.statusCheck:
-		err = retrytype.Reject(retrytype.CodeInvalid, "this route has no status check; retry the original request", nil)
+		err = retrytype.Reject(retrytype.CodeInvalid,
+			"this route has no status check; retry the original request", nil)
 	case x.keyless():
 		err = retrytype.Reject(retrytype.CodeKeyMissing, "a status check requires the original request's key", nil)
 	default:

@@ -26,7 +26,13 @@ func (s storedResponse) state() retrytype.State {
 }
 
 func (s storedResponse) encode() []byte {
-	return httpx.Stored{Status: s.Status, Header: s.Header, Body: s.Body, BodyDropped: s.bodyDropped, Failed: s.failed}.Encode()
+	return httpx.Stored{
+		Status:      s.Status,
+		Header:      s.Header,
+		Body:        s.Body,
+		BodyDropped: s.bodyDropped,
+		Failed:      s.failed,
+	}.Encode()
 }
 
 // MarshalBinary encodes the response in the format of [httpx.Stored].

@@ -119,7 +119,11 @@ func (r *recorder) adoptBypassed() bool {
 		Status() int
 		Written() bool
 	})
-	if !ok || outer.Status() < http.StatusOK || outer.Status() == http.StatusOK && !outer.Written() {
+	if !ok || outer.Status() < http.StatusOK {
+		return false
+	}
+	// gin reports 200 even before the handler has written anything.
+	if outer.Status() == http.StatusOK && !outer.Written() {
 		return false
 	}
 

@@ -28,13 +28,15 @@ func (b *batch) decide(tx *Tx) error {
 	var misses readMiss
 	for i, op := range b.ops {
 		keys, err := tx.tryRecover(op)
-		misses, b.errs[i] = append(misses, keys...), err
+		misses = append(misses, keys...)
+		b.errs[i] = err
 	}
 	if misses != nil {
 		panic(misses)
 	}
 	tx.retained = true
-	b.tx, tx.invalid = tx, nil // An invalid write in the last update must not fail the batch.
+	b.tx = tx
+	tx.invalid = nil // An invalid write in the last update must not fail the batch.
 	return nil
 }
 
@@ -51,7 +53,8 @@ func (panicError) Error() string { return "store: Decide panicked" }
 func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			misses, err = nil, panicError{p}
+			misses = nil
+			err = panicError{p}
 		}
 	}()
 	return tx.try(op)
@@ -122,7 +125,8 @@ func (r *rowCache) keep(tx *Tx) {
 		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // a driver may renumber a Sequence key
 			continue
 		}
-		if r.fresh == nil || len(r.fresh) >= recentRows || r.freshBytes >= recentBytes {
+		full := len(r.fresh) >= recentRows || r.freshBytes >= recentBytes
+		if r.fresh == nil || full {
 			r.fresh, r.older = make(map[Key]Row, recentRows), r.fresh
 			r.freshBytes = 0
 		}

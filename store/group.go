@@ -110,7 +110,11 @@ func (g *group) leave(w *waiter) error {
 // While one is in flight, another starts only for a full batch, because the commit is the most
 // expensive part of a transaction. The caller must hold g.mu.
 func (g *group) start() {
-	for g.busy < g.config.Lanes && len(g.waiting) > 0 && (g.busy == 0 || len(g.waiting) >= g.config.Max) {
+	for g.busy < g.config.Lanes && len(g.waiting) > 0 {
+		if g.busy > 0 && len(g.waiting) < g.config.Max {
+			return
+		}
+
 		n := min(len(g.waiting), g.config.Max)
 		ws := slices.Clone(g.waiting[:n])
 		g.waiting = slices.Delete(g.waiting, 0, n)
@@ -128,7 +132,8 @@ func (g *group) start() {
 func (g *group) run(ws []*waiter) {
 	ctx, cancel := groupContext(ws)
 	defer cancel()
-	if ws = g.speculate(ctx, ws); len(ws) == 0 {
+	ws = g.speculate(ctx, ws)
+	if len(ws) == 0 {
 		return
 	}
 

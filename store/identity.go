@@ -54,21 +54,31 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 	// Read first, because the database may be read-only.
 	id, err := readID(ctx, db)
 	if err == nil && id == "" {
-		id, err = UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
-			if known := identities.Get(tx, S(installationName)); known != nil {
-				return known.value, nil
-			}
-			identities.Put(tx, &identity{installationName, generated})
-			identities.Put(tx, &identity{formatName, format})
-			return generated, nil
-		}, identities.At(S(installationName)), identities.At(S(formatName)))
-
-		if err == nil && id != generated { // The process that was first may be another version.
-			err = CheckFormat(ctx, db)
-		}
+		id, err = storeID(ctx, db, generated)
 	}
 	instance.SetID(retrytype.InstallationID(id))
 	return err
+}
+
+// storeID gives a new database the generated ID, unless another process is first. It returns the
+// ID that is stored.
+func storeID(ctx context.Context, db DB, generated string) (string, error) {
+	id, err := UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
+		if known := identities.Get(tx, S(installationName)); known != nil {
+			return known.value, nil
+		}
+		identities.Put(tx, &identity{installationName, generated})
+		identities.Put(tx, &identity{formatName, format})
+		return generated, nil
+	}, identities.At(S(installationName)), identities.At(S(formatName)))
+	if err != nil {
+		return "", err
+	}
+
+	if id != generated { // The process that was first may be another version.
+		return id, CheckFormat(ctx, db)
+	}
+	return id, nil
 }
 
 // CheckFormat returns an error with CodePermanent if db was first opened by a version of the library
@@ -94,8 +104,9 @@ func readID(ctx context.Context, db DB) (string, error) {
 	return "", &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
-		Message: "store: the database has format version " + cmp.Or(stored, "0") + ", but this build requires " + format,
-		Hint:    "run the version of retryproof that created the database, or use a new database; there is no migration",
+		Message: "store: the database has format version " + cmp.Or(stored, "0") +
+			", but this build requires " + format,
+		Hint: "run the version of retryproof that created the database, or use a new database; there is no migration",
 	}
 }
 

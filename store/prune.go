@@ -70,7 +70,9 @@ const pruneBatch = 1000
 // An expired row can be read until it is pruned, so code that depends on expiry must check the time.
 //
 // keep overrides [Expiry.After] by table name, and may be nil. Its durations must be positive.
-func Prune(ctx context.Context, db DB, now time.Time, tables []*Schema, keep map[string]time.Duration) (n int, err error) {
+func Prune(
+	ctx context.Context, db DB, now time.Time, tables []*Schema, keep map[string]time.Duration,
+) (n int, err error) {
 	if err := checkKeep(tables, keep); err != nil {
 		return 0, err
 	}
@@ -80,7 +82,8 @@ func Prune(ctx context.Context, db DB, now time.Time, tables []*Schema, keep map
 			continue
 		}
 		pruned, failed := t.prune(ctx, db, now, cmp.Or(keep[t.Name], t.Expiry.After))
-		n, err = n+pruned, errors.Join(err, failed)
+		n += pruned
+		err = errors.Join(err, failed) // One table's error must not keep the others from being pruned.
 	}
 	return n, err
 }
@@ -90,13 +93,15 @@ func checkKeep(tables []*Schema, keep map[string]time.Duration) error {
 	for _, name := range slices.Sorted(maps.Keys(keep)) {
 		expires := slices.ContainsFunc(tables, func(t *Schema) bool { return t.Name == name && t.Expiry != nil })
 		p.Check(expires, "store: Prune: table %q is not listed or has no expiry", name)
-		p.Check(keep[name] > 0, "store: Prune: the retention of table %q must be positive, got %v", name, keep[name])
+		p.Check(keep[name] > 0,
+			"store: Prune: the retention of table %q must be positive, got %v", name, keep[name])
 	}
 	return p.Err()
 }
 
 func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Duration) (int, error) {
-	before, at := now.Add(-after).UnixMicro(), s.Order(s.Expiry.Index)[0]
+	before := now.Add(-after).UnixMicro()
+	at := s.Order(s.Expiry.Index)[0]
 	rows, err := db.List(ctx, List{Table: s, Index: s.Expiry.Index, Limit: pruneBatch, MaxBlob: 1})
 	if err != nil {
 		return 0, err
@@ -109,7 +114,9 @@ func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Dur
 	}
 
 	ended, err := Sweep(ctx, db, time.Time{}, keys, func(tx *Tx, k Key) bool {
-		if r := tx.get(k); r == nil || r[at].Kind == Null || r[at].Int >= before {
+		r := tx.get(k)
+		expired := r != nil && r[at].Kind != Null && r[at].Int < before
+		if !expired {
 			return false // Deleted or renewed since it was listed.
 		}
 		if s.Expiry.end != nil {

@@ -56,7 +56,8 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 
 		spare := bufferPool.Get().(*buffers)
 		tx := &Tx{buffers: *spare, instance: instance, assumeAbsent: attempt == 0}
-		if err = tx.run(ctx, s, op); !raced(err) {
+		err = tx.run(ctx, s, op)
+		if !raced(err) {
 			tx.recycle(spare)
 			return err
 		}
@@ -90,7 +91,8 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		if err != nil {
 			return err
 		}
-		if misses, err = tx.try(op); misses != nil {
+		misses, err = tx.try(op)
+		if misses != nil {
 			continue
 		}
 		if err != nil {

@@ -104,7 +104,9 @@ type Summary struct {
 // UpdateResult runs decide as one atomic update, like [DB.Update], and returns the value that it
 // produced. It is free of data races even if ctx is canceled while decide is running on another
 // goroutine.
-func UpdateResult[T any](ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key) (T, error) {
+func UpdateResult[T any](
+	ctx context.Context, db DB, now time.Time, decide func(*Tx) (T, error), reads ...Key,
+) (T, error) {
 	result := new(T)
 	err := db.Update(ctx, Op{Now: now, Reads: reads, Decide: func(tx *Tx) (err error) {
 		*result, err = decide(tx)

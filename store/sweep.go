@@ -31,7 +31,9 @@ func InParts[T any](list []T, do func(part []T) error) error {
 // returned true. It is meant for background work and sets [Op.Wait] to [ShortWait]. It tries one
 // transaction first, and after a conflict it uses one per row and skips the rows that are locked.
 // Like [Op.Decide], change may run several times.
-func Sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool) (changed []Key, err error) {
+func Sweep(
+	ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool,
+) (changed []Key, err error) {
 	err = InParts(keys, func(part []Key) error {
 		done, err := sweep(ctx, db, now, part, change)
 		changed = append(changed, done...)
@@ -40,7 +42,9 @@ func Sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	return changed, err
 }
 
-func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool) (changed []Key, _ error) {
+func sweep(
+	ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool,
+) (changed []Key, _ error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
@@ -61,7 +65,8 @@ func sweep(ctx context.Context, db DB, now time.Time, keys []Key, change func(*T
 	}
 	for i := range keys {
 		one, err := sweep(ctx, db, now, keys[i:i+1], change)
-		if changed = append(changed, one...); err != nil {
+		changed = append(changed, one...)
+		if err != nil {
 			return changed, err
 		}
 	}

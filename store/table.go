@@ -430,7 +430,9 @@ func (t *Table[T]) Count(ctx context.Context, db DB, column string, prefix ...Va
 	sum := &Summary{Column: column}
 	err := t.Each(ctx, db, List{Prefix: prefix, MaxBlob: 1, Summary: sum}, func(v *T) bool {
 		sum.Rows++
-		if value := t.Encode(v)[at]; value.Kind != Null && (sum.Min.Kind == Null || value.Int < sum.Min.Int) {
+		value := t.Encode(v)[at]
+		smallest := sum.Min.Kind == Null || value.Int < sum.Min.Int
+		if value.Kind != Null && smallest {
 			sum.Min = value
 		}
 		return true

@@ -94,8 +94,14 @@ func (tx *Tx) Stamp() int64 {
 
 func (tx *Tx) get(k Key) Row { return tx.cell(k).current }
 
+// fresh implements [Table.GetFresh].
 func (tx *Tx) fresh(k Key) Row {
-	if tx.lookup(&k) == nil && tx.assumeAbsent && k.valid() && (tx.cached == nil || tx.cached(k) == nil) {
+	mayAssume := tx.lookup(&k) == nil && tx.assumeAbsent && k.valid()
+	if !mayAssume {
+		return tx.get(k)
+	}
+
+	if tx.cached == nil || tx.cached(k) == nil {
 		tx.newCell(&k, state{known: true, assumed: true})
 	}
 	return tx.get(k)
@@ -143,7 +149,10 @@ func (tx *Tx) found(k Key, row Row) *cell {
 		tx.newest = max(tx.newest, k.Table.version(row))
 	}
 	c := tx.at(k)
-	c.known, c.assumed, c.stored, c.current = true, false, row, row
+	c.known = true
+	c.assumed = false
+	c.stored = row
+	c.current = row
 	return c
 }
 
@@ -161,8 +170,12 @@ func (tx *Tx) put(k Key, row Row) {
 	if row == nil && c.current == nil {
 		return
 	}
-	if fixed := k.Table.Fixed; row != nil && c.stored != nil {
-		if c.current == nil && (len(c.stored) == 0 || !slices.Equal(row[:fixed], c.stored[:fixed])) {
+	if row != nil && c.stored != nil {
+		fixed := k.Table.Fixed
+		deleted := c.current == nil
+		unread := len(c.stored) == 0
+		recreated := deleted && (unread || !slices.Equal(row[:fixed], c.stored[:fixed]))
+		if recreated {
 			tx.reject(errRecreated)
 		} else {
 			copy(row, c.stored[:fixed])
@@ -225,7 +238,8 @@ func addCounters(t *Schema, a, b Row) (Row, error) {
 	for i := t.Key; i < len(sum); i++ {
 		x, y := a[i].Int, b[i].Int
 		sum[i].Int = x + y
-		if (sum[i].Int > x) != (y > 0) && y != 0 {
+		wrappedAround := (sum[i].Int > x) != (y > 0)
+		if wrappedAround {
 			return nil, Invalid("store: a counter in table " + t.Name + " overflows 64 bits")
 		}
 	}
@@ -248,27 +262,31 @@ func (tx *Tx) change(c *cell) *cell {
 // those of earlier updates in the same batch.
 func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	mark := len(tx.undo)
-	tx.assumed, tx.cachedReads, tx.invalid = tx.assumed[:0], tx.cachedReads[:0], nil
+	tx.assumed = tx.assumed[:0]
+	tx.cachedReads = tx.cachedReads[:0]
+	tx.invalid = nil
 	if !op.Now.IsZero() {
 		tx.newest = max(tx.newest, op.Now.UnixMicro())
 	}
 	defer func() {
-		p := recover()
-		if keys, ok := p.(readMiss); ok {
+		panicked := recover()
+		if keys, ok := panicked.(readMiss); ok {
 			misses = keys
 		} else if tx.missed != nil { // Op.Decide recovered, and went on without the row.
 			misses = tx.missed
 		}
 		tx.missed = nil
-		if p != nil || misses != nil || err != nil {
+		succeeded := panicked == nil && misses == nil && err == nil
+		if !succeeded {
 			tx.rollback(mark)
 		}
-		if p != nil && misses == nil {
-			panic(p)
+		if panicked != nil && misses == nil {
+			panic(panicked)
 		}
 	}()
 
-	if err = op.Decide(tx); err == nil {
+	err = op.Decide(tx)
+	if err == nil {
 		err = tx.invalid
 	}
 

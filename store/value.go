@@ -99,7 +99,9 @@ func (k Key) valid() bool {
 // storablePart returns text up to its first NUL byte or invalid UTF-8 sequence.
 func storablePart(text string) string {
 	for i, c := range text {
-		if _, n := utf8.DecodeRuneInString(text[i:]); c == 0 || c == utf8.RuneError && n == 1 {
+		_, size := utf8.DecodeRuneInString(text[i:])
+		malformed := c == utf8.RuneError && size == 1
+		if c == 0 || malformed {
 			return text[:i]
 		}
 	}

@@ -241,7 +241,8 @@ func (j *fileJournal) write(e Entry) error {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(json.NewEncoder(f).Encode(e.fields()), f.Sync(), f.Close()); err == nil {
+	err = errors.Join(json.NewEncoder(f).Encode(e.fields()), f.Sync(), f.Close())
+	if err == nil {
 		err = os.Rename(temp, j.path(e.Intent))
 	}
 	if err != nil {

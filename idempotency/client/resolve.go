@@ -79,7 +79,8 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 		got, err := c.resolveOnce()
 		pause, again := c.pause(try, got.disposition, got.RetryAfter, got.Status)
 		if again {
-			if err = t.config.Clock.Sleep(ctx, pause); err == nil {
+			err = t.config.Clock.Sleep(ctx, pause)
+			if err == nil {
 				continue
 			}
 		}
