@@ -52,10 +52,12 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 		return p.Page, err
 	}
 	for name := p.last.Name; ; {
-		if err = a.addDeadLetters(ctx, p, name); err != nil || p.Next != "" {
+		err = a.addDeadLetters(ctx, p, name)
+		if err != nil || p.Next != "" {
 			return p.Page, err
 		}
-		if name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name); name == "" {
+		name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name)
+		if name == "" {
 			return p.Page, err
 		}
 	}

@@ -138,7 +138,8 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	if err := a.addSaga(ctx, &r, g); err != nil {
 		return Request{}, err
 	}
-	if r.Evidence, err = a.Evidence(ctx, id); err != nil || g.State.Final() {
+	r.Evidence, err = a.Evidence(ctx, id)
+	if err != nil || g.State.Final() {
 		return r, err
 	}
 

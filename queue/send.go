@@ -57,7 +57,10 @@ func SendEach(messages []Message, send func(Message) error) error {
 	for i, m := range messages {
 		if failed[m.Group] {
 			results[i] = ErrSkipped
-		} else if results[i] = send(m); results[i] != nil {
+			continue
+		}
+		results[i] = send(m)
+		if results[i] != nil {
 			failed[m.Group] = true
 		}
 	}

@@ -210,7 +210,8 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r = r.Clone(r.Context()); len(sent) > 0 {
+	r = r.Clone(r.Context())
+	if len(sent) > 0 {
 		r.Body = io.NopCloser(bytes.NewReader(sent))
 	} else {
 		r.Body = http.NoBody

@@ -364,7 +364,8 @@ func (r *replica) runTasks(prefix string) {
 			}
 
 			n, err := task.RunOnce(r.ctx)
-			if progress += n; err != nil {
+			progress += n
+			if err != nil {
 				r.note(fmt.Sprintf("task %s: %v", task.Name, err))
 			}
 		}

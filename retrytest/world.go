@@ -116,7 +116,8 @@ func (w *world) foldRound(previous round) {
 	for i := w.round.firstStep; i < len(w.steps); i++ {
 		w.steps[i].repeated = true
 	}
-	if w.lines = w.lines[:w.round.firstLine]; len(w.lines) > 0 && w.lines[len(w.lines)-1] != repeatLine {
+	w.lines = w.lines[:w.round.firstLine]
+	if len(w.lines) > 0 && w.lines[len(w.lines)-1] != repeatLine {
 		w.lines = append(w.lines, repeatLine)
 	}
 }

@@ -38,7 +38,8 @@ func (l InstallationID) Name(inside string) string {
 // the ID that follows it. It reports false for any other string.
 func CutInstallation(name string) (l InstallationID, inside string, ok bool) {
 	id, inside, found := strings.Cut(name, ":")
-	if l = InstallationID(id); !found || !l.Valid() {
+	l = InstallationID(id)
+	if !found || !l.Valid() {
 		return "", "", false
 	}
 	return l, inside, true

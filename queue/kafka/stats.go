@@ -19,7 +19,8 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err er
 	defer cancel()
 
 	committed, err := q.admin.FetchOffsets(ctx, q.groupID(subscription))
-	if err = cmp.Or(err, committed.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+	err = cmp.Or(err, committed.Error())
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return 0, broker.Unavailable("queue/kafka: cannot read committed offsets", err)
 	}
 

@@ -81,7 +81,8 @@ func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[
 	if err != nil {
 		return t, nil, err
 	}
-	if t = topics[q.cfg.Topic]; t.Err != nil {
+	t = topics[q.cfg.Topic]
+	if t.Err != nil {
 		return t, nil, t.Err
 	}
 	described, err := q.admin.DescribeTopicConfigs(ctx, q.cfg.Topic)

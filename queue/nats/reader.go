@@ -128,7 +128,8 @@ func (r *reader) consume(ctx context.Context) error {
 	if err := r.checkStream(create); err != nil {
 		return err
 	}
-	if r.delivered = 0; r.inherited < 0 {
+	r.delivered = 0
+	if r.inherited < 0 {
 		r.inherited = int64(consumer.CachedInfo().NumPending)
 	}
 
@@ -144,7 +145,8 @@ func (r *reader) consume(ctx context.Context) error {
 	pull := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, pullMessages, maxBytes, pullExpiry)
 	for err == nil {
 		r.partition.Wait(ctx)
-		if err = r.q.nc.PublishRequest(subject, sub.Subject, pull); err == nil {
+		err = r.q.nc.PublishRequest(subject, sub.Subject, pull)
+		if err == nil {
 			err = r.drain(ctx, inbox, maxBytes)
 		}
 	}

@@ -70,7 +70,8 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 
 	for ; left > 0; r.pause() { // a driver that prefetches may start with a partial batch
 		batch = r.receiveWithin(r.tr.Patience)
-		if left -= max(len(batch), 1); len(batch) >= 3 {
+		left -= max(len(batch), 1)
+		if len(batch) >= 3 {
 			return batch, left
 		}
 		r.ack(batch...)

@@ -62,7 +62,8 @@ func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 		return nil, err
 	}
 
-	if l.conn.Store(conn); l.closed.Load() {
+	l.conn.Store(conn)
+	if l.closed.Load() {
 		l.close()
 	}
 	notifications := conn.NotifyBlocked(make(chan amqp.Blocking, 1))

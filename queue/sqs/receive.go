@@ -169,7 +169,8 @@ func (q *Queue) setExpiry(leases []*lease, until time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, l := range leases {
-		if l.until = until; until.IsZero() {
+		l.until = until
+		if until.IsZero() {
 			delete(q.leases, l.receipt)
 		}
 	}

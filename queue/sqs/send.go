@@ -67,7 +67,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 func (q *Queue) fill(encoded []envelope, indexes []int) (entries []envelope) {
 	size := 0
 	for _, i := range indexes {
-		if size += encoded[i].size(); size > q.maxBytes || len(entries) == maxEntries {
+		size += encoded[i].size()
+		if size > q.maxBytes || len(entries) == maxEntries {
 			break
 		}
 		entries = append(entries, encoded[i])
@@ -167,7 +168,8 @@ func (r entryResults) inOrder(n int) error {
 	results := make(queue.SendErrors, n)
 	for i := range results {
 		var found bool
-		if results[i], found = r[*entryID(i)]; !found {
+		results[i], found = r[*entryID(i)]
+		if !found {
 			results[i] = broker.Unknown("AWS returned no result for the message in its batch response", nil)
 		}
 	}

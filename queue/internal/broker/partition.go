@@ -168,7 +168,8 @@ func (p *Partition) clear() {
 func (p *Partition) remove(e *Entry) {
 	p.grow(-e.size())
 	e.acked, e.Body, e.Headers = true, nil, nil
-	if p.unacked--; p.unacked <= len(p.entries)/2 {
+	p.unacked--
+	if p.unacked <= len(p.entries)/2 {
 		p.entries = slices.DeleteFunc(p.entries, func(e *Entry) bool { return e.acked })
 	}
 }

@@ -177,7 +177,8 @@ func (s *Scheduler) Ack(receipt string) *Entry {
 	copy(g.entries[1:], g.entries[:slices.Index(g.entries, e)])
 	g.entries[0], g.entries = nil, g.entries[1:]
 
-	if g.inFlight--; g.inFlight == 0 {
+	g.inFlight--
+	if g.inFlight == 0 {
 		s.unblock(g)
 	}
 	return e

@@ -61,7 +61,8 @@ func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string
 		got[d.Source] = d.Message
 		Ack(t, q, d, true)
 	}
-	if event.Source = "/python"; !reflect.DeepEqual(got[event.Source], event) {
+	event.Source = "/python"
+	if !reflect.DeepEqual(got[event.Source], event) {
 		t.Errorf("received events %+v, want them to include %+v, which the Python client published", got, event)
 	}
 }

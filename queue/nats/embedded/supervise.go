@@ -32,7 +32,8 @@ func (s *Server) supervise(ctx context.Context) {
 			failures = 0
 			continue
 		}
-		if failures++; failures < 3 { // a stream that is being created or deleted also looks unhealthy
+		failures++
+		if failures < 3 { // a stream that is being created or deleted also looks unhealthy
 			continue
 		}
 
