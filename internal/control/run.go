@@ -135,6 +135,7 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
 		a.Name = q.ID
+		a.Target = target // the queue may have been renamed
 	}
 	return err
 }

@@ -15,8 +15,10 @@ import (
 // may be repeating the external call.
 func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, finding Finding, by, reason string) error {
 	e := r.Engine
-	// If the database is down, leaseFor reports that when it reads the record again.
-	found, _ := r.Records.Find(ctx, id)
+	found, err := r.Records.Find(ctx, id)
+	if err != nil {
+		return err
+	}
 	neverCalled := found != nil && found.State == Scheduled
 	if neverCalled && finding.State == Void {
 		return r.Cancel(ctx, r.Records, id, by, reason)

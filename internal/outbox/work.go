@@ -128,10 +128,19 @@ func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, tim
 	at := w.parse(id)
 	now := w.Scheduler.Clock.Now()
 	db := w.Scheduler.DB
+	var unread error // a shard that is down may have the row
 	for _, db = range core.Shards(db) { // order: one shard has the row, and with it the lease
-		if row, _ := w.table.Find(ctx, db, at.key()...); row != nil {
+		row, err := w.table.Find(ctx, db, at.key()...)
+		if row != nil {
+			unread = nil
 			break
 		}
+		if err != nil {
+			unread = err
+		}
+	}
+	if unread != nil {
+		return unread
 	}
 
 	return db.Update(ctx, store.Op{Name: "outbox.change", Now: now, Decide: func(tx *store.Tx) error {
