@@ -48,17 +48,22 @@ type attempt struct {
 // serveAttempt is the handler that the idempotency middleware calls when it has no response to
 // replay. It forwards a new request, and resends one with an unknown outcome only if that is safe.
 func serveAttempt(w http.ResponseWriter, r *http.Request) {
+	ctx := r.Context()
 	x := exchangeOf(r)
-	current, _ := retryproof.AttemptFromContext(r.Context())
+	claim, _ := retryproof.AttemptFromContext(ctx)
+	firstLease := max(idempotency.FirstTimeout(ctx), x.proxy.config.lease())
 
-	a := &attempt{exchange: x, claim: current}
-	a.report = func(o outcome) { idempotency.Report(r.Context(), a.errorFor(o)) }
-	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(r.Context())}
-	a.busyUntil = current.CreatedAt.Add(max(idempotency.FirstTimeout(r.Context()), x.proxy.config.lease()))
+	a := &attempt{exchange: x, claim: claim, busyUntil: claim.CreatedAt.Add(firstLease)}
+	a.report = func(o outcome) { idempotency.Report(ctx, a.errorFor(o)) }
+	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(ctx)}
 
-	if !a.claim.Repeat || a.recover(w, r) {
-		a.send(w, r)
+	if claim.Repeat {
+		mayResend := a.recover(w, r)
+		if !mayResend {
+			return
+		}
 	}
+	a.send(w, r)
 }
 
 // errorFor returns the error that reports o to the middleware.
@@ -76,7 +81,7 @@ func (a *attempt) errorFor(o outcome) error {
 // if the request may be sent to the upstream again. Otherwise it has responded, either with the
 // earlier result, found by querying the upstream, or with 503.
 func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
-	ctx, p := r.Context(), a.proxy
+	ctx := r.Context()
 	began := time.Now() // an empty result says nothing about work that ends after the lookup began
 
 	if a.lookup == nil && !a.rerun {
@@ -101,22 +106,26 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 		}
 	}
 
-	quietSince, next := began.Add(-p.config.ClockSkew), time.Now().Add(p.config.lease())
+	// The upstream must have stopped working on every earlier attempt before the lookup began.
+	quietSince := began.Add(-a.proxy.config.ClockSkew)
+	next := time.Now().Add(a.proxy.config.lease())
 	if a.busyUntil.After(quietSince) {
 		a.writeUnknown(w, "before_deadline", nil)
 		return false
 	}
-	if reserved, err := p.state.advanceFrom(ctx, markBusyUntil, string(a.claim.ID), quietSince, next); !reserved {
+	reserved, err := a.proxy.state.advanceFrom(ctx, markBusyUntil, string(a.claim.ID), quietSince, next)
+	if !reserved {
 		a.writeUnknown(w, "before_deadline", err)
 		return false
 	}
 
 	a.busyUntil = next
-	p.count(metricRecoveries, "route", a.text, "result", "rerun")
+	a.proxy.count(metricRecoveries, "route", a.text, "result", "rerun")
 	return true
 }
 
-var errSendWindow = errors.New("the request was not sent, because recording it in the database and connecting to the upstream took too long")
+var errSendWindow = errors.New("the request was not sent, " +
+	"because recording it in the database and connecting to the upstream took too long")
 
 // send forwards the request to the upstream once, on a new connection. A reused connection could be
 // closed by the upstream just as the request is sent, and the proxy could not tell that from a
@@ -148,7 +157,9 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body) // the middleware has buffered it
 	a.graphQL = isGraphQL(body)
 	out := r.WithContext(ctx)
-	out.URL, out.Header, out.Body = a.request.URL, a.request.Header, io.NopCloser(bytes.NewReader(body))
+	out.URL = a.request.URL
+	out.Header = a.request.Header
+	out.Body = io.NopCloser(bytes.NewReader(body))
 
 	forwarder := *a.proxy.plain
 	forwarder.Transport = a.proxy.singleUse
@@ -208,12 +219,14 @@ func (a *attempt) inspect(resp *http.Response) error {
 	result := classify(a.rules, received)
 
 	if result == succeeded && isAmbiguousLogin(a.rules, received) {
-		a.proxy.warn("a redirect to a login page was stored as a success; add a rule for it to the route's outcomes "+
+		a.proxy.warn("a redirect to a login page was stored as a success; "+
+			"add a rule for it to the route's outcomes "+
 			"setting (use outcome: rejected if the redirect means that the session has expired)",
 			"route", a.text, "location", received.location.Path)
 	}
 
-	if result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode); a.found != nil {
+	result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode)
+	if a.found != nil {
 		return errInconclusive
 	}
 
@@ -226,7 +239,8 @@ func (a *attempt) inspect(resp *http.Response) error {
 	case result == unknown && resp.StatusCode < http.StatusInternalServerError:
 		return errInconclusive
 	case result == unknown:
-		if a.found = a.await(resp.Request.Context()); a.found != nil {
+		a.found = a.await(resp.Request.Context())
+		if a.found != nil {
 			return errInconclusive
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
@@ -249,11 +263,13 @@ func (a *attempt) inspect(resp *http.Response) error {
 // checkRejection returns the outcome of a response that was classified as result. A handler may commit
 // and then fail, so if the route has a lookup, that decides whether a rejected request had an effect.
 func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
-	if a.lookup != nil && (result == rejected || result == byStatus) {
+	looksRejected := result == rejected || result == byStatus
+	if a.lookup != nil && looksRejected {
 		found, none, err := a.search.run(ctx)
 
 		// A client sends its request again after these, and would get the stored error every time.
-		invitesRetry := status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusTooManyRequests
+		invitesRetry := status == http.StatusBadRequest || status == http.StatusUnauthorized ||
+			status == http.StatusTooManyRequests
 
 		switch {
 		case found != nil && (result == rejected || invitesRetry):
@@ -267,15 +283,23 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 		}
 	}
 
-	// Rails rejects a stale CSRF token with 422, which the middleware would store. A resent request cannot
-	// release its key, so its 400 is final, once a lookup has ruled out an earlier effect.
-	switch {
-	case result == byStatus && status == http.StatusUnprocessableEntity && a.claim.Repeat:
-		return unknown
-	case result == byStatus && status == http.StatusUnprocessableEntity:
+	if result != byStatus {
+		return result
+	}
+
+	switch status {
+	case http.StatusUnprocessableEntity:
+		// Rails rejects a stale CSRF token with 422, which the middleware would store.
+		if a.claim.Repeat {
+			return unknown
+		}
 		return rejected
-	case result == byStatus && status == http.StatusBadRequest && a.claim.Repeat && a.lookup != nil:
-		return failed
+	case http.StatusBadRequest:
+		// A resent request cannot release its key, so its 400 is final once a lookup has ruled
+		// out an earlier effect.
+		if a.claim.Repeat && a.lookup != nil {
+			return failed
+		}
 	}
 	return result
 }
@@ -298,10 +322,10 @@ const overduePeriods = 10
 // 503 the outcome is unknown, unless this is a first attempt that was never sent: that releases the
 // key.
 func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause error) {
-	ctx, p := r.Context(), a.proxy
+	ctx := r.Context()
 
 	if !a.connected.Load() {
-		p.warn("cannot reach the upstream", "route", a.text, "error", cause)
+		a.proxy.warn("cannot reach the upstream", "route", a.text, "error", cause)
 		if a.claim.Repeat {
 			a.writeUnknown(w, "unreachable", cause)
 			return
@@ -314,10 +338,13 @@ func (a *attempt) handleError(w http.ResponseWriter, r *http.Request, cause erro
 	}
 
 	// An upstream that keeps the connection open this long may still be working.
-	if a.found == nil && ctx.Err() != nil && time.Since(a.sentAt) >= p.config.Upstream.Deadline {
-		later := time.Now().Add(overduePeriods * p.config.Upstream.Deadline)
-		err := p.state.advance(ctx, markBusyUntil, string(a.claim.ID), later)
-		p.log.Error("upstream did not respond within upstream.deadline; raise that setting, or requests may run twice",
+	deadline := a.proxy.config.Upstream.Deadline
+	overdue := ctx.Err() != nil && time.Since(a.sentAt) >= deadline
+	if a.found == nil && overdue {
+		later := time.Now().Add(overduePeriods * deadline)
+		err := a.proxy.state.advance(ctx, markBusyUntil, string(a.claim.ID), later)
+		a.proxy.log.Error("upstream did not respond within upstream.deadline; "+
+			"raise that setting, or requests may run twice",
 			"route", a.text, "id", a.claim.ID)
 		a.writeUnknown(w, "overdue", err)
 		return
@@ -362,7 +389,8 @@ func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response)
 // log.
 func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", reason)
-	a.proxy.warn("outcome of a request is unknown: the upstream may have executed it; responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
+	a.proxy.warn("outcome of a request is unknown: the upstream may have executed it; "+
+		"responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
 	a.report(unknown)
 
 	// Clients have few retries, so the delay grows with the time that remains.

@@ -70,8 +70,11 @@ func (p *Proxy) newIdentifier(ctx context.Context) (identifier, error) {
 
 func (p *Proxy) byHeader(r *http.Request) (string, error) {
 	values := r.Header.Values(p.config.Caller.Header)
-	switch _, trusted := p.peer(r); {
-	case len(values) == 0 || len(values) == 1 && values[0] == "":
+	blank := len(values) == 1 && values[0] == ""
+	_, trusted := p.peer(r)
+
+	switch {
+	case len(values) == 0 || blank:
 		return "", nil
 	case !trusted:
 		return "", unauthorized("the header that identifies the caller did not come from a trusted proxy", nil)
@@ -127,24 +130,25 @@ func (p *Proxy) digest(values []string) string {
 // headers to the configured authentication endpoint, and reads the user's ID from the response. If
 // the endpoint identifies no user, that is an error only for a request with an Authorization
 // header; any other, such as one with an expired cookie, counts as having no credentials.
-func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
-	find := p.config.source.JSONPath("caller.forward_auth.select", s.Select)
+func (p *Proxy) byForwardAuth(auth forwardAuthSettings) identifier {
+	find := p.config.source.JSONPath("caller.forward_auth.select", auth.Select)
 
 	return func(r *http.Request) (string, error) {
-		check, err := p.newSubrequest(r.Context(), r, s.URL)
+		check, err := p.newSubrequest(r.Context(), r, auth.URL)
 		if err != nil {
 			return "", cannotIdentify(err)
 		}
 		check.Header.Set("X-Forwarded-Method", r.Method)
 		check.Header.Set("X-Forwarded-Uri", r.URL.RequestURI())
 		check.Header.Set("X-Forwarded-Host", cmp.Or(check.Header.Get("X-Forwarded-Host"), r.Host))
-		check.Header.Del(s.Header) // some services echo request headers
+		check.Header.Del(auth.Header) // some services echo request headers
 
 		status, header, body, err := p.fetch(check)
 		denied := status == http.StatusUnauthorized || status == http.StatusForbidden ||
-			status == http.StatusFound || status == http.StatusSeeOther || status == http.StatusTemporaryRedirect
+			status == http.StatusFound || status == http.StatusSeeOther ||
+			status == http.StatusTemporaryRedirect
 
-		id := header.Get(s.Header)
+		id := header.Get(auth.Header)
 		switch {
 		case err != nil:
 			return "", cannotIdentify(err)
@@ -170,10 +174,14 @@ func (p *Proxy) byForwardAuth(s forwardAuthSettings) identifier {
 
 func selectID(find *jsonpath.Path, body []byte) (string, error) {
 	value, err := decodeJSON(body)
-	if nodes := find.Select(value); err == nil && len(nodes) == 1 {
-		return idOf(nodes[0]), nil
+	if err != nil {
+		return "", err
 	}
-	return "", err
+	nodes := find.Select(value)
+	if len(nodes) != 1 {
+		return "", nil
+	}
+	return idOf(nodes[0]), nil
 }
 
 // idOf returns a JSON string or number as text, and "" for any other value.
@@ -189,14 +197,14 @@ func idOf(value any) string {
 
 // byJWT returns a function that verifies each request's JWT and identifies the caller by its issuer
 // and claims (by default "sub"), which stay the same when the token is refreshed.
-func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
+func (p *Proxy) byJWT(ctx context.Context, config jwtSettings) (identifier, error) {
 	methods := []string{"HS256", "HS384", "HS512"}
-	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(s.Secret), nil })
+	key := jwt.Keyfunc(func(*jwt.Token) (any, error) { return []byte(config.Secret), nil })
 
-	if s.JWKSURL != "" {
+	if config.JWKSURL != "" {
 		methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 		var err error
-		if key, err = p.newKeySet(ctx, s.JWKSURL); err != nil {
+		if key, err = p.newKeySet(ctx, config.JWKSURL); err != nil {
 			return nil, p.config.source.Wrap("caller.jwt.jwks_url", err)
 		}
 	}
@@ -207,18 +215,18 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		jwt.WithLeeway(p.config.ClockSkew),
 		jwt.WithJSONNumber(),
 	}
-	if s.Issuer != "*" {
-		options = append(options, jwt.WithIssuer(s.Issuer))
+	if config.Issuer != "*" {
+		options = append(options, jwt.WithIssuer(config.Issuer))
 	}
-	if s.Audience != "" && s.Audience != "*" {
-		options = append(options, jwt.WithAudience(s.Audience))
+	if config.Audience != "" && config.Audience != "*" {
+		options = append(options, jwt.WithAudience(config.Audience))
 	}
 	parser := jwt.NewParser(options...)
 
 	return func(r *http.Request) (string, error) {
 		tokens := r.Header.Values("Authorization")
-		if s.Cookie != "" {
-			tokens = cookieValues(r, s.Cookie)
+		if config.Cookie != "" {
+			tokens = cookieValues(r, config.Cookie)
 		}
 		if len(tokens) == 0 {
 			return "", nil
@@ -227,8 +235,10 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 			return "", unauthorized("the request has more than one authentication token", nil)
 		}
 
-		claims, token := jwt.MapClaims{}, tokens[0][strings.LastIndexByte(tokens[0], ' ')+1:]
-		switch _, err := parser.ParseWithClaims(token, claims, key); {
+		token := tokens[0][strings.LastIndexByte(tokens[0], ' ')+1:] // without "Bearer "
+		claims := jwt.MapClaims{}
+		_, err := parser.ParseWithClaims(token, claims, key)
+		switch {
 		case errors.Is(err, errNoKeySet):
 			return "", cannotIdentify(err)
 		case errors.Is(err, jwt.ErrTokenExpired):
@@ -236,7 +246,7 @@ func (p *Proxy) byJWT(ctx context.Context, s jwtSettings) (identifier, error) {
 		case err != nil:
 			return "", unauthorized("the authentication token is not valid", err)
 		}
-		return s.callerOf(claims)
+		return config.callerOf(claims)
 	}, nil
 }
 
@@ -304,7 +314,8 @@ func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, err
 
 		// An unknown key may be a new one, unless a reload has just shown that it is not.
 		unsure := named && (failures.Load() > before || !errors.Is(err, jwkset.ErrKeyNotFound))
-		if loaded, _ := set.Storage().KeyReadAll(ctx); unsure || len(loaded) == 0 {
+		loaded, _ := set.Storage().KeyReadAll(ctx)
+		if unsure || len(loaded) == 0 {
 			return nil, errNoKeySet
 		}
 		return key, err

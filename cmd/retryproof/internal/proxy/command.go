@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,11 +73,12 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 // load returns the proxy's validated configuration, read from the --config file or, without one,
 // built from the other flags.
 func (c *Command) load() (config *Config, err error) {
+	hasInlineSettings := c.Upstream != "" || len(c.Route) > 0 || c.Caller != "" || c.Anonymous
 	switch {
 	case c.Config == "":
 		config, err = c.fromFlags()
-	case c.Upstream != "" || len(c.Route) > 0 || c.Caller != "" || c.Anonymous:
-		err = cli.Misusef("--config cannot be combined with --upstream, --route, --caller or --anonymous")
+	case hasInlineSettings:
+		return nil, cli.Misusef("--config cannot be combined with --upstream, --route, --caller or --anonymous")
 	default:
 		text, readErr := yamlfile.Read(c.Config)
 		if readErr != nil {
@@ -94,19 +94,19 @@ func (c *Command) load() (config *Config, err error) {
 		return nil, err
 	}
 
-	s := config.source
+	source := config.source
 	if c.Listen != "" {
 		config.Listen = c.Listen
-		s.SetFlag("listen", "--listen")
-		s.Check("listen", server.CheckAddress(c.Listen))
+		source.SetFlag("listen", "--listen")
+		source.Check("listen", server.CheckAddress(c.Listen))
 	}
 	if c.Store != "" {
 		config.Store = c.Store
-		s.SetFlag("store", "--store")
+		source.SetFlag("store", "--store")
 	}
-	s.Require(storeSyntax.MatchString(config.Store), "store",
+	source.Require(storeSyntax.MatchString(config.Store), "store",
 		"expected postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory")
-	return config, s.Err()
+	return config, source.Err()
 }
 
 var (
@@ -119,8 +119,8 @@ func (c *Command) fromFlags() (*Config, error) {
 		return nil, cli.Misusef("proxy requires --config FILE, or --upstream and --route")
 	}
 	if c.Caller == "" && !c.Anonymous {
-		return nil, cli.Misusef("--caller is required to tell users apart, such as --caller cookie:sessionid; " +
-			"if the routes have no users, set --anonymous")
+		return nil, cli.Misusef("--caller is required to tell users apart, " +
+			"such as --caller cookie:sessionid; if the routes have no users, set --anonymous")
 	}
 
 	config := &Config{settings: defaultSettings(), source: yamlfile.New("proxy")}
@@ -194,36 +194,37 @@ type service struct {
 }
 
 func (s *service) run(ctx context.Context, out cli.Output) (err error) {
-	c := s.config
-	db, err := open.Store(ctx, c.Store, slices.Concat(retryproof.Tables(), Tables()), open.MigrateSchema)
+	config := s.config
+	db, err := open.Store(ctx, config.Store, slices.Concat(retryproof.Tables(), Tables()), open.MigrateSchema)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
 	if db.Kind == "memory" {
-		s.log.Warn("the memory store loses its idempotency keys on exit; retries after a restart are executed again")
+		s.log.Warn("the memory store loses its idempotency keys on exit; " +
+			"retries after a restart are executed again")
 	}
 
-	p, err := New(c, db.DB, s.log)
+	proxy, err := New(config, db.DB, s.log)
 	if err != nil {
 		return err
 	}
-	defer p.Close()
+	defer proxy.Close()
 
-	if err := p.client.Checked(ctx); errors.Is(err, retryproof.ErrUnsafeRelease) {
+	if err := proxy.client.Checked(ctx); errors.Is(err, retryproof.ErrUnsafeRelease) {
 		return fmt.Errorf("%w\nIn the proxy's configuration, the service proxy.NAME is `name: NAME` under upstream, "+
 			"Unrelated is `others: [NAME]`, and KeyFormat is key_format", err)
 	}
 
-	listener, err := cli.Listen(c.source.Locate("listen"), c.Listen)
+	listener, err := cli.Listen(config.source.Locate("listen"), config.Listen)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = listener.Close() }()
 
-	ready := fmt.Sprintf("retryproof proxy is ready: %s → %s", s.front.URL(listener), c.Upstream.URL)
-	if c.Admin.Listen != "" {
-		address, stop, err := s.serveAdmin(p)
+	ready := fmt.Sprintf("retryproof proxy is ready: %s → %s", s.front.URL(listener), config.Upstream.URL)
+	if config.Admin.Listen != "" {
+		address, stop, err := s.serveAdmin(proxy)
 		if err != nil {
 			return err
 		}
@@ -231,11 +232,11 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 		ready += "; admin on " + address
 	}
 
-	ctx, stopTasks := cli.Essential(ctx, p.client.Run)
+	ctx, stopTasks := cli.Essential(ctx, proxy.client.Run)
 	defer func() { err = errors.Join(err, stopTasks()) }()
 
 	failed := make(chan error, 1)
-	go func() { failed <- s.front.Serve(listener, p.Handler()) }()
+	go func() { failed <- s.front.Serve(listener, proxy.Handler()) }()
 	fmt.Fprintln(out.Stdout, ready)
 
 	select {
@@ -245,9 +246,9 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 
 	s.log.Info("stopping: draining requests and background tasks")
-	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.lease(), 20*time.Second))
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(config.lease(), 20*time.Second))
 	defer cancel()
-	if s.front.Shutdown(drain) != nil {
+	if err := s.front.Shutdown(drain); err != nil {
 		s.log.Warn("some requests did not finish before shutdown; " +
 			"those on deduplicated routes may have an unknown outcome, as after a crash")
 	}
@@ -259,7 +260,10 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err error) {
 	ops := admin.New(p.client)
 	console, err := ops.Handler(server.Console(s.operators, p.metrics))
-	if err = cmp.Or(err, p.client.AddTask(s.operators.ReloadTask(s.log))); err != nil {
+	if err != nil {
+		return "", nil, err
+	}
+	if err := p.client.AddTask(s.operators.ReloadTask(s.log)); err != nil {
 		return "", nil, err
 	}
 
@@ -274,8 +278,9 @@ func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err e
 		return "", nil, err
 	}
 
-	if host, _, _ := net.SplitHostPort(s.config.Admin.Listen); !cli.Loopback(host) &&
-		s.config.Admin.OperatorsFile != "" && s.config.TLS.CertFile == "" {
+	host, _, _ := net.SplitHostPort(s.config.Admin.Listen)
+	plainTextTokens := s.config.Admin.OperatorsFile != "" && s.config.TLS.CertFile == ""
+	if plainTextTokens && !cli.Loopback(host) {
 		s.log.Warn("operators' bearer tokens cross the network in plain text: " +
 			"configure tls, or set admin.listen to a loopback address")
 	}

@@ -156,9 +156,10 @@ func defaultSettings() settings {
 func ParseConfig(name string, text []byte) (*Config, error) {
 	c := &Config{settings: defaultSettings(), source: yamlfile.New(name)}
 	c.source.Parse = parseWithVariables
-	if c.source.Decode(text, &c.settings) == nil {
-		c.validate()
+	if err := c.source.Decode(text, &c.settings); err != nil {
+		return c, c.source.Err()
 	}
+	c.validate()
 	return c, c.source.Err()
 }
 
@@ -174,7 +175,10 @@ func parseWithVariables(text string, target any) (err error) {
 		}
 		return value
 	})
-	return cmp.Or(err, yamlfile.ParseValue(text, target))
+	if err != nil {
+		return err
+	}
+	return yamlfile.ParseValue(text, target)
 }
 
 var (
@@ -200,21 +204,26 @@ func (c *Config) validate() {
 }
 
 func (c *Config) validateUpstream() {
-	u, require := c.Upstream, c.source.Require
+	u := c.Upstream
+	require := c.source.Require
 
 	c.upstream = parseWebURL(u.URL)
 	if c.upstream == nil {
-		require(false, "upstream.url", "expected a URL such as http://127.0.0.1:3000, got %q", cli.Redacted(u.URL))
+		require(false, "upstream.url", "expected a URL such as http://127.0.0.1:3000, got %q",
+			cli.Redacted(u.URL))
 		return
 	}
 	require(strings.Trim(c.upstream.Path, "/") == "" && c.upstream.RawQuery == "", "upstream.url",
 		"must have no path or query, because each request's own path and query are forwarded unchanged")
 
 	require(serviceName.MatchString(u.Name), "upstream.name",
-		"expected 1 to 58 letters, digits, '.', '_' or '-'; stored idempotency keys are looked up under this name, so it must never change")
-	require(u.Deadline >= 100*time.Millisecond && u.Deadline <= time.Hour, "upstream.deadline", "must be 100ms to 1h")
+		"expected 1 to 58 letters, digits, '.', '_' or '-'; "+
+			"stored idempotency keys are looked up under this name, so it must never change")
+	require(u.Deadline >= 100*time.Millisecond && u.Deadline <= time.Hour, "upstream.deadline",
+		"must be 100ms to 1h")
 	require(headerName.MatchString(u.KeyHeader), "upstream.key_header", "%q is not a header name", u.KeyHeader)
-	require(u.KeyFormat == "" || u.KeyFormat == string(retrytype.KeyUUID), "upstream.key_format", "must be uuid or omitted")
+	require(u.KeyFormat == "" || u.KeyFormat == string(retrytype.KeyUUID), "upstream.key_format",
+		"must be uuid or omitted")
 	require(!strings.ContainsAny(u.Host, "/ \t\r\n"), "upstream.host", "expected a host name, got %q", u.Host)
 	require(u.CAFile == "" || c.upstream.Scheme == "https", "upstream.ca_file", "requires an https URL")
 }
@@ -222,7 +231,13 @@ func (c *Config) validateUpstream() {
 // parseWebURL returns nil unless text is an HTTP or HTTPS URL without credentials.
 func parseWebURL(text string) *url.URL {
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil {
+		return nil
+	}
+	if u.Scheme != "http" && u.Scheme != "https" {
+		return nil
+	}
+	if u.Hostname() == "" || u.User != nil {
 		return nil
 	}
 	return u
@@ -233,7 +248,8 @@ func (c *Config) validateServer() {
 
 	c.source.Check("listen", server.CheckAddress(c.Listen))
 	c.source.Check("admin.listen", server.CheckAddress(cmp.Or(c.Admin.Listen, c.Listen)))
-	require(c.Admin.OperatorsFile == "" || c.Admin.Listen != "", "admin.operators_file", "requires admin.listen")
+	require(c.Admin.OperatorsFile == "" || c.Admin.Listen != "", "admin.operators_file",
+		"requires admin.listen")
 	require((c.TLS.CertFile == "") == (c.TLS.KeyFile == ""), "tls", "requires both cert_file and key_file")
 
 	require(slices.Contains([]string{"debug", "info", "warn", "error"}, c.Log.Level), "log.level",
@@ -248,22 +264,27 @@ func (c *Config) validateServer() {
 }
 
 func (c *Config) validateLimits() {
-	l, require := c.Limits, c.source.Require
+	limits := c.Limits
+	require := c.source.Require
 
 	require(c.ClockSkew >= 100*time.Millisecond, "clock_skew", "must be at least 100ms")
 	require(c.Retention >= c.lease()+c.ClockSkew, "retention",
-		"must be at least %v, so that an idempotency key is kept until its request has ended", c.lease()+c.ClockSkew)
+		"must be at least %v, so that an idempotency key is kept until its request has ended",
+		c.lease()+c.ClockSkew)
 
 	wait, status := c.Duplicates.Wait, c.Duplicates.Status
 	require(wait >= 0 && wait <= maxWait && wait%time.Second == 0, "duplicates.wait",
 		"must be whole seconds, from 0s to %v", maxWait)
 	require(status == 409 || status == 503, "duplicates.status", "must be 409 or 503")
 
-	require(l.Connections >= server.MinConnections, "limits.connections", "must be at least %d", server.MinConnections)
-	require(l.RequestBytes > 0 && l.RequestBytes <= 1<<30, "limits.request_bytes", "must be 1 to %d", 1<<30)
-	require(l.ResponseBytes > 0 && l.ResponseBytes <= 8<<20, "limits.response_bytes", "must be 1 to %d", 8<<20)
-	require(l.ClientStall > 0, "limits.client_stall", "must be positive")
-	require(l.PassThrough > 0, "limits.pass_through", "must be positive")
+	require(limits.Connections >= server.MinConnections, "limits.connections", "must be at least %d",
+		server.MinConnections)
+	require(limits.RequestBytes > 0 && limits.RequestBytes <= 1<<30, "limits.request_bytes",
+		"must be 1 to %d", 1<<30)
+	require(limits.ResponseBytes > 0 && limits.ResponseBytes <= 8<<20, "limits.response_bytes",
+		"must be 1 to %d", 8<<20)
+	require(limits.ClientStall > 0, "limits.client_stall", "must be positive")
+	require(limits.PassThrough > 0, "limits.pass_through", "must be positive")
 }
 
 // maxWait is the longest that a duplicate request may wait for the in-progress request with the
@@ -292,7 +313,8 @@ func (c *Config) otherServices() (names []string) {
 
 // callerMethods counts the configured ways to identify a caller.
 func (c *Config) callerMethods() int {
-	s, n := c.Caller, 0
+	s := c.Caller
+	n := 0
 	for _, set := range []bool{s.JWT != nil, s.ForwardAuth != nil, s.Cookie != "", s.Header != "", s.APIKey != ""} {
 		if set {
 			n++
@@ -302,27 +324,31 @@ func (c *Config) callerMethods() int {
 }
 
 func (c *Config) validateCaller() {
-	s, require := c.Caller, c.source.Require
+	caller := c.Caller
+	require := c.source.Require
 	name := func(path, value string) {
-		require(value == "" || headerName.MatchString(value), path, "%q is not a valid header or cookie name", value)
+		require(value == "" || headerName.MatchString(value), path,
+			"%q is not a valid header or cookie name", value)
 	}
 
 	require(c.callerMethods() <= 1, "caller", "set only one of jwt, forward_auth, cookie, header and api_key")
-	name("caller.cookie", s.Cookie)
-	name("caller.api_key", s.APIKey)
-	require(!strings.EqualFold(s.APIKey, "Cookie"), "caller.api_key", "other cookies change the Cookie header; use caller.cookie")
+	name("caller.cookie", caller.Cookie)
+	name("caller.api_key", caller.APIKey)
+	require(!strings.EqualFold(caller.APIKey, "Cookie"), "caller.api_key",
+		"other cookies change the Cookie header; use caller.cookie")
 
-	if s.Header != "" {
-		name("caller.header", s.Header)
-		require(!secretName.MatchString(s.Header), "caller.header",
-			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", s.Header)
+	if caller.Header != "" {
+		name("caller.header", caller.Header)
+		require(!secretName.MatchString(caller.Header), "caller.header",
+			"%s holds a credential, not a user ID; use jwt, forward_auth, cookie or api_key", caller.Header)
 
 		everyone := slices.ContainsFunc(c.trusted, func(n netip.Prefix) bool { return n.Bits() == 0 })
 		require(c.source.Has("trusted_proxies") && len(c.trusted) > 0 && !everyone, "caller.header",
-			"requires trusted_proxies with only the addresses of the reverse proxy that sets the %s header", s.Header)
+			"requires trusted_proxies with only the addresses of the reverse proxy that sets "+
+				"the %s header", caller.Header)
 	}
 
-	if j := s.JWT; j != nil {
+	if j := caller.JWT; j != nil {
 		name("caller.jwt.cookie", j.Cookie)
 		require((j.JWKSURL == "") != (j.Secret == ""), "caller.jwt", "set either jwks_url or secret")
 		for _, claim := range j.Claims {
@@ -338,7 +364,7 @@ func (c *Config) validateCaller() {
 		}
 	}
 
-	if f := s.ForwardAuth; f != nil {
+	if f := caller.ForwardAuth; f != nil {
 		name("caller.forward_auth.header", f.Header)
 		require(!secretName.MatchString(f.Header), "caller.forward_auth.header",
 			"%s holds a credential; use the header with the user's ID, or select", f.Header)

@@ -81,7 +81,8 @@ func (g *grants) learn(key grantKey, response http.Header) grant {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	if len(g.cache) >= maxGrants { // anyone can send an origin, so denials go first
+	// Any client can fill the cache with invented origins, so denials are evicted first.
+	if len(g.cache) >= maxGrants {
 		maps.DeleteFunc(g.cache, func(_ grantKey, old grant) bool { return old.origin == "" })
 	}
 	if g.cache == nil || len(g.cache) >= maxGrants {

@@ -91,7 +91,8 @@ func (x *exchange) authenticate() (err error) {
 
 	key, err := retrytype.KeyFromHeader(x.request.Header.Values(idempotency.HeaderKey))
 	if err == nil && len(key) < minSharedKey {
-		message := fmt.Sprintf("the Idempotency-Key must be random and have at least %d characters; send a UUID", minSharedKey)
+		message := fmt.Sprintf("the Idempotency-Key must be random and have at least %d "+
+			"characters; send a UUID", minSharedKey)
 		return retrytype.Reject(retrytype.CodeKeyMalformed, message, nil)
 	}
 	x.identity = url.Values{"retryproof-caller": {x.caller}}
@@ -100,7 +101,8 @@ func (x *exchange) authenticate() (err error) {
 }
 
 func (x *exchange) reject(err error) {
-	p, problem := x.proxy, idempotency.ProblemOf(err)
+	p := x.proxy
+	problem := idempotency.ProblemOf(err)
 
 	switch problem.Code {
 	case retrytype.CodeUnavailable:
@@ -167,7 +169,9 @@ func (x *exchange) WriteHeader(status int) {
 	inProgress := status == http.StatusConflict && h.Get("Retry-After") != ""
 	sharesKeys := x.identity != nil || x.userHost != ""
 	reused := status == http.StatusUnprocessableEntity && sharesKeys
-	if x.held = (inProgress || reused) && !relayed && !replayed; !x.held {
+	fromMiddleware := !relayed && !replayed
+	x.held = fromMiddleware && (inProgress || reused)
+	if !x.held {
 		x.ResponseWriter.WriteHeader(status)
 	}
 }
@@ -192,5 +196,6 @@ func (x *exchange) Write(body []byte) (int, error) {
 	return len(body), nil
 }
 
-var errKeyReused = retrytype.Reject(retrytype.CodeKeyReused, "the idempotency key was used with another request, another host or "+
-	"other credentials; check whether that request succeeded before using a new key", nil)
+var errKeyReused = retrytype.Reject(retrytype.CodeKeyReused,
+	"the idempotency key was used with another request, another host or "+
+		"other credentials; check whether that request succeeded before using a new key", nil)

@@ -64,7 +64,8 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 
 	s.Status = cmp.Or(s.Status, http.StatusOK)
 	require(s.Status >= 200 && s.Status <= 202, at+".status", "must be 200, 201 or 202")
-	require(!strings.Contains(s.Select, "{key}"), at+".select", "cannot contain {key}; put {key} in the lookup's path, so that the upstream filters by it")
+	require(!strings.Contains(s.Select, "{key}"), at+".select",
+		"cannot contain {key}; put {key} in the lookup's path, so that the upstream filters by it")
 	for name, value := range s.Headers {
 		require(headerName.MatchString(name) && !strings.ContainsAny(value, "\r\n"), at+".headers."+name,
 			"is not a valid header name and value")
@@ -84,7 +85,8 @@ func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 func (l *lookup) target(key string, values map[string][]string) string {
 	fill := func(template string, escape func([]string) string) string {
 		return placeholder.ReplaceAllStringFunc(template, func(name string) string {
-			if name = strings.Trim(name, "{.}"); name != "key" {
+			name = strings.Trim(name, "{.}")
+			if name != "key" {
 				return escape(values[name])
 			}
 			return escape([]string{key})
@@ -92,10 +94,13 @@ func (l *lookup) target(key string, values map[string][]string) string {
 	}
 
 	path, query, hasQuery := strings.Cut(l.Path, "?")
-	if path = fill(path, joinPath); !hasQuery {
+	path = fill(path, joinPath)
+	if !hasQuery {
 		return path
 	}
-	return path + "?" + fill(query, func(parts []string) string { return url.QueryEscape(strings.Join(parts, "/")) })
+	return path + "?" + fill(query, func(parts []string) string {
+		return url.QueryEscape(strings.Join(parts, "/"))
+	})
 }
 
 // container captures the top-level member that a JSONPath descends into, such as "orders" in
@@ -110,21 +115,27 @@ func (l *lookup) record(value any) ([]byte, error) {
 	if m := container.FindStringSubmatch(l.Select); m != nil {
 		object, _ := value.(map[string]any)
 		if _, ok := object[m[1]]; !ok {
-			return nil, fmt.Errorf("the upstream's lookup response has no JSON field %q, which lookup.select refers to", m[1])
+			return nil, fmt.Errorf("the upstream's lookup response has no JSON field %q, "+
+				"which lookup.select refers to", m[1])
 		}
 	}
 
 	if l.find != nil {
 		value = []any(l.find.Select(value))
 	}
-	for list, ok := value.([]any); ok && len(list) > 0; list, ok = value.([]any) {
+	for {
+		list, _ := value.([]any)
+		if len(list) == 0 {
+			break
+		}
 		value = list[0]
 	}
 	if !present(value) {
 		return nil, nil
 	}
 	if reportsError(value) {
-		return nil, errors.New("the upstream's response to the lookup request has status 200, but its body reports an error")
+		return nil, errors.New("the upstream's response to the lookup request has status 200, " +
+			"but its body reports an error")
 	}
 
 	var text bytes.Buffer
@@ -206,11 +217,13 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 }
 
 var (
-	errIgnoresKey = errors.New("the lookup query to the upstream finds a record for a key that was never sent; " +
-		"check that the upstream filters by the whole idempotency key, and that lookup.select picks one record")
+	errIgnoresKey = errors.New("the lookup query to the upstream finds a record for a key that " +
+		"was never sent; check that the upstream filters by the whole idempotency key, " +
+		"and that lookup.select picks one record")
 	errMissesSuccess = errors.New("the lookup query to the upstream does not find a request " +
 		"that is known to have succeeded; " +
-		"check lookup.path and lookup.select, and that the upstream stores the idempotency key that it receives")
+		"check lookup.path and lookup.select, and that the upstream stores the idempotency key " +
+		"that it receives")
 )
 
 // run queries the upstream for its record of the request and returns a response built from it, or
@@ -252,7 +265,8 @@ func (s search) poll(ctx context.Context, until time.Time) (*idempotency.Respons
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		remaining := time.Until(until)
 		found, none, err := s.run(ctx)
-		if found != nil || errors.Is(err, errIgnoresKey) || remaining <= 0 {
+		conclusive := found != nil || errors.Is(err, errIgnoresKey)
+		if conclusive || remaining <= 0 {
 			return found, none, err
 		}
 
@@ -283,32 +297,35 @@ const (
 // by busyUntil, the request's deadline: after that, the proxy would take an empty result as proof
 // that a request had no effect, and send it again.
 func (s search) verifyLater(busyUntil time.Time) {
-	p, l := s.proxy, s.lookup
-	if time.Now().UnixNano() < l.nextCheck.Load() || !l.verifying.CompareAndSwap(false, true) {
+	if time.Now().UnixNano() < s.lookup.nextCheck.Load() {
 		return
+	}
+	if !s.lookup.verifying.CompareAndSwap(false, true) {
+		return // another test is running
 	}
 
 	s.from = s.from.Clone(context.Background())
-	p.spawn(func(ctx context.Context) {
-		defer l.verifying.Store(false)
+	s.proxy.spawn(func(ctx context.Context) {
+		defer s.lookup.verifying.Store(false)
 
 		found, none, err := s.poll(ctx, busyUntil)
 		switch {
 		case found != nil:
-			err = p.state.advance(ctx, markLookupPassed, l.subject(none), time.Now())
+			err = s.proxy.state.advance(ctx, markLookupPassed, s.lookup.subject(none), time.Now())
 		case err == nil:
 			s.distrust(ctx, errMissesSuccess)
 		}
 
-		if err != nil && !errors.Is(err, errIgnoresKey) && ctx.Err() == nil {
-			p.count(metricLookupChecks, "route", s.text, "result", "error")
-			p.warn("cannot verify the lookup (the upstream query for a request's outcome): "+
+		inconclusive := err != nil && !errors.Is(err, errIgnoresKey)
+		if inconclusive && ctx.Err() == nil {
+			s.proxy.count(metricLookupChecks, "route", s.text, "result", "error")
+			s.proxy.warn("cannot verify the lookup (the upstream query for a request's outcome): "+
 				"testing it with a successful request ended in an error", "route", s.text, "error", err)
 			return
 		}
-		l.nextCheck.Store(time.Now().Add(verifyInterval).UnixNano())
+		s.lookup.nextCheck.Store(time.Now().Add(verifyInterval).UnixNano())
 		if found != nil {
-			p.count(metricLookupChecks, "route", s.text, "result", "passed")
+			s.proxy.count(metricLookupChecks, "route", s.text, "result", "passed")
 		}
 	})
 }
@@ -324,7 +341,8 @@ func (s search) distrust(ctx context.Context, cause error) {
 
 	p.count(metricLookupChecks, "route", s.text, "result", "failed")
 	p.log.Error("lookup failed verification: this route's query for a request's outcome gives wrong results; "+
-		"until it is fixed, requests with an unknown outcome are not resent to the upstream", "route", s.text, "error", cause)
+		"until it is fixed, requests with an unknown outcome are not resent to the upstream",
+		"route", s.text, "error", cause)
 }
 
 // verified reports whether the proxy can believe the upstream when a lookup request gets the "no
@@ -337,7 +355,10 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	}
 
 	failedAt, err := s.proxy.state.get(ctx, markLookupFailed, s.lookup.id)
-	return err == nil && passedAt.After(failedAt.Add(distrustPeriod)), err
+	if err != nil {
+		return false, err
+	}
+	return passedAt.After(failedAt.Add(distrustPeriod)), nil
 }
 
 // plausible is like verified, for a request that the upstream has also rejected. A 200 then suffices
@@ -353,8 +374,9 @@ func (s search) plausible(ctx context.Context, none absence) bool {
 }
 
 var errNeedsCaller = errors.New("the proxy cannot ask the upstream in the background whether it executed " +
-	"this request, because the route has no lookup setting (a status query) or no credentials in lookup.headers; " +
-	"until those are configured, the outcome stays unknown unless the client retries or an operator records it")
+	"this request, because the route has no lookup setting (a status query) or no credentials in " +
+	"lookup.headers; until those are configured, the outcome stays unknown " +
+	"unless the client retries or an operator records it")
 
 // recoverInBackground implements idempotency.External.Lookup: it queries the upstream for the
 // unknown outcome of a request whose client never retries. Callers' credentials are not stored, so
@@ -364,13 +386,18 @@ func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (
 	slash := max(strings.IndexByte(target, '/'), 0)
 
 	m, ok := findRoute(p.config.routes, method, target[slash:])
-	if !ok || m.lookup == nil || len(m.lookup.Headers) == 0 && p.config.callerMethods() > 0 {
+	if !ok || m.lookup == nil {
+		return nil, errNeedsCaller
+	}
+	needsCredentials := p.config.callerMethods() > 0
+	if needsCredentials && len(m.lookup.Headers) == 0 {
 		return nil, errNeedsCaller
 	}
 
 	host, forwarded, _ := strings.Cut(target[:slash], forwardedMark)
 	from := &http.Request{Host: host, Header: http.Header{}}
-	if forwarded, _ = url.PathUnescape(forwarded); forwarded != "" {
+	forwarded, _ = url.PathUnescape(forwarded)
+	if forwarded != "" {
 		from.Header.Set("X-Forwarded-Host", forwarded)
 	}
 

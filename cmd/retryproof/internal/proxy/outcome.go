@@ -77,10 +77,11 @@ type upstreamResult struct {
 }
 
 func (r rule) matches(result upstreamResult) bool {
+	locationMatches := result.location != nil && strings.HasPrefix(result.location.Path, r.Location)
 	switch {
 	case r.Status != result.status:
 		return false
-	case r.Location != "" && (result.location == nil || !strings.HasPrefix(result.location.Path, r.Location)):
+	case r.Location != "" && !locationMatches:
 		return false
 	case r.find == nil || result.opaque:
 		return true
@@ -99,17 +100,18 @@ const statusPageExpired = 419
 // 200.
 func classify(rules []rule, result upstreamResult) outcome {
 	for _, r := range rules {
-		switch {
-		case !r.matches(result):
-		case r.find != nil && result.opaque:
-			return unknown
-		default:
-			return r.outcome
+		if !r.matches(result) {
+			continue
 		}
+		if r.find != nil && result.opaque {
+			return unknown // the rule depends on a body that cannot be read
+		}
+		return r.outcome
 	}
 
+	mayHideErrors := result.graphQL && result.opaque
 	switch status := result.status; {
-	case status == http.StatusOK && result.graphQL && result.opaque:
+	case status == http.StatusOK && mayHideErrors:
 		return unknown
 	case status == http.StatusOK:
 		return classifyErrors(result)
@@ -163,7 +165,11 @@ func classifyRedirect(result upstreamResult) outcome {
 	// A login page receives the original path in a parameter, such as next.
 	if isLoginPage(result.location.Path) {
 		for _, values := range result.location.Query() {
-			if back, err := url.Parse(values[0]); err == nil && back.Path != "" && isRequest(back) {
+			back, err := url.Parse(values[0])
+			if err != nil {
+				continue
+			}
+			if back.Path != "" && isRequest(back) {
 				return rejected
 			}
 		}
@@ -199,7 +205,8 @@ func classifyErrors(result upstreamResult) outcome {
 	errs, _ := response["errors"].([]any)
 	data, executed := response["data"]
 	for name := range response {
-		if name != "errors" && name != "data" && name != "extensions" {
+		isGraphQLMember := name == "errors" || name == "data" || name == "extensions"
+		if !isGraphQLMember {
 			return succeeded
 		}
 	}
@@ -211,8 +218,9 @@ func classifyErrors(result upstreamResult) outcome {
 		}
 	}
 
+	hasOtherData := fields == nil && present(data) // GraphQL's data is an object or null
 	switch {
-	case len(errs) == 0 || fields == nil && present(data):
+	case len(errs) == 0 || hasOtherData:
 		return succeeded
 	case !executed && result.graphQL:
 		return rejected
@@ -230,8 +238,10 @@ func isGraphQL(body []byte) bool {
 		Query      string         `json:"query"`
 		Extensions map[string]any `json:"extensions"`
 	}
-	return json.Unmarshal(body, &request) == nil &&
-		(strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"]))
+	if err := json.Unmarshal(body, &request); err != nil {
+		return false
+	}
+	return strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"])
 }
 
 // uncompressed returns body, decompressed if it is gzipped. It reports false if the encoding is

@@ -19,7 +19,8 @@ const methodField = "_method"
 // routeOf returns the route of a request. A POST without a route may override its method, and then
 // reaches the same handler in the upstream as a request with that method.
 func (p *Proxy) routeOf(r *http.Request) (match, bool) {
-	routes, path := p.config.routes, rawPath(r)
+	routes := p.config.routes
+	path := rawPath(r)
 	m, matched := findRoute(routes, r.Method, path)
 	if matched || !strings.EqualFold(r.Method, http.MethodPost) {
 		return m, matched

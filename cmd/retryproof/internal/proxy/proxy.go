@@ -63,7 +63,8 @@ const (
 
 var metricHelp = map[string]string{
 	metricUnmatchedKeys: "Requests with an idempotency key that matched no route and were not deduplicated.",
-	metricLookupChecks:  "Tests of whether a route's lookup (the upstream query for a request's outcome) returns correct records, by result.",
+	metricLookupChecks: "Tests of whether a route's lookup (the upstream query for a request's " +
+		"outcome) returns correct records, by result.",
 	metricRecoveries: "Attempts to resolve a request with an unknown outcome, by result: " +
 		"found (the upstream had executed it), rerun (it was resent), or the reason that it is still unknown.",
 	metricUnauthorized: "Proxied and admin requests rejected because of missing or invalid credentials.",
@@ -120,15 +121,15 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 // protect sets up deduplication for the configured routes: it creates the retryproof.Client and the
 // idempotency middleware that their requests pass through.
 func (p *Proxy) protect() (err error) {
-	c := p.config
+	config := p.config
 	p.client, err = retryproof.New(store.Portable(p.state.db), retryproof.Config{
-		Service:            c.service(),
-		Unrelated:          c.otherServices(),
-		Retention:          c.Retention,
-		Timeout:            c.lease(),
-		ClockSkew:          c.ClockSkew,
+		Service:            config.service(),
+		Unrelated:          config.otherServices(),
+		Retention:          config.Retention,
+		Timeout:            config.lease(),
+		ClockSkew:          config.ClockSkew,
 		Logger:             p.log,
-		FingerprintSecrets: c.secrets,
+		FingerprintSecrets: config.secrets,
 	})
 	if err != nil {
 		return err
@@ -136,21 +137,21 @@ func (p *Proxy) protect() (err error) {
 
 	keys := idempotency.New(p.client, idempotency.Config{
 		Caller:      func(r *http.Request) (string, error) { return exchangeOf(r).caller, nil },
-		MaxBody:     int64(c.Limits.RequestBytes),
-		MaxResponse: c.Limits.ResponseBytes,
+		MaxBody:     int64(config.Limits.RequestBytes),
+		MaxResponse: config.Limits.ResponseBytes,
 		MaxWait:     maxWait,
 	})
 
 	// Every retry of an unknown outcome reaches serveAttempt, which applies the route's policy.
 	external := idempotency.External{
-		Repeat:          retryproof.Within(c.Retention),
+		Repeat:          retryproof.Within(config.Retention),
 		Lookup:          p.recoverInBackground,
-		KeyFormat:       retrytype.KeyFormat(c.Upstream.KeyFormat),
+		KeyFormat:       retrytype.KeyFormat(config.Upstream.KeyFormat),
 		TrustRejections: true,
 	}
 	endpoint := func(r *http.Request) string { return exchangeOf(r).endpoint() }
 	middleware, err := keys.Middleware(operationName, external, idempotency.WithEndpoint(endpoint),
-		idempotency.IgnoreFields(c.Upstream.IgnoreFields...))
+		idempotency.IgnoreFields(config.Upstream.IgnoreFields...))
 	if err != nil {
 		return err
 	}
@@ -180,13 +181,14 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	hasKey := r.Header[idempotency.HeaderKey] != nil
 	if matched {
 		r.Pattern = m.text
+		if hasKey || !m.optionalKey {
+			x := &exchange{ResponseWriter: w, match: m, proxy: p, request: r}
+			x.serve()
+			return
+		}
 	}
 
-	switch {
-	case matched && (hasKey || !m.optionalKey):
-		(&exchange{ResponseWriter: w, match: m, proxy: p, request: r}).serve()
-		return
-	case hasKey:
+	if hasKey {
 		p.count(metricUnmatchedKeys)
 		p.warn("request has an idempotency key but matches no route; it is not deduplicated",
 			"method", r.Method, "path", r.URL.Path[:min(len(r.URL.Path), 256)])
@@ -227,7 +229,8 @@ func (p *Proxy) handleError(w http.ResponseWriter, r *http.Request, err error) {
 
 	// There is no Retry-After, because the request has no key and may have taken effect.
 	problem := idempotency.ProblemOf(&retrytype.Error{Message: "the upstream did not respond"})
-	problem.Status, problem.RetryAfter = http.StatusBadGateway, 0
+	problem.Status = http.StatusBadGateway
+	problem.RetryAfter = 0
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
 		problem.Status = http.StatusGatewayTimeout
 	}

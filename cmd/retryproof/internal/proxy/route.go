@@ -28,7 +28,8 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	require := c.source.Require
 
 	p, err := parsePattern(s.Match)
-	if c.source.Check(at+".match", err); err != nil {
+	c.source.Check(at+".match", err)
+	if err != nil {
 		return
 	}
 	for _, earlier := range c.routes {
@@ -37,7 +38,8 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	}
 
 	require(s.Anonymous || c.callerMethods() > 0, at,
-		"no caller is configured; set caller to define how users are identified, or set anonymous: true if the route has no users")
+		"no caller is configured; set caller to define how users are identified, "+
+			"or set anonymous: true if the route has no users")
 	require(!s.Rerun || s.Lookup == nil, at+".rerun", "cannot be combined with lookup: "+
 		"a route with a lookup already resends a request once the upstream reports no record of it")
 
@@ -75,31 +77,40 @@ var (
 func parsePattern(text string) (pattern, error) {
 	m := patternSyntax.FindStringSubmatch(text)
 	if m == nil {
-		return pattern{}, fmt.Errorf("expected a method and a path, such as POST /orders/{id}/pay, got %q", text)
+		return pattern{}, fmt.Errorf("expected a method and a path, "+
+			"such as POST /orders/{id}/pay, got %q", text)
 	}
 	p := pattern{text: m[1] + " " + m[2], method: m[1]}
 
 	switch {
 	case isSafe(p.method):
-		return p, fmt.Errorf("%s is a safe method (read-only) and is never deduplicated; use POST, PUT, PATCH or DELETE", p.method)
+		return p, fmt.Errorf("%s is a safe method (read-only) and is never deduplicated; "+
+			"use POST, PUT, PATCH or DELETE", p.method)
 	case !slices.Contains([]string{"POST", "PUT", "PATCH", "DELETE"}, p.method):
 		return p, fmt.Errorf("expected POST, PUT, PATCH or DELETE, got %s", p.method)
 	}
 
 	parts := splitPath(m[2])
 	for i, part := range parts {
-		w := wildcardSyntax.FindStringSubmatch(part)
-		switch {
-		case w == nil && (strings.ContainsAny(part, "{}<>*?#") || part[0] == ':'):
-			return p, fmt.Errorf("%q is not a literal segment or a wildcard such as {id} or {rest...}", part)
-		case w == nil:
+		wildcard := wildcardSyntax.FindStringSubmatch(part)
+		if wildcard == nil {
+			if strings.ContainsAny(part, "{}<>*?#") || part[0] == ':' {
+				return p, fmt.Errorf("%q is not a literal segment or a wildcard such as "+
+					"{id} or {rest...}", part)
+			}
 			p.segments = append(p.segments, segment{literal: part})
-		case w[1] == "key" || p.hasWildcard(w[1]):
-			return p, fmt.Errorf("the wildcard name {%s} is repeated or reserved; rename it", w[1])
-		case w[2] != "" && i < len(parts)-1:
+			continue
+		}
+
+		name := wildcard[1]
+		matchesRest := wildcard[2] != ""
+		switch {
+		case name == "key" || p.hasWildcard(name):
+			return p, fmt.Errorf("the wildcard name {%s} is repeated or reserved; rename it", name)
+		case matchesRest && i < len(parts)-1:
 			return p, errors.New(part + " must be the last segment of the path")
 		default:
-			p.segments = append(p.segments, segment{wildcard: w[1], rest: w[2] != ""})
+			p.segments = append(p.segments, segment{wildcard: name, rest: matchesRest})
 		}
 	}
 	return p, nil
@@ -176,12 +187,14 @@ func (r *route) bind(parts []string) (match, bool) {
 	for _, s := range r.segments {
 		switch {
 		case s.rest:
-			values[s.wildcard], canonical = parts, append(canonical, parts...)
+			values[s.wildcard] = parts
+			canonical = append(canonical, parts...)
 			parts = nil
 		case len(parts) == 0:
 			return match{}, false
 		case s.wildcard != "":
-			values[s.wildcard], canonical = parts[:1], append(canonical, parts[0])
+			values[s.wildcard] = parts[:1]
+			canonical = append(canonical, parts[0])
 			parts = parts[1:]
 		case strings.EqualFold(s.literal, parts[0]):
 			canonical = append(canonical, strings.ToLower(s.literal))

@@ -85,7 +85,8 @@ func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
 // that counts proxies in X-Forwarded-For still finds the same client.
 func (p *Proxy) setForwarded(in *http.Request, out http.Header) {
 	peer, trusted := p.peer(in)
-	if own := in.RemoteAddr == ""; trusted || own {
+	madeByProxy := in.RemoteAddr == ""
+	if trusted || madeByProxy {
 		for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 			if values, ok := in.Header[name]; ok {
 				out[name] = values
@@ -113,15 +114,19 @@ func (p *Proxy) dropForwarded(in *http.Request, out http.Header) {
 	dropped := ""
 	for name := range in.Header {
 		plain := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
-		if plain == "forwarded" || plain == "x-real-ip" || strings.HasPrefix(plain, "x-forwarded-") ||
-			strings.EqualFold(plain, strings.ReplaceAll(p.config.Caller.Header, "_", "-")) {
+		describesClient := plain == "forwarded" || plain == "x-real-ip" ||
+			strings.HasPrefix(plain, "x-forwarded-")
+		namesCaller := strings.EqualFold(plain, strings.ReplaceAll(p.config.Caller.Header, "_", "-"))
+		if describesClient || namesCaller {
 			delete(out, name)
 			dropped = name
 		}
 	}
 
 	if dropped != "" {
-		p.warn("removed a header from an untrusted address, because only trusted proxies may set it; if the address is your load balancer's, add it to trusted_proxies",
+		p.warn("removed a header from an untrusted address, "+
+			"because only trusted proxies may set it; if the address is your load balancer's, "+
+			"add it to trusted_proxies",
 			"header", dropped, "remote", in.RemoteAddr)
 	}
 }
@@ -197,10 +202,14 @@ func (p *Proxy) fetch(r *http.Request) (status int, header http.Header, body []b
 // is missing or invalid.
 func locationOf(resp *http.Response, request *url.URL) *url.URL {
 	text := resp.Header.Get("Location")
-	if location, err := request.Parse(text); text != "" && err == nil {
-		return location
+	if text == "" {
+		return nil
 	}
-	return nil
+	location, err := request.Parse(text)
+	if err != nil {
+		return nil
+	}
+	return location
 }
 
 // bufferPool saves ReverseProxy from allocating a buffer for each response.
