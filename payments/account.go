@@ -61,11 +61,10 @@ func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
 	}
 
 	sameID := given.ID != "" && given.ID == bound.id
-	switch {
-	case sameID || bound.verified:
-	case unreachable != nil:
-		return unverified(unreachable)
-	default:
+	if !sameID && !bound.verified {
+		if unreachable != nil {
+			return unverified(unreachable)
+		}
 		if err := bound.checkCharges(ctx, db, processor, given); err != nil {
 			return err
 		}
@@ -108,15 +107,27 @@ type binding struct {
 }
 
 func readBinding(ctx context.Context, db store.DB, credential string) (binding, error) {
-	mode, modeErr := store.Identity(ctx, db, identityMode)
-	id, idErr := store.Identity(ctx, db, identityAccount)
+	mode, err := store.Identity(ctx, db, identityMode)
+	if err != nil {
+		return binding{}, err
+	}
+	id, err := store.Identity(ctx, db, identityAccount)
+	if err != nil {
+		return binding{}, err
+	}
 	verified, err := store.Identity(ctx, db, identityCredential+credential)
-	return binding{mode, id, verified != ""}, cmp.Or(modeErr, idErr, err)
+	if err != nil {
+		return binding{}, err
+	}
+	return binding{mode: mode, id: id, verified: verified != ""}, nil
 }
 
 // check returns an error if the mode or the account ID is known on both sides and differs.
 func (b binding) check(given psp.Account) error {
-	if b.mode != "" && b.mode != given.Mode || b.id != "" && given.ID != "" && b.id != given.ID {
+	otherMode := b.mode != "" && b.mode != given.Mode
+	bothIdentified := b.id != "" && given.ID != ""
+	otherAccount := bothIdentified && b.id != given.ID
+	if otherMode || otherAccount {
 		return b.mismatch(given, "")
 	}
 	return nil
@@ -136,7 +147,8 @@ func (b binding) mismatch(given psp.Account, evidence string) error {
 }
 
 func unverified(cause error) error {
-	return retrytype.Reject(retrytype.CodeUnavailable, "cannot verify the account of a new processor API key", cause)
+	return retrytype.Reject(retrytype.CodeUnavailable,
+		"cannot verify the account of a new processor API key", cause)
 }
 
 // checkCharges requires the processor to know one of the database's first charges. Any one is
@@ -187,8 +199,11 @@ func bind(ctx context.Context, db store.DB, given psp.Account) (err error) {
 			return err
 		}
 	}
-	if err := stored.check(given); err != nil || given.Credential == "" {
+	if err := stored.check(given); err != nil {
 		return err
+	}
+	if given.Credential == "" {
+		return nil
 	}
 
 	// A read-only database must not stop the start. Without this row, the next one verifies again.

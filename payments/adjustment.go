@@ -61,7 +61,8 @@ const RefAdjustment = "adj"
 
 // Adjustments returns up to 10,000 adjustments of a payment, ordered by CreatedAt and Amount.
 func (r Reader) Adjustments(ctx context.Context, paymentID retrytype.ID) ([]Adjustment, error) {
-	rows, err := AdjustmentsTable.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
+	rows, err := AdjustmentsTable.Rows(ctx, r.db,
+		store.List{Prefix: []store.Value{store.S(paymentID)}, Limit: 10_000})
 	slices.SortStableFunc(rows, func(a, b *Adjustment) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.Amount, b.Amount))
 	})
@@ -143,18 +144,25 @@ func (s *System) RefundMovement(ctx context.Context, r psp.Refund) (Movement, er
 // dashboard.
 func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, error) {
 	refunds, err := s.reader.Refunds(ctx, m.PaymentID)
-	own := slices.IndexFunc(refunds, func(r Refund) bool { return r.RefundID == m.Adjustments[0].Ref })
-
-	switch {
-	case own < 0:
-	case len(m.Adjustments) > 1 && refunds[own].State == retrytype.StateSucceeded:
-		reversal := m.Adjustments[1]
-		reversal.RefundID, reversal.Reason = refunds[own].ID, cmp.Or(reversal.Reason, "unknown")
-		m.Adjustments = []Adjustment{reversal}
-	default:
-		m.Adjustments = nil
+	if err != nil {
+		return m, err
 	}
-	return m, err
+	own := slices.IndexFunc(refunds, func(r Refund) bool { return r.RefundID == m.Adjustments[0].Ref })
+	if own < 0 {
+		return m, nil
+	}
+
+	reversed := len(m.Adjustments) > 1
+	if !reversed || refunds[own].State != retrytype.StateSucceeded {
+		m.Adjustments = nil
+		return m, nil
+	}
+
+	reversal := m.Adjustments[1]
+	reversal.RefundID = refunds[own].ID
+	reversal.Reason = cmp.Or(reversal.Reason, "unknown")
+	m.Adjustments = []Adjustment{reversal}
+	return m, nil
 }
 
 // reversalOf returns the reversing adjustment for a refund that this service
@@ -162,12 +170,17 @@ func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, er
 // returns no adjustment.
 func (s *System) reversalOf(ctx context.Context, r psp.Refund) (Movement, error) {
 	installation, id, _ := retrytype.CutInstallation(r.Reference)
-	if r.State != psp.Failed || installation != s.deps.DB.ID() || id == "" {
+	ours := installation == s.deps.DB.ID() && id != ""
+	if r.State != psp.Failed || !ours {
 		return Movement{}, nil
 	}
 	row, err := RefundsTable.Find(ctx, s.deps.DB, store.S(id))
-	if row == nil || row.State != retrytype.StateSucceeded || row.RefundID != r.ID {
+	if err != nil {
 		return Movement{}, err
+	}
+	succeeded := row != nil && row.State == retrytype.StateSucceeded
+	if !succeeded || row.RefundID != r.ID {
+		return Movement{}, nil
 	}
 
 	m := Movement{PaymentID: row.PaymentID}
@@ -190,7 +203,8 @@ func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) 
 
 	installation, id, ok := retrytype.CutInstallation(charge.Reference)
 	if installation == s.deps.DB.ID() {
-		m.PaymentID, m.charge = retrytype.ID(id), ChargeRecord(charge)
+		m.PaymentID = retrytype.ID(id)
+		m.charge = ChargeRecord(charge)
 	}
 	m.Foreign = ok && m.PaymentID == ""
 	return m, nil
@@ -216,11 +230,12 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 
 	booked, err := s.book(ctx, m, source)
 	if errors.Is(err, ErrNotAdjustable) {
-		detail := fmt.Sprintf("dispute or refund %s of charge %s does not match this payment's successful charge, "+
-			"or the amounts recorded for it; check it at the processor",
+		detail := fmt.Sprintf("dispute or refund %s of charge %s does not match this payment's "+
+			"successful charge, or the amounts recorded for it; check it at the processor",
 			m.Adjustments[0].Ref, m.chargeID)
-		_, conflictErr := s.client.RecordConflict(ctx, m.PaymentID, source, detail)
-		err = cmp.Or(conflictErr, err)
+		if _, err := s.client.RecordConflict(ctx, m.PaymentID, source, detail); err != nil {
+			return booked, err
+		}
 	}
 	return booked, err
 }
@@ -234,27 +249,32 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 	var booked []Adjustment
 	var exceeds, differs bool
 	err := s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
-		p := PaymentsTable.Get(tx, store.S(id))
-		if p == nil {
+		payment := PaymentsTable.Get(tx, store.S(id))
+		if payment == nil {
 			return ErrPaymentNotFound
 		}
-		if p.State != retrytype.StateSucceeded || m.chargeID != "" && p.ChargeID != m.chargeID {
+		otherCharge := m.chargeID != "" && payment.ChargeID != m.chargeID
+		if payment.State != retrytype.StateSucceeded || otherCharge {
 			return ErrNotAdjustable
 		}
 
-		booked, differs = nil, false
+		// The transaction may run more than once.
+		booked = nil
+		differs = false
 		for _, a := range m.Adjustments {
 			if stored := AdjustmentsTable.Get(tx, store.S(id), store.S(a.ID)); stored != nil {
 				differs = differs || stored.Amount != a.Amount
 				continue
 			}
-			a.PaymentID, a.Source, a.CreatedAt = id, retrytype.EscapeID(source), s.deps.Clock.Now()
-			if err := s.applyAdjustment(ctx, tx, p, a); err != nil {
+			a.PaymentID = id
+			a.Source = retrytype.EscapeID(source)
+			a.CreatedAt = s.deps.Clock.Now()
+			if err := s.applyAdjustment(ctx, tx, payment, a); err != nil {
 				return err
 			}
 			booked = append(booked, a)
 		}
-		exceeds = p.remaining() < 0
+		exceeds = payment.remaining() < 0
 		return nil
 	})
 	if err != nil {
@@ -267,9 +287,11 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 			"amount", a.Amount, "currency", a.Currency, "reason", a.Reason)
 	}
 	if differs {
-		err = ErrNotAdjustable
-	} else if exceeds {
-		detail := "after dispute or refund " + m.Adjustments[0].Ref + ", refunds and disputes exceed the payment's amount"
+		return len(booked), ErrNotAdjustable
+	}
+	if exceeds {
+		detail := "after dispute or refund " + m.Adjustments[0].Ref +
+			", refunds and disputes exceed the payment's amount"
 		_, err = s.client.RecordConflict(ctx, id, source, detail)
 	}
 	return len(booked), err
@@ -278,43 +300,46 @@ func (s *System) book(ctx context.Context, m Movement, source string) (int, erro
 // applyAdjustment stores one dispute, refund or reversal and updates its payment. It posts the
 // amount to the merchant's ledger account in the same transaction, so that the balance does not
 // depend on the delivery of an outbox event.
-func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, p *Payment, a Adjustment) error {
-	if a.Currency != p.Currency {
+func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, payment *Payment, a Adjustment) error {
+	if a.Currency != payment.Currency {
 		return ErrNotAdjustable
 	}
 	if a.IsDispute() {
-		p.Disputed -= a.Amount
+		payment.Disputed -= a.Amount
 	} else {
-		p.Refunded -= a.Amount
-		if err := refundOrder(tx, p.refundOf(a.RefundID, -a.Amount)); err != nil {
+		payment.Refunded -= a.Amount
+		if err := refundOrder(tx, payment.refundOf(a.RefundID, -a.Amount)); err != nil {
 			return err
 		}
 	}
-	PaymentsTable.Put(tx, p)
+	PaymentsTable.Put(tx, payment)
 	AdjustmentsTable.Put(tx, &a)
 
-	event := p.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
-	event.AdjustmentID, event.Reason = a.ID, a.Reason
+	event := payment.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
+	event.AdjustmentID = a.ID
+	event.Reason = a.Reason
 
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
 		if refund == nil || refund.State != retrytype.StateSucceeded {
 			return ErrNotReadable // the database has failed over since reversalOf
 		}
-		refund.FailureCode, refund.UpdatedAt = a.Reason, a.CreatedAt
+		refund.FailureCode = a.Reason
+		refund.UpdatedAt = a.CreatedAt
 		RefundsTable.Put(tx, refund)
 
 		// On the buyer's device, this replaces the refund's own notification.
 		n := s.notification(string(a.ID), a.Type, "Refund returned by your bank", event)
 		n.Since = a.CreatedAt
-		if s.notifies(p.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
+		if s.notifies(payment.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
 			if err := s.notifier.Add(ctx, tx, n); err != nil {
 				return err
 			}
 		}
 	}
 
-	if err := post(tx, string(a.ID), accountPSP, MerchantAccount(p.MerchantID), a.Amount, a.Currency, a.CreatedAt); err != nil {
+	merchant := MerchantAccount(payment.MerchantID)
+	if err := post(tx, string(a.ID), accountPSP, merchant, a.Amount, a.Currency, a.CreatedAt); err != nil {
 		return err
 	}
 	return s.publish(ctx, tx, a.Type, event)

@@ -160,6 +160,7 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 	if stats.ConsumerLag >= 0 {
 		p.queued = stats.ConsumerLag
 	}
-	p.full, p.admitted = stats.OutboxEvents+p.queued >= int64(s.config.MaxBacklog), 0
+	p.full = stats.OutboxEvents+p.queued >= int64(s.config.MaxBacklog)
+	p.admitted = 0
 	return 0, nil
 }

@@ -11,5 +11,6 @@ const (
 
 // IsBuyer reports whether name is valid as the caller name of a buyer.
 func IsBuyer(name string) bool {
-	return name != AnyCaller && !strings.HasPrefix(name, MerchantPrefix) && !strings.HasPrefix(name, OperatorPrefix)
+	return name != AnyCaller && !strings.HasPrefix(name, MerchantPrefix) &&
+		!strings.HasPrefix(name, OperatorPrefix)
 }

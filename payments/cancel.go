@@ -29,7 +29,8 @@ func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
 		return p, err
 	}
 	if first && p.ClientSecret == "" {
-		_ = s.Charges.Runner.RetryNow(ctx, p.ID, "cancellation") // it only skips recovery's backoff
+		// An error is harmless, because this call only skips recovery's backoff.
+		_ = s.Charges.Runner.RetryNow(ctx, p.ID, "cancellation")
 	}
 	return s.CheckChallenge(ctx, p), nil
 }
@@ -39,19 +40,22 @@ func (s *System) recordCancellation(ctx context.Context, id retrytype.ID) (Payme
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
 
-	db, now := store.Named(s.deps.DB, "payments.cancel"), s.deps.Clock.Now()
+	db := store.Named(s.deps.DB, "payments.cancel")
+	now := s.deps.Clock.Now()
 	p, err := store.UpdateResult(ctx, db, now, func(tx *store.Tx) (Payment, error) {
 		p := PaymentsTable.Get(tx, store.S(id))
 		if p == nil {
 			return Payment{}, ErrPaymentNotFound
 		}
 		if !p.State.Final() && !p.CancelRequested {
-			p.CancelRequested, p.UpdatedAt = true, now
+			p.CancelRequested = true
+			p.UpdatedAt = now
 			PaymentsTable.Put(tx, p)
 		}
 		return *p, nil
 	})
-	if err != nil && !errs.IsNotFound(err) { // Unknown, because an earlier request may have recorded it
+	if err != nil && !errs.IsNotFound(err) {
+		// The outcome is unknown, because an earlier request may have recorded the cancellation.
 		return p, errs.Unavailable("the database is unavailable", err)
 	}
 	return p, err
@@ -73,20 +77,27 @@ const (
 // is strongly consistent, lacks the charge. That is evidence only if the key cannot run again. Should the
 // processor still complete the charge later, its webhook or reconciliation opens a conflict.
 func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
-	if canceled, _ := s.cancelRequested(ctx, id); !canceled || s.deps.Lister == nil {
+	canceled, _ := s.cancelRequested(ctx, id)
+	if !canceled || s.deps.Lister == nil {
 		return false
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	from, to, after := attempt.CreatedAt.Add(-listSkew), s.deps.Clock.Now().Add(listSkew), ""
+	from := attempt.CreatedAt.Add(-listSkew)
+	to := s.deps.Clock.Now().Add(listSkew)
+	after := ""
 	for range listPages {
 		page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
-		if err != nil || slices.ContainsFunc(page, func(c psp.Charge) bool { return c.Reference == s.Reference(id) }) {
+		if err != nil {
 			return false
 		}
-		if after = next; after == "" {
+		if slices.ContainsFunc(page, func(c psp.Charge) bool { return c.Reference == s.Reference(id) }) {
+			return false
+		}
+		if next == "" {
 			return true
 		}
+		after = next
 	}
 	return false
 }
@@ -124,7 +135,11 @@ func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer)
 // since its request, it sets [psp.ChargeRequest].Unconfirmed, which uses up the idempotency key
 // without charging the card. If the processor reports that an earlier attempt already used the key,
 // it resends the original request to get that attempt's stored result.
-func (s *System) chargeUnlessCanceled(ctx context.Context, id retrytype.ID, r psp.ChargeRequest) (_ psp.Charge, err error) {
+func (s *System) chargeUnlessCanceled(
+	ctx context.Context,
+	id retrytype.ID,
+	r psp.ChargeRequest,
+) (_ psp.Charge, err error) {
 	afterRestore := ctx.Value(afterRestoreKey{}) != nil
 	r.Unconfirmed = afterRestore
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Later && !afterRestore {

@@ -43,7 +43,8 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 	var reason psp.CancelReason
 	if !r.State.Final() {
 		var err error
-		if reason, err = s.reasonToCancel(ctx, t, r); reason == "" {
+		reason, err = s.reasonToCancel(ctx, t, r)
+		if reason == "" {
 			return r, err
 		}
 	}
@@ -76,10 +77,12 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp.CancelReason, error) {
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
 	switch {
+	case err != nil:
+		return "", err
 	case p != nil && p.CancelRequested:
 		return psp.Requested, nil
-	case err != nil || r.secret == "":
-		return "", err
+	case r.secret == "":
+		return "", nil
 	case p == nil:
 		return "", ErrNotReadable
 	}
@@ -106,22 +109,32 @@ func (s *System) CloseCharge(ctx context.Context, id retrytype.ID, chargeID stri
 
 	declined := Record{Outcome: Outcome{State: retrytype.StateFailed, Ref: chargeID}, confirmable: true}
 	r, err := s.Charges.advance(ctx, Transfer{PaymentID: id}, declined)
-	return err == nil && r.State == retrytype.StateFailed, err
+	if err != nil {
+		return false, err
+	}
+	return r.State == retrytype.StateFailed, nil
 }
 
 // setChallenge opens the 3-D Secure challenge of an unresolved payment by storing its charge ID and
 // client secret. An empty secret closes the challenge permanently.
 func (s *System) setChallenge(ctx context.Context, id retrytype.ID, chargeID, secret string) error {
-	return s.deps.DB.Update(ctx, store.Op{Name: "payments.challenge", Now: s.deps.Clock.Now(), Decide: func(tx *store.Tx) error {
+	decide := func(tx *store.Tx) error {
 		p := PaymentsTable.Get(tx, store.S(id))
-		if p == nil || p.State.Final() || p.ChargeID != "" && (p.ChargeID != chargeID || secret != "") {
+		if p == nil || p.State.Final() {
+			return nil
+		}
+
+		// Once the payment has a charge, its challenge can be closed but never opened again.
+		closesChallenge := p.ChargeID == chargeID && secret == ""
+		if p.ChargeID != "" && !closesChallenge {
 			return nil
 		}
 
 		p.ChargeID, p.ClientSecret = chargeID, secret
 		PaymentsTable.Put(tx, p)
 		return nil
-	}})
+	}
+	return s.deps.DB.Update(ctx, store.Op{Name: "payments.challenge", Now: s.deps.Clock.Now(), Decide: decide})
 }
 
 // CheckChallenge updates a payment that has an open 3-D Secure challenge from its charge at the
@@ -134,12 +147,9 @@ func (s *System) CheckChallenge(ctx context.Context, p Payment) Payment {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
 
-	charge, err := s.deps.PSP.Retrieve(ctx, p.ChargeID)
-	if err == nil {
-		_, err = s.Charges.Report(ctx, p.ID, retryproof.Report[string]{Source: "lookup"}, ChargeRecord(charge))
-	}
-	if err != nil {
-		s.deps.Logger.Info("could not check the result of a 3-D Secure challenge; recovery will retry", "payment", p.ID, "error", err)
+	if err := s.reportCharge(ctx, p); err != nil {
+		s.deps.Logger.Info("could not check the result of a 3-D Secure challenge; recovery will retry",
+			"payment", p.ID, "error", err)
 		return p
 	}
 
@@ -147,4 +157,14 @@ func (s *System) CheckChallenge(ctx context.Context, p Payment) Payment {
 		return *current
 	}
 	return p
+}
+
+// reportCharge fetches the charge of p from the processor and applies its state to the payment.
+func (s *System) reportCharge(ctx context.Context, p Payment) error {
+	charge, err := s.deps.PSP.Retrieve(ctx, p.ChargeID)
+	if err != nil {
+		return err
+	}
+	_, err = s.Charges.Report(ctx, p.ID, retryproof.Report[string]{Source: "lookup"}, ChargeRecord(charge))
+	return err
 }

@@ -93,13 +93,17 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 	}
 
 	row := t.payment(o)
-	row.IdempotencyKey, row.CreatedAt, row.UpdatedAt = a.Scope.Key, a.CreatedAt, s.deps.Clock.Now()
+	row.IdempotencyKey = a.Scope.Key
+	row.CreatedAt = a.CreatedAt
+	row.UpdatedAt = s.deps.Clock.Now()
 	if old := currentRow(tx, PaymentsTable, a.ID, o.State); old != nil {
 		if old.ClientSecret != "" && o.State != retrytype.StateSucceeded {
 			return errChallengeOpen
 		}
 		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
-		row.Refunded, row.Disputed, row.CancelRequested = old.Refunded, old.Disputed, old.CancelRequested
+		row.Refunded = old.Refunded
+		row.Disputed = old.Disputed
+		row.CancelRequested = old.CancelRequested
 	}
 	PaymentsTable.Put(tx, &row)
 	return nil

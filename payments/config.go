@@ -139,11 +139,13 @@ func (c Config) Validate() error {
 
 	if least := c.Deadline + c.Margin; c.ResponseTTL < least {
 		reject("ResponseTTL (%v) must be at least Deadline + Margin (%v), "+
-			"or a stored response could expire while a retry can still take over the request", c.ResponseTTL, least)
+			"or a stored response could expire while a retry can still take over the request",
+			c.ResponseTTL, least)
 	}
 	if least := c.PSPWindowMargin + c.Deadline + c.Margin; c.PSPWindow <= least {
 		reject("PSPWindow (%v) must exceed PSPWindowMargin + Deadline + Margin (%v), "+
-			"or a charge could be retried after its idempotency key expired at the card processor", c.PSPWindow, least)
+			"or a charge could be retried after its idempotency key expired at the card processor",
+			c.PSPWindow, least)
 	}
 	if requestsPerRecovery*c.ResolveRate >= c.PSPRate {
 		reject("PSPRate (%g) must exceed %d × ResolveRate (%g), "+

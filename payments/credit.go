@@ -49,7 +49,8 @@ func (s *System) aroundCredit(
 	now := s.deps.Clock.Now()
 	s.lastMessage.Store(&LastMessage{At: now, DelaySeconds: max(0, now.Sub(m.SentAt).Seconds())})
 
-	if informational(m.Type) && (m.Source == "" || m.Source == string(s.deps.DB.ID())) {
+	ours := m.Source == "" || m.Source == string(s.deps.DB.ID())
+	if informational(m.Type) && ours {
 		var event eventBody
 		if json.Unmarshal(m.Body, &event) == nil { // a failed refund can leave an order paid twice
 			if err := s.reviewEvent(ctx, event); err != nil {
@@ -95,7 +96,8 @@ func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 	if err := readEvent(m.Body, &e, &e.Caller, &e.OrderID, &e.MerchantID, &e.Currency); err != nil {
 		return e, err
 	}
-	if e.id() != m.ID || (e.RefundID != "") != (m.Type == EventRefunded) {
+	typeMatches := (e.RefundID != "") == (m.Type == EventRefunded)
+	if e.id() != m.ID || !typeMatches {
 		return e, malformed("the queue message's ID or event type does not match its body", nil)
 	}
 	return e, nil
@@ -114,7 +116,8 @@ func readEvent(body []byte, to any, required ...*string) error {
 		return malformed("the event body is not valid JSON for its type", err)
 	}
 	if slices.ContainsFunc(required, func(field *string) bool { return *field == "" }) {
-		return malformed("the event body is missing a required field (caller, order_id, merchant_id or currency)", nil)
+		return malformed("the event body is missing a required field (caller, order_id, "+
+			"merchant_id or currency)", nil)
 	}
 	return nil
 }
@@ -122,12 +125,19 @@ func readEvent(body []byte, to any, required ...*string) error {
 // credit credits the merchant for a payment, or debits it for a refund, and records the buyer's
 // notification. Both writes are keyed by the event ID, so repeating them changes nothing.
 func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
-	transit, amount, title, eventType := accountTransit, e.Amount, "Payment received", EventSucceeded
+	transit := accountTransit
+	amount := e.Amount
+	title := "Payment received"
+	eventType := EventSucceeded
 	if e.RefundID != "" {
-		transit, amount, title, eventType = accountRefunds, -e.Amount, "Refund sent", EventRefunded
+		transit = accountRefunds
+		amount = -e.Amount
+		title = "Refund sent"
+		eventType = EventRefunded
 	}
 
-	id, now := e.id(), s.deps.Clock.Now()
+	id := e.id()
+	now := s.deps.Clock.Now()
 	notification := s.notification(id, eventType, title, e)
 	if s.lost(e.At) {
 		notification.Since = e.At // tells the notifier that it may have been sent
@@ -184,13 +194,16 @@ func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 	}
 
 	refunds, err := s.reader.Refunds(ctx, id)
+	if err != nil {
+		return false
+	}
 	returned := int64(0)
 	for _, r := range refunds {
 		if r.State == retrytype.StateSucceeded && !r.Reversed() {
 			returned += r.Amount
 		}
 	}
-	return err == nil && returned == p.Amount
+	return returned == p.Amount
 }
 
 // ReplayEvent credits or debits the merchant for a successful payment or refund without the queue,
@@ -203,13 +216,16 @@ func (o *Operation) ReplayEvent(
 ) (applied bool, err error) {
 	eventID := id.Sub("SUCCEEDED")
 	posted, err := ledger.Posted(ctx, o.s.deps.DB, eventID)
-	if err == nil && !posted {
-		err = o.s.applyLostEvent(ctx, o, id, missed)
-	}
 	if err != nil {
 		return false, err
 	}
-	return !posted, nil
+	if posted {
+		return false, nil
+	}
+	if err := o.s.applyLostEvent(ctx, o, id, missed); err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
 func (s *System) applyLostEvent(
@@ -224,7 +240,8 @@ func (s *System) applyLostEvent(
 	}
 
 	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
-	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"), s.deps.Clock.Now(),
+	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"),
+		s.deps.Clock.Now(),
 		func(tx *store.Tx) (retrytype.ID, error) { return s.duplicateOf(tx, stored.Input) })
 	if err != nil {
 		return err

@@ -43,9 +43,14 @@ func (s *System) refreshCustomer(ctx context.Context, t Transfer) error {
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, s.config.Deadline)
 	defer cancel()
 
-	if p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID)); p != nil || err != nil {
+	existing, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
+	if err != nil {
 		return err
 	}
+	if existing != nil {
+		return nil
+	}
+
 	owner, err := processor.CustomerOwner(ctx, t.Customer)
 	if err != nil {
 		s.logProcessorError(ctx, t.PaymentID, err)
@@ -70,7 +75,10 @@ func ownerOf(tx *store.Tx, hash retrytype.ID) string {
 
 // checkCustomer rejects a new payment that names a customer whom its merchant does not own.
 func checkCustomer(tx *store.Tx, t Transfer) error {
-	if t.Customer == "" || t.rebuilt() || ownerOf(tx, customerHash(t.Customer)) == t.MerchantID {
+	if t.Customer == "" || t.rebuilt() {
+		return nil
+	}
+	if ownerOf(tx, customerHash(t.Customer)) == t.MerchantID {
 		return nil
 	}
 	return &retrytype.Error{

@@ -52,12 +52,18 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 		if err != nil {
 			return false
 		}
-		if p != nil && p.State != retrytype.StateFailed && p.State != retrytype.StateVoid && p.Refunded < p.Amount {
+		if p != nil && p.isLive() {
 			return true
 		}
 		orders.Leave(ctx, slot.Key, holders[0])
 	}
 	return false
+}
+
+// isLive reports whether the payment has succeeded or still may, and is not fully refunded.
+func (p Payment) isLive() bool {
+	unpaid := p.State == retrytype.StateFailed || p.State == retrytype.StateVoid
+	return !unpaid && p.Refunded < p.Amount
 }
 
 // flagDuplicateOrder flags the payment id for an operator to review, because the payment first had

@@ -113,7 +113,9 @@ func (h escapingPSP) FindRefunds(ctx context.Context, reference, chargeID string
 
 func (h escapingPSP) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	e, err := h.PSP.Webhook(payload, header, now)
-	e.ID, e.Charge, e.Refund = retrytype.EscapeID(e.ID), escapeCharge(e.Charge), escapeRefund(e.Refund)
+	e.ID = retrytype.EscapeID(e.ID)
+	e.Charge = escapeCharge(e.Charge)
+	e.Refund = escapeRefund(e.Refund)
 	e.Dispute = escapeDispute(e.Dispute)
 	return e, err
 }

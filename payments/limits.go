@@ -76,7 +76,8 @@ func (a *allowance) release(caller string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if a.held[caller]--; a.held[caller] == 0 {
+	a.held[caller]--
+	if a.held[caller] == 0 {
 		delete(a.held, caller)
 	}
 }
@@ -119,38 +120,60 @@ func (t Transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer(
 func (s *System) ReserveAttempt(ctx context.Context, t Transfer) (release func(), _ error) {
 	const poll = 10 * time.Millisecond
 
-	declines, buyer, clock := &s.limits.declines, t.declineKey(), s.deps.Clock
-	for began, first := clock.Now(), true; !declines.hold(buyer, clock.Now()); first = false {
+	declines := &s.limits.declines
+	buyer := t.declineKey()
+	clock := s.deps.Clock
+	began := clock.Now()
+
+	for first := true; ; first = false {
+		if declines.hold(buyer, clock.Now()) {
+			return func() { declines.release(buyer) }, nil
+		}
+
 		wait := declines.wait(buyer, clock.Now())
 		giveUp := wait > 0 || clock.Now().Sub(began) >= s.config.Deadline/5
+
+		// Check for a retry before waiting and again before rejecting, because a concurrent
+		// request with the same key may have been recorded in between.
 		if first || giveUp {
-			switch known, err := s.hasRecord(ctx, t.PaymentID); {
-			case known || err != nil:
+			isRetry, err := s.hasRecord(ctx, t.PaymentID)
+			switch {
+			case err != nil:
 				return func() {}, err
+			case isRetry:
+				return func() {}, nil
 			case giveUp:
 				return func() {}, s.limited("declines", "too many of this buyer's payments were declined or are in progress", wait)
 			}
 		}
 		_ = clock.Sleep(context.WithoutCancel(ctx), poll) // it cannot fail
 	}
-	return func() { declines.release(buyer) }, nil
 }
 
 // hasRecord reports whether the idempotency key of the request id has been used.
 func (s *System) hasRecord(ctx context.Context, id retrytype.ID) (bool, error) {
 	_, err := s.client.Record(ctx, id)
-	if err == nil || errs.IsNotFound(err) {
-		return err == nil, nil
+	if errs.IsNotFound(err) {
+		return false, nil
 	}
-	return false, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the database is unavailable", RetryAfter: time.Second, Err: err}
+	if err != nil {
+		return false, &retrytype.Error{
+			Code:       retrytype.CodeUnavailable,
+			Message:    "the database is unavailable",
+			RetryAfter: time.Second,
+			Err:        err,
+		}
+	}
+	return true, nil
 }
 
 // countDecline counts the processor's first response to a charge. A challenge counts as a decline until
 // it is passed. A success offsets one of the merchant's declines, so that a busy shop raises no alert.
 func (s *System) countDecline(t Transfer, charge psp.Charge) {
-	now, merchants := s.deps.Clock.Now(), &s.limits.merchantDeclines
+	now := s.deps.Clock.Now()
+	merchants := &s.limits.merchantDeclines
 	switch {
-	case charge.Replayed:
+	case charge.Replayed: // only the first response counts
 	case charge.State == psp.Declined || charge.State == psp.RequiresAction:
 		s.limits.declines.use(t.declineKey(), now, 1)
 		merchants.use(t.MerchantID, now, 1)
@@ -161,7 +184,8 @@ func (s *System) countDecline(t Transfer, charge psp.Charge) {
 	if merchants.wait(t.MerchantID, now) > 0 {
 		merchants.use(t.MerchantID, now, -cardTestingAlert)
 		s.deps.Metrics.Add("retryproof_card_testing_alerts_total", 1)
-		s.deps.Logger.Error("many payments were declined; an attacker may be testing cards", "merchant", t.MerchantID)
+		s.deps.Logger.Error("many payments were declined; an attacker may be testing cards",
+			"merchant", t.MerchantID)
 	}
 }
 

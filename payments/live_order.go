@@ -93,7 +93,9 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 		return err
 	}
 
-	others := slices.DeleteFunc(slices.Clone(holders), func(h orderHolder) bool { return h.Payment == t.PaymentID })
+	others := slices.DeleteFunc(slices.Clone(holders), func(h orderHolder) bool {
+		return h.Payment == t.PaymentID
+	})
 	if state == retrytype.StatePending && !t.rebuilt() { // a rebuilt payment has already been charged
 		for _, other := range others {
 			if other.Unrefunded > 0 {
@@ -103,7 +105,8 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 	}
 
 	next := others
-	if state == retrytype.StateSucceeded || state != "" && !state.Final() {
+	unresolved := state != "" && !state.Final()
+	if state == retrytype.StateSucceeded || unresolved {
 		next = append(next, orderHolder{t.PaymentID, t.Amount})
 	}
 	if !slices.Equal(next, holders) {
@@ -131,13 +134,17 @@ func (s *System) duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	}
 
 	holders, err := holdersOf(liveOrders.Get(tx, store.S(t.orderKey())))
-	for _, earlier := range holders[:max(0, holders.index(t.PaymentID))] {
+	if err != nil {
+		return "", err
+	}
+	position := max(0, holders.index(t.PaymentID))
+	for _, earlier := range holders[:position] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
 		if s.paysOrder(earlier, p) {
 			return p.ID, nil
 		}
 	}
-	return "", err
+	return "", nil
 }
 
 // paysOrder reports whether p, the payment of holder, has succeeded and is not fully refunded.

@@ -1,7 +1,6 @@
 package payments
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -44,13 +43,16 @@ func (r Reader) Payment(ctx context.Context, id retrytype.ID, caller string) (Pa
 	if err != nil {
 		return Payment{}, err
 	}
-	if p == nil || caller != AnyCaller && p.Caller != caller {
+	if p == nil || !visibleTo(caller, p.Caller) {
 		return r.voidedPayment(ctx, id, caller)
 	}
 
 	p.State, err = r.currentState(ctx, id, p.State)
 	return *p, err
 }
+
+// visibleTo reports whether caller may see a payment that creator made.
+func visibleTo(caller, creator string) bool { return caller == AnyCaller || caller == creator }
 
 // voidedPayment returns a VOID payment for an idempotency key that was voided before its request
 // arrived. Such a key has an operation record but no payments row. Any other ID is not found.
@@ -60,8 +62,8 @@ func (r Reader) voidedPayment(ctx context.Context, id retrytype.ID, caller strin
 		return Payment{}, err
 	}
 
-	visible := caller == AnyCaller || op.Scope.Caller == caller
-	if !visible || op.Name != OperationCharge || op.State != retrytype.StateVoid {
+	voidedCharge := op.Name == OperationCharge && op.State == retrytype.StateVoid
+	if !voidedCharge || !visibleTo(caller, op.Scope.Caller) {
 		return Payment{}, ErrPaymentNotFound
 	}
 	return Payment{
@@ -79,7 +81,11 @@ func (r Reader) voidedPayment(ctx context.Context, id retrytype.ID, caller strin
 // row. Rows store an unknown outcome as PENDING, so it returns UNKNOWN if the retryproof library's
 // record of the request is UNKNOWN. Otherwise it returns stored, even if the request has finished
 // since the row was read, so that the state matches the row's other fields.
-func (r Reader) currentState(ctx context.Context, id retrytype.ID, stored retrytype.State) (retrytype.State, error) {
+func (r Reader) currentState(
+	ctx context.Context,
+	id retrytype.ID,
+	stored retrytype.State,
+) (retrytype.State, error) {
 	if stored.Final() {
 		return stored, nil
 	}
@@ -119,24 +125,30 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 	if q.MerchantID != "" && q.OrderID == "" {
 		return nil, errs.Invalid("payments: Query.MerchantID requires Query.OrderID")
 	}
-	if q.Key != "" && (q.Caller != "" || q.OrderID != "") {
+	byCallerOrOrder := q.Caller != "" || q.OrderID != ""
+	if q.Key != "" && byCallerOrOrder {
 		return nil, errs.Invalid("payments: Query.Key cannot be combined with Caller or OrderID")
 	}
 
 	list := store.List{Index: "created", Limit: q.Limit}
 	switch {
 	case q.OrderID != "" && q.Caller != "":
-		list.Index, list.Prefix = "orders", []store.Value{store.S(q.OrderID), store.S(q.MerchantID), store.S(q.Caller)}
+		list.Index = "orders"
+		list.Prefix = []store.Value{store.S(q.OrderID), store.S(q.MerchantID), store.S(q.Caller)}
 	case q.OrderID != "":
-		list.Index, list.Prefix = "orders", []store.Value{store.S(q.OrderID)}
+		list.Index = "orders"
+		list.Prefix = []store.Value{store.S(q.OrderID)}
 		if q.MerchantID != "" {
 			list.Prefix = append(list.Prefix, store.S(q.MerchantID))
 		}
-		q = Query{} // this prefix is not followed by created_at
+		// In the index, created_at does not follow this prefix, so times and cursors cannot apply.
+		q = Query{}
 	case q.Key != "":
-		list.Index, list.Prefix = "keys", []store.Value{store.S(q.Key)}
+		list.Index = "keys"
+		list.Prefix = []store.Value{store.S(q.Key)}
 	case q.Caller != "":
-		list.Index, list.Prefix = "buyers", []store.Value{store.S(q.Caller)}
+		list.Index = "buyers"
+		list.Prefix = []store.Value{store.S(q.Caller)}
 	}
 	list.After = position(list.Prefix, q.From, q.After.CreatedAt, q.After.ID)
 
@@ -174,8 +186,11 @@ func position(prefix []store.Value, from, afterTime time.Time, afterID retrytype
 // Refund returns the stored row of a refund, or CodeNotFound.
 func (r Reader) Refund(ctx context.Context, id retrytype.ID) (Refund, error) {
 	row, err := RefundsTable.Find(ctx, r.db, store.S(id))
+	if err != nil {
+		return Refund{}, err
+	}
 	if row == nil {
-		return Refund{}, cmp.Or(err, errs.NotFound("refund not found"))
+		return Refund{}, errs.NotFound("refund not found")
 	}
 	return *row, nil
 }
@@ -188,7 +203,12 @@ func (r Reader) Refunds(ctx context.Context, paymentID retrytype.ID) ([]Refund, 
 
 // RefundsBetween returns up to limit refunds created in [from, to), ordered by CreatedAt and ID.
 // after is the last refund of the previous page, or zero for the first page.
-func (r Reader) RefundsBetween(ctx context.Context, from, to time.Time, after Refund, limit int) ([]Refund, error) {
+func (r Reader) RefundsBetween(
+	ctx context.Context,
+	from, to time.Time,
+	after Refund,
+	limit int,
+) ([]Refund, error) {
 	if limit <= 0 {
 		return nil, errs.Invalid("payments: RefundsBetween: limit must be positive")
 	}

@@ -33,7 +33,12 @@ func (s *System) defineRefund() error {
 // PrepareRefund returns the input with which Refunds.Runner refunds amount from p, under the
 // idempotency key in scope. Call it for every request, including retries. It returns
 // CodeStateChanged unless p has succeeded.
-func (s *System) PrepareRefund(ctx context.Context, scope retrytype.Scope, p Payment, amount int64) (Transfer, error) {
+func (s *System) PrepareRefund(
+	ctx context.Context,
+	scope retrytype.Scope,
+	p Payment,
+	amount int64,
+) (Transfer, error) {
 	if p.State != retrytype.StateSucceeded {
 		message := "the payment is " + PublicState(p.State) + "; only a SUCCEEDED payment can be refunded"
 		return Transfer{}, retrytype.Reject(retrytype.CodeStateChanged, message, nil)
@@ -94,7 +99,9 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcom
 	}
 
 	row := t.refund(o)
-	row.Caller, row.CreatedAt, row.UpdatedAt = a.Scope.Caller, a.CreatedAt, s.deps.Clock.Now()
+	row.Caller = a.Scope.Caller
+	row.CreatedAt = a.CreatedAt
+	row.UpdatedAt = s.deps.Clock.Now()
 	if old != nil {
 		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
 	}
@@ -117,9 +124,14 @@ func reserve(tx *store.Tx, t Transfer, delta int64) error {
 	}
 
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
-	refundable := p != nil && p.State == retrytype.StateSucceeded && p.Currency == t.Currency
-	if delta > 0 && (!refundable || delta > p.remaining() && !t.rebuilt()) {
-		return errExceeds
+	if delta > 0 {
+		paid := p != nil && p.State == retrytype.StateSucceeded
+		if !paid || p.Currency != t.Currency {
+			return errExceeds
+		}
+		if delta > p.remaining() && !t.rebuilt() {
+			return errExceeds
+		}
 	}
 
 	if p != nil {

@@ -45,6 +45,7 @@ func (s *System) bookReturn(ctx context.Context, tx *store.Tx, t Transfer, reply
 		return nil
 	}
 	a.PaymentID, a.RefundID = p.ID, t.RefundID
-	a.Source, a.CreatedAt = "lookup", s.deps.Clock.Now()
+	a.Source = "lookup"
+	a.CreatedAt = s.deps.Clock.Now()
 	return s.applyAdjustment(ctx, tx, p, a)
 }

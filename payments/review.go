@@ -67,8 +67,11 @@ func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
 		return err
 	}
 	holders, err := holdersOf(row)
-	if err != nil || len(holders) < 2 {
+	if err != nil {
 		return err
+	}
+	if len(holders) < 2 {
+		return nil
 	}
 
 	var first retrytype.ID
@@ -100,18 +103,22 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 
 	var details []string
 	if len(rebuilt) > 0 && p.remaining() < 0 {
-		details = append(details, "after lost refunds were rebuilt, refunds and disputes exceed the payment's amount")
+		details = append(details,
+			"after lost refunds were rebuilt, refunds and disputes exceed the payment's amount")
 	}
 
-	// Two refunds from before the loss were both wanted, since the database still had any void then.
+	// Rebuilt refunds are not compared with each other. They were made before the loss, when the
+	// database still rejected every voided key, so all of them were intended.
 	earlier := map[int64]retrytype.ID{}
 	for _, r := range rebuilt {
 		earlier[r.Amount] = r.ID
 	}
 	for _, r := range newer {
 		if other, ok := earlier[r.Amount]; ok {
-			details = append(details, fmt.Sprintf("refunds %s and %s have the same amount, and one may have been "+
-				"voided in commits that the database has lost; check with the caller that both were wanted", other, r.ID))
+			details = append(details,
+				fmt.Sprintf("refunds %s and %s have the same amount, and one may have been "+
+					"voided in commits that the database has lost; "+
+					"check with the caller that both were wanted", other, r.ID))
 		} else if s.lost(r.CreatedAt.Add(-delayedRequest)) {
 			earlier[r.Amount] = r.ID
 		}

@@ -47,7 +47,8 @@ func New(deps Deps, config Config) (*System, error) {
 	}
 
 	s := &System{deps: deps.withDefaults(), config: config.withDefaults()}
-	s.hops.DB, s.hops.Clock = s.deps.DB, s.deps.Clock
+	s.hops.DB = s.deps.DB
+	s.hops.Clock = s.deps.Clock
 	s.pressure.late = map[string]latePeriod{}
 	s.limits.declines.size = s.config.MaxDeclines
 	s.limits.merchantDeclines.size = cardTestingAlert
@@ -159,7 +160,8 @@ func (s *System) Run(ctx context.Context) error {
 	defer cancel()
 
 	if _, err := s.hops.Flush(ctx); err != nil {
-		s.deps.Logger.Warn("could not save diagnostic counters at shutdown; payments are unaffected", "error", err)
+		s.deps.Logger.Warn("could not save diagnostic counters at shutdown; payments are unaffected",
+			"error", err)
 	}
 	return nil
 }
@@ -186,7 +188,8 @@ func (s *System) OpenMerchant(ctx context.Context, merchantID, currency string, 
 		Name: "payments.open",
 		Now:  now,
 		Decide: func(tx *store.Tx) error {
-			return post(tx, RefOpening+merchantID, accountOpening, MerchantAccount(merchantID), balance, currency, now)
+			return post(tx, RefOpening+merchantID, accountOpening, MerchantAccount(merchantID),
+				balance, currency, now)
 		},
 	})
 }

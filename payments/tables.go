@@ -101,7 +101,10 @@ func (r Refund) Reversed() bool { return r.State == retrytype.StateSucceeded && 
 // Reserved returns the amount that r contributes to Payment.Refunded: r.Amount, or 0 if r is nil,
 // failed, voided or reversed.
 func (r *Refund) Reserved() int64 {
-	if r == nil || r.State == retrytype.StateFailed || r.State == retrytype.StateVoid || r.Reversed() {
+	if r == nil || r.Reversed() {
+		return 0
+	}
+	if r.State == retrytype.StateFailed || r.State == retrytype.StateVoid {
 		return 0
 	}
 	return r.Amount

@@ -34,7 +34,8 @@ type tracedQueue struct {
 }
 
 func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error {
-	traced, ends := make([]queue.Message, len(messages)), make([]func(error), len(messages))
+	traced := make([]queue.Message, len(messages))
+	ends := make([]func(error), len(messages))
 	for i, m := range messages {
 		span, end := q.tracer.Start(ctx, "send "+m.Type, m.Headers["traceparent"])
 		if parent := q.tracer.Parent(span); parent != "" {
@@ -42,7 +43,8 @@ func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error 
 			maps.Copy(m.Headers, messages[i].Headers)
 			m.Headers["traceparent"] = parent
 		}
-		traced[i], ends[i] = m, end
+		traced[i] = m
+		ends[i] = end
 	}
 
 	err := q.Queue.Send(ctx, traced...)

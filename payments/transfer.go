@@ -152,13 +152,16 @@ func ChargeRecord(c psp.Charge) Record {
 		secret:      c.ClientSecret,
 		confirmable: c.Confirmable,
 	}
-	switch {
-	case c.State != psp.Failed:
-	case c.Confirmable:
-		r.Code, r.rejection = FailureRejected, errs.Invalid("the card processor rejected charge "+c.ID+
-			" with error code "+c.DeclineCode)
-	default:
-		r.Code, r.rejection = FailureRejected, replayedRejection(c.DeclineCode, c.RequestID)
+	if c.State != psp.Failed {
+		return r
+	}
+
+	r.Code = FailureRejected
+	if c.Confirmable {
+		r.rejection = errs.Invalid("the card processor rejected charge " + c.ID +
+			" with error code " + c.DeclineCode)
+	} else {
+		r.rejection = replayedRejection(c.DeclineCode, c.RequestID)
 	}
 	return r
 }

@@ -57,14 +57,10 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return WebhookOtherInstallation, nil
 	}
 
-	result, err := op.Report(ctx, retrytype.ID(id), retryproof.Report[string]{Source: "webhook", EventID: event.ID}, reported)
+	report := retryproof.Report[string]{Source: "webhook", EventID: event.ID}
+	result, err := op.Report(ctx, retrytype.ID(id), report, reported)
 	if errs.IsNotFound(err) {
-		var rebuilt bool
-		if rebuilt, err = op.Restorer.Rebuild(ctx, reported, "webhook"); rebuilt {
-			result = string(retryproof.ReportApplied)
-		} else if err == nil {
-			result, err = s.missingPayment(event, reported)
-		}
+		result, err = op.rebuildByWebhook(ctx, event, reported)
 	}
 	if err != nil {
 		return "", err
@@ -79,6 +75,22 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return result, err
 	}
 	return bookingResult(s.Book(ctx, reversal, "webhook "+event.ID))
+}
+
+// rebuildByWebhook handles a webhook about a payment or refund that is not in the database.
+func (o *Operation) rebuildByWebhook(
+	ctx context.Context,
+	event psp.WebhookEvent,
+	reported Record,
+) (string, error) {
+	rebuilt, err := o.Restorer.Rebuild(ctx, reported, "webhook")
+	if err != nil {
+		return "", err
+	}
+	if !rebuilt {
+		return o.s.missingPayment(event, reported)
+	}
+	return string(retryproof.ReportApplied), nil
 }
 
 // adjustByWebhook records a webhook's dispute, or its refund made directly at the card processor.
@@ -160,7 +172,8 @@ func (o *Operation) Report(
 		report.Reply, report.Err = reported.reply()
 	case !stored.State.Final():
 		report.Reply, report.Err = o.decide(ctx, stored.Input, reported)
-		if code := retrytype.CodeOf(report.Err); code == retrytype.CodeUnavailable || code == retrytype.CodeMisconfigured {
+		code := retrytype.CodeOf(report.Err)
+		if code == retrytype.CodeUnavailable || code == retrytype.CodeMisconfigured {
 			return "", report.Err
 		}
 	default:
@@ -171,7 +184,9 @@ func (o *Operation) Report(
 	}
 
 	result, err := o.Runner.Report(ctx, id, report)
-	if result == retryproof.ReportApplied && report.Err == nil && o == o.s.Charges && !stored.WaitUntil.IsZero() {
+	justSucceeded := result == retryproof.ReportApplied && report.Err == nil
+	wasChallenged := o == o.s.Charges && !stored.WaitUntil.IsZero()
+	if justSucceeded && wasChallenged {
 		o.s.countPassed(stored.Input)
 	}
 	switch {
@@ -186,10 +201,15 @@ func (o *Operation) Report(
 // isExpectedChange reports whether the card processor's record r differs from the stored final
 // outcome for a legitimate reason, and so needs no operator review. A refund can succeed and later
 // fail at the processor, and a declined charge can stay open for another card.
-func (o *Operation) isExpectedChange(ctx context.Context, stored retryproof.Record[Transfer], r Record) (bool, error) {
+func (o *Operation) isExpectedChange(
+	ctx context.Context,
+	stored retryproof.Record[Transfer],
+	r Record,
+) (bool, error) {
 	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
+	outcomeDiffers := r.State.Final() && r.State != stored.State
 	switch {
-	case ref != r.Ref || !r.State.Final() || r.State == stored.State:
+	case ref != r.Ref || !outcomeDiffers:
 		return false, nil
 	case stored.Input.RefundID == "":
 		return r.confirmable, nil

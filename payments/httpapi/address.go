@@ -15,7 +15,8 @@ import (
 func (s *Server) deviceOf(r *http.Request) (d notify.Device, devices *notify.Notifier[*store.Tx], err error) {
 	devices = s.system.Notifier()
 	ok := devices != nil && devices.HasDevices()
-	if d.Recipient, d.ID, err = s.ownDevice(r); err == nil && !ok {
+	d.Recipient, d.ID, err = s.ownDevice(r)
+	if err == nil && !ok {
 		err = errs.NotFound("the configured push provider does not support device addresses")
 	}
 	return d, devices, err

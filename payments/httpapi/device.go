@@ -114,7 +114,8 @@ type lastActionBody struct {
 // ownDevice authenticates a buyer and validates the device ID in the path.
 func (s *Server) ownDevice(r *http.Request) (caller, device string, err error) {
 	device = r.PathValue("device")
-	if caller, err = s.caller(r); err == nil && !isDevice(device) {
+	caller, err = s.caller(r)
+	if err == nil && !isDevice(device) {
 		err = errs.Invalid(deviceIDRule)
 	}
 	return caller, device, err

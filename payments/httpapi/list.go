@@ -126,7 +126,8 @@ func parseListQuery(raw string, key *seal.Key) (listQuery, error) {
 		case name == "order_id":
 			query.order, err = value, checkField(name, value)
 		case name == "limit":
-			if query.limit, err = strconv.Atoi(value); err != nil || query.limit < 1 || query.limit > maxListed {
+			query.limit, err = strconv.Atoi(value)
+			if err != nil || query.limit < 1 || query.limit > maxListed {
 				err = errs.Invalid("limit must be from 1 to " + strconv.Itoa(maxListed))
 			}
 		case name == "cursor":

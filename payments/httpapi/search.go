@@ -76,7 +76,8 @@ func (s *Server) search(ctx context.Context, name string, found func(by string, 
 		{"order", payments.Query{MerchantID: merchant, OrderID: order}},
 		{"key", payments.Query{Key: name}},
 	} {
-		if of.Limit = maxFound; of.OrderID == "" && of.Key == "" {
+		of.Limit = maxFound
+		if of.OrderID == "" && of.Key == "" {
 			continue
 		}
 		list, err := s.reader.Payments(ctx, of.Query)

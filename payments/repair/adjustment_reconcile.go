@@ -53,7 +53,8 @@ func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
 	if len(m.Adjustments) == 0 {
 		return nil
 	}
-	id, ref := m.PaymentID, m.Adjustments[0].Ref
+	id := m.PaymentID
+	ref := m.Adjustments[0].Ref
 	if id == "" {
 		r.explained[ref] = m.Foreign
 		return nil
@@ -65,7 +66,8 @@ func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
 		if err != nil {
 			return err
 		}
-		if a.PaymentID = id; row == nil || row.Amount != a.Amount {
+		a.PaymentID = id
+		if row == nil || row.Amount != a.Amount {
 			missing = append(missing, a)
 		}
 	}
@@ -98,13 +100,16 @@ func compareListed[T any](
 	list lister[T],
 	movementOf func(context.Context, T) (payments.Movement, error),
 ) error {
-	return eachPage(ctx, r.Service, from, to, list, func(page []T) (err error) {
-		for i := 0; i < len(page) && err == nil; i++ {
-			var m payments.Movement
-			if m, err = movementOf(ctx, page[i]); err == nil {
-				err = r.compare(ctx, m)
+	return eachPage(ctx, r.Service, from, to, list, func(page []T) error {
+		for _, record := range page {
+			movement, err := movementOf(ctx, record)
+			if err != nil {
+				return err
+			}
+			if err := r.compare(ctx, movement); err != nil {
+				return err
 			}
 		}
-		return err
+		return nil
 	})
 }

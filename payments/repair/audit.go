@@ -73,27 +73,27 @@ func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
 	}
 
 	r := auditor{db, client, admin.New(client)}
-	a := AuditReport{ByState: map[retrytype.State]int64{}, RefundsByState: map[retrytype.State]int64{}}
+	report := AuditReport{ByState: map[retrytype.State]int64{}, RefundsByState: map[retrytype.State]int64{}}
 	for _, step := range []func(context.Context, *AuditReport) error{
 		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
 	} {
-		if err := step(ctx, &a); err != nil {
+		if err := step(ctx, &report); err != nil {
 			return AuditReport{}, err
 		}
 	}
-	return a, nil
+	return report, nil
 }
 
 // auditStates counts payments and refunds by state. It reads package retryproof's record of each
 // request, because the payments and refunds tables show neither UNKNOWN outcomes nor idempotency
 // keys that were voided before use.
-func (r auditor) auditStates(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditStates(ctx context.Context, report *AuditReport) error {
 	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
 		switch op.Operation {
 		case payments.OperationCharge:
-			a.ByState[op.State]++
+			report.ByState[op.State]++
 		case payments.OperationRefund:
-			a.RefundsByState[op.State]++
+			report.RefundsByState[op.State]++
 		}
 		return true
 	})
@@ -101,12 +101,12 @@ func (r auditor) auditStates(ctx context.Context, a *AuditReport) error {
 
 // auditAmounts sums the payments, refunds and adjustments (such as disputes), and checks each
 // payment's Refunded and Disputed fields against its refunds and adjustments.
-func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 	reserved := map[retrytype.ID]int64{}
 	err := payments.RefundsTable.Each(ctx, r.db, store.List{}, func(refund *payments.Refund) bool {
 		reserved[refund.PaymentID] += refund.Reserved()
 		if refund.State == retrytype.StateSucceeded {
-			a.RefundedSum += refund.Amount
+			report.RefundedSum += refund.Amount
 		}
 		return true
 	})
@@ -116,7 +116,7 @@ func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
 
 	external, disputed := map[retrytype.ID]int64{}, map[retrytype.ID]int64{}
 	err = payments.AdjustmentsTable.Each(ctx, r.db, store.List{}, func(adjustment *payments.Adjustment) bool {
-		a.AdjustmentSum += adjustment.Amount
+		report.AdjustmentSum += adjustment.Amount
 		if adjustment.IsDispute() {
 			disputed[adjustment.PaymentID] -= adjustment.Amount
 		} else if adjustment.RefundID == "" {
@@ -130,18 +130,20 @@ func (r auditor) auditAmounts(ctx context.Context, a *AuditReport) error {
 
 	return payments.PaymentsTable.Each(ctx, r.db, store.List{}, func(p *payments.Payment) bool {
 		if p.State == retrytype.StateSucceeded {
-			a.SucceededSum += p.Amount
+			report.SucceededSum += p.Amount
 		}
-		if p.Refunded != reserved[p.ID]+external[p.ID] || p.Disputed != disputed[p.ID] || reserved[p.ID] > p.Amount {
-			a.WrongRefunded++
+		totalsMatch := p.Refunded == reserved[p.ID]+external[p.ID] && p.Disputed == disputed[p.ID]
+		overRefunded := reserved[p.ID] > p.Amount
+		if !totalsMatch || overRefunded {
+			report.WrongRefunded++
 		}
 		return true
 	})
 }
 
-// auditJournal totals the merchants' credits and debits in a, and counts the merchant balances that
+// auditJournal totals the merchants' credits and debits in report, and counts the merchant balances that
 // differ from their postings.
-func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditJournal(ctx context.Context, report *AuditReport) error {
 	type account struct{ name, currency string }
 	balances := map[account]int64{}
 
@@ -153,13 +155,13 @@ func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
 		balances[account{p.Account, p.Currency}] += p.Amount
 		switch {
 		case strings.HasPrefix(p.Ref, payments.RefAdjustment+"_"):
-			a.AdjustedSum += p.Amount
+			report.AdjustedSum += p.Amount
 		case p.Amount < 0:
-			a.Debits++
-			a.DebitSum -= p.Amount
+			report.Debits++
+			report.DebitSum -= p.Amount
 		case strings.HasPrefix(p.Ref, "pay_"):
-			a.Credits++
-			a.CreditSum += p.Amount
+			report.Credits++
+			report.CreditSum += p.Amount
 		}
 	})
 	if err != nil {
@@ -168,23 +170,23 @@ func (r auditor) auditJournal(ctx context.Context, a *AuditReport) error {
 
 	return ledger.EachBalance(ctx, r.db, func(p ledger.Posting) {
 		if balances[account{p.Account, p.Currency}] != p.Amount {
-			a.WrongBalance++
+			report.WrongBalance++
 		}
 	})
 }
 
-func (r auditor) auditBacklog(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditBacklog(ctx context.Context, report *AuditReport) error {
 	stats, err := r.client.Stats(ctx)
 	if err != nil {
 		return err
 	}
-	a.OutboxWaiting = stats.OutboxEvents
-	a.OutboxDeadLetters = stats.OutboxDeadLetters
-	a.InboxDeadLetters += stats.InboxDeadLetters
-	return r.auditNotifications(ctx, a)
+	report.OutboxWaiting = stats.OutboxEvents
+	report.OutboxDeadLetters = stats.OutboxDeadLetters
+	report.InboxDeadLetters += stats.InboxDeadLetters
+	return r.auditNotifications(ctx, report)
 }
 
-func (r auditor) auditNotifications(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditNotifications(ctx context.Context, report *AuditReport) error {
 	reader := notify.NewReader(r.client, payments.ChannelPush)
 	counts := map[notify.State]int64{}
 
@@ -203,22 +205,26 @@ func (r auditor) auditNotifications(ctx context.Context, a *AuditReport) error {
 		return readErr == nil
 	})
 
-	a.NotificationsPending = counts[notify.Pending]
-	a.NotificationsSent = counts[notify.Sent]
-	a.NotificationsRejected = counts[notify.Rejected]
+	report.NotificationsPending = counts[notify.Pending]
+	report.NotificationsSent = counts[notify.Sent]
+	report.NotificationsRejected = counts[notify.Rejected]
 	return errors.Join(err, readErr)
 }
 
-func (r auditor) auditMissingRecords(ctx context.Context, a *AuditReport) error {
+func (r auditor) auditMissingRecords(ctx context.Context, report *AuditReport) error {
 	for after := ""; ; {
 		page, err := r.admin.Conflicts(ctx, admin.Filter{After: after})
-		for _, conflict := range page.Items {
-			if conflict.Operation == "" { // the database has no such payment or refund
-				a.InboxDeadLetters++
-			}
-		}
-		if after = page.Next; err != nil || after == "" {
+		if err != nil {
 			return err
 		}
+		for _, conflict := range page.Items {
+			if conflict.Operation == "" { // the database has no such payment or refund
+				report.InboxDeadLetters++
+			}
+		}
+		if page.Next == "" {
+			return nil
+		}
+		after = page.Next
 	}
 }

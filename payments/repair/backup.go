@@ -35,20 +35,24 @@ func (o *operation) Backup(ctx context.Context, t payments.Transfer) (string, er
 	}
 	key, err := o.s.keyring.Key(ctx)
 	if err != nil {
-		return "", retrytype.Reject(retrytype.CodeUnavailable, "the encryption key for request backups cannot be read from the database", err)
+		return "", retrytype.Reject(retrytype.CodeUnavailable,
+			"the encryption key for request backups cannot be read from the database", err)
 	}
 
 	// The processor rejects a retry with other parameters, so leave out what differs between them.
-	t.Trace, t.RebuiltFrom = "", time.Time{}
+	t.Trace = ""
+	t.RebuiltFrom = time.Time{}
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	scope := attempt.Scope
-	return key.Seal(conv.JSON(backup{scope.Endpoint, scope.Caller, scope.Key, t}), o.s.system.Reference(t.ID())), nil
+	request := backup{Endpoint: scope.Endpoint, Caller: scope.Caller, Key: scope.Key, Transfer: t}
+	return key.Seal(conv.JSON(request), o.s.system.Reference(t.ID())), nil
 }
 
 // openBackup decrypts and decodes the request backup stored with a charge or refund at the processor.
 func openBackup(key *seal.Key, r payments.Record) (b backup, err error) {
 	if r.Backup == "" {
-		return b, errors.New("the card processor's charge or refund has no backup of the original request in its metadata")
+		return b, errors.New("the card processor's charge or refund has no backup of the " +
+			"original request in its metadata")
 	}
 	if json.Unmarshal(key.Open(r.Backup, r.Reference), &b) != nil {
 		return b, errors.New("the backup of the original request in the card processor's metadata " +

@@ -69,20 +69,31 @@ const (
 // tables, so that every database backup contains both.
 func Initialize(ctx context.Context, db store.DB, now time.Time) error {
 	keyring := seal.Keyring{DB: db}
-	_, err := keyring.Key(ctx)
-	if err == nil {
-		_, err = updateComparison(ctx, db, now, func(*comparison) {})
+	if _, err := keyring.Key(ctx); err != nil {
+		return err
 	}
+	_, err := updateComparison(ctx, db, now, func(*comparison) {})
 	return err
 }
 
 // updateComparison applies change to the row, which it creates on first use, and returns the result. It
 // writes only if something has changed.
-func updateComparison(ctx context.Context, db store.DB, now time.Time, change func(*comparison)) (comparison, error) {
-	return store.UpdateResult(ctx, store.Named(db, "payments.compare"), now, func(tx *store.Tx) (comparison, error) {
+func updateComparison(
+	ctx context.Context,
+	db store.DB,
+	now time.Time,
+	change func(*comparison),
+) (comparison, error) {
+	db = store.Named(db, "payments.compare")
+	return store.UpdateResult(ctx, db, now, func(tx *store.Tx) (comparison, error) {
 		stored := comparisons.Get(tx, store.S(payments.ServiceName))
-		c := *cmp.Or(stored, &comparison{service: payments.ServiceName, from: now.Add(-processorSkew), checkedAt: now})
-		if change(&c); stored == nil || c != *stored {
+		c := comparison{service: payments.ServiceName, from: now.Add(-processorSkew), checkedAt: now}
+		if stored != nil {
+			c = *stored
+		}
+
+		change(&c)
+		if stored == nil || c != *stored {
 			comparisons.Put(tx, &c)
 		}
 		return c, nil
@@ -104,7 +115,10 @@ func (s *Service) progress(ctx context.Context) (comparison, error) {
 // recordLoss schedules [Service.repairLoss] for the time since the last pass.
 func (s *Service) recordLoss(ctx context.Context) error {
 	now := s.deps.Clock.Now()
-	_, err := s.update(ctx, func(c *comparison) { c.lostFrom, c.lostAt = cmp.Or(c.lostFrom, c.from), now })
+	_, err := s.update(ctx, func(c *comparison) {
+		c.lostFrom = cmp.Or(c.lostFrom, c.from)
+		c.lostAt = now
+	})
 	return err
 }
 
@@ -120,19 +134,23 @@ func (o *operation) AfterCall(ctx context.Context, lost bool) {
 // check is the function of [retryproof.Client.RequireCheck]. It also books the latest adjustments, because
 // the processor does not resend a webhook that was acknowledged.
 func (s *Service) check(ctx context.Context, lost bool) error {
-	c, err := s.progress(ctx)
-	if err == nil && lost {
-		err = s.recordLoss(ctx)
-	}
-	if err == nil {
-		err = s.compare(ctx)
-	}
+	progress, err := s.progress(ctx)
 	if err != nil {
 		return err
 	}
+	if lost {
+		if err := s.recordLoss(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.compare(ctx); err != nil {
+		return err
+	}
 
-	run, lister := s.booking(sourceList), s.deps.Lister
-	from, to := c.from.Add(-processorSkew), s.deps.Clock.Now().Add(processorSkew)
+	run := s.booking(sourceList)
+	lister := s.deps.Lister
+	from := progress.from.Add(-processorSkew)
+	to := s.deps.Clock.Now().Add(processorSkew)
 	if err := compareListed(ctx, run, from, to, lister.ListRefunds, s.system.RefundMovement); err != nil {
 		return err
 	}
@@ -155,23 +173,32 @@ func (s *Service) CompareOnce(ctx context.Context) (int, error) {
 		return 0, nil
 	}
 	open := s.checked(ctx)
-	c, err := s.progress(ctx)
-	if err != nil || !open {
+	progress, err := s.progress(ctx)
+	if err != nil {
 		return 0, err
 	}
+	if !open {
+		return 0, nil
+	}
 
-	age := s.deps.Clock.Now().Sub(c.checkedAt)
-	active := !c.lostAt.IsZero() || s.calledAt.Load() >= c.checkedAt.UnixMicro()
-	if age >= compareIdle || active && age >= compareBusy {
+	age := s.deps.Clock.Now().Sub(progress.checkedAt)
+	active := !progress.lostAt.IsZero() || s.calledAt.Load() >= progress.checkedAt.UnixMicro()
+	interval := compareIdle
+	if active {
+		interval = compareBusy
+	}
+
+	// A failed pass must not delay the repair of a loss that is already known.
+	if age >= interval {
 		err = s.compare(ctx)
 	}
-	return 0, errors.Join(err, s.repairLoss(ctx, c))
+	return 0, errors.Join(err, s.repairLoss(ctx, progress))
 }
 
 // checked reports whether the database has passed its check.
 func (s *Service) checked(ctx context.Context) bool { return s.system.Client().Checked(ctx) == nil }
 
-// compare makes one pass.
+// compare lists the processor's new charges and refunds once, and rebuilds the lost ones.
 //
 // The start of a pass is committed before anything is listed, and its progress is saved only if the row
 // still shows that start. So if a failover loses a request that was already seen, it also loses the pass.
@@ -183,10 +210,10 @@ func (s *Service) compare(ctx context.Context) error {
 	}
 
 	newest, err := s.charges.rebuildSince(ctx, pass.from)
-	if err == nil {
-		_, err = s.refunds.rebuildSince(ctx, pass.from)
-	}
 	if err != nil {
+		return err
+	}
+	if _, err := s.refunds.rebuildSince(ctx, pass.from); err != nil {
 		return err
 	}
 
@@ -196,7 +223,8 @@ func (s *Service) compare(ctx context.Context) error {
 	_, err = s.update(ctx, func(c *comparison) {
 		if c.startedAt.Equal(pass.startedAt) {
 			c.from = later(c.from, newest.Add(-compareOverlap))
-			c.checkedAt, c.startedAt = c.startedAt, time.Time{}
+			c.checkedAt = c.startedAt
+			c.startedAt = time.Time{}
 		}
 	})
 	return err
@@ -220,12 +248,17 @@ func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 	}
 
 	now := s.deps.Clock.Now()
-	from, to := later(loss.lostFrom.Add(-replayMinAge), now.Add(time.Hour-s.config.HistoryRetention)), now.Add(processorSkew)
+	oldestReplayable := now.Add(time.Hour - s.config.HistoryRetention)
+	from := later(loss.lostFrom.Add(-replayMinAge), oldestReplayable)
+	to := now.Add(processorSkew)
 	if _, err := s.Replay(ctx, from, to); err != nil {
 		return err
 	}
-	if err := s.totals.MarkStale(ctx, from); err != nil || now.Sub(loss.lostAt) < replayAfterLoss {
+	if err := s.totals.MarkStale(ctx, from); err != nil {
 		return err
+	}
+	if now.Sub(loss.lostAt) < replayAfterLoss {
+		return nil
 	}
 
 	booked := s.bookAdjustments(ctx, sourceList, loss.lostFrom.Add(-reversalPeriod), to)

@@ -40,7 +40,9 @@ func (s *Service) rebuildInOrder(ctx context.Context, lost payments.Record, sour
 
 	steps, err := s.history(ctx, c.from, source)
 	if err != nil {
-		if runner := s.charges.Runner; !runner.MayHaveLost(lost.CreatedAt) { // other requests must wait
+		// Reporting the loss makes other requests wait until the period has been rebuilt.
+		runner := s.charges.Runner
+		if !runner.MayHaveLost(lost.CreatedAt) {
 			err = errors.Join(err, runner.ReportLost(context.WithoutCancel(ctx), lost.CreatedAt))
 		}
 		return notChecked(err)

@@ -39,7 +39,13 @@ func (s *Service) Reconcile(
 		return out, errs.Invalid("payments: reconciliation requires Deps.Lister")
 	}
 
-	adjusted := adjustmentRun{s, actor, c.Settle, &out.Adjustments, map[string]bool{}}
+	adjusted := adjustmentRun{
+		Service:   s,
+		actor:     actor,
+		settle:    c.Settle,
+		report:    &out.Adjustments,
+		explained: map[string]bool{},
+	}
 	charges, refunds := s.charges.rebuilt.Load(), s.refunds.rebuilt.Load()
 	compare := func(op *operation, rebuiltBefore int64) (reconcile.Report, error) {
 		remote := &remoteBook{operation: op, settle: c.Settle, adjusted: adjusted.explained}
@@ -65,7 +71,11 @@ func (s *Service) Reconcile(
 
 // reconcileLedger counts the successful payments and refunds created in [from, to) that their merchant's
 // balance lacks. With settle, it first posts those that [Service.Replay] accepts.
-func (s *Service) reconcileLedger(ctx context.Context, from, to time.Time, settle bool) (unposted int, _ error) {
+func (s *Service) reconcileLedger(
+	ctx context.Context,
+	from, to time.Time,
+	settle bool,
+) (unposted int, _ error) {
 	now := s.deps.Clock.Now()
 	oldest := now.Add(time.Hour - s.config.HistoryRetention)
 
@@ -78,8 +88,11 @@ func (s *Service) reconcileLedger(ctx context.Context, from, to time.Time, settl
 
 			id := retrytype.ID(e.Reference)
 			posted, err := ledger.Posted(ctx, s.deps.DB, id.Sub("SUCCEEDED"))
-			if err != nil || posted {
+			if err != nil {
 				return err
+			}
+			if posted {
+				return nil
 			}
 			replayable := settle && e.At.After(oldest)
 			if !replayable || !s.checked(ctx) {
@@ -117,7 +130,11 @@ type remoteBook struct {
 // List implements [reconcile.Remote]: it returns one page of the processor's charges or refunds. It
 // omits other installations' records, and refunds made outside this service that are already
 // recorded as an [payments.Adjustment].
-func (b *remoteBook) List(ctx context.Context, from, to time.Time, after string) ([]reconcile.Entry, string, error) {
+func (b *remoteBook) List(
+	ctx context.Context,
+	from, to time.Time,
+	after string,
+) ([]reconcile.Entry, string, error) {
 	page, next, err := b.listRemote(ctx, from, to, after, 0)
 	if err == nil && b.settle {
 		err = b.rebuildLost(ctx, page, "reconciliation")
@@ -157,7 +174,11 @@ type localBook struct {
 
 // List implements [reconcile.Ledger]: it returns the database's payments or refunds created in
 // [from, to). They form one page, because a reconciliation holds them all in memory anyway.
-func (b localBook) List(ctx context.Context, from, to time.Time, _ string) (all []reconcile.Entry, next string, err error) {
+func (b localBook) List(
+	ctx context.Context,
+	from, to time.Time,
+	_ string,
+) (all []reconcile.Entry, next string, err error) {
 	err = b.eachLocal(ctx, from, to, func(e reconcile.Entry) error {
 		all = append(all, b.s.entry(e))
 		return nil

@@ -52,7 +52,13 @@ func (s *Service) bookAdjustments(ctx context.Context, actor string, from, to ti
 
 // booking returns a run that records missing adjustments, and whose report is not needed.
 func (s *Service) booking(actor string) adjustmentRun {
-	return adjustmentRun{s, actor, true, &AdjustmentReport{}, map[string]bool{}}
+	return adjustmentRun{
+		Service:   s,
+		actor:     actor,
+		settle:    true,
+		report:    &AdjustmentReport{},
+		explained: map[string]bool{},
+	}
 }
 
 // flagDifference records a conflict for an operator to review, if a difference found by the daily
@@ -61,7 +67,9 @@ func (s *Service) booking(actor string) adjustmentRun {
 // they could not be rebuilt, and the rest may belong to another application on the same account.
 func (s *Service) flagDifference(ctx context.Context, d reconcile.Difference) error {
 	harmless := []reconcile.Kind{reconcile.SettledLate, reconcile.Resolvable, reconcile.Unresolved}
-	if d.Settled || d.Local == nil || slices.Contains(harmless, d.Kind) {
+	onlyAtProcessor := d.Local == nil
+	needsReview := !d.Settled && !slices.Contains(harmless, d.Kind)
+	if onlyAtProcessor || !needsReview {
 		return nil
 	}
 

@@ -114,7 +114,8 @@ func (s *Service) localPayments(
 	at time.Time,
 ) ([]reconcile.Entry, error) {
 	after := payments.Payment{ID: id, CreatedAt: at}
-	page, err := s.system.Reader().Payments(ctx, payments.Query{From: from, To: to, After: after, Limit: pageOfRecords})
+	page, err := s.system.Reader().Payments(ctx,
+		payments.Query{From: from, To: to, After: after, Limit: pageOfRecords})
 	return conv.Each(page, func(p payments.Payment) reconcile.Entry {
 		return reconcile.Entry{
 			Reference: string(p.ID),
@@ -133,7 +134,8 @@ func (s *Service) localRefunds(
 	id retrytype.ID,
 	at time.Time,
 ) ([]reconcile.Entry, error) {
-	page, err := s.system.Reader().RefundsBetween(ctx, from, to, payments.Refund{ID: id, CreatedAt: at}, pageOfRecords)
+	page, err := s.system.Reader().RefundsBetween(ctx, from, to,
+		payments.Refund{ID: id, CreatedAt: at}, pageOfRecords)
 	return conv.Each(page, func(r payments.Refund) reconcile.Entry {
 		return reconcile.Entry{
 			Reference: string(r.ID),
@@ -148,27 +150,45 @@ func (s *Service) localRefunds(
 
 // eachPage calls f for each page of the processor's records created in [from, to), until the first error.
 // It retries the later pages, so that one failed call does not waste a long listing.
-func eachPage[T any](ctx context.Context, s *Service, from, to time.Time, list lister[T], f func([]T) error) error {
+func eachPage[T any](
+	ctx context.Context,
+	s *Service,
+	from, to time.Time,
+	list lister[T],
+	f func([]T) error,
+) error {
 	const retries = 5
 
-	for after, failures := "", 0; ; {
+	after := ""
+	failures := 0
+	for {
 		callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
 		page, next, err := list(callCtx, from, to, after, 0)
 		cancel()
 
-		if err != nil && after != "" && failures < retries && s.deps.Clock.Sleep(ctx, time.Second<<failures) == nil {
+		if err != nil {
+			mayRetry := after != "" && failures < retries
+			if !mayRetry {
+				return err
+			}
+			if interrupted := s.deps.Clock.Sleep(ctx, time.Second<<failures); interrupted != nil {
+				return err
+			}
 			failures++
 			continue
 		}
-		if err == nil {
-			err = f(page)
-		}
-		if err != nil || next == "" {
+
+		if err := f(page); err != nil {
 			return err
 		}
-		if next == after {
-			return errors.New("payments: cannot page through the card processor's records: it returned the same cursor twice")
+		if next == "" {
+			return nil
 		}
-		after, failures = next, 0
+		if next == after {
+			return errors.New("payments: cannot page through the card processor's records: " +
+				"it returned the same cursor twice")
+		}
+		after = next
+		failures = 0
 	}
 }

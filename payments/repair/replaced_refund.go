@@ -35,7 +35,8 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 		case len(sent) > 0: // recovery learns its outcome
 		case refund.Amount > left:
 			failure := &retryproof.Failure{Code: psp.Requested.DeclineCode()}
-			_, err = s.refunds.Runner.Report(ctx, refund.ID, retryproof.Report[string]{Source: source, Err: failure})
+			_, err = s.refunds.Runner.Report(ctx, refund.ID,
+				retryproof.Report[string]{Source: source, Err: failure})
 		case refund.Amount == t.Amount:
 			err = s.recordConflict(ctx, t.PaymentID, source, fmt.Sprintf("refund %s may have been voided and "+
 				"replaced by %s in commits that the database has lost; check with the caller before sending it",
@@ -50,7 +51,10 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 
 // openRefundsBeside returns the other unfinished refunds of t's payment, and the amount that t and the
 // finished ones leave for them.
-func (s *Service) openRefundsBeside(ctx context.Context, t payments.Transfer) (open []payments.Refund, left int64, _ error) {
+func (s *Service) openRefundsBeside(
+	ctx context.Context,
+	t payments.Transfer,
+) (open []payments.Refund, left int64, _ error) {
 	p, err := payments.PaymentsTable.Find(ctx, s.deps.DB, store.S(t.PaymentID))
 	if p == nil {
 		return nil, 0, err

@@ -26,7 +26,8 @@ const (
 func (s *Service) ReplayOnce(ctx context.Context) (int, error) {
 	now := s.deps.Clock.Now()
 	maxAge := min(replayMaxAge, s.config.HistoryRetention-time.Hour) // Replay rejects anything older
-	from, to := later(now.Add(-maxAge), time.UnixMicro(s.replayedUntil.Load())), now.Add(-replayMinAge)
+	from := later(now.Add(-maxAge), time.UnixMicro(s.replayedUntil.Load()))
+	to := now.Add(-replayMinAge)
 	if to.Sub(from) < replayMinAge {
 		return 0, nil
 	}
@@ -34,14 +35,15 @@ func (s *Service) ReplayOnce(ctx context.Context) (int, error) {
 	result, err := s.Replay(ctx, from, to)
 	if result.Applied > 0 {
 		s.deps.Metrics.Add("retryproof_replayed_events_total", float64(result.Applied))
-		s.deps.Logger.Warn("applied payment or refund events from the database because the queue never delivered them; "+
-			"check whether the queue lost messages",
+		s.deps.Logger.Warn("applied payment or refund events from the database because the queue "+
+			"never delivered them; check whether the queue lost messages",
 			"events", result.Applied, "from", from, "to", to)
 	}
-	if err == nil {
-		s.replayedUntil.Store(to.UnixMicro())
+	if err != nil {
+		return 0, err
 	}
-	return 0, err
+	s.replayedUntil.Store(to.UnixMicro())
+	return 0, nil
 }
 
 // Replayed is the result of [Service.Replay].
@@ -94,13 +96,20 @@ func (o *operation) eachSuccess(ctx context.Context, from, to time.Time, f func(
 
 // eachLocal calls f for each payment or refund created in [from, to), until f fails.
 func (o *operation) eachLocal(ctx context.Context, from, to time.Time, f func(reconcile.Entry) error) error {
-	for last := (reconcile.Entry{}); ; {
+	var last reconcile.Entry
+	for {
 		page, err := o.listLocal(ctx, from, to, retrytype.ID(last.Reference), last.At)
-		for i := 0; i < len(page) && err == nil; i++ {
-			last, err = page[i], f(page[i])
-		}
-		if err != nil || len(page) < pageOfRecords {
+		if err != nil {
 			return err
 		}
+		for _, entry := range page {
+			if err := f(entry); err != nil {
+				return err
+			}
+		}
+		if len(page) < pageOfRecords {
+			return nil
+		}
+		last = page[len(page)-1]
 	}
 }

@@ -49,7 +49,8 @@ func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, sou
 // rebuildSince rebuilds the lost records that the processor has created since from, and returns the latest
 // creation time in its list.
 func (o *operation) rebuildSince(ctx context.Context, from time.Time) (newest time.Time, err error) {
-	err = eachPage(ctx, o.s, from, o.s.deps.Clock.Now().Add(processorSkew), o.listRemote, func(page []payments.Record) error {
+	to := o.s.deps.Clock.Now().Add(processorSkew)
+	err = eachPage(ctx, o.s, from, to, o.listRemote, func(page []payments.Record) error {
 		for _, r := range page {
 			newest = later(newest, r.CreatedAt)
 		}
@@ -63,7 +64,8 @@ func (o *operation) rebuildSince(ctx context.Context, from time.Time) (newest ti
 // missing_records table, unless r failed, and flags it for an operator if money moved.
 func (o *operation) Rebuild(ctx context.Context, r payments.Record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
-		return false, o.recordMissing(ctx, r, source, errors.New("rebuilding a lost payment or refund requires Deps.Lister"))
+		return false, o.recordMissing(ctx, r, source,
+			errors.New("rebuilding a lost payment or refund requires Deps.Lister"))
 	}
 
 	key, err := o.s.keyring.Key(ctx)
@@ -93,41 +95,42 @@ func (o *operation) Rebuild(ctx context.Context, r payments.Record, source strin
 // and then applies the outcome in the processor's record r. After a crash between the two steps,
 // recovery finishes the request.
 func (o *operation) restore(ctx context.Context, b backup, r payments.Record, source string) error {
-	t := b.Transfer
-	t.RebuiltFrom = r.CreatedAt
+	transfer := b.Transfer
+	transfer.RebuiltFrom = r.CreatedAt
 
 	if err := o.s.recordLoss(ctx); err != nil {
 		return err
 	}
-	if t.RefundID != "" {
-		if err := o.s.ensureCharged(ctx, t, source); err != nil {
+	if transfer.RefundID != "" {
+		if err := o.s.ensureCharged(ctx, transfer, source); err != nil {
 			return err
 		}
 	}
-	if t.RefundID != "" && r.State != retrytype.StateFailed {
-		if err := o.s.settleReplaced(ctx, t, source); err != nil {
-			return err
-		}
-	}
-
-	if t.Device != "" {
-		if _, err := o.s.system.RecordAction(ctx, t); err != nil {
+	if transfer.RefundID != "" && r.State != retrytype.StateFailed {
+		if err := o.s.settleReplaced(ctx, transfer, source); err != nil {
 			return err
 		}
 	}
 
-	restored, err := o.Runner.Restore(ctx, b.scope(), t, r.CreatedAt)
+	if transfer.Device != "" {
+		if _, err := o.s.system.RecordAction(ctx, transfer); err != nil {
+			return err
+		}
+	}
+
+	restored, err := o.Runner.Restore(ctx, b.scope(), transfer, r.CreatedAt)
 	if err != nil {
 		return err
 	}
 	if restored {
 		o.rebuilt.Add(1)
 		o.s.deps.Metrics.Add("retryproof_rebuilt_total", 1)
-		o.s.deps.Logger.Warn("rebuilt a "+o.Kind+" that the database had lost; the database was probably restored, failed over or copied",
-			o.Kind, t.ID(), "source", source)
+		o.s.deps.Logger.Warn("rebuilt a "+o.Kind+" that the database had lost; "+
+			"the database was probably restored, failed over or copied",
+			o.Kind, transfer.ID(), "source", source)
 	}
 
-	_, err = o.Report(ctx, t.ID(), retryproof.Report[string]{Source: source}, r)
+	_, err = o.Report(ctx, transfer.ID(), retryproof.Report[string]{Source: source}, r)
 	return err
 }
 
@@ -135,8 +138,11 @@ func (o *operation) restore(ctx context.Context, b backup, r payments.Record, so
 // rebuilt, because the database may have lost the payment's success too.
 func (s *Service) ensureCharged(ctx context.Context, refund payments.Transfer, source string) error {
 	p, err := payments.PaymentsTable.Find(ctx, s.deps.DB, store.S(refund.PaymentID))
-	if err != nil || p != nil && p.State.Final() {
+	if err != nil {
 		return err
+	}
+	if p != nil && p.State.Final() {
+		return nil
 	}
 
 	callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
@@ -170,12 +176,17 @@ var missingRecords = store.NewTable("missing_records", func(m *missingRecord, c 
 func (o *operation) recordMissing(ctx context.Context, r payments.Record, source string, cause error) error {
 	id := r.LocalID()
 	known, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id))
-	if err != nil || r.State == retrytype.StateFailed || known != nil && known.state.Final() {
+	if err != nil {
 		return err
+	}
+	alreadyNoted := known != nil && known.state.Final()
+	if r.State == retrytype.StateFailed || alreadyNoted {
+		return nil
 	}
 
 	if r.State == retrytype.StateSucceeded {
-		detail := fmt.Sprintf("%s reported the charge or refund %s for %s, which is not in the database and cannot be rebuilt (%v); "+
+		detail := fmt.Sprintf("%s reported the charge or refund %s for %s, "+
+			"which is not in the database and cannot be rebuilt (%v); "+
 			"check whether the database was restored from a backup or copied",
 			source, r.Ref, o.s.deps.Currencies.Format(r.Amount, r.Currency), cause)
 		if err := o.s.recordConflict(ctx, id, source, detail); err != nil {
@@ -183,7 +194,8 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		}
 	}
 
-	// The database then stays closed for long enough that every process reads hasMissing first.
+	// Set hasMissing before reporting the loss. The report suspends requests for long enough that
+	// every process reads the flag before it accepts another one.
 	if _, err := o.s.update(ctx, func(c *comparison) { c.hasMissing = true }); err != nil {
 		return err
 	}
@@ -211,8 +223,11 @@ func (s *Service) recordConflict(ctx context.Context, id retrytype.ID, source, d
 // BeforeClaim implements [payments.Restorer]. If the processor has a record for the request that could not
 // be rebuilt, the client's retry takes the place of the missing copy.
 func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t payments.Transfer) error {
-	if err := o.s.system.Client().Checked(ctx); err != nil || !o.s.hasMissing.Load() || o.s.deps.Lister == nil {
+	if err := o.s.system.Client().Checked(ctx); err != nil {
 		return err
+	}
+	if !o.s.hasMissing.Load() || o.s.deps.Lister == nil {
+		return nil
 	}
 	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, o.s.config.Deadline)
 	defer cancel()
@@ -223,11 +238,18 @@ func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t pa
 
 	// A search is enough: a record that is too new to be indexed is still deduplicated.
 	found, err := o.Find(ctx, t)
-	if err != nil || len(found) == 0 {
+	if err != nil {
 		return notChecked(err)
 	}
-	success := slices.IndexFunc(found, func(r payments.Record) bool { return r.State == retrytype.StateSucceeded })
-	return notChecked(o.restore(ctx, backup{scope.Endpoint, scope.Caller, scope.Key, t}, found[max(success, 0)], "lookup"))
+	if len(found) == 0 {
+		return nil
+	}
+	success := slices.IndexFunc(found, func(r payments.Record) bool {
+		return r.State == retrytype.StateSucceeded
+	})
+	record := found[max(success, 0)] // the first record, if none has succeeded
+	request := backup{Endpoint: scope.Endpoint, Caller: scope.Caller, Key: scope.Key, Transfer: t}
+	return notChecked(o.restore(ctx, request, record, "lookup"))
 }
 
 // checkMissing returns errMissingRecord if only the processor has a record of the request id.
@@ -263,18 +285,19 @@ func (o *operation) checkUnused(ctx context.Context, id retrytype.ID) error {
 	}
 
 	c, err := o.s.progress(ctx)
-	if err == nil {
-		_, err = o.rebuildSince(ctx, c.from)
-	}
 	if err != nil {
+		return err
+	}
+	if _, err := o.rebuildSince(ctx, c.from); err != nil {
 		return err
 	}
 	return o.checkMissing(ctx, id)
 }
 
 var errMissingRecord = &retrytype.Error{
-	Code:       retrytype.CodeUnknown,
-	Message:    "the card processor has a charge or refund for this idempotency key, but the database has lost it",
+	Code: retrytype.CodeUnknown,
+	Message: "the card processor has a charge or refund for this idempotency key, " +
+		"but the database has lost it",
 	Hint:       "send the original request again with the same key",
 	RetryAfter: time.Minute,
 }

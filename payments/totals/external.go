@@ -95,7 +95,8 @@ func (j *Job) followExternal(ctx context.Context) (int, error) {
 	if job.barrier != 0 && barrier != job.barrier {
 		job.advancedAt = now
 	}
-	if job.barrier = barrier; now.Sub(job.advancedAt) > aliveFor {
+	job.barrier = barrier
+	if now.Sub(job.advancedAt) > aliveFor {
 		return 0, nil
 	}
 

@@ -66,7 +66,8 @@ func New(system *payments.System, config Config) (*Job, error) {
 		config.TimeZone = func(string) *time.Location { return time.UTC }
 	}
 	j := &Job{config: config, db: deps.DB, clock: deps.Clock, log: deps.Logger, metrics: deps.Metrics}
-	if j.recountKey = JobName; config.External {
+	j.recountKey = JobName
+	if config.External {
 		j.recountKey = externalKey
 	}
 

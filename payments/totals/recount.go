@@ -76,7 +76,8 @@ func updateRecount(ctx context.Context, db store.DB, key string, now time.Time, 
 		stored := recounts.Get(tx, store.S(key))
 		r := *cmp.Or(stored, &Recount{job: key})
 		r.next = cmp.Or(r.next, now.Add(-dayEnds).Truncate(dayLength))
-		if change(&r); stored == nil || r != *stored {
+		change(&r)
+		if stored == nil || r != *stored {
 			recounts.Put(tx, &r)
 		}
 		return r, nil
@@ -88,7 +89,8 @@ func (j *Job) MarkStale(ctx context.Context, from time.Time) error {
 	now := j.clock.Now()
 	day := from.Add(-dayFirst).Truncate(dayLength)
 	_, err := updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
-		if r.staleAt = now; day.Before(r.next) {
+		r.staleAt = now
+		if day.Before(r.next) {
 			r.next = day
 		}
 	})
@@ -120,7 +122,8 @@ func (j *Job) recountDue(ctx context.Context) error {
 	for err == nil && now.Sub(r.next) >= dayEnds {
 		day, before := r.next.Format(time.DateOnly), r
 		var result Result
-		if result, err = j.Recount(ctx, day); err != nil || result.Skipped > 0 {
+		result, err = j.Recount(ctx, day)
+		if err != nil || result.Skipped > 0 {
 			return err
 		}
 		r, err = updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
@@ -195,7 +198,8 @@ func (j *Job) syncZones(ctx context.Context) error {
 			failed = errors.Join(j.syncZone(ctx, merchant), j.stream.Save(ctx)) // Save renews the job's lease
 		}
 	})
-	if err = errors.Join(err, failed); err == nil {
+	err = errors.Join(err, failed)
+	if err == nil {
 		j.zonesAt = now
 	}
 	return err

@@ -76,7 +76,8 @@ func (c *Core) MoveDisputedFunds(ctx context.Context, id string, amount int64) e
 func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
 	return c.changeDispute(ctx, id, func(w *write) error {
 		d := w.Intent.Dispute
-		if d.Status = disputeLost; won {
+		d.Status = disputeLost
+		if won {
 			d.Status = disputeWon
 		}
 		if won && d.held() > 0 {

@@ -103,7 +103,8 @@ func (c *Core) openDispute(w *write, d dispute) {
 // moveFunds adds a balance transaction to the dispute in w and queues its webhook. c.mu must be held.
 func (c *Core) moveFunds(w *write, amount int64, at time.Time) {
 	d, kind := w.Intent.Dispute, "charge.dispute.funds_reinstated"
-	if d.Moves = append(slices.Clip(d.Moves), amount); amount < 0 {
+	d.Moves = append(slices.Clip(d.Moves), amount)
+	if amount < 0 {
 		kind = "charge.dispute.funds_withdrawn"
 	}
 	c.queueEvent(w, kind, w.Intent.renderDispute(), at)

@@ -174,7 +174,8 @@ func (c *Core) take(op Operation, do Action, when When) *Fault {
 			continue
 		}
 		if !f.Always {
-			if f.Count--; f.Count == 0 {
+			f.Count--
+			if f.Count == 0 {
 				c.faults = slices.Delete(c.faults, i, i+1)
 			}
 		}

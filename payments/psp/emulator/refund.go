@@ -93,7 +93,8 @@ func (r *refund) render(now time.Time) *refundJSON {
 	case statusPending:
 		j.PendingReason = "processing"
 	case statusFailed:
-		if j.FailureReason = r.Failure; r.First == statusSucceeded {
+		j.FailureReason = r.Failure
+		if r.First == statusSucceeded {
 			j.FailureBalanceTransaction = "txn_" + r.ID
 		}
 	}

@@ -163,7 +163,8 @@ func (c *Core) claim(k *call) *failure {
 	if fail := c.parse(k); fail != nil {
 		return fail // validation errors are not stored
 	}
-	if k.reserved = k.Key != ""; k.reserved {
+	k.reserved = k.Key != ""
+	if k.reserved {
 		c.executing[k.Key] = k.fingerprint
 	}
 	return nil

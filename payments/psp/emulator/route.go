@@ -73,7 +73,8 @@ func findRoute(r Request) (route, *failure) {
 
 // parse validates the request's parameters and stores them in k.form. c.mu must be held.
 func (c *Core) parse(k *call) (fail *failure) {
-	if k.form, fail = parseForm(k.Form, k.params...); fail != nil || k.check == nil {
+	k.form, fail = parseForm(k.Form, k.params...)
+	if fail != nil || k.check == nil {
 		return fail
 	}
 	return k.check(c, k)
@@ -143,7 +144,8 @@ func (l listing) page(k *call) (any, *failure) {
 		if at := l.created(n.id).Unix(); at < k.form.from || at >= k.form.to { // whole seconds, as at Stripe
 			continue
 		}
-		if out.HasMore = len(out.Data) == limit; out.HasMore {
+		out.HasMore = len(out.Data) == limit
+		if out.HasMore {
 			break
 		}
 		out.Data = append(out.Data, l.render(n.id))

@@ -159,7 +159,8 @@ func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
 		}
 		ok, err := c.deliver(ctx, id)
 		if err != nil {
-			if failed++; failed <= maxReported {
+			failed++
+			if failed <= maxReported {
 				errs = append(errs, err)
 			}
 		}

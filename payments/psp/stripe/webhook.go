@@ -56,7 +56,8 @@ func (c *Client) Webhook(payload []byte, header http.Header, now time.Time) (psp
 	}
 
 	out := psp.WebhookEvent{ID: e.ID, Type: e.Type, At: createdAt(e.Created)}
-	if out.Foreign = e.Account != c.account || e.Livemode != c.live; out.Foreign {
+	out.Foreign = e.Account != c.account || e.Livemode != c.live
+	if out.Foreign {
 		return out, nil
 	}
 
