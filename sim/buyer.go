@@ -218,7 +218,8 @@ func (i *Intent) replaceVoidedKey() {
 // renew gives the order a new idempotency key. After three new keys it gives up instead, and sets
 // the order's final result to VOID.
 func (i *Intent) renew() {
-	if i.Renewed++; i.Renewed > 3 {
+	i.Renewed++
+	if i.Renewed > 3 {
 		i.Done = "VOID"
 		return
 	}
@@ -255,7 +256,8 @@ func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 		b.Timeout, b.TrustsDeadline = 10*time.Second, true
 	}
 	if r.happens(h.Refund) {
-		if b.Refunds = h.Refunding; b.Refunds == 0 {
+		b.Refunds = h.Refunding
+		if b.Refunds == 0 {
 			b.Refunds = Refunding(1 + r.IntN(4))
 		}
 	}

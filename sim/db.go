@@ -120,7 +120,8 @@ func (d *DB) query(ctx context.Context, name, subject string, read func() ([]sto
 	}
 
 	// To the caller, a late read is the same as a lost response.
-	if c.lose = c.lose || c.late > 0; c.lose {
+	c.lose = c.lose || c.late > 0
+	if c.lose {
 		d.w.counts.LostReplies++
 	}
 

@@ -38,7 +38,8 @@ func (p *Plan) drawRestore(r dice) {
 
 // backUpIfDue counts a charge call, and takes the backup of Options.Restore if this is its call.
 func (w *World) backUpIfDue() {
-	if w.chargeCalls++; w.chargeCalls != w.options.Restore.AtCharge {
+	w.chargeCalls++
+	if w.chargeCalls != w.options.Restore.AtCharge {
 		return
 	}
 

@@ -169,7 +169,11 @@ func (s *Scheduler) Run(until time.Duration) {
 		s.now, s.timers = e.at, s.timers[:last]
 		if e.run != nil {
 			e.run()
-		} else if e.task.wake = nil; !e.task.ended {
+			continue
+		}
+
+		e.task.wake = nil
+		if !e.task.ended {
 			s.steps++
 			s.resume(e.task)
 		}

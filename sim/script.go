@@ -46,7 +46,8 @@ func (x *link) scripted(op string) ScriptedFault {
 	if i < 0 {
 		return ScriptedFault{}
 	}
-	if w.script[i].Nth--; w.script[i].Nth > 0 {
+	w.script[i].Nth--
+	if w.script[i].Nth > 0 {
 		return ScriptedFault{}
 	}
 

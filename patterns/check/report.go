@@ -162,7 +162,8 @@ func (c Config) Validate() error {
 func (c Config) Report() Report {
 	b := &builder{report: Report{Findings: []Finding{}, Passed: []Result{}, NotDescribed: []string{}}}
 	for hop, section := range reflect.ValueOf(c).Fields() {
-		if section = reflect.Indirect(section); section.IsValid() {
+		section = reflect.Indirect(section)
+		if section.IsValid() {
 			b.invalid(hop.Tag.Get("json"), section)
 		} else {
 			b.report.NotDescribed = append(b.report.NotDescribed, hop.Tag.Get("json"))

@@ -223,7 +223,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 		"this request did not run: send it to Region "+home+" with the same idempotency key", nil))
 	target := to.JoinPath(in.URL.EscapedPath())
 	target.RawQuery = in.URL.RawQuery
-	if p.Home = target.String(); r.config.Routing == Redirect {
+	p.Home = target.String()
+	if r.config.Routing == Redirect {
 		p.Status = http.StatusTemporaryRedirect
 		w.Header().Set("Location", p.Home)
 	}

@@ -75,7 +75,8 @@ func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 	for err == nil && len(rows) > 0 {
 		n := min(len(rows), redriveBatch)
 		j.redriven = rows[:n]
-		if err = j.count(ctx, now, events[:n], true); err == nil {
+		err = j.count(ctx, now, events[:n], true)
+		if err == nil {
 			err = j.save(ctx, now)
 		}
 		events, rows = events[n:], rows[n:]

@@ -295,7 +295,8 @@ func (w *Results[R]) writeAll(ctx context.Context, state State[R], now time.Time
 	}
 
 	eachErr := state.Each(ctx, func(r R) bool {
-		if page = append(page, r); len(page) == writeBatch {
+		page = append(page, r)
+		if len(page) == writeBatch {
 			err = write()
 		}
 		return err == nil

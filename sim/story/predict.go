@@ -95,7 +95,8 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 func (q *prediction) predictWorkers(p Params, d dedup) {
 	redelivery := p.WorkAt + p.Visibility
 	early, late := min(redelivery, p.RelayLastAt), max(redelivery, p.RelayLastAt)
-	if q.workerCrashes = q.stored.countUntil(p.WorkAt) > 0; q.workerCrashes {
+	q.workerCrashes = q.stored.countUntil(p.WorkAt) > 0
+	if q.workerCrashes {
 		q.deliveries = instants{p.WorkAt}
 	}
 

@@ -93,7 +93,8 @@ func (st *stage) work(node, tag string, limit int, faults []sim.ScriptedFault) {
 		for range limit {
 			done, err := once(background)
 			st.recordErr(err)
-			if total += done; done == 0 {
+			total += done
+			if done == 0 {
 				break
 			}
 		}

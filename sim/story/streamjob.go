@@ -83,7 +83,8 @@ func (st *stage) newTotals() {
 	}
 
 	for _, t := range st.totals {
-		if t.db = newDB(); t.rule != "" {
+		t.db = newDB()
+		if t.rule != "" {
 			t.db = without(t.rule).Rows(st.clockTime).Wrap(t.db)
 		}
 		if t.rule == "checkpointed-dedup" {

@@ -17,7 +17,8 @@ func FingerprintSecrets() ([]string, error) {
 		if err != nil {
 			return nil, Misusef("%s_FILE: %w", fingerprintSecrets, err)
 		}
-		if text = strings.TrimSpace(string(data)); text == "" {
+		text = strings.TrimSpace(string(data))
+		if text == "" {
 			return nil, Misusef("%s_FILE: %s is empty", fingerprintSecrets, path)
 		}
 	}

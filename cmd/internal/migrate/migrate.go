@@ -61,7 +61,8 @@ func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err e
 
 	switch c.Action {
 	case "up":
-		if err = s.Migrate(ctx); err == nil && schema.Initialize != nil {
+		err = s.Migrate(ctx)
+		if err == nil && schema.Initialize != nil {
 			err = schema.Initialize(s)
 		}
 	case "down":

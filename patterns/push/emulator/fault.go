@@ -88,7 +88,8 @@ func (e *Emulator) takeFault(to string) Fault {
 		return Fault{}
 	}
 	f := e.faults[i]
-	if e.faults[i].Next--; e.faults[i].Next == 0 {
+	e.faults[i].Next--
+	if e.faults[i].Next == 0 {
 		e.faults = slices.Delete(e.faults, i, i+1)
 	}
 	return f

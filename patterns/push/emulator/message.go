@@ -54,7 +54,8 @@ type record struct {
 }
 
 func parseRecord(data []byte) (r record, err error) {
-	if err = json.Unmarshal(data, &r); err != nil || r.Version != recordVersion || r.Seq < 1 || r.To == "" {
+	err = json.Unmarshal(data, &r)
+	if err != nil || r.Version != recordVersion || r.Seq < 1 || r.To == "" {
 		return r, unknown("push emulator: a journal record is corrupt, or is from another version", err)
 	}
 	return r, nil

@@ -104,7 +104,8 @@ func cutSizing(url string) (rest string, size sizing, err error) {
 		case field == nil:
 			return "", size, cli.Misusef("--queue: this broker has no %s parameter; remove it from the URL", name)
 		default:
-			if *field, err = strconv.Atoi(value); err != nil || *field < 1 {
+			*field, err = strconv.Atoi(value)
+			if err != nil || *field < 1 {
 				return "", size, cli.Misusef("--queue: %s must be a positive number", name)
 			}
 		}

@@ -41,7 +41,8 @@ func (s *service) openArrivals(context.Context) error {
 	}
 
 	for name := range strings.SplitSeq(f.ArrivalHeader, ",") {
-		if name = strings.TrimSpace(name); name != "" {
+		name = strings.TrimSpace(name)
+		if name != "" {
 			c.Headers = append(c.Headers, deadline.Header{Name: name})
 		}
 	}

@@ -253,7 +253,8 @@ func (s *service) run(ctx context.Context, listener net.Listener, handler http.H
 
 	failed := make(chan error, 1)
 	go func() { failed <- s.server.Serve(listener, handler) }()
-	if err = s.joinRegions(ctx); err == nil {
+	err = s.joinRegions(ctx)
+	if err == nil {
 		select {
 		case err = <-failed:
 		case <-ctx.Done():

@@ -93,7 +93,9 @@ func otherBody(t *trial) {
 	for i, v := range variants {
 		switch got, unnoticed := reuseKey(t, v); {
 		case unnoticed:
-			if ignored, example = append(ignored, v.name), got; v.field.shape != "" && !slices.Contains(shapes, v.field.shape) {
+			ignored = append(ignored, v.name)
+			example = got
+			if v.field.shape != "" && !slices.Contains(shapes, v.field.shape) {
 				shapes = append(shapes, v.field.shape)
 			}
 		case !got.accepted() && valid[i]:
@@ -299,7 +301,8 @@ func corrected(t *trial) {
 			t.fail(notExecuted, "the retry of an invalid request returned %s, but its first attempt returned %s", got, first)
 		}
 
-		if got = t.attempt(r, when); !got.accepted() {
+		got = t.attempt(r, when)
+		if !got.accepted() {
 			t.warn("", "%s returned %s", when, got)
 			t.reset() // the server may record rejected requests
 			continue

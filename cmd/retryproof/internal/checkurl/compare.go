@@ -78,7 +78,8 @@ func (t *trial) compare(first, got response, when string) {
 		if slices.Contains(t.reported, shape) || slices.Contains(t.altered, shape) {
 			continue
 		}
-		if t.altered = append(t.altered, shape); t.alteration == nil {
+		t.altered = append(t.altered, shape)
+		if t.alteration == nil {
 			t.alteration = &finding{severity: check.Warn, impact: wrongResult}
 			t.alteration.observed = fmt.Sprintf("%s returned %s; the first response was %s", when, got, first)
 		}

@@ -199,7 +199,8 @@ func (p *prober) settled() float64 {
 		p.sleep(p.quiet())
 
 		previous := total
-		if total = p.read(p.ctx, "").total; total == previous {
+		total = p.read(p.ctx, "").total
+		if total == previous {
 			return total
 		}
 	}

@@ -47,7 +47,8 @@ func (p *prober) try(e experiment) (*trial, error) {
 			if attributed || reproduced {
 				return t, m.finding()
 			}
-			if suspects = append(suspects, m); len(suspects) == 1 {
+			suspects = append(suspects, m)
+			if len(suspects) == 1 {
 				suspected = began
 			}
 		}
@@ -69,7 +70,8 @@ func (m *miscount) reproduces(earlier []*miscount) bool {
 		if e.excess() != m.excess() {
 			continue
 		}
-		if alike++; alike == 2 || e.when == m.when {
+		alike++
+		if alike == 2 || e.when == m.when {
 			return true
 		}
 	}
@@ -96,7 +98,8 @@ func (t *trial) confirm(err error) error {
 	_ = catch(func() { // the defect stands even if its side effects cannot be counted
 		if made, more := t.excess(); more {
 			f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
-			if f.flag = ""; f.impact != "" {
+			f.flag = ""
+			if f.impact != "" {
 				f.impact = paidTwice
 			}
 		}

@@ -147,7 +147,8 @@ func restartAmid(t *trial, from, step time.Duration) (_ []request, _ []response,
 	for i := range requests {
 		requests[i] = t.request()
 		all.Go(func() (err error) {
-			if err = sleep(t.ctx, lead+from+step*time.Duration(i)); err == nil {
+			err = sleep(t.ctx, lead+from+step*time.Duration(i))
+			if err == nil {
 				responses[i], err = t.send(t.ctx, requests[i], delivery{})
 			}
 			return err
@@ -169,7 +170,8 @@ func retryAfterRestart(t *trial, requests []request, responses []response) (inte
 
 	acknowledged := t.want
 	for i, r := range requests {
-		if t.expect(r); responses[i].ok() {
+		t.expect(r)
+		if responses[i].ok() {
 			acknowledged++
 		}
 	}

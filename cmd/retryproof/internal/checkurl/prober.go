@@ -148,7 +148,8 @@ func (p *prober) retryWhile(r request, patience time.Duration, again func(respon
 	began, pause := now(), max(p.latency/2, 20*time.Millisecond)
 	for attempt := 1; ; attempt++ {
 		got := must(p.send(p.ctx, r, delivery{}))
-		if got.attempts = attempt; attempt > 1 {
+		got.attempts = attempt
+		if attempt > 1 {
 			got.latency = since(began)
 		}
 
@@ -208,7 +209,8 @@ func (p *prober) get(ctx context.Context, at *url.URL) response {
 		if err != nil {
 			return response{cause: err}
 		}
-		if got = p.transport.exchange(ctx, built, delivery{}); got.status/100 != 3 || got.location() == "" {
+		got = p.transport.exchange(ctx, built, delivery{})
+		if got.status/100 != 3 || got.location() == "" {
 			return got
 		}
 		if at, err = at.Parse(got.location()); err != nil {

@@ -45,7 +45,8 @@ func parseRule(text string) (rule, error) {
 
 	// Within a filter, $ is still the whole body, so the condition holds for every member or none.
 	var err error
-	if r.filter, err = jsonpath.Parse("$[?" + condition + "]"); err != nil || !strings.Contains(condition, "$") {
+	r.filter, err = jsonpath.Parse("$[?" + condition + "]")
+	if err != nil || !strings.Contains(condition, "$") {
 		return r, fmt.Errorf(
 			"invalid rule %q: expected HTTP status codes and an optional JSONPath condition on the response body, "+
 				"such as 409 $.code == 'locked'",

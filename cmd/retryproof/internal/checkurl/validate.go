@@ -22,7 +22,8 @@ import (
 // literalFields are NAME=VALUE multipart form fields whose values are never
 // read from a file.
 func (r *recipe) validate(literalFields []string) error {
-	if r.validateRequest(); r.source.Err() == nil { // the other steps need r.target
+	r.validateRequest()
+	if r.source.Err() == nil { // the other steps need r.target
 		r.validateBody(literalFields)
 		r.placeKey()
 		r.validateCounter()

@@ -142,7 +142,8 @@ func (f *File) decodeField(path string, key, value *yaml.Node, into reflect.Valu
 		if name == "" {
 			continue
 		}
-		if names = append(names, name); name != key.Value {
+		names = append(names, name)
+		if name != key.Value {
 			continue
 		}
 
