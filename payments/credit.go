@@ -240,8 +240,8 @@ func (s *System) applyLostEvent(
 	}
 
 	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
-	event.DuplicateOf, err = store.UpdateResult(ctx, store.Named(s.deps.DB, "payments.order"),
-		s.deps.Clock.Now(),
+	db := store.Named(s.deps.DB, "payments.order")
+	event.DuplicateOf, err = store.UpdateResult(ctx, db, s.deps.Clock.Now(),
 		func(tx *store.Tx) (retrytype.ID, error) { return s.duplicateOf(tx, stored.Input) })
 	if err != nil {
 		return err

@@ -47,8 +47,12 @@ type PSP interface {
 // page.
 type Lister interface {
 	// List returns a page of charges.
-	List(ctx context.Context, from, to time.Time, after string, limit int) (page []psp.Charge,
-		next string, err error)
+	List(
+		ctx context.Context,
+		from, to time.Time,
+		after string,
+		limit int,
+	) (page []psp.Charge, next string, err error)
 	// ListRefunds returns a page of refunds.
 	ListRefunds(
 		ctx context.Context,

@@ -143,7 +143,8 @@ func (s *System) ReserveAttempt(ctx context.Context, t Transfer) (release func()
 			case isRetry:
 				return func() {}, nil
 			case giveUp:
-				return func() {}, s.limited("declines", "too many of this buyer's payments were declined or are in progress", wait)
+				const message = "too many of this buyer's payments were declined or are in progress"
+				return func() {}, s.limited("declines", message, wait)
 			}
 		}
 		_ = clock.Sleep(context.WithoutCancel(ctx), poll) // it cannot fail
