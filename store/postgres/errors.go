@@ -96,6 +96,15 @@ func withNames(err error) error {
 	if errors.As(err, &server) {
 		return sqltable.Redact("SQLSTATE "+server.Code+": "+server.Message, err)
 	}
+
+	// Other drivers, such as lib/pq, have their own type.
+	type serverError interface {
+		error
+		SQLState() string
+	}
+	if other, ok := errors.AsType[serverError](err); ok {
+		return sqltable.Redact("SQLSTATE "+other.SQLState()+": "+other.Error(), err)
+	}
 	return redactError(err)
 }
 
