@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strconv"
+
+	"github.com/dbos-inc/dbos-transact-golang/dbos"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+type dbosLibrary struct {
+	oneAttempt bool // retry only a call that was never sent; recovery still reruns a step
+}
+
+const dbosQueue, dbosWorkflow = "calls", "call"
+
+func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api providerClient, name string) (dbos.Context, error) {
+	app, err := dbos.NewContext(ctx, dbos.Config{
+		AppName:            "bench",
+		ApplicationVersion: "1",
+		ExecutorID:         name, // a process recovers the workflows of its predecessor
+		SystemDBPool:       pool,
+		Logger:             slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	workflow := func(ctx dbos.Context, number int) (string, error) {
+		key, err := dbos.GetWorkflowID(ctx)
+		if err != nil {
+			return "", err
+		}
+		options := []dbos.StepOption{dbos.WithStepMaxRetries(maxAttempts - 1)}
+		if l.oneAttempt {
+			options = append(options, dbos.WithStepRetryPredicate(neverSent))
+		}
+		step := func(ctx context.Context) (string, error) { return key, api.callUnlessFound(ctx, key, number) }
+		return dbos.RunAsStep(ctx, step, options...)
+	}
+	dbos.RegisterWorkflow(app, workflow, dbos.WithWorkflowName(dbosWorkflow))
+	return app, dbos.Launch(app)
+}
+
+func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (_ listFunc, err error) {
+	own, err := pgxpool.NewWithConfig(ctx, pool.Config()) // for Shutdown to close
+	if err != nil {
+		return nil, err
+	}
+
+	// Nothing runs yet, because only the workers register the queue.
+	app, err := l.launch(ctx, own, providerClient{}, "enqueuer")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, dbos.Shutdown(app, patience)) }()
+
+	for number := range calls {
+		id := dbos.WithEnqueueWorkflowID(strconv.Itoa(number))
+		if _, err := dbos.Enqueue[string](app, dbosQueue, dbosWorkflow, number, id); err != nil {
+			return nil, err
+		}
+	}
+
+	const open = `SELECT workflow_uuid::int, status IN ('ENQUEUED', 'PENDING')
+		FROM dbos.workflow_status WHERE status <> 'SUCCESS'`
+	return listByQuery(pool, open), nil
+}
+
+func (l dbosLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, name string) error {
+	app, err := l.launch(ctx, pool, api, name)
+	if err != nil {
+		return err
+	}
+	_, err = dbos.RegisterQueue(app, dbosQueue,
+		dbos.WithWorkerConcurrency(concurrency), dbos.WithQueueBasePollingInterval(pollInterval))
+	if err != nil {
+		return err
+	}
+	<-app.Done()
+	return app.Err()
+}

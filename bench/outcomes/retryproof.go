@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/postgres"
+)
+
+type retryproofLibrary struct{ repeat retryproof.Repeat }
+
+type runner = retryproof.Runner[pgx.Tx, int, string, string]
+
+func (l retryproofLibrary) open(
+	ctx context.Context, pool *pgxpool.Pool, api providerClient, config postgres.Config,
+) (*retryproof.Client[pgx.Tx], *runner, error) {
+	db, err := postgres.New(ctx, pool, config)
+	if err != nil {
+		return nil, nil, err
+	}
+	client, err := retryproof.New(db, retryproof.Config{Service: "bench", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	operation := retryproof.Operation[pgx.Tx, int, string, string]{
+		Call: func(ctx context.Context, key string, number int) (string, error) {
+			return key, api.call(ctx, key, number)
+		},
+		Repeat:    l.repeat,
+		SendsOnce: true,
+		Timeout:   callTimeout,
+		Recovery:  retryproof.RecoveryConfig{Concurrency: concurrency},
+	}
+	if api.kind == searchable {
+		operation.Lookup = func(ctx context.Context, key string, _ int) (string, error) {
+			err := api.search(ctx, key)
+			if errors.Is(err, errNotFound) {
+				return "", retryproof.ErrNotFound
+			}
+			return key, err
+		}
+	}
+	call, err := retryproof.Define(client, "call", operation)
+	return client, call, err
+}
+
+func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (listFunc, error) {
+	client, call, err := l.open(ctx, pool, providerClient{}, postgres.Config{Migrate: true})
+	if err != nil {
+		return nil, err
+	}
+	for number := range calls {
+		// A single caller would not get the reserved workers, and so have fewer calls interrupted.
+		scope := retrytype.Scope{Caller: strconv.Itoa(number), Key: "call"}
+		err := client.Transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
+			return call.Start(ctx, tx, scope, number)
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return func(ctx context.Context) ([]openCall, error) {
+		records, err := call.Unresolved(ctx, calls)
+		if err != nil {
+			return nil, err
+		}
+		open := make([]openCall, len(records))
+		for i, record := range records {
+			open[i] = openCall{Number: record.Input, Active: !record.NextAttemptAt.IsZero()}
+		}
+		return open, nil
+	}, nil
+}
+
+func (l retryproofLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {
+	client, _, err := l.open(ctx, pool, api, postgres.Config{})
+	if err != nil {
+		return err
+	}
+	return client.Run(ctx)
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver/riverpgxv5"
+	"github.com/riverqueue/river/rivermigrate"
+)
+
+type riverLibrary struct {
+	oneAttempt bool // retry only a call that was never sent
+}
+
+type callArgs struct {
+	Number int `json:"number"`
+}
+
+// Kind implements river.JobArgs.
+func (callArgs) Kind() string { return "call" }
+
+const riverRetryPause = 5 * time.Second
+
+type riverWorker struct {
+	river.WorkerDefaults[callArgs]
+	api  providerClient
+	pool *pgxpool.Pool
+}
+
+// Work implements river.Worker.
+func (w *riverWorker) Work(ctx context.Context, job *river.Job[callArgs]) error {
+	err := w.api.callUnlessFound(ctx, strconv.FormatInt(job.ID, 10), job.Args.Number)
+	if neverSent(err) {
+		return river.JobSnooze(riverRetryPause) // uses up no attempt
+	}
+	if err != nil {
+		return err
+	}
+
+	// River completes jobs in batches, so a kill would also repeat those that had just finished.
+	// If this fails, returning nil leaves it to River, which retries the write and not the call.
+	_ = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
+		_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
+		return err
+	})
+	return nil
+}
+
+// NextRetry replaces the default backoff, which can outlast the run.
+func (*riverWorker) NextRetry(*river.Job[callArgs]) time.Time { return time.Now().Add(riverRetryPause) }
+
+func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (listFunc, error) {
+	driver := riverpgxv5.New(pool)
+	migrator, err := rivermigrate.New(driver, nil)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := migrator.Migrate(ctx, rivermigrate.DirectionUp, nil); err != nil {
+		return nil, err
+	}
+
+	config := &river.Config{MaxAttempts: maxAttempts}
+	if l.oneAttempt {
+		config.MaxAttempts = 1
+	}
+	client, err := river.NewClient(driver, config)
+	if err != nil {
+		return nil, err
+	}
+
+	jobs := make([]river.InsertManyParams, calls)
+	for number := range jobs {
+		jobs[number].Args = callArgs{number}
+	}
+	if _, err := client.InsertMany(ctx, jobs); err != nil {
+		return nil, err
+	}
+
+	const open = "SELECT (args->>'number')::int, finalized_at IS NULL FROM river_job WHERE state <> 'completed'"
+	return listByQuery(pool, open), nil
+}
+
+func (riverLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {
+	workers := river.NewWorkers()
+	river.AddWorker(workers, &riverWorker{api: api, pool: pool})
+	client, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
+		Queues:               map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: concurrency}},
+		FetchCooldown:        pollInterval,
+		FetchPollInterval:    pollInterval,
+		JobTimeout:           callTimeout,
+		RescueStuckJobsAfter: 3 * callTimeout, // long enough not to rescue a job that waits for the database
+		Workers:              workers,
+		Logger:               slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		return err
+	}
+	if err := client.Start(ctx); err != nil {
+		return err
+	}
+	<-client.Stopped()
+	return nil
+}
