@@ -79,15 +79,16 @@ func AsRole(t testing.TB, database, role string) string {
 // different server connection.
 func PgBouncer(t testing.TB) string {
 	t.Helper()
+	admin := need(t, EnvPgBouncer, "PgBouncer")
 	Postgres(t)
-	return AsRole(t, need(t, EnvPgBouncer, "PgBouncer"), OwnerRole)
+	return AsRole(t, admin, OwnerRole)
 }
 
 // PostgresReplica is like [Postgres], but connects to a hot standby.
 func PostgresReplica(t testing.TB) string {
 	t.Helper()
-	Postgres(t)
 	admin := need(t, EnvPostgresReplica, "a PostgreSQL read replica")
+	Postgres(t)
 	SQL(t, admin, awaitRoles)
 	return AsRole(t, admin, OwnerRole)
 }
