@@ -156,11 +156,27 @@ func (s *Service) check(ctx context.Context, lost bool) error {
 	}
 
 	// A lost dispute is like one whose webhook is late, and cannot make money move twice. So payments
-	// do not wait for it, and repairLoss tries again.
-	if err := compareListed(ctx, run, from, to, lister.ListDisputes, s.system.DisputeMovement); err != nil {
+	// do not wait for it. Later passes try again, and so does the daily reconciliation.
+	s.disputesFrom.CompareAndSwap(nil, &from)
+	if err := s.compareDisputes(ctx); err != nil {
 		s.deps.Logger.Warn("cannot check for lost disputes yet; payments go on", "error", err)
-		return s.recordLoss(ctx)
 	}
+	return nil
+}
+
+// compareDisputes books the disputes that a check of this process has yet to list.
+func (s *Service) compareDisputes(ctx context.Context) error {
+	from := s.disputesFrom.Load()
+	if from == nil {
+		return nil
+	}
+
+	to := s.deps.Clock.Now().Add(processorSkew)
+	err := compareListed(ctx, s.booking(sourceList), *from, to, s.deps.Lister.ListDisputes, s.system.DisputeMovement)
+	if err != nil {
+		return err
+	}
+	s.disputesFrom.CompareAndSwap(from, nil)
 	return nil
 }
 
@@ -192,7 +208,7 @@ func (s *Service) CompareOnce(ctx context.Context) (int, error) {
 	if age >= interval {
 		err = s.compare(ctx)
 	}
-	return 0, errors.Join(err, s.repairLoss(ctx, progress))
+	return 0, errors.Join(err, s.compareDisputes(ctx), s.repairLoss(ctx, progress))
 }
 
 // checked reports whether the database has passed its check.

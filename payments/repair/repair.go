@@ -42,6 +42,8 @@ type Service struct {
 	replayedUntil    atomic.Int64 // how far ReplayOnce has checked for lost events, in Unix microseconds
 	calledAt         atomic.Int64 // when the latest call to the processor ended, in Unix microseconds
 	hasMissing       atomic.Bool  // comparison.hasMissing, as last read
+
+	disputesFrom atomic.Pointer[time.Time] // see compareDisputes
 }
 
 // New returns a Service, makes it the [payments.Restorer] of the system's operations, and adds its
