@@ -115,6 +115,11 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		params.Evidence = nil
 	}
 
+	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
+	if e.provider.RolledBack != nil {
+		params.Note = nil
+	}
+
 	out, err := e.Transition(ctx, params)
 	stillUnknown := !out.Moved && out.Guard != nil && out.Guard.State == Unknown
 	claimTakenOver := stillUnknown && params.Complete != nil

@@ -219,6 +219,10 @@ func (r *replica) restoreCheckouts(ctx context.Context) error {
 // explainsConflict reports whether id is that of a lost saga that cannot be rebuilt: the shop has no
 // check, or the old release lacks one of its steps.
 func (w *world) explainsConflict(id retrytype.ID) bool {
+	if id == "operation checkout.insure" { // it must be reported if only the old release runs for minutes
+		return w.has(deploys...) && w.calmAt.Sub(w.began) > 5*time.Minute
+	}
+
 	i := slices.IndexFunc(w.checkouts, func(c *checkout) bool { return w.replicas()[0].checkout.ID(c.job.scope) == id })
 	if i < 0 || !w.has(failover, restore) {
 		return false
