@@ -104,10 +104,18 @@ func (fx *fixture) checkRoundTrip(t *store.Schema, rows []store.Row) {
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })
+		want = slices.DeleteFunc(want, func(r store.Row) bool { return fx.leavesToTTL(t, index.Name, r) })
 		slices.SortFunc(want, rowsort.By(order))
 		got := must(fx, func(ctx context.Context) ([]store.Row, error) {
 			return fx.List(ctx, store.List{Table: t, Index: index.Name, Limit: 9})
 		})
 		check(fx, fmt.Sprintf("%s is sorted by %q", t.Name, index.Name), slices.EqualFunc(got, want, same), true)
 	}
+}
+
+// leavesToTTL reports whether the driver omits r from an index; see [store.Table.Disposable].
+func (fx *fixture) leavesToTTL(t *store.Schema, index string, r store.Row) bool {
+	_, metered := fx.DB.(store.Metered)
+	_, disposable := t.DisposableAt(r)
+	return metered && disposable && index == t.Expiry.Index
 }
