@@ -291,6 +291,8 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 	switch {
 	case found.err == nil && found.State != Failed, !found.WaitUntil.IsZero():
 		return found
+	case found.err == nil && g.Calls > 1 && failure.Reference == "":
+		return found // the first call's decline, rather than an objection to the repetition
 	case found.err == nil:
 		return failure
 	case failure.Reference != "": // the provider has a record of the failed call
