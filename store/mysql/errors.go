@@ -25,6 +25,7 @@ const (
 	erNoSuchColumn    = 1054
 	erDuplicateKey    = 1062
 	erHostDenied      = 1130
+	erNoAuthPlugin    = 1524 // MySQL 8.4 also returns it for some users that do not exist
 	erTableDenied     = 1142
 	erColumnDenied    = 1143
 	erNoSuchTable     = 1146
@@ -94,6 +95,7 @@ const (
 var setupHints = map[uint16]string{
 	erAccessDenied:    loginHint,
 	erHostDenied:      loginHint,
+	erNoAuthPlugin:    loginHint,
 	erLoginDenied:     loginHint,
 	erPasswordExpired: loginHint,
 	erInsecure:        "add tls=true to the URL or DSN",
