@@ -100,7 +100,7 @@ func TestStart_CallLostInFailoverIsNotRepeated(t *testing.T) {
 		})
 	}
 
-	do(primary, senderSchema)
+	do(connect(t, both), senderSchema) // as the application's role
 	s, err := openSender(t.Context(), senderConfig{Kind: payouts, Store: both, Provider: p.address})
 	must(t, err)
 	run := func() (stop func()) {

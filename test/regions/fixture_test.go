@@ -76,7 +76,7 @@ func newCopies(t *testing.T) *world {
 
 	w.r1.exec(orders.Schema + "; CREATE TABLE marks (id text)")
 	w.r1.open(postgres.Config{Migrate: true})
-	w.r1.psql(testservice.FindBlock(t, "payments/production.md", "GRANT USAGE").Text)
+	w.r1.grant(t)
 	w.r1.exec("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app")
 	w.r2.psql(w.r1.run("", "pg_dump", "-d", w.r1.url()))
 	return w
@@ -333,4 +333,9 @@ func (w *world) settle(n int) {
 			return errors.Join(s.shipped(n), s.holds(unfinished, "0"), s.holds("count(*) / greatest(count(DISTINCT day), 1) FROM invoices", "1"))
 		})
 	}
+}
+
+// grant gives the application's role the documented privileges on the library's tables.
+func (s *server) grant(t *testing.T) {
+	s.psql(testservice.FindBlock(t, "payments/production.md", "GRANT USAGE").Text)
 }

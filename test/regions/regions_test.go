@@ -109,6 +109,7 @@ func TestRegions_SeparatelyMigratedDatabaseIsRejected(t *testing.T) {
 	w := newCopies(t)
 	w.r2.exec("DROP SCHEMA retryproof CASCADE")
 	w.r2.open(postgres.Config{Migrate: true})
+	w.r2.grant(t)
 	w.replicate()
 
 	w.deploy(w.r1)
