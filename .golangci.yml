@@ -148,6 +148,7 @@ linters:
             - "$all"
             - "!${config-path}/**test/**"
             - "!${config-path}/internal/testservice/**"
+            - "!${config-path}/examples/checkout/emulators/**"
             - "!$test"
           deny:
             - pkg: testing

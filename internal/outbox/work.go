@@ -128,7 +128,7 @@ func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, tim
 	at := w.parse(id)
 	now := w.Scheduler.Clock.Now()
 	db := w.Scheduler.DB
-	var unread error // a shard that is down may have the row
+	var unread error                    // a shard that is down may have the row
 	for _, db = range core.Shards(db) { // order: one shard has the row, and with it the lease
 		row, err := w.table.Find(ctx, db, at.key()...)
 		if row != nil {

@@ -23,8 +23,8 @@ type operation[T, S any] interface {
 	Get(context.Context, retrytype.ID) (retryproof.Record[step.Input[S]], error)
 	Restore(context.Context, retrytype.Scope, step.Input[S], time.Time) (bool, error)
 
-	report(context.Context, retrytype.ID, retryproof.Report[any]) (retryproof.ReportResult, error)
-	keyFormat() retrytype.KeyFormat
+	ReportAny(context.Context, retrytype.ID, retryproof.Report[any]) (retryproof.ReportResult, error)
+	KeyFormat() retrytype.KeyFormat
 }
 
 // runner implements operation.
@@ -140,7 +140,7 @@ func (r *runner[T, S, Reply]) abort(ctx context.Context, tx T, in step.Input[S],
 	return r.saga.advance(ctx, tx, in, false)
 }
 
-func (r *runner[T, S, Reply]) report(
+func (r *runner[T, S, Reply]) ReportAny(
 	ctx context.Context, id retrytype.ID, report retryproof.Report[any],
 ) (retryproof.ReportResult, error) {
 	reply, ok := report.Reply.(Reply)
@@ -156,4 +156,4 @@ func (r *runner[T, S, Reply]) report(
 	})
 }
 
-func (r *runner[T, S, Reply]) keyFormat() retrytype.KeyFormat { return r.op.KeyFormat }
+func (r *runner[T, S, Reply]) KeyFormat() retrytype.KeyFormat { return r.op.KeyFormat }

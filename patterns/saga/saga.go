@@ -194,7 +194,7 @@ func (s *Saga[T, S]) Report(ctx context.Context, key string, report retryproof.R
 		if err != nil {
 			return "", err
 		}
-		return op.report(ctx, record.ID, report)
+		return op.ReportAny(ctx, record.ID, report)
 	}
 	return "", retrytype.Reject(retrytype.CodeNotFound, fmt.Sprintf("no step of saga %q has that key", s.name), nil)
 }
@@ -209,5 +209,5 @@ func (s *Saga[T, S]) scopeOf(saga retrytype.Scope, name string) retrytype.Scope 
 func (s *Saga[T, S]) providerKey(saga retrytype.Scope, name string) string {
 	op := s.operations[name]
 	id := op.ID(s.scopeOf(saga, name))
-	return s.client.DB().ID().ProviderKey(id, op.keyFormat())
+	return s.client.DB().ID().ProviderKey(id, op.KeyFormat())
 }
