@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -164,5 +165,32 @@ func TestUpTo_FailureOfCopyIsFinalOnlyIfConclusive(t *testing.T) {
 
 		m.send = func() error { return &retryproof.Failure{Code: "bounced", Conclusive: conclusive} }
 		m.after(time.Hour, 2, want)
+	}
+}
+
+func TestCallAgain_WaitsWhileTheLookupFails(t *testing.T) {
+	t.Parallel()
+	for _, searchReturns := range []bool{true, false} {
+		lookupErr := errBoom
+		m := newMailer(newApp(t), func(op *mailOperation) {
+			op.Repeat = retryproof.Never()
+			op.Lookup = func(context.Context, string, string) (string, error) { return "", lookupErr }
+		})
+		m.send = func() error { return errBoom }
+		m.must(m.start("ann"))
+		m.after(0, 1, retrytype.StateUnknown)
+
+		m.send = func() error { return nil }
+		m.submit(admin.CallAgain, admin.Done)
+		m.after(time.Hour, 1, retrytype.StateUnknown)
+
+		if searchReturns {
+			lookupErr = retryproof.ErrNotFound
+			m.after(time.Hour, 2, retrytype.StateSucceeded)
+			continue
+		}
+		failed := retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "not sent"}
+		m.must(m.op.Resolve(t.Context(), m.op.ID(scope), failed))
+		m.after(time.Hour, 1, retrytype.StateFailed)
 	}
 }

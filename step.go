@@ -149,11 +149,7 @@ func (r *Runner[Tx, In, Reply, Out]) recallSaga(ctx context.Context, g engine.Gu
 	}
 
 	found, searchErr := r.findOpposite(ctx, g, at)
-
-	// An operator may have an undo made although a search fails, but not against its result.
-	granted := at.Undoing() && g.Calls <= g.Granted
-	mayProceed := searchErr == nil || granted
-	if found == "" && mayProceed {
+	if found == "" && searchErr == nil {
 		return engine.Finding{}, nil
 	}
 

@@ -322,11 +322,15 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 
 	searchedAt := e.config.Clock.Now()
 
-	// An operator who asks for the call has accepted a copy, even if the search is down.
+	// A search that fails might have found the call. An operator's request then stays open for the
+	// next attempt, as it does until the search would show a call that the database has lost.
 	found := e.lookUp(ctx, g, result{})
-	switch {
-	case !found.contacted, errors.Is(found.err, ErrNotAtProvider):
-	case found.err == nil, !found.WaitUntil.IsZero(), !granted:
+	notFound := errors.Is(found.err, ErrNotAtProvider)
+	if found.contacted && !notFound {
+		return found
+	}
+	mayMissLostCall := notFound && e.provider.Lost(searchedAt.Add(-g.Timeout-SearchLag))
+	if granted && mayMissLostCall {
 		return found
 	}
 
@@ -345,7 +349,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	// The provider may only object to a duplicate, unless it has no trace of the first call.
-	neverArrived := errors.Is(found.err, ErrNotAtProvider) && e.searchShowsFirstCall(&g, searchedAt)
+	neverArrived := notFound && e.searchShowsFirstCall(&g, searchedAt)
 	if neverArrived && g.Repeat.Window == 0 {
 		return r
 	}

@@ -223,3 +223,38 @@ func TestRestore_TakesAWaitingRootForNoLoss(t *testing.T) {
 		r.wantAfter(5*time.Minute, saga.Completed, "charge ship", 1)
 	})
 }
+
+func TestCallAgain_WaitsUntilALostCallIsSearchable(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		ship := s.call("ship", func(op *operation) { op.Timeout = 10 * time.Minute })
+		r := s.deploy(ship)
+		r.restore(r.backupBefore("ship"))
+		r = s.deploy(ship)
+		r.wantAfter(5*time.Minute, saga.Running, "charge", 1)
+
+		r.act(admin.CallAgain, "ship")
+		r.wantAfter(time.Minute, saga.Running, "charge", 1)
+		r.wantAfter(20*time.Minute, saga.Completed, "charge ship", 1)
+	})
+}
+
+func TestCallAgain_DoesNotRefundWhileTheShipmentCannotBeSearched(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		ship := s.call("ship", func(op *operation) {
+			op.Lookup = func(context.Context, string, order) (string, error) { return "", context.DeadlineExceeded }
+		})
+		r := s.deploy(s.write("pack", 0), ship)
+		backup := r.backupBefore("pack")
+		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
+
+		r.restore(backup)
+		s.reject("pack", refused)
+		r = s.deploy(s.write("pack", 0), ship)
+		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
+
+		r.act(admin.CallAgain, "refund")
+		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
+	})
+}
