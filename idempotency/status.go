@@ -19,9 +19,11 @@ const statusParameter = "idempotency=resolve"
 //	Idempotency-Key: K1
 //
 // If the key was never used, the check voids it: a delayed request with that key can never run, so
-// the client may safely start over. A voided key is stored permanently. A transactional route
-// deletes a used key after retryproof.Config.Retention.Results and cannot tell it from an unused one, so a
-// later check reports VOID, unless it carries Repeatability-First-Sent and deadline.Gate rejects it.
+// the client may safely start over.
+//
+// A deleted key would look unused, so a transactional route with this option stores its keys
+// permanently. After retryproof.Config.Retention.Results, a retry gets the status without the body. Keys
+// that were used before the route had the option still expire.
 //
 // The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
 // such as 409 "in-progress" or 503 "unknown". Without this option, a status check gets 400.

@@ -2,6 +2,7 @@ package idempotency_test
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -96,8 +97,9 @@ func TestStatusCheck_DuringTransactionPreventsCommit(t *testing.T) {
 
 func TestStatusCheck_ReportsExpiredKeyUntilItIsPruned(t *testing.T) {
 	t.Parallel()
-	w := newTx(t, respondWith(201, nil), idempotency.WithStatusCheck())
+	w := newTx(t, respondWith(201, nil))
 	w.send(req{key: "K1"})
+	w.next = w.keys.Tx(respondWith(201, nil), idempotency.WithStatusCheck()) // a later release
 	w.clock.Advance(2 * retention)
 	w.wantStatus(req{key: "K1"}, 200, succeeded)
 
@@ -105,4 +107,26 @@ func TestStatusCheck_ReportsExpiredKeyUntilItIsPruned(t *testing.T) {
 	w.db.beforeCommit = func() error { return errNotDone }
 	w.send(req{key: "K1"})
 	w.wantStatus(req{key: "K1"}, 200, succeeded)
+}
+
+func TestStatusCheck_KeyOutlivesItsResponse(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]retrytype.State{201: succeeded, 402: failed} {
+		w := newTx(t, respondWith(status, nil), idempotency.WithStatusCheck())
+		w.send(req{key: "K1"})
+		w.clock.Advance(2 * retention)
+		w.send(req{key: "K1"})
+
+		for range 2 {
+			w.runTasks(100 * retention)
+			w.wantStatus(req{key: "K1"}, 200, want)
+		}
+
+		replay := httptest.NewRecorder()
+		w.next.ServeHTTP(replay, req{key: "K1"}.request())
+		if replay.Code != status || replay.Header().Get(idempotency.HeaderBody) == "" {
+			t.Errorf("got %d with %v, want %d without the original body", replay.Code, replay.Header(), status)
+		}
+		w.wantRuns(1)
+	}
 }

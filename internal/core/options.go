@@ -29,6 +29,9 @@ type Options struct {
 	// Void makes Once void an unused key instead of running its function.
 	Void bool
 
+	// KeepKey makes Once keep its key for ever. Only the result expires.
+	KeepKey bool
+
 	// Values, if set, supplies context values to an operation's Call that serves a live request.
 	Values context.Context
 }
@@ -71,6 +74,11 @@ func WithRejection(err error) Option {
 // WithVoid sets Options.Void.
 func WithVoid() Option {
 	return func(o *Options) { o.Void = true }
+}
+
+// WithKeepKey sets Options.KeepKey.
+func WithKeepKey(keep bool) Option {
+	return func(o *Options) { o.KeepKey = keep }
 }
 
 // WithValues sets Options.Values.

@@ -193,6 +193,9 @@ type Guard struct {
 	// RedactedResult replaces Result when an operator erases the caller's data. It may be nil.
 	RedactedResult []byte
 
+	// KeepsKey is set if a record of retryproof.Once loses only its result when it expires.
+	KeepsKey bool
+
 	// ExpiresAt is when the guard shrinks to a tombstone. It is zero until the state is final, and if
 	// the guard is kept forever.
 	ExpiresAt time.Time

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -39,7 +40,7 @@ var guards = store.NewTable("operations", guardColumns,
 ).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard).Disposable(leavesNothing)
 
 // leavesNothing reports whether the row is simply deleted when it expires. An operation leaves a tombstone.
-func leavesNothing(r *guardRow) bool { return r.guard.API == APIOnce }
+func leavesNothing(r *guardRow) bool { return r.guard.API == APIOnce && !r.guard.KeepsKey }
 
 var work = &scheduler.Table[guardRow]{
 	Table:       guards,
@@ -164,6 +165,7 @@ func (r *guardRow) expiryColumns(c *store.Columns) {
 	expiresAt := &g.ExpiresAt
 	if g.API == APIOnce {
 		g.ExpiresAt = r.prune
+		g.KeepsKey = r.deleteAt.Equal(scheduler.Never)
 		expiresAt = new(time.Time)
 	}
 	c.Time("expires_at", expiresAt)
@@ -181,9 +183,14 @@ func (r *guardRow) out() *Guard {
 func pruneGuard(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Time) bool {
 	passed := func(at time.Time) bool { return !at.IsZero() && !at.After(now) }
 	switch g := &r.guard; {
-	case passed(r.deleteAt), g.API == APIOnce:
+	case passed(r.deleteAt), leavesNothing(r):
 		t.Delete(tx, store.S(g.ID))
 		return true
+	case g.KeepsKey:
+		g.Result = g.RedactedResult
+		g.Scope = retrytype.Scope{}
+		g.Fingerprint = core.Shorten(g.Fingerprint)
+		r.prune = time.Time{}
 	case passed(g.ExpiresAt):
 		*r = guardRow{
 			guard:    Guard{ID: g.ID, State: g.State, Fingerprint: core.Shorten(g.Fingerprint)},
