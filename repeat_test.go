@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -193,4 +194,28 @@ func TestCallAgain_WaitsWhileTheLookupFails(t *testing.T) {
 		m.must(m.op.Resolve(t.Context(), m.op.ID(scope), failed))
 		m.after(time.Hour, 1, retrytype.StateFailed)
 	}
+}
+
+func TestWithin_WaitsWhileAnotherClockIsPastTheWindow(t *testing.T) {
+	t.Parallel()
+	u := newTopUp(newApp(t))
+	u.wantUnknown(u.doWith(errBoom))
+
+	u.call = func() error { return nil }
+
+	ahead := clocktest.New(start.Add(month))
+	other := newTopUp(u.replica(func(c *retryproof.Config) { c.Clock = ahead }))
+	for range 10 {
+		ahead.Advance(time.Minute)
+		other.wantStep("manifest", 0)
+		u.wantStep("manifest", 0)
+		u.recoverAfter(time.Minute, 0)
+		u.wantUnknown(u.do())
+	}
+	equal(t, "calls", len(u.keys), 1)
+	u.wantLog("ahead_by=")
+
+	// The other replica has stopped, so its clock no longer counts.
+	u.recoverAfter(20*time.Minute, 1)
+	equal(t, "calls", len(u.keys), 2)
 }

@@ -113,6 +113,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.engine = engine.New(c.withKeyStore(r.records), r.provider(), engine.Config{
 		Deadline:        op.Timeout,
 		Margin:          c.config.ClockSkew,
+		ClockLead:       c.manifest.ClockLead,
 		ResponseTTL:     c.config.Retention.Results,
 		WriteTimeout:    max(c.config.Timeout, minWriteTimeout),
 		RecoveryTimeout: op.Recovery.Timeout,

@@ -256,8 +256,20 @@ func reasonOf(f Finding, err error) Reason {
 	return ReasonError
 }
 
+var errClocksDiffer = errors.New("the call was not repeated, because its window has closed by another replica's clock")
+
 // repeat repeats a call that the provider deduplicates, and falls back to a lookup.
 func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) result {
+	// If this clock is the wrong one, the provider may have forgotten the key. If the other is, a later
+	// attempt makes the call.
+	latest := e.config.Clock.Now().Add(e.config.ClockLead())
+	if !g.deduplicated(g.Repeat, latest) {
+		if a.request != nil {
+			return result{}
+		}
+		return e.lookUp(ctx, g, result{err: errClocksDiffer})
+	}
+
 	r := e.send(ctx, a, g, call)
 	switch {
 	case r.State == Failed && !r.CoversEarlierCalls:

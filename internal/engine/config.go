@@ -22,6 +22,9 @@ type Config struct {
 	// Margin allows for clock skew: a lease is taken over only this long after it has expired.
 	Margin time.Duration
 
+	// ClockLead returns how far another replica's clock is known to be ahead. It performs no I/O.
+	ClockLead func() time.Duration
+
 	// ResponseTTL is how long a completed [Claim] caches the operation's result for retries.
 	ResponseTTL time.Duration
 

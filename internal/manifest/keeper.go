@@ -65,6 +65,8 @@ type state struct {
 	manifest *Manifest // as of the latest Renew, or nil
 	rejected error     // the result of the latest comparison
 	halted   error
+
+	lead lead
 }
 
 // pass is a comparison that the release has passed.
@@ -228,6 +230,8 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 	if err != nil {
 		return nil, err
 	}
+	k.compareClock(own.RunAt)
+
 	if release.Homes != "" && !own.established() {
 		if err := k.BeforeRegion(ctx); err != nil {
 			return nil, err
