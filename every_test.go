@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -288,4 +290,20 @@ func TestEvery_RunsEachDateOnceAfterAChangeOfLocation(t *testing.T) {
 		}
 		equal(t, "days", fmt.Sprint(days), "[1 2 3 4 5]")
 	}
+}
+
+func TestEvery_RunInTheFutureIsReported(t *testing.T) {
+	t.Parallel()
+	a := newApp(t).withJob(hourly)
+	failing := func() bool { return slices.Contains(admin.New(a.Client).FailingTasks(time.Minute), jobTask) }
+
+	ahead := clocktest.New(start.Add(3 * time.Hour))
+	a.replica(func(c *retryproof.Config) { c.Clock = ahead }).withJob(hourly)
+	a.runJobAfter(time.Hour)
+	equal(t, "failing", failing(), true)
+	a.wantLog("next_run=")
+
+	a.runJobAfter(3 * time.Hour)
+	equal(t, "failing", failing(), false)
+	a.wantRuns("01/01:00 01/02:00 01/03:00 01/04:00")
 }

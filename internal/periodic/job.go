@@ -66,10 +66,24 @@ func (j *Job) Add(s *scheduler.Scheduler) {
 // Task returns the name of the job's task.
 func (j *Job) Task() string { return Kind + ":" + j.Name }
 
-// FailingSince reports whether the job's attempts in all processes have been failing since t.
+// FailingSince reports whether the job's attempts in all processes have been failing since t, or a wrong
+// clock keeps it from running.
 func (j *Job) FailingSince(t time.Time) bool {
 	p := j.seen.Load()
-	return p != nil && p.failing() && !p.triedAt.After(t)
+	if p == nil {
+		return false
+	}
+	if j.ranAhead(p) {
+		return true
+	}
+	return p.failing() && !p.triedAt.After(t)
+}
+
+// ranAhead reports whether a replica has run the job at a time that is still in the future. The job then
+// waits for that time. Moving it back would commit some times twice.
+func (j *Job) ranAhead(p *plan) bool {
+	latest := j.queue.Clock.Now().Add(j.queue.Skew + time.Minute)
+	return p.last.After(latest) || p.triedAt.After(latest)
 }
 
 func (j *Job) key() []store.Value { return []store.Value{store.S(j.queue.Service), store.S(j.Name)} }
@@ -91,6 +105,10 @@ func (j *Job) prepare(ctx context.Context) error {
 	j.seen.Store(p)
 	if p == nil {
 		return j.create(ctx)
+	}
+	if j.ranAhead(p) {
+		q.Logger.Error("a replica whose clock is ahead has run a scheduled job, which now waits for that time; "+
+			"correct the clocks, and see docs/library/schedules.md", Kind, j.Name, "next_run", p.NextAt)
 	}
 	if p.failing() {
 		q.Wake().Expect(recheck)
