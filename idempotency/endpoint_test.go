@@ -309,3 +309,22 @@ func TestWithEndpoint_ComparesPathWhateverTheRouter(t *testing.T) {
 		}
 	})
 }
+
+func TestEndpoint_NewRewriteDoesNotRunARetry(t *testing.T) {
+	t.Parallel()
+	eachHandlerMode(t, func(t *testing.T, m mode) {
+		w := m.fixture(t, idempotency.Config{}, ok("paid"))
+		wantStored(t, w.send(req{key: "K1", url: "/orders"}), 200, false)
+
+		route := w.next
+		w.next = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+			r.URL.Path = "/v2/purchases"
+			route.ServeHTTP(rw, r)
+		})
+		wantResponse(t, w.send(req{key: "K1", url: "/orders"}), 422, retrytype.CodeKeyReused)
+		w.wantRuns(1)
+
+		wantStored(t, w.send(req{key: "K2", url: "/orders"}), 200, false)
+		wantStored(t, w.send(req{key: "K2", url: "/orders"}), 200, true)
+	})
+}

@@ -96,7 +96,7 @@ func (x *exchange) checkNesting() error {
 	}
 
 	// A request for another endpoint comes from a handler that has begun its work.
-	if nested && fingerprint.Endpoint(outer.r) == fingerprint.Endpoint(x.r) {
+	if nested && fingerprint.Target(outer.r) == fingerprint.Target(x.r) {
 		outer.wrapsRoute.Store(true)
 	}
 	return misconfigured("the route is nested inside another idempotent route or a transaction; move it outside")

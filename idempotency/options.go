@@ -88,8 +88,8 @@ func (level isolation) apply(o *options) {
 // WithEndpoint sets the function that names a request's endpoint. Idempotency keys are scoped by
 // endpoint, so the same key on two endpoints identifies two different requests.
 //
-// The default is the method and path, such as "POST /orders/1/cancel", including any prefix removed
-// by http.StripPrefix. It ignores differences in percent-encoding, dot segments, and repeated or
+// The default is the method and the path that the client sent, such as "POST /orders/1/cancel", before
+// any rewrite. It ignores differences in percent-encoding, dot segments, and repeated or
 // trailing slashes. It also ignores the host, because a retry may use another host name.
 //
 // Set it if host names identify different tenants, or if the router has other aliases for a route,

@@ -210,7 +210,7 @@ func (c *call) timeFor(pause time.Duration) bool {
 func (t *Transport) fingerprint(r *http.Request, body replayBody) (retrytype.Fingerprint, error) {
 	fields := []retrytype.Field{
 		retrytype.Text("server", strings.ToLower(r.URL.Scheme+"://"+r.URL.Host)),
-		retrytype.Text("endpoint", fingerprint.Endpoint(r)),
+		retrytype.Text("endpoint", fingerprint.Target(r)),
 	}
 	fields = fingerprint.AppendQuery(fields, r.URL)
 

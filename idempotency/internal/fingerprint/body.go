@@ -49,6 +49,8 @@ func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoin
 	}
 	if endpoint != "" {
 		fields = appendParameters(fields, r, endpoint)
+	} else {
+		fields = appendRewrite(fields, r)
 	}
 	return retrytype.FingerprintOf(AppendQuery(fields, r.URL)...), nil
 }

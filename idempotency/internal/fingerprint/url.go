@@ -10,33 +10,56 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Endpoint returns the method and normalized path of r, such as "POST /orders/1/cancel".
+// Endpoint returns the method of r and the normalized path that its client sent, such as
+// "POST /orders/1/cancel".
 //
-// It does not use the route pattern, so the result is the same inside and outside a router and
-// does not change when routes are reorganized.
+// It uses neither the route pattern nor a rewritten path, so the result is the same inside and outside
+// a router and does not change when routes are reorganized.
 func Endpoint(r *http.Request) string {
+	return strings.ToUpper(r.Method) + " " + sentPath(r)
+}
+
+// Target is like [Endpoint], but follows a rewrite of the path.
+func Target(r *http.Request) string {
 	return strings.ToUpper(r.Method) + " " + fullPath(r)
+}
+
+// sentPath returns the normalized path of the request line, or that of r.URL if there is none.
+func sentPath(r *http.Request) string {
+	escaped := r.URL.EscapedPath()
+	target, _, _ := strings.Cut(r.RequestURI, "?")
+	if target == escaped {
+		return normalizePath(escaped)
+	}
+
+	u, err := url.ParseRequestURI(target)
+	if err != nil {
+		return normalizePath(escaped)
+	}
+	return normalizePath(u.EscapedPath())
 }
 
 // fullPath returns the normalized path of r, including any prefix that http.StripPrefix or similar
 // middleware has removed. If the path was rewritten in any other way, the rewritten path is used.
 func fullPath(r *http.Request) string {
-	escaped := r.URL.EscapedPath()
-	current := normalizePath(escaped)
-
-	target, _, _ := strings.Cut(r.RequestURI, "?")
-	if target == escaped {
-		return current
-	}
-
-	u, err := url.ParseRequestURI(target)
-	if err != nil {
-		return current
-	}
-	if original := normalizePath(u.EscapedPath()); strings.HasSuffix(original, current[1:]) {
-		return original
+	sent, current := sentPath(r), normalizePath(r.URL.EscapedPath())
+	if strings.HasSuffix(sent, current[1:]) {
+		return sent
 	}
 	return current
+}
+
+// appendRewrite appends a fingerprint field for a rewritten path. Middleware may have put a tenant or a
+// resource there, and a request for one must not get the response for another.
+func appendRewrite(fields []retrytype.Field, r *http.Request) []retrytype.Field {
+	if r.RequestURI == r.URL.EscapedPath() {
+		return fields
+	}
+	rewritten := fullPath(r)
+	if rewritten == sentPath(r) {
+		return fields
+	}
+	return append(fields, retrytype.Text("rewritten", rewritten))
 }
 
 // normalizePath maps the spellings that routers treat as one path to one string. It normalizes
