@@ -176,7 +176,10 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	case err == nil:
 		b.batch.First = first
 		b.batch.Overhead = c.config.Clock.Now().Sub(opts.Now) - handling
-		if m := b.messages[0]; m.shardKey == m.Headers[core.ShardKeyHeader] {
+
+		// The acknowledgement can check only the records on the message's own shard.
+		m := b.messages[0]
+		if m.shardKey == m.Headers[core.ShardKeyHeader] || !c.control.Scheduler.Sharded() {
 			b.batch.Records = records
 		}
 		return nil

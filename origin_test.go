@@ -184,3 +184,22 @@ func TestKeyStore_ReplaysNoSuccessWhoseRecordWasLost(t *testing.T) {
 		equal(t, "calls", m.calls, 1)
 	}
 }
+
+func TestDatabaseQueue_DeliversAgainUnderAnotherShardKey(t *testing.T) {
+	t.Parallel()
+	a := newApp(t, func(c *retryproof.Config) { c.Topology.ShardKey = retryproof.ShardByCaller() })
+	a.must(a.Subscribe("credit", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+		return credit(ctx, tx, "bob", 1)
+	}, retryproof.ShardByHeader("payee")))
+	a.must(a.Transact(retryproof.WithShardKey(t.Context(), "ann"), func(ctx context.Context, tx store.DB) error {
+		return a.Publish(ctx, tx, retryproof.Event{Type: "paid", Headers: map[string]string{"payee": "bob"}})
+	}))
+
+	a.db.on("inbox.apply", func(call func() error) error {
+		defer a.snapshot()()
+		return call()
+	})
+	a.drainFor(time.Minute)
+	equal(t, "the failover happened", a.db.intercept == nil, true)
+	a.wantBalance("bob", 1)
+}
