@@ -256,8 +256,20 @@ func reasonOf(f Finding, err error) Reason {
 	return ReasonError
 }
 
+var errClocksDiffer = errors.New("the call was not repeated, because its window has closed by another replica's clock")
+
 // repeat repeats a call that the provider deduplicates, and falls back to a lookup.
 func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) result {
+	// If this clock is the wrong one, the provider may have forgotten the key. If the other is, a later
+	// attempt makes the call.
+	latest := e.config.Clock.Now().Add(e.config.ClockLead())
+	if !g.deduplicated(g.Repeat, latest) {
+		if a.request != nil {
+			return result{}
+		}
+		return e.lookUp(ctx, g, result{err: errClocksDiffer})
+	}
+
 	r := e.send(ctx, a, g, call)
 	switch {
 	case r.State == Failed && !r.CoversEarlierCalls:
@@ -322,11 +334,15 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 
 	searchedAt := e.config.Clock.Now()
 
-	// An operator who asks for the call has accepted a copy, even if the search is down.
+	// A search that fails might have found the call. An operator's request then stays open for the
+	// next attempt, as it does until the search would show a call that the database has lost.
 	found := e.lookUp(ctx, g, result{})
-	switch {
-	case !found.contacted, errors.Is(found.err, ErrNotAtProvider):
-	case found.err == nil, !found.WaitUntil.IsZero(), !granted:
+	notFound := errors.Is(found.err, ErrNotAtProvider)
+	if found.contacted && !notFound {
+		return found
+	}
+	mayMissLostCall := notFound && e.provider.Lost(searchedAt.Add(-g.Timeout-SearchLag))
+	if granted && mayMissLostCall {
 		return found
 	}
 
@@ -345,7 +361,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	// The provider may only object to a duplicate, unless it has no trace of the first call.
-	neverArrived := errors.Is(found.err, ErrNotAtProvider) && e.searchShowsFirstCall(&g, searchedAt)
+	neverArrived := notFound && e.searchShowsFirstCall(&g, searchedAt)
 	if neverArrived && g.Repeat.Window == 0 {
 		return r
 	}
