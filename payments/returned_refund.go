@@ -12,13 +12,13 @@ import (
 // escaped ID cannot contain it.
 const returnSeparator = "\x00"
 
-// withReturn adds to a successful reply that the refund r was returned, if it was. The commit then
-// books both, so the refund never appears to have reached the buyer.
-func (r Record) withReturn(ref string, err error) (string, error) {
-	if err != nil || !r.returned {
-		return ref, err
+// success returns the reply for a successful record: the processor's ID, and whether a refund was
+// returned. The commit then books both, so the refund never appears to have reached the buyer.
+func (r Record) success() string {
+	if !r.returned {
+		return r.Ref
 	}
-	return ref + returnSeparator + cmp.Or(r.Code, "unknown"), nil
+	return r.Ref + returnSeparator + cmp.Or(r.Code, "unknown")
 }
 
 // referenceOf returns the processor's ID in an operation's reply.

@@ -69,6 +69,10 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		s.hops.Count(retrytype.ID(id), hops.Webhook, result)
 	}
 
+	if reported.returned && result == string(retryproof.ReportApplied) {
+		return result, nil // the refund's commit has booked the reversal
+	}
+
 	// This follows the report, so that it also sees a success that has raced with the report.
 	reversal, err := s.reversalOf(ctx, event.Refund)
 	if reversal.PaymentID == "" {
@@ -188,6 +192,9 @@ func (o *Operation) Report(
 	wasChallenged := o == o.s.Charges && !stored.WaitUntil.IsZero()
 	if justSucceeded && wasChallenged {
 		o.s.countPassed(stored.Input)
+	}
+	if justSucceeded && reported.returned {
+		o.s.deps.Metrics.Add("retryproof_adjustments_total", 1, "type", EventRefundReversed)
 	}
 	switch {
 	case result != retryproof.ReportIgnored:

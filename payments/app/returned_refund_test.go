@@ -25,9 +25,10 @@ func (p pendingRefunds) Refund(ctx context.Context, r psp.RefundRequest) (psp.Re
 func TestReturnedRefund_IsNotReportedAsSucceeded(t *testing.T) {
 	t.Parallel()
 	for name, learn := range map[string]func(*world){
-		"retry":    func(*world) {},
-		"webhook":  func(w *world) { w.postWebhooks() },
-		"recovery": func(w *world) { w.recoverFor(time.Minute) },
+		"retry":          func(*world) {},
+		"webhook":        func(w *world) { w.postWebhooks() },
+		"recovery":       func(w *world) { w.recoverFor(time.Minute) },
+		"reconciliation": func(w *world) { w.reconcileAll(true) },
 		"lookup": func(w *world) {
 			w.clock.Advance(25 * time.Hour)
 			w.recoverFor(time.Minute)
@@ -35,7 +36,7 @@ func TestReturnedRefund_IsNotReportedAsSucceeded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world) { w.deps.PSP = pendingRefunds{w.psp} })
+			w := newWorld(t, withLister, func(w *world) { w.deps.PSP = pendingRefunds{w.psp} })
 			w.send(payWith("pm_card_refundFail"))
 			want(t, w.send(refundK1("a", "3000")), 202, "")
 			w.clock.Advance(time.Minute)
@@ -48,6 +49,24 @@ func TestReturnedRefund_IsNotReportedAsSucceeded(t *testing.T) {
 			w.wantProcessorBalance(3000)
 			w.wantConflicts(0)
 		})
+	}
+}
+
+func TestReturnedRefund_IsRebuiltWithItsReversal(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withLister)
+	w.send(payWith("pm_card_refundFail"))
+	restore := w.backUp()
+	want(t, w.send(refundK1("a", "3000")), 201, "")
+	restore()
+
+	w.reconcileAll(true)
+	refunds, err := w.system.Reader().Refunds(t.Context(), idOf("u1", keyK1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(refunds) != 1 || !refunds[0].Reversed() {
+		t.Errorf("got %+v, want one reversed refund", refunds)
 	}
 }
 

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -46,7 +48,21 @@ func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error 
 	if err := compareListed(ctx, r, from, to, r.deps.Lister.ListDisputes, r.system.DisputeMovement); err != nil {
 		return err
 	}
-	return compareListed(ctx, r, from, to, r.deps.Lister.ListRefunds, r.system.RefundMovement)
+	return compareListed(ctx, r, from, to, r.deps.Lister.ListRefunds, r.refundMovement)
+}
+
+// refundMovement is like [payments.System.RefundMovement], but first finishes a refund that was
+// returned while its outcome was unknown. The comparison of refunds would settle it as a plain success.
+func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (payments.Movement, error) {
+	record := payments.RefundRecord(refund)
+	if r.settle && refund.Returned && r.owns(record) {
+		report := retryproof.Report[string]{Source: "reconciliation"}
+		_, err := r.refunds.Report(ctx, record.LocalID(), report, record)
+		if err != nil && !errs.IsNotFound(err) { // a lost refund is rebuilt in its turn
+			return payments.Movement{}, err
+		}
+	}
+	return r.system.RefundMovement(ctx, refund)
 }
 
 func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
