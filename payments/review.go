@@ -110,18 +110,20 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 
 	// Rebuilt refunds are not compared with each other. They were made before the loss, when the
 	// database still rejected every voided key, so all of them were intended.
-	earlier := map[int64]retrytype.ID{}
-	for _, r := range rebuilt {
-		earlier[r.Amount] = r.ID
+	//
+	// Amounts prove nothing, because a refund may be voided in order to correct its amount.
+	var earlier retrytype.ID
+	if len(rebuilt) > 0 {
+		earlier = rebuilt[len(rebuilt)-1].ID
 	}
 	for _, r := range newer {
-		if other, ok := earlier[r.Amount]; ok {
+		if earlier != "" {
 			details = append(details,
-				fmt.Sprintf("refunds %s and %s have the same amount, and one may have been "+
-					"voided in commits that the database has lost; "+
-					"check with the caller that both were wanted", other, r.ID))
+				fmt.Sprintf("refund %s follows %s, and one of this payment's refunds may have been "+
+					"voided and replaced in commits that the database has lost; "+
+					"check with the caller that all were wanted", r.ID, earlier))
 		} else if s.lost(r.CreatedAt.Add(-delayedRequest)) {
-			earlier[r.Amount] = r.ID
+			earlier = r.ID
 		}
 	}
 

@@ -31,6 +31,7 @@ func TestRebuild_VoidedRefundBesideItsReplacementIsAConflict(t *testing.T) {
 			restore := w.backUp()
 			voided := w.send(request{path: pathK1 + "/refunds/resolve", key: "a"})
 			wantFields(t, voided, http.StatusOK, map[string]any{"state": "VOID"})
+			w.send(request{path: pathK1 + "/refunds/resolve", key: "c"})
 			if replacementLost {
 				want(t, w.send(lostRefund("b")), http.StatusCreated, "")
 			}
@@ -43,6 +44,10 @@ func TestRebuild_VoidedRefundBesideItsReplacementIsAConflict(t *testing.T) {
 			want(t, w.send(lostRefund("a")), http.StatusCreated, "") // the delayed request
 			w.deliver()
 			w.wantConflicts(1)
+
+			want(t, w.send(refundK1("c", "700")), http.StatusCreated, "") // one for another amount
+			w.deliver()
+			w.wantConflicts(2)
 		})
 	}
 }
@@ -92,6 +97,25 @@ func TestRebuild_HeldRefundYieldsToItsReplacement(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRebuild_HeldRefundBesideAnotherAmountIsAConflict(t *testing.T) {
+	t.Parallel()
+	eachLoss(t, func(t *testing.T, w *world, _ *bool, lose func(func())) {
+		w.send(request{key: keyK1})
+		w.faultRefund(pspemulator.LoseRequest, 0)
+		want(t, w.send(refundK1("a", "1000")), http.StatusAccepted, "")
+		restore := w.backUp()
+
+		w.clock.Advance(10 * time.Second)
+		want(t, w.send(refundK1("b", "700")), http.StatusCreated, "")
+		lose(restore)
+
+		w.catchUp()
+		w.wantConflicts(1)
+
+		want(t, w.send(refundK1("a", "1000")), http.StatusAccepted, "") // a retry does not send it
+	})
 }
 
 func TestRebuild_SecondPaymentOfAnOrderIsStillTheDuplicate(t *testing.T) {

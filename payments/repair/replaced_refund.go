@@ -16,7 +16,7 @@ import (
 // reached the processor, because t may have replaced one whose end was lost.
 //
 // One that does not fit beside t must have ended, or t would have been rejected. It fails now, which
-// releases its amount. One for the same amount that does fit opens a conflict.
+// releases its amount. One that does fit opens a conflict, since a replacement can have any amount.
 func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, source string) error {
 	open, left, err := s.openRefundsBeside(ctx, t)
 	if err != nil {
@@ -37,7 +37,7 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 			failure := &retryproof.Failure{Code: psp.Requested.DeclineCode()}
 			_, err = s.refunds.Runner.Report(ctx, refund.ID,
 				retryproof.Report[string]{Source: source, Err: failure})
-		case refund.Amount == t.Amount:
+		default:
 			err = s.recordConflict(ctx, t.PaymentID, source, fmt.Sprintf("refund %s may have been voided and "+
 				"replaced by %s in commits that the database has lost; check with the caller before sending it",
 				refund.ID, t.RefundID))
