@@ -32,7 +32,7 @@ type Proxy struct {
 	log     *slog.Logger
 	metrics *server.Metrics
 	client  *retryproof.Client[*store.Tx]
-	state   state
+	state   *state
 
 	transport *http.Transport
 	singleUse *http.Transport // transport for deduplicated requests; never reuses a connection
@@ -77,7 +77,7 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 		config:  config,
 		log:     log,
 		metrics: server.NewMetrics(metricHelp),
-		state:   state{db: db, service: config.service()},
+		state:   newState(db, config.service()),
 	}
 
 	if p.transport, err = config.newTransport(); err != nil {
@@ -132,6 +132,9 @@ func (p *Proxy) protect() (err error) {
 		FingerprintSecrets: config.secrets,
 	})
 	if err != nil {
+		return err
+	}
+	if err := p.state.addTasks(p.client); err != nil {
 		return err
 	}
 

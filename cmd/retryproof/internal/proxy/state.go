@@ -2,8 +2,11 @@ package proxy
 
 import (
 	"context"
+	"maps"
+	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -46,6 +49,33 @@ func Tables() []*store.Schema { return []*store.Schema{marks.Schema} }
 type state struct {
 	db      store.DB
 	service string
+
+	mu sync.Mutex
+
+	// unstored holds the timestamps of advance that the database has not taken yet. They count in
+	// this process meanwhile. They cannot pile up in an outage, when no request is forwarded.
+	unstored map[markID]time.Time
+
+	pruned string // the subject after which prune goes on
+}
+
+type markID struct{ kind, subject string }
+
+func newState(db store.DB, service string) *state {
+	return &state{db: db, service: service, unstored: map[markID]time.Time{}}
+}
+
+// addTasks has client store and prune the timestamps in the background.
+func (s *state) addTasks(client *retryproof.Client[*store.Tx]) error {
+	if err := client.AddTask(retryproof.Task{Name: "marks:store", RunOnce: s.flush}); err != nil {
+		return err
+	}
+	return client.AddTask(retryproof.Task{
+		Name:     "marks:prune",
+		RunOnce:  s.prune,
+		Interval: time.Minute,
+		Drain:    true,
+	})
 }
 
 const stateTimeout = 5 * time.Second
@@ -53,29 +83,73 @@ const stateTimeout = 5 * time.Second
 // get returns a timestamp that the proxy instances share through the database, or the zero time if
 // there is none. kind selects its meaning, such as markBusyUntil, and subject identifies the
 // request or upstream lookup query that it is about.
-func (s state) get(ctx context.Context, kind, subject string) (time.Time, error) {
+func (s *state) get(ctx context.Context, kind, subject string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 
+	local := s.local(kind, subject) // first, because it may be stored and dropped during the read
 	m, err := marks.Find(ctx, s.db, store.S(s.service), store.S(kind), store.S(subject))
-	if m == nil {
-		return time.Time{}, err
+	if m == nil || local.After(m.at) {
+		return local, err
 	}
 	return m.at, nil
 }
 
+// local returns the timestamp that this process has yet to store, or the zero time.
+func (s *state) local(kind, subject string) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.unstored[markID{kind, subject}]
+}
+
 // advance moves the shared timestamp identified by kind and subject forward to at; it keeps a later
 // one. It ignores the cancellation of ctx, because it is also called just after a request has timed
-// out.
-func (s state) advance(ctx context.Context, kind, subject string, at time.Time) error {
-	_, err := s.advanceFrom(ctx, kind, subject, at, at)
-	return err
+// out. After an error, [state.flush] tries again.
+func (s *state) advance(ctx context.Context, kind, subject string, at time.Time) error {
+	id := markID{kind, subject}
+	s.mu.Lock()
+	if at.After(s.unstored[id]) {
+		s.unstored[id] = at
+	}
+	s.mu.Unlock()
+
+	if _, err := s.advanceFrom(ctx, kind, subject, at, at); err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unstored[id].Equal(at) {
+		delete(s.unstored, id)
+	}
+	return nil
+}
+
+// flush stores the timestamps whose write has failed.
+func (s *state) flush(ctx context.Context) (int, error) {
+	s.mu.Lock()
+	unstored := maps.Clone(s.unstored)
+	s.mu.Unlock()
+
+	for id, at := range unstored { // order: the rows are independent
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		if err := s.advance(ctx, id.kind, id.subject, at); err != nil {
+			return 0, err
+		}
+	}
+	return len(unstored), nil
 }
 
 // advanceFrom is a compare-and-set on the shared timestamp identified by kind and subject. If the
-// stored timestamp is later than limit, it changes nothing and reports false. Otherwise it stores
+// timestamp is later than limit, it changes nothing and reports false. Otherwise it stores
 // at and reports true.
-func (s state) advanceFrom(ctx context.Context, kind, subject string, limit, at time.Time) (bool, error) {
+func (s *state) advanceFrom(ctx context.Context, kind, subject string, limit, at time.Time) (bool, error) {
+	if s.local(kind, subject).After(limit) {
+		return false, nil
+	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 	defer cancel()
 
@@ -87,4 +161,55 @@ func (s state) advanceFrom(ctx context.Context, kind, subject string, limit, at 
 		marks.Put(tx, &mark{service: s.service, kind: kind, subject: subject, at: at})
 		return true, nil
 	}, marks.At(key...))
+}
+
+const (
+	// busyRetention is how long a markBusyUntil is kept after its time. By then it holds back no
+	// attempt, even one with a slow lookup or a skewed clock.
+	busyRetention = 24 * time.Hour
+
+	pruneBatch = 1000
+)
+
+// prune deletes the expired rows in the next page of markBusyUntil. store.Prune would also expire
+// the results of lookup tests, which share the table.
+func (s *state) prune(ctx context.Context) (int, error) {
+	service, kind := store.S(s.service), store.S(markBusyUntil)
+	s.mu.Lock()
+	after := s.pruned
+	s.mu.Unlock()
+
+	page, err := marks.Rows(ctx, s.db, store.List{
+		Prefix: []store.Value{service, kind},
+		After:  []store.Value{service, kind, store.S(after)},
+		Limit:  pruneBatch,
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	s.mu.Lock()
+	s.pruned = ""
+	if len(page) == pruneBatch {
+		s.pruned = page[len(page)-1].subject
+	}
+	s.mu.Unlock()
+
+	now := time.Now()
+	expired := func(m *mark) bool { return m != nil && now.Sub(m.at) > busyRetention }
+	var keys []store.Key
+	for _, m := range page {
+		if expired(m) {
+			keys = append(keys, marks.At(service, kind, store.S(m.subject)))
+		}
+	}
+
+	deleted, err := store.Sweep(ctx, s.db, now, keys, func(tx *store.Tx, key store.Key) bool {
+		if !expired(marks.Get(tx, key.Values()...)) { // a rerun has renewed it
+			return false
+		}
+		marks.Delete(tx, key.Values()...)
+		return true
+	})
+	return len(deleted), err
 }
