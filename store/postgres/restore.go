@@ -19,28 +19,48 @@ import (
 // keys last. In between, a used idempotency key would look new, and could be inserted twice.
 //
 // So every statement requires its table's primary key, and the generation of the tables that the store
-// knows. The generation is the OID of the table of identities. The store moves to a new one only when
-// all tables are complete, and that changes its lineage.
+// knows. The generation is the file node of the table of identities, which changes in three ways:
+//
+//   - A restore recreates the table. The store moves to the new generation when all tables are complete,
+//     and that changes its lineage.
+//   - Maintenance, such as VACUUM FULL, moves the rows. The store goes on.
+//   - TRUNCATE empties it for a restore of only the data. Nothing shows when that is complete, so the
+//     store stays unusable.
+
+// origin tells the three apart.
+type origin struct {
+	oid, generation int64 // of the table of identities, or 0 if there is none
+
+	// insertedBy is the transaction that stored the installation ID. It is empty if there is no ID,
+	// and with Config.SkipSchemaCheck.
+	insertedBy string
+}
 
 // replacedTables is in the error of a statement that has found another generation.
 const replacedTables = "replaced tables"
 
 var errReplaced = sqltable.Reject(retrytype.CodeUnavailable,
 	"postgres: the store's tables have been replaced, as by pg_restore",
-	"retry; the store uses them as soon as they are complete",
+	"retry; the store uses them as soon as they are complete, or logs why it cannot",
+)
+
+var errTruncated = sqltable.Misconfigured(
+	"postgres: the store's tables have been truncated, as for pg_restore --data-only",
+	`stop the service, finish the restore, and record it with "retryproof admin restored"`,
+	nil,
 )
 
 // primaryKey returns the name that PostgreSQL gives to the primary key of t. It has at most 63 bytes.
 func primaryKey(t *store.Schema) string { return fmt.Sprintf("%.58s_pkey", t.Name) }
 
-// precondition implements sqltable.DB.Precondition. It has only constants, so PostgreSQL evaluates it
-// when it plans the statement. It plans again after any change to the table or its key.
+// precondition implements sqltable.DB.Precondition. It reads no rows. PostgreSQL looks up the
+// names when it plans the statement, and plans again after any change to the table or its key.
 func (d *database) precondition(t *store.Schema, generation int64) string {
 	hasKey := fmt.Sprintf("'%s%s'::regclass IS NOT NULL", d.Prefix, primaryKey(t))
 	if generation == 0 {
 		return hasKey
 	}
-	return fmt.Sprintf("%s AND (CASE WHEN '%s'::regclass::oid = '%d' THEN '1' ELSE '%s' END)::int = 1",
+	return fmt.Sprintf("%s AND (CASE WHEN pg_relation_filenode('%s') = '%d' THEN '1' ELSE '%s' END)::int = 1",
 		hasKey, d.Name(store.Identities), generation, replacedTables)
 }
 
@@ -58,15 +78,24 @@ func (d *database) checkPrimaryKeys(found sqltable.Found) error {
 	return nil
 }
 
-// readGeneration returns the generation of the tables, or 0 if there are none.
-func (d *database) readGeneration(ctx context.Context) (generation int64, _ error) {
+func (d *database) readOrigin(ctx context.Context) (origin, error) {
 	ctx, cancel := d.config.boundSetup(ctx)
 	defer cancel()
 
-	const query = `SELECT coalesce(max(c.oid::bigint), 0) FROM pg_class c
+	const query = `SELECT coalesce(max(c.oid::bigint), 0), coalesce(max(c.relfilenode::bigint), 0) FROM pg_class c
 		JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`
-	err := d.pool.QueryRow(ctx, query, d.config.Schema, store.Identities.Name).Scan(&generation)
-	return generation, setupError(err)
+	var o origin
+	err := d.pool.QueryRow(ctx, query, d.config.Schema, store.Identities.Name).Scan(&o.oid, &o.generation)
+	if err != nil {
+		return o, setupError(err)
+	}
+	if o.oid == 0 || d.config.SkipSchemaCheck {
+		return o, nil
+	}
+
+	inserter := "SELECT coalesce(max(xmin::text), '') FROM " + d.Name(store.Identities) + " WHERE value = $1"
+	err = d.pool.QueryRow(ctx, inserter, string(d.ID())).Scan(&o.insertedBy)
+	return o, setupError(err)
 }
 
 // watchTables has the tables inspected in the background if err calls for that.
@@ -86,20 +115,30 @@ func (d *database) statementError(err error) error {
 // followTables moves the store to the current generation, unless that is incomplete.
 func (d *database) followTables(ctx context.Context) error {
 	known := d.Generation.Load()
-	current, err := d.readGeneration(ctx)
+	current, err := d.readOrigin(ctx)
 	if err != nil {
 		return err
 	}
-	if current == 0 || current == known {
+	if current.generation == 0 {
 		return nil
 	}
 
-	if known != 0 {
+	switch previous := d.origin.Load(); {
+	case known == 0:
+	case current.oid != previous.oid:
 		if err := d.checkRestored(ctx); err != nil {
 			return err
 		}
+		if current.insertedBy == "" && !d.config.SkipSchemaCheck {
+			return errReplaced // It was read before the restore had loaded the rows.
+		}
+	case current.generation == known && previous.insertedBy != "":
+		return nil
+	case current.generation != known && current.insertedBy != previous.insertedBy:
+		return errTruncated
 	}
-	d.Generation.CompareAndSwap(known, current)
+	d.origin.Store(&current)
+	d.Generation.CompareAndSwap(known, current.generation)
 	return nil
 }
 
@@ -148,21 +187,20 @@ func (d *database) hasIdentity() string {
 const restoreRuns = `EXISTS (SELECT FROM pg_stat_activity
 	WHERE datname = current_database() AND application_name = 'pg_restore')`
 
-// awaitRestore waits while the database has no tables and pg_restore is connected to it. Creating them
-// would begin a new installation, which knows none of the earlier requests.
+// awaitRestore waits while pg_restore is connected to the database. Tables that look complete may still
+// lack rows, or the application's indexes and triggers. Creating missing ones would begin a new
+// installation, which knows none of the earlier requests.
 func (d *database) awaitRestore(ctx context.Context) error {
-	const query = "SELECT to_regclass($1) IS NULL AND " + restoreRuns
-
 	for {
 		var restoring bool
 		setup, cancel := d.config.boundSetup(ctx)
-		err := d.pool.QueryRow(setup, query, d.Name(store.Identities)).Scan(&restoring)
+		err := d.pool.QueryRow(setup, "SELECT "+restoreRuns).Scan(&restoring)
 		cancel()
 		if err != nil || !restoring {
 			return setupError(err)
 		}
 
-		d.config.Logger.Warn("postgres: waiting for pg_restore before creating the store's tables")
+		d.config.Logger.Warn("postgres: waiting for pg_restore to disconnect from the database")
 		if err := clock.System().Sleep(ctx, time.Second); err != nil {
 			return retrytype.Reject(retrytype.CodeUnavailable, "postgres: pg_restore is still running", err)
 		}

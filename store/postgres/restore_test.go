@@ -159,6 +159,10 @@ func TestRestore_ChangesTheLineageInEveryProcess(t *testing.T) {
 	if got := core.Lineage(open(t, d.config)); got != before {
 		t.Errorf("maintenance has changed the lineage from %s to %s", before, got)
 	}
+	d.awaitUsable()
+	if got := core.Lineage(d.native); got != before {
+		t.Errorf("maintenance has changed a running store's lineage from %s to %s", before, got)
+	}
 
 	d.restore("--clean", "--single-transaction")
 	d.awaitUsable()
@@ -202,6 +206,39 @@ func TestRestore_LastsUntilPgRestoreDisconnects(t *testing.T) {
 		}
 	}
 
+	starting, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	if s, err := postgres.Open(starting, d.config); err == nil {
+		_ = s.Close()
+		t.Error("a new process has started while pg_restore is connected")
+	}
+
 	must(t, restoring.Close(t.Context()))
 	d.awaitUsable()
+}
+
+func TestRestore_TruncatedTablesAreNotUsedUntilARestart(t *testing.T) {
+	t.Parallel()
+	d := newDumped(t)
+	wantRejected := func(stage string) {
+		watching, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		for watching.Err() == nil {
+			for name, use := range d.uses() {
+				if use() == nil {
+					t.Fatalf("%s: %s succeeded", stage, name)
+				}
+			}
+		}
+	}
+
+	runStatement(t, d.config.URL, "TRUNCATE "+d.config.Schema+".identities, "+d.config.Schema+".test_claims")
+	wantRejected("empty tables")
+	d.restore("--data-only", "--table=identities")
+	wantRejected("one loaded table")
+
+	d.restore("--data-only", "--table=test_claims")
+	if owner, err := claim(t.Context(), open(t, d.config), "paid", "second"); owner != "first" {
+		t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
+	}
 }

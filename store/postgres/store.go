@@ -50,7 +50,8 @@ type database struct {
 	original  *pgxpool.Config // unmodified pool configuration, used to look for a new primary
 	connected atomic.Bool     // true once database.pool is set and background goroutines may use it
 	primary   atomic.Pointer[primary]
-	probing   sync.Map // set of hosts that are being checked to see if one is the new primary
+	origin    atomic.Pointer[origin] // of the tables; set before Generation
+	probing   sync.Map               // set of hosts that are being checked to see if one is the new primary
 	monitor   monitor
 }
 
@@ -80,7 +81,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 //
 // New fails if the server is a read replica, if tables are missing and [Config.Migrate] is not set,
 // if the role lacks a privilege on one of them, if a pooler loses the pool's prepared statements,
-// or if [Config.Schema] is the pool's default schema.
+// or if [Config.Schema] is the pool's default schema. It waits while pg_restore is connected to the database.
 func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error) {
 	if pool == nil || config.URL != "" {
 		return nil, store.Invalid("postgres: New requires a pool and an empty Config.URL; use Open for a URL")
@@ -196,6 +197,9 @@ func (s *Store) initialize(ctx context.Context) error {
 	if d.settings.noFsync {
 		d.config.Logger.Warn("postgres: fsync is off, so a power failure can lose commits and repeat requests; turn it on")
 	}
+	if err := d.awaitRestore(ctx); err != nil {
+		return err
+	}
 	err := sqltable.CheckTables(ctx, s, d.config.Migrate, d.config.SkipSchemaCheck, "URL")
 	if err != nil {
 		return err
@@ -214,7 +218,10 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := checkGrants(d.pool.QueryRow(setup, selectMissingGrants, d.tableNames())); err != nil {
 		return err
 	}
-	return store.LoadID(ctx, d, &d.Instance, d.config.Rand)
+	if err := store.LoadID(ctx, d, &d.Instance, d.config.Rand); err != nil {
+		return err
+	}
+	return d.followTables(ctx) // The origin includes the row of the ID.
 }
 
 // connect creates the store's private connection pool, which is separate from the application's.
