@@ -9,10 +9,10 @@ BENCH ?= .
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-9s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-test: ## run the tests that need only Go
+test: ## run the short tests, which need only Go
 	scripts/test.sh
 
-test-all: ## also test real servers, browser, JavaScript, Flink, race and lint
+test-all: ## also long tests, real servers, browser, JavaScript, Flink, race and lint
 	scripts/test.sh --all
 
 lint: ## run golangci-lint and actionlint

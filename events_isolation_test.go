@@ -229,6 +229,10 @@ func eachRunningQueue(t *testing.T, test func(*app)) {
 }
 
 func TestRun_ManyTimeoutsDoNotStarveOtherGroups(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates an hour of timeouts; set -short=false")
+	}
+
 	eachRunningQueue(t, func(a *app) { a.atMost("seconds of delay", worstDelay(a, 40, 15*time.Minute), 5) })
 }
 

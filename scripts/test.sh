@@ -4,7 +4,8 @@
 #   scripts/test.sh [--all | --only GROUP,...] [--run REGEX] [PACKAGE]... [-- GO-TEST-FLAG...]
 #
 # Groups (the default is go; --all selects all of these):
-#   go        Go tests of every module, on in-memory and embedded backends
+#   go        Go tests of every module, on in-memory and embedded backends, with -short
+#   long      the long variants of the Go tests: all seeds, killed processes and real timeouts
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
 #   versions  conformance and randomized tests on MySQL 8.4 and the newest PostgreSQL (need micromamba)
 #   browser   Go tests that drive Chromium
@@ -18,16 +19,17 @@
 #   vitess    the MySQL driver and the randomized test on sharded Vitess (built once, in 8 CPU minutes)
 #   regions   the randomized test on two PostgreSQL servers that replicate to each other
 #
-# services, browser, interop and race imply go. scripts/services.sh installs
+# services, browser and interop imply long; long and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
 # with --all and CI set, it is a failure.
 #
 #   scripts/test.sh ./idempotency/... -- -count=1
+#   scripts/test.sh --only long ./sim/...
 #   scripts/test.sh --only services,race ./store/postgres
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly ALL_GROUPS=go,services,versions,browser,interop,race,js,flink,lint
+readonly ALL_GROUPS=go,long,services,versions,browser,interop,race,js,flink,lint
 readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -71,7 +73,8 @@ parse_arguments() {
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
   [[ $groups == "$ALL_GROUPS" ]] || unset CI
-  if [[ $groups =~ services|browser|interop|race ]]; then groups+=,go; fi
+  if [[ $groups =~ services|browser|interop ]]; then groups+=,long; fi
+  if [[ $groups =~ long|race ]]; then groups+=,go; fi
 }
 
 # start_services ARG... reruns this script under services.sh if a selected group needs it.
@@ -123,20 +126,22 @@ go_test() {
 }
 
 test_go() {
-  local status=0 missing
+  local status=0 short=true missing
+  if selected long; then short=false; fi
+
   # With -e, a package that does not compile stays in the list and fails below.
   go list -e "${patterns[@]:-work}" >"$tmp/all" || return 1
 
   if ! selected race; then
-    go_test all || status=1
+    go_test all -short=$short || status=1
   elif [[ $(go env CGO_ENABLED) == 1 ]] && have "$(go env CC)"; then
     grep -E "$RACE_PACKAGES" "$tmp/all" >"$tmp/race"
     grep -vE "$RACE_PACKAGES" "$tmp/all" >"$tmp/rest"
-    go_test race -race || status=1
-    go_test rest || status=1
+    go_test race -short=$short -race || status=1
+    go_test rest -short=$short || status=1
   else
     unavailable race "a C compiler" || status=1
-    go_test all || status=1
+    go_test all -short=$short || status=1
   fi
 
   # internal/testservice names each missing dependency in its skip message.

@@ -15,6 +15,10 @@ func atMostOnce(in *Incarnation) {
 
 func TestNotifications_AtMostOnceLosesButNeverRepeats(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("few seeds lose a notification; set -short=false")
+	}
+
 	lost := 0
 	for seed := uint64(1); seed <= seeds(50); seed++ {
 		switch v := runWith(t, seed, Mutant{Deps: atMostOnce}).Violation; {

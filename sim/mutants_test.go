@@ -7,11 +7,18 @@ import (
 	"time"
 )
 
+// shortMutants show in a short run that the auditor can fail.
+var shortMutants = []string{"fingerprint", "derived-psp-key", "outbox-in-tx", "inbox"}
+
 func TestMutants_AreCaught(t *testing.T) {
 	t.Parallel()
 	for _, mutant := range Mutants() {
 		t.Run(mutant.Name, func(t *testing.T) {
 			t.Parallel()
+			if testing.Short() && !slices.Contains(shortMutants, mutant.Name) {
+				t.Skip("it searches many seeds; set -short=false")
+			}
+
 			seed, v := firstViolation(t, mutant, 1000)
 			if v == nil {
 				t.Fatalf("no violation in 1,000 seeds, want one of %v", mutant.Violations)
@@ -86,6 +93,9 @@ func TestMutants_PassWithoutFaults(t *testing.T) {
 
 func TestMutants_Combine(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it searches many seeds; set -short=false")
+	}
 
 	// Each of these wraps the database and has a distinct violation, so none can mask another.
 	var combined []Mutant

@@ -12,8 +12,13 @@ import (
 
 var scale = flag.Uint64("scale", 1, "multiplies the number of seeds that must show no violation")
 
-// seeds returns how many seeds a test runs that runs n by default.
-func seeds(n uint64) uint64 { return n * *scale }
+// seeds returns how many seeds a test runs that runs n by default. With -short, it is a tenth.
+func seeds(n uint64) uint64 {
+	if testing.Short() {
+		n /= 10
+	}
+	return n * *scale
+}
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800) // simulations allocate much and keep little
@@ -24,8 +29,9 @@ func TestRun_NoViolations(t *testing.T) {
 	t.Parallel()
 	var counts Counts
 
-	// The rarest paths may need more seeds.
-	for seed := uint64(1); seed <= seeds(500) || uncovered(counts) != nil; seed++ {
+	// The rarest paths may need more seeds, which a short run does without.
+	needsMore := func() bool { return !testing.Short() && uncovered(counts) != nil }
+	for seed := uint64(1); seed <= seeds(500) || needsMore(); seed++ {
 		if seed > seeds(2000) {
 			t.Fatalf("no seed has covered %v", uncovered(counts))
 		}
@@ -73,6 +79,10 @@ func TestRun_IsDeterministic(t *testing.T) {
 
 func TestExhaust_NoViolations(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it runs a simulation for every fault at every call; set -short=false")
+	}
+
 	e, err := Exhaust(1, nil, nil)
 	if err != nil {
 		t.Fatal(err)

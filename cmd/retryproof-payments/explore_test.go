@@ -31,20 +31,25 @@ func exploreJSON(t *testing.T, args ...string) (explore.Report, int) {
 
 func TestExplore_SameTraceOnEveryStore(t *testing.T) {
 	t.Parallel()
-	want, code := exploreJSON(t, "--seeds", "20", "--twice")
+	seeds := "20"
+	if testing.Short() {
+		seeds = "3"
+	}
+
+	want, code := exploreJSON(t, "--seeds", seeds, "--twice")
 	if code != cli.ExitOK || len(want.Violations) > 0 || want.Payments == 0 {
 		t.Fatalf("memory: got exit %d and %+v", code, want)
 	}
 	t.Run("store=sqlite", func(t *testing.T) {
 		t.Parallel()
-		got, code := exploreJSON(t, "--seeds", "20", "--store", "sqlite")
+		got, code := exploreJSON(t, "--seeds", seeds, "--store", "sqlite")
 		if code != cli.ExitOK || got.Hash != want.Hash {
 			t.Errorf("got exit %d and trace %s, want the trace of memory, %s", code, got.Hash, want.Hash)
 		}
 	})
 	t.Run("store=postgres", func(t *testing.T) {
 		t.Parallel()
-		got, code := exploreJSON(t, "--seeds", "20", "--store", testservice.FreshPostgres(t))
+		got, code := exploreJSON(t, "--seeds", seeds, "--store", testservice.FreshPostgres(t))
 		if code != cli.ExitOK || got.Hash != want.Hash {
 			t.Errorf("got exit %d and trace %s, want the trace of memory, %s", code, got.Hash, want.Hash)
 		}
@@ -87,6 +92,10 @@ func TestExplore_UnknownSafeguardListsValidNames(t *testing.T) {
 
 func TestExplore_HeadlineMatchesTimeline(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it finds and minimizes two violations; set -short=false")
+	}
+
 	for _, rule := range []string{"void", "inbox"} {
 		_, stdout, _ := runHere(t, "explore", "--without", rule, "--seeds", "300")
 		_, shown, _ := strings.Cut(stdout, "\nseed ")
@@ -104,6 +113,10 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 		{"explore --seeds 3", "no violations found"},
 		{"explore --exhaustive --without dedup-id", "expected violation NOT found without dedup-id"},
 	} {
+		if testing.Short() && strings.Contains(c.args, "--exhaustive") {
+			continue
+		}
+
 		code, stdout, stderr := runHere(t, strings.Fields(c.args)...)
 		lines := strings.Split(strings.TrimSpace(stdout), "\n")
 		if got := lines[len(lines)-1]; code != cli.ExitOK || !strings.HasPrefix(got, c.want) {

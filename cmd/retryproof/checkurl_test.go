@@ -127,6 +127,10 @@ func startKillable(t *testing.T, command ...string) (url, kill string) {
 
 func TestKill9_CheckURLPassesPaymentService(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it builds the payment service; set -short=false")
+	}
+
 	binary := filepath.Join(t.TempDir(), "retryproof-payments")
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", binary, "../retryproof-payments")
 	if output, err := build.CombinedOutput(); err != nil {

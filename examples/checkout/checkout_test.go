@@ -109,6 +109,10 @@ func post(cart string) func(key string) *http.Request {
 
 func TestCheckout_ShipsOnce(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it tries every fault at every step; set -short=false")
+	}
+
 	f := newFixture(t)
 	retrytest.Run(t, f.db, retrytest.Case[*sql.Tx]{
 		Start:     f.start,
@@ -122,6 +126,10 @@ func TestCheckout_ShipsOnce(t *testing.T) {
 
 func TestCheckout_RefundsARefusedShipmentOnce(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it tries every fault at every step; set -short=false")
+	}
+
 	f := newFixture(t)
 	retrytest.Run(t, f.db, retrytest.Case[*sql.Tx]{
 		Start:     f.start,

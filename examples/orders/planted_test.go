@@ -275,6 +275,10 @@ func TestPlantedBugs_CaughtOnPostgres(t *testing.T) {
 
 func TestPlantedBugs_CaughtOnSQLite(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it tries every pair of faults for each bug; set -short=false")
+	}
+
 	db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(t.TempDir(), "shop.db"), Migrate: true})
 	check(t, err)
 	t.Cleanup(func() { _ = db.Close() })

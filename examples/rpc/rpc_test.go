@@ -70,6 +70,10 @@ func TestTx_ErrorRollsBackAndFreesKey(t *testing.T) {
 }
 
 func TestTx_OversizedResponseIsNotRetryable(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it encodes 17 MiB for each protocol; set -short=false")
+	}
+
 	each(t, func(t *testing.T, o *orders, call client) {
 		o.work = func(_ context.Context, order *shop.Order) error {
 			order.Item = strings.Repeat("x", 17<<20) // the receipt repeats it

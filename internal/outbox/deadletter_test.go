@@ -62,6 +62,10 @@ func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
 }
 
 func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates nine days of polls; set -short=false")
+	}
+
 	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{})

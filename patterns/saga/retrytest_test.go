@@ -108,6 +108,10 @@ func (r *reporter) Error(args ...any) { r.report = fmt.Sprint(args...) }
 
 func TestRetrytest_CoversEveryStepAndUndo(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it tries every fault at every step; set -short=false")
+	}
+
 	for name, c := range map[string]*trial{
 		"a webhook ends the wait":     {webhook: true},
 		"polling ends the wait":       {polled: true},

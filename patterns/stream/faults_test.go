@@ -56,7 +56,12 @@ func (s *flakyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 
 func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(100) {
+	seeds := uint64(100)
+	if testing.Short() {
+		seeds = 20
+	}
+
+	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 1))
 		w := newFixture(t)
 		db := &flakyDB{DB: w.db, rand: r}

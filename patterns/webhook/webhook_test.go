@@ -151,6 +151,10 @@ func TestPublisher_ReplicasDeliverEachEventOnce(t *testing.T) {
 
 func TestPublisher_BadEndpointsDelayNoOtherAndLoseNothing(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates a long outage; set -short=false")
+	}
+
 	inVirtualTime(t, func(t *testing.T, f *fixture) {
 		repairedAt := time.Now().Add(2 * time.Minute)
 		var acknowledged sync.Map

@@ -103,6 +103,10 @@ func (h *outage) pass(d time.Duration) map[int]int {
 // Afterwards every payment succeeds with one charge.
 func TestRecovery_HourLongProcessorOutage(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates two hours of payments; set -short=false")
+	}
+
 	h := newOutage(t)
 	w := h.w
 	if got := h.pass(5 * time.Minute); got[http.StatusCreated] != h.paid {
@@ -184,6 +188,10 @@ func TestRefund_LostDeclineIsRecovered(t *testing.T) {
 // Without any response, the operation raises an alert and stays UNKNOWN: a timeout is not evidence.
 func TestRecovery_AlertsWithinAnHour(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates 83 hours of recovery; set -short=false")
+	}
+
 	for name, open := range map[string]func(*world){
 		"refund": func(w *world) {
 			w.psp.setRefund(func(context.Context, psp.RefundRequest, refunding) (psp.Refund, error) {

@@ -60,6 +60,10 @@ func otherOutcomes(t *testing.T, s scenario) []Result {
 // expectation must fail at least once, and no other branch may satisfy all of them.
 func TestExpectations_EachCanFail(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it runs every branch with every perturbation; set -short=false")
+	}
+
 	for _, s := range scenarios() {
 		t.Run(s.id, func(t *testing.T) {
 			t.Parallel()

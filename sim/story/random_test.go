@@ -35,8 +35,13 @@ func TestRun_RandomOverridesMeetExpectations(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	branches := scenarios()
+	runs := 400
+	if testing.Short() {
+		runs = 100
+	}
+
 	valid := 0
-	for range 400 {
+	for range runs {
 		s, set := branches[r.IntN(len(branches))], randomOverrides(r)
 		result, err := Run(s.id, set...)
 		var misuse *MisuseError
@@ -55,7 +60,7 @@ func TestRun_RandomOverridesMeetExpectations(t *testing.T) {
 		}
 	}
 
-	if valid < 200 {
-		t.Errorf("only %d of 400 runs satisfied their branch's constraints", valid)
+	if valid < runs/2 {
+		t.Errorf("only %d of %d runs satisfied their branch's constraints", valid, runs)
 	}
 }

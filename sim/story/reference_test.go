@@ -249,6 +249,10 @@ func TestRun_OverridesChangeOutcome(t *testing.T) {
 // Every branch must meet its computed expectations under every override it accepts.
 func TestRunAll_ExpectationsFollowOverrides(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it runs every branch with every override; set -short=false")
+	}
+
 	for _, set := range []string{"psp_latency=0.4", "psp_latency=1", "deadline=3", "deadline=0.3",
 		"client_timeout=12", "client_timeout=4", "queue_window=1",
 		"queue_window=1000", "visibility=60", "visibility=500", "key_window=10", "key_window=100000",

@@ -135,6 +135,10 @@ func (j job) measure(t *testing.T, a *app, m *meter) {
 
 func TestCost_OfAnIdleHour(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates thousands of polls; set -short=false")
+	}
+
 	for _, c := range []struct {
 		name                           string
 		operations, events, withBroker bool

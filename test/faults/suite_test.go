@@ -55,6 +55,10 @@ func TestMain(m *testing.M) {
 
 func TestFaults_Recovery(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it builds and kills the server, and waits for its leases; set -short=false")
+	}
+
 	known := slices.Sorted(maps.Keys(setups))
 	names := strings.Split(*setupFlag, ",")
 	if *setupFlag == "" {

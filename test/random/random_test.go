@@ -31,7 +31,12 @@ var (
 
 func TestContract_HoldsInVirtualTime(t *testing.T) {
 	t.Parallel()
-	runSeeds(t, 200, runtime.GOMAXPROCS(0), func(t *testing.T, seed uint64) (w *world) {
+	seeds := 200
+	if testing.Short() {
+		seeds = 100
+	}
+
+	runSeeds(t, seeds, runtime.GOMAXPROCS(0), func(t *testing.T, seed uint64) (w *world) {
 		// Virtual time stands still while a goroutine spins, so only real time can tell.
 		watchdog := time.AfterFunc(*hangFlag, func() {
 			debug.SetTraceback("all")

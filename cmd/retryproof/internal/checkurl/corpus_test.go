@@ -135,6 +135,10 @@ func each(t *testing.T, servers []server, test func(t *testing.T, s server, coun
 				t.Parallel()
 				test(t, s, counter)
 			})
+			if testing.Short() {
+				continue
+			}
+
 			t.Run(s.name+", renamed", func(t *testing.T) {
 				t.Parallel()
 				renamed := s
@@ -203,6 +207,10 @@ func TestCorpus_UnreliableEvidenceIsInconclusive(t *testing.T) {
 // A scheduled job can fall in step with the checker, and disturb the same point of every repetition.
 func TestCorpus_PeriodicTrafficNeverFailsCorrectServer(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it runs a whole check for each period; set -short=false")
+	}
+
 	for period := 11 * time.Second; period < 18*time.Second; period += 250 * time.Millisecond {
 		t.Run(period.String(), func(t *testing.T) {
 			t.Parallel()

@@ -141,6 +141,10 @@ routes:
 
 func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it waits for six deadlines in real time; set -short=false")
+	}
+
 	for name, c := range map[string]struct {
 		lookup string
 		get    func(*shop) http.HandlerFunc
