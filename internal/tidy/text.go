@@ -26,13 +26,17 @@ func lockFile(f *File) bool {
 	return base == "go.sum" || base == "go.work.sum" || base == "package-lock.json"
 }
 
-var machinePath = regexp.MustCompile(`(?:^|[^\w.~-])/(?:work|home|root|Users)/`)
+var (
+	machineDir  = regexp.MustCompile(`/(?:work|home|root|Users)/`)
+	machinePath = regexp.MustCompile(`(?:^|[^\w.~-])` + machineDir.String())
+)
 
 // findMachinePaths reports absolute paths that exist only on a developer's machine, such as those
 // in a home directory.
 func findMachinePaths(r *Repo) {
-	r.findLines(func(f *File) bool { return !lockFile(f) }, machinePath,
-		"this path exists on one machine only; use a relative path")
+	// machineDir begins with a literal, so it rules out a file much faster than machinePath.
+	suspect := func(f *File) bool { return !lockFile(f) && machineDir.MatchString(f.Text) }
+	r.findLines(suspect, machinePath, "this path exists on one machine only; use a relative path")
 }
 
 var sqlClock = regexp.MustCompile(`(?i)` + strings.Join([]string{
