@@ -32,6 +32,10 @@ func withEachRepeat(t *testing.T, f func(t *testing.T, repeat func(*mailOperatio
 }
 
 func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	withEachRepeat(t, func(t *testing.T, repeat func(*mailOperation)) {
 		var late atomic.Int64
 		slots, db := make(chan struct{}, 2), memory.New()
@@ -112,6 +116,10 @@ func TestBacklog_RepeatableWorkPassesSeveralHangingTenants(t *testing.T) {
 
 func TestBacklog_EveryLongLaneGetsTurns(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	for _, destinations := range []int{1, 3, 24} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorker(t, memory.New(), &provider{}, func(op *mailOperation) {

@@ -137,6 +137,10 @@ func (w *worker) wantDone(p *provider, tenant string, within time.Duration, opts
 
 func TestBacklog_DrainsAtProvidersRate(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	for _, tt := range []struct {
 		rate, burst float64
 		retryAfter  time.Duration
@@ -241,6 +245,10 @@ func TestBreaker_BadItemsDoNotHoldItOpen(t *testing.T) {
 
 func TestBreaker_OutageCostsFewCallsAndEndsQuickly(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates a long outage; set -short=false")
+	}
+
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{down: true}
 		w := newWorker(t, memory.New(), p)

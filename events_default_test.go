@@ -50,6 +50,10 @@ func sleeping(d time.Duration, calls *atomic.Int64) func(context.Context, store.
 }
 
 func TestRun_SlowHandlerUsesManyWorkers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	eachRunningQueue(t, func(a *app) {
 		var calls atomic.Int64
 		a.must(a.Subscribe("billing", sleeping(10*time.Millisecond, &calls)))

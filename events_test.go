@@ -270,6 +270,10 @@ func TestSubscribe_MiddlewareCannotDropOtherMessagesOfBatch(t *testing.T) {
 }
 
 func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates two hours on every queue; set -short=false")
+	}
+
 	for name, group := range map[string]string{"one group": "g", "many groups": ""} {
 		t.Run(name, func(t *testing.T) {
 			eachQueue(t, func(a *app) {
@@ -308,6 +312,10 @@ func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
 
 func TestSubscribe_LoneFailureIsRetriedForADay(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it simulates a day of retries; set -short=false")
+	}
+
 	const day = 24 * 60 // rounds
 	s := newSubscriber(t, errBoom)
 	s.send("a", "bad")

@@ -32,6 +32,11 @@ func eachMode(t *testing.T, test func(*testing.T, mode)) {
 		{name: "handle", handle: true},
 		{name: "memory-handle", inMemory: true, handle: true},
 	} {
+		// The two remaining modes cover both values of each setting.
+		if testing.Short() && m.inMemory != m.handle {
+			continue
+		}
+
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			test(t, m)
