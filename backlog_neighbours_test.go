@@ -64,6 +64,10 @@ func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
 
 func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it needs a large backlog for each case; set -short=false")
+	}
+
 	for _, tt := range []struct {
 		in            string
 		tenants, each int

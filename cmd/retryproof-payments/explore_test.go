@@ -128,6 +128,10 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 // Which seeds miss a removed safeguard changes with the code, so this test looks for one.
 func TestExplore_ReportsMissedViolation(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it minimizes violations until a seed has none; set -short=false")
+	}
+
 	for seed := 1; seed <= 20; seed++ {
 		code, stdout, _ := runHere(t, "explore", "--from", strconv.Itoa(seed), "--seeds", "1", "--without", "guard")
 		if code != cli.ExitOK {

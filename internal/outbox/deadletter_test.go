@@ -49,6 +49,10 @@ func TestDeadLetter_FailureTimeSurvivesRestarts(t *testing.T) {
 }
 
 func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates a day of the shortest waits; set -short=false")
+	}
+
 	b := newFixture(t)
 	b.insert("m1", "old")
 	r := b.relay(outbox.Config{Rand: &zero{}}) // the shortest waits

@@ -180,7 +180,12 @@ func TestCorpus_InconvenientServersWarn(t *testing.T) {
 
 func TestCorpus_CorrectServersPass(t *testing.T) {
 	t.Parallel()
-	each(t, correctServers, func(t *testing.T, s server, counter []string) {
+	servers := correctServers
+	if testing.Short() {
+		servers = servers[:len(servers)/4]
+	}
+
+	each(t, servers, func(t *testing.T, s server, counter []string) {
 		r := s.check(t, counter...)
 		if r.Outcome != outcomePass || !slices.Equal(r.codes(outcomeWarn), strings.Fields(s.finding)) {
 			t.Errorf("%q: got %s, want a pass with warnings %q\n%s", counter, r.Outcome, s.finding, text(r))
