@@ -197,6 +197,10 @@ func testCharges(t *testing.T, cases map[string]chargeCase) {
 
 func TestRun_AmbiguousResponses(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it searches the faults of 16 operations; set -short=false")
+	}
+
 	declined, noEffect := &retryproof.Failure{Code: "declined"}, retryproof.NoEffect(nil)
 	direct := chargeDirectly(func() any { return 5 })
 	bypass := func(_ context.Context, s sdk, key string) (string, error) {

@@ -26,7 +26,12 @@ func TestRepository_FollowsConventions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range Check(r, Rules...) {
+
+	// Type checking from source is too slow for a short run.
+	rules := slices.DeleteFunc(slices.Clone(Rules), func(rule Rule) bool {
+		return testing.Short() && rule.Name == "sim-map-order"
+	})
+	for _, p := range Check(r, rules...) {
 		t.Error(p)
 	}
 }

@@ -16,6 +16,10 @@ import (
 // The requested amount is also the amount that is charged, credited and shown to the buyer.
 func TestAmount_ConsistentInEveryCurrency(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it pays in every currency; set -short=false")
+	}
+
 	w := newWorld(t)
 	money := psp.StripeCurrencies()
 	n := 0

@@ -178,6 +178,10 @@ func TestRestore_WebhookOfRefundRebuildsItsPayment(t *testing.T) {
 
 func TestRestore_ReconciliationBooksEveryPage(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it needs several pages of charges; set -short=false")
+	}
+
 	const lost = 150
 	pay := func(w *world) {
 		for i := range lost {
