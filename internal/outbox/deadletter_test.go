@@ -49,6 +49,10 @@ func TestDeadLetter_FailureTimeSurvivesRestarts(t *testing.T) {
 }
 
 func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates a day of the shortest waits; set -short=false")
+	}
+
 	b := newFixture(t)
 	b.insert("m1", "old")
 	r := b.relay(outbox.Config{Rand: &zero{}}) // the shortest waits
@@ -62,6 +66,10 @@ func TestDeadLetter_NotDuringShortOutage(t *testing.T) {
 }
 
 func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates nine days of polls; set -short=false")
+	}
+
 	b := newFixture(t)
 	b.insert("m1", "e1")
 	r := b.relay(outbox.Config{})
