@@ -34,6 +34,8 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, finding Finding
 	params.Fenced = needsLease
 	params.Manual = true
 	params.Evidence = NewEvidence(EvidenceResolution, "", by, reason, params.Now)
+
+	// An operator may overrule a success that the provider has reported, but that opens a conflict.
 	params.Note = func(g *Guard) *Evidence {
 		if !params.Moves(g) || !g.savedSuccessRefutes(finding.State) {
 			return nil
@@ -45,7 +47,7 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, finding Finding
 	if err != nil {
 		return err
 	}
-	if !params.landed(out.Guard) {
+	if !params.alreadyApplied(out.Guard) {
 		hasSavedSuccess := out.Guard != nil && out.Guard.savedSuccessRefutes(Void)
 		if hasSavedSuccess && finding.State == Void {
 			return errVoidAfterSuccess
@@ -119,7 +121,8 @@ func (r *Resolver) retryHelps(ctx context.Context, g Guard) bool {
 	e := r.Engine
 	g.Halted = false // the operator has checked its writes
 
-	// The last copy waits for a healthy provider, however often it is retried.
+	// Leave out the last call that Repeat.Calls allows. It waits for a healthy provider (see
+	// [lastCalls]), and an operator's retry would not bring it forward.
 	repeat := g.Repeat.and(e.config.Repeat)
 	repeat.Calls = max(0, repeat.Calls-1)
 	if e.canAdvance(&g, repeat, e.config.Clock.Now()) {

@@ -148,13 +148,15 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 		return result{err: err, unstarted: true, gated: true}
 	}
 
-	// The transaction of a request's first claim has checked the same.
+	// A record from an earlier attempt may belong to another release or Region. A request that has
+	// just inserted its own record needs no such check.
 	if a.request == nil || a.inherited {
 		if f, err := e.provider.Ready(ctx, g); err != nil {
 			return result{Finding: f, err: err}
 		}
 	}
 
+	// After lost commits, a saga may already have gone the other way. Find that out before calling.
 	if g.State == Unknown && g.SavedReply == nil {
 		f, err := withoutPanic(func() (Finding, error) { return e.provider.Recall(ctx, g) })
 		if err != nil || f.State != "" {
@@ -166,20 +168,20 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	case g.State == Scheduled: // it was claimed too late for a call
 		return result{Finding: e.provider.Expired()}
 
-	case g.SavedReply != nil:
+	case g.SavedReply != nil: // the provider has replied, and only Commit or Abort has failed
 		f, err := e.provider.Saved(g.SavedReply)
 		if err != nil {
 			return e.lookUp(ctx, g, result{err: err})
 		}
 		return result{Finding: f}
 
-	case !g.counts(a.owner):
+	case !g.counts(a.owner): // [Engine.claim] has not allowed this attempt to call
 		if a.request != nil {
 			return result{} // lookups are paced in the background
 		}
 		return e.lookUp(ctx, g, result{})
 
-	case g.Calls == 1:
+	case g.Calls == 1: // the first call, since the count includes this attempt
 		r := e.send(ctx, a, g, call)
 		doubtfulFailure := r.State == Failed && r.MayBeResent
 		if doubtfulFailure && e.provider.Lookup != nil {
@@ -207,7 +209,8 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 		return result{unstarted: true}
 	}
 
-	// A call that starts with little time left would probably end as unknown.
+	// A call that starts with little time left would probably end as unknown. That is acceptable only
+	// if the provider deduplicates, so that the call can be repeated.
 	shortOfTime := a.until.Sub(began) < min(e.config.Deadline, e.config.RecoveryTimeout)/2
 	if shortOfTime && g.Repeat.Window == 0 {
 		return result{unstarted: true}
@@ -262,7 +265,7 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) res
 	switch {
 	case r.State == Failed && !r.CoversEarlierCalls:
 		return e.confirmFailure(ctx, g, r)
-	case r.err == nil, a.request != nil:
+	case r.err == nil, a.request != nil: // a request leaves the lookup to recovery
 		return r
 	case r.reason == ReasonWaiting, retrytype.CodeOf(r.err) == retrytype.CodeRateLimited:
 		return r // a lookup would add nothing, or be rejected too
@@ -280,6 +283,9 @@ func (g *Guard) searchIsComplete(now time.Time) bool {
 	if g.Reason == ReasonRepeatFailed {
 		return !g.RejectedSince.IsZero() && now.Sub(g.RejectedSince) > SearchLag
 	}
+
+	// Calls includes this attempt, so 2 means one earlier call. CreatedAt is the time of that call,
+	// unless its record was lost.
 	onlyFirstCall := g.Calls == 2 && g.Reason != ReasonLostCommits
 	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+SearchLag
 }
@@ -313,7 +319,8 @@ func unconfirmedFailure(failure result) result {
 	return result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed}
 }
 
-// sendCopy makes a call that may take effect in addition to an earlier one.
+// sendCopy makes a call that may take effect in addition to an earlier one, unless a lookup finds
+// that one. Repeat.Calls must allow the call, or an operator must have granted it with [CallAgain].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
 	granted := g.Calls <= g.Granted && !g.GivesUp(e.config.Clock.Now())
 	if !granted && g.Calls > g.Repeat.Calls {
@@ -330,6 +337,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 		return found
 	}
 
+	// The last allowed call must not be wasted on a provider that is down.
 	if !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls {
 		now := e.config.Clock.Now()
 		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now)

@@ -31,6 +31,7 @@ func (g *Guard) counts(owner string) bool {
 	return slices.Contains(strings.Fields(g.callers), callerOf(owner))
 }
 
+// count records that the attempt with this lease token may call the provider.
 func (g *Guard) count(owner string) {
 	callers := append(strings.Fields(g.callers), callerOf(owner))
 	g.callers = strings.Join(callers[max(0, len(callers)-maxCallers):], " ")
@@ -76,9 +77,9 @@ func (g *Guard) providerHasIt() bool {
 // repeatable reports whether r or an operator allows another call, now or later.
 func (g *Guard) repeatable(r Repeat, now time.Time) bool {
 	switch {
-	case g.SavedReply != nil, g.Halted:
+	case g.SavedReply != nil, g.Halted: // the outcome is known, and only storing it has failed
 		return false
-	case g.Calls < g.Granted:
+	case g.Calls < g.Granted: // an operator has asked for another call
 		return true
 	case g.Held:
 		return false
@@ -96,10 +97,11 @@ func (g *Guard) MayBeCalled(now time.Time) bool {
 }
 
 // claim decides whether the attempt that has just leased g may call the provider, and counts it if
-// so. Requests and background work both decide here. lost reports that g was due before the
-// database lost commits.
-func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
-	// A client's retry runs the handler again whether or not the record is due.
+// so. byRequest is true for a client's request and false in the background. lost reports that g was
+// due before the database lost commits, so it may have had calls that it does not show.
+func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
+	// An inline call is repeated whenever the client retries, not when the record is due. So any
+	// record from before the loss may lack a call.
 	if e.config.Inline && e.provider.Lost(g.UpdatedAt) {
 		lost = true
 	}
@@ -107,10 +109,11 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 	firstDue := g.firstDue()
 	g.UpdatedAt, g.Age = micro(now), 0
 
-	if g.State == Scheduled {
+	if g.State == Scheduled { // the release that makes the first call sets the rules
 		g.Timeout, g.Repeat = e.config.Deadline, e.config.Repeat
 	}
 	if g.State == Scheduled && !lost {
+		// After GiveUpAt the record stays SCHEDULED, and the attempt fails it without a call.
 		if !g.GivesUp(now) {
 			g.State, g.CreatedAt = Pending, micro(now)
 			g.count(g.Owner)
@@ -118,13 +121,14 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 		return
 	}
 
-	if g.GivesUp(now) { // see [CallAgain]
+	// An operator's "call again" lapses once the provider stops deduplicating; see [CallAgain].
+	if g.GivesUp(now) {
 		g.Granted = 0
 	}
 
-	interrupted := g.State == Pending
+	interrupted := g.State == Pending // the previous attempt's lease ended without a result
 	switch {
-	case g.State == Scheduled:
+	case g.State == Scheduled: // lost is set, so assume a first call when it became due
 		g.CreatedAt, g.Reason = firstDue, ReasonLostCommits
 		g.count(lostCommits)
 	case lost && !g.deduplicated(g.Repeat, now) && g.repeatable(g.Repeat, now):
@@ -133,32 +137,32 @@ func (e *Engine) claim(g *Guard, now time.Time, live, lost bool) {
 	if interrupted {
 		g.Reason = ReasonInterrupted
 	}
-	if !live {
+	if !byRequest {
 		g.State = Unknown
 	}
 
 	g.Held = e.holds(*g, now)
-	if e.callsNow(g, now, live, interrupted) {
+	if e.callsNow(g, now, byRequest, interrupted) {
 		g.count(g.Owner)
 	}
 }
 
 // callsNow reports whether this attempt repeats the call of g.
-func (e *Engine) callsNow(g *Guard, now time.Time, live, interrupted bool) bool {
+func (e *Engine) callsNow(g *Guard, now time.Time, byRequest, interrupted bool) bool {
 	// An earlier release may not have sent the key, so the record's own rule counts too.
 	repeat := g.Repeat.and(e.config.Repeat)
 
 	switch {
 	case !g.repeatable(repeat, now):
 		return false
-	case e.config.Inline && !live:
+	case e.config.Inline && !byRequest: // the call needs the client's request
 		return false
 	case g.Calls < g.Granted, g.deduplicated(repeat, now):
 		return true
 	case interrupted:
 		// After a database outage, the former owner is about to store its reply.
 		return false
-	case g.Calls+1 == repeat.Calls:
+	case g.Calls+1 == repeat.Calls: // do not waste the last call on a provider that is down
 		return e.lastCalls.of(g, now).allows(g.CreatedAt, now)
 	}
 	return true

@@ -42,10 +42,11 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 
 	switch {
 	case errors.Is(err, errNotMoved):
-		return r.transition(ctx, s.withoutMove())
+		return r.transition(ctx, s.withoutFinishing())
 	case errors.Is(err, store.ErrEnded):
 		return TransitionResult{}, r.halt(ctx, s, err)
 	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
+		// Another transaction holds the operation's lock. As a conflict, this one is retried.
 		return TransitionResult{}, store.Conflict(err)
 	case ran.Load() && retrytype.OutcomeOf(err) == retrytype.NotDone:
 		return r.commitFailed(ctx, s, err)
@@ -86,7 +87,7 @@ func (r Records) halt(ctx context.Context, s TransitionParams, cause error) erro
 func (r Records) commitFailed(ctx context.Context, s TransitionParams, cause error) (TransitionResult, error) {
 	// The step may have failed only because a concurrent run of it had already written the same rows.
 	if guard, _ := r.Find(ctx, s.ID); guard != nil && guard.State.Final() {
-		return r.transition(ctx, s.withoutMove())
+		return r.transition(ctx, s.withoutFinishing())
 	}
 	return TransitionResult{}, &HookError{cause}
 }
@@ -99,7 +100,7 @@ func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResu
 		return TransitionResult{}, err
 	}
 	if guard == nil || !s.Moves(guard) {
-		return r.transition(ctx, s.withoutMove())
+		return r.transition(ctx, s.withoutFinishing())
 	}
 
 	if guard.Halted && !s.Manual {

@@ -62,7 +62,7 @@ func (r Records) newGuard(b BeginParams) Guard {
 	}
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
-	if b.Owner == "" {
+	if b.Owner == "" { // from Start: the scheduler takes the first attempt
 		g.State = Scheduled
 		g.NextAt = micro(b.DueAt)
 		g.Age = b.Age
@@ -73,6 +73,8 @@ func (r Records) newGuard(b BeginParams) Guard {
 	g.State = Pending
 	g.Owner = b.Owner
 	g.Until = micro(b.Until)
+
+	// Count the earlier call whose record is missing. The provider's window began with that call.
 	if b.Called {
 		g.Calls = 1
 		g.Reason = ReasonLostCommits
@@ -165,7 +167,8 @@ func (g *Guard) move(s TransitionParams) {
 	g.Held = false
 	g.GiveUpAt = time.Time{}
 
-	// An operator may have a failed call made again, under the same rules.
+	// These fields are kept only for a failure that an operator might call again, under the same
+	// rules. A failed Do never is, because its client has moved on.
 	if s.To != Failed || g.API == APIDo {
 		g.Version = 0
 		g.Prepared = false
@@ -173,7 +176,7 @@ func (g *Guard) move(s TransitionParams) {
 		g.Tenant = ""
 		return
 	}
-	g.Aborted = s.Commit != nil
+	g.Aborted = s.Commit != nil // for a failure, s.Commit runs Operation.Abort
 	g.NeedsReview = g.API == APIStart && !g.Aborted && !s.Manual
 }
 

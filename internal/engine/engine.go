@@ -29,6 +29,7 @@ func New(store Store, provider Provider, config Config) *Engine {
 	policy := Policy{Margin: config.Margin, Deadline: config.Deadline, StrongClaims: config.StrongClaims}
 	switch {
 	case config.Inline && config.Repeat != Repeat{}:
+		// The call needs the client's request, so recovery cannot repeat it. Only a retry can.
 		policy.Rerun = RerunAlways
 	case config.Repeat.Window > 0:
 		policy.Rerun = RerunPending
@@ -110,7 +111,7 @@ func (e *Engine) respondTo(ctx context.Context, a *attempt, out stored) (Decisio
 		return Decision{}, perhapsRecorded(nil)
 	case out.freed && out.cause != nil:
 		return Decision{}, out.cause
-	case out.freed:
+	case out.freed: // without an error, the attempt ran out of time before its call
 		return Decision{}, e.tooLate(a)
 
 	case !out.Moved:
@@ -197,10 +198,11 @@ const recoveryWait = 2 * time.Second
 // release its lease. requested is the wait that the caller asked for.
 func (e *Engine) MaxWait(d Decision, requested time.Duration) time.Duration {
 	switch {
-	case d.Ran:
+	case d.Ran: // the request has had its own attempt
 	case d.Action == Busy:
 		return requested
 	case d.Action == NotFinal && e.policy.Rerun == RerunAlways && !d.Guard.counts(d.Guard.Owner):
+		// No call is running under the lease. At most a lookup is, which should end soon.
 		return max(requested, recoveryWait)
 	}
 	return 0
@@ -209,6 +211,7 @@ func (e *Engine) MaxWait(d Decision, requested time.Duration) time.Duration {
 // expire ends a request whose deadline passed before it could make the external call. A later retry
 // may make the call instead.
 func (e *Engine) expire(ctx context.Context, a *attempt, d Decision, now time.Time) (Decision, error) {
+	// The request already owns the record, so it must withdraw the call that was counted for it.
 	if d.Action == Run {
 		out, err := e.storeOrKeep(ctx, a, result{unstarted: true})
 		if err != nil {
@@ -295,7 +298,7 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 		params.BeginParams = e.beginParams(a)
 		params.Called = e.policy.guardIsMissing(d)
 		if params.Called {
-			params.CalledAt = d.Key.Until.Add(-e.config.Deadline)
+			params.CalledAt = d.Key.Until.Add(-e.config.Deadline) // when that lease began
 		}
 		*snapshot, err = e.store.TakeOver(ctx, params)
 		a.unconfirmed = a.unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
@@ -306,6 +309,7 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 // abandon marks an operation UNKNOWN after its owner's lease has expired. An owner that was merely
 // slow can still store its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) (err error) {
+	// Taking the lease is what marks the record. The second write, below, hands it to recovery.
 	snapshot.Guard, err = e.lease(ctx, *d.Guard, a.owner, 0)
 	if err != nil {
 		return err
@@ -331,6 +335,7 @@ func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *
 		params.NextAt = now.Add(recheckPause / 2)
 	}
 	if e.provider.Lost(d.Guard.Due()) {
+		// Keep the old due time, from which recovery sees that the record predates a loss of commits.
 		params.NextAt = d.Guard.dueBy(now)
 	}
 	if d.Key != nil {
@@ -365,15 +370,15 @@ func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 // undo releases the [Claim] of a request that turns out not to own the operation. If that fails, a
 // retry must wait for the claim's lease to expire.
 func (e *Engine) undo(ctx context.Context, a *attempt) {
-	if !a.inherited {
+	if !a.inherited { // after a takeover, the records also stand for an earlier attempt's call
 		_, _ = e.release(ctx, a)
 	}
 }
 
-func (e *Engine) release(ctx context.Context, a *attempt) (gone bool, err error) {
+func (e *Engine) release(ctx context.Context, a *attempt) (freed bool, err error) {
 	err = e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		now := e.config.Clock.Now()
-		gone, err = e.store.Release(ctx, ReleaseParams{
+		freed, err = e.store.Release(ctx, ReleaseParams{
 			Scope:         a.request.Scope,
 			GuardID:       a.id,
 			Owner:         a.owner,
@@ -384,7 +389,7 @@ func (e *Engine) release(ctx context.Context, a *attempt) (gone bool, err error)
 		})
 		return err
 	})
-	return gone, err
+	return freed, err
 }
 
 var eventOfAction = map[Action]string{

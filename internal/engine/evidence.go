@@ -82,7 +82,7 @@ func addEvidence(tx *store.Tx, id retrytype.ID, e *Evidence) bool {
 	}
 	row := *e
 	row.GuardID = id
-	if e.Kind == EvidenceConflict {
+	if e.Kind == EvidenceConflict { // its detail may quote the provider; see [QuoteRetention]
 		row.quotedAt = e.At
 	}
 	evidences.Put(tx, &row)

@@ -17,7 +17,8 @@ type Finding struct {
 	State     retrytype.State // the reported outcome; Unknown if the provider has not decided yet
 	Reference string          // the provider's ID for the call, such as a charge ID, if known
 
-	// Summary describes a failure. CoversEarlierCalls reports that it is also theirs.
+	// Summary describes a failure. CoversEarlierCalls reports that the failure also shows that no
+	// earlier call of the operation took effect.
 	Summary            string
 	CoversEarlierCalls bool
 
@@ -92,7 +93,7 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	case f.Mismatch != "":
 		return f.Reference, fmt.Sprintf("%s reported %s: %s",
 			f.Source, cmp.Or(f.Reference, "a mismatch"), f.Mismatch)
-	case secondSuccess && g.Calls <= 1:
+	case secondSuccess && g.Calls <= 1: // a higher count remains only if copies were accepted
 		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s",
 			f, g.Reference)
 	}

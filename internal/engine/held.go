@@ -23,10 +23,11 @@ func (g *Guard) withdrawLost() {
 	}
 }
 
-// holds reports whether only the possible loss of commits keeps g from being called.
+// holds reports whether only the possible loss of commits keeps g from being called. It compares g
+// with the record as it would be if nothing was lost.
 func (e *Engine) holds(g Guard, now time.Time) bool {
 	g.Held = false
-	if g.Calls < g.Granted {
+	if g.Calls < g.Granted { // an operator has asked for the call
 		return false
 	}
 
@@ -37,6 +38,9 @@ func (e *Engine) holds(g Guard, now time.Time) bool {
 	if !g.repeatable(g.Repeat, now) {
 		return neverCalled || intact.repeatable(g.Repeat, now)
 	}
+
+	// Repeat allows a call. But if the lost call was never made, this would be the first, which must
+	// not come after GiveUpAt.
 	tooLateForFirstCall := neverCalled && g.GivesUp(now)
 	return tooLateForFirstCall || e.provider.UnsafeAfterLoss(&g)
 }
@@ -48,7 +52,7 @@ func ReleaseHeld(
 ) error {
 	records := Records{DB: db, Service: service}
 	_, err := update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
-		if c.row == nil || c.row.foreign(service) {
+		if c.row == nil || c.row.inOtherRegion(service) {
 			return false, nil
 		}
 		g := &c.row.guard
@@ -62,8 +66,8 @@ func ReleaseHeld(
 			g.unclaim()
 		}
 
-		// An attempt that may be calling keeps its lease. Other work is due since it began, so that
-		// it is held again if the loss turns out to be real.
+		// An attempt that may be calling keeps its lease. Otherwise the due time goes back to
+		// CreatedAt, before the loss, so that the work is held again if the loss turns out to be real.
 		if !g.counts(g.Owner) {
 			g.Tries = 0
 			g.Release(action.At, g.CreatedAt, nil)
@@ -118,8 +122,8 @@ func (g *Guard) dueBy(now time.Time) time.Time {
 	return now
 }
 
-// addLostCall counts a call that the provider received at the given time. The record may not even be
-// due, if the lost commits have brought it forward.
+// addLostCall counts a call that the provider received at the given time, and makes the record due.
+// It may not have been due yet, if a Reschedule to an earlier time was lost too.
 func (g *Guard) addLostCall(at time.Time) {
 	g.State = Unknown
 	g.Reason = ReasonLostCommits

@@ -112,8 +112,9 @@ func Collision(state retrytype.State) error {
 	return Decision{Action: Busy, RetryAfter: time.Second}.Err()
 }
 
-// owns reports whether row, which may be nil, is a record of this operation.
-func (r Records) owns(row *guardRow) bool {
+// isThisOperation reports whether row, which may be nil, has the service and operation name of r, in
+// any Region. An ID does not depend on the name, so the row could be another operation's.
+func (r Records) isThisOperation(row *guardRow) bool {
 	if row == nil {
 		return false
 	}
@@ -123,9 +124,10 @@ func (r Records) owns(row *guardRow) bool {
 	return sameService(row.guard.Service, r.Service) && row.guard.Name == r.Name
 }
 
-// takenByOther reports whether row keeps this operation from using its key.
-func (r Records) takenByOther(row *guardRow) bool {
-	return row != nil && row.guard.State != Released && !r.owns(row)
+// takenByOtherOperation reports whether retryproof.Once or an operation with another name holds the
+// key, as when a deploy has changed an endpoint's handler between two retries.
+func (r Records) takenByOtherOperation(row *guardRow) bool {
+	return row != nil && row.guard.State != Released && !r.isThisOperation(row)
 }
 
 // tagMarks are the characters with which a tag can begin. No name contains them.

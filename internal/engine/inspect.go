@@ -22,16 +22,16 @@ func (g *Guard) OfService(service string) bool {
 
 func sameService(a, b string) bool { return core.WithoutRegion(a) == core.WithoutRegion(b) }
 
-// foreign reports whether the row is an operation that another Region runs. This copy may be out of
-// date, and writing it would overwrite the original. r may be nil.
-func (r *guardRow) foreign(service string) bool {
+// inOtherRegion reports whether the row is an operation that another Region runs. This copy may be
+// out of date, and writing it would overwrite the original. r may be nil.
+func (r *guardRow) inOtherRegion(service string) bool {
 	if r == nil || r.guard.State == Released {
 		return false
 	}
 	return !r.guard.Tombstone() && r.guard.Service != service
 }
 
-var errForeign = retrytype.Reject(retrytype.CodeOtherRegion, "another Region runs this operation", nil)
+var errOtherRegion = retrytype.Reject(retrytype.CodeOtherRegion, "another Region runs this operation", nil)
 
 // FindGuard returns the [Guard] with the given ID, or nil if the service has no such operation.
 func FindGuard(ctx context.Context, db store.DB, service string, id retrytype.ID) (*Guard, error) {
@@ -77,7 +77,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 
 		row := guards.Get(tx, store.S(id))
 		exists := row != nil && row.belongsTo(service)
-		if exists && !row.foreign(service) {
+		if exists && !row.inOtherRegion(service) {
 			conflict.Operation = row.guard.Name
 			isNew = addEvidence(tx, id, e)
 			if isNew {

@@ -70,11 +70,14 @@ func (l *lastCalls) allows(firstAt, now time.Time) bool {
 	return l.succeeding(firstAt, now) || l.mayProbe(firstAt, now)
 }
 
-// succeeding ignores a success from before the work's own call, since every outage follows one.
+// succeeding reports whether the provider has recently handled a call that began after firstAt. An
+// earlier success does not count, because the outage may have begun just after it.
 func (l *lastCalls) succeeding(firstAt, now time.Time) bool {
 	return !l.failing && l.succeededAt.Sub(firstAt) > time.Second && now.Sub(l.succeededAt) < successLasts
 }
 
+// mayProbe reports whether a last call may be spent to test a provider that is not known to be
+// healthy. Such probes run one at a time, and back off.
 func (l *lastCalls) mayProbe(firstAt, now time.Time) bool {
 	if l.running > 0 || now.Sub(firstAt) < probePause.Min {
 		return false

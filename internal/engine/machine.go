@@ -77,6 +77,9 @@ func (p Policy) guardIsMissing(d Decision) bool {
 	if d.Guard != nil || !awaitsResult(d.Key) {
 		return false
 	}
+
+	// A RELEASED guard normally shows that no call had an effect. With several Regions it shows that
+	// only for the attempt that released it: a later owner of the claim may have called elsewhere.
 	if p.StrongClaims {
 		return d.ReleasedBy != d.Key.Owner
 	}
@@ -226,6 +229,8 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 		d.Action = Busy
 		d.RetryAfter = retryDelay(c.Until, now, p.Deadline, p.Margin)
 	case c == nil && d.ReleasedBy == "", p.StrongClaims && p.guardIsMissing(d) && p.Rerun == RerunNever:
+		// Either both records have vanished, or another Region may have made a call that must not be
+		// repeated.
 		d.Action = Broken
 	default:
 		d.Action = Takeover
@@ -233,6 +238,7 @@ func withoutGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	return d
 }
 
+// pendingGuard decides a request's next action when the [Guard] is SCHEDULED or PENDING.
 func pendingGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch g := d.Guard; {
 	case g.State == Scheduled:
@@ -257,6 +263,8 @@ func pendingGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 // makes it instead.
 const overdueAfter = 10 * time.Second
 
+// unknownGuard decides a request's next action when the [Guard] is UNKNOWN. The request repeats the
+// call only if background recovery cannot ([RerunAlways]) or has fallen behind.
 func unknownGuard(d Decision, owner string, now time.Time, p Policy) Decision {
 	g := d.Guard
 	overdue := !g.Due().IsZero() && now.Sub(g.Due()) > overdueAfter
@@ -297,7 +305,7 @@ func (g *Guard) Accepts(fingerprint retrytype.Fingerprint) error {
 	switch {
 	case g.matches(fingerprint):
 		return nil
-	case g.State == Void:
+	case g.State == Void: // a key that was voided before its first request has no fingerprint
 		return Decision{Action: Voided}.Err()
 	}
 	return Decision{Action: mismatchOf(g.Fingerprint, fingerprint)}.Err()

@@ -24,7 +24,8 @@ func (g *Guard) NextAttemptAt() time.Time {
 
 // CheckCallAgain returns the reason why an operator cannot have the call made again, or nil.
 func (g *Guard) CheckCallAgain(now time.Time) error {
-	// A client that waited for the result has moved on, and may have paid in another way.
+	// The client of Do has moved on, and may have paid in another way. So its call is made again only
+	// if the operation accepts copies, and never after the client may have seen a failure.
 	allowsCopy := g.API == APIDo && g.Repeat.Calls > 0 && g.State != Failed
 
 	switch {
@@ -128,9 +129,9 @@ func act(
 		switch {
 		case c.row == nil || !c.row.belongsTo(service):
 			return false, ErrNotFound
-		case c.row.foreign(service):
-			return false, errForeign
-		case !c.note(action):
+		case c.row.inOtherRegion(service):
+			return false, errOtherRegion
+		case !c.note(action): // the audit trail has the action, so it was applied before
 			return false, nil
 		case c.row.guard.advancedSince(seen):
 			return false, stateChanged("the operation was called or has ended since this action was submitted",

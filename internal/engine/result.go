@@ -68,8 +68,10 @@ func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored
 // needs the request itself, or the claim that only a request takes.
 func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.StrongClaims }
 
-// mayFreeKey reports whether a request without an effect should try to free its key. After lost
-// commits, its record may be all that the database has of an earlier call.
+// mayFreeKey reports whether a request without an effect should try to free its key. After a takeover
+// it must not, because the earlier attempt may have called. While the database awaits its check
+// (r.gated), the record may be the only trace of a lost call, so it stays if the scheduler can finish
+// it.
 func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 	if a.inherited {
 		return false
@@ -129,6 +131,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		out, err = e.Transition(ctx, params)
 	}
 
+	// A saga's local step has no effect but its Commit, so after a rollback it has not succeeded.
 	rolledBack := isHookError(err) && !errors.Is(err, core.ErrEnded)
 	commitWasOnlyEffect := r.State == Succeeded && e.provider.RolledBack != nil
 	if rolledBack && commitWasOnlyEffect {
@@ -169,7 +172,8 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause error) (stored, error) {
 	failed := *r
 	failed.err = cause
-	if r.Source == "" {
+	expired := r.Source == ""
+	if expired {
 		failed.Finding = Finding{} // the next attempt finds it expired again
 	}
 
@@ -209,6 +213,8 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 	if r.unstarted {
 		end.Cause = nil
 	}
+
+	// An attempt gets here with an outcome if the transaction that records it has failed.
 	if r.decisive() {
 		end.SavedState = r.State
 	}
@@ -281,19 +287,20 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	hasCopiesLeft := g.State == Unknown && g.Calls < g.Repeat.Calls
 	pause := retryPause.After(g.Tries)
 	switch {
-	case a.request != nil:
+	case a.request != nil: // a client wants the outcome, so recovery starts immediately
 		pause = 0
 	case r.sent && g.Calls == 1: // the backoff from earlier refusals could outlast the window
 		pause = retryPause.Min
 	case needsOtherProcess:
 		pause = min(pause, recheckPause)
-	case r.err == nil && !r.contacted:
+	case r.err == nil && !r.contacted: // it was not allowed to call yet, and nothing has failed
 		pause = recheckPause
 	case hasCopiesLeft && errors.Is(r.err, ErrNotAtProvider):
+		// The lookup has found nothing, so the remaining call should follow soon after it is allowed.
 		pause = min(pause, recheckPause)
 	}
 	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
-	if !r.decisive() {
+	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))
 	}
 
@@ -385,6 +392,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
+	// Keep the time of the first of several rejections in a row; see [Guard.searchIsComplete].
 	alreadyRejected := guard.Reason == ReasonRepeatFailed && !guard.RejectedSince.IsZero()
 	if end.Reason == ReasonRepeatFailed && !alreadyRejected {
 		guard.RejectedSince = micro(c.now)
@@ -417,7 +425,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		guard.Service = end.Service
 	}
 	if end.Cause == nil && guard.Owner != "" {
-		guard.Return()
+		guard.Return() // an attempt without an error does not count toward backoff or alerts
 	}
 
 	next, alert := end.Plan(guard)
@@ -438,9 +446,9 @@ func (c *change) uncalled() bool {
 		return false
 	case g.State == Scheduled:
 		return true
-	case c.row.contested:
+	case c.row.contested: // a conflict suggests that the provider has a call after all
 		g.Reason = ReasonMismatch
-	case g.API == APIMiddleware:
+	case g.API == APIMiddleware: // the scheduler could not call without the client's request
 		g.Reason = ReasonInterrupted
 	case !g.providerHasIt():
 		return true
@@ -456,7 +464,8 @@ func (g *Guard) unclaim() {
 	g.Held = false
 	g.Granted = 0
 
-	// A client that waited for the result would not expect it later than a repeated call.
+	// The client of Do does not expect an effect, such as a charge, days later. So the first call gets
+	// the same deadline as a repeated one.
 	needsDeadline := g.API == APIDo && g.Repeat.Window > 0
 	if needsDeadline && g.GiveUpAt.IsZero() {
 		g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)

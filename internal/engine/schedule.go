@@ -24,9 +24,11 @@ func (r Records) Schedule(ctx context.Context, b BeginParams) error {
 	_, err = update(ctx, r, op, b.GuardID, nil, func(c *change) (bool, error) {
 		absent := c.row == nil || c.row.guard.State == Released
 		switch {
-		case r.takenByOther(c.row):
+		case r.takenByOtherOperation(c.row):
 			return false, usedByOther(c.row.guard.State, nil)
 		case b.Prepare != nil && prepared != absent:
+			// The record has appeared or was freed since r.prepare read it. Prepare's writes must commit
+			// together with the insert, or not at all.
 			return false, store.Conflict(errors.New("another transaction has used the operation's key"))
 		case absent:
 			c.insert(b)
@@ -60,7 +62,7 @@ func (c *change) startAgain(b BeginParams) error {
 	}
 
 	// The database lost the first Start, and the check has rebuilt the operation from its call.
-	if g.API == APIRestore && !c.row.foreign(c.Service) {
+	if g.API == APIRestore && !c.row.inOtherRegion(c.Service) {
 		g.API, g.StartAt = APIStart, micro(b.StartAt)
 		g.NeedsReview = g.State == Failed && !g.Aborted
 		c.put()
@@ -75,7 +77,8 @@ func (c *change) startAgain(b BeginParams) error {
 	case g.State == Failed:
 		return stateChanged("the operation has failed", "start it with a new key, or call it again in the console")
 	case g.API != APIStart && g.Calls <= 1 && g.State != Succeeded:
-		// If the provider refuses that call, the key is freed or expires, and this request with it.
+		// A client's request holds the key, and may still end without an effect. If the provider
+		// rejects its call, the key is freed or the operation expires, and this Start would be lost.
 		return Decision{Action: Busy, RetryAfter: time.Second}.Err()
 	case inFuture && !micro(b.StartAt).Equal(g.StartAt):
 		return stateChanged("the operation was started for another time", "use Reschedule, or a new key")
@@ -94,17 +97,21 @@ func stateChanged(message, hint string) error {
 
 var errAttempted = stateChanged("the operation may have been called already", "")
 
-// checkUncalled returns an error unless the record waits for its first call. Work that was due
-// before lost may lack calls.
-func (c *change) checkUncalled(lost time.Time) error {
+// checkUncalled returns an error unless the operation has certainly not been called, and this Region
+// may change it. lostBefore is the time of the latest restore or failover, or zero.
+func (c *change) checkUncalled(lostBefore time.Time) error {
 	switch {
-	case !c.owns(c.row) || c.row.guard.State == Released:
+	case !c.isThisOperation(c.row) || c.row.guard.State == Released:
 		return ErrNotFound
 	case c.row.guard.State == Void:
 		return errCanceled
-	case c.row.foreign(c.Service):
-		return errForeign
-	case c.row.guard.State != Scheduled || c.row.guard.firstDue().Before(lost):
+	case c.row.inOtherRegion(c.Service):
+		return errOtherRegion
+	case c.row.guard.State != Scheduled:
+		return errAttempted
+	case c.row.guard.firstDue().Before(lostBefore):
+		// The row says SCHEDULED, but it was already due when the database lost commits. The record of
+		// its call may be among them.
 		return errAttempted
 	}
 	return nil
@@ -114,7 +121,7 @@ var errCanceled = stateChanged("the operation was canceled", "start it with a ne
 
 // Cancel voids an operation in records that has never been called. Repeating it is not an error.
 func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID, by, reason string) error {
-	lost, err := r.Queue.Restore.LostBefore(ctx, records.DB)
+	lostBefore, err := r.Queue.Restore.LostBefore(ctx, records.DB)
 	if err != nil {
 		return err
 	}
@@ -122,9 +129,11 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 	now := r.Queue.Clock.Now()
 	op := opOn("operation.cancel", id, now)
 	check := func(c *change) (*Guard, error) {
-		if err := c.checkUncalled(lost); err != nil {
+		if err := c.checkUncalled(lostBefore); err != nil {
 			return nil, err
 		}
+
+		// A saga that began before a loss of commits may have run this step, even if it is not due.
 		if _, inDoubt := r.Engine.provider.InDoubtSince(&c.row.guard); inDoubt {
 			return nil, errAttempted
 		}
@@ -164,6 +173,8 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 		})
 		return err
 	})
+
+	// Canceling twice succeeds. The same error from Abort is about some other operation.
 	if errors.Is(err, errCanceled) && !isHookError(err) {
 		return nil
 	}
@@ -172,14 +183,14 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 
 // Reschedule replaces the times of an operation in records that has never been called.
 func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParams) error {
-	lost, err := r.Queue.Restore.LostBefore(ctx, records.DB)
+	lostBefore, err := r.Queue.Restore.LostBefore(ctx, records.DB)
 	if err != nil {
 		return err
 	}
 
 	op := opOn("operation.reschedule", b.GuardID, b.Now)
 	_, err = update(ctx, records, op, b.GuardID, nil, func(c *change) (bool, error) {
-		if err := c.checkUncalled(lost); err != nil {
+		if err := c.checkUncalled(lostBefore); err != nil {
 			return false, err
 		}
 
@@ -204,6 +215,7 @@ func (r Records) successor(freed *guardRow, b BeginParams) Guard {
 	return g
 }
 
-// firstDue returns when a SCHEDULED record was due if a lost run of its parent started it. The
-// delay that the parent asks for may be relative to each run.
+// firstDue returns the earliest time at which a SCHEDULED record may have been due. Suppose that a
+// subscriber starts work "in an hour", that commit is lost, and the subscriber runs again a day
+// later. The new record is not due yet, but the lost one was due a day (Guard.Age) earlier.
 func (g *Guard) firstDue() time.Time { return micro(g.Due().Add(-g.Age)) }

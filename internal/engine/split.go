@@ -65,7 +65,7 @@ func (s split) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	claim := orNone(s.keys.FindClaim(ctx, b.get()))
 	if claim != nil && claim.State == Complete {
 		if guard, err := s.guards.ReadGuard(ctx, b.GuardID); guard == nil {
-			claim.Response = nil
+			claim.Response = nil // the application's writes were lost too, so do not replay it
 			return Snapshot{Key: claim}, err
 		}
 	}
@@ -95,9 +95,11 @@ func (s split) withGuard(ctx context.Context, claim *Claim, l GetParams) (Snapsh
 // yet, so the claim is transferred first.
 func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
 	read := a.get()
+
+	// An earlier request (a.ClaimFrom) has left a claim but no guard, as after a crash between its two
+	// writes. Of the retries that find this, the one that wins the claim inserts the guard.
 	claimFirst := a.Insert && a.ClaimFrom != ""
 	if claimFirst {
-		// Without a guard the claim decides who may insert it.
 		claim, err := s.keys.TakeOverKey(ctx, a)
 		if err != nil {
 			return Snapshot{}, err
@@ -106,25 +108,36 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 			return s.withGuard(ctx, claim, read)
 		}
 	}
+
 	guard, err := s.guards.TakeOverGuard(ctx, a)
 	if err != nil {
+		// If the guard was certainly not inserted, the claim would only block the next retry.
 		if claimFirst && retrytype.OutcomeOf(err) == retrytype.NotDone {
 			_ = s.keys.ReleaseKey(ctx, a.release(a.Owner))
 		}
 		return Snapshot{}, err
 	}
+
+	// The new owner wants no claim if it will not call, like an operator, or if the claim belongs to a
+	// different request that reused the key.
 	if a.GuardOnly {
 		return Snapshot{Guard: guard}, nil
 	}
+
 	claim, err := s.keys.FindClaim(ctx, read)
-	wonGuard := guard != nil && guard.Owner == a.Owner
-	needsClaim := wonGuard && !claimFirst
-	if err == nil && needsClaim {
-		claim, err = s.keys.TakeOverKey(ctx, a)
+	if err != nil {
+		return Snapshot{Guard: guard}, nil //nolint:nilerr // the claim is only a cache
 	}
-	return Snapshot{Key: orNone(claim, err), Guard: guard}, nil
+
+	wonGuard := guard != nil && guard.Owner == a.Owner
+	if wonGuard && !claimFirst {
+		claim = orNone(s.keys.TakeOverKey(ctx, a))
+	}
+	return Snapshot{Key: claim, Guard: guard}, nil
 }
 
+// Transition changes the [Guard], and then caches the result in the [Claim] if this call, or an
+// unacknowledged earlier try of it, has made that change.
 func (s split) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
 	done := set.Complete
 	set.Complete = nil
@@ -132,7 +145,7 @@ func (s split) Transition(ctx context.Context, set TransitionParams) (Transition
 	if err != nil || done == nil {
 		return out, err
 	}
-	if out.Moved || set.landed(out.Guard) {
+	if out.Moved || set.alreadyApplied(out.Guard) {
 		// On failure, retries are served from the guard.
 		_, _ = s.keys.Complete(ctx, done.from(out.Guard))
 	}
@@ -146,15 +159,15 @@ func (s split) Complete(ctx context.Context, c Completion) (bool, error) {
 // Release frees the [Guard] before it releases the [Claim], because the guard blocks other
 // requests for as long as it exists.
 func (s split) Release(ctx context.Context, r ReleaseParams) (bool, error) {
-	gone, err := s.guards.ReleaseGuard(ctx, r)
+	freed, err := s.guards.ReleaseGuard(ctx, r)
 	if err != nil {
 		return false, err
 	}
-	if !gone {
-		r.Until = time.Time{}
+	if !freed {
+		r.Until = time.Time{} // the key is still in use, so delete the claim and leave no tombstone
 	}
 	_ = s.keys.ReleaseKey(ctx, r) // on failure, the lease expires
-	return gone, nil
+	return freed, nil
 }
 
 func (s split) Get(ctx context.Context, l GetParams) (Snapshot, error) {

@@ -21,6 +21,7 @@ const (
 // Stage returns the one list in which operators find the record.
 func (g *Guard) Stage(now time.Time) scheduler.State {
 	calling := g.counts(g.Owner) && g.Leased(now, 0)
+	callingForOperator := calling && g.Calls == g.Granted // see [CallAgain]
 	awaitsCall := g.State == Scheduled || g.Calls < g.Granted && g.repeatable(g.Repeat, now)
 
 	switch {
@@ -30,7 +31,9 @@ func (g *Guard) Stage(now time.Time) scheduler.State {
 		return StageFinished
 	case g.Held:
 		return StageHeld
-	case g.State != Unknown && g.Leased(now, 0), calling && g.Calls == g.Granted, g.Waiting(now):
+	case g.State != Unknown && g.Leased(now, 0), callingForOperator, g.Waiting(now):
+		// An ordinary recovery attempt does not count: its record stays in the list of unknown
+		// outcomes.
 		return scheduler.Running
 	case !awaitsCall:
 		return StageUnknown

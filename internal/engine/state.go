@@ -201,6 +201,7 @@ type Guard struct {
 // ResultKeptUntil returns a time until which the result of a finished operation is certain to be
 // kept. keep is Config.ResponseTTL.
 func (g *Guard) ResultKeptUntil(now time.Time, keep time.Duration) time.Time {
+	// Every result is kept for keep. A small one then stays until the guard expires, if it ever does.
 	if until := g.UpdatedAt.Add(keep); until.After(now) || len(g.Result) > maxSmallResult {
 		return until
 	}

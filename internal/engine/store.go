@@ -187,14 +187,17 @@ func (s *TransitionParams) Moves(g *Guard) bool {
 	return !s.Fenced || g.Owner == s.By
 }
 
-// landed reports whether the transition s has already been applied, as g's latest state change.
-func (s *TransitionParams) landed(g *Guard) bool {
+// alreadyApplied reports whether the transition s has already been applied, as g's latest state
+// change.
+func (s *TransitionParams) alreadyApplied(g *Guard) bool {
+	// The end of an attempt leaves the record UNKNOWN or SCHEDULED, whatever s.To says.
 	return g != nil && g.ChangedBy == s.By && (g.State == s.To || s.End != nil)
 }
 
-// withoutMove returns a copy of s that does not finish the operation, or clear it of a call. It
-// keeps the inbox entry, the audit trail note, the provider's reply and the Halt flag.
-func (s *TransitionParams) withoutMove() TransitionParams {
+// withoutFinishing returns what is still recorded of s when its state change is not allowed: the
+// inbox entry, the audit trail note, the Halt flag, and the end of an attempt that has sent a call.
+// The end of one that sent none is dropped, because it could make the operation look uncalled.
+func (s *TransitionParams) withoutFinishing() TransitionParams {
 	rest := TransitionParams{ID: s.ID, By: s.By, Now: s.Now, Inbox: s.Inbox, Note: s.Note, Halt: s.Halt}
 	if s.End != nil && s.End.Sent {
 		rest.End = s.End

@@ -54,6 +54,8 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 // another region.
 func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 	read := b.get()
+
+	// A used key's claim may have expired. A VOID claim in its place would hide the real outcome.
 	if snapshot, err := s.Get(ctx, read); err != nil || snapshot.Guard.unlessReleased() != nil {
 		return snapshot, err
 	}
@@ -68,6 +70,7 @@ func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 // TakeOver transfers the [Claim] to the new owner before the [Guard], because the claim is shared
 // by all cloud regions and so determines who may run the operation.
 func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
+	// Without a.Claim the new owner will not call the provider, so it needs no shared claim.
 	if a.GuardOnly && a.Claim == nil {
 		guard, err := s.guards.TakeOverGuard(ctx, a)
 		return Snapshot{Guard: guard}, err
@@ -96,24 +99,29 @@ func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error
 // the state in the [Guard]. If a request in another region has taken over the claim, the guard's
 // state is left unchanged.
 func (s strong) Transition(ctx context.Context, set TransitionParams) (TransitionResult, error) {
+	// Only a request holds a claim. Recovery, webhooks and operators change just the guard.
 	if set.Complete == nil {
 		return s.guards.Transition(ctx, set)
 	}
 
 	// The result is computed by the guard's transaction, so the claim gets only the state for now.
-	own, err := s.keys.Complete(ctx, set.Complete.from(&Guard{State: set.To}))
+	holdsClaim, err := s.keys.Complete(ctx, set.Complete.from(&Guard{State: set.To}))
 	switch {
 	case err != nil:
 		return TransitionResult{}, err
-	case !own:
-		return s.guards.Transition(ctx, set.withoutMove())
+	case !holdsClaim:
+		// Another request may have taken over, so this write must not finish the operation. What the
+		// attempt has learned, such as a conflict, is still recorded.
+		return s.guards.Transition(ctx, set.withoutFinishing())
 	case set.To == Unknown:
+		// split.Transition would write the claim a second time, to add the result. An unknown outcome
+		// has no result to add.
 		set.Complete = nil
 	}
 	return s.split.Transition(ctx, set)
 }
 
-// Release deletes the [Guard] and then releases the [Claim] of an operation that had no effect. It
+// Release frees the [Guard] and then releases the [Claim] of an operation that had no effect. It
 // does nothing if another owner has taken over the claim.
 func (s strong) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	claim, err := s.keys.FindClaim(ctx, GetParams{Scope: r.Scope, GuardID: r.GuardID, Now: r.Now})
@@ -123,14 +131,14 @@ func (s strong) Release(ctx context.Context, r ReleaseParams) (bool, error) {
 	if claim != nil && claim.Owner != r.Owner {
 		return false, nil
 	}
-	gone, err := s.guards.ReleaseGuard(ctx, r)
+	freed, err := s.guards.ReleaseGuard(ctx, r)
 	if err != nil {
 		return false, err
 	}
-	if !gone {
-		r.Until = time.Time{}
+	if !freed {
+		r.Until = time.Time{} // the key is still in use, so delete the claim and leave no tombstone
 	}
-	return gone, s.keys.ReleaseKey(ctx, r)
+	return freed, s.keys.ReleaseKey(ctx, r)
 }
 
 // Get reads the operation's [Claim] and, if necessary, its [Guard]. Unlike with [Split], it fails

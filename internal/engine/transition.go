@@ -31,14 +31,14 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 		return TransitionResult{}, notRecorded(err)
 	}
 
-	if unconfirmed && s.landed(out.Guard) {
+	if unconfirmed && s.alreadyApplied(out.Guard) {
 		out.Moved = true
 	}
 	failedByItself := out.Moved && s.To == Failed && !s.Manual
 	if failedByItself && out.Guard.API == APIStart {
 		e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
 	}
-	mayBeNew := out.Noted || unconfirmed
+	mayBeNew := out.Noted || unconfirmed // an unacknowledged try may have added the note
 	if out.Note != nil && mayBeNew {
 		e.announce(out.Guard, out.Note)
 	}
@@ -102,6 +102,7 @@ func (e *Engine) cacheResult(ctx context.Context, g Guard) error {
 	done := Completion{Scope: g.Scope, Owner: c.Owner, ExpiresAt: c.ExpiresAt}
 	switch {
 	case c.State == Complete && (c.Response == nil || c.Response.Body == nil):
+		// The claim's owner finished without the result. Add it, and keep the expiry.
 	case c.State == InProgress && clock.Stale(c.Until, now, e.config.Margin):
 		done.ExpiresAt = now.Add(e.config.ResponseTTL)
 	default:

@@ -103,7 +103,7 @@ func (e *Engine) keep(a *attempt, r result) {
 func isPermanent(err error) bool {
 	switch retrytype.CodeOf(errors.Unwrap(err)) {
 	case retrytype.CodeTooLarge, retrytype.CodeInvalid, retrytype.CodeOtherRegion:
-		return !isHookError(err)
+		return !isHookError(err) // application code fails with CodeInvalid too, but may succeed later
 	}
 	return false
 }

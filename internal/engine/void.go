@@ -49,6 +49,8 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 // Unlike [Next], it compares no request fingerprint and never takes over the operation.
 func (e *Engine) Status(snapshot Snapshot) Decision {
 	claim, guard := snapshot.Key, snapshot.Guard
+
+	// A claim with another fingerprint than the guard's was left by a request that reused the key.
 	cached := claim != nil && claim.Response != nil
 	if cached && (guard == nil || claim.Fingerprint.Same(guard.Fingerprint)) {
 		return Decision{
@@ -59,7 +61,7 @@ func (e *Engine) Status(snapshot Snapshot) Decision {
 			Guard:    guard,
 		}
 	}
-	if guard == nil {
+	if guard == nil { // the claim's guard is not written or replicated yet, or was lost
 		return Decision{Action: Busy, Key: claim}
 	}
 
