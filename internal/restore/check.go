@@ -80,9 +80,11 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	longestCall := g.longestCall
 	g.mu.Unlock()
 
-	if g.passed(v) || v.failed {
+	if g.passed(v) || v.failed { // no check is needed, or the database is down
 		return nil
 	}
+
+	// A call that was in flight during the loss may not show at the provider until it has ended.
 	callsEnd := v.state.closedAt.Add(longestCall)
 	if g.Clock.Now().Before(callsEnd) {
 		return nil

@@ -80,7 +80,8 @@ func (g *Gate) Checked(ctx context.Context) error {
 
 type pastGateKey struct{}
 
-// PastGate marks ctx as that of code which the check may be waiting for.
+// PastGate returns a context that [Gate.Admit] always admits. It is for the check, and for code that
+// the check may be waiting for, which would otherwise wait for the check in turn.
 func PastGate(ctx context.Context) context.Context {
 	return context.WithValue(ctx, pastGateKey{}, true)
 }

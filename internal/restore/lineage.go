@@ -54,6 +54,8 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	if lineage == "" || lineage == s.lineage {
 		return
 	}
+
+	// The first lineage that a database records is not a failover.
 	if s.lineage != "" && !g.sawLosslessFailover(s, now) {
 		s.lose(lossPossible, now)
 	}

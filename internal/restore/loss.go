@@ -31,6 +31,7 @@ type Loss struct {
 	certainAt  time.Time // the end of the latest loss that can no longer be ruled out
 }
 
+// end returns the time from which records are complete again: that of the loss, or of its check.
 func (l Loss) end() time.Time { return later(l.restoredAt, l.checkedAt) }
 
 func later(a, b time.Time) time.Time {
@@ -51,7 +52,8 @@ func (l Loss) RuledOut(t time.Time) bool {
 // Proven reports whether there is proof of the latest loss, so that no operator can rule it out.
 func (l Loss) Proven() bool { return l.status == lossProven }
 
-// notice begins a new loss. Ruling that out must not release the work of an earlier restore.
+// notice begins a new loss. If the previous one was proven or reported, its end is kept in certainAt,
+// so that an operator who rules out the new loss does not release the work of the old one.
 func (l *Loss) notice(status lossStatus, now time.Time) {
 	if l.status == lossProven || l.status == lossReported {
 		l.certainAt = l.end()
@@ -119,6 +121,8 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 	}
 
 	err := g.Row.Update(ctx, func(row *State) {
+		// The statement cannot cover a loss that was noticed after it. It removes only the latest loss,
+		// so restoredAt goes back to the last certain one.
 		refutable := row.status == lossPossible || row.status == lossReported
 		if refutable && !row.recordedAt.After(statedAt) {
 			row.status, row.recordedAt = lossRuledOut, later(statedAt, row.end())
@@ -201,6 +205,8 @@ func (g *Gate) Lost(t time.Time) bool { return t.Before(g.Loss().end()) }
 func (g *Gate) MayBeLost(t time.Time) bool {
 	known := g.latest.Load()
 	if known == nil {
+		// Nothing has been read yet. A restore may have preceded this process, and a driver that
+		// reports lineages may have seen a failover since.
 		return t.Before(g.StartedAt) || g.lineage() != ""
 	}
 	return !g.Current(*known) || g.Lost(t)

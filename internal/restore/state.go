@@ -33,6 +33,7 @@ func (s *State) Columns(c *store.Columns) {
 	c.Bool("stopped", &s.stopped)
 }
 
+// closed reports whether the database needs a check before any replica may use it.
 func (s *State) closed() bool { return !s.closedAt.IsZero() }
 
 // lose records a loss that has just ended, after which the database needs a check.
@@ -47,7 +48,9 @@ func (s *State) unwatched(now time.Time) bool {
 	return silent && !s.closed()
 }
 
-// closeAfterSilence requires a check of an unwatched database.
+// closeAfterSilence requires a check of a database whose heartbeats have stopped, because it may be a
+// backup. If the last process shut down in good order, that explains the silence, and no loss is
+// recorded.
 func (s *State) closeAfterSilence(now time.Time) {
 	if s.closed() {
 		return
@@ -66,6 +69,7 @@ func (s *State) reopen(closedAt, now time.Time) {
 	}
 	s.closedAt = time.Time{}
 
+	// A check also follows a clean shutdown. That one must not make earlier work count as lost.
 	followsLoss := s.status != lossRuledOut && !s.recordedAt.Before(closedAt)
 	if followsLoss {
 		s.checkedAt = now

@@ -87,6 +87,8 @@ func (g *Gate) look(ctx context.Context) view {
 		v.state, v.readAt = stored, now
 		v.hasRead, v.failed = true, false
 
+		// Only a process that trusts the database writes periodic heartbeats, so a new one vouches for
+		// it. That does not hold after a gap in this process's reads: the heartbeat may predate a loss.
 		if last.rewound(found) || last.outdated(now) {
 			v.doubt(now)
 		} else if found.beats > last.state.beats {
@@ -104,17 +106,20 @@ func (g *Gate) changeView(change func(*view)) view {
 	return g.view
 }
 
-// respond writes what the state that was found calls for, and returns the state after that.
+// respond compares found, the state that was just read, with the last view. It records a loss or
+// writes a heartbeat if necessary, and returns the state after that.
 func (g *Gate) respond(ctx context.Context, last view, found State, now time.Time) (State, error) {
 	var change func(*State)
 	switch {
 	case last.rewound(found) && found.restoredAt.Before(last.readAt):
+		// The heartbeat counter went back, and no replica has recorded a loss since the last read.
 		change = func(s *State) { s.lose(lossProven, now) }
 
 	case last.rewound(found): // the loss has been recorded, but perhaps only as a new lineage
 		change = func(s *State) { s.status = lossProven }
 
 	case !last.hasRead && found.unwatched(now):
+		// A new process has no counter to compare, so a long silence is its only sign of a backup.
 		change = func(s *State) { s.closeAfterSilence(now) }
 
 	case g.heartbeatDue(last, found, now):
@@ -163,7 +168,8 @@ func (g *Gate) lookWithin(ctx context.Context, tx store.DB) (view, error) {
 		return view{}, err
 	}
 
-	// A new process relies on the heartbeat of a checked one. Without any, no call was ever made.
+	// A transaction cannot wait for the next heartbeat, so a recent one is enough for trust. If there
+	// has never been one, no process has passed the gate, and there is no call to lose.
 	watched := found.beats == 0 || now.Sub(found.beatAt) < 2*beatEvery
 	if v.rewound(found) {
 		v.trusted = false

@@ -14,7 +14,7 @@ func (p Position) Undoing() bool { return p.Failed != "" }
 func (p Position) Next(succeeded bool) (Position, bool) {
 	var remaining []string
 	switch {
-	case p.Undoing():
+	case p.Undoing(): // a failed undo does not stop the remaining ones
 		undos := p.UndosAfter(p.Failed)
 		remaining = undos[slices.Index(undos, p.Step)+1:]
 	case succeeded:
@@ -46,6 +46,7 @@ func (p Position) StepsAfter(name string) []string {
 func (p Position) UndosAfter(failed string) []string {
 	var undos []string
 	for _, entry := range slices.Backward(p.Plan[:p.index(failed)+1]) {
+		// The failed step itself is undone only if its undo is safe whether or not it took effect.
 		mayHaveEffect := entry.Name != failed || entry.Barrier
 		if mayHaveEffect && entry.Undo != "" {
 			undos = append(undos, entry.Undo)
@@ -63,8 +64,9 @@ func (p Position) Needed() []string {
 	return append(p.StepsAfter(p.Step), p.UndosAfter(last)...)
 }
 
-// Opposite returns the steps whose effect shows that the saga has gone the other way than p: for
-// a step, the undos that would follow its failure, and for an undo, the steps that were skipped.
+// Opposite returns the steps to look for at their providers after lost commits. An effect of one
+// shows that the saga had already gone the other way. For a step, they are the undos that would
+// follow its failure. For an undo, they are the steps that were skipped.
 func (p Position) Opposite() []string {
 	if p.Undoing() {
 		return p.StepsAfter(p.Failed)
@@ -142,7 +144,7 @@ func (p Position) Survey(read func(step string) (retrytype.State, error)) (strin
 		switch {
 		case entry.Inline:
 			progress.State = retrytype.StateSucceeded
-		case status == Completed:
+		case status == Completed: // every step so far has succeeded, so the saga has reached this one
 			state, err := read(entry.Name)
 			if err != nil {
 				return "", nil, err
@@ -159,7 +161,7 @@ func (p Position) Survey(read func(step string) (retrytype.State, error)) (strin
 
 	for _, undo := range p.UndosAfter(failed) {
 		progress := Progress{Name: undo, Undo: true}
-		if status != Compensating {
+		if status != Compensating { // every earlier undo has ended
 			state, err := read(undo)
 			if err != nil {
 				return "", nil, err

@@ -67,7 +67,7 @@ func (in Input[State]) StepFingerprint() (retrytype.Fingerprint, error) {
 	}
 
 	type fingerprinter interface{ Fingerprint() retrytype.Fingerprint }
-	for _, state := range []any{in.State, &in.State} {
+	for _, state := range []any{in.State, &in.State} { // the method may have a pointer receiver
 		if custom, ok := state.(fingerprinter); ok {
 			return retrytype.FingerprintOf(retrytype.Text("state", string(custom.Fingerprint()))), nil
 		}
