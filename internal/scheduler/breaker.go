@@ -65,11 +65,14 @@ func (b *breaker) readyAt(c candidate, now time.Time) time.Time {
 	case c.retry:
 		return b.retriedAt.Add(b.pause)
 	case c.due.After(b.probedAt) && b.pause < panicPause.Min:
+		// Work that has arrived since the last probe may succeed where the backlog fails, so it
+		// waits less. That does not apply to the long pauses after panics.
 		return b.probedAt.Add(min(b.pause, newWorkPause))
 	}
 	return b.probedAt.Add(b.pause)
 }
 
+// start counts an attempt at c as a probe, if the breaker is open.
 func (b *breaker) start(c candidate, now time.Time) {
 	if !b.isOpen(now) {
 		return
@@ -83,6 +86,7 @@ func (b *breaker) start(c candidate, now time.Time) {
 	}
 }
 
+// succeed closes the breaker. It keeps only the time at which the failures ended; see [waryFor].
 func (b *breaker) succeed(now time.Time) {
 	closedAt := b.closedAt
 	if b.isFailing(now) {
@@ -100,7 +104,7 @@ func (b *breaker) fail(f flow, now time.Time) {
 
 // open opens the breaker or, after a failed probe, lengthens its pause.
 func (b *breaker) open(pauses backoff.Doubling, now time.Time) {
-	if b.pause == 0 {
+	if b.pause == 0 { // it was closed, so the wait for the first probes begins now
 		b.probedAt, b.retriedAt = now, now
 	}
 	b.pause = pauses.After(b.probes + 1)
@@ -112,6 +116,7 @@ type witnesses [5]struct {
 	at   time.Time
 }
 
+// add moves f to the front. If f was not in the list, the oldest flow drops out.
 func (w *witnesses) add(f flow, now time.Time) {
 	i := 0
 	for i < len(w)-1 && w[i].flow != f {
@@ -121,8 +126,8 @@ func (w *witnesses) add(f flow, now time.Time) {
 	w[0].flow, w[0].at = f, now
 }
 
-// agreeSince reports whether five flows have had the problem after t.
-func (w *witnesses) agreeSince(t time.Time) bool { return w[len(w)-1].at.After(t) }
+// widespreadSince reports whether five flows have had the problem after t.
+func (w *witnesses) widespreadSince(t time.Time) bool { return w[len(w)-1].at.After(t) }
 
-// agree reports whether five flows have had the problem.
-func (w *witnesses) agree() bool { return w.agreeSince(time.Time{}) }
+// widespread reports whether five flows have had the problem.
+func (w *witnesses) widespread() bool { return w.widespreadSince(time.Time{}) }

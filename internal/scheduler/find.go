@@ -72,8 +72,8 @@ func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 	if err != nil {
 		return sample{}, err
 	}
-	onlyStartUnread := found.resumed && !found.partial
-	if onlyStartUnread && !q.admitsAny(found.candidates, now) {
+	missedOnlyEarlierLanes := found.resumed && !found.partial
+	if missedOnlyEarlierLanes && !q.admitsAny(found.candidates, now) {
 		return q.scan(ctx, now)
 	}
 	return found, nil
@@ -166,7 +166,8 @@ func (q *Queue[T]) readPage(
 		return nil, false, err
 	}
 
-	// The index can only be read from the oldest row.
+	// After failures the newest work goes first. The index can only be read from the oldest row, so
+	// reaching newer ones takes a longer page.
 	if len(rows) == size && q.wantsNewest(rows[size-1].row, now) {
 		size = probeDepth
 		rows, err = q.list(ctx, after, size)
@@ -178,6 +179,9 @@ func (q *Queue[T]) readPage(
 	if len(rows) < size {
 		return rows, false, nil
 	}
+
+	// Only laterLane has rows that are not due. It is the last lane and sorted by due time, so the
+	// first such row ends the search.
 	last := rows[size-1].row
 	return rows, q.Table.item(last).lane != laterLane || q.isDue(last, now), nil
 }
@@ -222,7 +226,7 @@ func (q *Queue[T]) collect(found *sample, rows []listed[T], now time.Time) {
 		if slices.Contains(earlier, key) {
 			continue
 		}
-		if now.Before(q.contended[key]) {
+		if now.Before(q.contended[key]) { // a recent turn could not claim it; see passOver
 			found.contended = true
 			continue
 		}
@@ -265,7 +269,7 @@ func (q *Queue[T]) admitsAny(due []candidate, now time.Time) bool {
 // wantsNewest reports whether newer work than row would start before it.
 func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	if q.Table.item(row).lane >= retryLanes {
-		return false
+		return false // only the lanes of new work are ever served newest first
 	}
 	c := q.candidate(row, now)
 	c.due = now
@@ -297,7 +301,7 @@ func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
 	_, err = store.Sweep(ctx, db, now, keys, func(tx *store.Tx, key store.Key) bool {
 		row := q.Table.Get(tx, key.Values()...)
 		if row != nil && q.isDue(row, now) {
-			q.Table.Save(tx, row, now)
+			q.Table.Save(tx, row, now) // Save recomputes the lane
 		}
 		return true
 	})

@@ -97,7 +97,7 @@ func (i *Item) Interrupted() (n int) {
 			n = 0
 		}
 	}
-	return max(0, n-1)
+	return max(0, n-1) // the running attempt has no error either
 }
 
 // Release ends the lease and makes the item due at next. It adds cause to the timeline, unless that
@@ -111,7 +111,10 @@ func (i *Item) Release(now, next time.Time, cause error) {
 	}
 
 	attempts := i.History()
-	if n := len(attempts); n == 0 || attempts[n-1].Error != "" { // the attempt was not claimed here
+
+	// A queue's claim adds an entry without an error. Other attempts, such as the relay's, have no
+	// entry yet.
+	if n := len(attempts); n == 0 || attempts[n-1].Error != "" {
 		attempts = append(attempts, Attempt{At: now})
 	}
 	attempts[len(attempts)-1].Error = clip.Text(cause.Error(), clip.Reason)

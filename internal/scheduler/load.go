@@ -104,7 +104,7 @@ func (l *load) start(c candidate, now time.Time) {
 	l.count(c, +1)
 	l.started++
 	if c.local {
-		return
+		return // it makes no call, so it is neither paced nor a probe
 	}
 
 	l.panics.start(c, now)
@@ -122,6 +122,7 @@ func (l *load) start(c candidate, now time.Time) {
 // end frees the worker of an attempt at c.
 func (l *load) end(c candidate) { l.count(c, -1) }
 
+// count adds n, which is 1 or -1, to every count of running attempts that includes c.
 func (l *load) count(c candidate, n int) {
 	f, d := l.track(c.flow)
 	l.running += n
@@ -192,6 +193,9 @@ func (l *load) recordSuccess(r report, now time.Time) {
 	}
 }
 
+// recordFailure slows down the flow that had the failure, which is one tenant's work for one
+// destination. It slows down the whole destination only if the failure is widespread among its
+// tenants, so that one tenant's revoked API key does not delay the others.
 func (l *load) recordFailure(r report, now time.Time) {
 	own, dest := l.track(r.flow)
 
@@ -202,7 +206,7 @@ func (l *load) recordFailure(r report, now time.Time) {
 		own.window.pauseUntil(resumeAt)
 
 		dest.slowed.add(r.flow, now)
-		if dest.slowed.agreeSince(now.Add(-pacedFor)) {
+		if dest.slowed.widespreadSince(now.Add(-pacedFor)) {
 			dest.window.slowDown(r, now)
 
 			// A few items that are always rejected would otherwise renew everyone's pause.
@@ -212,7 +216,9 @@ func (l *load) recordFailure(r report, now time.Time) {
 		}
 	}
 
-	// An item that keeps failing says nothing about its destination.
+	// An item that keeps failing says nothing about its destination. A retry does count if it has
+	// just put its work in doubt, as when earlier attempts were rejected and this one got a 500.
+	// Each such call may leave work to an operator, so the breaker must stop a series of them.
 	if r.retry && !r.Unrepeatable {
 		return
 	}
@@ -229,14 +235,18 @@ func (l *load) recordFailure(r report, now time.Time) {
 		own.breaker.open(pause, now)
 	}
 
+	// A panic is a bug in the application, so it counts against every destination.
 	shared := &dest.breaker
 	if r.Panicked {
 		shared = &l.panics
 	}
 	shared.fail(r.flow, now)
-	shared.tripped = shared.failing.agree()
+	shared.tripped = shared.failing.widespread()
 
-	tolerable := pause == harmlessPause && shared.failures < harmlessFailures
+	// A harmless failure, such as a refused connection, holds no worker and can be retried. It
+	// takes many of those to hold back the tenants that have not failed themselves.
+	harmless := pause == harmlessPause
+	tolerable := harmless && shared.failures < harmlessFailures
 	if shared.tripped && !tolerable {
 		shared.open(pause, now)
 	}
@@ -264,6 +274,8 @@ func (l *load) sweep(now time.Time) {
 	maps.DeleteFunc(l.destinations, func(_ string, h *health) bool { return h.unused(now) })
 }
 
+// unused reports whether nothing is running, and every pause or preference that h could cause has
+// ended.
 func (h *health) unused(now time.Time) bool {
 	neededUntil := latest(
 		h.startedAt.Add(recent),

@@ -95,7 +95,7 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 // sooner returns the shorter of two waits. Zero means that there is nothing to wait for.
 func sooner(a, b time.Duration) time.Duration {
 	if a == 0 || b == 0 {
-		return a + b
+		return a + b // the one that is set, if any
 	}
 	return min(a, b)
 }

@@ -32,7 +32,7 @@ func (q *Queue[T]) addToPoll(interval time.Duration) {
 			continue
 		}
 		if other.interval == interval {
-			return
+			return // the poll of that queue also serves this one
 		}
 		name = "poll:" + q.Table.Kind + "/" + interval.String()
 	}
@@ -46,6 +46,8 @@ func (q *Queue[T]) addToPoll(interval time.Duration) {
 	s.AddTask(worker.Loop{Name: name, Idle: interval, Polls: true, Step: step})
 }
 
+// poll wakes the table's queues that have this interval and due work. It also records a failover,
+// which an idle process would otherwise not notice.
 func poll[T any](ctx context.Context, s *Scheduler, t *Table[T], interval time.Duration) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()

@@ -95,7 +95,7 @@ type queueState struct {
 // Add adds the queue to the client's tasks, under the given name. Work that this process does not
 // announce with [Queue.Wake] is found within interval.
 func (q *Queue[T]) Add(task string, interval time.Duration) {
-	settings := *q
+	settings := *q // each shard gets a copy, with separate state
 	q.init(q.Scheduler)
 	q.AddSource(q)
 	if !q.Table.HasShardKey || !q.Sharded() {
@@ -130,7 +130,7 @@ func (q *Queue[T]) start(task string, interval time.Duration) {
 		CallTimeout: q.Timeout,
 		Idle:        interval,
 		Passive:     true,
-		MinBatch:    math.MaxInt,
+		MinBatch:    math.MaxInt, // always pause; planNextTurn decides when to continue
 		Wake:        q.wake,
 	})
 }

@@ -53,6 +53,8 @@ func (q *Queue[T]) applyRate(ctx context.Context, chosen []candidate) ([]candida
 		return nil, err
 	}
 
+	// q.rateAt delays the whole next turn. Leave it unset while there is work that makes no call,
+	// because the rate must not delay that.
 	if granted.calls < len(calls) && len(allowed) == 0 {
 		q.rateAt = granted.nextAt
 	}

@@ -69,6 +69,7 @@ func (q *Queue[T]) Record(row *T, began time.Time, result Result) {
 	q.record(report{Result: result, flow: work.flow(), began: began})
 }
 
+// record passes the result of an attempt to the policy, and logs if it has opened a breaker.
 func (q *Queue[T]) record(r report) {
 	now := q.Clock.Now()
 
@@ -108,10 +109,13 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 	return q.Run(timed, row)
 }
 
-// Renew extends the lease on a row until stop is called or timeout has passed, if it is shorter.
-// It uses only the shard key of ctx.
+// Renew keeps extending the lease on a row until stop is called or timeout has passed. It uses
+// only the shard key of ctx.
 func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
 	item := *q.Table.item(row)
+
+	// A short attempt fits in its first lease, and a renewal would shorten a lease that is already
+	// longer than maxLease.
 	if timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
 		return func() {}
 	}

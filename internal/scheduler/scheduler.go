@@ -174,7 +174,8 @@ type shared struct {
 	database restore.State
 }
 
-// refresh reads the settings of a queue, and records a change of lineage.
+// refresh reads the settings of a queue and the state of the database. If the database has failed
+// over, it records that.
 func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 	rows, err := s.DB.Read(ctx, s.settingsKey(id), s.settingsKey(queueID{}))
 	if err != nil {

@@ -64,6 +64,8 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 	}
 
 	discover()
+
+	// This loop does no work itself. It finds new shards, and passes each wake-up on to all shards.
 	s.Tasks.Add(worker.Loop{Name: task, Idle: 10 * time.Second, Wake: wake, Step: func(ctx context.Context) (int, error) {
 		discover()
 		for _, name := range slices.Sorted(maps.Keys(core.Shards(s.DB))) {

@@ -90,7 +90,7 @@ func (q *Queue[T]) entry(row *T, now time.Time) Entry {
 func (q *Queue[T]) Each(ctx context.Context, state State, f func(Entry) bool) error {
 	var after Cursor
 	if state != Waiting {
-		after.Lane = laterLane - 1
+		after.Lane = laterLane - 1 // the lanes before it hold only waiting work
 	}
 
 	now := q.Clock.Now()
@@ -146,8 +146,8 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 
 	defer q.Signal(q.Names()).Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
-		// Work that is due keeps its time, which shows whether it may have lost attempts; see
-		// [restore.Gate.LostBefore].
+		// Work that is already due keeps its due time. After a restore, that time shows whether the
+		// work may have run in the lost commits; see [restore.Gate.LostBefore].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
 			i.NextAt = now
 			q.Table.Save(tx, row, now)

@@ -21,7 +21,7 @@ const (
 
 func (c Cursor) part() part {
 	switch {
-	case c.Lane == 0, c.Due.Equal(Never):
+	case c.Lane == 0, c.Due.Equal(Never): // the zero cursor starts a survey, in its first part
 		return idlePart
 	case c.Lane == laterLane:
 		return laterPart
@@ -44,7 +44,7 @@ func (p part) start() Cursor {
 	return Cursor{}
 }
 
-// A Visit is what the caller of [Table.Survey] has made of a row.
+// A Visit tells [Table.Survey] whether the caller has used a row, passed over it, or is done.
 type Visit int
 
 // The values of [Visit].
@@ -70,6 +70,8 @@ func (t *Table[T]) Survey(
 	for p := after.part(); p <= freshPart; p++ {
 		for _, name := range names {
 			from := p.start()
+
+			// Resume at the cursor: in its part, the queues before its own have been visited.
 			if p == after.part() && name < after.Queue {
 				continue
 			}
@@ -104,6 +106,8 @@ func (t *Table[T]) Survey(
 // QueueNames returns the sorted names of the service's queues that have unfinished work.
 func (t *Table[T]) QueueNames(ctx context.Context, db store.DB, service string) ([]string, error) {
 	var names []string
+
+	// All unfinished work is due by the time Never.
 	err := t.dueQueues(ctx, db, service, Never, func(name string) { names = append(names, name) })
 	return slices.Compact(names), err
 }

@@ -59,9 +59,13 @@ func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
 		if item.due.IsZero() {
 			item.due = now
 		}
+
+		// Only due work enters the lane of its tenant, so scans of those lanes have nothing to skip.
 		if !item.due.After(now) {
 			item.lane = work.flow().lane(item.Tries > 0)
 		}
+
+		// Scans omit a large input, so the policy needs its size in a separate column.
 		if len(work.Input) > largeInput {
 			item.bytes = len(work.Input)
 		}
@@ -172,7 +176,7 @@ func (t *Table[T]) dueQueues(
 			if !i.due.After(now) {
 				f(i.queue)
 			}
-			list.After = []store.Value{blob(service), blob(i.queue)}
+			list.After = []store.Value{blob(service), blob(i.queue)} // skips the rest of this queue
 		}
 		if len(rows) < list.Limit {
 			return err

@@ -58,6 +58,7 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 
 // awaitTurn reports whether a turn may begin. If not, it arranges for a later one.
 func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
+	// After lost commits, the queue waits until the application has checked the database.
 	if q.Guarded && q.Restore.Checked(ctx) != nil {
 		q.wake.Expect(time.Second)
 		return false
@@ -86,13 +87,17 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	}
 
 	q.waiting = true // so that an attempt that ends during this turn wakes the queue again
+
+	// A turn that resumes in the middle of the queue cannot offer a freed worker to the lanes
+	// before it. So q.freed stays set until a turn reads from the start.
 	if q.bookmarks.queue == 0 {
 		q.freed = false
 	}
 	return true
 }
 
-// isPaused reports whether an operator has paused the queue. It reads the settings at most once a second.
+// isPaused reports whether an operator has paused the queue. It caches the settings for a second,
+// except after a failover or a restore, because the next claim must know about lost commits.
 func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 	root := q.root()
 	if q.Clock.Now().Sub(q.settings.at) < time.Second && !q.Restore.Superseded(q.settings.database) {
@@ -185,13 +190,13 @@ func (q *Queue[T]) planNextTurn(found sample, chosen, started int, wait time.Dur
 	case chosen > 0 && !heldBack: // there may be workers for the rows beyond the sample
 		q.wake.Notify()
 
-	case found.partial, q.freed, found.contended:
+	case found.partial, q.freed, found.contended: // another sample may find work that can start
 		q.wake.Expect(turnPause)
 
 	case wait > 0: // paced attempts catch up, so they can start in small batches
 		q.wake.Expect(max(wait, turnPause))
 
-	default:
+	default: // every worker is busy, and the end of an attempt wakes the queue
 		q.fullAt = now
 	}
 }

@@ -57,6 +57,8 @@ func (w *window) workers(l limits, now time.Time) int {
 	return min(n, l.shared())
 }
 
+// start sets the earliest time of the next attempt, if there was a recent rate limit. It spreads
+// w.size attempts over the time that one call takes.
 func (w *window) start(now time.Time) {
 	if !w.isPaced(now) {
 		return
@@ -73,13 +75,16 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 	if w.succeededAt.IsZero() {
 		w.latency, w.unloaded = took, took
 	}
+
+	// A call that ran alone did not queue behind our others, so it may also raise the estimate.
 	if took < w.unloaded || running <= 1 {
 		w.unloaded = took
 	}
 	w.latency += (took - w.latency) / 8
 	w.succeededAt = now
 
-	// Calls that queue at the provider get slower with every worker, until they time out.
+	// Calls that queue at the provider get slower with every worker, until they time out. And a
+	// success in a mostly empty window does not show that a larger one would work.
 	queueing := took > max(2*w.unloaded, l.callTimeout/8)
 	inUse := float64(running) >= w.size/2
 	if queueing || !inUse {
@@ -96,6 +101,8 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 // slowDown lowers the size after a rate limit or a timeout.
 func (w *window) slowDown(r report, now time.Time) {
 	switch {
+	// The call was rate limited although it began after the last reduction. The size may fall below
+	// one, which leaves pauses between single calls.
 	case r.throttled() && r.began.After(w.throttledAt):
 		w.size = max(w.size*shrink, 0.001)
 		w.throttledAt = now
