@@ -149,9 +149,9 @@ const (
 	// together. Their number adapts to it, so that neither they nor database locks are held for long.
 	batchTarget = 250 * time.Millisecond
 
-	// singleTarget replaces batchTarget if each message has its own transaction. It is longer, because
+	// unbatchedTarget replaces batchTarget if each message has its own transaction. It is longer, because
 	// no lock is held that long, and under load small receives would add to the load.
-	singleTarget = time.Second
+	unbatchedTarget = time.Second
 
 	// growthPause is how long the batch size may not grow after a batch has failed for a reason other
 	// than one of its messages, such as a deadlock.
@@ -198,7 +198,7 @@ func New(features queue.Features, records Records, handle Handler, config Config
 // Records identifies the consumer's subscription and stores its dead letters.
 func (c *Consumer) Records() Records { return c.records }
 
-func (c *Consumer) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+func (c *Consumer) withCallTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return c.config.Clock.WithTimeout(ctx, callTimeout)
 }
 
@@ -217,6 +217,8 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 		return 0, nil
 	}
 
+	// A queue in the database can lose messages in a failover. Note which primary they are read
+	// from, so that later transactions can detect one.
 	if _, local := source.(localSource); local {
 		ctx = core.PinLineage(ctx, c.records.DB)
 	}
@@ -235,7 +237,10 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	}
 	r.recorded = map[string]store.Key{}
 	r.run(ctx)
-	c.resize(len(deliveries), r.began.Add(r.overhead)) // a smaller batch would not shorten the acknowledgement
+
+	// Leave out the time of BEGIN, COMMIT and the acknowledgement, which a smaller batch would not
+	// shorten.
+	c.resize(len(deliveries), r.began.Add(r.overhead))
 	_ = r.flush(ctx)
 	return r.settled, errors.Join(r.errs...)
 }
@@ -247,7 +252,7 @@ func (c *Consumer) receive(ctx context.Context, source Source) ([]queue.Delivery
 
 	deliveries, err := source.Receive(waiting, c.records.Name(), c.batchSize(), wait)
 	if err != nil && worker.Stopping(ctx) {
-		return nil, nil
+		return nil, nil // the shutdown has interrupted the wait, which is not a failure
 	}
 	return deliveries, err
 }
@@ -258,18 +263,23 @@ func (c *Consumer) batchSize() int {
 	return c.size
 }
 
-// resize adapts the batch size to the time that n messages took.
+// resize sets how many messages to receive next, from the time that the last n took.
 func (c *Consumer) resize(n int, began time.Time) {
 	now := c.config.Clock.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	// MaxBatch limits a transaction, not a receive. Even with one message per transaction,
+	// receiving many together saves round trips to the queue.
 	limit := max(c.config.MaxBatch, maxReceived)
+
+	// A shared transaction holds its locks until its last message is done, so it must be short.
+	// Messages that commit one by one may take longer together.
 	target := batchTarget
 	if c.config.MaxBatch == 1 {
-		target = singleTarget
+		target = unbatchedTarget
 	}
-	if now.Before(c.growAfter) {
+	if now.Before(c.growAfter) { // a batch has failed recently; see shrink
 		limit = c.size
 	}
 	c.size = min(limit, worker.NextBatch(c.size, n, now.Sub(began), target))
@@ -304,6 +314,9 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 		c.config.Logger.Error("abandoned a message handler that ignored its deadline; "+
 			"it still holds a database connection",
 			"message", d.ID, "timeout", c.config.Timeout)
+
+		// Until that call returns, redeliveries of the message fail without taking another
+		// connection.
 		digest := c.records.contentDigest(d.Message)
 		c.mu.Lock()
 		c.hung = append(c.hung, hungHandler{digest, &returned})

@@ -26,16 +26,16 @@ var errCrashed = errors.New("the process terminated while handling this message"
 // wait or be dead-lettered. If busy, half of the workers are running retries. A message that timed out
 // then waits, because a few dozen of them would occupy every worker.
 func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
-	if f.Owner != "" {
+	if f.Owner != "" { // the previous attempt never recorded its end
 		f.crashes++
 		f.Release(now, now, errCrashed)
 	}
 
 	switch {
-	case f.verdict != "" || f.NextAt.Sub(now) >= minBackoff:
+	case f.awaitsDeadLetter() || f.NextAt.Sub(now) >= minBackoff:
 		// The message is about to be dead-lettered, or was redelivered before it is due.
 	case f.crashes >= maxCrashes && r.config.Policy.Exhausted(f.Tries):
-		f.verdict = errCrashed.Error()
+		f.deadReason = errCrashed.Error()
 	case f.timedOut && busy:
 		f.NextAt = now.Add(r.backoff().After(f.Tries))
 	default:
@@ -60,6 +60,8 @@ func (r *round) end(f *failure, now time.Time, cause error) {
 	}
 	f.Release(now, now.Add(max(wait, scheduler.RetryAfter(cause))), cause)
 
+	// An unknown type gets all of its attempts, because during a deploy one of them may reach a
+	// newer release that handles it.
 	permanent := isPermanent(cause) && (!unknownType || policy.Exhausted(f.Tries))
 
 	// A limit that the application has set holds even if no other message shows that the handler works.
@@ -68,7 +70,7 @@ func (r *round) end(f *failure, now time.Time, cause error) {
 	overLimit := policy.MaxAttempts > 0 && policy.Exhausted(f.Tries) && !outage
 
 	if permanent || overLimit || policy.GivesUp(&f.Item, f.Tries, r.backoff(), cause, now) {
-		f.verdict = f.LastError()
+		f.deadReason = f.LastError()
 	}
 }
 
@@ -80,6 +82,8 @@ type TransactionError struct{ Err error }
 func (e *TransactionError) Error() string { return e.Err.Error() }
 func (e *TransactionError) Unwrap() error { return e.Err }
 
+// isPermanent reports whether the handler has rejected the message itself, so that a retry cannot
+// help.
 func isPermanent(err error) bool {
 	if _, ok := errors.AsType[*TransactionError](err); ok {
 		return false
@@ -91,6 +95,7 @@ func isPermanent(err error) bool {
 
 var errStillHung = fmt.Errorf("an earlier handler call for this message has not returned: %w", worker.ErrHung)
 
+// isHung reports whether an abandoned call of the handler is still running for the same message.
 func (c *Consumer) isHung(d queue.Delivery) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +121,7 @@ func (c *Consumer) deadLetterID(d queue.Delivery) string {
 
 // deadLetter stores d as a dead letter. On error, the caller must leave the message in the queue.
 func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure) error {
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.withCallTimeout(ctx)
 	defer cancel()
 
 	letter := DeadLetter{
@@ -124,7 +129,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 		Message:        d.Message,
 		SentAt:         d.SentAt,
 		Attempts:       f.Tries,
-		Reason:         f.verdict,
+		Reason:         f.deadReason,
 		DeadLetteredAt: c.config.Clock.Now(),
 	}
 	if err := c.records.addDeadLetter(ctx, letter); err != nil {
@@ -153,6 +158,8 @@ func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
 	if body != nil {
 		d.Body = body
 	}
+
+	// A message without an ID is deduplicated by this one, which is the same in every redrive.
 	fallback := fmt.Sprint(id, "@", letter.DeadLetteredAt.UnixMicro())
 	if err := c.apply(ctx, &Batch{Deliveries: []queue.Delivery{d}, FallbackID: fallback}); err != nil {
 		return err

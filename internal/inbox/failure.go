@@ -22,13 +22,17 @@ type failure struct {
 
 	scheduler.Item // Owner is set while an attempt runs
 
-	position  string // as in queue.Delivery
-	crashes   int    // consecutive attempts that never ended
-	timedOut  bool   // the last attempt exceeded the handler's timeout
-	hurried   bool   // the previous message of its group used up its attempts
-	verdict   string // if set, the message is dead-lettered with this reason
-	updatedAt time.Time
+	position   string // as in queue.Delivery
+	crashes    int    // consecutive attempts that never ended
+	timedOut   bool   // the last attempt exceeded the handler's timeout
+	hurried    bool   // the previous message of its group used up its attempts
+	deadReason string // if set, the message is dead-lettered with this reason
+	updatedAt  time.Time
 }
+
+// awaitsDeadLetter reports whether the policy or an operator has given up on the message. It gets no
+// more attempts, and the worker that holds it or next receives it stores it as a dead letter.
+func (f *failure) awaitsDeadLetter() bool { return f.deadReason != "" }
 
 // maxShown is how many bytes of a failing message's body operators can see.
 const maxShown = 16 << 10
@@ -44,7 +48,7 @@ var failures = store.NewTable("inbox_failures", func(f *failure, c *store.Column
 	store.Int(c, "crashes", &f.crashes)
 	c.Bool("timed_out", &f.timedOut)
 	c.Bool("hurried", &f.hurried)
-	store.Text(c, "verdict", &f.verdict)
+	store.Text(c, "verdict", &f.deadReason)
 	c.Time("updated_at", &f.updatedAt)
 	f.Columns(c)
 }, store.Index{Name: "age", By: []string{"updated_at"}}).Expires(store.Expiry{Index: "age", After: 7 * 24 * time.Hour})
@@ -69,7 +73,7 @@ func (r Records) failureKey(id string) store.Key {
 func (c *Consumer) record(
 	ctx context.Context, op string, d queue.Delivery, change func(*failure, time.Time),
 ) (*failure, error) {
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.withCallTimeout(ctx)
 	defer cancel()
 
 	id, now := c.records.failureID(d.Message), c.config.Clock.Now().Truncate(clock.Precision)
@@ -77,6 +81,7 @@ func (c *Consumer) record(
 	return store.UpdateResult(ctx, store.Named(c.records.DB, op), now, func(tx *store.Tx) (*failure, error) {
 		f := failures.Get(tx, key.Values()...)
 		if f == nil {
+			// A first delivery writes no row before it runs, so a new row starts at one attempt.
 			f = &failure{consumer: c.records.Name(), id: id, body: d.Body[:min(len(d.Body), maxShown)]}
 			f.group, f.Tries = retrytype.EscapeID(withoutInstallation(d.Group)), 1
 		}
@@ -89,7 +94,7 @@ func (c *Consumer) record(
 
 // forget deletes the failure row of d. After an error, the row is left to expire.
 func (c *Consumer) forget(ctx context.Context, d queue.Delivery) error {
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.withCallTimeout(ctx)
 	defer cancel()
 
 	key := c.records.failureKey(c.records.failureID(d.Message))
@@ -126,6 +131,7 @@ func (w Work) entry(f *failure) scheduler.Entry {
 
 // Each implements scheduler.Source.
 func (w Work) Each(ctx context.Context, state scheduler.State, visit func(scheduler.Entry) bool) error {
+	// Messages that have not been attempted have no failure row, so only the queue can list them.
 	if state == scheduler.Waiting || state == scheduler.Scheduled {
 		return w.Queued.Each(ctx, state, visit)
 	}
@@ -135,7 +141,9 @@ func (w Work) Each(ctx context.Context, state scheduler.State, visit func(schedu
 	return failures.Each(ctx, w.Records.DB, list, func(f *failure) bool {
 		e := w.entry(f)
 		examined++
-		listed := e.State == state && f.verdict == ""
+
+		// A canceled message keeps its row until its next delivery, but it will not be retried.
+		listed := e.State == state && !f.awaitsDeadLetter()
 		if listed && !visit(e) {
 			return false
 		}
@@ -149,7 +157,7 @@ func (w Work) Find(ctx context.Context, id string) (scheduler.Entry, error) {
 	if err != nil {
 		return scheduler.Entry{}, err
 	}
-	if f == nil || f.verdict != "" {
+	if f == nil || f.awaitsDeadLetter() {
 		return w.Queued.Find(ctx, id)
 	}
 	return w.entry(f), nil
@@ -165,24 +173,27 @@ func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
 
 var errNotFailing = store.Invalid("only a message that has failed can be retried or canceled")
 
-func (w Work) release(ctx context.Context, id, verdict string) error {
+// release makes a failing message due now. With a deadReason, its next delivery dead-letters it
+// instead of running the handler.
+func (w Work) release(ctx context.Context, id, deadReason string) error {
 	key, now := w.Records.failureKey(id), w.Scheduler.Clock.Now()
 	named := store.Named(w.Records.DB, "inbox.release")
 	position, err := store.UpdateResult(ctx, named, now, func(tx *store.Tx) (string, error) {
 		f := failures.Get(tx, key.Values()...)
 		switch {
-		case f == nil || f.verdict != "":
+		case f == nil || f.awaitsDeadLetter():
 			return "", scheduler.ErrNotFound
 		case f.Leased(now, 0):
 			return "", scheduler.ErrRunning
 		}
 		f.NextAt = now
-		f.verdict = verdict
+		f.deadReason = deadReason
 		f.updatedAt = now
 		failures.Put(tx, f)
 		return f.position, nil
 	}, key)
 
+	// Distinguish a message that does not exist from one that is queued but has not failed.
 	if errors.Is(err, scheduler.ErrNotFound) {
 		if _, err := w.Queued.Find(ctx, id); err != nil {
 			return err

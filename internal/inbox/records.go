@@ -63,7 +63,7 @@ var deadLetters = store.NewTable("inbox_dead_letters", func(p *deadLetterRow, c 
 
 	headers := core.EncodeHeaders(p.Headers)
 	c.Bytes("headers", &headers)
-	if p.Headers == nil {
+	if p.Headers == nil { // this function also decodes rows
 		p.Headers = core.DecodeHeaders(headers)
 	}
 
@@ -144,7 +144,8 @@ func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
 	}})
 }
 
-// put stores a dead letter unless it is already stored.
+// put stores a dead letter unless it is already stored, as after a redelivery. If a different
+// message has the same key, it adds a suffix, so that both are kept.
 func (r Records) put(tx *store.Tx, letter DeadLetter) {
 	content := r.contentDigest(letter.Message)
 	stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
@@ -191,7 +192,10 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 		if err != nil {
 			return nil, err
 		}
-		page = append(page, *cmp.Or(letter, &row.DeadLetter)) // a short page would end the listing
+
+		// letter is nil if it was discarded meanwhile. List it anyway, because the caller takes a
+		// short page for the last one.
+		page = append(page, *cmp.Or(letter, &row.DeadLetter))
 	}
 	return page, nil
 }

@@ -21,15 +21,15 @@ type round struct {
 	source   Source
 	features queue.Features
 
-	began     time.Time
-	overhead  time.Duration // the sum of Batch.Overhead over transactions that messages may share
-	pending   []queue.Delivery
-	done      []queue.Delivery // handled, but not acknowledged yet
-	suspect   string           // receipt handle of the message that failed the last batch; it is retried alone
-	exhausted string           // the group of the last message, if that used up its attempts
-	leaseEnd  time.Time        // of the current attempt, if that is at a redelivered message
-	settled   int
-	errs      []error
+	began          time.Time
+	overhead       time.Duration // the sum of Batch.Overhead over transactions that messages may share
+	pending        []queue.Delivery
+	done           []queue.Delivery // handled, but not acknowledged yet
+	suspect        string           // receipt of the message that failed the last batch; it runs alone
+	exhaustedGroup string           // the group of the last message, if that used up its attempts
+	leaseEnd       time.Time        // of the current attempt, if that is at a redelivered message
+	settled        int
+	errs           []error
 
 	recorded map[string]store.Key // by receipt, the row that shows a message as handled
 }
@@ -43,7 +43,9 @@ func (r *round) startWindow() time.Duration {
 	return cmp.Or(r.features.Visibility, 30*time.Second) / 10
 }
 
+// run handles each pending message, or returns it to the queue.
 func (r *round) run(ctx context.Context) {
+	// Up to 80% of the visibility timeout, which is the default, a handler needs no extension.
 	if r.features.ExtendsVisibility && r.config.Timeout > r.features.Visibility/5*4 {
 		defer r.extendEvery(ctx, r.features.Visibility/3)()
 	}
@@ -64,6 +66,8 @@ func (r *round) run(ctx context.Context) {
 
 	paused := err != nil || r.config.Gate.Closed(ctx, true)
 	for first := true; len(r.pending) > 0; first = false {
+		// Return the messages that could be redelivered while their handler runs. The first is
+		// exempt, so that a slow round still makes progress.
 		expiring := !first && r.config.Clock.Now().Sub(r.began) > r.startWindow()
 		switch n := r.batchable(); {
 		case paused || expiring || worker.Stopping(ctx):
@@ -82,6 +86,7 @@ func (r *round) awaitConnection(ctx context.Context) (release func(), _ error) {
 		return func() {}, nil
 	}
 
+	// The visibility timeout runs during the wait, so that must be short unless it can be extended.
 	maxWait := r.startWindow()
 	if r.features.ExtendsVisibility {
 		maxWait = time.Minute
@@ -97,9 +102,9 @@ func (r *round) awaitConnection(ctx context.Context) (release func(), _ error) {
 func (r *round) extendEvery(ctx context.Context, interval time.Duration) (stop func()) {
 	all := slices.Concat(r.done, r.pending)
 	return worker.Repeat(ctx, r.config.Clock, interval, func(ctx context.Context) {
-		ctx, cancel := r.bound(ctx)
+		ctx, cancel := r.withCallTimeout(ctx)
 		defer cancel()
-		_, _ = r.source.Extend(ctx, all...) // two more tries are in time
+		_, _ = r.source.Extend(ctx, all...) // after an error, the next two tries are still in time
 	})
 }
 
@@ -154,6 +159,9 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 	if slices.Contains(b.First, true) {
 		r.config.Policy.Succeeded(began)
 	}
+
+	// With a transaction for each message, the overhead grows with their number, so resize must
+	// count it.
 	if r.config.MaxBatch > 1 {
 		r.overhead += b.Overhead
 	}
@@ -163,6 +171,8 @@ func (r *round) attempt(ctx context.Context, b *Batch) error {
 // deliver handles d alone in one transaction, and then acknowledges it, dead-letters it or returns
 // it to the queue.
 func (r *round) deliver(ctx context.Context, d queue.Delivery) {
+	// A redelivered message may have crashed the process. Record its attempt before it runs, so
+	// that crashes can be counted. First deliveries save that write.
 	if d.Attempt > 1 {
 		busy := r.retries.Add(1) > int64(max(1, r.config.Concurrency/2))
 		defer r.retries.Add(-1)
@@ -193,8 +203,9 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 	r.succeed(ctx, d)
 }
 
-// beginAttempt records the start of an attempt at a redelivered message, after the ends of this
-// process's earlier ones.
+// beginAttempt records the start of an attempt at a redelivered message. It first records the ends
+// of earlier attempts that this process has failed to store, which would otherwise count as
+// crashes.
 func (r *round) beginAttempt(ctx context.Context, d queue.Delivery, busy bool) (*failure, error) {
 	leaseEnd, endings := r.leaseEnd, r.unstored.all()
 	f, err := r.record(ctx, "inbox.begin_attempt", d, func(f *failure, now time.Time) {
@@ -206,14 +217,15 @@ func (r *round) beginAttempt(ctx context.Context, d queue.Delivery, busy bool) (
 		r.begin(f, now, leaseEnd, busy)
 	})
 	if retrytype.OutcomeOf(err) == retrytype.Unknown {
-		r.keepEnding(d, err)
+		r.keepEnding(d, err) // the row may now show an attempt that will not run
 	}
 	return f, err
 }
 
-// succeed acknowledges a redelivery immediately, and others with the next flush.
+// succeed acknowledges first deliveries with the next flush. A redelivery, which always runs
+// alone, is acknowledged immediately, because its failure row must be deleted afterwards.
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
-	r.exhausted = ""
+	r.exhaustedGroup = ""
 	d := deliveries[0]
 	if d.Attempt <= 1 {
 		r.done = append(r.done, deliveries...)
@@ -232,7 +244,9 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
 
-	hurried := d.Group != "" && d.Group == r.exhausted
+	// If the previous message of the group has just used up its attempts, this one is probably bad
+	// too. It is retried without the growing backoff, so that it blocks the group for less time.
+	hurried := d.Group != "" && d.Group == r.exhaustedGroup
 	f, err := r.record(ctx, "inbox.end_attempt", d, func(f *failure, now time.Time) {
 		f.hurried = f.hurried || hurried
 		r.end(f, now, cause)
@@ -244,15 +258,15 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 	}
 
 	r.settle(ctx, d, f)
-	if f.verdict != "" && !isPermanent(cause) {
-		r.exhausted = d.Group
+	if f.awaitsDeadLetter() && !isPermanent(cause) {
+		r.exhaustedGroup = d.Group
 	}
 }
 
 // settle delays or dead-letters d, according to its failure row f. A wait is split into
 // redeliveries at most maxBackoff apart, each of which notices an operator's decision.
 func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure) {
-	if f.verdict == "" {
+	if !f.awaitsDeadLetter() {
 		wait := max(f.NextAt.Sub(f.updatedAt), 0)
 		r.nack(ctx, d, min(wait, maxBackoff))
 		return
@@ -262,7 +276,10 @@ func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure) {
 		r.retryLater(ctx, d, err)
 		return
 	}
-	if local, ok := r.source.(localSource); ok && !local.OnShard() { // dead letters are not sharded
+
+	// Make the acknowledgement depend on the dead letter's row, which a failover could lose. A
+	// queue on a shard cannot check that row, because dead letters are not sharded.
+	if local, ok := r.source.(localSource); ok && !local.OnShard() {
 		r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(r.deadLetterID(d))...)
 	}
 	_ = r.ack(ctx, d) // ack reports its own error
@@ -299,7 +316,7 @@ func (r *round) flush(ctx context.Context) error {
 	if len(deliveries) == 0 {
 		return nil
 	}
-	ctx, cancel := r.bound(ctx)
+	ctx, cancel := r.withCallTimeout(ctx)
 	defer cancel()
 
 	current, err := r.acknowledge(ctx, deliveries)
@@ -327,8 +344,8 @@ func (r *round) acknowledge(ctx context.Context, deliveries []queue.Delivery) (b
 // nack returns d to the queue for redelivery after delay. A FIFO queue also takes back the later
 // messages of d's group, so they are dropped from r.pending.
 func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration) {
-	_ = r.flush(ctx) // earlier messages of d's group
-	ctx, cancel := r.bound(ctx)
+	_ = r.flush(ctx) // acknowledge the earlier messages of d's group first
+	ctx, cancel := r.withCallTimeout(ctx)
 	defer cancel()
 
 	r.pending = slices.DeleteFunc(r.pending, func(later queue.Delivery) bool { return r.blocks(d, later) })
@@ -339,7 +356,8 @@ func (r *round) nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 			r.pending = nil // letting them expire is faster than a timeout for each Nack
 		}
 	case delay > 0 && r.features.MaxNackDelay > 0:
-		// Without delayed redelivery, the worker loop must pause instead.
+		// The queue delays d, so the worker loop can go on to other messages. Otherwise d does not
+		// count as progress, and the loop pauses instead of receiving it again immediately.
 		r.settled++
 	}
 }

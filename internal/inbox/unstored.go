@@ -25,9 +25,10 @@ type ending struct {
 	cause    error
 }
 
-// apply may run more than once, and after later attempts have begun.
+// apply ends the attempt in the message's row, if that still shows it as running. It may be called
+// more than once, and after later attempts have begun.
 func (e *ending) apply(f *failure) {
-	f.crashes = 0 // another replica may have counted this attempt
+	f.crashes = 0 // another replica may have counted this attempt as a crash
 	if f.Owner != "" && f.Until.Equal(e.leaseEnd) {
 		f.Release(e.at, e.at, e.cause)
 	}
@@ -65,7 +66,7 @@ func (u *unstored) remove(e *ending) {
 // keepEnding remembers that the current attempt at d has ended, if its row may show it as running.
 func (r *round) keepEnding(d queue.Delivery, cause error) {
 	if r.leaseEnd.IsZero() {
-		return
+		return // a first delivery, whose start is not recorded
 	}
 	r.unstored.add(&ending{
 		id:       r.records.failureID(d.Message),
@@ -91,7 +92,7 @@ func (c *Consumer) storeEndings(ctx context.Context) {
 }
 
 func (c *Consumer) storeEnding(ctx context.Context, e *ending) error {
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.withCallTimeout(ctx)
 	defer cancel()
 
 	key := c.records.failureKey(e.id)
