@@ -120,9 +120,9 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 				for _, m := range messages {
 					if wanted(seen[name], m.Type) {
 						e := core.Event{
-							ID:      q.local(m.ID),
+							ID:      q.withoutInstallation(m.ID),
 							Type:    m.Type,
-							Group:   q.local(m.Group),
+							Group:   q.withoutInstallation(m.Group),
 							Headers: m.Headers,
 							Body:    m.Body,
 							At:      now,
@@ -151,6 +151,8 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 // costs one query.
 func (q *Queue) Waiting(ctx context.Context, names []string) (waiting []string, _ error) {
 	for len(names) > 0 {
+		// Read the first message of names[0] or of any later subscription; -1 precedes every slot.
+		// The names that sort before its owner have no messages.
 		rows, err := queued.Rows(ctx, q.DB, store.List{
 			After:   []store.Value{store.S(names[0]), store.N(-1)},
 			Limit:   1,
@@ -170,9 +172,10 @@ func (q *Queue) Waiting(ctx context.Context, names []string) (waiting []string, 
 	return waiting, nil
 }
 
-// local strips the prefix, the database's installation ID, that the relay added to a message's ID
-// or ordering group.
-func (q *Queue) local(id string) string { return strings.TrimPrefix(id, q.DB.ID().Name("")) }
+// withoutInstallation strips the prefix that the relay added to a message's ID or ordering group.
+func (q *Queue) withoutInstallation(id string) string {
+	return strings.TrimPrefix(id, q.DB.ID().Name(""))
+}
 
 // Receive leases up to limit of the subscription's due messages for the
 // visibility timeout. It never waits for messages.
@@ -201,7 +204,7 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 	if rows, err = s.confirm(ctx, start, rows); err != nil {
 		return nil, err
 	}
-	if n := leading(rows); n < len(rows) {
+	if n := deliverableTogether(rows); n < len(rows) {
 		rows, end = rows[:n], Cursor{Slot: rows[n-1].Slot, Group: rows[n-1].Group}
 	}
 
@@ -213,18 +216,18 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 	if len(deliveries) > 0 {
 		r.move(end)
 	} else if err == nil {
-		r.wake.Notify()
+		r.wake.Notify() // another receiver took these rows, so look for others now
 	}
 	return deliveries, err
 }
 
-// leading returns how many of the first rows may be delivered together. An ordering group that is
-// being redelivered gets its own batch, as with the broker drivers, so that a message that times
-// out or crashes the process again affects no other group.
-func leading(rows []Row) (n int) {
+// deliverableTogether returns how many of the first rows may share a batch. An ordering group that
+// is being redelivered gets its own batch, as with the broker drivers, so that a message that
+// times out or crashes the process again affects no other group.
+func deliverableTogether(rows []Row) (n int) {
 	for _, group := range byGroup(rows) {
 		if group[0].Attempts > 0 {
-			return cmp.Or(n, len(group))
+			return cmp.Or(n, len(group)) // the groups before it or, if it is the first, itself
 		}
 		n += len(group)
 	}
@@ -277,7 +280,7 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	for i, d := range deliveries {
 		seq, token, _ := strings.Cut(d.Receipt, "/")
 		row := &Row{
-			Event:   core.Event{ID: q.local(d.ID), Group: q.local(d.Group)},
+			Event:   core.Event{ID: q.withoutInstallation(d.ID), Group: q.withoutInstallation(d.Group)},
 			Owner:   d.Subscription,
 			receipt: token,
 		}
@@ -303,6 +306,10 @@ func (q *Queue) settle(ctx context.Context, op string, rows []*Row, change func(
 		all := true
 		for _, held := range rows {
 			row := queued.Get(tx, held.key()...)
+
+			// A failover may have lost the handler's commit, and the message must then stay.
+			// held.record is the row that proves the commit. Without one, any failover stops the
+			// acknowledgement.
 			if op == opAck && held.record == nil {
 				if err := core.CheckLineage(ctx); err != nil {
 					return false, err

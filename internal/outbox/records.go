@@ -33,8 +33,9 @@ func check(e core.Event) error {
 		return store.Invalid("outbox: Event.At is required")
 	}
 
+	// The headers that the library adds do not count toward the application's limit.
 	own := maps.Clone(e.Headers)
-	delete(own, core.OriginHeader) // the application cannot allow for it
+	delete(own, core.OriginHeader)
 	delete(own, core.ShardKeyHeader)
 	if len(core.EncodeHeaders(own)) > maxHeaderBytes {
 		return store.Invalid("outbox: Event.Headers exceeds 8 KiB; move the data to the body")
@@ -48,7 +49,8 @@ func check(e core.Event) error {
 // Publish validates events and stores them atomically. It does not check for duplicate IDs: the
 // transaction commits once, and consumers deduplicate.
 func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event) error {
-	// The relay adds this header, and no broker would accept the event.
+	// The relay sends the shard key as a header. Reject an invalid one now, because no broker would
+	// accept the event later.
 	if err := queue.CheckHeaders(map[string]string{core.ShardKeyHeader: core.ShardKey(ctx)}); err != nil {
 		return err
 	}
@@ -101,13 +103,15 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 			candidates = slices.DeleteFunc(candidates, func(row Row) bool { return s.exclude[row.Slot] })
 
 			rows, err := r.load(ctx, c, s, start, candidates)
-			cursor.More = cursor.More || len(rows) == 0
+			cursor.More = cursor.More || len(rows) == 0 // the candidates are gone, so scan again soon
 			return rows, err
 		}
 
 		if !end.More {
 			return nil, nil // other relays hold every event
 		}
+
+		// Other relays hold every slot that this scan reached. Scan again without the leased slots.
 		if s.exclude, err = r.heldSlots(ctx, c.Now); err != nil {
 			return nil, err
 		}
@@ -124,7 +128,7 @@ func (r Records) load(ctx context.Context, c ClaimParams, s *scan, start Cursor,
 		rows, err = s.loadBodies(ctx, rows)
 	}
 	for i := range rows {
-		rows[i].Attempts++
+		rows[i].Attempts++ // counts the coming send, and is stored only if that fails
 	}
 
 	used := slotsIn(rows)
@@ -209,7 +213,7 @@ func (r Records) Finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	}
 
 	head, rest := f.of(f.Batch[:n/2]), f.of(f.Batch[n/2:])
-	head.keep = append(slotsIn(rest.Batch), f.keep...)
+	head.keep = append(slotsIn(rest.Batch), f.keep...) // the second half still needs its leases
 	if lost, err = r.Finish(ctx, head); err != nil {
 		return nil, err
 	}
@@ -262,12 +266,16 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 // write deletes, reschedules or dead-letters the rows in f. It skips rows outside mine, the
 // partitions whose lease the relay still holds.
 func (f FinishParams) write(tx *store.Tx, mine slotSet) {
+	// The database queue deletes events in the transaction that sends them; a broker cannot. Drop,
+	// unlike Delete, does not read the row first, which saves a read for every sent event.
 	for _, row := range f.Sent {
-		if mine[row.Slot] && !f.moved {
+		if mine[row.Slot] && !f.deletedBySend {
 			events.Drop(tx, row.key()...)
 		}
 	}
 
+	// A failed event may be gone, as when its move to the database queue has committed without an
+	// acknowledgement. It must not come back, either for a retry or as a dead letter.
 	for _, d := range f.Failed {
 		if mine[d.Slot] && events.Get(tx, d.key()...) != nil {
 			events.Put(tx, &d)
@@ -282,6 +290,8 @@ func (f FinishParams) write(tx *store.Tx, mine slotSet) {
 	}
 }
 
+// addDeadLetter stores row as a dead letter. Event IDs need not be unique, so it adds a suffix to
+// a key that is taken.
 func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 	letter := &DeadLetter{Row: row, Key: row.ID, Reason: reason, DeadLetteredAt: now}
 	if deadLetters.Get(tx, store.S(row.Owner), store.S(row.ID)) != nil {

@@ -119,6 +119,9 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	if r.config.Gate.Closed(ctx, false) {
 		return 0, nil
 	}
+
+	// Note which primary the events are read from. After a failover they must not be moved to the
+	// queue, because the transaction that published them may be lost.
 	if r.local != nil {
 		ctx = core.PinLineage(ctx, r.local.DB)
 	}
@@ -130,9 +133,9 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 		return 0, err
 	}
 
-	f := FinishParams{Relay: claim.Relay, Batch: batch, moved: r.local != nil}
+	f := FinishParams{Relay: claim.Relay, Batch: batch, deletedBySend: r.local != nil}
 	if r.config.Gate.Closed(ctx, true) {
-		return r.finish(ctx, f)
+		return r.finish(ctx, f) // an operator has paused the relay, so only release the leases
 	}
 	sendErr := r.sendBatch(ctx, &f, claim.Until)
 	if sendErr != nil {
@@ -159,11 +162,11 @@ func (r *Relay) claim(ctx context.Context, c *ClaimParams) ([]Row, error) {
 
 	batch, err := r.store.Claim(ctx, *c)
 	switch {
-	case err != nil || !cursor.More:
+	case err != nil || !cursor.More: // the usual pause applies
 	case len(batch) > 0:
 		r.config.Wake.Notify() // continue even if this whole batch fails
 		r.config.Backlog.Notify()
-	default:
+	default: // nothing could be claimed, but the scan may have missed due events
 		r.config.Wake.Expect(rescanPause)
 	}
 

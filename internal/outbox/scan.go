@@ -78,6 +78,8 @@ func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 	return s.rows, Cursor{}, nil // starting at the beginning takes one query instead of two
 }
 
+// collect adds the ready rows that follow the key after to s.rows, until the scan is full or stop
+// returns true.
 func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row) bool) error {
 	list := store.List{
 		Prefix:  []store.Value{store.S(s.owner)},
@@ -100,7 +102,7 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 			s.end = Cursor{Slot: row.Slot, Group: row.Group, More: true}
 
 			switch {
-			case s.exclude[row.Slot]: // costs at most one page per slot
+			case s.exclude[row.Slot]: // leased by another relay; at most one page, so not counted
 			case row.Group == blocked || row.retries.NextAt.After(s.now):
 				blocked = row.Group
 				s.skipped++
@@ -113,6 +115,8 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 			break
 		}
 
+		// If the page ends in a slot or group that cannot be sent, continue after that prefix of the
+		// key, which skips all of its remaining rows.
 		last := page[len(page)-1]
 		list.After = last.key()
 		switch {

@@ -53,15 +53,15 @@ func lanesOf(batch []Row) []*lane {
 
 	for _, group := range byGroup(batch) {
 		switch {
-		case group[0].retries.NextAt.IsZero():
+		case group[0].retries.NextAt.IsZero(): // it has never failed
 			fresh.rows = append(fresh.rows, group...)
-		case group[0].Attempts <= 1:
+		case group[0].Attempts <= 1: // it has failed only in outages, which are not counted
 			joint.rows = append(joint.rows, group...)
 		default:
 			lanes = append(lanes, &lane{rows: group, retry: true})
 		}
 	}
-	if len(byGroup(joint.rows)) == 1 {
+	if len(byGroup(joint.rows)) == 1 { // with no other group to share a send, it is an ordinary retry
 		joint.joint, joint.retry = false, true
 	}
 	return slices.DeleteFunc(lanes, func(l *lane) bool { return len(l.rows) == 0 })
@@ -81,6 +81,9 @@ func (l *lane) merge(others []*lane) {
 // sendBatch sends f.Batch, whose lease ends at until, and records the outcomes in f.
 func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time) error {
 	lanes := lanesOf(f.Batch)
+
+	// Lanes that have failed before come last. They may time out again, so let another copy of the
+	// loop send new events meanwhile.
 	if last := lanes[len(lanes)-1]; last.retry || last.joint {
 		defer worker.Substitute(ctx, slowRetry)()
 	}
@@ -95,8 +98,10 @@ func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time)
 	defer r.mu.Unlock()
 	r.size = min(worker.NextBatch(r.size, len(f.Batch), all.elapsed, r.timeout/3), maxBatch)
 
+	// If the lease ran out before the last lane was sent, start the next scan after the last
+	// failure. The same slow groups would otherwise use up every lease.
 	cutShort := len(lanes[len(lanes)-1].rows) > 0
-	if n := len(f.Failed); cutShort && n > 0 { // the next batch starts with the lanes that were not attempted
+	if n := len(f.Failed); cutShort && n > 0 {
 		r.cursor = Cursor{Slot: f.Failed[n-1].Slot, Group: f.Failed[n-1].Group}
 	}
 	return all.err
@@ -109,6 +114,8 @@ func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until
 	total.merge(lanes)
 }
 
+// sendLane sends the events of l until none is left, or the lease, which ends at until, is too
+// short for another send.
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	for len(l.rows) > 0 && ctx.Err() == nil {
 		began := r.config.Clock.Now()
@@ -215,7 +222,7 @@ func (r *Relay) record(ctx context.Context, l *lane, n int, result error) {
 	var failedGroup, deadGroup string
 	for i, row := range l.rows {
 		switch err := queue.ErrorAt(result, i); {
-		case row.Group == failedGroup:
+		case row.Group == failedGroup: // stays in the outbox, behind the failed event
 		case row.Group == deadGroup || i >= n:
 			remaining = append(remaining, row)
 		case err == nil:

@@ -54,8 +54,8 @@ type FinishParams struct {
 	Failed      []Row // events that stay in the outbox for a retry
 	DeadLetters []Row // events to move to the dead letter table
 
-	moved bool  // the send has deleted the events in Sent
-	keep  []int // partitions to keep leased because a later transaction records more of this batch
+	deletedBySend bool  // the events in Sent have already left the outbox; see [Queue.move]
+	keep          []int // partitions to keep leased because a later transaction records more of this batch
 }
 
 // Fail records a failed send of the row, which may be retried at next.
@@ -63,7 +63,7 @@ func (r *Row) Fail(now, next time.Time, cause error) {
 	r.retries.Tries++
 	r.retries.Release(now, next, cause)
 	if poison.IsOutage(cause) {
-		r.Attempts--
+		r.Attempts-- // an outage must not bring the event closer to being dead-lettered
 	}
 }
 

@@ -57,6 +57,8 @@ func (s Subscriptions) index(name string, types Types) int {
 // Added reports whether a release that is newer than the one with the types own wants messages of
 // the type other.
 func (s Subscriptions) Added(name string, own Types, other string) bool {
+	// Definitions are in the order in which they first ran. If own is not among them, all count as
+	// newer.
 	return wanted(s[name][s.index(name, own)+1:], other)
 }
 
@@ -144,6 +146,7 @@ var errLive = &retrytype.Error{
 // Unsubscribe deletes a subscription and its messages, unless it is live. After an error, call it
 // again.
 func (q *Queue) Unsubscribe(ctx context.Context, name string) error {
+	// A page and the row of subscriptions must fit in one transaction together.
 	list := store.List{Prefix: []store.Value{store.S(name)}, Limit: maxDeliveries - 1, MaxBlob: 1}
 
 	// The first pass deletes only the name. Every pass checks that no consumer has returned.

@@ -31,7 +31,7 @@ func eventColumns(r *Row, c *store.Columns) {
 
 	headers := core.EncodeHeaders(r.Headers)
 	c.Bytes("headers", &headers)
-	if r.Headers == nil {
+	if r.Headers == nil { // this function also decodes rows
 		r.Headers = core.DecodeHeaders(headers)
 	}
 }

@@ -71,7 +71,7 @@ func (w Work) entry(row *Row) scheduler.Entry {
 // Each implements scheduler.Source.
 func (w Work) Each(ctx context.Context, state scheduler.State, visit func(scheduler.Entry) bool) error {
 	if state != scheduler.Waiting && state != scheduler.Retrying {
-		return nil
+		return nil // entry gives every row one of these two states
 	}
 
 	list := store.List{Prefix: []store.Value{store.S(w.owner)}, Limit: 100, MaxBlob: maxListedBlob}
@@ -128,7 +128,10 @@ func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, tim
 	at := w.parse(id)
 	now := w.Scheduler.Clock.Now()
 	db := w.Scheduler.DB
-	var unread error                    // a shard that is down may have the row
+
+	// On a sharded database, leave db at the shard that has the row. If none has it but one is down,
+	// return that error rather than "not found".
+	var unread error
 	for _, db = range core.Shards(db) { // order: one shard has the row, and with it the lease
 		row, err := w.table.Find(ctx, db, at.key()...)
 		if row != nil {
@@ -144,6 +147,8 @@ func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, tim
 	}
 
 	return db.Update(ctx, store.Op{Name: "outbox.change", Now: now, Decide: func(tx *store.Tx) error {
+		// A relay holds an event by leasing its slot. A receiver holds a queued message by its
+		// receipt.
 		if w.table == events {
 			if leases.Get(tx, store.S(w.owner), store.N(at.Slot)).held(now) {
 				return scheduler.ErrRunning
