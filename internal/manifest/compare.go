@@ -37,10 +37,10 @@ func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 		}
 	}
 
-	if own.established() || accepted.Service != "" {
+	if own.established() || accepted.Service != "" { // the service has run here before
 		return compareQueues(r, accepted, own)
 	}
-	if len(family) == 1 {
+	if len(family) == 1 { // it is new in every Region
 		return compareServices(r, others)
 	}
 
@@ -74,6 +74,8 @@ func compareKeys(r Release, m *Manifest) error {
 		if stored == nil || !differ(q.SampleKey, stored.SampleKey) {
 			continue
 		}
+
+		// m may be the manifest of another Region, which has a different remedy.
 		if m.Service != r.Service {
 			return Unsafe("operation %q derives other keys in %q. Use the same KeyFormat, and create each "+
 				"Region's database as a copy, so that it has the same installation ID", q.Name, m.Service)
@@ -134,23 +136,26 @@ func declaresService(unrelated []string, name string) bool {
 	return slices.Contains(unrelated, Service+" "+name) || slices.Contains(unrelated, anyService)
 }
 
-// resemblesService reports whether nothing shows that r and other are different services.
+// resemblesService reports whether r may be the service other under a new name: they share a
+// program or a name, or there are no names to compare.
 func resemblesService(r Release, other *Manifest) bool {
 	if slices.Contains(other.Programs, r.Program) {
 		return true
 	}
 
+	// Only the names that the application chooses identify a service: those of its operations,
+	// subscriptions and schedules. The library's own queues, such as the outbox, do not.
 	otherHasNames := false
 	for _, entry := range other.Entries {
-		if entry.keyed() && r.defines(entry.Queue) {
+		if entry.nameIsInKeys() && r.defines(entry.Queue) {
 			return true
 		}
-		otherHasNames = otherHasNames || entry.keyed()
+		otherHasNames = otherHasNames || entry.nameIsInKeys()
 	}
 
 	// A service that only uses Once has no names to tell it by, and its program may have been
 	// renamed with it.
-	return !otherHasNames || !slices.ContainsFunc(r.Queues, Queue.keyed)
+	return !otherHasNames || !slices.ContainsFunc(r.Queues, Queue.nameIsInKeys)
 }
 
 // compareQueues returns an error if an operation or subscription that is new in r may be one in m renamed.
@@ -158,7 +163,7 @@ func compareQueues(r, accepted Release, m *Manifest) error {
 	var problems []error
 	for _, q := range r.Queues {
 		isNew := m.find(q.Kind, q.Name) == nil && !accepted.defines(q)
-		if !isNew || !q.keyed() {
+		if !isNew || !q.nameIsInKeys() {
 			continue
 		}
 
@@ -169,6 +174,9 @@ func compareQueues(r, accepted Release, m *Manifest) error {
 				continue
 			}
 			labels = append(labels, entry.label())
+
+			// The error suggests one former name. Prefer one with the same input fields or event
+			// types.
 			if former == nil || entry.Shape == q.Shape {
 				former = entry
 			}
@@ -189,7 +197,8 @@ func mayReplace(r Release, q Queue, stored *Entry) bool {
 		return false
 	}
 
-	// A program is expected to lack the queues of another, unless it seems to have taken one over.
+	// It looks like a rename if this program used to define the stored queue. Lacking another
+	// program's queue is normal, unless the new one has the same input fields or event types.
 	return slices.Contains(stored.Programs, r.Program) || stored.Shape == q.Shape
 }
 
@@ -209,8 +218,9 @@ func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 			continue
 		}
 
-		// The release that r replaces does not count, since it is about to stop. A process that has
-		// outlasted an earlier declaration is another role of the same program.
+		// The release that r replaces does not count, since it is about to stop. But if an earlier
+		// release has already declared the operation unrelated and it still runs, the same program
+		// runs it in another role, such as a worker beside a web server.
 		otherProgram := slices.ContainsFunc(entry.Programs, func(p string) bool { return p != r.Program })
 		otherRole := slices.Contains(m.Unrelated, entry.label())
 		staysRunning := (otherProgram || otherRole) && m.Runs(entry.Kind, entry.Name, now)

@@ -123,6 +123,8 @@ func (k *Keeper) Check(ctx context.Context) error {
 	}
 
 	err := k.sync(ctx, false)
+
+	// A release that has passed before stays accepted if only the database has failed.
 	if valid && !errors.Is(err, ErrUnsafe) {
 		return nil // a key store can replay results while the database is down
 	}
@@ -148,7 +150,7 @@ func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
 		return before.halted
 	}
 	if before.rejected != nil {
-		return before.rejected // a transaction cannot repeat every part of that comparison
+		return before.rejected // it may be from BeforeRegion or BeforeDrop, which are not run here
 	}
 
 	ctx, cancel := k.Clock.WithTimeout(ctx, storeTimeout)
@@ -162,14 +164,16 @@ func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
 		return k.reject(err)
 	}
 
+	// If the process has defined something meanwhile, the next call must compare again.
 	k.update(func(s *state) { s.compared = pass{valid: s.changes == before.changes, at: now} })
 	k.warnIfNotRun(release, own)
 	return nil
 }
 
 func (k *Keeper) loadWithin(ctx context.Context, tx store.DB) (*Manifest, []*Manifest, error) {
-	// A shard's transaction cannot read the manifests. The client checks before it begins one, so this is
-	// one that the application began on the store. It must give up its connection soon if there is no other.
+	// A shard's transaction cannot read the manifests, so this takes a second connection. The
+	// timeout is short, because tx may hold the pool's last one. Only transactions that the
+	// application began on the store get here: the client checks before it begins its own.
 	if core.Shards(k.DB) != nil {
 		ctx, cancel := k.Clock.WithTimeout(core.WithValuesOf(ctx), time.Second)
 		defer cancel()
@@ -186,6 +190,8 @@ func (k *Keeper) loadWithin(ctx context.Context, tx store.DB) (*Manifest, []*Man
 // Renew compares and stores the release, and records that the process runs its background tasks.
 func (k *Keeper) Renew(ctx context.Context) error { return k.sync(ctx, true) }
 
+// sync compares the release, stores it, and remembers the result. running is set if the process
+// runs background tasks.
 func (k *Keeper) sync(ctx context.Context, running bool) error {
 	before := k.snapshot()
 	if k.Off || before.halted != nil {
@@ -202,7 +208,7 @@ func (k *Keeper) sync(ctx context.Context, running bool) error {
 		return k.reject(err)
 	}
 	if retrytype.CodeOf(err) == retrytype.CodeUnknown {
-		return store.Unavailable(err) // the unconfirmed commit is not the caller's
+		return store.Unavailable(err) // the manifest's commit is in doubt, not the caller's request
 	}
 	if err != nil {
 		return err
@@ -210,7 +216,7 @@ func (k *Keeper) sync(ctx context.Context, running bool) error {
 
 	k.update(func(s *state) {
 		if s.changes != before.changes {
-			return
+			return // the process has defined something meanwhile, which was not compared
 		}
 		s.stored = pass{valid: true, at: now}
 		s.accepted, s.rejected = release, nil
@@ -228,7 +234,7 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 	if err != nil {
 		return nil, err
 	}
-	if release.Homes != "" && !own.established() {
+	if release.Homes != "" && !own.established() { // the first start in this Region
 		if err := k.BeforeRegion(ctx); err != nil {
 			return nil, err
 		}
@@ -330,7 +336,8 @@ func (k *Keeper) reject(cause error) error {
 // warnIfNotRun logs the release's queues whose work no process would run.
 func (k *Keeper) warnIfNotRun(release Release, m *Manifest) {
 	now := k.Clock.Now()
-	if now.Sub(k.StartedAt) < startupTime || k.snapshot().manifest != nil {
+	runsTasks := k.snapshot().manifest != nil // only Renew sets it
+	if now.Sub(k.StartedAt) < startupTime || runsTasks {
 		return
 	}
 
@@ -350,6 +357,9 @@ func (k *Keeper) warnIfNotRun(release Release, m *Manifest) {
 // process runs a queue. It performs no I/O.
 func (k *Keeper) Abandoned(kind, name string) bool {
 	m := k.snapshot().manifest
+
+	// Judge as of the last renewal, not now. Otherwise every queue would look abandoned once the
+	// database has been down for a while.
 	return m != nil && k.settled(m.RunAt) && !m.Runs(kind, name, m.RunAt)
 }
 
@@ -375,6 +385,7 @@ func (k *Keeper) Probe(ctx context.Context) error {
 		Reads: []store.Key{table.At(key)},
 		Wait:  store.ShortWait,
 		Decide: func(tx *store.Tx) error {
+			// Write the row back unchanged, since only a write detects a read-only database.
 			stored := table.Get(tx, key)
 			if stored == nil {
 				stored = &row{service: k.Service, content: "{}"}

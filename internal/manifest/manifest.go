@@ -65,8 +65,9 @@ type Queue struct {
 // label returns the queue as it is written in Release.Unrelated.
 func (q Queue) label() string { return q.Kind + " " + q.Name }
 
-// keyed reports whether the queue's name is part of stored keys.
-func (q Queue) keyed() bool {
+// nameIsInKeys reports whether the queue's name is part of stored keys, so that renaming it could
+// repeat work. The application chooses these names.
+func (q Queue) nameIsInKeys() bool {
 	return q.Kind == Operation || q.Kind == Subscription || q.Kind == Schedule
 }
 
@@ -115,7 +116,8 @@ func (m *Manifest) Runs(kind, name string, now time.Time) bool {
 	return entry != nil && now.Sub(entry.RunAt) < liveFor
 }
 
-// covers reports whether m has everything that later releases are compared with.
+// covers reports whether m already lists the service and every queue of r. A later release that
+// renames one of them is then detected even if r is not stored.
 func (m *Manifest) covers(r Release) bool {
 	for _, q := range r.Queues {
 		if m.find(q.Kind, q.Name) == nil {
