@@ -93,7 +93,7 @@ func (j *Job) prepare(ctx context.Context) error {
 		return j.create(ctx)
 	}
 	if p.failing() {
-		q.Wake().Expect(recheck)
+		q.Wake().Expect(recheck) // keeps FailingSince current if another process succeeds
 	}
 
 	next, err := j.Times.sooner(p, q.Clock.Now())
@@ -101,6 +101,7 @@ func (j *Job) prepare(ctx context.Context) error {
 		return err
 	}
 	_, err = q.Update(ctx, "replan", p, func(tx *store.Tx, stored *plan, now time.Time) {
+		// Another replica may have attempted or moved the plan since it was read.
 		if stored.Tries == 0 && stored.next.Equal(p.next) && stored.last.Equal(p.last) {
 			stored.moveTo(tx, next, now)
 		}
@@ -173,7 +174,8 @@ type committed struct{ due time.Time }
 
 func (*committed) Error() string { return "the scheduled time has already committed" }
 
-// commit runs the job unless the mark has reached planned, and returns the time of the mark.
+// commit runs the job, unless its mark (the latest committed time) has already reached planned. It
+// returns the time of the mark afterwards.
 func (j *Job) commit(ctx context.Context, planned time.Time) (time.Time, error) {
 	q := j.queue
 	due, skipped, err := j.Times.catchUp(planned, q.Clock.Now(), j.CatchUp)
@@ -205,7 +207,8 @@ func (j *Job) commit(ctx context.Context, planned time.Time) (time.Time, error) 
 	return due, err
 }
 
-// planAfter ends the attempt that has committed last. If it fails, the next attempt finds the mark.
+// planAfter ends the attempt, and plans the time after last, which has committed. If that fails,
+// the next attempt sees from the mark that last is done, and does not run it again.
 func (j *Job) planAfter(ctx context.Context, held *plan, last time.Time) error {
 	next, replaced, err := j.Times.following(last)
 	if err != nil {

@@ -52,7 +52,10 @@ func (times Times) following(last time.Time) (next, replaced time.Time, err erro
 		return next, replaced, err
 	}
 
-	// A second earlier, the result differs if last is one of these times, or if they are relative.
+	// Find out whether another schedule planned last, by asking for the time after last minus a
+	// second. If last is one of this schedule's times, the result is last. If the schedule is
+	// relative, such as "an hour from now", the result moves by that second. Otherwise it is first
+	// again.
 	earlier, err := times.After(last.Add(-time.Second))
 	if err != nil {
 		return next, replaced, err
@@ -67,7 +70,7 @@ func (times Times) following(last time.Time) (next, replaced time.Time, err erro
 		if err != nil || next.After(last) {
 			return next, replaced, err
 		}
-		return first, next, nil // that time precedes the mark, so it can no longer commit
+		return first, next, nil // next is not after the last committed time, so it could never run
 	}
 
 	if changed && samePeriod(last, first, second) {
@@ -86,7 +89,7 @@ func sameOffset(t time.Time, loc *time.Location) bool {
 // next time. A yearly job that becomes a daily one thus does not wait for the end of the year.
 func (times Times) sooner(p *plan, now time.Time) (time.Time, error) {
 	if p.Tries > 0 {
-		return p.next, nil
+		return p.next, nil // a time that has been attempted is finished first
 	}
 	if p.last.After(now) { // another replica's clock is ahead
 		now = p.last
@@ -96,6 +99,9 @@ func (times Times) sooner(p *plan, now time.Time) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+
+	// Keep the plan if the last run was in the same period as first, which would then have two
+	// runs.
 	losesPeriod := p.ended() || second.Before(p.next)
 	if losesPeriod && !samePeriod(p.last, first, second) {
 		return first, nil
@@ -107,7 +113,7 @@ func (times Times) sooner(p *plan, now time.Time) (time.Time, error) {
 // The distance to second, the scheduled time after first, selects the unit.
 func samePeriod(t, first, second time.Time) bool {
 	if second.Equal(scheduler.Never) {
-		return false
+		return false // the last time of a schedule has no period
 	}
 
 	const day, daylightSaving = 24 * time.Hour, 2 * time.Hour
@@ -138,6 +144,8 @@ func (times Times) catchUp(planned, now time.Time, limit int) (due time.Time, sk
 		return due, 0, err
 	}
 
+	// The plan stores only a UTC offset. Restore the schedule's location, unless that would change
+	// the date and clock that were planned.
 	if sameOffset(planned, next.Location()) {
 		planned = planned.In(next.Location())
 	}
