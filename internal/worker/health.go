@@ -42,6 +42,8 @@ func (h *health) record(n int, err error) {
 		return
 	}
 
+	// A step that finds no work proves little, because the failing item may be waiting for its
+	// retry.
 	works := n > 0 || now.Sub(h.failedAt) >= quietPeriod
 	if works && h.failures > 0 {
 		h.config.Logger.Info("background task recovered", "task", h.name, "after_failures", h.failures)

@@ -82,7 +82,7 @@ func (r *runner) turn() (int, error) {
 	if r.Timeout > 0 {
 		limited, cancel := r.config.Clock.WithTimeout(ctx, r.Timeout)
 		defer cancel()
-		ctx = hiddenDeadline{limited}
+		ctx = hiddenDeadline{limited} // so that transactions keep their shorter default timeout
 	}
 
 	n, err := r.Step(ctx)
@@ -119,9 +119,9 @@ func (r *runner) run(ctx context.Context) {
 		failures = 0
 		pause := idle
 		switch {
-		case r.Passive:
+		case r.Passive: // another loop polls, and wakes this one
 			pause = passivePause
-		case r.Polls:
+		case r.Polls: // the slower an empty poll is, the less often the database gets one
 			pause = max(idle, min(pausePerPoll*took, longest))
 			slowPolls = r.countSlow(slowPolls, took)
 		}

@@ -71,12 +71,13 @@ func (s *Signal) enter(loop *sleeper, d time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.pending {
+	if s.pending { // Notify was called while no loop slept
 		s.pending = false
 		return 0
 	}
 	s.sleepers = append(s.sleepers, loop)
 
+	// Apply the cap that Expect has set. It doubles with each sleep, and ends once it reaches d.
 	limit := s.limit
 	if limit <= 0 || limit >= d {
 		s.limit = 0

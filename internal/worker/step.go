@@ -51,8 +51,8 @@ func UntilShutdown(ctx context.Context) context.Context {
 	return core.WithValuesOf(accepting, accepting, ctx)
 }
 
-// A loop has nothing else to do, and long polls cost a broker less. The caller of [Once] has other
-// steps to call.
+// The values of [MaxWait]. A loop waits long, because it has nothing else to do and long polls cost a
+// broker less. [Once] waits briefly, because its caller has other steps to call.
 const (
 	longWait  = 10 * time.Second
 	shortWait = 250 * time.Millisecond
@@ -98,6 +98,8 @@ func NextBatch(size, n int, elapsed, target time.Duration) int {
 	} else if elapsed <= target {
 		return size
 	}
+
+	// fits is how many items take target at the last batch's speed. The divisor is at least 1 ns.
 	fits := time.Duration(n) * target / cmp.Or(max(elapsed, 0), 1)
 	return int(max(1, min(int64(size), int64(fits))))
 }
