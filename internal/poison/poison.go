@@ -41,7 +41,12 @@ func (p *Policy) Exhausted(attempts int) bool { return attempts >= cmp.Or(p.MaxA
 // They are in item's history, and were spaced by waits.
 func (p *Policy) GivesUp(item *scheduler.Item, attempts int, waits backoff.Doubling, cause error, now time.Time) bool {
 	succeededAt := time.UnixMicro(p.succeededAt.Load())
-	bad := !IsOutage(cause) && p.succeededAt.Load() > item.History()[0].At.UnixMicro() && now.Sub(succeededAt) < recent
+
+	// The message is to blame if another one has succeeded recently, and after this one's oldest
+	// recorded failure. Without that evidence, it is retried for as long as an outage may last.
+	bad := !IsOutage(cause) &&
+		p.succeededAt.Load() > item.History()[0].At.UnixMicro() &&
+		now.Sub(succeededAt) < recent
 	return p.Exhausted(attempts) && (bad || waits.AtLeast(attempts) >= maxOutage)
 }
 
