@@ -63,10 +63,11 @@ func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration
 	r := &request{user: user, limit: b.Limit, wake: wake}
 	now := b.Clock.Now()
 	b.update(func(u *usage) {
+		// A user whose last transaction was slow queues as if it had arrived later.
 		r.turnAt = now.Add(min(4*u.took[user], maxWait/4))
 		u.waiting = append(u.waiting, r)
 	})
-	b.Clock.Wait(ctx)
+	b.Clock.Wait(ctx) // a grant ends the wait by calling r.wake
 	b.update(func(u *usage) { u.remove(r) })
 
 	if !r.granted {
