@@ -60,8 +60,8 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 }
 
 // admit reads the request and reports whether the route should run it. Otherwise it has responded,
-// with an error or to a status check. void must look up x.scope where the route records its keys,
-// void it if it is unused, and set x.info.
+// with an error or to a status check. void is called only for a status check. It must look up x.scope
+// where the route records its keys, void the key if it is unused, and set x.info.
 func (x *exchange) admit(void func() error) bool {
 	if err := x.checkNesting(); err != nil {
 		x.fail(err)
@@ -175,8 +175,10 @@ func (x *exchange) readFingerprint() (err error) {
 	var sum retrytype.Fingerprint
 	switch {
 	case x.options.ownFingerprint:
+		// Runner.Do takes it from the decoded input.
 		return nil
 	case x.keyless():
+		// No retry will be compared with this request, so any valid fingerprint will do.
 		sum = retrytype.FingerprintOf()
 	case x.options.fingerprint != nil:
 		sum, err = x.options.fingerprint(x.request(x.r.Context()), x.body)
@@ -184,6 +186,8 @@ func (x *exchange) readFingerprint() (err error) {
 			return misconfigured("the function given to WithFingerprint must build its result with retrytype.FingerprintOf")
 		}
 	default:
+		// A custom endpoint may omit path parameters, such as the 1 in /orders/1. Given the endpoint,
+		// the fingerprint covers them.
 		endpoint := ""
 		if x.options.customEndpoint {
 			endpoint = x.scope.Endpoint

@@ -112,6 +112,7 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 		op.Lookup = m.lookup
 	}
 
+	// The handler needs a live HTTP request, so background recovery must not try to rerun it.
 	k.client.Control().SetInline(name)
 	runner, err := retryproof.Define(k.client, name, op)
 	if err != nil {
@@ -214,8 +215,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 		return x.own, nil
 	}
 
-	// On a rerun, a status such as 409 or 404 may be due to the first run's success, so it needs a
-	// lookup. A decline does not, and neither does a failure for which the handler has a reference.
+	// On a rerun or an SDK's resend, a status such as 409 or 404 may be due to the first call's
+	// success, so a lookup should confirm it. A decline (402) cannot be due to that. Without a lookup,
+	// a rerun's failure is final only with a reference, so the key stands in for one.
 	failure := x.own.asFailure()
 	if reported := attempt.failure.Load(); reported != nil {
 		failure.Reference = reported.Reference
@@ -290,6 +292,8 @@ func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 	return stored, err
 }
 
+// respond sends the outcome of Runner.Do. If the handler has run for this request (x.rec is set), its
+// own response is preferred, because a replay lacks cookies and oversized bodies.
 func (x *middlewareRequest) respond(stored storedResponse, err error) {
 	if x.rec != nil {
 		switch {
@@ -297,6 +301,7 @@ func (x *middlewareRequest) respond(stored storedResponse, err error) {
 			x.deliverStored(x.rec)
 			return
 		case x.rec.sent || x.responseAgreesWith(err):
+			// A response that has begun to stream cannot be replaced, whatever it claims.
 			x.rec.deliverUnstored()
 			return
 		}
@@ -326,6 +331,8 @@ func (x *middlewareRequest) responseAgreesWith(err error) bool {
 		return false
 	}
 
+	// The outcome is unknown. A 5xx makes the client retry, as it should. A redirect is passed on if
+	// it is itself the only reason for doubt, because it may lead to a login page.
 	status := x.rec.status
 	if status >= http.StatusInternalServerError {
 		return true

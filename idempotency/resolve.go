@@ -56,11 +56,13 @@ func (m *Middleware) Resolve(
 		return err
 	}
 
+	wrongStatus := failed != (reply.Status >= http.StatusBadRequest)
+	voidWithReply := hasReply && resolution.State == retrytype.StateVoid
 	switch {
 	case resolution.Failure != nil:
 		return retrytype.Reject(retrytype.CodeInvalid,
 			"idempotency: Resolution.Failure must be nil; put the 4xx response in Resolution.Reply", nil)
-	case failed != (reply.Status >= http.StatusBadRequest), hasReply && resolution.State == retrytype.StateVoid:
+	case wrongStatus, voidWithReply:
 		return retrytype.Reject(retrytype.CodeInvalid, "idempotency: Resolution.Reply contradicts State; "+
 			"use 2xx or 3xx for SUCCEEDED, 4xx for FAILED and none for VOID", nil)
 	}

@@ -132,6 +132,9 @@ func (x *exchange) keyReused(err error, description string) Problem {
 		hint = cmp.Or(description, "the first request succeeded") +
 			": use a new idempotency key only if you want another, separate request to take effect"
 	}
+
+	// The same data sent in another format, such as a form instead of JSON, is a different request.
+	// Only the default fingerprint records the format.
 	compared := x.input != "" && x.info.Fingerprint != ""
 	if compared && x.options.fingerprint == nil {
 		hint += "; the first request's body was compared as " + fingerprint.Format(x.info.Fingerprint)

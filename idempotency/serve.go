@@ -98,34 +98,43 @@ func Serve[Tx, Body, In, Reply, Out any](
 // ServeHTTP runs the operation for the request, or replays its result.
 func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{server: route.server, options: route.options, w: w, r: r}
-	void := func() (err error) {
+
+	// admit calls this only for a status check ("?idempotency=resolve"), which runs nothing.
+	voidIfUnused := func() (err error) {
 		_, x.info, err = route.runner.Void(r.Context(), x.scope)
 		return err
 	}
-	if !x.admit(void) {
+	if !x.admit(voidIfUnused) {
 		return
 	}
 
+	// decode may reject the retry of a request that it once accepted, for example because the order is
+	// now paid. That client needs the first outcome, not a 400. So the rejection is passed to Do,
+	// which then runs nothing, and returns the rejection only if the key is unused.
 	scope := x.runScope()
-	in, err := route.decode(x, scope)
-	if err != nil {
-		err = withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
+	in, rejection := route.decode(x, scope)
+	if rejection != nil {
+		rejection = withCode(rejection, retrytype.CodeInvalid, "the request could not be parsed")
 
-		problem := ProblemOf(err)
+		// A caller who has lost access must not get a replay.
+		problem := ProblemOf(rejection)
 		denied := problem.Code == retrytype.CodeUnauthorized || problem.Code == retrytype.CodeForbidden
 
-		// Without a fingerprint nothing can be replayed now, but a later retry may be.
-		mayReplayLater := x.input == "" && problem.RetryAfter > 0
-		if denied || mayReplayLater {
-			x.fail(err)
+		// An input with its own fingerprint cannot be compared until decode succeeds, so Do would
+		// report "key-reused". After an error such as 503, the next retry can still get the replay.
+		transient := problem.RetryAfter > 0
+		mustRetry := transient && x.options.ownFingerprint
+		if denied || mustRetry {
+			x.fail(rejection)
 			return
 		}
 	}
 
+	// Do overwrites this with the first request's input, so that retries render the same response.
 	first := in
 	opts := []retryproof.DoOption{
 		retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
-		core.WithRejection(err),
+		core.WithRejection(rejection),
 	}
 	rendersInput := route.Render != nil || route.Failed != nil || route.Pending != nil
 	if rendersInput {
@@ -133,7 +142,7 @@ func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var out Out
-	err = x.run(func(ctx context.Context) (err error) {
+	err := x.run(func(ctx context.Context) (err error) {
 		out, err = route.runner.Do(ctx, scope, in, opts...)
 		return err
 	})

@@ -62,6 +62,9 @@ func (x *exchange) checkStatus(void func() error) {
 	default:
 		err = void()
 	}
+
+	// The state decides, not err: void also returns an error for FAILED and VOID, which are valid
+	// results of a status check.
 	if !x.info.State.Final() {
 		x.fail(err)
 		return
