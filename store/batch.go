@@ -24,6 +24,8 @@ func (b *batch) Op() Op {
 	return all
 }
 
+// decide runs every update, even after a read miss, so that [Run] fetches all the missing rows in one
+// round trip. An update's error goes to b.errs and does not fail the batch.
 func (b *batch) decide(tx *Tx) error {
 	var misses readMiss
 	for i, op := range b.ops {
@@ -34,6 +36,8 @@ func (b *batch) decide(tx *Tx) error {
 	if misses != nil {
 		panic(misses)
 	}
+
+	// Committed reads the written rows after Run has returned, so Run must not recycle tx.
 	tx.retained = true
 	b.tx = tx
 	tx.invalid = nil // An invalid write in the last update must not fail the batch.
@@ -74,6 +78,7 @@ func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write,
 				return err
 			}
 			for _, c := range tx.cachedReads {
+				// WriteSpeculative verifies only inserts and updates, not reads or deletes.
 				if !c.dirty || c.current == nil {
 					return errUnverified
 				}

@@ -31,6 +31,7 @@ func (b *buffers) lookup(k *Key) *cell {
 
 // newCell adds a cache entry (cell) with the state s for the row k, which must not have one yet.
 func (b *buffers) newCell(k *Key, s state) *cell {
+	// Reuse the cell that an earlier transaction left beyond the end of the pooled slice, if any.
 	var c *cell
 	if n := len(b.cells); n < cap(b.cells) {
 		c = b.cells[:n+1][n]

@@ -83,6 +83,7 @@ func (g *group) Update(ctx context.Context, op Op) error {
 		var p panicError
 		switch {
 		case errors.Is(err, errGroupFailed), errors.Is(err, errRecreated):
+			// Nothing of op was written, and another update in the group may be the cause. Run it alone.
 			return g.DB.Update(ctx, op)
 		case errors.As(err, &p):
 			panic(p.value)

@@ -54,6 +54,7 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 			return err
 		}
 
+		// Only the first attempt assumes that rows are absent: a wrong guess may be why it raced.
 		spare := bufferPool.Get().(*buffers)
 		tx := &Tx{buffers: *spare, instance: instance, assumeAbsent: attempt == 0}
 		err = tx.run(ctx, s, op)
@@ -80,6 +81,8 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 	}()
 
 	misses := readMiss(op.Reads)
+
+	// Locked rows are cached as absent here, so the loop below does not wait for them.
 	if s, ok := s.(skipper); ok && op.SkipLocked {
 		if err := tx.read(ctx, s.ReadUnlocked, misses); err != nil {
 			return err
@@ -110,6 +113,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		"add their keys to Op.Reads to fetch them together")
 }
 
+// read fetches and caches the rows of keys that are not cached yet, or only assumed to be absent.
 func (tx *Tx) read(ctx context.Context, fetch func(context.Context, []Key) ([]Row, error), keys []Key) error {
 	keys = slices.DeleteFunc(SortedKeys(keys), func(k Key) bool {
 		c := tx.lookup(&k)

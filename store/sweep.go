@@ -60,7 +60,7 @@ func sweep(
 		return decided, nil
 	case retrytype.CodeOf(err) != retrytype.CodeConflict:
 		return nil, err
-	case len(keys) == 1:
+	case len(keys) == 1: // Another transaction has this row. Leave it to a later sweep.
 		return nil, nil
 	}
 	for i := range keys {

@@ -103,12 +103,12 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 	s := &Schema{Name: name, Indexes: indexes}
 	columns(new(T), &Columns{declare: s})
 	switch {
-	case s.Key == 0:
+	case s.Key == 0: // Columns.Key was not called, so every column is part of the key.
 		s.Key = len(s.Columns)
 		s.Fixed = s.Key
-	case s.Fixed == 0:
+	case s.Fixed == 0: // Columns.Changes was not called, so every column is immutable.
 		s.Fixed = len(s.Columns)
-	case !s.Sums:
+	case !s.Sums: // Counters are added to without a read, so they need no version.
 		s.Columns = append(s.Columns, Column{"row_version", Integer})
 	}
 

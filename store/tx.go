@@ -101,6 +101,7 @@ func (tx *Tx) fresh(k Key) Row {
 		return tx.get(k)
 	}
 
+	// A row that this process wrote recently probably exists, so use that instead of assuming.
 	if tx.cached == nil || tx.cached(k) == nil {
 		tx.newCell(&k, state{known: true, assumed: true})
 	}
@@ -112,6 +113,7 @@ func (tx *Tx) fresh(k Key) Row {
 func (tx *Tx) cell(k Key) *cell {
 	c := tx.lookup(&k)
 	if c == nil || !c.known {
+		// A key that cannot be stored, such as one with a NUL byte, is absent without a read.
 		var row Row
 		if k.valid() {
 			if tx.cached != nil {
@@ -162,6 +164,8 @@ func (tx *Tx) found(k Key, row Row) *cell {
 // commit, the second is retried in a separate transaction.
 var errRecreated = Invalid("store: a row cannot be deleted and recreated in one transaction")
 
+// put buffers row as the new value of k, or a delete if row is nil. An existing row keeps its
+// immutable columns.
 func (tx *Tx) put(k Key, row Row) {
 	if tx.rejectInvalid(k, row) {
 		return
@@ -209,13 +213,15 @@ func (tx *Tx) rejectInvalid(k Key, row Row) bool {
 func (tx *Tx) drop(k Key) {
 	c := tx.change(tx.at(k)) // Log the old state before modifying it.
 	if !c.known {
-		c.known, c.stored = true, Row{}
+		c.known, c.stored = true, Row{} // Empty but not nil: the row may exist, so send a delete.
 	}
 	c.current, c.add = nil, nil
 }
 
 func (tx *Tx) add(k Key, row Row) {
 	c := tx.change(tx.at(k))
+
+	// The row was deleted earlier in this transaction, and one Write cannot both delete and add.
 	if c.stored != nil && c.current == nil {
 		tx.reject(errRecreated)
 	}
@@ -248,6 +254,7 @@ func addCounters(t *Schema, a, b Row) (Row, error) {
 
 func (tx *Tx) reject(err error) { tx.invalid = cmp.Or(tx.invalid, err) }
 
+// change saves the state of c for a rollback and marks it as written. Call it before modifying c.
 func (tx *Tx) change(c *cell) *cell {
 	tx.undo = append(tx.undo, undoEntry{c, c.state})
 	if !c.dirty {
@@ -358,6 +365,7 @@ func (tx *Tx) writes() []Write {
 		case c.add != nil:
 			out = append(out, Write{Key: c.key, Row: c.add, Add: true})
 		case c.current != nil || c.stored != nil:
+			// This leaves out a row that was inserted and deleted again, which needs no write.
 			w := Write{Key: c.key, Row: c.current, Insert: c.stored == nil}
 			if len(c.stored) > 0 {
 				w.Old = c.stored
