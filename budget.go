@@ -24,8 +24,8 @@ func (c *Client[Tx]) newBudget() *budget.Budget {
 	pool, size := db.ConnectionPool()
 	b := &budget.Budget{Pool: pool, Limit: c.config.BackgroundConnections, Clock: c.config.Clock}
 	switch {
-	case b.Limit > 0:
-	case size == 0:
+	case b.Limit > 0: // set by the application
+	case size == 0: // the pool has no limit
 		b.Limit = unlimitedPoolBudget * max(1, len(core.Shards[store.DB](c.db)))
 	case size == 1:
 		b.Limit = 1

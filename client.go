@@ -272,6 +272,9 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 	now, tables := c.config.Clock.Now(), Tables()
 	var keys []store.Key
 	var keysErr error
+
+	// Regions share the table of records. Each deletes only its own, because a replicated delete could
+	// remove a record that the owner has written since.
 	if c.region != "" {
 		tables = slices.DeleteFunc(tables, func(t *store.Schema) bool { return t == engine.RecordsTable() })
 		keys, keysErr = c.pruneOwnKeys(ctx, db, now)
@@ -279,6 +282,8 @@ func (c *Client[Tx]) prune(ctx context.Context, db store.DB) (int, error) {
 
 	n, err := store.Prune(ctx, db, now, tables, nil)
 	n, err = n+len(keys), errors.Join(err, keysErr)
+
+	// These checks run only on the pass before a pause, not on each pass through a backlog.
 	if n < minPruned && err == nil {
 		err = errors.Join(c.warnIfUnsent(ctx), c.control.ReportAbandoned(ctx))
 	}

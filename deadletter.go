@@ -159,6 +159,8 @@ func (c *Client[Tx]) lag(ctx context.Context, name string) (int64, error) {
 // a broker outage does not delay the other statistics, which matter most at that time.
 const lagTimeout = 2 * time.Second
 
+// maxLag returns the largest backlog of any subscription, or -1 if one cannot be measured. Without a
+// broker, it includes the subscriptions that only other processes consume.
 func (c *Client[Tx]) maxLag(ctx context.Context) (largest int64) {
 	names := slices.Sorted(maps.Keys(c.subscriptions()))
 	if c.config.Queue == nil {

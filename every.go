@@ -90,7 +90,9 @@ func (c *Client[Tx]) Every(
 	}
 	c.jobs = append(c.jobs, job)
 
-	c.manifest.Changed() // before its task can run; describing the release waits for c.mu
+	// Have the new name compared with earlier releases before its task does any work. The comparison
+	// waits for c.mu, so it includes what is added below.
+	c.manifest.Changed()
 	job.Add(c.control.Scheduler)
 	return nil
 }

@@ -42,6 +42,7 @@ var (
 	errSkipped = errors.New("message not handled: subscriber middleware skipped another message in the same batch")
 )
 
+// run gives each delivery the identity by which it is deduplicated, and then handles the batch.
 func (b *batchCall[Tx]) run(ctx context.Context) error {
 	deliveries := b.batch.Deliveries
 	b.messages = make([]Message, len(deliveries))
@@ -51,6 +52,8 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 		b.blame(i)
 		m := newMessage(d.Message, d.Attempt)
 		m.SentAt, m.consumer = d.SentAt, b.identity
+
+		// Types that no release wants were filtered out by Client.ignored. A newer one may want this.
 		if !b.types.Has(m.Type) {
 			return ErrUnknownType
 		}
@@ -104,11 +107,16 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 	traced, end := b.client.startProcessing(ctx, b.consumer, m)
 	err := b.wrap(traced, m, 0, func(own context.Context) error {
 		b.contexts[i], called = own, true
+
+		// A shared transaction must not inherit the deadline or values that middleware has set for one
+		// message.
 		if len(b.messages) == 1 {
 			inner = b.commit(own)
 		} else {
 			inner = b.enter(ctx, i+1)
 		}
+
+		// The batch has committed, so any error from here on is from this message's middleware.
 		if inner == nil {
 			b.blame(i)
 		}
@@ -181,6 +189,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 		}
 		return nil
 	case b.batch.Current.Load() != nil:
+		// One message is to blame; see handleNew.
 		return err
 	case retrytype.CodeOf(err) == retrytype.CodeStateChanged:
 		return err // a handler's own condition, which the store checks at commit
@@ -192,6 +201,7 @@ func (b *batchCall[Tx]) commit(ctx context.Context) error {
 	return &inbox.TransactionError{Err: err}
 }
 
+// handleNew runs the handler for each message that is not a duplicate, as reported by first.
 func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) error {
 	for i, m := range b.messages {
 		if !first[i] {
@@ -214,10 +224,12 @@ func (b *batchCall[Tx]) handleNew(ctx context.Context, tx Tx, first []bool) erro
 	return nil
 }
 
-// tooOld reports whether the inbox may have forgotten m. An operator's redrive is never too old.
+// tooOld reports whether the inbox may have deleted its record of m. An operator's redrive is
+// never too old.
 func (b *batchCall[Tx]) tooOld(m Message) bool {
 	config := &b.client.config
-	return b.batch.FallbackID == "" && !m.SentAt.IsZero() && config.Clock.Now().Sub(m.SentAt) > config.Retention.Inbox
+	redriven := b.batch.FallbackID != ""
+	return !redriven && !m.SentAt.IsZero() && config.Clock.Now().Sub(m.SentAt) > config.Retention.Inbox
 }
 
 // messageContext is the context that a handler receives for one message of a batch. Values that the

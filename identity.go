@@ -31,7 +31,8 @@ func withEnclosing(ctx context.Context, scope retrytype.Scope, id retrytype.ID, 
 	return context.WithValue(ctx, enclosingKey{scope}, enclosing{id, operation})
 }
 
-// withParent sets scope.Parent if ctx is inside another operation's request with that scope.
+// withParent sets scope.Parent if ctx is inside another operation's request with that scope. An email
+// that is started with the scope of its order thus gets a separate record.
 func withParent(ctx context.Context, scope retrytype.Scope, operation string) retrytype.Scope {
 	request, inside := ctx.Value(enclosingKey{scope}).(enclosing)
 	if inside && request.operation != operation {
@@ -47,6 +48,7 @@ func (c *Client[Tx]) recordID(scope retrytype.Scope, operation string) retrytype
 	case scope.Parent != "":
 		return ids.Child(scope.Parent, operation)
 	case operation != onceName && c.ofMessage(scope):
+		// A handler may start several operations with its message's scope. Each needs a record.
 		return ids.Child(ids.Of(scope), operation)
 	}
 	return ids.Of(scope)
@@ -72,6 +74,8 @@ func (r *Runner[Tx, In, Reply, Out]) withRecord(ref retrytype.ID, use func(retry
 
 	for _, id := range candidates {
 		err := use(id)
+
+		// A "not found" from the application's Commit or Abort is about some other record.
 		_, fromHook := errors.AsType[*engine.HookError](err)
 		if fromHook || !errors.Is(err, engine.ErrNotFound) {
 			return err

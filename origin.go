@@ -12,19 +12,22 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// generation tells apart the uses of a key that expires after retention. An expired record leaves
-// no more trace than a lost one, so only the time can: two uses never fall into the same period.
+// generation names the period of length retention that contains t. A key can be used again only after
+// retention, so two uses never share a generation, and their events get different IDs. A counter
+// could not do this, because it would be deleted with the expired record.
 func generation(t time.Time, retention time.Duration) string {
 	return fmt.Sprint(retention, t.Truncate(retention).UnixMicro())
 }
 
-// originOf describes the hook that takes g to state, which is empty if it frees the key.
+// originOf names and dates the hook that takes g to state. That is Prepare for PENDING, Commit or
+// Abort for a final state, and the Abort that frees the key if state is empty.
 func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.State) *core.Origin {
 	config := &r.client.config
 	origin := &core.Origin{Name: []string{string(g.ID), string(state)}, Since: g.CreatedAt.Add(-g.Age)}
 	origin.Tenant = cmp.Or(g.Scope.Caller, g.Tenant)
 
-	// Prepare and Abort commit once for each request whose key is freed.
+	// One record ID can serve several requests, after its key was freed or its tombstone deleted.
+	// Their names must differ, or subscribers would drop the later request's events as duplicates.
 	switch {
 	case state == "":
 		origin.Name = append(origin.Name, g.Owner, fmt.Sprint(g.CreatedAt.UnixMicro()))
@@ -34,9 +37,10 @@ func (r *Runner[Tx, In, Reply, Out]) originOf(g *engine.Guard, state retrytype.S
 		origin.Name = append(origin.Name, generation(g.CreatedAt, config.Retention.Operations+r.op.TombstoneRetention))
 	}
 
-	// Its claim would have made it unknown if it had been due before a loss.
-	expiring := g.State == engine.Scheduled && g.Owner != ""
-	if expiring {
+	// A record that is claimed but still SCHEDULED has passed GiveUpAt. No earlier run of this Abort
+	// was lost: had the record been due before a loss, the claim would have made it UNKNOWN.
+	givingUp := g.State == engine.Scheduled && g.Owner != ""
+	if givingUp {
 		origin.Since = g.UpdatedAt
 	}
 	return origin

@@ -30,8 +30,9 @@ func refusedByPrepare(db store.DB, err error) error {
 		return &certain
 	}
 
-	if judge, ok := core.As[interface{ Diagnose(error) error }](db); ok && judge.Diagnose(err) != nil {
-		return judge.Diagnose(err)
+	// The driver recognizes errors that no retry can cure, such as a missing grant.
+	if classifier, ok := core.As[interface{ Diagnose(error) error }](db); ok && classifier.Diagnose(err) != nil {
+		return classifier.Diagnose(err)
 	}
 
 	// The text of err may reveal tables or hosts, so clients do not get it.
@@ -45,7 +46,7 @@ func refusedByPrepare(db store.DB, err error) error {
 // an objection to the request.
 func isDatabaseFailure(db store.DB, err error) bool {
 	// The errors of some drivers have no methods to tell them by.
-	if judge, ok := core.As[interface{ IsFault(error) bool }](db); ok && judge.IsFault(err) {
+	if classifier, ok := core.As[interface{ IsFault(error) bool }](db); ok && classifier.IsFault(err) {
 		return true
 	}
 
@@ -54,6 +55,7 @@ func isDatabaseFailure(db store.DB, err error) bool {
 		SQLState() string
 	}
 	if e, ok := errors.AsType[sqlError](err); ok {
+		// Class 22 is invalid data, 23 a violated constraint, and P0 a RAISE in PL/pgSQL.
 		state := e.SQLState()
 		badData := strings.HasPrefix(state, "22") || strings.HasPrefix(state, "23")
 		raised := strings.HasPrefix(state, "P0")

@@ -72,6 +72,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 			e.At = now
 		}
 		e.Headers = c.headersOf(ctx, e)
+
+		// Work that a subscriber starts takes turns by tenant, for which the event's group stands in.
+		// Without a group, each event would count as a new tenant, so pass on the publisher's.
 		if tenant := core.OriginTenant(ctx); e.Group == "" && tenant != "" {
 			e.Headers[core.TenantHeader] = hashTenant(tenant)
 		}

@@ -60,6 +60,8 @@ func checkStrongClaims(config Config) error {
 // no process would run it.
 func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 	name := core.WithoutRegion(c.config.Service)
+
+	// This partial client only reads the backlog that is stored under the name without a Region.
 	former := Client[Tx]{db: c.db, config: c.config, local: &outbox.Queue{DB: c.db, Service: name}}
 	former.config.Service, former.config.Queue = name, nil
 
@@ -160,7 +162,8 @@ func (c *Client[Tx]) madeCall(ctx context.Context, id retrytype.ID, scope retryt
 		return record.Service == c.config.Service, nil
 	}
 
-	// Either Region may have handled a message, so it takes another sign of a loss.
+	// A message has no home or claim that names its Region. Count its call as ours only if this
+	// database is already known to have lost commits from that time.
 	if c.ofMessage(scope) {
 		return c.control.Scheduler.Restore.Lost(at), nil
 	}
@@ -192,7 +195,8 @@ func (c *Client[Tx]) pruneOwnKeys(ctx context.Context, db store.DB, now time.Tim
 	})
 }
 
-// reserve is like Client.reserve, but accepts another Region's request if this one could only read it.
+// reserve is like Client.reserve, but accepts another Region's key if its record has replicated here
+// and is final or SCHEDULED. A duplicate only reads such a record, and never takes it over.
 func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine.Request) error {
 	err := r.client.reserve(ctx, request.GuardID, request.Scope)
 	if err == nil {
@@ -201,7 +205,7 @@ func (r *Runner[Tx, In, Reply, Out]) reserve(ctx context.Context, request engine
 
 	ctx, cancel := r.client.bound(ctx)
 	defer cancel()
-	g, _ := engine.ReadRecord(ctx, r.client.db, request.GuardID) // after an error, the first one stands
+	g, _ := engine.ReadRecord(ctx, r.client.db, request.GuardID) // if this fails, err is returned
 	if g == nil {
 		return err
 	}

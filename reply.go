@@ -85,6 +85,8 @@ func isEmptyTo(v reflect.Value, depth int) bool {
 				return false
 			}
 		}
+
+		// A type such as struct{} has only one value, which must therefore count as a reply.
 		return v.Type().Size() > 0
 	}
 	return v.IsZero()

@@ -180,6 +180,9 @@ func (r *Runner[Tx, In, Reply, Out]) report(ctx context.Context, id retrytype.ID
 			return "", err
 		}
 	}
+
+	// finding hands back a report.Err that is not final, and such a report is still passed on. Without
+	// report.Err, an error means that the reply cannot be encoded.
 	f, err := r.finding(report.Source, report.Reply, report.Err)
 	if err != nil && report.Err == nil {
 		return "", err

@@ -36,7 +36,8 @@ func (c *Client[Tx]) Checked(ctx context.Context) error {
 	return c.control.Scheduler.Restore.Checked(ctx)
 }
 
-// passGate is the gate for entry points outside a transaction. The others use [Runner.within].
+// passGate returns an error while the database awaits the check of [Client.RequireCheck]. It may wait
+// for that check, so code inside a transaction uses [Runner.within] instead.
 func (c *Client[Tx]) passGate(ctx context.Context) error {
 	return c.control.Scheduler.Restore.Admit(ctx, nil)
 }
@@ -109,6 +110,8 @@ func (r *Runner[Tx, In, Reply, Out]) Restore(ctx context.Context, scope retrytyp
 	if hook, ok := errors.AsType[*engine.HookError](err); ok {
 		return false, asInner(hook.Err)
 	}
+
+	// With another owner, the record was not created by this call.
 	return err == nil && guard.Owner == begin.Owner, err
 }
 
@@ -140,8 +143,9 @@ func (r *Runner[Tx, In, Reply, Out]) hasLostCall(g *engine.Guard, at time.Time) 
 	return g.NeverAttempted() || g.LacksCall(at) && r.MayHaveLost(g.UpdatedAt)
 }
 
-// findRestored returns the record of a request that is being restored, or nil. If another request has
-// its scope, the call was started inside that one, so it changes begin to the child.
+// findRestored returns the record of a request that is being restored, or nil. If Once or another
+// operation has a record with its scope, the lost call was started inside that request. begin is then
+// changed to the ID that such a nested call has.
 func (r *Runner[Tx, In, Reply, Out]) findRestored(ctx context.Context, begin *engine.BeginParams) (*engine.Guard, error) {
 	existing, err := r.locate(ctx, begin.GuardID)
 	if err == nil {

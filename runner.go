@@ -67,7 +67,10 @@ func Define[Tx, In, Reply, Out any](c *Client[Tx], name string, op Operation[Tx,
 	r.build()
 
 	c.control.Register(stored, r.controls())
-	c.manifest.Changed() // before a task can run; describing the release waits for c.mu
+
+	// Have the new name compared with earlier releases before its task does any work. The comparison
+	// waits for c.mu, so it includes what is added below.
+	c.manifest.Changed()
 	c.tasks.Add(r.engine.ResultsTask("results:" + name))
 	r.resolver.Add("recover:"+name, op.Recovery.Interval)
 	if op.Lookup != nil {
@@ -103,7 +106,10 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	if !op.KeepForever {
 		r.records.Retention = c.config.Retention.Operations
 	}
-	if !c.control.IsInline(r.label) { // an inline call may rely on its lease to outlast an earlier one
+
+	// A short, renewed lease speeds up the takeover after a crash. An inline operation (an HTTP
+	// handler) is leased for its whole timeout: a proxy's upstream may work on after the proxy dies.
+	if !c.control.IsInline(r.label) {
 		r.records.Lease = scheduler.Lease
 	}
 	if op.Redact != nil {
@@ -172,6 +178,9 @@ func (c *Client[Tx]) records(operation string) engine.Records {
 
 func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 	keys := engine.Claims{DB: c.config.KeyStore, Service: guards.Service, Name: guards.Name}
+
+	// A cached result must not be replayed if the main database may have lost its record. until is the
+	// end of the request's lease, so the request began about one timeout earlier.
 	keys.Lost = func(until time.Time) bool { return c.control.Scheduler.Restore.MayBeLost(until.Add(-guards.Timeout)) }
 
 	switch {
@@ -214,6 +223,8 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	if err := r.client.passGate(ctx); err != nil {
 		return zero, err
 	}
+
+	// idempotency.Serve could not decode the request, so there is no input to run.
 	if options.Rejection != nil {
 		return r.replayOrReject(ctx, info, options)
 	}
@@ -223,6 +234,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	request.Arrived = options.Arrived
 
 	call := r.resolver.Live(ctx, func(ctx context.Context, g engine.Guard, repeat bool) (engine.Finding, error) {
+		// A handler under idempotency.Middleware needs the values of its HTTP request's context.
 		if options.Values != nil {
 			ctx = core.WithValuesOf(ctx, ctx, options.Values)
 		}
@@ -303,6 +315,7 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 	switch {
 	case forms.Same(g.Fingerprint):
 	case options.Fingerprint != "" && !core.Comparable(g.Fingerprint, forms):
+		// The record's fingerprint needs a secret that is not in Config.FingerprintSecrets.
 		d.Action = engine.Incomparable
 	default:
 		d.Action = engine.Mismatch
@@ -311,14 +324,15 @@ func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *I
 	return r.result(ctx, d, info)
 }
 
-// readFirstInput sets options.FirstInput. A replay from the key store costs no extra read if the
-// input has its own fingerprint, which then defines what a retry must repeat.
+// readFirstInput stores the first request's input in options.FirstInput, if it is available.
 func (r *Runner[Tx, In, Reply, Out]) readFirstInput(ctx context.Context, d engine.Decision, id retrytype.ID, options core.Options) {
 	first, wanted := options.FirstInput.(*In)
 	if !wanted {
 		return
 	}
 
+	// The key store has no inputs, so its replays need an extra read. That is skipped if the input is
+	// a Fingerprinter (options.Fingerprint is empty): the retry then matches in what matters.
 	g := d.Guard
 	replayedFromKeyStore := g == nil && d.Action == engine.Replay
 	if replayedFromKeyStore && options.Fingerprint != "" {
@@ -410,7 +424,8 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 		info.Fingerprint = d.Key.Fingerprint
 		info.ExpiresAt = d.Key.ExpiresAt
 
-		// A strong claim outlives a Region that is lost together with the record.
+		// With strong claims, only the record proves a result. The key store can survive the loss of a
+		// Region, and then holds a result whose writes no longer exist.
 		cached := d.Key.Response
 		hasResult := cached != nil && cached.Body != nil
 		if hasResult && !r.client.config.Topology.StrongClaims {
@@ -438,6 +453,9 @@ func (r *Runner[Tx, In, Reply, Out]) result(ctx context.Context, d engine.Decisi
 	case d.Action == engine.Replay && !info.State.Final():
 		d.Action = engine.NotFinal
 	}
+
+	// A slow attempt may yet free the key, and then nothing would finish the request. ErrNotAccepted
+	// makes HTTP routes send 503 instead of 202, so that the client keeps retrying.
 	if d.Action == engine.NotFinal && r.engine.MayBeFreed(d.Guard) {
 		d.Cause = errors.Join(d.Cause, core.ErrNotAccepted)
 	}

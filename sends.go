@@ -18,10 +18,10 @@ import (
 // sends counts the HTTP requests of one call. An SDK may drop the context, so a request that it
 // sees is evidence, but seeing none is not.
 type sends struct {
-	mu       sync.Mutex
-	written  int  // requests that have left the process
-	answered int  // those that got a response
-	lastLeft bool // the latest try has written its request
+	mu          sync.Mutex
+	written     int  // requests that have left the process
+	answered    int  // those that got a response
+	lastWritten bool // the latest try has written its request
 }
 
 func (s *sends) watch(ctx context.Context) context.Context {
@@ -31,8 +31,8 @@ func (s *sends) watch(ctx context.Context) context.Context {
 		change()
 	}
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn:              func(string) { note(func() { s.lastLeft = false }) },
-		WroteHeaders:         func() { note(func() { s.written, s.lastLeft = s.written+1, true }) },
+		GetConn:              func(string) { note(func() { s.lastWritten = false }) },
+		WroteHeaders:         func() { note(func() { s.written, s.lastWritten = s.written+1, true }) },
 		GotFirstResponseByte: func() { note(func() { s.answered++ }) },
 	})
 }
@@ -49,14 +49,17 @@ func (s *sends) judge(err error, sendsOnce bool, repeat Repeat) error {
 
 	refusal, refused := core.Stated[*core.NoEffect](err)
 	if !refused {
+		// The only send could not connect, so nothing has reached the provider.
 		if sendsOnce && s.written == 0 && isDialError(err) {
 			return NoEffect(err)
 		}
 		return err
 	}
 
+	// The refusal covers the whole call only if no earlier send can have taken effect. Seeing none is
+	// not proof, so with Within, where repeating the call is safe, it takes SendsOnce.
 	earlier := s.written
-	if s.lastLeft {
+	if s.lastWritten {
 		earlier--
 	}
 	switch {

@@ -117,14 +117,17 @@ func (c *Client[Tx]) reportLostSaga(ctx context.Context, saga string, scope retr
 	return err
 }
 
-// mayHaveTurned reports whether the saga of g may have gone the other way, with a call that no lookup would find.
+// mayHaveTurned reports whether lost commits may hide that the saga of g went in the opposite
+// direction, with a call that has no Lookup. For example, g ships an order that may have been
+// refunded.
 func (r *Runner[Tx, In, Reply, Out]) mayHaveTurned(g *engine.Guard) bool {
 	at, inDoubt := r.positionBeforeLoss(g)
 	if !inDoubt {
 		return false
 	}
 
-	// A provider's refusal covers the lost calls. A Tx step or an abandoned one may have succeeded before.
+	// If g undoes the saga because a provider rejected a step, the lost run cannot have passed that
+	// step either. It may have passed a Tx step, or one with a barrier, which can be abandoned.
 	refused := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed)
 	if refused {
 		return false
@@ -185,6 +188,7 @@ func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.
 
 	var tooEarly error
 	for _, name := range at.Opposite() {
+		// The step's record may be lost, so rebuild the ID and input that its Lookup needs.
 		other := g
 		other.Name = step.Operation(at.Saga, name)
 		other.Scope = step.Scope(g.Scope, other.Name)

@@ -68,6 +68,9 @@ func newMessage(m queue.Message, attempt int) Message {
 		Trace:   m.Headers[core.TraceParent],
 		Attempt: attempt,
 	}
+
+	// A retryproof publisher prefixes the ID and group with its installation ID, and sends its service
+	// as the source. Other producers' messages stay as they are.
 	if source, id, ok := retrytype.CutInstallation(m.ID); ok {
 		message.Source = string(source)
 		message.Service = m.Source
@@ -172,7 +175,10 @@ func (c *Client[Tx]) Subscribe(name string, handle func(ctx context.Context, tx 
 	if err != nil {
 		return err
 	}
-	c.manifest.Changed() // before a task can run; describing the release waits for c.mu
+
+	// Have the new name compared with earlier releases before its task does any work. The comparison
+	// waits for c.mu, so it includes what is added below.
+	c.manifest.Changed()
 	if len(c.consumers) == 0 {
 		c.addQueueTasks()
 	}
@@ -307,6 +313,8 @@ func (c *Client[Tx]) register(ctx context.Context, all map[string]*subscription)
 
 	now := c.config.Clock.Now().UTC()
 	names := slices.Sorted(maps.Keys(all))
+
+	// Look for a replaced topic only at start-up or after a new Subscribe, not at each renewal.
 	created := int(c.subscribed.Load()) == len(all)
 
 	topic := c.source().Features().TopicID

@@ -24,12 +24,15 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	// Inside the transaction, the release could be compared but not stored.
+	// Check before the transaction begins: inside it, a new release's manifest cannot be stored.
 	if err := c.checkRelease(ctx); err != nil {
 		return asInner(err)
 	}
 
 	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
+
+	// Done comes from another request that fn has made, such as a Once whose result has expired. The
+	// caller must not take it for a commit of this transaction.
 	if err != nil && retrytype.OutcomeOf(err) == retrytype.Done {
 		err = rolledBack(err)
 	}
@@ -92,7 +95,8 @@ func (c *Client[Tx]) transactWithRetry(ctx context.Context, opts store.TxOptions
 		}
 		err := c.transact(ctx, opts, fn)
 
-		// The transaction has rolled back, so there is now a connection with which to await the check.
+		// Inside a transaction, Runner.Start fails rather than wait for the check of RequireCheck,
+		// which may need its connection. The rollback has freed that, so wait now and run fn again.
 		awaitsCheck := errors.Is(err, restore.ErrUnchecked) && !errors.Is(err, store.ErrEnded)
 		if awaitsCheck && c.Checked(ctx) == nil {
 			err = c.transact(ctx, opts, fn)
@@ -144,6 +148,8 @@ func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func
 	})
 }
 
+// join runs fn in the enclosing transaction tx. There is no savepoint, so an error makes all of tx
+// roll back. The exception is keyExists: a nested Once that replays has written nothing.
 func (c *Client[Tx]) join(ctx context.Context, tx Tx, opts store.TxOptions, fn func(context.Context, Tx) error) error {
 	state, _ := ctx.Value(txStateKey{c.db.ID()}).(*txState)
 	switch {
