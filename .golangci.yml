@@ -1,5 +1,5 @@
 # Run with scripts/lint.sh; tested by scripts/lint_test.sh. Conventions that no linter covers
-# are checked by internal/tidy.
+# are checked by internal/testing/tidy.
 version: "2"
 
 run:
@@ -147,7 +147,7 @@ linters:
           files:
             - "$all"
             - "!${config-path}/**test/**"
-            - "!${config-path}/internal/testservice/**"
+            - "!${config-path}/internal/testing/**"
             - "!${config-path}/examples/checkout/emulators/**"
             - "!$test"
           deny:
@@ -155,7 +155,7 @@ linters:
               desc: &test-code production code must not import test support
             - {pkg: net/http/httptest, desc: *test-code}
             - {pkg: github.com/retryproof/retryproof/clock/clocktest, desc: *test-code}
-            - {pkg: github.com/retryproof/retryproof/internal/testservice, desc: *test-code}
+            - {pkg: github.com/retryproof/retryproof/internal/testing, desc: *test-code}
             - {pkg: github.com/retryproof/retryproof/queue/queuetest, desc: *test-code}
             - {pkg: github.com/retryproof/retryproof/store/storetest, desc: *test-code}
     errcheck:
@@ -228,7 +228,7 @@ linters:
     generated: strict
     warn-unused: false
     rules:
-      # Simulated code. internal/tidy uses the same pattern.
+      # Simulated code. internal/testing/tidy uses the same pattern.
       - path-except: ^((idempotency|retrytype|sim)/.*|internal/(backoff|buffered|clip|codec|core|engine|inbox|manifest|outbox|periodic|restore|rowsort|step|worker)/|payments/((app|httpapi|internal/\w+|ledger|psp|psp/emulator|repair|totals)/)?|patterns/\w+/(emulator/)?|(queue|store)/(memory/)?)?\w+\.go$
         linters: [forbidigo]
       # The simulator does not use group commit.

@@ -20,7 +20,7 @@ lint: ## run golangci-lint and actionlint
 
 tidy: ## tidy every go.mod and check the repository conventions
 	scripts/each-module.sh go mod tidy
-	go test -count=1 ./internal/tidy
+	go test -count=1 ./internal/testing/tidy
 
 bench: ## run the benchmarks that match BENCH (default: all)
 	scripts/services.sh run -- go test -run '^$$' -bench '$(BENCH)' -benchmem work

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/httpx"
-	"github.com/retryproof/retryproof/internal/lineartest"
 	"github.com/retryproof/retryproof/internal/strictjson"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 	"github.com/retryproof/retryproof/retrytype"
 )
 

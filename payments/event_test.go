@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 	"github.com/retryproof/retryproof/retrytype"
 )
 

@@ -139,7 +139,7 @@ test_go() {
     go_test all || status=1
   fi
 
-  # internal/testservice names each missing dependency in its skip message.
+  # internal/testing/testservice names each missing dependency in its skip message.
   missing=$(sed -n 's/.*"Output":.*missing test dependency: \([^;]*\);.*/\1/p' "$tmp"/*.json | sort -u | paste -sd, -)
   [[ -z $missing ]] || echo "skipped the tests that need: ${missing//,/, }" >"$tmp/missing"
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // The output of migrate sql and the grants in the production guide must be enough to run serve.

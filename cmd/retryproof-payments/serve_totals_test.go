@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/open"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/payments/ledger"

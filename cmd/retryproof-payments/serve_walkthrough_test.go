@@ -4,7 +4,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // The documented curl walkthrough verifies its own steps. It runs twice to show that it is

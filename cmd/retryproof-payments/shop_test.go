@@ -21,7 +21,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // The findings for third-party idempotency libraries must match the table in the guide.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 	"github.com/retryproof/retryproof/patterns/deadline"
 )
 

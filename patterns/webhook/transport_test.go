@@ -3,7 +3,7 @@ package webhook
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/httppool/httppooltest"
+	"github.com/retryproof/retryproof/internal/testing/httppooltest"
 )
 
 func TestDefaultTransport_DropsSilentConnection(t *testing.T) {

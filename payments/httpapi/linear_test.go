@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 	"github.com/retryproof/retryproof/payments/psp"
 )
 

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/etcdtest"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/etcdtest"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/etcd"
 )

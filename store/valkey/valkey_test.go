@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/store/storetest"
 	"github.com/retryproof/retryproof/store/valkey"
 )

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 )
 

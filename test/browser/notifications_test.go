@@ -24,7 +24,7 @@ import (
 	"github.com/chromedp/chromedp"
 	smtpserver "github.com/emersion/go-smtp"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 )
 

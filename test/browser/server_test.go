@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // binary is the real server, built once for all tests.

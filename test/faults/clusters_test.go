@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 const clusterNodes = 3

@@ -15,7 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // flinkSettings configure an in-process Flink cluster that restarts the job after every failure.

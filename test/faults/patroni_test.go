@@ -19,7 +19,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // patroniNode is appended to deploy/patroni.yml, so that the recommended settings are the tested ones.

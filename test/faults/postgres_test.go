@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // postgresServer is a server that belongs to one test.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/etcdtest"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/etcdtest"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 var regionNames = []string{"R1", "R2", "R3"}

@@ -24,7 +24,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"

@@ -5,7 +5,7 @@ package regions
 import (
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // A migration tool runs on each server, and records the same version on both.

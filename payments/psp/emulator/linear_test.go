@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 )
 
 func hardest() []lineartest.Case {

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/httppool/httppooltest"
+	"github.com/retryproof/retryproof/internal/testing/httppooltest"
 )
 
 func TestDefaultTransport_DropsSilentConnection(t *testing.T) {

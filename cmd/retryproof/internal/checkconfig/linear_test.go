@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
-	"github.com/retryproof/retryproof/internal/lineartest"
+	"github.com/retryproof/retryproof/internal/testing/lineartest"
 )
 
 func hardest() []lineartest.Case {

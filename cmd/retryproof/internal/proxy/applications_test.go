@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // startApp runs a shell command in testdata/apps, and returns the URL at which it listens.

@@ -13,7 +13,7 @@ import (
 
 func TestRepository_FollowsConventions(t *testing.T) {
 	t.Parallel()
-	root := os.DirFS(filepath.Join("..", ".."))
+	root := os.DirFS(filepath.Join("..", "..", ".."))
 	config, err := fs.ReadFile(root, ".golangci.yml")
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/testservice"
+	"github.com/retryproof/retryproof/internal/testing/testservice"
 )
 
 // Cluster is a set of etcd processes (members) that listen on the loopback interface.

@@ -24,7 +24,7 @@ var fencedBlock = regexp.MustCompile("(?m)(?:<!-- not run: (.+) -->\n)?^ *```(.*
 func Blocks(t testing.TB, guide string) []Block {
 	t.Helper()
 	_, source, _, _ := runtime.Caller(0)
-	text, err := os.ReadFile(filepath.Join(source, "../../../docs", guide))
+	text, err := os.ReadFile(filepath.Join(source, "../../../../docs", guide))
 	if err != nil {
 		t.Fatal(err)
 	}

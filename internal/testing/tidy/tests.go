@@ -19,7 +19,7 @@ func findSilentSkips(r *Repo) {
 	r.inspect(isTest, func(f *File, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if ok && skipCall.MatchString(qualified(call.Fun)) && !skipReason.MatchString(types.ExprString(call)) {
-			r.reportAt(f, call.Pos(), "use a helper from internal/testservice, or explain in the message how to enable the test")
+			r.reportAt(f, call.Pos(), "use a helper from internal/testing/testservice, or explain in the message how to enable the test")
 		}
 	})
 }

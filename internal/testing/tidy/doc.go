@@ -1,6 +1,6 @@
 // Package tidy checks the repository conventions that golangci-lint does not cover:
 //
-//	go test ./internal/tidy
+//	go test ./internal/testing/tidy
 //
 // To add a rule, list it in [Rules] and add testdata/NAME.txt with passing and failing examples.
 //

@@ -20,7 +20,7 @@ func layerOf(dir string) int {
 
 func loadRepository(t *testing.T) *Repo {
 	t.Helper()
-	r, err := Load(os.DirFS("../.."))
+	r, err := Load(os.DirFS("../../.."))
 	if err != nil {
 		t.Fatal(err)
 	}
