@@ -168,7 +168,7 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 		return []error{
 			void,
 			errOf(u.op.Report(ctx, u.id, retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})),
-			errOf(u.RecordConflict(ctx, u.id, "ann", "paid twice")),
+			errOf(u.Control().RecordConflict(ctx, u.id, "ann", "paid twice")),
 			u.op.Resolve(ctx, u.id, retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "ann", Reason: "checked"}),
 			u.op.RetryNow(ctx, u.id, "ann"),
 		}
@@ -182,7 +182,7 @@ func TestClient_WritesFailInTransactionAndOutage(t *testing.T) {
 	}))
 
 	u.db.fail()
-	for i, err := range append(writes(t.Context()), u.Discard(t.Context(), "billing", "m1")) {
+	for i, err := range append(writes(t.Context()), u.Control().Discard(t.Context(), "billing", "m1")) {
 		if code := retrytype.CodeOf(err); code != retrytype.CodeUnavailable && code != retrytype.CodeUnknown {
 			t.Errorf("write %d during an outage: got %v", i, err)
 		}
@@ -197,7 +197,7 @@ func TestAudit_RejectsIncompleteEntries(t *testing.T) {
 		a.wantInvalid(errOf(admin.New(a.Client).Submit(t.Context(), dismiss)))
 	}
 	for _, args := range [][3]string{{"", "ann", "twice"}, {"op_1", "", "twice"}, {"op_1", "ann", ""}} {
-		a.wantInvalid(errOf(a.RecordConflict(t.Context(), retrytype.ID(args[0]), args[1], args[2])))
+		a.wantInvalid(errOf(a.Control().RecordConflict(t.Context(), retrytype.ID(args[0]), args[1], args[2])))
 	}
 }
 

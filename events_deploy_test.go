@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -32,7 +33,7 @@ func TestUnsubscribe_RejectedWhileAnotherProcessConsumes(t *testing.T) {
 	old.must(old.Subscribe("mail", counting("mail")))
 	idle(time.Hour, old)
 
-	old.wantError(old.redeploy().Unsubscribe(t.Context(), "mail"), retrytype.NotDone, retrytype.CodeInProgress)
+	old.wantError(old.redeploy().Control().Unsubscribe(t.Context(), "mail"), retrytype.NotDone, retrytype.CodeInProgress)
 	old.must(old.publish(nil, numbered(10, "")...))
 	old.drain()
 	old.wantBalance("mail", 10)
@@ -44,7 +45,7 @@ func TestUnsubscribe_FrozenConsumerSubscribesAgain(t *testing.T) {
 	old.must(old.Subscribe("mail", counting("mail")))
 	old.drain()
 	old.clock.Advance(time.Hour)
-	old.must(old.redeploy().Unsubscribe(t.Context(), "mail"))
+	old.must(old.redeploy().Control().Unsubscribe(t.Context(), "mail"))
 
 	old.must(old.publish(nil, numbered(10, "")...))
 	idle(2*time.Minute, old)
@@ -116,7 +117,7 @@ func TestSubscribe_MessageOlderThanInboxIsDeadLettered(t *testing.T) {
 	a.wantBalance("mail", 1)
 	a.wantDeadLetters("mail", a.DB().ID().Name("a"))
 
-	a.must(a.Redrive(t.Context(), "mail", a.DB().ID().Name("a")))
+	a.must(a.Control().Redrive(t.Context(), "mail", a.DB().ID().Name("a"), nil))
 	a.wantBalance("mail", 2)
 }
 
@@ -140,9 +141,9 @@ func TestSubscribe_RenamedFromKeepsBacklogInboxAndDeadLetters(t *testing.T) {
 		a.wantBalance("mail", 2)
 		id := a.DB().ID().Name("dead")
 		a.wantDeadLetters("email", id)
-		a.must(a.Redrive(a.Context(), "mail", id))
+		a.must(a.Control().Redrive(a.Context(), "mail", id, nil))
 		a.wantBalance("mail", 3)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 

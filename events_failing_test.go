@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -119,7 +120,7 @@ func TestSubscribe_AnotherReplicaRetriesAndCancelsFailingMessage(t *testing.T) {
 		a.must(source.Cancel(a.Context(), id, "eve", "test order"))
 		a.drainFor(61 * time.Second)
 		equal(a, "calls after the cancellation", calls, 4)
-		equal(a, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 1})
+		equal(a, "stats", a.stats(), control.Stats{InboxDeadLetters: 1})
 		a.wantBalance("ann", 1)
 		equal(a, "bytes left", a.largestRow("inbox_failures"), 0)
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/store"
@@ -77,7 +78,7 @@ func TestSubscribe_DeadLettersThatDifferInHeadersAreAllKept(t *testing.T) {
 		s.must(s.queue.Send(t.Context(), queue.Message{ID: "1", Group: "g", Headers: headers, Body: []byte("bad")}))
 	}
 	s.consume(1)
-	equal(t, "stats", s.stats(), retryproof.Stats{InboxDeadLetters: 2})
+	equal(t, "stats", s.stats(), control.Stats{InboxDeadLetters: 2})
 }
 
 // foreignQueue delivers messages without a standard ID or a group, as RabbitMQ and Kafka do for
@@ -154,14 +155,14 @@ func TestSubscribe_LargeDeadLetterFitsInSmallRows(t *testing.T) {
 		s.consume(1)
 	}
 	letters := s.want(0, 0, 2)
-	equal(t, "whole body listed", string(letters[0].Message.Body) == body, true)
+	equal(t, "whole body listed", string(letters[0].Message.(retryproof.Message).Body) == body, true)
 
 	result = nil
-	s.must(s.Redrive(t.Context(), "billing", letters[0].ID))
+	s.must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil))
 	equal(t, "whole body redriven", string(handled) == body, true)
 	equal(t, "rows fit in DynamoDB", s.largestRow("inbox_dead_letter") < 400<<10, true)
 
-	s.must(s.Discard(t.Context(), "billing", letters[1].ID))
+	s.must(s.Control().Discard(t.Context(), "billing", letters[1].ID))
 	equal(t, "bytes left", s.largestRow("inbox_dead_letter"), 0)
 }
 

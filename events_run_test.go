@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
@@ -179,7 +180,7 @@ func TestRun_HungHandlerIsAbandoned(t *testing.T) {
 		a.wantBalance("ann", 10)
 		a.wantLog("abandoned")
 		equal(t, "hung handlers", hung.Load(), 1)
-		equal(t, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 1})
+		equal(t, "stats", a.stats(), control.Stats{InboxDeadLetters: 1})
 	})
 }
 

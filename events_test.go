@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -53,12 +54,12 @@ func TestSubscribe_EverySubscriptionReceivesEveryEvent(t *testing.T) {
 		a.must(a.Subscribe("mail", counting("mail")))
 		a.must(a.publish(nil, numbered(50, "")...))
 		a.wantStep("relay", 50)
-		equal(a, "stats", a.stats(), retryproof.Stats{ConsumerLag: 50})
+		equal(a, "stats", a.stats(), control.Stats{ConsumerLag: 50})
 
 		a.drain()
 		a.wantBalance("billing", 50)
 		a.wantBalance("mail", 50)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 
@@ -73,14 +74,14 @@ func TestSubscribe_DatabaseKeepsEventsUntilUnsubscribed(t *testing.T) {
 	a.must(a.publish(nil, numbered(150, "g")...))
 	a.drain()
 	old.wantStep("consume:mail", 1)
-	lag, err := a.Lag(t.Context(), "mail")
+	lag, err := a.Control().Lag(t.Context(), "mail")
 	a.must(err)
 	equal(t, "lag", lag, 149)
 	equal(t, "largest lag", a.stats().ConsumerLag, 149)
 
-	a.wantInvalid(a.Unsubscribe(t.Context(), "billing"), "Subscribe call")
+	a.wantInvalid(a.Control().Unsubscribe(t.Context(), "billing"), "Subscribe call")
 	a.clock.Advance(10 * time.Minute)
-	a.must(a.Unsubscribe(t.Context(), "mail"))
+	a.must(a.Control().Unsubscribe(t.Context(), "mail"))
 	a.must(a.publish(nil, retryproof.Event{}))
 	a.drain()
 	old.wantStep("consume:mail", 0)
@@ -98,12 +99,12 @@ func TestPublish_ServicesOwnTheirRows(t *testing.T) {
 	other.wantStep("relay", 0)
 	other.wantDeadLetters("")
 	other.wantDeadLetters("billing")
-	other.wantError(other.Redrive(t.Context(), "", "big"), retrytype.NotDone, retrytype.CodeNotFound)
-	equal(t, "stats", other.stats(), retryproof.Stats{})
+	other.wantError(other.Control().Redrive(t.Context(), "", "big", nil), retrytype.NotDone, retrytype.CodeNotFound)
+	equal(t, "stats", other.stats(), control.Stats{})
 
 	s.wantStep("relay", 40)
-	s.must(s.Discard(t.Context(), "", "big"))
-	equal(t, "own stats", s.stats(), retryproof.Stats{InboxDeadLetters: 1, ConsumerLag: 40})
+	s.must(s.Control().Discard(t.Context(), "", "big"))
+	equal(t, "own stats", s.stats(), control.Stats{InboxDeadLetters: 1, ConsumerLag: 40})
 }
 
 func TestPublish_DeadLettersWithOneIDAreAllKept(t *testing.T) {
@@ -111,7 +112,7 @@ func TestPublish_DeadLettersWithOneIDAreAllKept(t *testing.T) {
 	a := newApp(t, (&sender{err: errPermanent}).use)
 	a.must(a.publish(nil, retryproof.Event{ID: "1", Type: "placed"}, retryproof.Event{ID: "1", Type: "paid"}))
 	a.drain()
-	equal(t, "stats", a.stats(), retryproof.Stats{OutboxDeadLetters: 2})
+	equal(t, "stats", a.stats(), control.Stats{OutboxDeadLetters: 2})
 }
 
 func TestPublish_LostClaimAckDoesNotDelayEvents(t *testing.T) {
@@ -188,14 +189,14 @@ func TestSubscribe_MessageWithoutIDNeedsExtractorOrRedrive(t *testing.T) {
 	}
 	s.consume(1)
 	letters := s.want(0, 0, 3)
-	s.must(s.Redrive(t.Context(), "billing", letters[0].ID))
+	s.must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil))
 	s.want(1, 0, 2)
 
 	s.app = s.replica(anonymous)
 	fromBody := func(m retryproof.Message) (string, error) { return string(m.Body), nil }
 	s.must(s.Subscribe("billing", s.handle, retryproof.WithMessageID(fromBody)))
-	s.must(s.Redrive(t.Context(), "billing", letters[1].ID))
-	s.must(s.Redrive(t.Context(), "billing", letters[2].ID))
+	s.must(s.Control().Redrive(t.Context(), "billing", letters[1].ID, nil))
+	s.must(s.Control().Redrive(t.Context(), "billing", letters[2].ID, nil))
 	s.send("d", "order-1")
 	s.send("e", "order-2")
 	s.consume(1)
@@ -211,9 +212,9 @@ func TestPublish_HeadersSurviveDeadLettering(t *testing.T) {
 		a.must(a.publish(nil, retryproof.Event{Headers: map[string]string{"tenant": "café"}}))
 		a.drain()
 
-		letters, err := a.DeadLetters(a.Context(), "billing", nil, 1)
+		letters, err := a.Control().DeadLetters(a.Context(), "billing", nil, 1)
 		a.must(err)
-		equal(a, "header", letters[0].Message.Headers["tenant"], "café")
+		equal(a, "header", letters[0].Message.(retryproof.Message).Headers["tenant"], "café")
 	})
 }
 
@@ -295,12 +296,12 @@ func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
 
 				a.must(a.publish(nil, numbered(140, group)...))
 				wait(8)
-				equal(a, "stats in an outage", a.stats(), retryproof.Stats{ConsumerLag: 140})
+				equal(a, "stats in an outage", a.stats(), control.Stats{ConsumerLag: 140})
 
 				outage = false
 				wait(120)
 				a.wantBalance("ann", 100)
-				equal(a, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 40})
+				equal(a, "stats", a.stats(), control.Stats{InboxDeadLetters: 40})
 			})
 		})
 	}
@@ -338,7 +339,7 @@ func TestSubscribe_CrashingMessageIsDeadLettered(t *testing.T) {
 
 	equal(t, "crashes", crashes, 20)
 	a.wantBalance("ann", 9)
-	equal(t, "stats", a.stats(), retryproof.Stats{InboxDeadLetters: 1})
+	equal(t, "stats", a.stats(), control.Stats{InboxDeadLetters: 1})
 }
 
 func TestSubscribe_SerializationFailureIsRetriedWithinTheDelivery(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -35,7 +36,7 @@ func TestTypes_OtherTypesDoNotBlockTheGroup(t *testing.T) {
 		a.drain()
 		a.wantBalance("paid", 1)
 		a.wantBalance("viewed", 0)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 
@@ -57,7 +58,7 @@ func TestTypes_OldReleaseLeavesAddedTypeToNewOne(t *testing.T) {
 		a.must(a.publish(nil, ofTypes("paid", "placed")...))
 		idle(12*time.Minute, old)
 		a.wantBalance("placed", 1)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 
@@ -71,7 +72,7 @@ func TestTypes_RemovedTypeIsSkippedImmediately(t *testing.T) {
 		a.must(a.publish(nil, ofTypes("viewed", "placed")...))
 		a.drain()
 		a.wantBalance("placed", 1)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 

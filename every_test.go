@@ -233,12 +233,12 @@ func TestEvery_SlowAndFailingJobsDelayNoOther(t *testing.T) {
 		time.Sleep(69*time.Minute + 30*time.Second)
 		equal(t, "quick runs", quick.Load(), 69)
 		equal(t, "backs off", broken.Load() > 3 && broken.Load() < 20, true)
-		equal(t, "failing", strings.Join(client.FailingTasks(time.Minute), " "), "schedule:broken")
+		equal(t, "failing", strings.Join(client.Control().FailingTasks(time.Minute), " "), "schedule:broken")
 
 		repaired.Store(true)
 		time.Sleep(20 * time.Minute)
 		equal(t, "slow attempts", slow.Load(), 1)
-		equal(t, "failing", len(client.FailingTasks(0)), 0)
+		equal(t, "failing", len(client.Control().FailingTasks(0)), 0)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -247,9 +248,9 @@ func (a *app) wantLog(text string) {
 	}
 }
 
-func (a *app) stats() retryproof.Stats {
+func (a *app) stats() control.Stats {
 	a.Helper()
-	stats, err := a.Stats(a.Context())
+	stats, err := a.Control().Stats(a.Context())
 	a.must(err)
 	return stats
 }
@@ -258,9 +259,9 @@ func (a *app) stats() retryproof.Stats {
 func (a *app) wantDeadLetters(subscription string, want ...string) {
 	a.Helper()
 	var got []string
-	var after *retryproof.DeadLetter
+	var after *control.DeadLetter
 	for range len(want) + 1 {
-		page, err := a.DeadLetters(a.Context(), subscription, after, 1)
+		page, err := a.Control().DeadLetters(a.Context(), subscription, after, 1)
 		a.must(err)
 		for _, letter := range page {
 			got, after = append(got, letter.ID), &letter

@@ -58,7 +58,7 @@ func TestRecordConflict_IsDeduplicated(t *testing.T) {
 			u.must(u.do())
 		}
 		record := func() bool {
-			isNew, err := u.RecordConflict(t.Context(), u.id, "audit", "paid twice")
+			isNew, err := u.Control().RecordConflict(t.Context(), u.id, "audit", "paid twice")
 			u.must(err)
 			return isNew
 		}
@@ -71,7 +71,7 @@ func TestRecordConflict_IsDeduplicated(t *testing.T) {
 		if open := page.Items; err != nil || len(open) != 1 || (open[0].Operation == "top-up") != exists {
 			t.Errorf("exists=%v: got %+v, %v; want one conflict", exists, open, err)
 		}
-		stats, err := u.Stats(t.Context())
+		stats, err := u.Control().Stats(t.Context())
 		u.must(err)
 		equal(t, "Stats.Conflicts", stats.Conflicts, 1)
 
@@ -84,7 +84,7 @@ func TestRecordConflict_PreventsRelease(t *testing.T) {
 	t.Parallel()
 	u := newTopUp(newApp(t))
 	u.call = func() error {
-		u.must(errOf(u.RecordConflict(t.Context(), u.id, "audit", "the provider has a charge")))
+		u.must(errOf(u.Control().RecordConflict(t.Context(), u.id, "audit", "the provider has a charge")))
 		return retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
 	}
 	u.wantUnknown(u.do())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
@@ -37,7 +38,7 @@ func TestSubscribe_OutageAfterSuccessDeadLettersNothing(t *testing.T) {
 			a.drain()
 			a.clock.Advance(time.Minute)
 		}
-		equal(a, "stats in the outage", a.stats(), retryproof.Stats{ConsumerLag: 6})
+		equal(a, "stats in the outage", a.stats(), control.Stats{ConsumerLag: 6})
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -48,7 +49,7 @@ func TestPublish_DeliversOnlyCommittedEvents(t *testing.T) {
 	s.wantStep("relay", 0)
 
 	s.must(s.publish(nil, event))
-	equal(t, "stats", s.stats(), retryproof.Stats{OutboxEvents: 1, OldestEventAt: start})
+	equal(t, "stats", s.stats(), control.Stats{OutboxEvents: 1, OldestEventAt: start})
 	s.wantStep("relay", 1)
 	s.consume(1)
 
@@ -106,10 +107,10 @@ func TestRedrive_ResendsEvent(t *testing.T) {
 
 	broker.err = nil
 	a.must(admin.New(a.Client).RedriveWithBody(t.Context(), "/e1", []byte("fixed"), "olga", "typo"))
-	a.wantError(a.Redrive(t.Context(), "", "e1"), retrytype.NotDone, retrytype.CodeNotFound)
+	a.wantError(a.Control().Redrive(t.Context(), "", "e1", nil), retrytype.NotDone, retrytype.CodeNotFound)
 	a.wantStep("relay", 1)
 	equal(t, "body", string(broker.sent[0].Body), "fixed")
-	equal(t, "stats", a.stats(), retryproof.Stats{OutboxDeadLetters: 1})
+	equal(t, "stats", a.stats(), control.Stats{OutboxDeadLetters: 1})
 }
 
 // fixedTrace is a propagator for which every context has the same trace.

@@ -300,7 +300,7 @@ func TestShardByJSONField_DeadLettersMessagesWithoutKey(t *testing.T) {
 	}
 	a.drain()
 
-	letters, err := a.DeadLetters(t.Context(), "payouts", nil, 100)
+	letters, err := a.Control().DeadLetters(t.Context(), "payouts", nil, 100)
 	a.must(err)
 	equal(t, "dead letters", len(letters), len(invalid))
 	a.wantCreditedOnce("9007199254740993", "bob")

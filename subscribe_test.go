@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/queue"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
@@ -110,12 +111,12 @@ func (s *subscriber) consume(rounds int) {
 	}
 }
 
-func (s *subscriber) want(applied, queued, dead int) []retryproof.DeadLetter {
+func (s *subscriber) want(applied, queued, dead int) []control.DeadLetter {
 	s.Helper()
 	s.wantBalance("ann", applied)
 	equal(s, "queued", s.queue.Stats().Depth, queued)
 
-	letters, err := s.DeadLetters(s.Context(), "billing", nil, 100)
+	letters, err := s.Control().DeadLetters(s.Context(), "billing", nil, 100)
 	if err != nil || len(letters) != dead {
 		s.Fatalf("got %+v, %v; want %d dead letters", letters, err, dead)
 	}
@@ -261,7 +262,7 @@ func TestRun_SlowHandlerKeepsItsDelivery(t *testing.T) {
 		a.background()
 		a.pass(2 * time.Minute)
 		equal(a, "calls", calls.Load(), 1)
-		equal(a, "stats", a.stats(), retryproof.Stats{})
+		equal(a, "stats", a.stats(), control.Stats{})
 	})
 }
 
@@ -340,15 +341,15 @@ func TestDeadLetters_MessageStaysQueuedUntilStored(t *testing.T) {
 	s.consume(1)
 	s.queue.ackErr = nil
 	s.consume(1)
-	equal(t, "attempt", s.want(0, 0, 1)[0].Message.Attempt, 1)
+	equal(t, "attempt", s.want(0, 0, 1)[0].Message.(retryproof.Message).Attempt, 1)
 
 	// A different message with the same ID must not be mistaken for the stored one.
 	s.must(s.queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))
 	s.consume(1)
 	s.want(0, 0, 2)
-	s.must(s.Discard(t.Context(), "billing", "a"))
+	s.must(s.Control().Discard(t.Context(), "billing", "a"))
 	s.consume(1)
-	equal(t, "group", s.want(0, 0, 1)[0].Message.Group, "other")
+	equal(t, "group", s.want(0, 0, 1)[0].Message.(retryproof.Message).Group, "other")
 }
 
 func TestDeadLetters_PagesAndKeepsAnyID(t *testing.T) {
@@ -361,8 +362,8 @@ func TestDeadLetters_PagesAndKeepsAnyID(t *testing.T) {
 	}
 	s.wantDeadLetters("billing", ids...)
 	s.wantDeadLetters("other")
-	equal(t, "stats", s.stats(), retryproof.Stats{InboxDeadLetters: 4})
-	s.wantInvalid(errOf(s.DeadLetters(t.Context(), "billing", nil, 0)), "limit")
+	equal(t, "stats", s.stats(), control.Stats{InboxDeadLetters: 4})
+	s.wantInvalid(errOf(s.Control().DeadLetters(t.Context(), "billing", nil, 0)), "limit")
 }
 
 func TestRedrive_AppliesMessageOnce(t *testing.T) {
@@ -373,16 +374,16 @@ func TestRedrive_AppliesMessageOnce(t *testing.T) {
 	s.send("b", "resent")
 	s.consume(1)
 
-	equal(t, "error", s.Redrive(ctx, "billing", "a"), errPermanent)
+	equal(t, "error", s.Control().Redrive(ctx, "billing", "a", nil), errPermanent)
 	s.onBad = func(context.Context) error { panic(errBoom) }
-	s.wantError(s.Redrive(ctx, "billing", "a"), retrytype.Unknown, retrytype.CodeUnknown)
-	s.wantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Redrive(ctx, "billing", "b") }))
+	s.wantError(s.Control().Redrive(ctx, "billing", "a", nil), retrytype.Unknown, retrytype.CodeUnknown)
+	s.wantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Control().Redrive(ctx, "billing", "b", nil) }))
 	s.want(1, 0, 2)
 
 	s.must(admin.New(s.Client).RedriveWithBody(ctx, "billing/a", []byte("fixed"), "olga", "typo"))
-	s.must(s.Redrive(ctx, "billing", "b"))
+	s.must(s.Control().Redrive(ctx, "billing", "b", nil))
 	s.want(2, 0, 0)
-	for _, err := range []error{s.Redrive(ctx, "billing", "a"), s.Redrive(ctx, "other", "a"), s.Discard(ctx, "billing", "a")} {
+	for _, err := range []error{s.Control().Redrive(ctx, "billing", "a", nil), s.Control().Redrive(ctx, "other", "a", nil), s.Control().Discard(ctx, "billing", "a")} {
 		s.wantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 	}
 }

@@ -39,16 +39,16 @@ func TestTask_HungStepIsCanceledAndReported(t *testing.T) {
 		go func() { _ = client.Run(t.Context()) }()
 
 		time.Sleep(12 * time.Minute)
-		if got := client.FailingTasks(time.Minute); !slices.Equal(got, []string{"export"}) {
+		if got := client.Control().FailingTasks(time.Minute); !slices.Equal(got, []string{"export"}) {
 			t.Errorf("failing for a minute: got %v, want export", got)
 		}
-		if got := client.FailingTasks(time.Hour); got != nil {
+		if got := client.Control().FailingTasks(time.Hour); got != nil {
 			t.Errorf("failing for an hour: got %v, want none", got)
 		}
 
 		repaired.Store(true)
 		time.Sleep(12 * time.Minute)
-		if got := client.FailingTasks(0); got != nil {
+		if got := client.Control().FailingTasks(0); got != nil {
 			t.Errorf("after the repair: got %v, want none", got)
 		}
 	})
