@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -33,7 +34,7 @@ func (p *slowPool) Transact(ctx context.Context, opts store.TxOptions, f func(co
 	defer func() { <-p.connections }()
 
 	if ctx.Value(requestKey{}) == nil {
-		elapse(p.takes)
+		apptest.Elapse(p.takes)
 	}
 	return p.Store.Transact(ctx, opts, f)
 }
@@ -42,21 +43,21 @@ func (p *slowPool) Transact(ctx context.Context, opts store.TxOptions, f func(co
 // transaction for each of the first four, which are counted in done.
 func busyService(t *testing.T, pool *slowPool, config retryproof.Config, done *atomic.Int64) (request func(n int)) {
 	client, err := retryproof.New[store.DB](pool, config)
-	equal(t, "error", err, nil)
+	apptest.Equal(t, "error", err, nil)
 
 	for i := range 3 {
-		equal(t, "error", client.Subscribe(fmt.Sprint(i), func(context.Context, store.DB, retryproof.Message) error {
+		apptest.Equal(t, "error", client.Subscribe(fmt.Sprint(i), func(context.Context, store.DB, retryproof.Message) error {
 			done.Add(1)
 			return nil
 		}, retryproof.WithMaxAttempts(1)), nil)
 	}
-	mail, err := retryproof.Define(client, "mail", mailOperation{
+	mail, err := retryproof.Define(client, "mail", apptest.MailOperation{
 		Repeat: retryproof.Never(),
 		Call:   func(context.Context, string, string) (string, error) { return "", nil },
 		Commit: func(context.Context, store.DB, string, string) (string, error) { return fmt.Sprint(done.Add(1)), nil },
 	})
-	equal(t, "error", err, nil)
-	equal(t, "error", client.AddTask(retryproof.Task{Name: "report", RunOnce: func(ctx context.Context) (int, error) {
+	apptest.Equal(t, "error", err, nil)
+	apptest.Equal(t, "error", client.AddTask(retryproof.Task{Name: "report", RunOnce: func(ctx context.Context) (int, error) {
 		return 0, client.Transact(ctx, func(context.Context, store.DB) error { return nil })
 	}}), nil)
 
@@ -67,8 +68,8 @@ func busyService(t *testing.T, pool *slowPool, config retryproof.Config, done *a
 
 	return func(n int) {
 		ctx := context.WithValue(t.Context(), requestKey{}, true)
-		equal(t, "error", client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
-			equal(t, "error", client.Publish(ctx, tx, retryproof.Event{}), nil)
+		apptest.Equal(t, "error", client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+			apptest.Equal(t, "error", client.Publish(ctx, tx, retryproof.Event{}), nil)
 			return mail.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(fmt.Sprint(n))}, "")
 		}), nil)
 	}
@@ -90,11 +91,11 @@ func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
 			for n := range 30 {
 				began := time.Now()
 				requests[n%2](n)
-				equal(t, "wait for a connection", time.Since(began), 0)
-				elapse(130 * time.Millisecond)
+				apptest.Equal(t, "wait for a connection", time.Since(began), 0)
+				apptest.Elapse(130 * time.Millisecond)
 			}
-			elapse(120 * takes)
-			equal(t, "transactions", done.Load(), 4*30)
+			apptest.Elapse(120 * takes)
+			apptest.Equal(t, "transactions", done.Load(), 4*30)
 		})
 	}
 }
@@ -104,33 +105,33 @@ func TestBudget_QuickSubscriberKeepsUpBesideSlowOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pool := &slowPool{memory.New(), make(chan struct{}, 4), time.Millisecond}
 		client, err := retryproof.New[store.DB](pool, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
-		equal(t, "error", err, nil)
+		apptest.Equal(t, "error", err, nil)
 
 		var quick, slow atomic.Int64
 		count := func(n *atomic.Int64) func(context.Context, store.DB, retryproof.Message) error {
 			return func(context.Context, store.DB, retryproof.Message) error { n.Add(1); return nil }
 		}
 		slowly := retryproof.WithMiddleware(func(ctx context.Context, _ retryproof.Message, next func(context.Context) error) error {
-			elapse(3 * time.Second)
+			apptest.Elapse(3 * time.Second)
 			return next(ctx)
 		})
-		equal(t, "error", client.Subscribe("quick", count(&quick)), nil)
+		apptest.Equal(t, "error", client.Subscribe("quick", count(&quick)), nil)
 		for i := range 3 {
-			equal(t, "error", client.Subscribe(fmt.Sprint(i), count(&slow), slowly), nil)
+			apptest.Equal(t, "error", client.Subscribe(fmt.Sprint(i), count(&slow), slowly), nil)
 		}
 		var running sync.WaitGroup
 		running.Go(func() { _ = client.Run(t.Context()) })
 		t.Cleanup(running.Wait)
 
 		for range 200 {
-			elapse(200 * time.Millisecond)
-			equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			apptest.Elapse(200 * time.Millisecond)
+			apptest.Equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
 				return client.Publish(ctx, tx, retryproof.Event{})
 			}), nil)
 		}
-		elapse(7 * time.Second)
-		equal(t, "handled by the quick one", quick.Load(), 200)
-		equal(t, "the slow ones lag behind their share by", max(28-slow.Load(), 0), 0)
+		apptest.Elapse(7 * time.Second)
+		apptest.Equal(t, "handled by the quick one", quick.Load(), 200)
+		apptest.Equal(t, "the slow ones lag behind their share by", max(28-slow.Load(), 0), 0)
 	})
 }
 
@@ -140,44 +141,12 @@ func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
 		var log strings.Builder
 		var done atomic.Int64
 		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		pool := &slowPool{memory.New(), make(chan struct{}, 1), latency}
+		pool := &slowPool{memory.New(), make(chan struct{}, 1), 200 * time.Millisecond}
 
 		busyService(t, pool, retryproof.Config{Service: "shop", Logger: logger}, &done)(1)
-		elapse(time.Minute)
+		apptest.Elapse(time.Minute)
 		synctest.Wait()
-		equal(t, "transactions", done.Load(), 4)
-		equal(t, "warnings", strings.Count(log.String(), "\n"), 1)
+		apptest.Equal(t, "transactions", done.Load(), 4)
+		apptest.Equal(t, "warnings", strings.Count(log.String(), "\n"), 1)
 	})
-}
-
-func TestSubscribe_CallsKeepTheTenantOfTheEvent(t *testing.T) {
-	t.Parallel()
-	for _, grouped := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			p := &provider{}
-			w := newWorker(t, memory.New(), p)
-			equal(t, "error", w.client.Subscribe("mail", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
-				return w.op.Start(ctx, tx, m.Scope(), m.Type)
-			}), nil)
-			w.run()
-
-			publish := func(n int, tenant, in string) {
-				scope, event := retrytype.Scope{Endpoint: "orders", Caller: tenant, Key: retrytype.Key(fmt.Sprint(n))}, retryproof.Event{Type: in}
-				if grouped {
-					scope.Caller, event.Group = "", tenant
-				}
-				_, err := retryproof.Once(t.Context(), w.client, scope, 0, func(ctx context.Context, tx store.DB) (int, error) {
-					return 0, w.client.Publish(ctx, tx, event)
-				})
-				equal(t, "error", err, nil)
-			}
-			for n := range 30 {
-				publish(n, "a", "hangs")
-			}
-			elapse(3 * time.Second)
-			publish(30, "b", "urgent")
-			elapse(3 * time.Second)
-			p.with(func() { equal(t, "done in time", p.doneAt["urgent"].IsZero(), false) })
-		})
-	}
 }

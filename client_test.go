@@ -3,21 +3,23 @@ package retryproof_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
-
-func systemClock(c *retryproof.Config) { c.Clock = nil }
 
 func TestNew_NamesEveryInvalidField(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	_, err := retryproof.New[store.DB](nil, retryproof.Config{
 		Service:   "a/b",
 		Retention: retryproof.RetentionConfig{Inbox: -1},
@@ -26,80 +28,114 @@ func TestNew_NamesEveryInvalidField(t *testing.T) {
 		Topology:  retryproof.TopologyConfig{StrongClaims: true},
 		Outbox:    retryproof.OutboxConfig{Relays: -1, PollInterval: -1, Lease: -1, MaxAttempts: -1},
 	})
-	a.wantInvalid(err, "db", "Service", "Retention.Inbox", "Timeout", "ClockSkew", "KeyStore",
+	a.WantInvalid(err, "db", "Service", "Retention.Inbox", "Timeout", "ClockSkew", "KeyStore",
 		"Relays", "PollInterval", "Lease", "MaxAttempts")
 
 	config := retryproof.Config{Service: "a", Retention: retryproof.RetentionConfig{Results: 11 * time.Second}}
-	a.must(errOf(retryproof.New(a.db, config)))
+	a.Must(apptest.ErrOf(retryproof.New(a.Database, config)))
 	config.Retention.Results--
-	a.wantInvalid(errOf(retryproof.New(a.db, config)), "Retention")
+	a.WantInvalid(apptest.ErrOf(retryproof.New(a.Database, config)), "Retention")
 }
 
 func TestDefine_NamesEveryInvalidField(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t))
-	_, err := retryproof.Define(u.Client, "a:b", retryproof.Operation[store.DB, account, int, error]{
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	_, err := retryproof.Define(u.Client, "a:b", retryproof.Operation[store.DB, apptest.Account, int, error]{
 		Timeout:  -1,
 		Recovery: retryproof.RecoveryConfig{Rate: -1, Concurrency: -1},
 	})
-	u.wantInvalid(err, "a:b", "Call", "Commit", "Timeout", "Rate", "Concurrency", "input", "result")
+	u.WantInvalid(err, "a:b", "Call", "Commit", "Timeout", "Rate", "Concurrency", "input", "result")
 
-	op := topUpOperation{Repeat: retryproof.Never(), Call: func(context.Context, string, int) (string, error) { return "", nil }}
-	u.wantInvalid(errOf(retryproof.Define(u.Client, "top-up", op)), "top-up")
+	op := apptest.TopUpOperation{Repeat: retryproof.Never(), Call: func(context.Context, string, int) (string, error) { return "", nil }}
+	u.WantInvalid(apptest.ErrOf(retryproof.Define(u.Client, "top-up", op)), "top-up")
 }
 
 func TestTasks_Defaults(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newSubscriber(t, nil).app)
-	u.wantInvalid(u.AddTask(retryproof.Task{Interval: -1, Concurrency: -1}), "Name", "RunOnce", "Interval", "Concurrency")
+	u := apptest.NewTopUp(apptest.NewSubscriber(t, nil).App)
+	u.WantInvalid(u.AddTask(retryproof.Task{Interval: -1, Concurrency: -1}), "Name", "RunOnce", "Interval", "Concurrency")
 
 	var got []string
 	for _, task := range u.Tasks() {
 		got = append(got, fmt.Sprintf("%s %v %d", task.Name, task.Interval, task.Concurrency))
 	}
-	equal(t, "tasks", strings.Join(got, ", "),
+	apptest.Equal(t, "tasks", strings.Join(got, ", "),
 		"manifest 1m0s 1, poll:action 5s 1, admin 5s 1, prune 1m0s 1, subscriptions 1m0s 1, relay 1s 1, queue 1m0s 1, consume:billing 20ms 16, results:top-up 250ms 1, poll:operation 1s 1, recover:top-up 1s 1, lookups:top-up 10m0s 1")
 }
 
 func TestRun_StartsLateTasksAndDrains(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a := newApp(t, systemClock)
+		a := apptest.NewApp(t, apptest.SystemClock)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		done := make(chan error, 1)
 		go func() { done <- a.Client.Run(ctx) }()
 		synctest.Wait()
-		equal(t, "second Run fails", a.Client.Run(ctx) != nil, true)
+		apptest.Equal(t, "second Run fails", a.Client.Run(ctx) != nil, true)
 
-		a.must(a.AddTask(retryproof.Task{Name: "slow", RunOnce: func(ctx context.Context) (int, error) {
+		a.Must(a.AddTask(retryproof.Task{Name: "slow", RunOnce: func(ctx context.Context) (int, error) {
 			cancel()
 			time.Sleep(9 * time.Second)
-			return 1, credit(ctx, a.db, "ann", 1)
+			return 1, apptest.Credit(ctx, a.Database, "ann", 1)
 		}}))
-		a.must(<-done)
-		a.wantBalance("ann", 1)
+		a.Must(<-done)
+		a.WantBalance("ann", 1)
 	})
 }
 
-func TestTransact_RecoveredNestedPanicRollsBack(t *testing.T) {
+func TestTask_HungStepIsCanceledAndReported(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
-	err := a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
-		defer func() { _ = recover() }()
-		return errOf(a.deposit(ctx, scope, 10, func(context.Context) error { panic(errBoom) }))
+	synctest.Test(t, func(t *testing.T) {
+		config := retryproof.Config{Service: "test", Logger: slog.New(slog.DiscardHandler)}
+		client, err := retryproof.New(store.Portable(memory.New()), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var repaired atomic.Bool
+		err = client.AddTask(retryproof.Task{Name: "export", RunOnce: func(ctx context.Context) (int, error) {
+			if _, ok := ctx.Deadline(); ok {
+				t.Error("the step has a deadline, which would replace Config.Timeout")
+			}
+			if !repaired.Load() {
+				<-ctx.Done()
+			}
+			return 0, ctx.Err()
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = client.Run(t.Context()) }()
+
+		time.Sleep(12 * time.Minute)
+		if got := client.Control().FailingTasks(time.Minute); !slices.Equal(got, []string{"export"}) {
+			t.Errorf("failing for a minute: got %v, want export", got)
+		}
+		if got := client.Control().FailingTasks(time.Hour); got != nil {
+			t.Errorf("failing for an hour: got %v, want none", got)
+		}
+
+		repaired.Store(true)
+		time.Sleep(12 * time.Minute)
+		if got := client.Control().FailingTasks(0); got != nil {
+			t.Errorf("after the repair: got %v, want none", got)
+		}
 	})
-	equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
-	a.wantBalance("ann", 0)
 }
 
-func TestTransact_BacksOffBetweenConflicts(t *testing.T) {
+func TestTask_RepeatsImmediatelyOnlyWithDrain(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
-	err := a.Transact(t.Context(), func(ctx context.Context, _ store.DB) error {
-		a.must(errOf(a.deposit(ctx, scope, 10, nil, retryproof.WithIsolation(store.ReadCommitted))))
-		return store.Conflict(nil)
-	})
-	a.wantError(err, retrytype.NotDone, retrytype.CodeConflict)
-	equal(t, "waited over a second", a.clock.Now().Sub(start) > time.Second, true)
+	for drain, want := range map[bool]int64{false: 1, true: 100} {
+		synctest.Test(t, func(t *testing.T) {
+			client := newClient(retryproof.Config{Service: "test"})
+			var calls atomic.Int64
+			count := func(context.Context) (int, error) { return int(100 - calls.Add(1)), nil }
+			apptest.Equal(t, "error", client.AddTask(retryproof.Task{Name: "count", RunOnce: count, Drain: drain, Interval: time.Hour}), nil)
+			go func() { _ = client.Run(t.Context()) }()
+
+			time.Sleep(time.Minute)
+			apptest.Equal(t, "calls", calls.Load(), want)
+		})
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -20,7 +21,7 @@ type notifier struct {
 	calls []retryproof.Attempt
 }
 
-func newNotifier(a *app, name string) *notifier {
+func newNotifier(a *apptest.App, name string) *notifier {
 	s := new(notifier)
 	var err error
 	s.Runner, err = retryproof.Define(a.Client, name, retryproof.Operation[store.DB, int, int, int]{
@@ -31,168 +32,170 @@ func newNotifier(a *app, name string) *notifier {
 			return in, nil
 		},
 	})
-	a.must(err)
+	a.Must(err)
 	return s
 }
 
 // inOnce runs fn as the request with the tests' scope.
-func (a *app) inOnce(fn func(context.Context, store.DB) error) error {
-	return errOf(retryproof.Once(a.Context(), a.Client, scope, 10, func(ctx context.Context, tx store.DB) (int, error) {
+func inOnce(a *apptest.App, fn func(context.Context, store.DB) error) error {
+	return apptest.ErrOf(retryproof.Once(a.Context(), a.Client, apptest.Scope, 10, func(ctx context.Context, tx store.DB) (int, error) {
 		return 0, fn(ctx, tx)
 	}))
 }
 
-func creditAnn(ctx context.Context, tx store.DB) error { return credit(ctx, tx, "ann", 10) }
+func creditAnn(ctx context.Context, tx store.DB) error { return apptest.Credit(ctx, tx, "ann", 10) }
 
 // wantTaken checks that s can neither run, start nor void the scope of a request that has succeeded.
-func (s *notifier) wantTaken(a *app) {
+func (s *notifier) wantTaken(a *apptest.App) {
 	a.Helper()
 	var info retryproof.Info
-	a.wantError(errOf(s.Do(a.Context(), scope, 10, retryproof.WithInfo(&info))), retrytype.NotDone, retrytype.CodeKeyReused)
-	equal(a, "state after Do", info.State, retrytype.StateSucceeded)
+	a.WantError(apptest.ErrOf(s.Do(a.Context(), apptest.Scope, 10, retryproof.WithInfo(&info))), retrytype.NotDone, retrytype.CodeKeyReused)
+	apptest.Equal(a, "state after Do", info.State, retrytype.StateSucceeded)
 
-	_, info, err := s.Void(a.Context(), scope)
-	a.wantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
-	equal(a, "state after Void", info.State, retrytype.StateSucceeded)
+	_, info, err := s.Void(a.Context(), apptest.Scope)
+	a.WantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
+	apptest.Equal(a, "state after Void", info.State, retrytype.StateSucceeded)
 
 	if !a.Config().Topology.StrongClaims { // Start would need a Region
-		err = a.Transact(a.Context(), func(ctx context.Context, tx store.DB) error { return s.Start(ctx, tx, scope, 10) })
-		a.wantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
+		err = a.Transact(a.Context(), func(ctx context.Context, tx store.DB) error { return s.Start(ctx, tx, apptest.Scope, 10) })
+		a.WantError(err, retrytype.NotDone, retrytype.CodeKeyReused)
 	}
-	equal(a, "calls", len(s.calls), 0)
+	apptest.Equal(a, "calls", len(s.calls), 0)
 }
 
 func TestKey_OfOnceStopsOperations(t *testing.T) {
 	t.Parallel()
-	eachKeyStore(t, func(a *app) {
+	eachKeyStore(t, func(a *apptest.App) {
 		email := newNotifier(a, "email")
-		a.must(a.inOnce(creditAnn))
+		a.Must(inOnce(a, creditAnn))
 		email.wantTaken(a)
 	})
 }
 
 func TestKey_OfOperationStopsOthersEvenAsTombstone(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
-	u, email := newTopUp(a), newNotifier(a, "email")
-	a.must(u.do())
+	a := apptest.NewApp(t)
+	u, email := apptest.NewTopUp(a), newNotifier(a, "email")
+	a.Must(u.Do())
 
 	for range 2 {
 		email.wantTaken(a)
-		a.wantError(a.inOnce(creditAnn), retrytype.NotDone, retrytype.CodeKeyReused)
-		a.clock.Advance(a.Config().Retention.Operations + time.Hour)
-		a.must(errOf(a.step("prune")))
+		a.WantError(inOnce(a, creditAnn), retrytype.NotDone, retrytype.CodeKeyReused)
+		a.Clock.Advance(a.Config().Retention.Operations + time.Hour)
+		a.Must(apptest.ErrOf(a.Step("prune")))
 	}
-	a.wantError(u.do(), retrytype.Done, retrytype.CodeResultExpired)
-	a.wantBalance("ann", 10)
+	a.WantError(u.Do(), retrytype.Done, retrytype.CodeResultExpired)
+	a.WantBalance("ann", 10)
 }
 
 func TestKey_UnfinishedRequestIsNotReportedAsFinal(t *testing.T) {
 	t.Parallel()
-	eachKeyStore(t, func(a *app) {
-		u, email := newTopUp(a), newNotifier(a, "email")
-		u.wantUnknown(u.doWith(errBoom))
+	eachKeyStore(t, func(a *apptest.App) {
+		u, email := apptest.NewTopUp(a), newNotifier(a, "email")
+		u.WantUnknown(u.DoWith(apptest.ErrBoom))
 
-		_, _, err := email.Void(a.Context(), scope)
-		u.wantUnknown(err)
-		u.wantUnknown(errOf(email.Do(a.Context(), scope, 10)))
-		u.wantUnknown(a.inOnce(creditAnn))
+		_, _, err := email.Void(a.Context(), apptest.Scope)
+		u.WantUnknown(err)
+		u.WantUnknown(apptest.ErrOf(email.Do(a.Context(), apptest.Scope, 10)))
+		u.WantUnknown(inOnce(a, creditAnn))
 
-		u.recoverAfter(time.Minute, 1)
-		u.wantSucceeded(2)
+		u.RecoverAfter(time.Minute, 1)
+		u.WantSucceeded(2)
 	})
 }
 
 func TestKey_FreedByOneAPIIsFreeForAnother(t *testing.T) {
 	t.Parallel()
-	eachKeyStore(t, func(a *app) {
-		u := newTopUp(a)
-		a.wantError(u.doWith(retryproof.NoEffect(nil)), retrytype.NotDone, retrytype.CodeUnavailable)
-		a.must(a.inOnce(creditAnn))
-		a.wantError(u.do(), retrytype.NotDone, retrytype.CodeKeyReused)
-		a.wantBalance("ann", 10)
+	eachKeyStore(t, func(a *apptest.App) {
+		u := apptest.NewTopUp(a)
+		a.WantError(u.DoWith(retryproof.NoEffect(nil)), retrytype.NotDone, retrytype.CodeUnavailable)
+		a.Must(inOnce(a, creditAnn))
+		a.WantError(u.Do(), retrytype.NotDone, retrytype.CodeKeyReused)
+		a.WantBalance("ann", 10)
 	})
 }
 
 func TestStart_ChildrenOfOneRequestAreDistinctAndFoundLater(t *testing.T) {
 	t.Parallel()
 	for _, parent := range []string{"Once", "Commit"} {
-		a := newApp(t)
+		a := apptest.NewApp(t)
 		email, sms, push := newNotifier(a, "email"), newNotifier(a, "sms"), newNotifier(a, "push")
-		later := retryproof.At(a.clock.Now().Add(time.Hour))
+		later := retryproof.At(a.Clock.Now().Add(time.Hour))
 		start := func(ctx context.Context, tx store.DB) error {
-			return errors.Join(email.Start(ctx, tx, scope, 1), sms.Start(ctx, tx, scope, 1, later), push.Start(ctx, tx, scope, 1))
+			return errors.Join(email.Start(ctx, tx, apptest.Scope, 1), sms.Start(ctx, tx, apptest.Scope, 1, later), push.Start(ctx, tx, apptest.Scope, 1))
 		}
 		if parent == "Once" {
-			a.must(a.inOnce(start))
+			a.Must(inOnce(a, start))
 		} else {
-			a.must(newTopUp(a, func(op *topUpOperation) {
+			a.Must(apptest.NewTopUp(a, func(op *apptest.TopUpOperation) {
 				op.Commit = func(ctx context.Context, tx store.DB, _ int, _ string) (string, error) { return "", start(ctx, tx) }
-			}).do())
+			}).Do())
 		}
 
-		a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
-			return errors.Join(sms.Reschedule(ctx, tx, scope), push.Cancel(ctx, tx, scope))
+		a.Must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return errors.Join(sms.Reschedule(ctx, tx, apptest.Scope), push.Cancel(ctx, tx, apptest.Scope))
 		}))
-		a.wantFinished("recover:email", 1)
-		a.wantFinished("recover:sms", 1)
-		a.wantStep("recover:push", 0)
+		a.WantFinished("recover:email", 1)
+		a.WantFinished("recover:sms", 1)
+		a.WantStep("recover:push", 0)
 
 		call := email.calls[0]
-		equal(t, "ID of the call's scope", email.ID(call.Scope), call.ID)
-		for _, s := range []retrytype.Scope{scope, call.Scope} {
+		apptest.Equal(t, "ID of the call's scope", email.ID(call.Scope), call.ID)
+		for _, s := range []retrytype.Scope{apptest.Scope, call.Scope} {
 			record, err := email.Get(t.Context(), email.ID(s))
-			a.must(err)
-			equal(t, "record", record.ID, call.ID)
+			a.Must(err)
+			apptest.Equal(t, "record", record.ID, call.ID)
 
-			restored, err := email.Restore(t.Context(), s, 1, a.clock.Now())
-			a.must(err)
-			equal(t, "restored", restored, false)
+			restored, err := email.Restore(t.Context(), s, 1, a.Clock.Now())
+			a.Must(err)
+			apptest.Equal(t, "restored", restored, false)
 		}
 	}
 }
 
 func TestRestore_RebuildsChildOfSurvivingRequest(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	email := newNotifier(a, "email")
-	a.must(a.inOnce(creditAnn))
-	a.must(errOf(email.Restore(t.Context(), scope, 1, a.clock.Now())))
+	a.Must(inOnce(a, creditAnn))
+	a.Must(apptest.ErrOf(email.Restore(t.Context(), apptest.Scope, 1, a.Clock.Now())))
 
-	child := scope
-	child.Parent = email.ID(scope)
-	a.must(errOf(a.Record(t.Context(), email.ID(child))))
+	child := apptest.Scope
+	child.Parent = email.ID(apptest.Scope)
+	a.Must(apptest.ErrOf(a.Record(t.Context(), email.ID(child))))
 }
 
 func TestProviderKey_FindsTheRecord(t *testing.T) {
 	t.Parallel()
 	for prefix, format := range map[string]retrytype.KeyFormat{"op": retrytype.KeyCompact, "pay": retrytype.KeyUUID} {
-		newUnknown := func() (*topUp, retrytype.ID) {
-			a := newApp(t, func(c *retryproof.Config) { c.IDPrefixes = map[string]string{"a": "other", prefix: scope.Endpoint} })
-			u := newTopUp(a, func(op *topUpOperation) { op.KeyFormat = format })
-			u.wantUnknown(u.doWith(errBoom))
-			return u, retrytype.ID(strings.ToUpper(u.keys[0]))
+		newUnknown := func() (*apptest.TopUp, retrytype.ID) {
+			a := apptest.NewApp(t, func(c *retryproof.Config) {
+				c.IDPrefixes = map[string]string{"a": "other", prefix: apptest.Scope.Endpoint}
+			})
+			u := apptest.NewTopUp(a, func(op *apptest.TopUpOperation) { op.KeyFormat = format })
+			u.WantUnknown(u.DoWith(apptest.ErrBoom))
+			return u, retrytype.ID(strings.ToUpper(u.Keys[0]))
 		}
 
 		u, key := newUnknown()
-		record, err := u.op.Get(t.Context(), key)
-		u.must(err)
-		equal(t, "record", record.ID, retrytype.RequestID(prefix, u.Config().Service, scope))
+		record, err := u.Op.Get(t.Context(), key)
+		u.Must(err)
+		apptest.Equal(t, "record", record.ID, retrytype.RequestID(prefix, u.Config().Service, apptest.Scope))
 
 		shown, err := admin.New(u.Client).Request(t.Context(), key)
-		u.must(err)
-		equal(t, "request in the console", shown.ID, u.id)
+		u.Must(err)
+		apptest.Equal(t, "request in the console", shown.ID, u.ID)
 
 		report := retryproof.Report[string]{Source: "webhook", Reply: "ch_1"}
-		ofStaging := retrytype.InstallationID("ins_0123456789abcdef").ProviderKey(u.id, format)
-		u.wantError(errOf(u.op.Report(t.Context(), retrytype.ID(ofStaging), report)), retrytype.NotDone, retrytype.CodeNotFound)
-		u.must(errOf(u.op.Report(t.Context(), key, report)))
-		u.wantBalance("ann", 10)
+		ofStaging := retrytype.InstallationID("ins_0123456789abcdef").ProviderKey(u.ID, format)
+		u.WantError(apptest.ErrOf(u.Op.Report(t.Context(), retrytype.ID(ofStaging), report)), retrytype.NotDone, retrytype.CodeNotFound)
+		u.Must(apptest.ErrOf(u.Op.Report(t.Context(), key, report)))
+		u.WantBalance("ann", 10)
 
 		u, key = newUnknown()
 		resolution := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_1", Actor: "eve", Reason: "seen"}
-		u.must(u.op.Resolve(t.Context(), key, resolution))
-		u.wantBalance("ann", 10)
+		u.Must(u.Op.Resolve(t.Context(), key, resolution))
+		u.WantBalance("ann", 10)
 	}
 }
 
@@ -200,6 +203,6 @@ func TestIDPrefixes_InvalidOnesAreRejected(t *testing.T) {
 	t.Parallel()
 	for prefix, pattern := range map[string]string{"a_b": "orders", "": "orders", "pay": "["} {
 		_, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop", IDPrefixes: map[string]string{prefix: pattern}})
-		equal(t, "code", retrytype.CodeOf(err), retrytype.CodeInvalid)
+		apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }

@@ -1,91 +1,102 @@
 package retryproof_test
 
 import (
+	"strings"
 	"testing"
 
-	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-func asOtherService(c *retryproof.Config) { c.Service, c.Unrelated = "other", []string{"service shop"} }
-
 func TestRecord_NeedsNoDefinitionAndIsPerService(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t))
-	u.wantUnknown(u.doWith(errBoom))
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	u.WantUnknown(u.DoWith(apptest.ErrBoom))
 
-	record, err := u.replica().Record(t.Context(), u.id)
-	u.must(err)
-	equal(t, "name", record.Name, "top-up")
-	equal(t, "state", record.State, retrytype.StateUnknown)
-	equal(t, "input", string(record.Input), "10")
-	equal(t, "next attempt", record.NextAttemptAt, start)
+	record, err := u.Replica().Record(t.Context(), u.ID)
+	u.Must(err)
+	apptest.Equal(t, "name", record.Name, "top-up")
+	apptest.Equal(t, "state", record.State, retrytype.StateUnknown)
+	apptest.Equal(t, "input", string(record.Input), "10")
+	apptest.Equal(t, "next attempt", record.NextAttemptAt, apptest.Epoch)
 
-	_, err = u.replica(asOtherService).Record(t.Context(), u.id)
-	u.wantError(err, retrytype.NotDone, retrytype.CodeNotFound)
+	_, err = u.Replica(apptest.AsOtherService).Record(t.Context(), u.ID)
+	u.WantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 }
 
 func TestEachOperation_VisitsOwnService(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t))
+	u := apptest.NewTopUp(apptest.NewApp(t))
 	for _, key := range []retrytype.Key{"a", "b", "c"} {
-		u.must(errOf(u.op.Do(t.Context(), retrytype.Scope{Caller: "ann", Key: key}, 10)))
+		u.Must(apptest.ErrOf(u.Op.Do(t.Context(), retrytype.Scope{Caller: "ann", Key: key}, 10)))
 	}
-	u.must(newTopUp(u.replica(asOtherService)).do())
+	u.Must(apptest.NewTopUp(u.Replica(apptest.AsOtherService)).Do())
 
 	seen := 0
-	u.must(admin.New(u.Client).EachOperation(t.Context(), func(admin.Request) bool {
+	u.Must(admin.New(u.Client).EachOperation(t.Context(), func(admin.Request) bool {
 		seen++
 		return true
 	}))
-	equal(t, "operations", seen, 3)
+	apptest.Equal(t, "operations", seen, 3)
 }
 
-func (u *topUp) dismissConflict() {
+func dismissConflict(u *apptest.TopUp) {
 	u.Helper()
-	dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{string(u.id)}, Actor: "olga", Reason: "refunded"}
+	dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{string(u.ID)}, Actor: "olga", Reason: "refunded"}
 	actions, err := admin.New(u.Client).Submit(u.Context(), dismiss)
-	u.must(err)
-	equal(u, "status", actions[0].Status, admin.Done)
+	u.Must(err)
+	apptest.Equal(u, "status", actions[0].Status, admin.Done)
 }
 
 func TestRecordConflict_IsDeduplicated(t *testing.T) {
 	t.Parallel()
 	for _, exists := range []bool{true, false} {
-		u := newTopUp(newApp(t))
+		u := apptest.NewTopUp(apptest.NewApp(t))
 		if exists {
-			u.must(u.do())
+			u.Must(u.Do())
 		}
 		record := func() bool {
-			isNew, err := u.Control().RecordConflict(t.Context(), u.id, "audit", "paid twice")
-			u.must(err)
+			isNew, err := u.Control().RecordConflict(t.Context(), u.ID, "audit", "paid twice")
+			u.Must(err)
 			return isNew
 		}
 
-		u.db.loseAck("conflict.record", false)
-		equal(t, "new despite a lost acknowledgement", record(), true)
-		equal(t, "new when repeated", record(), false)
+		u.Database.LoseAck("conflict.record", false)
+		apptest.Equal(t, "new despite a lost acknowledgement", record(), true)
+		apptest.Equal(t, "new when repeated", record(), false)
 
 		page, err := admin.New(u.Client).Conflicts(t.Context(), admin.Filter{})
 		if open := page.Items; err != nil || len(open) != 1 || (open[0].Operation == "top-up") != exists {
 			t.Errorf("exists=%v: got %+v, %v; want one conflict", exists, open, err)
 		}
 		stats, err := u.Control().Stats(t.Context())
-		u.must(err)
-		equal(t, "Stats.Conflicts", stats.Conflicts, 1)
+		u.Must(err)
+		apptest.Equal(t, "Stats.Conflicts", stats.Conflicts, 1)
 
-		u.dismissConflict()
-		equal(t, "new after dismissal", record(), !exists)
+		dismissConflict(u)
+		apptest.Equal(t, "new after dismissal", record(), !exists)
 	}
 }
 
 func TestRecordConflict_PreventsRelease(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t))
-	u.call = func() error {
-		u.must(errOf(u.Control().RecordConflict(t.Context(), u.id, "audit", "the provider has a charge")))
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	u.Call = func() error {
+		u.Must(apptest.ErrOf(u.Control().RecordConflict(t.Context(), u.ID, "audit", "the provider has a charge")))
 		return retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
 	}
-	u.wantUnknown(u.do())
+	u.WantUnknown(u.Do())
+}
+
+func TestAudit_RejectsIncompleteEntries(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	for _, actor := range []string{"", "\xff", strings.Repeat("a", 201)} {
+		dismiss := admin.Command{Kind: admin.Dismiss, Targets: []string{"op_1"}, Actor: actor, Reason: "refunded"}
+		a.WantInvalid(apptest.ErrOf(admin.New(a.Client).Submit(t.Context(), dismiss)))
+	}
+	for _, args := range [][3]string{{"", "ann", "twice"}, {"op_1", "", "twice"}, {"op_1", "ann", ""}} {
+		a.WantInvalid(apptest.ErrOf(a.Control().RecordConflict(t.Context(), retrytype.ID(args[0]), args[1], args[2])))
+	}
 }

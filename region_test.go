@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -21,87 +22,87 @@ func inRegion(name string, keys store.DB) func(*retryproof.Config) {
 
 func TestRegion_KeysFromBeforeStayValid(t *testing.T) {
 	t.Parallel()
-	before := newApp(t)
-	after := before.replica(inRegion("east", memory.New()))
+	before := apptest.NewApp(t)
+	after := before.Replica(inRegion("east", memory.New()))
 
 	runs, report := 0, retrytype.Scope{Endpoint: "report", Key: "k"}
-	for _, a := range []*app{before, after} {
+	for _, a := range []*apptest.App{before, after} {
 		_, err := retryproof.Once(t.Context(), a.Client, report, 1, func(context.Context, store.DB) (int, error) {
 			runs++
 			return runs, nil
 		})
-		a.must(err)
+		a.Must(err)
 	}
-	equal(t, "runs", runs, 1)
+	apptest.Equal(t, "runs", runs, 1)
 
-	first, second := newTopUp(before), newTopUp(after)
-	first.must(first.do())
-	second.must(second.do())
-	equal(t, "calls after the change", len(second.keys), 0)
-	second.must(errOf(after.Record(t.Context(), second.op.ID(scope))))
+	first, second := apptest.NewTopUp(before), apptest.NewTopUp(after)
+	first.Must(first.Do())
+	second.Must(second.Do())
+	apptest.Equal(t, "calls after the change", len(second.Keys), 0)
+	second.Must(apptest.ErrOf(after.Record(t.Context(), second.Op.ID(apptest.Scope))))
 }
 
 // A request that is lost in one Region may run again in another, and publish the same event.
 func TestRegion_EventHasOneIdentity(t *testing.T) {
 	t.Parallel()
 	keys := memory.New()
-	east := newApp(t, inRegion("east", keys))
-	west := east.replica(inRegion("west", keys))
+	east := apptest.NewApp(t, inRegion("east", keys))
+	west := east.Replica(inRegion("west", keys))
 
 	var scopes []retrytype.Scope
-	for _, a := range []*app{east, west} {
-		a.must(a.Subscribe("mail", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+	for _, a := range []*apptest.App{east, west} {
+		a.Must(a.Subscribe("mail", func(_ context.Context, _ store.DB, m retryproof.Message) error {
 			scopes = append(scopes, m.Scope())
-			equal(t, "Message.Service", m.Service, "shop")
+			apptest.Equal(t, "Message.Service", m.Service, "shop")
 			return nil
 		}))
-		a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		a.Must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
 			return a.Publish(ctx, tx, retryproof.Event{ID: "order-1"})
 		}))
 
 		for range 2 {
 			for _, task := range a.Tasks() {
-				a.must(errOf(task.RunOnce(t.Context())))
+				a.Must(apptest.ErrOf(task.RunOnce(t.Context())))
 			}
 		}
 	}
 
-	equal(t, "messages handled", len(scopes), 1)
-	equal(t, "endpoint", scopes[0].Endpoint, "subscription shop/mail")
+	apptest.Equal(t, "messages handled", len(scopes), 1)
+	apptest.Equal(t, "endpoint", scopes[0].Endpoint, "subscription shop/mail")
 }
 
 func TestNew_RejectsMalformedRegion(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"shop@", "@east", "shop@east@west", "shop@east/1"} {
 		_, err := retryproof.New(memory.New(), retryproof.Config{Service: service, KeyStore: memory.New(), Topology: retryproof.TopologyConfig{StrongClaims: true}})
-		equal(t, service, retrytype.CodeOf(err), retrytype.CodeInvalid)
+		apptest.Equal(t, service, retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }
 
 func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
 	t.Parallel()
-	for name, leave := range map[string]func(*app, context.Context, store.DB) error{
-		"event": func(a *app, ctx context.Context, tx store.DB) error {
+	for name, leave := range map[string]func(*apptest.App, context.Context, store.DB) error{
+		"event": func(a *apptest.App, ctx context.Context, tx store.DB) error {
 			return a.Publish(ctx, tx, retryproof.Event{ID: "order-1"})
 		},
-		"operation": func(a *app, ctx context.Context, tx store.DB) error {
-			return counted(a, "mail", new(1), intOperation{}).Start(ctx, tx, retrytype.Scope{Key: "k"}, 1)
+		"operation": func(a *apptest.App, ctx context.Context, tx store.DB) error {
+			return apptest.Counted(a, "mail", new(1), apptest.IntOperation{}).Start(ctx, tx, retrytype.Scope{Key: "k"}, 1)
 		},
 	} {
-		before := newApp(t)
-		before.must(before.Subscribe("ship", func(context.Context, store.DB, retryproof.Message) error { return nil }))
-		before.must(before.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return leave(before, ctx, tx) }))
+		before := apptest.NewApp(t)
+		before.Must(before.Subscribe("ship", func(context.Context, store.DB, retryproof.Message) error { return nil }))
+		before.Must(before.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return leave(before, ctx, tx) }))
 
-		after := before.replica(inRegion("east", memory.New()))
-		equal(t, name+": request", retrytype.CodeOf(onceReturning(after, 1, 1)), retrytype.CodeUnavailable)
-		equal(t, name+": background work", retrytype.CodeOf(errOf(after.step("admin"))), retrytype.CodeUnavailable)
+		after := before.Replica(inRegion("east", memory.New()))
+		apptest.Equal(t, name+": request", retrytype.CodeOf(apptest.OnceReturning(after, 1, 1)), retrytype.CodeUnavailable)
+		apptest.Equal(t, name+": background work", retrytype.CodeOf(apptest.ErrOf(after.Step("admin"))), retrytype.CodeUnavailable)
 
 		for range 2 {
 			for _, task := range before.Tasks() {
-				before.must(errOf(task.RunOnce(t.Context())))
+				before.Must(apptest.ErrOf(task.RunOnce(t.Context())))
 			}
 		}
-		after.must(onceReturning(after, 1, 1))
+		after.Must(apptest.OnceReturning(after, 1, 1))
 	}
 }
 
@@ -109,16 +110,16 @@ func TestRegion_FirstStartWaitsForUnfinishedWork(t *testing.T) {
 func TestRegion_RestoreDoesNotTakeLagForLoss(t *testing.T) {
 	t.Parallel()
 	keys := memory.New()
-	east := newTopUp(newApp(t, inRegion("east", keys)))
-	east.must(east.do())
+	east := apptest.NewTopUp(apptest.NewApp(t, inRegion("east", keys)))
+	east.Must(east.Do())
 
-	calledAt := start.Add(-time.Minute)
+	calledAt := apptest.Epoch.Add(-time.Minute)
 	for name, own := range map[string]bool{"west": false, "east": true} {
-		u := newTopUp(newApp(t, inRegion(name, keys)))
-		rebuilt, err := u.op.Restore(t.Context(), scope, 10, calledAt)
-		u.must(err)
-		equal(t, name+" has rebuilt it", rebuilt, own)
-		equal(t, name+" has recorded a loss", u.op.MayHaveLost(calledAt), own)
+		u := apptest.NewTopUp(apptest.NewApp(t, inRegion(name, keys)))
+		rebuilt, err := u.Op.Restore(t.Context(), apptest.Scope, 10, calledAt)
+		u.Must(err)
+		apptest.Equal(t, name+" has rebuilt it", rebuilt, own)
+		apptest.Equal(t, name+" has recorded a loss", u.Op.MayHaveLost(calledAt), own)
 	}
 }
 
@@ -126,13 +127,13 @@ func TestRegion_RestoreDoesNotTakeLagForLoss(t *testing.T) {
 func TestRegion_RestoreLeavesStaleRecordToItsRegion(t *testing.T) {
 	t.Parallel()
 	keys := memory.New()
-	a := newApp(t, inRegion("east", keys))
-	east, west := newTopUp(a), newTopUp(a.replica(inRegion("west", keys)))
-	a.must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return east.op.Start(ctx, tx, scope, 10) }))
+	a := apptest.NewApp(t, inRegion("east", keys))
+	east, west := apptest.NewTopUp(a), apptest.NewTopUp(a.Replica(inRegion("west", keys)))
+	a.Must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error { return east.Op.Start(ctx, tx, apptest.Scope, 10) }))
 
-	calledAt := start.Add(-time.Minute)
-	a.must(errOf(west.op.Restore(t.Context(), scope, 10, calledAt)))
-	equal(t, "west has recorded a loss", west.op.MayHaveLost(calledAt), false)
-	a.must(errOf(east.op.Restore(t.Context(), scope, 10, calledAt)))
-	equal(t, "east has recorded a loss", east.op.MayHaveLost(calledAt), true)
+	calledAt := apptest.Epoch.Add(-time.Minute)
+	a.Must(apptest.ErrOf(west.Op.Restore(t.Context(), apptest.Scope, 10, calledAt)))
+	apptest.Equal(t, "west has recorded a loss", west.Op.MayHaveLost(calledAt), false)
+	a.Must(apptest.ErrOf(east.Op.Restore(t.Context(), apptest.Scope, 10, calledAt)))
+	apptest.Equal(t, "east has recorded a loss", east.Op.MayHaveLost(calledAt), true)
 }

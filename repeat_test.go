@@ -10,39 +10,40 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 func TestDefine_RequiresValidRepeat(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	define := func(repeat retryproof.Repeat) error {
 		call := func(context.Context, string, string) (string, error) { return "", nil }
-		return errOf(retryproof.Define(a.Client, "mail", mailOperation{Call: call, Repeat: repeat}))
+		return apptest.ErrOf(retryproof.Define(a.Client, "mail", apptest.MailOperation{Call: call, Repeat: repeat}))
 	}
 
-	a.wantInvalid(define(retryproof.Repeat{}), "Within", "UpTo", "Never")
-	a.wantInvalid(define(retryproof.Within(0)), "Within")
-	a.wantInvalid(define(retryproof.UpTo(1)), "UpTo")
+	a.WantInvalid(define(retryproof.Repeat{}), "Within", "UpTo", "Never")
+	a.WantInvalid(define(retryproof.Within(0)), "Within")
+	a.WantInvalid(define(retryproof.UpTo(1)), "UpTo")
 }
 
 func TestNever_MakesNoIdleAttempts(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t))
-	m.send = func() error { return errBoom }
-	m.must(m.start("ann"))
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Send = func() error { return apptest.ErrBoom }
+	m.Must(m.Start("ann"))
 	for range 3 {
-		m.after(time.Hour, 1, retrytype.StateUnknown)
+		m.After(time.Hour, 1, retrytype.StateUnknown)
 	}
 
-	record, err := m.op.Get(t.Context(), m.op.ID(scope))
-	m.must(err)
-	equal(t, "attempts", record.Attempts, 1)
-	equal(t, "has a reason", record.Reason != "", true)
-	m.wantEvent("operation stuck")
-	m.wantLog("last_error=" + errBoom.Error())
-	m.wantError(m.op.RetryNow(t.Context(), record.ID, "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
+	record, err := m.Op.Get(t.Context(), m.Op.ID(apptest.Scope))
+	m.Must(err)
+	apptest.Equal(t, "attempts", record.Attempts, 1)
+	apptest.Equal(t, "has a reason", record.Reason != "", true)
+	m.WantEvent("operation stuck")
+	m.WantLog("last_error=" + apptest.ErrBoom.Error())
+	m.WantError(m.Op.RetryNow(t.Context(), record.ID, "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
 }
 
 func TestUpTo_OutageSparesLastCalls(t *testing.T) {
@@ -52,12 +53,12 @@ func TestUpTo_OutageSparesLastCalls(t *testing.T) {
 		var mu sync.Mutex
 		sent, upAt := map[string]int{}, time.Now().Add(5*time.Minute)
 
-		a := newApp(t, func(c *retryproof.Config) { c.Clock = clock.System() })
-		m := newMailer(a, func(op *mailOperation) {
+		a := apptest.NewApp(t, func(c *retryproof.Config) { c.Clock = clock.System() })
+		m := apptest.NewMailer(a, func(op *apptest.MailOperation) {
 			op.Repeat = retryproof.UpTo(2)
 			op.Call = func(_ context.Context, _, to string) (string, error) {
 				if time.Now().Before(upAt) {
-					return "", errBoom
+					return "", apptest.ErrBoom
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -68,7 +69,7 @@ func TestUpTo_OutageSparesLastCalls(t *testing.T) {
 		go func() { _ = m.Client.Run(t.Context()) }()
 
 		for i := range emails {
-			_, _ = m.op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, fmt.Sprint(i))
+			_, _ = m.Op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, fmt.Sprint(i))
 		}
 		time.Sleep(15 * time.Minute)
 
@@ -89,80 +90,80 @@ func TestWithin_FailureOfRepeatNeedsEvidence(t *testing.T) {
 		want      retrytype.State
 	}{
 		"the lookup finds the charge":  {reference: "ch_1", want: retrytype.StateSucceeded},
-		"the lookup is down":           {lookupErr: errBoom, after: 10 * time.Minute, want: retrytype.StateUnknown},
+		"the lookup is down":           {lookupErr: apptest.ErrBoom, after: 10 * time.Minute, want: retrytype.StateUnknown},
 		"the search may lag":           {lookupErr: retryproof.ErrNotFound, want: retrytype.StateUnknown},
 		"still not found much later":   {lookupErr: retryproof.ErrNotFound, after: 10 * time.Minute, want: retrytype.StateFailed},
-		"the provider names a decline": {reference: "ch_1", lookupErr: errBoom, want: retrytype.StateFailed},
+		"the provider names a decline": {reference: "ch_1", lookupErr: apptest.ErrBoom, want: retrytype.StateFailed},
 	}
 	for name, tt := range tests {
-		u := newTopUp(newApp(t))
-		u.wantUnknown(u.doWith(errBoom))
+		u := apptest.NewTopUp(apptest.NewApp(t))
+		u.WantUnknown(u.DoWith(apptest.ErrBoom))
 
-		u.lookupErr = tt.lookupErr
-		u.call = func() error { return &retryproof.Failure{Code: "409", Reference: tt.reference} }
-		u.clock.Advance(tt.after)
-		u.must(errOf(u.step("recover:top-up")))
+		u.LookupErr = tt.lookupErr
+		u.Call = func() error { return &retryproof.Failure{Code: "409", Reference: tt.reference} }
+		u.Clock.Advance(tt.after)
+		u.Must(apptest.ErrOf(u.Step("recover:top-up")))
 
-		record, err := u.op.Get(t.Context(), u.id)
-		u.must(err)
-		equal(t, name, record.State, tt.want)
+		record, err := u.Op.Get(t.Context(), u.ID)
+		u.Must(err)
+		apptest.Equal(t, name, record.State, tt.want)
 	}
 }
 
 // The first call is old, but the provider is still working on the second when it rejects the third.
 func TestWithin_RejectionWaitsForARecentRepeat(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) {
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
 		op.Repeat = retryproof.Within(time.Hour)
 		op.Lookup = func(context.Context, string, string) (string, error) { return "", retryproof.ErrNotFound }
 	})
-	m.send = func() error { return context.DeadlineExceeded }
-	m.must(m.start("ann"))
-	m.after(0, 1, retrytype.StateUnknown)
-	m.after(10*time.Minute, 2, retrytype.StateUnknown)
+	m.Send = func() error { return context.DeadlineExceeded }
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateUnknown)
+	m.After(10*time.Minute, 2, retrytype.StateUnknown)
 
-	m.send = func() error { return &retryproof.Failure{Code: "409"} }
-	m.after(10*time.Second, 3, retrytype.StateUnknown)
-	m.after(45*time.Second, 4, retrytype.StateUnknown)
-	m.after(45*time.Second, 5, retrytype.StateFailed)
+	m.Send = func() error { return &retryproof.Failure{Code: "409"} }
+	m.After(10*time.Second, 3, retrytype.StateUnknown)
+	m.After(45*time.Second, 4, retrytype.StateUnknown)
+	m.After(45*time.Second, 5, retrytype.StateFailed)
 }
 
 func TestDo_KeepsReplyUntilDatabaseTakesIt(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t), neverRepeat, func(op *topUpOperation) { op.Lookup = nil })
-	u.db.on("operation.transition", func(func() error) error { return store.Unavailable(errBoom) })
-	u.wantUnknown(u.do())
+	u := apptest.NewTopUp(apptest.NewApp(t), apptest.NeverRepeat, func(op *apptest.TopUpOperation) { op.Lookup = nil })
+	u.Database.On("operation.transition", func(func() error) error { return store.Unavailable(apptest.ErrBoom) })
+	u.WantUnknown(u.Do())
 
-	u.recoverAfter(time.Hour, 0)
-	u.wantStep("results:top-up", 1)
-	u.wantSucceeded(1)
+	u.RecoverAfter(time.Hour, 0)
+	u.WantStep("results:top-up", 1)
+	u.WantSucceeded(1)
 }
 
 func TestVersion_AddedHooksLeaveOlderRequestsAlone(t *testing.T) {
 	t.Parallel()
-	old := newTopUp(newApp(t), func(op *topUpOperation) { op.Prepare, op.Abort = nil, nil })
-	old.wantUnknown(old.doWith(errBoom))
+	old := apptest.NewTopUp(apptest.NewApp(t), func(op *apptest.TopUpOperation) { op.Prepare, op.Abort = nil, nil })
+	old.WantUnknown(old.DoWith(apptest.ErrBoom))
 
-	undeclared := newTopUp(old.replica())
-	undeclared.recoverAfter(time.Minute, 0)
-	undeclared.wantEvent("operation stuck")
-	equal(t, "resolved", undeclared.resolveAs(retrytype.StateFailed) == nil, false)
-	equal(t, "calls", len(undeclared.keys), 0)
-	old.wantBalance("reserved", 0)
+	undeclared := apptest.NewTopUp(old.Replica())
+	undeclared.RecoverAfter(time.Minute, 0)
+	undeclared.WantEvent("operation stuck")
+	apptest.Equal(t, "resolved", undeclared.ResolveAs(retrytype.StateFailed) == nil, false)
+	apptest.Equal(t, "calls", len(undeclared.Keys), 0)
+	old.WantBalance("reserved", 0)
 
-	declared := newTopUp(old.replica(), func(op *topUpOperation) { op.Version, op.OtherVersions = 1, []int{0} })
-	declared.recoverAfter(5*time.Minute, 1)
+	declared := apptest.NewTopUp(old.Replica(), func(op *apptest.TopUpOperation) { op.Version, op.OtherVersions = 1, []int{0} })
+	declared.RecoverAfter(5*time.Minute, 1)
 }
 
 func TestUpTo_FailureOfCopyIsFinalOnlyIfConclusive(t *testing.T) {
 	t.Parallel()
 	for conclusive, want := range map[bool]retrytype.State{false: retrytype.StateUnknown, true: retrytype.StateFailed} {
-		m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.UpTo(2) })
-		m.send = func() error { return errBoom }
-		m.must(m.start("ann"))
-		m.after(time.Hour, 1, retrytype.StateUnknown)
+		m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.UpTo(2) })
+		m.Send = func() error { return apptest.ErrBoom }
+		m.Must(m.Start("ann"))
+		m.After(time.Hour, 1, retrytype.StateUnknown)
 
-		m.send = func() error { return &retryproof.Failure{Code: "bounced", Conclusive: conclusive} }
-		m.after(time.Hour, 2, want)
+		m.Send = func() error { return &retryproof.Failure{Code: "bounced", Conclusive: conclusive} }
+		m.After(time.Hour, 2, want)
 	}
 }

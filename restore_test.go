@@ -6,59 +6,60 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-func (u *topUp) wantRestored(createdAt time.Time, want bool) {
+func wantRestored(u *apptest.TopUp, createdAt time.Time, want bool) {
 	u.Helper()
-	restored, err := u.op.Restore(u.Context(), scope, 10, createdAt)
-	u.must(err)
-	equal(u, "restored", restored, want)
+	restored, err := u.Op.Restore(u.Context(), apptest.Scope, 10, createdAt)
+	u.Must(err)
+	apptest.Equal(u, "restored", restored, want)
 }
 
 func TestRestore_PreparesOnceAndMakesNoCall(t *testing.T) {
 	t.Parallel()
-	eachKeyStore(t, func(a *app) {
-		u := newTopUp(a)
-		u.wantRestored(start, true)
-		u.wantRestored(start, false)
-		u.wantBalance("reserved", 10)
+	eachKeyStore(t, func(a *apptest.App) {
+		u := apptest.NewTopUp(a)
+		wantRestored(u, apptest.Epoch, true)
+		wantRestored(u, apptest.Epoch, false)
+		u.WantBalance("reserved", 10)
 
 		report := retryproof.Report[string]{Source: "reconciliation", Reply: "ch_1"}
-		u.must(errOf(u.op.Report(u.Context(), u.id, report)))
-		u.wantRestored(start, false)
-		u.wantSucceeded(0)
+		u.Must(apptest.ErrOf(u.Op.Report(u.Context(), u.ID, report)))
+		wantRestored(u, apptest.Epoch, false)
+		u.WantSucceeded(0)
 	})
 }
 
 func TestRestore_ExpiredProviderKeyIsNeverSent(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t))
-	u.wantRestored(start.Add(-2*time.Hour), true)
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	wantRestored(u, apptest.Epoch.Add(-2*time.Hour), true)
 
-	u.lookupErr = nil
-	u.recoverAfter(time.Minute, 1)
-	u.wantSucceeded(0)
+	u.LookupErr = nil
+	u.RecoverAfter(time.Minute, 1)
+	u.WantSucceeded(0)
 }
 
 func TestRestore_ErrorLeavesNoRecord(t *testing.T) {
 	t.Parallel()
-	u := newTopUp(newApp(t), func(op *topUpOperation) {
-		op.Prepare = func(context.Context, store.DB, int) error { return errBoom }
+	u := apptest.NewTopUp(apptest.NewApp(t), func(op *apptest.TopUpOperation) {
+		op.Prepare = func(context.Context, store.DB, int) error { return apptest.ErrBoom }
 	})
 
-	err := errOf(u.op.Restore(u.Context(), retrytype.Scope{}, 10, start))
-	u.wantError(err, retrytype.NotDone, retrytype.CodeKeyMissing)
-	u.wantInvalid(errOf(u.op.Restore(u.Context(), scope, 10, time.Time{})))
-	equal(t, "error", errOf(u.op.Restore(u.Context(), scope, 10, start)), errBoom)
-	u.wantError(errOf(u.op.Get(u.Context(), u.id)), retrytype.NotDone, retrytype.CodeNotFound)
+	err := apptest.ErrOf(u.Op.Restore(u.Context(), retrytype.Scope{}, 10, apptest.Epoch))
+	u.WantError(err, retrytype.NotDone, retrytype.CodeKeyMissing)
+	u.WantInvalid(apptest.ErrOf(u.Op.Restore(u.Context(), apptest.Scope, 10, time.Time{})))
+	apptest.Equal(t, "error", apptest.ErrOf(u.Op.Restore(u.Context(), apptest.Scope, 10, apptest.Epoch)), apptest.ErrBoom)
+	u.WantError(apptest.ErrOf(u.Op.Get(u.Context(), u.ID)), retrytype.NotDone, retrytype.CodeNotFound)
 }
 
 func TestRequireCheck_HoldsRequestsAndNeverRepeatsAnOlderCall(t *testing.T) {
 	t.Parallel()
-	m := newMailer(newApp(t), func(op *mailOperation) { op.Repeat = retryproof.Within(month) })
-	m.db.timeline.Store(1)
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.Within(apptest.Month) })
+	m.Database.Timeline.Store(1)
 	var failure error
 	var losses int
 	m.RequireCheck(func(_ context.Context, lost bool) error {
@@ -68,22 +69,22 @@ func TestRequireCheck_HoldsRequestsAndNeverRepeatsAnOlderCall(t *testing.T) {
 		return failure
 	})
 
-	m.send = func() error { return errBoom }
-	m.wantError(errOf(m.op.Do(t.Context(), scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
-	m.send = func() error { return nil }
-	m.db.timeline.Add(1)
+	m.Send = func() error { return apptest.ErrBoom }
+	m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
+	m.Send = func() error { return nil }
+	m.Database.Timeline.Add(1)
 
 	// The check waits for the calls in flight, and then has to succeed.
 	other := retrytype.Scope{Caller: "bob", Key: "k2"}
-	for _, failure = range []error{nil, errBoom} {
-		m.wantError(errOf(m.op.Do(t.Context(), other, "bob")), retrytype.Unknown, retrytype.CodeUnavailable)
-		_, _, err := m.op.Void(t.Context(), other)
-		m.wantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
-		m.clock.Advance(time.Minute)
+	for _, failure = range []error{nil, apptest.ErrBoom} {
+		m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), other, "bob")), retrytype.Unknown, retrytype.CodeUnavailable)
+		_, _, err := m.Op.Void(t.Context(), other)
+		m.WantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
+		m.Clock.Advance(time.Minute)
 	}
 
 	failure = nil
-	m.after(time.Minute, 1, retrytype.StateUnknown)
-	m.must(errOf(m.op.Do(t.Context(), other, "bob")))
-	equal(t, "checks after a loss", losses, 1)
+	m.After(time.Minute, 1, retrytype.StateUnknown)
+	m.Must(apptest.ErrOf(m.Op.Do(t.Context(), other, "bob")))
+	apptest.Equal(t, "checks after a loss", losses, 1)
 }

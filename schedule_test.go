@@ -3,9 +3,9 @@ package retryproof_test
 import (
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 )
 
 func TestDaily_HasOneTimePerDayWhenClocksChange(t *testing.T) {
@@ -32,10 +32,10 @@ func TestDaily_HasOneTimePerDayWhenClocksChange(t *testing.T) {
 		due := time.Date(2025, time.December, 31, 12, 0, 0, 0, loc)
 		for day := 1; day <= 365; day++ {
 			due = schedule.Next(due.UTC())
-			equal(t, "day in "+c.zone, due.YearDay(), day)
+			apptest.Equal(t, "day in "+c.zone, due.YearDay(), day)
 			found = found || due.Format(time.RFC3339) == c.want
 		}
-		equal(t, "has "+c.want, found, true)
+		apptest.Equal(t, "has "+c.want, found, true)
 	}
 }
 
@@ -43,6 +43,6 @@ func TestInterval_IsAligned(t *testing.T) {
 	t.Parallel()
 	schedule := retryproof.Interval(15 * time.Minute)
 	for _, offset := range []time.Duration{0, 1, 14 * time.Minute} {
-		equal(t, "next", schedule.Next(start.Add(offset)), start.Add(15*time.Minute))
+		apptest.Equal(t, "next", schedule.Next(apptest.Epoch.Add(offset)), apptest.Epoch.Add(15*time.Minute))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -45,7 +46,7 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := newMailer(newApp(t), func(op *mailOperation) {
+			m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
 				op.Repeat, op.SendsOnce = tt.repeat, tt.sendsOnce
 				op.Call = func(ctx context.Context, _, _ string) (_ string, err error) {
 					for _, url := range tt.sends {
@@ -63,10 +64,10 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 				}
 			})
 
-			_, err := m.op.Do(t.Context(), scope, "ann")
-			equal(t, "outcome", retrytype.OutcomeOf(err), tt.want)
-			_, _, err = m.op.Void(t.Context(), scope)
-			equal(t, "the key can be voided", retrytype.CodeOf(err) == retrytype.CodeVoid, tt.want == retrytype.NotDone)
+			_, err := m.Op.Do(t.Context(), apptest.Scope, "ann")
+			apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), tt.want)
+			_, _, err = m.Op.Void(t.Context(), apptest.Scope)
+			apptest.Equal(t, "the key can be voided", retrytype.CodeOf(err) == retrytype.CodeVoid, tt.want == retrytype.NotDone)
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	memoryqueue "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -159,32 +160,32 @@ func shardByTenant(c *retryproof.Config) {
 
 func TestShardKey_AppliesToEndpointsNamedLikeSubscriptions(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByTenant)
+	a := apptest.NewApp(t, shardByTenant)
 	renewal := retrytype.Scope{Endpoint: "subscription renewal", Caller: "acme/ann", Key: "k1"}
 
 	key, err := retryproof.Once(t.Context(), a.Client, renewal, 0, func(ctx context.Context, _ store.DB) (string, error) {
 		return core.ShardKey(ctx), nil
 	})
-	a.must(err)
-	equal(t, "shard key", key, "acme")
+	a.Must(err)
+	apptest.Equal(t, "shard key", key, "acme")
 }
 
 // The key becomes a header and the caller of Message.Scope, so the event would commit and then fail.
 func TestPublish_RejectsShardKeyThatMessagesCannotCarry(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByTenant)
+	a := apptest.NewApp(t, shardByTenant)
 	for _, key := range []string{"", "ann ", "a\nb", "\xff"} {
 		err := a.Transact(retryproof.WithShardKey(t.Context(), key), func(ctx context.Context, tx store.DB) error {
 			return a.Publish(ctx, tx, retryproof.Event{})
 		})
-		equal(t, key, retrytype.OutcomeOf(err), retrytype.NotDone)
+		apptest.Equal(t, key, retrytype.OutcomeOf(err), retrytype.NotDone)
 	}
 }
 
 // On a sharded database, a transaction without a shard key cannot publish.
 func TestShardKey_AppliesToRequestsWithoutIdempotencyKey(t *testing.T) {
 	t.Parallel()
-	a, key := newApp(t, shardByTenant), ""
+	a, key := apptest.NewApp(t, shardByTenant), ""
 	keys := idempotency.New(a.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "acme/ann", nil }})
 	route := keys.Tx(func(_ http.ResponseWriter, r *http.Request, _ store.DB) error {
 		key = core.ShardKey(r.Context())
@@ -192,7 +193,7 @@ func TestShardKey_AppliesToRequestsWithoutIdempotencyKey(t *testing.T) {
 	}, idempotency.OptionalKey())
 
 	route.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders", nil))
-	equal(t, "shard key", key, "acme")
+	apptest.Equal(t, "shard key", key, "acme")
 }
 
 // oneShardDown cannot renew a lease without a shard key, because that would search every shard.
@@ -200,7 +201,7 @@ type oneShardDown struct{ *memory.Store }
 
 func (db oneShardDown) Update(ctx context.Context, op store.Op) error {
 	if op.Name == "operation.renew" && core.ShardKey(ctx) == "" {
-		return store.Unavailable(errBoom)
+		return store.Unavailable(apptest.ErrBoom)
 	}
 	return db.Store.Update(ctx, op)
 }
@@ -232,90 +233,90 @@ func TestShardKey_LongCallKeepsLeaseWhileAnotherShardIsDown(t *testing.T) {
 		t.Cleanup(running.Wait)
 		synctest.Wait()
 
-		_, err = export.Do(t.Context(), scope, 0)
-		equal(t, "error", err, nil)
-		equal(t, "calls", calls.Load(), 1)
+		_, err = export.Do(t.Context(), apptest.Scope, 0)
+		apptest.Equal(t, "error", err, nil)
+		apptest.Equal(t, "calls", calls.Load(), 1)
 	})
 }
 
 // Applying Config.Topology.ShardKey to a message's scope would map the key a second time.
 func TestShardKey_OfMessageAppliesInRegion(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByTenant, func(c *retryproof.Config) {
+	a := apptest.NewApp(t, shardByTenant, func(c *retryproof.Config) {
 		c.Service, c.KeyStore, c.Topology.StrongClaims = "shop@r1", memory.New(), true
 	})
 
 	var key string
-	a.must(a.Subscribe("receipts", func(ctx context.Context, _ store.DB, _ retryproof.Message) error {
+	a.Must(a.Subscribe("receipts", func(ctx context.Context, _ store.DB, _ retryproof.Message) error {
 		key = core.ShardKey(ctx)
 		return nil
 	}, retryproof.ShardByHeader("payee")))
 
-	a.publishAs("bob", retryproof.Event{Headers: map[string]string{"payee": "acme/ann"}})
-	a.drain()
-	equal(t, "shard key", key, "acme/ann")
+	publishAs(a, "bob", retryproof.Event{Headers: map[string]string{"payee": "acme/ann"}})
+	a.Drain()
+	apptest.Equal(t, "shard key", key, "acme/ann")
 }
 
-func (a *app) publishAs(key string, events ...retryproof.Event) {
+func publishAs(a *apptest.App, key string, events ...retryproof.Event) {
 	a.Helper()
-	a.must(a.Transact(retryproof.WithShardKey(a.Context(), key), func(ctx context.Context, tx store.DB) error {
+	a.Must(a.Transact(retryproof.WithShardKey(a.Context(), key), func(ctx context.Context, tx store.DB) error {
 		return a.Publish(ctx, tx, events...)
 	}))
 }
 
 func TestShardKey_ChangedRuleStopsRelease(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	rejected := func(rule retryproof.ShardRule, opts ...retryproof.SubscribeOption) bool {
-		b := a.replica(func(c *retryproof.Config) { c.Topology.ShardKey = rule })
-		b.must(b.Subscribe("payouts", func(context.Context, store.DB, retryproof.Message) error { return nil }, opts...))
-		_, err := retryproof.Once(t.Context(), b.Client, scope, 0, func(context.Context, store.DB) (int, error) { return 0, nil })
+		b := a.Replica(func(c *retryproof.Config) { c.Topology.ShardKey = rule })
+		b.Must(b.Subscribe("payouts", func(context.Context, store.DB, retryproof.Message) error { return nil }, opts...))
+		_, err := retryproof.Once(t.Context(), b.Client, apptest.Scope, 0, func(context.Context, store.DB) (int, error) { return 0, nil })
 		return errors.Is(err, retryproof.ErrUnsafeRelease)
 	}
 	tenant, payee := retryproof.ShardByCallerUpTo("#"), retryproof.ShardByJSONField("payee", "id")
 
-	equal(t, "first release", rejected(tenant, payee), false)
-	equal(t, "other separator", rejected(retryproof.ShardByCallerUpTo("|"), payee), true)
-	equal(t, "whole caller", rejected(retryproof.ShardByCaller(), payee), true)
-	equal(t, "no rule", rejected(retryproof.ShardRule{}), true)
-	equal(t, "other field", rejected(tenant, retryproof.ShardByJSONField("payee.id")), true)
-	equal(t, "default header", rejected(tenant), true)
-	equal(t, "rollback", rejected(tenant, payee), false)
+	apptest.Equal(t, "first release", rejected(tenant, payee), false)
+	apptest.Equal(t, "other separator", rejected(retryproof.ShardByCallerUpTo("|"), payee), true)
+	apptest.Equal(t, "whole caller", rejected(retryproof.ShardByCaller(), payee), true)
+	apptest.Equal(t, "no rule", rejected(retryproof.ShardRule{}), true)
+	apptest.Equal(t, "other field", rejected(tenant, retryproof.ShardByJSONField("payee.id")), true)
+	apptest.Equal(t, "default header", rejected(tenant), true)
+	apptest.Equal(t, "rollback", rejected(tenant, payee), false)
 }
 
 func TestShardByJSONField_DeadLettersMessagesWithoutKey(t *testing.T) {
 	t.Parallel()
-	a := newApp(t, shardByTenant)
-	a.must(a.Subscribe("payouts", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
-		return credit(ctx, tx, core.ShardKey(ctx), 1)
+	a := apptest.NewApp(t, shardByTenant)
+	a.Must(a.Subscribe("payouts", func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+		return apptest.Credit(ctx, tx, core.ShardKey(ctx), 1)
 	}, retryproof.ShardByJSONField("payee", "id")))
 
 	// The last has the ID and the key of the one before it, so it alone is a duplicate.
 	for _, id := range []string{`"bob"`, `9007199254740993`, `"9007199254740993"`} {
-		a.publishAs("ann", retryproof.Event{ID: "1", Body: []byte(`{"payee": {"id": ` + id + ` }}`)})
+		publishAs(a, "ann", retryproof.Event{ID: "1", Body: []byte(`{"payee": {"id": ` + id + ` }}`)})
 	}
 	invalid := []string{`{}`, `null`, `{"id": null}`, `{"id": ""}`, `{"id": 1e3}`, `{"id": "a\n"}`, `{"id": [1]}`, `{`}
 	for _, payee := range invalid {
-		a.publishAs("ann", retryproof.Event{Body: []byte(`{"payee": ` + payee + `}`)})
+		publishAs(a, "ann", retryproof.Event{Body: []byte(`{"payee": ` + payee + `}`)})
 	}
-	a.drain()
+	a.Drain()
 
 	letters, err := a.Control().DeadLetters(t.Context(), "payouts", nil, 100)
-	a.must(err)
-	equal(t, "dead letters", len(letters), len(invalid))
-	a.wantCreditedOnce("9007199254740993", "bob")
+	a.Must(err)
+	apptest.Equal(t, "dead letters", len(letters), len(invalid))
+	wantCreditedOnce(a, "9007199254740993", "bob")
 }
 
-func (a *app) wantCreditedOnce(names ...string) {
+func wantCreditedOnce(a *apptest.App, names ...string) {
 	a.Helper()
-	rows, err := accounts.Rows(a.Context(), a.db, store.List{Limit: 100})
-	a.must(err)
+	rows, err := apptest.Accounts.Rows(a.Context(), a.Database, store.List{Limit: 100})
+	a.Must(err)
 
 	var got []string
 	for _, row := range rows {
-		got = append(got, slices.Repeat([]string{row.name}, row.balance)...)
+		got = append(got, slices.Repeat([]string{row.Name}, row.Balance)...)
 	}
-	equal(a.T, "credits", strings.Join(got, ", "), strings.Join(names, ", "))
+	apptest.Equal(a.T, "credits", strings.Join(got, ", "), strings.Join(names, ", "))
 }
 
 // Ann's failing event must neither stand in for the others nor hold them back.
@@ -330,30 +331,30 @@ func TestPublish_IDsAndGroupsBelongToShardKey(t *testing.T) {
 					c.Queue = broker
 				}
 			}
-			publisher := newApp(t, connect, shardByTenant)
-			publisher.must(err)
-			subscriber := publisher.replica(connect, shardByTenant)
+			publisher := apptest.NewApp(t, connect, shardByTenant)
+			publisher.Must(err)
+			subscriber := publisher.Replica(connect, shardByTenant)
 			if path == "unsharded subscriber" {
-				subscriber = newApp(t, connect)
+				subscriber = apptest.NewApp(t, connect)
 			}
 
-			subscriber.must(subscriber.Subscribe("log", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+			subscriber.Must(subscriber.Subscribe("log", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
 				if string(m.Body) == "ann" {
-					return errBoom
+					return apptest.ErrBoom
 				}
-				return credit(ctx, tx, string(m.Body)+" "+m.Group+" "+m.ID, 1)
+				return apptest.Credit(ctx, tx, string(m.Body)+" "+m.Group+" "+m.ID, 1)
 			}))
 			for _, tenant := range []string{"ann", "bob", "cy", "bob"} {
-				publisher.publishAs(tenant, retryproof.Event{ID: "1", Group: "orders", Body: []byte(tenant)})
+				publishAs(publisher, tenant, retryproof.Event{ID: "1", Group: "orders", Body: []byte(tenant)})
 			}
 
 			var running sync.WaitGroup
 			t.Cleanup(running.Wait)
-			for _, a := range []*app{subscriber, publisher} {
+			for _, a := range []*apptest.App{subscriber, publisher} {
 				running.Go(func() { _ = a.Client.Run(t.Context()) })
 				time.Sleep(5 * time.Second)
 			}
-			subscriber.wantCreditedOnce("bob orders 1", "cy orders 1")
+			wantCreditedOnce(subscriber, "bob orders 1", "cy orders 1")
 		})
 	}
 }
@@ -378,6 +379,6 @@ func TestNew_RejectsUnsafeCombinations(t *testing.T) {
 	} {
 		shardByTenant(&tt.config)
 		_, err := retryproof.New(tt.db, tt.config)
-		equal(t, name, retrytype.CodeOf(err), retrytype.CodeInvalid)
+		apptest.Equal(t, name, retrytype.CodeOf(err), retrytype.CodeInvalid)
 	}
 }

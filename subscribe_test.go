@@ -16,174 +16,73 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/queue"
-	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-var (
-	errPermanent = retrytype.Reject(retrytype.CodePermanent, "malformed", nil)
-	errDown      = retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
-)
-
-type faultyQueue struct {
-	*queuememory.Queue
-	ackErr, nackErr, receiveErr error
-	delays                      []time.Duration // one per Nack
-}
-
-func (q *faultyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	if q.receiveErr != nil {
-		return nil, q.receiveErr
-	}
-	return q.Queue.Receive(ctx, name, limit, wait)
-}
-
-func (q *faultyQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
-	if q.ackErr != nil {
-		return false, q.ackErr
-	}
-	return q.Queue.Ack(ctx, ds...)
-}
-
-func (q *faultyQueue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
-	q.delays = append(q.delays, delay)
-	if q.nackErr != nil {
-		return q.nackErr
-	}
-	return q.Queue.Nack(ctx, d, delay)
-}
-
-// subscriber credits ann with 1 per message. Its queue does not deduplicate.
-type subscriber struct {
-	*app
-	queue *faultyQueue
-	last  retryproof.Message
-	onBad func(context.Context) error // runs after the credit, for messages with the body "bad"
-}
-
-func newQueueApp(t *testing.T, configure func(*queue.Features)) *subscriber {
-	t.Helper()
-	a, features := newApp(t), queuememory.SQSFIFO()
-	features.DedupWindow = time.Microsecond
-	configure(&features)
-	q, err := queuememory.New(a.clock, queuememory.Config{Features: &features})
-	a.must(err)
-
-	s := &subscriber{queue: &faultyQueue{Queue: q}}
-	s.app = a.replica(func(c *retryproof.Config) { c.Queue = s.queue })
-	return s
-}
-
-func newSubscriber(t *testing.T, onBad error, opts ...retryproof.SubscribeOption) *subscriber {
-	t.Helper()
-	s := newQueueApp(t, func(*queue.Features) {})
-	s.failWith(onBad)
-	s.must(s.Subscribe("billing", s.handle, opts...))
-	return s
-}
-
-func (s *subscriber) failWith(err error) { s.onBad = func(context.Context) error { return err } }
-
-func (s *subscriber) handle(ctx context.Context, tx store.DB, m retryproof.Message) error {
-	s.last = m
-	if err := credit(ctx, tx, "ann", 1); err != nil || string(m.Body) != "bad" {
-		return err
-	}
-	return s.onBad(ctx)
-}
-
-// send enqueues a message in the group named by the first byte of its ID.
-func (s *subscriber) send(id, body string) {
-	s.Helper()
-	s.clock.Advance(time.Microsecond)
-	s.must(s.queue.Send(s.Context(), queue.Message{ID: id, Group: id[:1], Body: []byte(body)}))
-}
-
-// consume handles all due messages and waits for the longest backoff, the given number of times.
-func (s *subscriber) consume(rounds int) {
-	for range rounds {
-		for n := 1; n > 0; {
-			n, _ = s.step("consume:billing")
-		}
-		s.clock.Advance(time.Minute)
-	}
-}
-
-func (s *subscriber) want(applied, queued, dead int) []control.DeadLetter {
-	s.Helper()
-	s.wantBalance("ann", applied)
-	equal(s, "queued", s.queue.Stats().Depth, queued)
-
-	letters, err := s.Control().DeadLetters(s.Context(), "billing", nil, 100)
-	if err != nil || len(letters) != dead {
-		s.Fatalf("got %+v, %v; want %d dead letters", letters, err, dead)
-	}
-	return letters
-}
-
 func TestSubscribe_AppliesAnyIDOncePerSubscription(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, nil)
+	s := apptest.NewSubscriber(t, nil)
 	ids := []string{"a", "a\x00", "a\xff", `"a\x00"`, strings.Repeat("x", 600), strings.Repeat("x", 601)}
 	for _, id := range slices.Concat(ids, ids) {
-		s.send(id, "")
+		s.Send(id, "")
 	}
-	s.consume(1)
-	s.want(len(ids), 0, 0)
-	s.wantEvent("inbox applied")
-	s.wantEvent("inbox duplicate")
-	equal(t, "log", s.log.String(), "")
+	s.Consume(1)
+	s.Want(len(ids), 0, 0)
+	s.WantEvent("inbox applied")
+	s.WantEvent("inbox duplicate")
+	apptest.Equal(t, "log", s.Logs.String(), "")
 
-	other := s.replica(asOtherService, func(c *retryproof.Config) { c.Queue = s.queue })
-	s.must(other.Subscribe("billing", s.handle))
-	other.wantStep("consume:billing", 0)
-	s.send("a", "")
-	other.wantStep("consume:billing", 1)
-	s.wantBalance("ann", len(ids)+1)
+	other := s.Replica(apptest.AsOtherService, func(c *retryproof.Config) { c.Queue = s.Queue })
+	s.Must(other.Subscribe("billing", s.Handle))
+	other.WantStep("consume:billing", 0)
+	s.Send("a", "")
+	other.WantStep("consume:billing", 1)
+	s.WantBalance("ann", len(ids)+1)
 }
 
 func TestSubscribe_DuplicateRestartsRetention(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, nil)
-	for _, age := range []time.Duration{month - time.Hour, month - time.Hour, month} {
-		s.send("a", "")
-		s.consume(1)
-		s.wantBalance("ann", 1)
-		s.clock.Advance(age)
-		s.wantStep("prune", int(age/month))
+	s := apptest.NewSubscriber(t, nil)
+	for _, age := range []time.Duration{apptest.Month - time.Hour, apptest.Month - time.Hour, apptest.Month} {
+		s.Send("a", "")
+		s.Consume(1)
+		s.WantBalance("ann", 1)
+		s.Clock.Advance(age)
+		s.WantStep("prune", int(age/apptest.Month))
 	}
 }
 
 func TestSubscribe_FailureRollsBackAndBacksOff(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, errBoom)
-	s.send("a1", "bad")
-	s.send("a2", "")
-	s.send("b1", "")
-	s.consume(8)
-	s.want(1, 2, 0)
-	equal(t, "delays", fmt.Sprint(s.queue.delays), "[1s 2s 4s 8s 16s 32s 1m0s 1m0s]")
+	s := apptest.NewSubscriber(t, apptest.ErrBoom)
+	s.Send("a1", "bad")
+	s.Send("a2", "")
+	s.Send("b1", "")
+	s.Consume(8)
+	s.Want(1, 2, 0)
+	apptest.Equal(t, "delays", fmt.Sprint(s.Queue.Delays), "[1s 2s 4s 8s 16s 32s 1m0s 1m0s]")
 
-	s.failWith(nil)
-	s.consume(1)
-	s.want(3, 0, 0)
+	s.FailWith(nil)
+	s.Consume(1)
+	s.Want(3, 0, 0)
 }
 
 func TestSubscribe_LostCommitAndAckApplyOnce(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, nil)
-	s.send("a", "")
-	s.db.loseAck("inbox.apply", false)
-	s.consume(1)
-	s.want(1, 1, 0)
+	s := apptest.NewSubscriber(t, nil)
+	s.Send("a", "")
+	s.Database.LoseAck("inbox.apply", false)
+	s.Consume(1)
+	s.Want(1, 1, 0)
 
-	s.queue.ackErr = errBoom
-	s.consume(1)
-	s.queue.ackErr = nil
-	s.consume(1)
-	s.want(1, 0, 0)
+	s.Queue.AckErr = apptest.ErrBoom
+	s.Consume(1)
+	s.Queue.AckErr = nil
+	s.Consume(1)
+	s.Want(1, 0, 0)
 }
 
 func TestSubscribe_DeadLetterPolicy(t *testing.T) {
@@ -194,102 +93,102 @@ func TestSubscribe_DeadLetterPolicy(t *testing.T) {
 		othersSucceed    bool
 		survives, deadBy int
 	}{
-		"permanent":         {errPermanent, false, 0, 1},
+		"permanent":         {apptest.ErrPermanent, false, 0, 1},
 		"invalid":           {store.Invalid("no amount"), false, 0, 1},
 		"unknown type":      {retryproof.ErrUnknownType, false, 19, 20},
-		"poison":            {errBoom, true, 19, 20},
-		"blocks all others": {errBoom, false, day, 2*day + 10},
-		"dependency down":   {errDown, true, day, 2*day + 10},
+		"poison":            {apptest.ErrBoom, true, 19, 20},
+		"blocks all others": {apptest.ErrBoom, false, day, 2*day + 10},
+		"dependency down":   {apptest.ErrDown, true, day, 2*day + 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSubscriber(t, test.err)
-			s.send("b", "")
-			s.consume(1)
-			s.send("a1", "bad")
-			s.send("a2", "")
-			s.clock.Advance(72 * time.Hour) // time without a consumer does not count
+			s := apptest.NewSubscriber(t, test.err)
+			s.Send("b", "")
+			s.Consume(1)
+			s.Send("a1", "bad")
+			s.Send("a2", "")
+			s.Clock.Advance(72 * time.Hour) // time without a consumer does not count
 
 			applied := 1
 			for round := range test.deadBy {
 				if round == test.survives {
-					s.want(applied, 2, 0)
+					s.Want(applied, 2, 0)
 				}
 				if test.othersSucceed {
-					s.send(fmt.Sprint("b", round), "")
+					s.Send(fmt.Sprint("b", round), "")
 					applied++
 				}
-				s.consume(1)
+				s.Consume(1)
 			}
-			s.want(applied+1, 0, 1)
-			s.wantLog("level=ERROR")
+			s.Want(applied+1, 0, 1)
+			s.WantLog("level=ERROR")
 		})
 	}
 }
 
 func TestSubscribe_PanicGoexitAndTimeoutAreFailures(t *testing.T) {
 	t.Parallel()
-	for reason, misbehave := range map[string]func(context.Context, *subscriber){
-		"subscribe_test.go": func(context.Context, *subscriber) { panic(strings.Repeat("x", 10_000)) },
-		"Goexit":            func(context.Context, *subscriber) { runtime.Goexit() },
-		"24s":               func(ctx context.Context, s *subscriber) { _ = s.clock.Sleep(ctx, time.Hour) },
-		"timeout":           func(_ context.Context, s *subscriber) { s.clock.Advance(40 * time.Second) },
+	for reason, misbehave := range map[string]func(context.Context, *apptest.Subscriber){
+		"subscribe_test.go": func(context.Context, *apptest.Subscriber) { panic(strings.Repeat("x", 10_000)) },
+		"Goexit":            func(context.Context, *apptest.Subscriber) { runtime.Goexit() },
+		"24s":               func(ctx context.Context, s *apptest.Subscriber) { _ = s.Clock.Sleep(ctx, time.Hour) },
+		"timeout":           func(_ context.Context, s *apptest.Subscriber) { s.Clock.Advance(40 * time.Second) },
 	} {
-		s := newSubscriber(t, errBoom, retryproof.WithMaxAttempts(2))
-		s.send("a", "bad")
-		_, _ = s.step("consume:billing")
-		s.send("b", "")
-		s.wantStep("consume:billing", 1)
+		s := apptest.NewSubscriber(t, apptest.ErrBoom, retryproof.WithMaxAttempts(2))
+		s.Send("a", "bad")
+		_, _ = s.Step("consume:billing")
+		s.Send("b", "")
+		s.WantStep("consume:billing", 1)
 
-		s.clock.Advance(time.Second)
-		s.onBad = func(ctx context.Context) error {
+		s.Clock.Advance(time.Second)
+		s.OnBad = func(ctx context.Context) error {
 			misbehave(ctx, s)
-			return errDown
+			return apptest.ErrDown
 		}
 
 		var worker sync.WaitGroup
-		worker.Go(func() { s.consume(2) })
+		worker.Go(func() { s.Consume(2) })
 		worker.Wait()
-		equal(t, "reason includes "+reason, strings.Contains(s.want(1, 0, 1)[0].Reason, reason), true)
+		apptest.Equal(t, "reason includes "+reason, strings.Contains(s.Want(1, 0, 1)[0].Reason, reason), true)
 	}
 }
 
 func TestRun_SlowHandlerKeepsItsDelivery(t *testing.T) {
-	eachRunningQueue(t, func(a *app) {
+	apptest.EachRunningQueue(t, func(a *apptest.App) {
 		var calls atomic.Int64
-		a.must(a.Subscribe("billing", sleeping(100*time.Second, &calls), retryproof.WithHandlerTimeout(2*time.Minute)))
-		a.must(a.publish(nil, retryproof.Event{}))
-		a.background()
-		a.pass(2 * time.Minute)
-		equal(a, "calls", calls.Load(), 1)
-		equal(a, "stats", a.stats(), control.Stats{})
+		a.Must(a.Subscribe("billing", apptest.Sleeping(100*time.Second, &calls), retryproof.WithHandlerTimeout(2*time.Minute)))
+		a.Must(a.PublishInTx(nil, retryproof.Event{}))
+		a.Background()
+		a.Pass(2 * time.Minute)
+		apptest.Equal(a, "calls", calls.Load(), 1)
+		apptest.Equal(a, "stats", a.Stats(), control.Stats{})
 	})
 }
 
 func TestSubscribe_LateAcknowledgementAppliesOnce(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, nil, retryproof.WithHandlerTimeout(2*time.Minute))
-	s.onBad = func(context.Context) error {
-		s.clock.Advance(time.Minute)
+	s := apptest.NewSubscriber(t, nil, retryproof.WithHandlerTimeout(2*time.Minute))
+	s.OnBad = func(context.Context) error {
+		s.Clock.Advance(time.Minute)
 		return nil
 	}
-	s.send("a", "bad")
-	s.consume(2)
-	s.want(1, 0, 0)
-	s.wantEvent("inbox late")
+	s.Send("a", "bad")
+	s.Consume(2)
+	s.Want(1, 0, 0)
+	s.WantEvent("inbox late")
 }
 
 func TestSubscribe_WorkerPausesUnlessMessageWasDelayed(t *testing.T) {
 	t.Parallel()
-	noDelay := newQueueApp(t, func(f *queue.Features) { f.MaxNackDelay = 0 })
-	noDelay.failWith(errBoom)
-	noDelay.must(noDelay.Subscribe("billing", noDelay.handle))
-	noNack, noReceive := newSubscriber(t, errDown), newSubscriber(t, nil)
-	noNack.queue.nackErr, noReceive.queue.receiveErr = errBoom, errBoom
+	noDelay := apptest.NewQueueApp(t, func(f *queue.Features) { f.MaxNackDelay = 0 })
+	noDelay.FailWith(apptest.ErrBoom)
+	noDelay.Must(noDelay.Subscribe("billing", noDelay.Handle))
+	noNack, noReceive := apptest.NewSubscriber(t, apptest.ErrDown), apptest.NewSubscriber(t, nil)
+	noNack.Queue.NackErr, noReceive.Queue.ReceiveErr = apptest.ErrBoom, apptest.ErrBoom
 
-	for i, s := range []*subscriber{noDelay, noNack, noReceive} {
-		s.send("a", "bad")
-		if n, err := s.step("consume:billing"); n != 0 || !errors.Is(err, errBoom) {
+	for i, s := range []*apptest.Subscriber{noDelay, noNack, noReceive} {
+		s.Send("a", "bad")
+		if n, err := s.Step("consume:billing"); n != 0 || !errors.Is(err, apptest.ErrBoom) {
 			t.Errorf("%d: got %d, %v; want 0 and the cause", i, n, err)
 		}
 	}
@@ -297,93 +196,93 @@ func TestSubscribe_WorkerPausesUnlessMessageWasDelayed(t *testing.T) {
 
 func TestSubscribe_MiddlewareWrapsDuplicatesAndGatesAck(t *testing.T) {
 	t.Parallel()
-	order, result := "", errBoom
+	order, result := "", apptest.ErrBoom
 	named := func(name string) retryproof.SubscribeOption {
 		return retryproof.WithMiddleware(func(ctx context.Context, _ retryproof.Message, next func(context.Context) error) error {
 			order += name
 			return cmp.Or(retryproof.CheckExternalCall(ctx), next(ctx), result)
 		})
 	}
-	s := newSubscriber(t, nil, named("a"), named("b"))
-	s.send("m", "")
-	s.consume(1)
-	s.want(1, 1, 0)
+	s := apptest.NewSubscriber(t, nil, named("a"), named("b"))
+	s.Send("m", "")
+	s.Consume(1)
+	s.Want(1, 1, 0)
 
 	result = nil
-	s.consume(1)
-	s.want(1, 0, 0)
-	equal(t, "order", order, "abab")
+	s.Consume(1)
+	s.Want(1, 0, 0)
+	apptest.Equal(t, "order", order, "abab")
 }
 
 func TestSubscribe_RejectsMisuse(t *testing.T) {
 	t.Parallel()
-	s := newQueueApp(t, func(f *queue.Features) { f.ExtendsVisibility = false })
-	s.wantInvalid(s.Subscribe("", nil), "name", "handler")
-	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithConcurrency(0)), "WithConcurrency")
-	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithMaxAttempts(-1)), "WithMaxAttempts")
-	s.wantInvalid(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(30*time.Second)), "WithHandlerTimeout")
-	s.must(s.Subscribe("a", s.handle, retryproof.WithHandlerTimeout(29*time.Second)))
-	s.wantInvalid(s.Subscribe("a", s.handle), "already")
-	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.WithBatchSize(-1)), "WithBatchSize")
-	s.wantInvalid(s.Subscribe("b", s.handle, retryproof.RenamedFrom("a")), "already")
-	s.wantInvalid(newApp(t, new(sender).use).Subscribe("a", s.handle), "Config.Queue")
+	s := apptest.NewQueueApp(t, func(f *queue.Features) { f.ExtendsVisibility = false })
+	s.WantInvalid(s.Subscribe("", nil), "name", "handler")
+	s.WantInvalid(s.Subscribe("a", s.Handle, retryproof.WithConcurrency(0)), "WithConcurrency")
+	s.WantInvalid(s.Subscribe("a", s.Handle, retryproof.WithMaxAttempts(-1)), "WithMaxAttempts")
+	s.WantInvalid(s.Subscribe("a", s.Handle, retryproof.WithHandlerTimeout(30*time.Second)), "WithHandlerTimeout")
+	s.Must(s.Subscribe("a", s.Handle, retryproof.WithHandlerTimeout(29*time.Second)))
+	s.WantInvalid(s.Subscribe("a", s.Handle), "already")
+	s.WantInvalid(s.Subscribe("b", s.Handle, retryproof.WithBatchSize(-1)), "WithBatchSize")
+	s.WantInvalid(s.Subscribe("b", s.Handle, retryproof.RenamedFrom("a")), "already")
+	s.WantInvalid(apptest.NewApp(t, new(apptest.Sender).Use).Subscribe("a", s.Handle), "Config.Queue")
 }
 
 func TestDeadLetters_MessageStaysQueuedUntilStored(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, errPermanent)
-	s.send("a", "bad")
-	s.db.on("inbox.dead_letter", func(func() error) error { return errDown })
-	s.consume(1)
-	s.want(0, 1, 0)
+	s := apptest.NewSubscriber(t, apptest.ErrPermanent)
+	s.Send("a", "bad")
+	s.Database.On("inbox.dead_letter", func(func() error) error { return apptest.ErrDown })
+	s.Consume(1)
+	s.Want(0, 1, 0)
 
-	s.queue.ackErr = errBoom
-	s.consume(1)
-	s.queue.ackErr = nil
-	s.consume(1)
-	equal(t, "attempt", s.want(0, 0, 1)[0].Message.(retryproof.Message).Attempt, 1)
+	s.Queue.AckErr = apptest.ErrBoom
+	s.Consume(1)
+	s.Queue.AckErr = nil
+	s.Consume(1)
+	apptest.Equal(t, "attempt", s.Want(0, 0, 1)[0].Message.(retryproof.Message).Attempt, 1)
 
 	// A different message with the same ID must not be mistaken for the stored one.
-	s.must(s.queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))
-	s.consume(1)
-	s.want(0, 0, 2)
-	s.must(s.Control().Discard(t.Context(), "billing", "a"))
-	s.consume(1)
-	equal(t, "group", s.want(0, 0, 1)[0].Message.(retryproof.Message).Group, "other")
+	s.Must(s.Queue.Send(t.Context(), queue.Message{ID: "a", Group: "other", Body: []byte("bad")}))
+	s.Consume(1)
+	s.Want(0, 0, 2)
+	s.Must(s.Control().Discard(t.Context(), "billing", "a"))
+	s.Consume(1)
+	apptest.Equal(t, "group", s.Want(0, 0, 1)[0].Message.(retryproof.Message).Group, "other")
 }
 
 func TestDeadLetters_PagesAndKeepsAnyID(t *testing.T) {
 	t.Parallel()
-	s := newSubscriber(t, errPermanent)
+	s := apptest.NewSubscriber(t, apptest.ErrPermanent)
 	ids := []string{"z", "\x00", "\xff\xfe", strings.Repeat("k", 20_000)}
 	for _, id := range ids {
-		s.send(id, "bad")
-		s.consume(1)
+		s.Send(id, "bad")
+		s.Consume(1)
 	}
-	s.wantDeadLetters("billing", ids...)
-	s.wantDeadLetters("other")
-	equal(t, "stats", s.stats(), control.Stats{InboxDeadLetters: 4})
-	s.wantInvalid(errOf(s.Control().DeadLetters(t.Context(), "billing", nil, 0)), "limit")
+	s.WantDeadLetters("billing", ids...)
+	s.WantDeadLetters("other")
+	apptest.Equal(t, "stats", s.Stats(), control.Stats{InboxDeadLetters: 4})
+	s.WantInvalid(apptest.ErrOf(s.Control().DeadLetters(t.Context(), "billing", nil, 0)), "limit")
 }
 
 func TestRedrive_AppliesMessageOnce(t *testing.T) {
 	t.Parallel()
-	s, ctx := newSubscriber(t, errPermanent), t.Context()
-	s.send("a", "bad")
-	s.send("b", "bad")
-	s.send("b", "resent")
-	s.consume(1)
+	s, ctx := apptest.NewSubscriber(t, apptest.ErrPermanent), t.Context()
+	s.Send("a", "bad")
+	s.Send("b", "bad")
+	s.Send("b", "resent")
+	s.Consume(1)
 
-	equal(t, "error", s.Control().Redrive(ctx, "billing", "a", nil), errPermanent)
-	s.onBad = func(context.Context) error { panic(errBoom) }
-	s.wantError(s.Control().Redrive(ctx, "billing", "a", nil), retrytype.Unknown, retrytype.CodeUnknown)
-	s.wantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Control().Redrive(ctx, "billing", "b", nil) }))
-	s.want(1, 0, 2)
+	apptest.Equal(t, "error", s.Control().Redrive(ctx, "billing", "a", nil), apptest.ErrPermanent)
+	s.OnBad = func(context.Context) error { panic(apptest.ErrBoom) }
+	s.WantError(s.Control().Redrive(ctx, "billing", "a", nil), retrytype.Unknown, retrytype.CodeUnknown)
+	s.WantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error { return s.Control().Redrive(ctx, "billing", "b", nil) }))
+	s.Want(1, 0, 2)
 
-	s.must(admin.New(s.Client).RedriveWithBody(ctx, "billing/a", []byte("fixed"), "olga", "typo"))
-	s.must(s.Control().Redrive(ctx, "billing", "b", nil))
-	s.want(2, 0, 0)
+	s.Must(admin.New(s.Client).RedriveWithBody(ctx, "billing/a", []byte("fixed"), "olga", "typo"))
+	s.Must(s.Control().Redrive(ctx, "billing", "b", nil))
+	s.Want(2, 0, 0)
 	for _, err := range []error{s.Control().Redrive(ctx, "billing", "a", nil), s.Control().Redrive(ctx, "other", "a", nil), s.Control().Discard(ctx, "billing", "a")} {
-		s.wantError(err, retrytype.NotDone, retrytype.CodeNotFound)
+		s.WantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 	}
 }

@@ -8,24 +8,25 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
 // echo runs a Once call whose result is its input.
-func echo[T any](a *app, value T) (T, error) {
-	return retryproof.Once(a.Context(), a.Client, scope, value, func(context.Context, store.DB) (T, error) {
+func echo[T any](a *apptest.App, value T) (T, error) {
+	return retryproof.Once(a.Context(), a.Client, apptest.Scope, value, func(context.Context, store.DB) (T, error) {
 		return value, nil
 	})
 }
 
 func TestOnce_UntypedNumbersKeepPrecision(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	for range 2 {
 		got, err := echo(a, map[string]any{"id": int64(1<<53 + 1)})
-		a.must(err)
-		equal(a, "id", fmt.Sprint(got["id"]), "9007199254740993")
+		a.Must(err)
+		apptest.Equal(a, "id", fmt.Sprint(got["id"]), "9007199254740993")
 	}
 }
 
@@ -38,13 +39,13 @@ func TestOnce_RejectsInputsWhoseEncodingHidesFields(t *testing.T) {
 	}
 	type private struct{ amount int }
 
-	a := newApp(t)
-	a.wantInvalid(errOf(echo(a, dated{start, 1})), "Time")
-	a.wantInvalid(errOf(echo(a, []*dated{{start, 1}})), "Time")
-	a.wantInvalid(errOf(echo[any](a, private{1})), "amount")
-	a.wantInvalid(errOf(echo(a, struct{ Meta map[string]any }{map[string]any{"a": []any{&private{1}}}})), "amount")
+	a := apptest.NewApp(t)
+	a.WantInvalid(apptest.ErrOf(echo(a, dated{apptest.Epoch, 1})), "Time")
+	a.WantInvalid(apptest.ErrOf(echo(a, []*dated{{apptest.Epoch, 1}})), "Time")
+	a.WantInvalid(apptest.ErrOf(echo[any](a, private{1})), "amount")
+	a.WantInvalid(apptest.ErrOf(echo(a, struct{ Meta map[string]any }{map[string]any{"a": []any{&private{1}}}})), "amount")
 
-	a.must(errOf(echo[any](a, []any{nil, start, struct{ time.Time }{start}, optionalTime{start, true}})))
+	a.Must(apptest.ErrOf(echo[any](a, []any{nil, apptest.Epoch, struct{ time.Time }{apptest.Epoch}, optionalTime{apptest.Epoch, true}})))
 }
 
 // optionalTime overrides the encoding of the type that it embeds.
@@ -63,11 +64,11 @@ func (o optionalTime) MarshalJSON() ([]byte, error) {
 // The inner transaction would commit even if the outer one rolled back.
 func TestTransact_RejectsTransactionOfAnotherType(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
-	ctx := store.ContextWithTx(t.Context(), a.db, "another driver's transaction")
+	a := apptest.NewApp(t)
+	ctx := store.ContextWithTx(t.Context(), a.Database, "another driver's transaction")
 
-	a.wantInvalid(a.Transact(ctx, func(ctx context.Context, tx store.DB) error { return credit(ctx, tx, "ann", 1) }))
-	a.wantBalance("ann", 0)
+	a.WantInvalid(a.Transact(ctx, func(ctx context.Context, tx store.DB) error { return apptest.Credit(ctx, tx, "ann", 1) }))
+	a.WantBalance("ann", 0)
 }
 
 // quote can be fingerprinted even if it cannot be stored. A negative one cannot be decoded.
@@ -77,29 +78,29 @@ func (quote) Fingerprint() retrytype.Fingerprint { return retrytype.FingerprintO
 
 func (*quote) UnmarshalJSON(data []byte) error {
 	if data[0] == '-' {
-		return errBoom
+		return apptest.ErrBoom
 	}
 	return nil
 }
 
 func TestRunner_RejectsValuesThatDoNotSurviveStorage(t *testing.T) {
 	t.Parallel()
-	a := newApp(t)
+	a := apptest.NewApp(t)
 	op, err := retryproof.Define(a.Client, "quote", retryproof.Operation[store.DB, quote, float64, float64]{
 		Repeat: retryproof.Never(),
-		Call:   func(context.Context, string, quote) (float64, error) { return 0, errBoom },
+		Call:   func(context.Context, string, quote) (float64, error) { return 0, apptest.ErrBoom },
 	})
-	a.must(err)
+	a.Must(err)
 
-	a.wantInvalid(errOf(op.Do(t.Context(), scope, -1)))
-	a.wantInvalid(errOf(op.Do(t.Context(), scope, quote(math.NaN()))))
-	a.wantInvalid(errOf(retryproof.Once(t.Context(), a.Client, scope, math.NaN(),
+	a.WantInvalid(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, -1)))
+	a.WantInvalid(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, quote(math.NaN()))))
+	a.WantInvalid(apptest.ErrOf(retryproof.Once(t.Context(), a.Client, apptest.Scope, math.NaN(),
 		func(context.Context, store.DB) (int, error) { return 0, nil })))
 
-	_, _ = op.Do(t.Context(), scope, 1)
+	_, _ = op.Do(t.Context(), apptest.Scope, 1)
 	resolution := retryproof.Resolution[float64]{State: retrytype.StateSucceeded}
-	a.wantInvalid(op.Resolve(t.Context(), op.ID(scope), resolution), "actor")
+	a.WantInvalid(op.Resolve(t.Context(), op.ID(apptest.Scope), resolution), "actor")
 
 	resolution.Reply, resolution.Actor, resolution.Reason = math.NaN(), "ann", "checked"
-	a.wantError(op.Resolve(t.Context(), op.ID(scope), resolution), retrytype.Unknown, retrytype.CodeUnknown)
+	a.WantError(op.Resolve(t.Context(), op.ID(apptest.Scope), resolution), retrytype.Unknown, retrytype.CodeUnknown)
 }

@@ -23,5 +23,11 @@ tar -C "$root" --exclude=.git --exclude=node_modules -cf - . | tar -C "$copy" -x
 cd "$copy${package#"$root"}"
 find . -mindepth 2 -name '*_test.go' -delete
 
+# The scenarios test the root package too. gremlins runs only tests of the same module.
+if [[ $package == "$root" ]]; then
+  cp -R "$root/test/scenarios" scenarios
+  set -- --integration --coverpkg . "$@"
+fi
+
 # In a workspace, gremlins would download the dependencies of every module.
 GOWORK=off "$scripts/tool.sh" gremlins unleash --workers 1 --timeout-coefficient 10 --exclude-files / "$@"

@@ -1,0 +1,81 @@
+package apptest
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// MailOperation is the operation of a [Mailer].
+type MailOperation = retryproof.Operation[store.DB, string, string, string]
+
+// Mailer has an operation whose provider does not deduplicate.
+type Mailer struct {
+	*App
+	Op      *retryproof.Runner[store.DB, string, string, string]
+	Calls   int
+	Send    func() error
+	Aborted []*retryproof.Failure
+}
+
+// NewMailer defines the operation "mail".
+func NewMailer(a *App, configure ...func(*MailOperation)) *Mailer {
+	m := &Mailer{App: a, Send: func() error { return nil }}
+	op := MailOperation{
+		Repeat:    retryproof.Never(),
+		SendsOnce: true,
+		Call: func(context.Context, string, string) (string, error) {
+			m.Calls++
+			return "sent", m.Send()
+		},
+		Abort: func(_ context.Context, _ store.DB, _ string, failure *retryproof.Failure) error {
+			m.Aborted = append(m.Aborted, failure)
+			return nil
+		},
+	}
+	for _, f := range configure {
+		f(&op)
+	}
+
+	var err error
+	m.Op, err = retryproof.Define(a.Client, "mail", op)
+	a.Must(err)
+	return m
+}
+
+// WatchedMailer returns a mailer that has recorded its database's lineage.
+func WatchedMailer(a *App, configure ...func(*MailOperation)) *Mailer {
+	a.Database.Timeline.Store(1)
+	m := NewMailer(a, configure...)
+	m.WantStep("recover:mail", 0)
+	return m
+}
+
+// Start starts a mail under [Scope], in a separate transaction.
+func (m *Mailer) Start(to string, opts ...retryproof.StartOption) error {
+	return m.Transact(m.Context(), func(ctx context.Context, tx store.DB) error {
+		return m.Op.Start(ctx, tx, Scope, to, opts...)
+	})
+}
+
+// After advances the clock, runs the background task and checks the result.
+func (m *Mailer) After(d time.Duration, calls int, state retrytype.State) {
+	m.Helper()
+	m.Clock.Advance(d)
+	_, _ = m.Step("recover:mail")
+
+	record, err := m.Op.Get(m.Context(), m.Op.ID(Scope))
+	m.Must(err)
+	Equal(m, "calls", m.Calls, calls)
+	Equal(m, "state", record.State, state)
+}
+
+// RunDue runs the background task until no mail is due.
+func (m *Mailer) RunDue() {
+	for n := 1; n > 0; {
+		n, _ = m.Step("recover:mail")
+	}
+}

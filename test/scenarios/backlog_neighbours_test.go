@@ -1,0 +1,244 @@
+package scenarios
+
+// These tests use the fixtures of backlog_test.go.
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/memory"
+)
+
+// withEachRepeat runs f in virtual time, with a function that sets each kind of Repeat.
+func withEachRepeat(t *testing.T, f func(t *testing.T, repeat func(*apptest.MailOperation))) {
+	t.Parallel()
+	for name, repeat := range map[string]retryproof.Repeat{
+		"Within": retryproof.Within(time.Hour),
+		"UpTo":   retryproof.UpTo(2),
+		"Never":  retryproof.Never(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { f(t, func(op *apptest.MailOperation) { op.Repeat = repeat }) })
+		})
+	}
+}
+
+func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
+	withEachRepeat(t, func(t *testing.T, repeat func(*apptest.MailOperation)) {
+		var late atomic.Int64
+		slots, db := make(chan struct{}, 2), memory.New()
+		twoAtATime := func(op *apptest.MailOperation) {
+			op.Call = func(ctx context.Context, _, _ string) (string, error) {
+				slots <- struct{}{}
+				apptest.Elapse(400 * time.Millisecond)
+				<-slots
+				if ctx.Err() != nil {
+					late.Add(1)
+				}
+				return "", ctx.Err()
+			}
+		}
+
+		w := newWorker(t, db, &provider{}, repeat, twoAtATime)
+		w.start(500, "a", "")
+		w.run()
+		newWorker(t, db, &provider{}, repeat, twoAtATime).run()
+
+		apptest.Elapse(105 * time.Second)
+		apptest.Equal(t, "timeouts", late.Load(), 0)
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 500)
+	})
+}
+
+func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		in            string
+		tenants, each int
+		destination   bool
+	}{
+		{in: "bad", tenants: 200, each: 1},
+		{in: "bad", tenants: 12, each: 40},
+		{in: "hangs", tenants: 1, each: 200},
+		{in: "throttled", tenants: 1, each: 200},
+		{in: "throttled", tenants: 200, each: 1, destination: true},
+		{in: "hangs", tenants: 200, each: 1, destination: true},
+	} {
+		t.Run(fmt.Sprint(tt), func(t *testing.T) {
+			withEachRepeat(t, func(t *testing.T, repeat func(*apptest.MailOperation)) {
+				w := newWorker(t, memory.New(), &provider{}, repeat, func(op *apptest.MailOperation) {
+					if tt.destination {
+						op.Destination = func(in string) string { return in }
+					}
+				})
+				for i := range tt.tenants {
+					w.start(tt.each, fmt.Sprint(i), tt.in)
+				}
+				w.run()
+
+				for round, pause := range []time.Duration{time.Millisecond, time.Second, 20 * time.Second, 3 * time.Second} {
+					apptest.Elapse(pause)
+					w.start(5, "healthy", "")
+					apptest.Elapse(5 * time.Second)
+					apptest.Equal(t, "succeeded", w.count("healthy", retrytype.StateSucceeded), 5*(round+1))
+				}
+			})
+		})
+	}
+}
+
+func TestBacklog_RepeatableWorkPassesSeveralHangingTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p, func(op *apptest.MailOperation) { op.Timeout = 30 * time.Second })
+		for i := range 12 {
+			w.start(5, fmt.Sprint(i), "hangs")
+		}
+		w.run()
+
+		apptest.Elapse(3 * time.Second)
+		w.wantDone(p, "healthy", 5*time.Second)
+	})
+}
+
+func TestBacklog_EveryLongLaneGetsTurns(t *testing.T) {
+	t.Parallel()
+	for _, destinations := range []int{1, 3, 24} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorker(t, memory.New(), &provider{}, func(op *apptest.MailOperation) {
+				op.Recovery.Concurrency = 1
+				op.Destination = func(in string) string { return in }
+			})
+			for i := range 24 {
+				w.start(40, fmt.Sprint(i), fmt.Sprint(i%destinations))
+			}
+			w.run()
+
+			apptest.Elapse(5 * latency * time.Duration(24/destinations))
+			for i := range 24 {
+				if n := w.count(fmt.Sprint(i), retrytype.StateSucceeded); n < 2 {
+					t.Errorf("with %d destinations, tenant %d has had %d of about 5 turns", destinations, i, n)
+				}
+			}
+		})
+	}
+}
+
+func TestBreaker_IgnoresLookupsThatFindNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var lookups atomic.Int64
+		w := newWorker(t, memory.New(), &provider{}, func(op *apptest.MailOperation) {
+			op.Repeat = retryproof.Never()
+			op.Lookup = func(context.Context, string, string) (string, error) {
+				lookups.Add(1)
+				return "", retryproof.ErrNotFound
+			}
+		})
+		for i := range 300 {
+			_, _ = w.op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, "bad")
+		}
+		w.run()
+
+		apptest.Elapse(time.Second)
+		apptest.Equal(t, "lookups", lookups.Load(), 300)
+	})
+}
+
+func TestBreaker_PanicsPauseTheOperation(t *testing.T) {
+	withEachRepeat(t, func(t *testing.T, repeat func(*apptest.MailOperation)) {
+		for _, tenants := range []int{1, 100} {
+			var calls atomic.Int64
+			w := newWorker(t, memory.New(), &provider{}, repeat, func(op *apptest.MailOperation) {
+				op.Call = func(context.Context, string, string) (string, error) {
+					calls.Add(1)
+					panic("bug")
+				}
+			})
+			for i := range tenants {
+				w.start(100/tenants, fmt.Sprint(i), "")
+			}
+			w.run()
+
+			apptest.Elapse(5 * time.Minute)
+			w.stop()
+			apptest.Equal(t, "calls beyond two rounds", max(calls.Load()-24, 0), 0)
+		}
+	})
+}
+
+func TestBacklog_LimitsBytesInFlight(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		for i := range 6 {
+			w.start(1, fmt.Sprint(i), strings.Repeat("x", 2<<20))
+		}
+		w.start(1, "small", "")
+		w.run()
+
+		apptest.Elapse(latency / 2)
+		p.with(func() { apptest.Equal(t, "calls", p.calls, 4+1) })
+		apptest.Elapse(time.Second)
+		p.with(func() { apptest.Equal(t, "accepted", p.accepted, 7) })
+	})
+}
+
+func TestInterval_IsPerOperation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p, func(op *apptest.MailOperation) { op.Recovery.Interval = time.Hour })
+
+		var err error
+		w.op, err = retryproof.Define(w.client, "second", apptest.MailOperation{Call: p.call, Repeat: retryproof.Never()})
+		apptest.Equal(t, "error", err, nil)
+		w.run().wantDone(p, "a", 12*time.Second, retryproof.At(time.Now().Add(10*time.Second)))
+	})
+}
+
+func TestBacklog_ThrottledRetriesPauseNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		for tenant := range 5 {
+			w.start(1, fmt.Sprint(tenant), "throttled")
+		}
+		w.run()
+
+		time.Sleep(125 * time.Second) // each has just been rejected for the third time
+		w.wantDone(p, "healthy", 5*time.Second)
+	})
+}
+
+func TestRunOnce_FindsWorkBehindFailingTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{}
+		w := newWorker(t, memory.New(), p)
+		w.start(40, "t0", "bad")
+		w.start(40, "t1", "bad")
+		for tenant := range 10 {
+			w.start(10, fmt.Sprint("ok", tenant), "")
+		}
+
+		for _, task := range w.client.Tasks() {
+			for started := 1; started > 0; {
+				started, _ = task.RunOnce(t.Context()) // the bad items fail
+			}
+		}
+		apptest.Equal(t, "accepted", p.accepted, 100)
+	})
+}

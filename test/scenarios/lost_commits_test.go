@@ -1,0 +1,204 @@
+package scenarios
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// stateNothingLost submits the action from a process without the operation, like the CLI.
+func stateNothingLost(a *apptest.App, want admin.ActionStatus) {
+	a.Helper()
+	command := admin.Command{Kind: admin.NothingLost, Targets: []string{"switchover"}, Actor: "olga", Reason: "synchronous"}
+	actions, err := admin.New(a.Replica().Client).Submit(a.Context(), command)
+	a.Must(err)
+	apptest.Equal(a, "status ("+actions[0].Detail+")", actions[0].Status, want)
+}
+
+func TestNothingLost_ReleasesABacklogAfterOneAlert(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	for i := range 20 {
+		m.Must(m.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return m.Op.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, "ann")
+		}))
+	}
+	m.SwitchOver()
+	for range 20 {
+		m.RunDue()
+	}
+	apptest.Equal(t, "calls while held", m.Calls, 0)
+	apptest.Equal(t, "alerts", strings.Count(fmt.Sprint(m.Events), "operation held"), 1)
+
+	// On a slow database, the action needs several executions.
+	m.Database.Intercept = func(name string, call func() error) error {
+		if name == "operation.unhold" {
+			m.Clock.Advance(time.Second)
+		}
+		return call()
+	}
+	command := admin.Command{Kind: admin.NothingLost, Targets: []string{"x"}, Actor: "olga", Reason: "synchronous"}
+	actions, err := admin.New(m.Client).Submit(t.Context(), command)
+	m.Must(err)
+	apptest.Equal(t, "status", actions[0].Status, admin.Queued)
+
+	for range 5 {
+		m.Must(apptest.ErrOf(m.Step("admin")))
+		m.RunDue()
+	}
+	apptest.Equal(t, "calls", m.Calls, 20)
+}
+
+func TestNothingLost_ExpiresLateWork(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.Within(apptest.Month) })
+	m.Must(m.Start("ann", retryproof.GiveUpAt(apptest.Epoch.Add(time.Minute))))
+	m.SwitchOver()
+	m.After(time.Hour, 0, retrytype.StateUnknown)
+
+	stateNothingLost(m.App, admin.Done)
+	m.After(time.Second, 0, retrytype.StateFailed)
+}
+
+func TestNothingLost_ReturnsTheCopyThatTheLossTook(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.UpTo(2) })
+	m.Send = func() error { return apptest.ErrBoom }
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateUnknown)
+
+	m.Send = func() error { return nil }
+	m.SwitchOver()
+	m.After(time.Hour, 1, retrytype.StateUnknown)
+	m.WantEvent("operation held")
+
+	stateNothingLost(m.App, admin.Done)
+	m.After(time.Hour, 2, retrytype.StateSucceeded)
+}
+
+func TestNothingLost_ReleasesWorkThatIsBeingClaimed(t *testing.T) {
+	t.Parallel()
+	for _, before := range []string{"operation.claim", "operation.transition"} {
+		m := apptest.WatchedMailer(apptest.NewApp(t))
+		m.Must(m.Start("ann"))
+		m.SwitchOver()
+		m.Database.On(before, func(call func() error) error {
+			stateNothingLost(m.App, admin.Done)
+			return call()
+		})
+		m.RunDue()
+		m.After(time.Second, 1, retrytype.StateSucceeded)
+	}
+}
+
+func TestNothingLost_NeverCoversAProvenLoss(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann"))
+	m.SwitchOver()
+	m.Must(apptest.ErrOf(m.Op.Restore(t.Context(), retrytype.Scope{Key: "lost"}, "bob", apptest.Epoch)))
+	m.After(time.Second, 0, retrytype.StateUnknown)
+	stateNothingLost(m.App, admin.Failed)
+
+	m.SwitchOver()
+	m.RunDue()
+	stateNothingLost(m.App, admin.Done)
+	m.After(time.Minute, 0, retrytype.StateUnknown)
+}
+
+func TestNothingLost_NeverCoversALaterLoss(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann"))
+	m.SwitchOver()
+
+	_, err := m.Control().Scheduler.Restore.RuleOutLoss(t.Context(), apptest.Epoch)
+	m.WantError(err, retrytype.NotDone, retrytype.CodeStateChanged)
+	m.After(time.Minute, 0, retrytype.StateUnknown)
+}
+
+func TestLosslessFailovers_CoversOnlyAWitnessedFailover(t *testing.T) {
+	t.Parallel()
+	lossless := func(c *retryproof.Config) { c.Topology.LosslessFailovers = true }
+	for _, event := range []string{"switchover", "recovery", "long outage", "no witness"} {
+		t.Run(event, func(t *testing.T) {
+			t.Parallel()
+			m := apptest.WatchedMailer(apptest.NewApp(t, lossless))
+			m.WantStep("heartbeat", 0)
+			m.Must(m.Start("ann"))
+			rewind := m.Snapshot()
+			m.Clock.Advance(5 * time.Second)
+			m.WantStep("heartbeat", 0)
+			m.SwitchOver()
+
+			switch event {
+			case "switchover":
+				m.After(0, 1, retrytype.StateSucceeded)
+				return
+			case "recovery":
+				rewind()
+				m.WantStep("heartbeat", 0)
+				stateNothingLost(m.App, admin.Failed)
+			case "long outage":
+				m.Clock.Advance(time.Hour)
+			case "no witness":
+				m = apptest.NewMailer(m.Replica(lossless))
+				m.Database.Timeline.Store(2)
+			}
+			m.After(0, 0, retrytype.StateUnknown)
+		})
+	}
+}
+
+// stillClock does not advance in Sleep, or the grace period of every task would pass during a shutdown.
+type stillClock struct{ clock.Clock }
+
+func (stillClock) Sleep(ctx context.Context, _ time.Duration) error {
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+func TestRequireCheck_CleanStopIsNoLoss(t *testing.T) {
+	t.Parallel()
+	boot := func(a *apptest.App) *apptest.Mailer {
+		a.RequireCheck(func(context.Context, bool) error { return nil })
+		return apptest.NewMailer(a, func(op *apptest.MailOperation) { op.Repeat = retryproof.Within(apptest.Month) })
+	}
+
+	for _, clean := range []bool{true, false} {
+		m := boot(apptest.NewApp(t, func(c *retryproof.Config) { c.Clock = stillClock{c.Clock} }))
+		m.Send = func() error { return apptest.ErrBoom }
+		m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
+		if clean {
+			stopped, stop := context.WithCancel(t.Context())
+			stop()
+			m.Must(m.Client.Run(stopped))
+		}
+
+		m.Clock.Advance(65 * time.Second)
+		m = boot(m.Replica())
+		if !clean {
+			m.After(0, 0, retrytype.StateUnknown)
+			stateNothingLost(m.App, admin.Done)
+		}
+		m.After(time.Second, 1, retrytype.StateSucceeded)
+	}
+}
+
+func TestRestore_CountsTheCallOfWorkThatIsNotDue(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann", retryproof.At(apptest.Epoch.Add(time.Hour))))
+	m.Must(apptest.ErrOf(m.Op.Restore(t.Context(), apptest.Scope, "ann", apptest.Epoch)))
+	m.After(2*time.Hour, 0, retrytype.StateUnknown)
+	stateNothingLost(m.App, admin.Failed)
+}

@@ -1,0 +1,159 @@
+package scenarios
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// slowMailer starts an operation with a timeout of one minute, whose call is send.
+func slowMailer(a *apptest.App, send func(context.Context) error) *apptest.Mailer {
+	m := apptest.NewMailer(a, func(op *apptest.MailOperation) {
+		op.Timeout = time.Minute
+		op.Call = func(ctx context.Context, _, _ string) (string, error) { return "sent", send(ctx) }
+	})
+	m.Must(m.Start("ann"))
+	return m
+}
+
+// runAndStop runs the client for a second, and returns how long it then takes to stop.
+func runAndStop(m *apptest.Mailer) time.Duration {
+	stopAt := time.Now().Add(time.Second)
+	ctx, cancel := context.WithDeadline(m.Context(), stopAt)
+	defer cancel()
+
+	m.Must(m.Client.Run(ctx))
+	return time.Since(stopAt)
+}
+
+func storedState(m *apptest.Mailer) retrytype.State {
+	record, err := m.Op.Get(m.Context(), m.Op.ID(apptest.Scope))
+	m.Must(err)
+	return record.State
+}
+
+func TestShutdown_WaitsForCallUpToItsLimit(t *testing.T) {
+	t.Parallel()
+	for _, want := range []struct {
+		limit, took time.Duration
+		state       retrytype.State
+	}{
+		{0, 49 * time.Second, retrytype.StateSucceeded},
+		{3 * time.Second, 3 * time.Second, retrytype.StateUnknown},
+		{20 * time.Second, 20 * time.Second, retrytype.StateUnknown},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := apptest.NewApp(t, apptest.SystemClock, func(c *retryproof.Config) { c.ShutdownTimeout = want.limit })
+			m := slowMailer(a, func(ctx context.Context) error { return clock.System().Sleep(ctx, 50*time.Second) })
+
+			apptest.Equal(t, "time to stop", runAndStop(m), want.took)
+			apptest.Equal(t, "state", storedState(m), want.state)
+		})
+	}
+}
+
+func TestShutdown_ReturnsUnstartedClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := apptest.NewMailer(apptest.NewApp(t, apptest.SystemClock))
+		m.Must(m.Start("ann"))
+		m.Database.Intercept = func(name string, call func() error) error {
+			if name == "operation.claim" {
+				time.Sleep(2 * time.Second)
+			}
+			return call()
+		}
+
+		apptest.Equal(t, "time to stop", runAndStop(m), time.Second)
+		apptest.Equal(t, "calls", m.Calls, 0)
+		apptest.Equal(t, "state", storedState(m), retrytype.StateScheduled)
+	})
+}
+
+func TestShutdown_SendsNoCopyAfterLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+
+		var calls atomic.Int64
+		m := apptest.NewMailer(apptest.NewApp(t, apptest.SystemClock), func(op *apptest.MailOperation) {
+			op.Repeat = retryproof.UpTo(3)
+			op.Call = func(context.Context, string, string) (string, error) {
+				calls.Add(1)
+				return "", apptest.ErrBoom
+			}
+			op.Lookup = func(context.Context, string, string) (string, error) {
+				stop()
+				time.Sleep(time.Second)
+				return "", retryproof.ErrNotFound
+			}
+		})
+		m.Must(m.Start("ann"))
+
+		m.Must(m.Client.Run(ctx))
+		apptest.Equal(t, "calls", calls.Load(), 1)
+	})
+}
+
+func TestShutdown_LeavesCallThatIgnoresItsContext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := slowMailer(apptest.NewApp(t, apptest.SystemClock), func(context.Context) error {
+			time.Sleep(time.Hour)
+			return nil
+		})
+
+		m.AtMost("seconds to stop", int64(runAndStop(m).Seconds()), 300)
+		m.WantLog("ignores its context")
+
+		m.Pass(time.Hour)
+		apptest.Equal(t, "state after the late reply", storedState(m), retrytype.StateSucceeded)
+	})
+}
+
+func TestRunOnce_WaitsForCallAndRenewsItsLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := apptest.NewApp(t, apptest.SystemClock)
+		other := apptest.NewMailer(a.Replica(apptest.SystemClock))
+
+		var takenOver atomic.Int64
+		m := slowMailer(a, func(context.Context) error {
+			time.Sleep(50 * time.Second)
+			n, err := other.Step("recover:mail")
+			takenOver.Add(int64(n))
+			return err
+		})
+
+		m.WantStep("recover:mail", 1)
+		apptest.Equal(t, "state", storedState(m), retrytype.StateSucceeded)
+		apptest.Equal(t, "attempts of the other replica", takenOver.Load(), 0)
+	})
+}
+
+func TestRequireCheck_RequestRunsItUnlessTheTaskDoes(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	checks, result := 0, apptest.ErrBoom
+	a.RequireCheck(func(context.Context, bool) error {
+		checks++
+		return result
+	})
+
+	apptest.Equal(t, "the task's error", apptest.ErrOf(a.Step("check")), apptest.ErrBoom)
+	apptest.Equal(t, "code", retrytype.CodeOf(a.Checked(t.Context())), retrytype.CodeUnavailable)
+	apptest.Equal(t, "checks while the task is retrying", checks, 1)
+
+	result = nil
+	a.Clock.Advance(time.Minute)
+	a.Must(a.Checked(t.Context()))
+	apptest.Equal(t, "checks without the task", checks, 2)
+}

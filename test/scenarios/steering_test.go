@@ -1,0 +1,131 @@
+package scenarios
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// submit applies an operator's action to the email, and checks its status.
+func submit(m *apptest.Mailer, kind admin.Kind, want admin.ActionStatus) {
+	m.Helper()
+	command := admin.Command{Kind: kind, Targets: []string{string(m.Op.ID(apptest.Scope))}, Actor: "olga", Reason: "checked"}
+	actions, err := admin.New(m.Client).Submit(m.Context(), command)
+	m.Must(err)
+	apptest.Equal(m, "status ("+actions[0].Detail+")", actions[0].Status, want)
+}
+
+// unknownMail returns a mailer without Abort, whose first call has ended with a plain error.
+func unknownMail(t *testing.T, repeat retryproof.Repeat) *apptest.Mailer {
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat, op.Abort = repeat, nil })
+	m.Send = func() error { return apptest.ErrBoom }
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateUnknown)
+	return m
+}
+
+func TestCallAgain_WithoutWarningEndsWithTheWindow(t *testing.T) {
+	t.Parallel()
+	m := unknownMail(t, retryproof.Within(time.Hour))
+	m.Send = func() error { return retryproof.NoEffect(apptest.ErrBoom) }
+	submit(m, admin.CallAgain, admin.Done)
+	m.After(time.Second, 2, retrytype.StateUnknown)
+
+	m.Send = func() error { return nil }
+	m.After(2*time.Hour, 2, retrytype.StateUnknown)
+
+	submit(m, admin.CallAgain, admin.Done)
+	m.After(time.Second, 3, retrytype.StateSucceeded)
+}
+
+func TestCallAgain_DoesNotOverrideALaterResolution(t *testing.T) {
+	t.Parallel()
+	m := unknownMail(t, retryproof.Never())
+	m.Database.On("operation.again", func(write func() error) error {
+		failed := retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "sent by hand"}
+		m.Must(m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), failed))
+		return write()
+	})
+	submit(m, admin.CallAgain, admin.Failed)
+	m.After(time.Second, 1, retrytype.StateFailed)
+}
+
+func TestActions_DoNotApplyToALaterCall(t *testing.T) {
+	t.Parallel()
+	tests := []struct {
+		kind  admin.Kind
+		write string
+		err   error
+		state retrytype.State
+	}{
+		{admin.CallAgain, "operation.again", apptest.ErrBoom, retrytype.StateUnknown},
+		{admin.CallAgain, "operation.again", &retryproof.Failure{}, retrytype.StateFailed},
+		{admin.DismissFailure, "operation.dismiss", &retryproof.Failure{}, retrytype.StateFailed},
+	}
+	for _, tt := range tests {
+		m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Abort = nil })
+		m.Send = func() error { return tt.err }
+		m.Must(m.Start("ann"))
+		m.After(0, 1, tt.state)
+
+		m.Database.On(tt.write, func(write func() error) error {
+			submit(m, admin.CallAgain, admin.Done)
+			m.After(time.Second, 2, tt.state)
+			return write()
+		})
+		submit(m, tt.kind, admin.Failed)
+		m.After(time.Second, 2, tt.state)
+	}
+}
+
+func TestRetryNow_RejectsALastCopy(t *testing.T) {
+	t.Parallel()
+	m := unknownMail(t, retryproof.UpTo(2))
+	m.WantError(m.Op.RetryNow(t.Context(), m.Op.ID(apptest.Scope), "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
+
+	submit(m, admin.CallAgain, admin.Done)
+	m.After(0, 2, retrytype.StateUnknown)
+}
+
+func TestRestore_CountsACallThatFollowedARefusal(t *testing.T) {
+	t.Parallel()
+	for _, hurried := range []bool{true, false} {
+		m := apptest.WatchedMailer(apptest.NewApp(t))
+		m.Send = func() error { return retryproof.Throttled(time.Hour) }
+		m.Must(m.Start("ann"))
+		m.After(0, 1, retrytype.StateScheduled)
+		rewind := m.Snapshot()
+
+		m.Send = func() error { return nil }
+		want := retrytype.StateSucceeded
+		if hurried {
+			submit(m, admin.Retry, admin.Done)
+			m.After(5*time.Minute, 2, retrytype.StateSucceeded)
+			want = retrytype.StateUnknown
+		}
+		receivedAt := m.Clock.Now()
+
+		rewind()
+		m.SwitchOver()
+		m.RunDue()
+		m.Must(apptest.ErrOf(m.Op.Restore(t.Context(), apptest.Scope, "ann", receivedAt)))
+		m.After(2*time.Hour, 2, want)
+	}
+}
+
+// Such a request expires with its window, and no operator can have it called again.
+func TestStart_BesideAnUncalledDoIsInProgress(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+		op.Abort = func(context.Context, store.DB, string, *retryproof.Failure) error { return apptest.ErrBoom }
+	})
+	m.Send = func() error { return retryproof.NoEffect(apptest.ErrBoom) }
+	m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
+	m.WantError(m.Start("ann"), retrytype.Unknown, retrytype.CodeInProgress)
+}
