@@ -38,19 +38,18 @@ linters:
   settings:
     depguard:
       rules:
+        # Imports point one way: test, bench, examples, cmd, sim, payments, patterns, the library.
+        # Tests count too, because their imports become requirements of the module.
         library:
           files:
-            - "${config-path}/*.go"
-            - "${config-path}/admin/**"
-            - "${config-path}/clock/**"
-            - "${config-path}/contrib/**"
-            - "${config-path}/idempotency/**"
-            - "${config-path}/internal/**"
-            - "${config-path}/queue/**"
-            - "${config-path}/retrytest/**"
-            - "${config-path}/retrytype/**"
-            - "${config-path}/store/**"
-            - "!$test"
+            - "$all"
+            - "!${config-path}/patterns/**"
+            - "!${config-path}/payments/**"
+            - "!${config-path}/sim/**"
+            - "!${config-path}/cmd/**"
+            - "!${config-path}/examples/**"
+            - "!${config-path}/bench/**"
+            - "!${config-path}/test/**"
           deny:
             - pkg: github.com/retryproof/retryproof/patterns
               desc: &library the library must not depend on code that is built on it
@@ -58,25 +57,53 @@ linters:
             - {pkg: github.com/retryproof/retryproof/sim, desc: *library}
             - {pkg: github.com/retryproof/retryproof/cmd, desc: *library}
             - {pkg: github.com/retryproof/retryproof/examples, desc: *library}
+            - {pkg: github.com/retryproof/retryproof/bench, desc: *library}
+            - {pkg: github.com/retryproof/retryproof/test, desc: *library}
         patterns:
           files:
             - "${config-path}/patterns/**"
-            - "!$test"
           deny:
             - pkg: github.com/retryproof/retryproof/payments
               desc: &patterns patterns may depend only on the library and on each other
             - {pkg: github.com/retryproof/retryproof/sim, desc: *patterns}
             - {pkg: github.com/retryproof/retryproof/cmd, desc: *patterns}
             - {pkg: github.com/retryproof/retryproof/examples, desc: *patterns}
+            - {pkg: github.com/retryproof/retryproof/bench, desc: *patterns}
+            - {pkg: github.com/retryproof/retryproof/test, desc: *patterns}
         payments:
           files:
             - "${config-path}/payments/**"
-            - "!$test"
           deny:
             - pkg: github.com/retryproof/retryproof/sim
               desc: &payments the payment service must not depend on the programs that run it
             - {pkg: github.com/retryproof/retryproof/cmd, desc: *payments}
             - {pkg: github.com/retryproof/retryproof/examples, desc: *payments}
+            - {pkg: github.com/retryproof/retryproof/bench, desc: *payments}
+            - {pkg: github.com/retryproof/retryproof/test, desc: *payments}
+        sim:
+          files:
+            - "${config-path}/sim/**"
+          deny:
+            - pkg: github.com/retryproof/retryproof/cmd
+              desc: &sim the simulator must not depend on the programs that run it
+            - {pkg: github.com/retryproof/retryproof/examples, desc: *sim}
+            - {pkg: github.com/retryproof/retryproof/bench, desc: *sim}
+            - {pkg: github.com/retryproof/retryproof/test, desc: *sim}
+        cmd:
+          files:
+            - "${config-path}/cmd/**"
+          deny:
+            - pkg: github.com/retryproof/retryproof/examples
+              desc: &cmd commands must not depend on examples, benchmarks or test suites
+            - {pkg: github.com/retryproof/retryproof/bench, desc: *cmd}
+            - {pkg: github.com/retryproof/retryproof/test, desc: *cmd}
+        examples:
+          files:
+            - "${config-path}/examples/**"
+          deny:
+            - pkg: github.com/retryproof/retryproof/bench
+              desc: &examples examples must not depend on benchmarks or test suites
+            - {pkg: github.com/retryproof/retryproof/test, desc: *examples}
         payments-core:
           files:
             - "${config-path}/payments/*.go"

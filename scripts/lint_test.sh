@@ -12,9 +12,10 @@ cp "$repo/.golangci.yml" .
 printf 'module %s\n\ngo 1.26\n' "$module" >go.mod
 
 # code LINTER DIR SOURCE adds a file that LINTER must report, or that must pass if LINTER is "ok".
+# With suffix=_test, it adds a test file.
 count=0
 code() {
-  local file=$2/case$((count += 1)).go
+  local file=$2/case$((count += 1))${suffix:-}.go
   mkdir -p "$2"
   printf '// Package p is a test case.\npackage p\n\n%b\n' "$3" >"$file"
   [[ $1 == ok ]] || echo "${file#./} $1" >>want
@@ -29,6 +30,11 @@ imports() {
 for library in . admin clock contrib/gin idempotency internal/engine queue/kafka store; do
   for above in patterns payments sim cmd; do imports depguard "$library" "$above"; done
   imports ok "$library" internal
+done
+layers=(. patterns payments sim cmd examples bench test)
+for i in {0..5}; do # bench is not linted
+  for above in "${layers[@]:i+1}"; do suffix=_test imports depguard "${layers[i]}" "$above"; done
+  suffix=_test imports ok test "${layers[i + 1]}"
 done
 for user in payments payments/ledger cmd/retryproof/internal/proxy; do
   imports depguard "$user" internal
@@ -45,6 +51,8 @@ imports depguard store/postgres store/sqlite
 imports depguard payments queue/kafka
 imports depguard store/postgres internal/engine
 imports depguard idempotency store/storetest
+imports depguard idempotency internal/testing/apptest
+imports ok internal/testing/testservice clock/clocktest
 imports ok queue/queuetest clock/clocktest
 
 code forbidigo . 'import "time"\n\nvar _ = time.Now'

@@ -2,6 +2,14 @@
 //
 //	go test ./internal/testing/tidy
 //
+// Prefer a linter if one can express the rule. These come close, but cannot:
+//
+//   - forbidigo matches identifiers. It does not see a go statement, a range over a map, SQL in a
+//     string, the message of a skip, or whether a sleep is inside synctest.Test.
+//   - revive requires comments on exported declarations, but not on their fields.
+//   - depguard knows directories, not modules, and gomoddirectives does not check require lines.
+//   - No linter reads Markdown, or checks the names of tests against a pattern.
+//
 // To add a rule, list it in [Rules] and add testdata/NAME.txt with passing and failing examples.
 //
 // Rules read the source of every module and need no network. They catch mistakes, not
