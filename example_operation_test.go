@@ -293,3 +293,54 @@ func ExampleOperation_renamedFrom() {
 	// receipt for ch_1 <nil>
 	// receipt for ch_1 <nil>
 }
+
+// A tombstone stops retries after the record has expired. Once it is deleted too, the key counts as
+// unused. That suits an email, but never a payment.
+func ExampleOperation_tombstoneRetention() {
+	const day = 24 * time.Hour
+	ctx, client := context.Background(), newShop()
+	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
+		Call:               sendEmail,
+		Repeat:             retryproof.UpTo(2),
+		TombstoneRetention: 30 * day, // after the 90 days of Config.Retention.Operations
+	})
+	check(err)
+
+	scope := retrytype.Scope{Caller: "ann", Key: "welcome"}
+	welcome := Email{To: "ann@example.com", Text: "Welcome"}
+	_, err = email.Do(ctx, scope, welcome)
+	check(err)
+
+	runFor(client, 100*day)
+	_, err = email.Do(ctx, scope, welcome)
+	fmt.Println("day 100:", retrytype.CodeOf(err))
+
+	runFor(client, 50*day)
+	_, err = email.Do(ctx, scope, welcome)
+	fmt.Println("day 150:", err)
+	// Output:
+	// to ann@example.com: Welcome
+	// day 100: result-expired
+	// to ann@example.com: Welcome
+	// day 150: <nil>
+}
+
+// Some providers accept only a UUID as their idempotency key.
+func ExampleOperation_keyFormat() {
+	ctx, client := context.Background(), newShop()
+	charge, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, Order, Charge, Charge]{
+		Call: func(ctx context.Context, key string, order Order) (Charge, error) {
+			fmt.Println("the key has", len(key), "characters")
+			return chargeCard(ctx, key, order)
+		},
+		KeyFormat: retrytype.KeyUUID,
+		Repeat:    retryproof.Within(23 * time.Hour),
+	})
+	check(err)
+
+	_, err = charge.Do(ctx, retrytype.Scope{Caller: "ann", Key: "k1"}, Order{Cents: 3000})
+	check(err)
+	// Output:
+	// the key has 36 characters
+	// charging 3000
+}
