@@ -40,7 +40,7 @@ func TestNew_NamesEveryInvalidField(t *testing.T) {
 func TestDefine_NamesEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	u := apptest.NewTopUp(apptest.NewApp(t))
-	_, err := retryproof.Define(u.Client, "a:b", retryproof.Operation[store.DB, apptest.Account, int, error]{
+	_, err := retryproof.Define(u.Client, "a:b", retryproof.Operation[store.DB, account, int, error]{
 		Timeout:  -1,
 		Recovery: retryproof.RecoveryConfig{Rate: -1, Concurrency: -1},
 	})

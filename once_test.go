@@ -199,10 +199,10 @@ func TestOnce_RejectsValuesThatWouldLoseFields(t *testing.T) {
 	t.Parallel()
 	a := apptest.NewApp(t)
 
-	_, err := retryproof.Once(t.Context(), a.Client, apptest.Scope, apptest.Account{}, func(context.Context, store.DB) (int, error) { return 0, nil })
+	_, err := retryproof.Once(t.Context(), a.Client, apptest.Scope, account{}, func(context.Context, store.DB) (int, error) { return 0, nil })
 	a.WantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 
-	_, err = retryproof.Once(t.Context(), a.Client, apptest.Scope, 1, func(context.Context, store.DB) ([]*apptest.Account, error) { return nil, nil })
+	_, err = retryproof.Once(t.Context(), a.Client, apptest.Scope, 1, func(context.Context, store.DB) ([]*account, error) { return nil, nil })
 	a.WantError(err, retrytype.NotDone, retrytype.CodeInvalid)
 }
 

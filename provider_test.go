@@ -140,7 +140,7 @@ func recoverReply[Reply comparable](t *testing.T, want Reply, lookupErr error) {
 func TestRecovery_UsesSavedReplyOnlyIfComplete(t *testing.T) {
 	t.Parallel()
 	recoverReply(t, "ch_1", apptest.ErrBoom)
-	recoverReply(t, apptest.Account{"ann", 1}, nil)
-	recoverReply[any](t, apptest.Account{"ann", 1}, nil)
+	recoverReply(t, account{"ann", 1}, nil)
+	recoverReply[any](t, account{"ann", 1}, nil)
 	recoverReply(t, math.Inf(1), nil)
 }

@@ -240,7 +240,7 @@ func TestDo_UnstorableInputCallsNothing(t *testing.T) {
 	a.Must(err)
 
 	a.WantInvalid(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, math.NaN())))
-	a.WantInvalid(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, apptest.Account{})))
+	a.WantInvalid(apptest.ErrOf(op.Do(t.Context(), apptest.Scope, account{})))
 	apptest.Equal(a, "ID", op.ID(retrytype.Scope{Key: "k"}), op.ID(retrytype.Scope{Endpoint: "send", Key: "k"}))
 }
 

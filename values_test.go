@@ -13,6 +13,12 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
+// account cannot be stored, because its encoding would lose the unexported fields.
+type account struct {
+	name    string
+	balance int
+}
+
 // echo runs a Once call whose result is its input.
 func echo[T any](a *apptest.App, value T) (T, error) {
 	return retryproof.Once(a.Context(), a.Client, apptest.Scope, value, func(context.Context, store.DB) (T, error) {
