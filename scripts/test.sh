@@ -34,7 +34,7 @@ readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
 # with few of them. These packages run once, with the detector, instead of twice.
-race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)'
+race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)|test/scenarios'
 race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
 readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 
@@ -144,7 +144,7 @@ test_go() {
     go_test all -short=$short || status=1
   fi
 
-  # internal/testservice names each missing dependency in its skip message.
+  # internal/testing/testservice names each missing dependency in its skip message.
   missing=$(sed -n 's/.*"Output":.*missing test dependency: \([^;]*\);.*/\1/p' "$tmp"/*.json | sort -u | paste -sd, -)
   [[ -z $missing ]] || echo "skipped the tests that need: ${missing//,/, }" >"$tmp/missing"
 
