@@ -86,6 +86,10 @@ func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 		suffixes[localID(d.ID)] = suffix
 	}}
 
+	// Reconciliation would not find a posting under its event's ID, and would apply the event again.
+	// That would cause a violation without any fault.
+	in.DB = updateHook{in.DB, "payments.replay", func(context.Context, store.Op) error { return nil }}
+
 	in.filter(RowFilter{Key: func(op string, key store.Key) store.Key {
 		if op == opInboxApply && (key.Table == inboxTable || key.Table == postingsTable || key.Table == changesTable) {
 			for i, value := range key.At {
