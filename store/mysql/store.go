@@ -20,6 +20,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -63,6 +64,10 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	handle.SetConnMaxLifetime(5 * time.Minute)
 
 	s, err := New(ctx, handle, config)
+	if number(err) == erNoAuthPlugin {
+		// MySQL 8.4 picks a random plugin for an unknown user, and this error does not name the user.
+		err = fmt.Errorf("user %q: %w", parsed.User, err)
+	}
 	if err != nil {
 		return nil, errors.Join(err, handle.Close())
 	}
