@@ -119,8 +119,9 @@ func (c *Consumer) deadLetterID(d queue.Delivery) string {
 	return c.records.digest(fmt.Sprint(cmp.Or(d.Position, d.Receipt), " ", d.SentAt.UnixMicro()))
 }
 
-// deadLetter stores d as a dead letter. On error, the caller must leave the message in the queue.
-func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure) error {
+// deadLetter stores d as a dead letter, and returns its ID. On error, the caller must leave the message
+// in the queue.
+func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure) (string, error) {
 	ctx, cancel := c.withCallTimeout(ctx)
 	defer cancel()
 
@@ -132,14 +133,15 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 		Reason:         f.deadReason,
 		DeadLetteredAt: c.config.Clock.Now(),
 	}
-	if err := c.records.addDeadLetter(ctx, letter); err != nil {
-		return err
+	id, err := c.records.addDeadLetter(ctx, letter)
+	if err != nil {
+		return "", err
 	}
 
 	c.config.Logger.Error("message dead-lettered; fix the cause and redrive it",
-		"id", retrytype.EscapeID(letter.Key), "type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
+		"id", retrytype.EscapeID(id), "type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)
-	return nil
+	return id, nil
 }
 
 // Redrive runs the handler on a dead letter and deletes it on success. A non-nil body replaces the

@@ -137,16 +137,17 @@ func (r Records) deadLetterKey(id string) []store.Value {
 	return []store.Value{store.S(r.Service), store.S(r.Subscription), store.S(r.digest(id))}
 }
 
-func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) error {
-	return r.DB.Update(ctx, store.Op{Name: "inbox.dead_letter", Now: p.DeadLetteredAt, Decide: func(tx *store.Tx) error {
-		r.put(tx, p)
-		return nil
-	}})
+// addDeadLetter stores p, and returns the key under which it is stored.
+func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) (string, error) {
+	db := store.Named(r.DB, "inbox.dead_letter")
+	return store.UpdateResult(ctx, db, p.DeadLetteredAt, func(tx *store.Tx) (string, error) {
+		return r.put(tx, p), nil
+	})
 }
 
 // put stores a dead letter unless it is already stored, as after a redelivery. If a different
-// message has the same key, it adds a suffix, so that both are kept.
-func (r Records) put(tx *store.Tx, letter DeadLetter) {
+// message has the same key, it adds a suffix, so that both are kept. It returns the final key.
+func (r Records) put(tx *store.Tx, letter DeadLetter) string {
 	content := r.contentDigest(letter.Message)
 	stored := deadLetters.GetFresh(tx, r.deadLetterKey(letter.Key)...)
 	if stored != nil && r.contentDigest(cmp.Or(stored.get(tx), &DeadLetter{}).Message) != content {
@@ -158,6 +159,7 @@ func (r Records) put(tx *store.Tx, letter DeadLetter) {
 		row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
 		row.put(tx)
 	}
+	return letter.Key
 }
 
 func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {

@@ -272,7 +272,8 @@ func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure) {
 		return
 	}
 
-	if err := r.deadLetter(ctx, d, f); err != nil {
+	id, err := r.deadLetter(ctx, d, f)
+	if err != nil {
 		r.retryLater(ctx, d, err)
 		return
 	}
@@ -280,7 +281,7 @@ func (r *round) settle(ctx context.Context, d queue.Delivery, f *failure) {
 	// Make the acknowledgement depend on the dead letter's row, which a failover could lose. A
 	// queue on a shard cannot check that row, because dead letters are not sharded.
 	if local, ok := r.source.(localSource); ok && !local.OnShard() {
-		r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(r.deadLetterID(d))...)
+		r.recorded[d.Receipt] = deadLetters.At(r.records.deadLetterKey(id)...)
 	}
 	_ = r.ack(ctx, d) // ack reports its own error
 }
