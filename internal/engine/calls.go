@@ -49,6 +49,11 @@ func (g *Guard) withdraw(owner string) {
 	g.Calls--
 }
 
+// lastCallEnded reports whether the latest counted attempt is known to have stored its result.
+func (g *Guard) lastCallEnded() bool {
+	return g.ChangedBy != "" && strings.HasSuffix(g.callers, callerOf(g.ChangedBy))
+}
+
 // countsOnly reports whether no attempt but the given one can have called.
 func (g *Guard) countsOnly(owner string) bool { return g.Calls == 1 && g.counts(owner) }
 
@@ -136,6 +141,10 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 	}
 	if interrupted {
 		g.Reason = ReasonInterrupted
+	}
+	if !g.lastCallEnded() {
+		// The provider may have accepted that call, so earlier rejections prove nothing.
+		g.RejectedSince = time.Time{}
 	}
 	if !byRequest {
 		g.State = Unknown
