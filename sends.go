@@ -43,7 +43,9 @@ func (s *sends) judge(err error, sendsOnce bool, repeat Repeat) error {
 	defer s.mu.Unlock()
 
 	// A resend may get a 409 because the first send is running or has succeeded.
-	if failure, ok := core.Stated[*Failure](err); ok && failure.Reference == "" && s.answered < s.written {
+	failure, failed := core.Stated[*Failure](err)
+	mayObjectToResend := failed && failure.Reference == "" && !failure.Conclusive
+	if mayObjectToResend && s.answered < s.written {
 		return fmt.Errorf("%w: the last send failed with: %s", engine.ErrResent, failure.Error())
 	}
 

@@ -30,12 +30,14 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		sends      []string
 		plainError bool
 		failure    bool
+		conclusive bool
 		want       retrytype.Outcome
 	}{
 		"one 429":                       {repeat: never, sends: []string{answers}, want: retrytype.NotDone},
 		"only refused connections":      {repeat: never, sends: []string{refuses, refuses}, want: retrytype.NotDone},
 		"dropped, then refused":         {repeat: never, sends: []string{drops, refuses}, want: retrytype.Unknown},
 		"dropped, then 409":             {repeat: within, sends: []string{drops, answers}, failure: true, want: retrytype.Unknown},
+		"dropped, then conclusive":      {repeat: within, sends: []string{drops, answers}, failure: true, conclusive: true, want: retrytype.Done},
 		"answered, then 429":            {repeat: never, sends: []string{answers, answers}, want: retrytype.Unknown},
 		"an SDK without the context":    {repeat: within, want: retrytype.Unknown},
 		"sends once, after a login":     {repeat: within, sendsOnce: true, sends: []string{answers, answers}, want: retrytype.NotDone},
@@ -55,7 +57,7 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 						_, err = server.Client().Do(request)
 					}
 					if tt.failure {
-						return "", &retryproof.Failure{Code: "409"}
+						return "", &retryproof.Failure{Code: "409", Conclusive: tt.conclusive}
 					}
 					if tt.plainError {
 						return "", err

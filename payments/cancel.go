@@ -128,7 +128,11 @@ type afterRestoreKey struct{}
 // chargeAfterRestore repeats the call for a payment whose cancellation, or any other end, the database may
 // have lost. It learns the outcome of a charge that has reached the processor, and cancels any other.
 func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer) (string, error) {
-	return s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
+	ref, err := s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
+	if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
+		failure.Conclusive = true // the key is used up, so no earlier call can still take effect
+	}
+	return ref, err
 }
 
 // chargeUnlessCanceled sends a charge request to the processor. If the payment may have been canceled
