@@ -77,7 +77,7 @@ if [[ $try == yes ]]; then
   if [[ -n ${2:-} ]]; then
     mv "$tmp/tree" "$2"
     echo "release: to go get it, run:"
-    echo "  export GOPRIVATE=$root GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.file://$2.insteadOf GIT_CONFIG_VALUE_0=https://$root"
+    echo "  export GOMODCACHE=$2.modules GOPRIVATE=$root GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.file://$2.insteadOf GIT_CONFIG_VALUE_0=https://$root"
   fi
   exit
 fi

@@ -77,7 +77,7 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 
 	// Class 42 means that the function is not available on this server.
 	if err != nil && !strings.HasPrefix(apptx.SQLState(err), "42") {
-		const message = "postgres: cannot confirm that earlier commits reached the standby"
+		const message = "postgres: cannot confirm that earlier commits are durable"
 		return retrytype.Reject(retrytype.CodeUnavailable, message, err)
 	}
 
