@@ -326,6 +326,9 @@ func (w *world) retryEverything() {
 			defer func() { <-turns }()
 
 			keyExpires := v.provider == nil || v.moved && v.count(booked) > 0 && len(v.effects) == 0
+			if v.api == viaTx && w.has(statusChecks) {
+				keyExpires = false // or a status check would take it for an unused key
+			}
 			if !keyExpires || age < w.settings.retention() {
 				w.retryLate(v)
 			} else if age > w.settings.retention()+2*day && v.count(booked) == 1 && !v.moved {

@@ -90,7 +90,9 @@ func (w *world) chooseSettings() settings {
 		idempotency.WithKey(func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Delivery"), nil }),
 		oneOf(w, idempotency.IgnoreFields("SentAt"), idempotency.WithFingerprint(fingerprintOfBody)),
 	)
-	s.route = append(s.route, idempotency.WithStatusCheck())
+	if w.has(statusChecks) {
+		s.route = append(s.route, idempotency.WithStatusCheck())
+	}
 
 	s.subscribe = someOf(w, eventOptions,
 		retryproof.WithConcurrency(oneOf(w, 1, 2, 4)),
