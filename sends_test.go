@@ -37,7 +37,7 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		"only refused connections":      {repeat: never, sends: []string{refuses, refuses}, want: retrytype.NotDone},
 		"dropped, then refused":         {repeat: never, sends: []string{drops, refuses}, want: retrytype.Unknown},
 		"dropped, then 409":             {repeat: within, sends: []string{drops, answers}, failure: true, want: retrytype.Unknown},
-		"dropped, then conclusive":      {repeat: within, sends: []string{drops, answers}, failure: true, conclusive: true, want: retrytype.Done},
+		"dropped, then conclusive":      {repeat: within, sends: []string{drops, answers}, failure: true, conclusive: true, want: retrytype.NotDone},
 		"answered, then 429":            {repeat: never, sends: []string{answers, answers}, want: retrytype.Unknown},
 		"an SDK without the context":    {repeat: within, want: retrytype.Unknown},
 		"sends once, after a login":     {repeat: within, sendsOnce: true, sends: []string{answers, answers}, want: retrytype.NotDone},
@@ -69,7 +69,8 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 			_, err := m.Op.Do(t.Context(), apptest.Scope, "ann")
 			apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), tt.want)
 			_, _, err = m.Op.Void(t.Context(), apptest.Scope)
-			apptest.Equal(t, "the key can be voided", retrytype.CodeOf(err) == retrytype.CodeVoid, tt.want == retrytype.NotDone)
+			freed := tt.want == retrytype.NotDone && !tt.failure
+			apptest.Equal(t, "the key can be voided", retrytype.CodeOf(err) == retrytype.CodeVoid, freed)
 		})
 	}
 }

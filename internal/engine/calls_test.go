@@ -11,6 +11,7 @@ func TestClaim_InterruptedRepeatMakesSearchIncomplete(t *testing.T) {
 	repeat := Repeat{Window: 23 * time.Hour}
 	e := &Engine{config: Config{Repeat: repeat}}
 	e.provider.Lost = func(time.Time) bool { return false }
+	e.provider.UnsafeAfterLoss = func(*Guard) bool { return false }
 
 	for _, interrupted := range []bool{false, true} {
 		g := Guard{

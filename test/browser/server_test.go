@@ -28,6 +28,10 @@ var binary struct {
 
 func buildServer(t *testing.T) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("it builds the server; set -short=false")
+	}
+
 	binary.once.Do(func() {
 		if binary.folder, binary.err = os.MkdirTemp("", "retryproof-server-"); binary.err != nil {
 			return

@@ -33,6 +33,10 @@ func withEachRepeat(t *testing.T, f func(t *testing.T, repeat func(*apptest.Mail
 }
 
 func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	withEachRepeat(t, func(t *testing.T, repeat func(*apptest.MailOperation)) {
 		var late atomic.Int64
 		slots, db := make(chan struct{}, 2), memory.New()

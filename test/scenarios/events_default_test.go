@@ -42,6 +42,10 @@ func TestSubscribe_EachMessageHasItsOwnTransaction(t *testing.T) {
 }
 
 func TestRun_SlowHandlerUsesManyWorkers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it needs a large backlog; set -short=false")
+	}
+
 	apptest.EachRunningQueue(t, func(a *apptest.App) {
 		var calls atomic.Int64
 		a.Must(a.Subscribe("billing", apptest.Sleeping(10*time.Millisecond, &calls)))

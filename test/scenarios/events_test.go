@@ -257,6 +257,10 @@ func TestSubscribe_MiddlewareCannotDropOtherMessagesOfBatch(t *testing.T) {
 }
 
 func TestSubscribe_PoisonIsNotAnOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it simulates two hours on every queue; set -short=false")
+	}
+
 	for name, group := range map[string]string{"one group": "g", "many groups": ""} {
 		t.Run(name, func(t *testing.T) {
 			apptest.EachQueue(t, func(a *apptest.App) {
