@@ -49,6 +49,15 @@ func (s *Service) ReportAbandoned(ctx context.Context) error {
 		if problem == nil {
 			continue
 		}
+
+		// This process's copy of the manifest is up to a minute old, and may lack a new release.
+		stored, err := manifest.Load(ctx, s.DB, s.Name)
+		if err != nil {
+			return err
+		}
+		if stored.Runs(manifest.Operation, name, s.Clock.Now()) {
+			continue
+		}
 		if _, err := s.ReportStranded(ctx, "operation "+name, problem.Error()); err != nil {
 			return err
 		}
