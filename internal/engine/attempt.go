@@ -216,6 +216,13 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 		return result{unstarted: true}
 	}
 
+	// Even then the repetition may never come. An inline call needs the client's retry, and a short
+	// window can close during the trouble that has delayed this call.
+	mayNotBeRepeated := e.config.Inline || g.Repeat.Window < time.Hour
+	if shortOfTime && first && mayNotBeRepeated {
+		return result{unstarted: true}
+	}
+
 	if a.request == nil {
 		// A shutdown may have begun since the claim, as during a lookup.
 		if e.config.Stopping(ctx) {
