@@ -225,6 +225,12 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	if attempt.rerun && x.own.Status == http.StatusPaymentRequired {
 		failure.Reference = cmp.Or(failure.Reference, key)
 	}
+
+	// A provider that deduplicates gives a resend the outcome of the first send.
+	deduplicates := m.external.Repeat.Window() > 0
+	if !attempt.rerun && x.own.Status == http.StatusPaymentRequired {
+		failure.Conclusive = deduplicates
+	}
 	if attempt.mayHaveResent(m.external) && x.own.Status != http.StatusPaymentRequired {
 		return storedResponse{}, &core.MayBeResent{Err: failure}
 	}
