@@ -86,10 +86,6 @@ func deduplicateBy(in *Incarnation, suffixOf func(*queue.Delivery) string) {
 		suffixes[localID(d.ID)] = suffix
 	}}
 
-	// Reconciliation would not find a posting under its event's ID, and would apply the event again.
-	// That would cause a violation without any fault.
-	in.DB = updateHook{in.DB, "payments.replay", func(context.Context, store.Op) error { return nil }}
-
 	in.filter(RowFilter{Key: func(op string, key store.Key) store.Key {
 		if op == opInboxApply && (key.Table == inboxTable || key.Table == postingsTable || key.Table == changesTable) {
 			for i, value := range key.At {
@@ -123,6 +119,10 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 		features := queuememory.SQSFIFO()
 		change(&features)
 		p.Queue, p.Log, p.Regions = queuememory.Config{Features: &features}, nil, nil
+
+		// Adjustments start a reconciliation. It would not find the postings that trustQueue has
+		// renamed, and would apply their events again without any fault of the queue.
+		p.Behavior.Adjust = 0
 	}
 }
 
