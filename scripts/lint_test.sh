@@ -23,7 +23,7 @@ code() {
 
 # imports LINTER FROM TO adds a file in FROM that imports a package below TO.
 imports() {
-  code ok "$3/leaf" ''
+  suffix='' code ok "$3/leaf" ''
   code "$1" "$2" "import _ \"$module/$3/leaf\" // test case"
 }
 
