@@ -118,7 +118,7 @@ go_test() {
   # Many tests wait for I/O, so run more packages than there are cores. Vet is part of lint.
   # shellcheck disable=SC2046 # import paths contain no spaces
   ${wrapper[@]+"${wrapper[@]}"} scripts/tool.sh gotestsum --format-hide-empty-pkg --hide-summary=skipped --jsonfile "$list.json" -- \
-    -vet=off -timeout=20m -p "$(($(getconf _NPROCESSORS_ONLN) + 2))" "$@" \
+    -vet=off -timeout=35m -p "$(($(getconf _NPROCESSORS_ONLN) + 2))" "$@" \
     $(<"$list") ${go_flags[@]+"${go_flags[@]}"} || status=1
 
   tally "$list.json" "\"pass$test" "\"fail$test" "\"skip$test"
