@@ -35,8 +35,8 @@ type health struct {
 	running  int
 	retrying int // how many of the running attempts are retries
 
-	startedAt time.Time // the start of the latest attempt
-	freshAt   time.Time // the start of the latest attempt at new work
+	servedAt time.Time // when an attempt last began or ended
+	freshAt  time.Time // the start of the latest attempt at new work
 
 	window  window
 	breaker breaker
@@ -112,7 +112,7 @@ func (l *load) start(c candidate, now time.Time) {
 	for _, h := range []*health{f, d} {
 		h.window.start(now)
 		h.breaker.start(c, now)
-		h.startedAt = now
+		h.servedAt = now
 		if !c.retry {
 			h.freshAt = now
 		}
@@ -120,7 +120,15 @@ func (l *load) start(c candidate, now time.Time) {
 }
 
 // end frees the worker of an attempt at c.
-func (l *load) end(c candidate) { l.count(c, -1) }
+func (l *load) end(c candidate, now time.Time) {
+	l.count(c, -1)
+
+	// A tenant has not been waiting while it held a worker. Otherwise a call that hangs would earn
+	// its tenant the next turn too.
+	if !c.local {
+		l.flows[c.flow].servedAt = now
+	}
+}
 
 // count adds n, which is 1 or -1, to every count of running attempts that includes c.
 func (l *load) count(c candidate, n int) {
@@ -278,7 +286,7 @@ func (l *load) sweep(now time.Time) {
 // ended.
 func (h *health) unused(now time.Time) bool {
 	neededUntil := latest(
-		h.startedAt.Add(recent),
+		h.servedAt.Add(recent),
 		h.window.succeededAt.Add(recent),
 		h.window.nextAt.Add(pacedFor),
 		h.breaker.failedAt.Add(panicPause.Max+lapseAfter),

@@ -133,7 +133,7 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 
 		lane := p.lane(p.retry)
 		p.round = own.running + ahead[lane]
-		p.waited = now.Sub(latest(p.due, own.startedAt))
+		p.waited = now.Sub(latest(p.due, own.servedAt))
 		ahead[lane]++
 	}
 	slices.SortStableFunc(places, byPlace)

@@ -48,6 +48,7 @@ var policyTests = []struct {
 
 	ended  string // these attempts have had the result, at the epoch
 	result Result
+	took   time.Duration
 	after  time.Duration // the time since then
 
 	running, due string
@@ -58,6 +59,7 @@ var policyTests = []struct {
 	{name: "tenants take turns", due: "a1 a2 a3 b1 b2", want: "a1 b1 a2 b2 a3"},
 	{name: "an idle tenant goes first", running: "a a", due: "a1 b1 b2", want: "b1 b2 a1"},
 	{name: "one worker alternates", concurrency: 1, ended: "a", due: "a1 b1", want: "b1"},
+	{name: "holding the worker is not waiting", concurrency: 1, ended: "a", took: time.Minute, due: "a1 b1", want: "b1"},
 	{name: "a tenant leaves the reserve", due: "a1 a2 a3 a4 a5 a6 a7", want: "a1 a2 a3 a4 a5 a6"},
 	{name: "idle tenants share the reserve", running: "a a a a a a", due: "a1 b1 b2 c1 d1", want: "b1 c1"},
 	{name: "destinations are independent", running: "a b c d e f g h", due: "i1 a1@x", want: "a1@x"},
@@ -112,9 +114,10 @@ func TestChoose_FollowsThePolicy(t *testing.T) {
 			build := func() *load {
 				l := newLoad(limits{concurrency: cmp.Or(tt.concurrency, 8), fixed: true})
 				for _, c := range parseWork(tt.ended) {
-					l.start(c, epoch)
-					l.record(report{Result: tt.result, flow: c.flow, began: epoch, retry: c.retry}, epoch)
-					l.end(c)
+					began := epoch.Add(-tt.took)
+					l.start(c, began)
+					l.record(report{Result: tt.result, flow: c.flow, began: began, retry: c.retry}, epoch)
+					l.end(c, epoch)
 				}
 				for _, c := range parseWork(tt.running) {
 					l.start(c, now)
@@ -176,7 +179,7 @@ func TestLoad_DeletesUnusedState(t *testing.T) {
 	for _, c := range parseWork("a@x b@y") {
 		l.start(c, epoch)
 		l.record(report{Result: throttled, flow: c.flow, began: epoch}, epoch)
-		l.end(c)
+		l.end(c, epoch)
 	}
 
 	l.record(report{}, epoch.Add(time.Hour))

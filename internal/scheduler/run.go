@@ -52,11 +52,12 @@ func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
 // release frees the worker of an attempt, and offers it to the work that is waiting.
 func (q *Queue[T]) release(c candidate) {
 	q.root().bytes.add(-c.bytes)
+	now := q.Clock.Now()
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.load.end(c)
+	q.load.end(c, now)
 	q.freed = true
 	if q.waiting {
 		q.wake.Notify()
