@@ -150,3 +150,52 @@ func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
 		apptest.Equal(t, "warnings", strings.Count(log.String(), "\n"), 1)
 	})
 }
+
+func TestBudget_ShutdownStoresAReplyThatWaitsForAConnection(t *testing.T) {
+	t.Parallel()
+	for _, commitTakes := range []time.Duration{0, 7 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			pool := &slowPool{memory.New(), make(chan struct{}, 4), commitTakes}
+			client, err := retryproof.New[store.DB](pool, retryproof.Config{
+				Service:               "shop",
+				BackgroundConnections: 1,
+				ShutdownTimeout:       time.Second,
+				Logger:                slog.New(slog.DiscardHandler),
+			})
+			apptest.Equal(t, "error", err, nil)
+
+			hang := func(context.Context, store.DB, retryproof.Message) error {
+				apptest.Elapse(time.Minute)
+				return nil
+			}
+			apptest.Equal(t, "error", client.Subscribe("hanging", hang, retryproof.WithHandlerTimeout(time.Hour)), nil)
+
+			mail, err := retryproof.Define(client, "mail", apptest.MailOperation{
+				Repeat: retryproof.Never(),
+				Call: func(context.Context, string, string) (string, error) {
+					apptest.Elapse(time.Second) // the subscriber takes the only connection
+					return "sent", nil
+				},
+				Commit: func(context.Context, store.DB, string, string) (string, error) { return "booked", nil },
+			})
+			apptest.Equal(t, "error", err, nil)
+
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			go func() {
+				apptest.Elapse(time.Second)
+				request := context.WithValue(t.Context(), requestKey{}, true)
+				apptest.Equal(t, "error", client.Transact(request, func(ctx context.Context, tx store.DB) error {
+					apptest.Equal(t, "error", client.Publish(ctx, tx, retryproof.Event{}), nil)
+					return mail.Start(ctx, tx, apptest.Scope, "")
+				}), nil)
+			}()
+			apptest.Equal(t, "error", client.Run(ctx), nil)
+
+			record, err := mail.Get(t.Context(), mail.ID(apptest.Scope))
+			apptest.Equal(t, "error", err, nil)
+			apptest.Equal(t, "state when Run returns", record.State, retrytype.StateSucceeded)
+			apptest.Elapse(time.Hour)
+		})
+	}
+}

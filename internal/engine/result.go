@@ -96,10 +96,11 @@ func isHookError(err error) bool {
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
 // is evidence, so it counts even if the attempt has lost its lease.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
-	// The wait ends with the attempt's lease. Exceeding the budget is better than an unknown outcome.
+	// The wait ends with the attempt's lease, or when a shutdown runs out of time. Exceeding the budget
+	// is better than an unknown outcome.
 	if a.request == nil && r.Commit != nil {
 		maxWait := a.until.Sub(e.config.Clock.Now())
-		release, err := e.config.AwaitConnection(context.WithoutCancel(ctx), maxWait)
+		release, err := e.config.AwaitConnection(e.config.CallContext(), maxWait)
 		if err == nil {
 			defer release()
 		}

@@ -38,6 +38,7 @@ type unstored struct {
 	wake     worker.Signal
 	requests atomic.Int64 // in progress
 	count    atomic.Int64 // includes those that a step is storing
+	storing  atomic.Int64 // the results that their own attempts are trying to store
 
 	mu      sync.Mutex
 	waiting []*keptResult
@@ -49,6 +50,10 @@ type keptResult struct {
 	hookFailures int
 	notBefore    time.Time
 }
+
+// remaining returns the number of results that would be lost with the process. It reads storing first,
+// because a result that cannot be stored moves from there to count.
+func (u *unstored) remaining() int64 { return u.storing.Load() + u.count.Load() }
 
 func (u *unstored) add(k *keptResult) {
 	u.mu.Lock()
@@ -84,6 +89,9 @@ func (e *Engine) checkRoom() error {
 
 // storeOrKeep stores an attempt's result or, if that fails, keeps it for [Engine.StoreResults].
 func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored, error) {
+	e.unstored.storing.Add(1)
+	defer e.unstored.storing.Add(-1)
+
 	r.at = e.config.Clock.Now()
 	out, err := e.storeResult(ctx, a, &r)
 	mayStoreLater := err != nil && !isPermanent(err)
@@ -178,7 +186,7 @@ func (e *Engine) drain(ctx context.Context) {
 	// A result is worth storing even after the shutdown's timeout.
 	ctx = context.WithoutCancel(ctx)
 	progressAt := c.Now()
-	for u.count.Load() > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
+	for u.remaining() > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
 		if n, _ := e.StoreResults(ctx); n > 0 {
 			progressAt = c.Now()
 		} else {
@@ -186,7 +194,7 @@ func (e *Engine) drain(ctx context.Context) {
 		}
 	}
 
-	if n := u.count.Load(); n > 0 {
+	if n := u.remaining(); n > 0 {
 		e.config.Logger.Error("stopping with results that the database has not taken; their outcomes will be unknown",
 			"results", n)
 	}
