@@ -56,14 +56,24 @@ func (w *world) awaitRecovery() {
 			return
 		}
 
-		// The library tells a poison event from an outage by the success of others.
-		poisoned := slices.ContainsFunc(views, func(v view) bool { return v.poison != "" })
-		if poisoned && !w.settings.quiet {
+		if w.needsOtherEvents() {
 			j := w.newJob(viaOnce, "passer-by", w.providers[0])
 			w.track(j)
 			w.send(j, j.api)
 		}
 	}
+}
+
+// needsOtherEvents reports whether the library can tell a poison event from an outage only by the
+// success of others. WithMaxAttempts spares a subscriber that, but Outbox.MaxAttempts does not spare the
+// relay. The event may belong to a job that already has a dead letter, since some jobs publish two.
+func (w *world) needsOtherEvents() bool {
+	if w.cured.Load() {
+		return false
+	}
+	return slices.ContainsFunc(w.jobs(), func(j *job) bool {
+		return j.poison == brokerRejects || j.poison != "" && !w.settings.quiet
+	})
 }
 
 // waitsFor describes what the library has yet to do for a job, or returns "".
