@@ -159,5 +159,5 @@ func (s *Store) Lineage() string {
 	if p == nil || generation == 0 {
 		return ""
 	}
-	return fmt.Sprint(p.cluster, "/", p.timeline, "/", s.db.origin.Load().oid)
+	return fmt.Sprint(p.cluster, "/", p.timeline, "/", s.db.origin.Load().table.oid)
 }

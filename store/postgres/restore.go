@@ -19,21 +19,24 @@ import (
 // keys last. In between, a used idempotency key would look new, and could be inserted twice.
 //
 // So every statement requires its table's primary key, and the generation of the tables that the store
-// knows. The generation is the file node of the table of identities, which changes in three ways:
+// knows. The generation is the transaction that inserted the installation ID, which changes in two ways:
 //
-//   - A restore recreates the table. The store moves to the new generation when all tables are complete,
-//     and that changes its lineage.
-//   - Maintenance, such as VACUUM FULL, moves the rows. The store goes on.
-//   - TRUNCATE empties it for a restore of only the data. Nothing shows when that is complete, so the
-//     store stays unusable.
+//   - A restore recreates the tables. The store moves to the new generation when all of them are
+//     complete, and that changes its lineage.
+//   - TRUNCATE or DELETE empties them for a restore of only the data. Nothing shows when that is
+//     complete, so the store stays unusable.
 
-// origin tells the three apart.
+// origin tells the two apart.
 type origin struct {
-	oid, generation int64 // of the table of identities, or 0 if there is none
+	table      tableID // of the identities
+	generation int64   // 0 if there is no installation ID
+	rewritten  bool    // the table of identities has been truncated or rebuilt, or has lost a row
+}
 
-	// insertedBy is the transaction that stored the installation ID. It is empty if there is no ID,
-	// and with Config.SkipSchemaCheck.
-	insertedBy string
+// A tableID changes when a table is recreated. Its oid is 0 if the table does not exist.
+type tableID struct {
+	cluster string
+	oid     int64
 }
 
 // replacedTables is in the error of a statement that has found another generation.
@@ -44,24 +47,29 @@ var errReplaced = sqltable.Reject(retrytype.CodeUnavailable,
 	"retry; the store uses them as soon as they are complete, or logs why it cannot",
 )
 
-var errTruncated = sqltable.Misconfigured(
-	"postgres: the store's tables have been truncated, as for pg_restore --data-only",
-	`stop the service, finish the restore, and record it with "retryproof admin restored"`,
+var errEmptied = sqltable.Misconfigured(
+	"postgres: the store's tables have been emptied, as for pg_restore --data-only",
+	`stop the service, finish the restore, and record it with "retryproof admin restored"; `+
+		"to begin with no data instead, drop the tables and migrate",
 	nil,
 )
 
 // primaryKey returns the name that PostgreSQL gives to the primary key of t. It has at most 63 bytes.
 func primaryKey(t *store.Schema) string { return fmt.Sprintf("%.58s_pkey", t.Name) }
 
-// precondition implements sqltable.DB.Precondition. It reads no rows. PostgreSQL looks up the
-// names when it plans the statement, and plans again after any change to the table or its key.
+// precondition implements sqltable.DB.Precondition. PostgreSQL looks up the name of the key when it
+// plans the statement, and plans again after any change to the table or its key.
 func (d *database) precondition(t *store.Schema, generation int64) string {
 	hasKey := fmt.Sprintf("'%s%s'::regclass IS NOT NULL", d.Prefix, primaryKey(t))
 	if generation == 0 {
 		return hasKey
 	}
-	return fmt.Sprintf("%s AND (CASE WHEN pg_relation_filenode('%s') = '%d' THEN '1' ELSE '%s' END)::int = 1",
-		hasKey, d.Name(store.Identities), generation, replacedTables)
+	return fmt.Sprintf("%s AND (CASE WHEN (%s) = '%d' THEN '1' ELSE '%s' END)::int = 1",
+		hasKey, d.selectGeneration(), generation, replacedTables)
+}
+
+func (d *database) selectGeneration() string {
+	return "SELECT xmin FROM " + d.Name(store.Identities) + " WHERE name = 'installation'"
 }
 
 // checkPrimaryKeys returns an error if an existing table lacks its primary key.
@@ -82,20 +90,31 @@ func (d *database) readOrigin(ctx context.Context) (origin, error) {
 	ctx, cancel := d.config.boundSetup(ctx)
 	defer cancel()
 
-	const query = `SELECT coalesce(max(c.oid::bigint), 0), coalesce(max(c.relfilenode::bigint), 0) FROM pg_class c
-		JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`
+	const query = `SELECT coalesce(max(c.oid::bigint), 0),
+			coalesce(bool_or(c.relfilenode <> c.oid OR pg_stat_get_tuples_deleted(c.oid) > 0), false)
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`
 	var o origin
-	err := d.pool.QueryRow(ctx, query, d.config.Schema, store.Identities.Name).Scan(&o.oid, &o.generation)
-	if err != nil {
+	err := d.pool.QueryRow(ctx, query, d.config.Schema, store.Identities.Name).Scan(&o.table.oid, &o.rewritten)
+	if err != nil || o.table.oid == 0 {
 		return o, setupError(err)
 	}
-	if o.oid == 0 || d.config.SkipSchemaCheck {
-		return o, nil
-	}
+	o.table.cluster = d.primary.Load().cluster
 
-	inserter := "SELECT coalesce(max(xmin::text), '') FROM " + d.Name(store.Identities) + " WHERE value = $1"
-	err = d.pool.QueryRow(ctx, inserter, string(d.ID())).Scan(&o.insertedBy)
+	err = d.pool.QueryRow(ctx, "SELECT coalesce(("+d.selectGeneration()+")::text::bigint, 0)").Scan(&o.generation)
 	return o, setupError(err)
+}
+
+// checkNotEmptied keeps a process from taking tables that await their rows for those of a new
+// installation, which would know none of the earlier requests.
+func (d *database) checkNotEmptied(ctx context.Context) error {
+	current, err := d.readOrigin(ctx)
+	if err != nil {
+		return err
+	}
+	if current.generation == 0 && current.rewritten {
+		return errEmptied
+	}
+	return nil
 }
 
 // watchTables has the tables inspected in the background if err calls for that.
@@ -114,28 +133,29 @@ func (d *database) statementError(err error) error {
 
 // followTables moves the store to the current generation, unless that is incomplete.
 func (d *database) followTables(ctx context.Context) error {
+	if d.config.SkipSchemaCheck {
+		return nil
+	}
+
 	known := d.Generation.Load()
 	current, err := d.readOrigin(ctx)
 	if err != nil {
 		return err
 	}
-	if current.generation == 0 {
-		return nil
-	}
 
-	switch previous := d.origin.Load(); {
+	switch {
+	case current.table.oid == 0: // every statement fails until the table is back
+		return nil
 	case known == 0:
-	case current.oid != previous.oid:
+	case current.table != d.origin.Load().table:
 		if err := d.checkRestored(ctx); err != nil {
 			return err
 		}
-		if current.insertedBy == "" && !d.config.SkipSchemaCheck {
+		if current.generation == 0 {
 			return errReplaced // It was read before the restore had loaded the rows.
 		}
-	case current.generation == known && previous.insertedBy != "":
-		return nil
-	case current.generation != known && current.insertedBy != previous.insertedBy:
-		return errTruncated
+	case current.generation != known:
+		return errEmptied
 	}
 	d.origin.Store(&current)
 	d.Generation.CompareAndSwap(known, current.generation)
@@ -160,9 +180,6 @@ func (d *database) checkRestored(ctx context.Context) error {
 		steps, err := d.steps(ctx, tx)
 		if err != nil {
 			return err
-		}
-		if d.config.SkipSchemaCheck {
-			return nil
 		}
 		if err := sqltable.Missing(steps, "wait for the restore; if the dump predates a migration, apply that"); err != nil {
 			return err

@@ -154,6 +154,7 @@ func TestRestore_ChangesTheLineageInEveryProcess(t *testing.T) {
 	d := newDumped(t)
 	before := core.Lineage(d.native)
 
+	runStatement(t, d.config.URL, "VACUUM FREEZE "+d.config.Schema+".identities")
 	runStatement(t, d.config.URL, "VACUUM FULL "+d.config.Schema+".identities")
 	runStatement(t, d.config.URL, "REINDEX TABLE "+d.config.Schema+".identities")
 	if got := core.Lineage(open(t, d.config)); got != before {
@@ -217,28 +218,42 @@ func TestRestore_LastsUntilPgRestoreDisconnects(t *testing.T) {
 	d.awaitUsable()
 }
 
-func TestRestore_TruncatedTablesAreNotUsedUntilARestart(t *testing.T) {
+func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
 	t.Parallel()
-	d := newDumped(t)
-	wantRejected := func(stage string) {
-		watching, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		for watching.Err() == nil {
-			for name, use := range d.uses() {
-				if use() == nil {
-					t.Fatalf("%s: %s succeeded", stage, name)
-				}
+	for name, script := range map[string]string{
+		"TRUNCATE": "TRUNCATE {schema}.identities, {schema}.test_claims",
+		"DELETE":   "DELETE FROM {schema}.test_claims; DELETE FROM {schema}.identities",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newDumped(t)
+
+			runStatement(t, d.config.URL, strings.ReplaceAll(script, "{schema}", d.config.Schema))
+			d.wantRejectedForAWhile("empty tables")
+			d.wantUnusable("empty tables")
+
+			d.restore("--data-only", "--table=identities")
+			d.wantRejectedForAWhile("one loaded table")
+
+			d.restore("--data-only", "--table=test_claims")
+			if owner, err := claim(t.Context(), open(t, d.config), "paid", "second"); owner != "first" {
+				t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
+			}
+		})
+	}
+}
+
+// wantRejectedForAWhile checks the running stores for longer than they take to inspect their tables.
+func (d *dumped) wantRejectedForAWhile(stage string) {
+	d.t.Helper()
+	watching, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	defer cancel()
+
+	for watching.Err() == nil {
+		for name, use := range d.uses() {
+			if use() == nil {
+				d.t.Fatalf("%s: %s succeeded", stage, name)
 			}
 		}
-	}
-
-	runStatement(t, d.config.URL, "TRUNCATE "+d.config.Schema+".identities, "+d.config.Schema+".test_claims")
-	wantRejected("empty tables")
-	d.restore("--data-only", "--table=identities")
-	wantRejected("one loaded table")
-
-	d.restore("--data-only", "--table=test_claims")
-	if owner, err := claim(t.Context(), open(t, d.config), "paid", "second"); owner != "first" {
-		t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
 	}
 }

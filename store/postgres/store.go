@@ -204,9 +204,6 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.followTables(ctx); err != nil {
-		return err
-	}
 	if d.config.SkipSchemaCheck {
 		return nil
 	}
@@ -218,10 +215,13 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := checkGrants(d.pool.QueryRow(setup, selectMissingGrants, d.tableNames())); err != nil {
 		return err
 	}
+	if err := d.checkNotEmptied(ctx); err != nil {
+		return err
+	}
 	if err := store.LoadID(ctx, d, &d.Instance, d.config.Rand); err != nil {
 		return err
 	}
-	return d.followTables(ctx) // The origin includes the row of the ID.
+	return d.followTables(ctx)
 }
 
 // connect creates the store's private connection pool, which is separate from the application's.
