@@ -359,10 +359,12 @@ mysql_start() {
 }
 
 start_mysql() {
-  if ! find_mysql && ! { install mariadb-server-core mariadb-client-core && find_mysql; }; then
+  if ! find_mysql && ! { install mariadb-server-core mariadb-client && find_mysql; }; then
     missing MariaDB "install it (Debian: apt-get install mariadb-server; macOS: brew install mariadb)"
     return
   fi
+
+  command -v mysqldump >/dev/null || install mariadb-client || true
 
   local initialize=("$mysqld" --no-defaults --initialize-insecure) options=(--mysqlx=OFF)
   if [[ $("$mysqld" --version) == *MariaDB* ]]; then
@@ -381,7 +383,7 @@ start_mysql() {
 }
 
 install_mysql84() {
-  if conda_install mysql8 mysql-server=8.4; then
+  if conda_install mysql8 mysql-{server,client}=8.4; then
     export RETRYPROOF_TEST_MYSQL_84=$dir/mysql8/bin/mysqld
   else
     missing "MySQL 8.4" "install micromamba"
@@ -689,7 +691,7 @@ build_vitess() (
 start_vitess() {
   local bin=$repo/bin/vitess-$VITESS_VERSION
   [[ -n ${RETRYPROOF_TEST_ETCD:-} ]] || find_or_build_etcd
-  if [[ -z ${RETRYPROOF_TEST_ETCD:-} ]] || ! conda_install mysql8 mysql-server=8.4; then
+  if [[ -z ${RETRYPROOF_TEST_ETCD:-} ]] || ! conda_install mysql8 mysql-{server,client}=8.4; then
     missing Vitess "it needs etcd, and micromamba to install MySQL 8.4"
     return
   fi

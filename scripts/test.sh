@@ -161,10 +161,10 @@ test_versions() {
     { unavailable versions micromamba; return; }
 
   local wrapper=(env -u RETRYPROOF_TEST_POSTGRES -u RETRYPROOF_TEST_MYSQL
-    "PATH=$RETRYPROOF_TEST_POSTGRES_16:$PATH" "MYSQLD=$RETRYPROOF_TEST_MYSQL_84"
+    "PATH=$RETRYPROOF_TEST_POSTGRES_16:${RETRYPROOF_TEST_MYSQL_84%/*}:$PATH" "MYSQLD=$RETRYPROOF_TEST_MYSQL_84"
     scripts/services.sh run --only "postgres,mysql" --)
   local tests='Store_Conformance|Transact_Conformance|Contract_HoldsOn(Postgres|MySQL)'
-  tests+='|Setup_.*|Tutorial_RunsAsOrdinaryMySQLUser'
+  tests+='|Setup_.*|Seal_.*|Restore_.*|Tutorial_RunsAsOrdinaryMySQLUser'
 
   go list ./test/random ./store/mysql ./store/postgres ./test/drivers ./examples/tutorial >"$tmp/versions" &&
     go_test versions -count=1 "-run=^Test($tests)\$" -skip=Store_Conformance/unusual

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -36,6 +37,13 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 
 // applyDirectly carries out a, and leaves the result in it. It fails only if a cannot be stored.
 func (s *Service) applyDirectly(ctx context.Context, a *Action) error {
+	// A database that was loaded from a dump may reject every write until then, even that of a.
+	if a.Kind == Restored {
+		if err := core.RecordRestore(ctx, s.DB); err != nil {
+			return err
+		}
+	}
+
 	if err := s.saveBegun(ctx, a); err != nil {
 		return err
 	}

@@ -15,6 +15,15 @@ func Lineage(db any) string {
 	return ""
 }
 
+// RecordRestore calls db's method RecordRestore, if it has one. Such a driver cannot tell by itself when
+// a restore is complete.
+func RecordRestore(ctx context.Context, db any) error {
+	if db, ok := As[interface{ RecordRestore(context.Context) error }](db); ok {
+		return db.RecordRestore(ctx)
+	}
+	return nil
+}
+
 type lineageKey struct{}
 
 type pinnedLineage struct {

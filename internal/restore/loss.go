@@ -67,7 +67,10 @@ func (l *Loss) notice(status lossStatus, now time.Time) {
 // been attempted, whatever its row says.
 func (g *Gate) MarkRestored(ctx context.Context) error {
 	now := g.Clock.Now()
-	return g.write(ctx, func(row *State) { row.lose(lossReported, now) })
+	return g.write(ctx, func(row *State) {
+		g.followLineage(row, g.lineage(), now) // or the restore would later count as a second loss
+		row.lose(lossReported, now)
+	})
 }
 
 // FoundLost records the proof of a loss: the database lacks a call that began at t.

@@ -71,6 +71,9 @@ func Generate(config Config) ([]File, error) {
 	}
 
 	tables := sqltable.Select(config.Features, config.Tables)
+	if config.Dialect == "mysql" {
+		tables = config.mysql().WithSeal(tables)
+	}
 	up, down := schema.script(tables, past)
 	if up != "" && config.GlobalKeyspace != "" {
 		up = "/* Add this to the keyspace's VSchema first, with the vindex of your own tables:\n" + config.mysql().VSchema(tables) + "\n*/\n" + up

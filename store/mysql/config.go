@@ -70,11 +70,15 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Tables = sqltable.Select(c.Features, c.Tables)
 	c.Prefix = cmp.Or(c.Prefix, "retryproof_")
+	c.Tables = c.dialect().WithSeal(sqltable.Select(c.Features, c.Tables))
 	c.LockTimeout = cmp.Or(c.LockTimeout, 10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	return c
+}
+
+func (c Config) dialect() sqltable.MySQL {
+	return sqltable.MySQL{Prefix: c.Prefix, Global: c.GlobalKeyspace}
 }
 
 var validPrefix = regexp.MustCompile(`^[a-z0-9_]{0,30}$`)

@@ -39,7 +39,11 @@ func (d *database) acquire(ctx context.Context, target string) (*conn, error) {
 		return nil, setupError(err)
 	}
 
-	c := &conn{executor: executor{db: d, target: raw}, raw: raw, targeted: target != ""}
+	c := &conn{
+		executor: executor{db: d, target: raw, seal: d.seal.Load()},
+		raw:      raw,
+		targeted: target != "",
+	}
 	if c.targeted && !c.use(ctx, target) {
 		c.release(ctx)
 		return nil, setupError(errors.New("cannot select " + target))
@@ -196,6 +200,9 @@ func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := c.db.bound(ctx, c.db.config.LockTimeout) // The writes may wait for locks.
 	defer cancel()
 
+	if err := c.checkSeal(ctx); err != nil {
+		return err
+	}
 	if err := c.Write(ctx, writes); err != nil {
 		return err
 	}

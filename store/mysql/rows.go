@@ -19,6 +19,9 @@ type executor struct {
 	// that is read by its primary key.
 	key string
 
+	// seal is the one that the store knew before the first statement, or nil if it keeps none.
+	seal *seal
+
 	noWait string // " NOWAIT" if locking a row must fail rather than wait
 
 	// failure is the error that prevents the transaction from committing, or nil.

@@ -10,6 +10,8 @@
 // [Config.AllowUnsafe]). Every later Read, List, Update and Transact checks read_only again and
 // closes its connection to a demoted server.
 //
+// Once the load of a dump has begun, every write fails until an operator has recorded the restore.
+//
 // A transaction changes session variables and restores them before the connection returns to the
 // pool. A proxy in front of the server must preserve session state. Vitess is detected, and differs
 // as docs/library/scaling-out.md describes.
@@ -112,10 +114,11 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		Instance: new(store.Instance),
 		handle:   handle,
 		config:   config,
-		dialect:  sqltable.MySQL{Prefix: config.Prefix, Global: config.GlobalKeyspace},
+		dialect:  config.dialect(),
 		settings: new(settings),
 		tables:   new(sync.Map),
 		sweep:    sweep.NewTrigger(),
+		seal:     new(atomic.Pointer[seal]),
 		shards:   new(atomic.Pointer[map[string]store.DB]),
 	}
 	d.Start(clock.System().Now())
@@ -134,11 +137,12 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	}
 
 	s.pool = apptx.NewSQLPool(s, d.Instance, apptx.From(handle), func(tx *sql.Tx) apptx.Rows {
-		return ownTx{&executor{db: d, target: tx, avoidGaps: true}}
+		return ownTx{&executor{db: d, target: tx, avoidGaps: true, seal: d.seal.Load()}}
 	})
 	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
 	go d.sweepOnRequest(ctx)
 	go d.followShards(ctx)
+	go d.keepRenewingSeal(ctx)
 	return s, nil
 }
 
@@ -156,10 +160,18 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := s.checkTables(ctx); err != nil {
 		return err
 	}
-	if err := store.LoadID(ctx, d, d.Instance, d.config.Rand); err != nil || !d.sharded() {
+	if !d.settings.vitess {
+		if err := d.openSeal(ctx); err != nil {
+			return err
+		}
+	}
+	if err := store.LoadID(ctx, d, d.Instance, d.config.Rand); err != nil {
 		return err
 	}
-	return d.checkShardKeys(ctx)
+	if d.sharded() {
+		return d.checkShardKeys(ctx)
+	}
+	return nil
 }
 
 // Pool returns a handle for the application's tables that joins the transaction in the context, if

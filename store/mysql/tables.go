@@ -51,7 +51,7 @@ func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 // name. It returns nil if there is none.
 func (d *database) declared(name string) *store.Schema {
 	for _, t := range d.config.Tables {
-		if d.config.Prefix+t.Name == name {
+		if d.dialect.CatalogName(t) == name {
 			return t
 		}
 	}
@@ -70,7 +70,7 @@ func (d *database) checkType(t *store.Schema, column, actual string) error {
 	if strings.Replace(actual, "bigint(20)", "bigint", 1) == want {
 		return nil
 	}
-	problem := fmt.Sprintf("column %s%s.%s has type %s, which the store does not support", d.config.Prefix, t.Name, column, actual)
+	problem := fmt.Sprintf("column %s.%s has type %s, which the store does not support", d.dialect.CatalogName(t), column, actual)
 	return unsafeSetup(problem, "change the column's type to "+want)
 }
 
@@ -179,7 +179,7 @@ func (d *database) apply(ctx context.Context, steps []store.MigrationStep) error
 
 func (d *database) exists(ctx context.Context, t *store.Schema) (bool, error) {
 	const query = "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?"
-	rows, err := d.catalog(ctx, query, d.config.Prefix+t.Name)
+	rows, err := d.catalog(ctx, query, d.dialect.CatalogName(t))
 	return len(rows) > 0, err
 }
 

@@ -75,8 +75,8 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may also be a transaction that you began yourself on the same database. Each update then first
-// checks, in two round trips, that the server has not ended it, as it does after a deadlock. On
-// Vitess, which cannot tell, such an update fails.
+// checks, in three round trips, that no dump is being loaded and that the server has not ended the
+// transaction, as it does after a deadlock. On Vitess, which cannot tell, such an update fails.
 func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 
 // ownTx implements apptx.Rows for a transaction that the application began.
@@ -89,6 +89,9 @@ func (t ownTx) Session(ctx context.Context) (store.Session, error) {
 		return nil, errOwnTx
 	}
 	if err := t.execAll(ctx, []string{"SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}); err != nil {
+		return nil, err
+	}
+	if err := t.checkSeal(ctx); err != nil { // The store does not see this transaction's commit.
 		return nil, err
 	}
 	return t.executor.Session(ctx)

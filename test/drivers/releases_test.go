@@ -133,7 +133,11 @@ func mariaDBDatabase(t *testing.T) emptyDatabase {
 	return emptyDatabase{
 		handle: handle,
 		open: closing(t, func() (*mysql.Store, error) {
-			return mysql.Open(t.Context(), mysql.Config{URL: address, Migrate: true})
+			db, err := mysql.Open(t.Context(), mysql.Config{URL: address, Migrate: true})
+			if err != nil {
+				return nil, err
+			}
+			return db, db.RecordRestore(t.Context()) // a recorded database is a dump
 		}),
 		dump: func() (text string) {
 			for _, table := range query(t, handle, "SHOW TABLES") {

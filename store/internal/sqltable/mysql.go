@@ -17,6 +17,23 @@ type MySQL struct {
 	Global string
 }
 
+// Seal is the table with which the MySQL driver notices that a dump is being loaded. It is unlike the
+// others in two ways: its name sorts first, and its last column is a FLOAT.
+var Seal = store.NewTable("dump_seal", func(row *[3]int64, c *store.Columns) {
+	store.Int(c, "id", &row[0])
+	c.Key()
+	store.Int(c, "lineage", &row[1])
+	store.Int(c, "probe", &row[2])
+}).Schema
+
+// WithSeal returns tables and, unless the keyspace is sharded, [Seal].
+func (m MySQL) WithSeal(tables []*store.Schema) []*store.Schema {
+	if m.Global != "" || slices.Contains(tables, Seal) {
+		return tables
+	}
+	return append(slices.Clip(tables), Seal)
+}
+
 // ShardKey returns the position of the column that store.Columns.ShardKey declares, or -1.
 func ShardKey(t *store.Schema) int { return slices.Index(Names(t.Columns), "shard_key") }
 
@@ -26,12 +43,20 @@ func (m MySQL) IsGlobal(t *store.Schema) bool {
 	return m.Global != "" && ShardKey(t) < 0 && t.Name != "outbox_slots"
 }
 
+// CatalogName returns the name of t as information_schema lists it.
+func (m MySQL) CatalogName(t *store.Schema) string {
+	if t == Seal {
+		return "0_" + m.Prefix + t.Name
+	}
+	return m.Prefix + t.Name
+}
+
 // Name returns the quoted name of t.
 func (m MySQL) Name(t *store.Schema) string {
 	if m.IsGlobal(t) {
-		return m.Quote(m.Global) + "." + m.Quote(m.Prefix+t.Name)
+		return m.Quote(m.Global) + "." + m.Quote(m.CatalogName(t))
 	}
-	return m.Quote(m.Prefix + t.Name)
+	return m.Quote(m.CatalogName(t))
 }
 
 // VSchema returns the sharded keyspace's VSchema as JSON. Resharding does not copy a reference table.
@@ -78,6 +103,9 @@ func (MySQL) Widths(t *store.Schema) []int {
 
 // Type returns the MySQL type of column i of t.
 func (m MySQL) Type(t *store.Schema, i int) string {
+	if t == Seal && t.Columns[i].Name == "probe" {
+		return "float"
+	}
 	if t.Columns[i].Kind == store.Integer {
 		return "bigint"
 	}
