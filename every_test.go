@@ -271,6 +271,46 @@ func TestEvery_RerunKeepsTheIDsAndAgeOfItsWork(t *testing.T) {
 	m.After(time.Minute, 1, retrytype.StateUnknown)
 }
 
+func TestEvery_FailoverDuringAnAttemptSkipsNoTime(t *testing.T) {
+	t.Parallel()
+	failOver := func(a *apptest.App, rewind func()) {
+		rewind()
+		a.SwitchOver()
+	}
+
+	t.Run("before the commit", func(t *testing.T) {
+		t.Parallel()
+		a := withJob(apptest.NewApp(t), hourly)
+		runJobAfter(a, time.Hour)
+		rewind := a.Snapshot()
+		runJobAfter(a, time.Hour)
+
+		a.Database.On("schedule", func(commit func() error) error {
+			failOver(a, rewind)
+			return commit()
+		})
+		a.Clock.Advance(time.Hour)
+		_, _ = a.Step(jobTask) // it may fail
+
+		runJobAfter(a, time.Minute)
+		wantRuns(a, "01/01:00 01/02:00 01/03:00")
+	})
+
+	t.Run("after the commit", func(t *testing.T) {
+		t.Parallel()
+		a := withJob(apptest.NewApp(t), hourly)
+		a.Database.On("schedule", func(commit func() error) error {
+			defer failOver(a, a.Snapshot())
+			return commit()
+		})
+		a.Clock.Advance(time.Hour)
+		_, _ = a.Step(jobTask)
+
+		runJobAfter(a, time.Hour)
+		wantRuns(a, "01/01:00 01/02:00")
+	})
+}
+
 func TestEvery_RunsEachDateOnceAfterAChangeOfLocation(t *testing.T) {
 	t.Parallel()
 	for _, hours := range []int{-5, 9} {

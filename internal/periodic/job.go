@@ -173,7 +173,7 @@ func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 			}
 		}()
 
-		last, err := j.commit(ctx, held.planned())
+		last, err := j.commit(ctx, held)
 		if err != nil {
 			return err
 		}
@@ -192,19 +192,35 @@ type committed struct{ due time.Time }
 
 func (*committed) Error() string { return "the scheduled time has already committed" }
 
-// commit runs the job, unless its mark (the latest committed time) has already reached planned. It
-// returns the time of the mark afterwards.
-func (j *Job) commit(ctx context.Context, planned time.Time) (time.Time, error) {
+// errRunLost ends an attempt that has outlived a failover. If it went on, the times that the new primary
+// lacks would be skipped.
+var errRunLost = errors.New("the database has lost a run of the job during this attempt")
+
+// hasReached reports whether the job's mark, its latest committed time, is t or later.
+func (j *Job) hasReached(tx *store.Tx, t time.Time) bool {
+	m := marks.Get(tx, j.key()...)
+	if m == nil {
+		return t.IsZero()
+	}
+	return !m.due.Before(t)
+}
+
+// commit runs the job, unless its mark has already reached the planned time. It returns the time of the
+// mark afterwards.
+func (j *Job) commit(ctx context.Context, held *plan) (time.Time, error) {
 	q := j.queue
+	planned, previous := held.planned(), held.last
 	due, skipped, err := j.Times.catchUp(planned, q.Clock.Now(), j.CatchUp)
 	if err != nil {
 		return time.Time{}, err
 	}
 
 	decide := func(tx *store.Tx) error {
-		m := marks.Get(tx, j.key()...)
-		if m != nil && !m.due.Before(planned) {
-			return &committed{m.due}
+		if j.hasReached(tx, planned) {
+			return &committed{marks.Get(tx, j.key()...).due}
+		}
+		if !j.hasReached(tx, previous) {
+			return errRunLost
 		}
 		marks.Put(tx, &mark{service: q.Service, name: j.Name, due: due})
 		return nil
@@ -239,6 +255,11 @@ func (j *Job) planAfter(ctx context.Context, held *plan, last time.Time) error {
 	j.warnIfEnded(next)
 
 	_, err = j.queue.Update(ctx, "finish", held, func(tx *store.Tx, p *plan, now time.Time) {
+		if !j.hasReached(tx, last) {
+			p.Release(now, now, errRunLost)
+			plans.Save(tx, p, now)
+			return
+		}
 		p.last = last
 		p.moveTo(tx, next, now)
 	})
