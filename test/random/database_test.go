@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -352,11 +353,16 @@ func stateOf(row store.Row) retrytype.State {
 // report records that r has committed the transaction.
 func (t *watcher) report(r *replica, name string) {
 	t.log(r, "commits "+name)
+
+	// After a switchover, a record is unknown from its first claim on, although that may call.
+	leases := strings.HasPrefix(name, "operation.claim") || strings.HasPrefix(name, "operation.renew")
+	mayCallWhileUnknown := leases && r.world.has(switchover)
+
 	for id, state := range t.states.Range {
 		if state == retrytype.StateUnknown {
 			r.noteRecovery(id.(retrytype.ID))
 		}
-		r.noteClaim(id.(retrytype.ID), state == retrytype.StatePending)
+		r.noteClaim(id.(retrytype.ID), state == retrytype.StatePending || mayCallWhileUnknown)
 	}
 }
 
