@@ -38,7 +38,7 @@ race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)|test/scen
 race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
 readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 
-groups=go patterns=() go_flags=() wrapper=()
+groups=go patterns=() go_flags=() wrapper=() lint_pid=''
 passed=0 failed=0 skipped=0 failed_groups='' left_out=''
 
 usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
@@ -91,6 +91,8 @@ start_services() {
   if [[ -z $list ]]; then
     unset "${!RETRYPROOF_TEST_@}"
   elif [[ -z ${RETRYPROOF_SERVICES_STARTED:-} ]]; then
+    # Installing the servers mostly waits for the network, so compile meanwhile.
+    if [[ $groups == "$ALL_GROUPS"* ]]; then (nice -n 19 go build work >/dev/null 2>&1 &); fi
     RETRYPROOF_SERVICES_STARTED=1 exec scripts/services.sh run --only "${list#,}" -- scripts/test.sh "$@"
   fi
 }
@@ -212,7 +214,26 @@ test_regions() {
   go list ./test/random >"$tmp/regions" && go_test regions -count=1 -run=HoldsOnRegions
 }
 
-test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
+# start_lint gives the linters the CPU time that the other groups leave unused.
+start_lint() {
+  set -m # a process group of its own, which clean_up can end
+  nice -n 19 scripts/lint.sh ${patterns[@]+"${patterns[@]}"} >"$tmp/lint" 2>&1 </dev/null &
+  lint_pid=$!
+  set +m
+}
+
+test_lint() {
+  local status=0
+  wait "$lint_pid" || status=1
+  lint_pid=
+  cat "$tmp/lint"
+  return "$status"
+}
+
+clean_up() {
+  [[ -z $lint_pid ]] || kill -- "-$lint_pid" 2>/dev/null || true
+  rm -rf "$tmp"
+}
 
 summary() {
   local group
@@ -232,8 +253,9 @@ export GOGC=${GOGC:-200} # trades memory for compile and link time
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
-trap 'rm -rf "$tmp"' EXIT
+trap clean_up EXIT
 trap 'exit 130' INT
+if selected lint; then start_lint; fi
 
 for group in go versions js flink vitess regions lint; do
   selected "$group" || continue

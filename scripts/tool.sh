@@ -3,7 +3,7 @@
 #
 #   scripts/tool.sh gotestsum|golangci-lint|actionlint|gremlins|apidiff|govulncheck [ARG]...
 #
-# A binary on PATH is used if it has the pinned version. Otherwise the tool is built once into
+# A binary on PATH is used if it has the pinned version. Otherwise the tool is installed once in
 # ${XDG_CACHE_HOME:-~/.cache}/retryproof, so it never appears in a go.mod. To use another binary,
 # set GOTESTSUM, GOLANGCI_LINT, ACTIONLINT or GREMLINS to its path.
 set -euo pipefail
@@ -43,7 +43,18 @@ fi
 # The Go version is part of the path because a linter cannot load code from a newer toolchain.
 toolchain=$(go env GOVERSION)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/retryproof/$name-$version-$toolchain
-if [[ ! -x $cache/$name ]]; then
+
+# download_linter installs conda-forge's golangci-lint, if that was built with this release of Go.
+# Building it takes three minutes on two cores.
+download_linter() {
+  local prefix=$cache/conda
+  [[ $name == golangci-lint ]] && command -v micromamba >/dev/null || return 1
+  micromamba create -y -q -p "$prefix" --override-channels -c conda-forge "$name=$version" >&2 || return 1
+  [[ $("$prefix/bin/$name" --version) == *"built with ${toolchain%.*}."* ]] || return 1
+  ln -sf "$prefix/bin/$name" "$cache/$name"
+}
+
+if [[ ! -x $cache/$name ]] && ! download_linter; then
   echo "building $name $version in $cache" >&2
   GOBIN=$cache GOGC=400 "$(go env GOROOT)/bin/go" install -ldflags='-s -w' "$package@v$version"
 fi
