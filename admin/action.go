@@ -41,6 +41,7 @@ const (
 
 	// Restored is the action that records a restore from backup, before the service starts. SCHEDULED
 	// operations that were due by then count as UNKNOWN, because the backup may lack their calls.
+	// After the load of a MySQL dump, it also lets the database accept writes again.
 	Restored Kind = control.Restored
 
 	// NothingLost is the action with which an operator states that the failovers and restarts so far have
