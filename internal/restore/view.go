@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -77,7 +78,10 @@ func (g *Gate) look(ctx context.Context) view {
 	if err != nil {
 		return g.changeView(func(v *view) {
 			v.failed = true
-			if last.rewound(found) { // the loss is certain, even if it could not be recorded
+
+			// A loss is certain even if it could not be recorded. And a driver rejects the heartbeat as
+			// misconfigured while a dump is loaded.
+			if last.rewound(found) || retrytype.CodeOf(err) == retrytype.CodeMisconfigured {
 				v.doubt(now)
 			}
 		})

@@ -44,7 +44,8 @@ type seal struct {
 
 var errSealBroken = sqltable.Misconfigured(
 	"mysql: the database has been emptied or loaded from a dump, and may be incomplete",
-	`when the load has finished, record it with "retryproof admin restored"`,
+	`when the load has finished, record it with "retryproof admin restored"; `+
+		"to begin with no data instead, drop the store's tables and migrate",
 	nil,
 )
 
@@ -186,9 +187,11 @@ func (e *executor) checkInstallation(ctx context.Context) error {
 // renewSeal changes an intact seal to its other value. A replica that was seeded from a dump begins
 // with a broken seal, and gets an intact one by replicating this change.
 func (d *database) renewSeal(ctx context.Context) {
+	// SERIALIZABLE transactions lock the row when they read it, and would queue behind a waiting update.
+	lock := "SELECT id FROM " + d.sealTable() + " WHERE id = 1 FOR UPDATE NOWAIT"
 	update := fmt.Sprintf("UPDATE %s SET probe = %s + %s - probe WHERE id = 1 AND %s",
 		d.sealTable(), probe, otherProbe, sealIntact)
-	_ = d.writeSeal(ctx, update) // The next renewal will do.
+	_ = d.writeSeal(ctx, lock, update) // The next renewal will do.
 }
 
 // keepRenewingSeal runs until ctx is canceled.
@@ -198,8 +201,8 @@ func (d *database) keepRenewingSeal(ctx context.Context) {
 	}
 }
 
-// writeSeal runs a statement in a transaction that does not check the seal.
-func (d *database) writeSeal(ctx context.Context, statement string) error {
+// writeSeal runs statements in a transaction that does not check the seal.
+func (d *database) writeSeal(ctx context.Context, statements ...string) error {
 	ctx, cancel := d.bound(ctx, d.config.LockTimeout)
 	defer cancel()
 
@@ -218,8 +221,8 @@ func (d *database) writeSeal(ctx context.Context, statement string) error {
 	if err := c.begin(ctx, store.ReadCommitted); err != nil {
 		return err
 	}
-	if err := c.Exec(ctx, statement); err != nil {
-		return notDone(err)
+	if err := c.execAll(ctx, statements); err != nil {
+		return err
 	}
 	return c.Commit(ctx, nil)
 }

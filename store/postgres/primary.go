@@ -151,7 +151,7 @@ func (p *primary) seenAt() (host, bool) {
 	return *p.host.Load(), true
 }
 
-// Lineage returns the primary's system identifier, its WAL timeline and the OID of one of the store's
+// Lineage returns the primary's system identifier, its WAL timeline and the generation of the store's
 // tables. It changes in a failover, a point-in-time recovery or the restore of a dump, any of which may
 // lose commits.
 func (s *Store) Lineage() string {
@@ -159,5 +159,5 @@ func (s *Store) Lineage() string {
 	if p == nil || generation == 0 {
 		return ""
 	}
-	return fmt.Sprint(p.cluster, "/", p.timeline, "/", s.db.origin.Load().table.oid)
+	return fmt.Sprint(p.cluster, "/", p.timeline, "/", generation)
 }

@@ -24,7 +24,7 @@ import (
 //   - A restore recreates the tables. The store moves to the new generation when all of them are
 //     complete, and that changes its lineage.
 //   - TRUNCATE or DELETE empties them for a restore of only the data. Nothing shows when that is
-//     complete, so the store stays unusable.
+//     complete, so the store stays unusable. The next process has another lineage.
 
 // origin tells the two apart.
 type origin struct {

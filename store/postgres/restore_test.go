@@ -227,6 +227,7 @@ func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDumped(t)
+			before := core.Lineage(d.native)
 
 			runStatement(t, d.config.URL, strings.ReplaceAll(script, "{schema}", d.config.Schema))
 			d.wantRejectedForAWhile("empty tables")
@@ -236,8 +237,12 @@ func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
 			d.wantRejectedForAWhile("one loaded table")
 
 			d.restore("--data-only", "--table=test_claims")
-			if owner, err := claim(t.Context(), open(t, d.config), "paid", "second"); owner != "first" {
+			restarted := open(t, d.config)
+			if owner, err := claim(t.Context(), restarted, "paid", "second"); owner != "first" {
 				t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
+			}
+			if core.Lineage(restarted) == before {
+				t.Error("the lineage is unchanged, so due work would not be held")
 			}
 		})
 	}

@@ -30,7 +30,7 @@ func runConformance(t *testing.T, connect func(*testing.T, postgres.Config) stor
 		}
 
 		t.Cleanup(func() {
-			script := "DELETE FROM " + config.Schema + ".identities"
+			script := "DELETE FROM " + config.Schema + ".identities WHERE name NOT IN ('installation', 'format')"
 			for _, table := range allTables {
 				script += "; DELETE FROM " + config.Schema + "." + table.Name
 			}
