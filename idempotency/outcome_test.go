@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -159,6 +160,45 @@ func TestExternal_RerunKeepsKeyAndEndsWithWindow(t *testing.T) {
 		if a.Repeat != (i > 0) || a.ID != w.id() || keys[i] != keys[0] {
 			t.Errorf("attempt %d: got ID %s, key %s, Rerun %v", i, a.ID, keys[i], a.Repeat)
 		}
+	}
+}
+
+func TestExternal_OverlappingRejectionsFreeTheKey(t *testing.T) {
+	t.Parallel()
+	entered := make(chan struct{})
+	proceed := []chan struct{}{make(chan struct{}), make(chan struct{})}
+	var runs atomic.Int64
+
+	external := idempotency.External{Repeat: retryproof.Within(time.Hour), TrustRejections: true}
+	w := newExternal(t, external, func(rw http.ResponseWriter, _ *http.Request) {
+		run := int(runs.Add(1)) - 1
+		if run == len(proceed) {
+			rw.WriteHeader(http.StatusCreated)
+			return
+		}
+		entered <- struct{}{}
+		<-proceed[run]
+		rw.WriteHeader(http.StatusBadRequest)
+	})
+
+	// The second request takes over from the first, which is only slow.
+	ended := make(chan struct{})
+	for range proceed {
+		w.clock.Advance(time.Minute)
+		go func() {
+			w.send(req{key: "K1"})
+			ended <- struct{}{}
+		}()
+		<-entered
+	}
+	for _, handler := range proceed {
+		close(handler)
+		<-ended
+	}
+
+	// Only a free key accepts another request.
+	if got := w.send(req{key: "K1", body: `{"other":true}`}).StatusCode; got != http.StatusCreated {
+		t.Errorf("got status %d, want 201", got)
 	}
 }
 

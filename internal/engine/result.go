@@ -61,7 +61,32 @@ func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored
 			return stored{}, perhapsRecorded(err)
 		}
 	}
-	return e.postpone(ctx, a, r)
+
+	out, err := e.postpone(ctx, a, r)
+	if err != nil || !requestHadNoEffect || !e.withdrewLast(a, out.Guard) {
+		return out, err
+	}
+
+	freed, err := e.release(ctx, a)
+	if err != nil {
+		return stored{}, perhapsRecorded(err)
+	}
+	if !freed {
+		return out, nil
+	}
+	e.observe(ObservedReleased, a.id)
+	return stored{freed: true, cause: r.err}, nil
+}
+
+// withdrewLast reports whether several attempts at an inline call have overlapped, and all have had no
+// effect. None of them could free the key while another was counted, so the last one has to.
+//
+// A record does not count the calls of another Region, or those in lost commits.
+func (e *Engine) withdrewLast(a *attempt, g *Guard) bool {
+	if !e.config.Inline || e.config.StrongClaims || g == nil {
+		return false
+	}
+	return g.countsOnly(a.owner) && !e.provider.Lost(g.CreatedAt)
 }
 
 // needsRequest reports whether the scheduler cannot make the first call for a request: the call
@@ -408,6 +433,13 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		guard.WaitUntil = micro(end.WaitUntil)
 	}
 	guard.saveReply(end.SavedState, end.SavedReply)
+
+	// The last attempt to withdraw from an inline call stays counted, which lets it free the key; see
+	// [Engine.withdrewLast].
+	if guard.Calls == 0 && guard.API == APIMiddleware && !c.row.contested {
+		guard.Reason = ReasonInterrupted
+		guard.count(by)
+	}
 
 	uncalled := c.uncalled()
 	leasedByOther := !holdsLease && guard.Owner != ""
