@@ -66,6 +66,7 @@ func eachSetup(t *testing.T, features []store.Feature, test func(*testing.T, set
 		// MySQL cannot revoke a part of a grant on the whole database.
 		if features == nil {
 			s.admin("REVOKE ALL ON {database}.* FROM {user}")
+			s.admin("GRANT SELECT, INSERT, UPDATE, DELETE ON {database}.`0_retryproof_dump_seal` TO {user}")
 			for _, table := range append(retryproof.Tables(), store.Identities) {
 				s.grant("SELECT, INSERT, UPDATE, DELETE", table.Name)
 			}
