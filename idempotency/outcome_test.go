@@ -170,7 +170,7 @@ func TestExternal_OverlappingRejectionsFreeTheKey(t *testing.T) {
 	var runs atomic.Int64
 
 	external := idempotency.External{Repeat: retryproof.Within(time.Hour), TrustRejections: true}
-	w := newExternal(t, external, func(rw http.ResponseWriter, _ *http.Request) {
+	w := newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
 		run := int(runs.Add(1)) - 1
 		if run == len(proceed) {
 			rw.WriteHeader(http.StatusCreated)
@@ -178,6 +178,7 @@ func TestExternal_OverlappingRejectionsFreeTheKey(t *testing.T) {
 		}
 		entered <- struct{}{}
 		<-proceed[run]
+		idempotency.Report(r.Context(), retryproof.NoEffect(nil))
 		rw.WriteHeader(http.StatusBadRequest)
 	})
 
