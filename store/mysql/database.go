@@ -23,7 +23,9 @@ type database struct {
 	settings *settings
 	tables   *sync.Map // maps each *store.Schema to its *table of cached SQL fragments
 	sweep    sweep.Trigger
-	seal     *atomic.Pointer[seal] // the latest that was read; nil on Vitess and with Config.SkipSchemaCheck
+
+	seal      *atomic.Pointer[seal] // the latest that was read; nil on Vitess and with Config.SkipSchemaCheck
+	sealBroke chan struct{}         // wakes maintainSeal
 
 	shards *atomic.Pointer[map[string]store.DB]
 	shard  string // set in the copy of the database that is a view of one shard, such as "shop:-80"

@@ -25,6 +25,9 @@ import (
 // Once the seal is broken, nothing commits until an operator records the restore. That makes a new seal,
 // with a new lineage.
 //
+// Replaying the binary log after a load would make that row exact again. So a process that finds the seal
+// broken adds a second row, the mark, which keeps it broken for processes that start later.
+//
 // Vitess has no seal, because a transaction there cannot read from a second shard.
 
 // The two values of an intact seal. See [database.renewSeal] for why there are two.
@@ -34,7 +37,10 @@ const (
 	sealIntact = "probe IN (" + probe + ", " + otherProbe + ")"
 )
 
-const renewSealEvery = time.Minute
+const (
+	renewSealEvery = time.Minute
+	markSealEvery  = time.Second // a load may not have reached the seal's row yet, or may begin again
+)
 
 // A seal is the content of sqltable.Seal. A missing row is the zero value.
 type seal struct {
@@ -71,7 +77,8 @@ func (s *Store) RecordRestore(ctx context.Context) error {
 	}
 
 	replace := fmt.Sprintf("REPLACE INTO %s VALUES (1, %d, %s)", d.sealTable(), newLineage(), probe)
-	if err := d.writeSeal(ctx, replace); err != nil {
+	unmark := "DELETE FROM " + d.sealTable() + " WHERE id = 2"
+	if err := d.writeSeal(ctx, replace, unmark); err != nil {
 		return err
 	}
 	return d.loadSeal(ctx)
@@ -154,17 +161,26 @@ func (e *executor) followSeal(ctx context.Context) error {
 			return err
 		}
 	}
+
 	e.db.seal.CompareAndSwap(known, &found)
+	if !found.intact {
+		select {
+		case e.db.sealBroke <- struct{}{}:
+		default:
+		}
+	}
 	return nil
 }
 
 func (e *executor) readSeal(ctx context.Context, suffix string) (seal, error) {
-	query := "SELECT id, lineage, " + sealIntact + " FROM " + e.db.sealTable() + " WHERE id = 1" + suffix
+	query := "SELECT id, lineage, " + sealIntact + " FROM " + e.db.sealTable() + " ORDER BY id" + suffix
 	rows, err := e.scan(ctx, sqltable.Seal, query)
 	if err != nil || len(rows) == 0 {
 		return seal{}, err
 	}
-	return seal{lineage: rows[0][1].Int, intact: rows[0][2].Int == 1}, nil
+
+	last := rows[len(rows)-1] // the mark, if there is one
+	return seal{lineage: last[1].Int, intact: last[2].Int == 1}, nil
 }
 
 // checkInstallation returns an error if the dump came from another database. The IDs that this process
@@ -194,10 +210,29 @@ func (d *database) renewSeal(ctx context.Context) {
 	_ = d.writeSeal(ctx, lock, update) // The next renewal will do.
 }
 
-// keepRenewingSeal runs until ctx is canceled.
-func (d *database) keepRenewingSeal(ctx context.Context) {
-	for d.seal.Load() != nil && clock.System().Sleep(ctx, renewSealEvery) == nil {
-		d.renewSeal(ctx)
+// markSeal stores that the seal with the given lineage is broken, unless a restore has replaced it.
+func (d *database) markSeal(ctx context.Context, lineage int64) {
+	lock := "SELECT id FROM " + d.sealTable() + " WHERE id = 1 FOR UPDATE"
+	mark := fmt.Sprintf("INSERT IGNORE INTO %[1]s SELECT 2, lineage, 0 FROM %[1]s WHERE id = 1 AND (lineage = %d OR NOT %s)",
+		d.sealTable(), lineage, sealIntact)
+	_ = d.writeSeal(ctx, lock, mark) // The next try will do.
+}
+
+// maintainSeal renews an intact seal and marks a broken one, until ctx is canceled.
+func (d *database) maintainSeal(ctx context.Context) {
+	for d.seal.Load() != nil && ctx.Err() == nil {
+		if known := d.seal.Load(); !known.intact {
+			d.markSeal(ctx, known.lineage)
+			_ = clock.System().Sleep(ctx, markSealEvery)
+			continue
+		}
+
+		select {
+		case <-time.After(renewSealEvery):
+			d.renewSeal(ctx)
+		case <-d.sealBroke:
+		case <-ctx.Done():
+		}
 	}
 }
 

@@ -205,8 +205,18 @@ func TestSeal_StaysBrokenWhileTheBinaryLogIsReplayed(t *testing.T) {
 	s.load(s.dump(), func() {})
 	wantNotDone(t, s.signUp(s.client, "ann"), retrytype.CodeMisconfigured)
 
-	execute(t, s.handle, "UPDATE 0_retryproof_dump_seal SET probe = 7654321")
+	await(t, "the mark", func(ctx context.Context) error {
+		return s.handle.QueryRowContext(ctx, "SELECT id FROM 0_retryproof_dump_seal WHERE id = 2").Scan(new(int))
+	})
+
+	// The binary log has the renewals since the dump.
+	execute(t, s.handle, "UPDATE 0_retryproof_dump_seal SET probe = 7654321 WHERE id = 1")
+	latecomer := s.newClient(newStore(t, s.handle, mysql.Config{}))
 	wantNotDone(t, s.signUp(s.client, "ann"), retrytype.CodeMisconfigured)
+	wantNotDone(t, s.signUp(latecomer, "ann"), retrytype.CodeMisconfigured)
+
+	s.recordRestore()
+	must(t, s.signUp(s.newClient(newStore(t, s.handle, mysql.Config{})), "ann"))
 }
 
 func TestSeal_RejectsTheDumpOfAnotherInstallation(t *testing.T) {

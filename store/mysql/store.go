@@ -120,6 +120,8 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		sweep:    sweep.NewTrigger(),
 		seal:     new(atomic.Pointer[seal]),
 		shards:   new(atomic.Pointer[map[string]store.DB]),
+
+		sealBroke: make(chan struct{}, 1),
 	}
 	d.Start(clock.System().Now())
 	d.shards.Store(new(map[string]store.DB))
@@ -142,7 +144,7 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	ctx, s.stopSweeps = context.WithCancel(context.WithoutCancel(ctx))
 	go d.sweepOnRequest(ctx)
 	go d.followShards(ctx)
-	go d.keepRenewingSeal(ctx)
+	go d.maintainSeal(ctx)
 	return s, nil
 }
 
