@@ -364,8 +364,9 @@ func (w *world) retryLate(v view) {
 		w.violate(withheldOutcome, v.job, "its outcome is certain, but a retry is %s", last)
 	}
 	runs := last.final() || len(v.seen().calls) > len(v.calls)
-	if v.vanished && v.calledBeforeLoss && w.has(keyStore) {
-		// The key store tells of a lost call, so the retry may leave the job to an operator.
+	if v.vanished && v.recordedBeforeLoss && w.has(keyStore) {
+		// The key store tells of a lost record, which may have had a call. So the retry may leave the job
+		// to an operator.
 		runs = runs || w.view(v.job).record.State == retrytype.StateUnknown
 	}
 	if !runs && !ended && !v.soldOut {

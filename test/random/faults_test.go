@@ -102,7 +102,10 @@ func (w *world) loseCommits() {
 	synctest.Wait()
 	w.log("", "BACK TO THE BACKUP")
 	for _, v := range w.observe() {
-		v.note(func(f *facts) { f.lostOutcome = statusOf[v.record.State] })
+		v.note(func(f *facts) {
+			f.lostOutcome = statusOf[v.record.State]
+			f.recordedBeforeLoss = v.record.ID != "" || len(f.calls) > 0
+		})
 	}
 	w.promote(backup)
 	w.rewind(takenAt)

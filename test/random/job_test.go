@@ -63,6 +63,8 @@ type facts struct {
 	denials  int
 	closedAt time.Time
 
+	recordedBeforeLoss bool // it had a record when the database lost commits
+
 	doubted          bool // it was submitted before a failover or restore was discovered
 	rewound          bool // the database has lost commits, and went back to before the job ended
 	calledBeforeLoss bool // it had a call by then
@@ -92,7 +94,7 @@ const (
 	callRefused    callResult = "refused"
 	callInDoubt    callResult = "in doubt"   // because of an injected fault
 	callMisled     callResult = "misled"     // refused, but an earlier send of the SDK is in doubt
-	callOverloaded callResult = "overloaded" // timed out behind our other calls
+	callOverloaded callResult = "overloaded" // timed out behind our background calls
 	callCutShort   callResult = "cut short"  // canceled before it had used its time
 )
 

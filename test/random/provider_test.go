@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -26,7 +27,8 @@ type provider struct {
 	latency    time.Duration
 	settings   operationSettings
 
-	down spell
+	down       spell
+	background atomic.Int64 // the calls that have or wait for a worker, except those of clients' requests
 
 	mu    sync.Mutex
 	byKey map[string]*effect
@@ -279,7 +281,16 @@ func (p *provider) process(ctx context.Context, r *replica, request effect) (*ef
 
 	late := callInDoubt
 	if p.workers != nil {
-		late = callOverloaded
+		// The library decides how many calls it makes in the background, but not how many clients arrive.
+		rounds := int(p.background.Load())/cap(p.workers) + 1
+		if time.Duration(rounds)*p.latency > timeout*9/10 {
+			late = callOverloaded
+		}
+		if request.job.api == viaStart || request.attempt.Repeat {
+			p.background.Add(1)
+			defer p.background.Add(-1)
+		}
+
 		select {
 		case p.workers <- struct{}{}:
 			defer func() { <-p.workers }()

@@ -219,6 +219,12 @@ func (r *replica) noteTrouble(from, to time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.troubles = append(r.troubles, [2]time.Time{from, to})
+
+	for id, claimed := range r.claims {
+		if claimed && to.Sub(from) > r.world.shortestLease() {
+			r.world.stalled.Store(id, true)
+		}
+	}
 }
 
 func (r *replica) hadTrouble(from, to time.Time) bool {

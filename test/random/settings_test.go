@@ -195,6 +195,14 @@ func (s operationSettings) nothingFound() *receipt {
 	return nil
 }
 
+// shortestLease returns the least time for which any attempt holds its record.
+func (w *world) shortestLease() time.Duration {
+	if w.has(timeouts) {
+		return 2 * time.Second
+	}
+	return 10 * time.Second
+}
+
 // timeoutOf returns the time that a job's call may take.
 func (w *world) timeoutOf(j *job) time.Duration {
 	timeout := cmp.Or(w.settings.client.Timeout, 10*time.Second)

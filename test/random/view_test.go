@@ -164,8 +164,12 @@ func (v view) eventsHandled() bool {
 func (v view) hasReasonToBeUnknown() bool {
 	_, interrupted := v.world.interrupted.Load(v.record.ID)
 
-	// A copy may be sent before a loss is ruled out. If it is declined, that says nothing about the original.
+	// A copy may be sent before a loss is ruled out, or while a stalled process may be about to call. If it
+	// is declined, that says nothing about the original.
 	declinedCopy := v.declined && v.provider != nil && v.provider.maxCalls > 0
+	if _, stalled := v.world.stalled.Load(v.record.ID); stalled && declinedCopy {
+		return true
+	}
 	mayBeLost := v.doubted && (v.world.has(failover, restore) || declinedCopy)
 
 	// After a real loss, the operator does not rule out the one that a later silence suggests.

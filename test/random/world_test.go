@@ -54,6 +54,7 @@ type world struct {
 	byScope     sync.Map // retrytype.Scope to *job
 	owners      sync.Map // the ID of a record or of other work to the index of its site
 	interrupted sync.Map // the IDs of the operations whose process died during an attempt
+	stalled     sync.Map // the IDs of those whose process stood still for longer than a lease
 
 	mu         sync.Mutex
 	byName     map[string]*job
