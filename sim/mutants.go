@@ -155,7 +155,8 @@ var mutants = []Mutant{
 		Deps:        forgetOnTakeover,
 		Plan: func(p *Plan) {
 			p.expireProcessorKeys(100 * time.Second)
-			p.Chaos.Crash, p.Behavior.Late, p.Behavior.Edit = max(p.Chaos.Crash, 0.02), 1, 0
+			p.Chaos.Crash, p.Behavior.Late, p.Behavior.Edit = 0.05, 1, 0
+			p.NoWebhooks = true // one would end the payment before its lease expires
 		},
 	},
 	{
