@@ -134,6 +134,9 @@ test_go() {
   # With -e, a package that does not compile stays in the list and fails below.
   go list -e "${patterns[@]:-work}" >"$tmp/all" || return 1
 
+  # Several tests build a command, and would otherwise compile its dependencies at the same time as go test.
+  if selected long && [[ ${#patterns[@]} -eq 0 ]]; then go build work || status=1; fi
+
   if ! selected race; then
     go_test all -short=$short || status=1
   elif [[ $(go env CGO_ENABLED) == 1 ]] && have "$(go env CC)"; then
@@ -249,7 +252,7 @@ summary() {
 }
 
 parse_arguments "$@"
-export GOGC=${GOGC:-200} # trades memory for compile and link time
+export GOGC=${GOGC:-400} # trades memory for compile and link time
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")

@@ -109,19 +109,18 @@ func TestExplore_HeadlineMatchesTimeline(t *testing.T) {
 
 func TestExplore_ReportsCleanRun(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ args, want string }{
-		{"explore --seeds 3", "no violations found"},
-		{"explore --exhaustive --without dedup-id", "expected violation NOT found without dedup-id"},
-	} {
-		if testing.Short() && strings.Contains(c.args, "--exhaustive") {
-			continue
-		}
+	code, stdout, stderr := runHere(t, "explore", "--seeds", "3")
+	if code != cli.ExitOK || !strings.HasSuffix(stdout, "\nno violations found\n") {
+		t.Errorf("got %d, %q and %q, want a clean run", code, stdout, stderr)
+	}
+}
 
-		code, stdout, stderr := runHere(t, strings.Fields(c.args)...)
-		lines := strings.Split(strings.TrimSpace(stdout), "\n")
-		if got := lines[len(lines)-1]; code != cli.ExitOK || !strings.HasPrefix(got, c.want) {
-			t.Errorf("%s: got %d, %q and %q, want %q last", c.args, code, got, stderr, c.want)
-		}
+// The simulator's own tests make the complete search, which takes minutes.
+func TestExplore_ExhaustiveSearchReportsViolation(t *testing.T) {
+	t.Parallel()
+	code, stdout, stderr := runHere(t, "explore", "--exhaustive", "--without", "scope-caller")
+	if code != cli.ExitFailure || !strings.Contains(stdout, "cross-caller-answer") {
+		t.Errorf("got %d, %q and %q, want the violation", code, stdout, stderr)
 	}
 }
 

@@ -36,7 +36,7 @@ func buildServer(t *testing.T) string {
 		if binary.folder, binary.err = os.MkdirTemp("", "retryproof-server-"); binary.err != nil {
 			return
 		}
-		build := exec.Command("go", "build", "-o", filepath.Join(binary.folder, "retryproof-payments"), ".")
+		build := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(binary.folder, "retryproof-payments"), ".")
 		build.Dir = "../../cmd/retryproof-payments"
 		if out, err := build.CombinedOutput(); err != nil {
 			binary.err = fmt.Errorf("go build: %w\n%s", err, out)
