@@ -119,7 +119,7 @@ func TestExplore_ReportsCleanRun(t *testing.T) {
 func TestExplore_ExhaustiveSearchReportsViolation(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := runHere(t, "explore", "--exhaustive", "--without", "scope-caller")
-	if code != cli.ExitFailure || !strings.Contains(stdout, "cross-caller-answer") {
+	if code != cli.ExitFailure || !strings.Contains(stderr, "cross-caller-answer") {
 		t.Errorf("got %d, %q and %q, want the violation", code, stdout, stderr)
 	}
 }
