@@ -34,11 +34,14 @@ readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
 # with few of them. These packages run once, with the detector, instead of twice.
-race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)|test/scenarios'
+race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)'
 race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
 readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 
-groups=go patterns=() go_flags=() wrapper=() lint_pid=''
+# The long scenarios are ten times as slow with the detector, so it gets only the short ones.
+readonly SCENARIOS=github.com/retryproof/retryproof/test/scenarios
+
+groups=go patterns=() go_flags=() wrapper=()
 passed=0 failed=0 skipped=0 failed_groups='' left_out=''
 
 usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
@@ -142,7 +145,9 @@ test_go() {
   elif [[ $(go env CGO_ENABLED) == 1 ]] && have "$(go env CC)"; then
     grep -E "$RACE_PACKAGES" "$tmp/all" >"$tmp/race"
     grep -vE "$RACE_PACKAGES" "$tmp/all" >"$tmp/rest"
+    grep -xF "$SCENARIOS" "$tmp/all" >"$tmp/scenarios"
     go_test race -short=$short -race || status=1
+    go_test scenarios -short -race || status=1
     go_test rest -short=$short || status=1
   else
     unavailable race "a C compiler" || status=1
@@ -217,26 +222,7 @@ test_regions() {
   go list ./test/random >"$tmp/regions" && go_test regions -count=1 -run=HoldsOnRegions
 }
 
-# start_lint gives the linters the CPU time that the other groups leave unused.
-start_lint() {
-  set -m # a process group of its own, which clean_up can end
-  nice -n 19 scripts/lint.sh ${patterns[@]+"${patterns[@]}"} >"$tmp/lint" 2>&1 </dev/null &
-  lint_pid=$!
-  set +m
-}
-
-test_lint() {
-  local status=0
-  wait "$lint_pid" || status=1
-  lint_pid=
-  cat "$tmp/lint"
-  return "$status"
-}
-
-clean_up() {
-  [[ -z $lint_pid ]] || kill -- "-$lint_pid" 2>/dev/null || true
-  rm -rf "$tmp"
-}
+test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
 
 summary() {
   local group
@@ -256,9 +242,8 @@ export GOGC=${GOGC:-400} # trades memory for compile and link time
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
-trap clean_up EXIT
+trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT
-if selected lint; then start_lint; fi
 
 for group in go versions js flink vitess regions lint; do
   selected "$group" || continue

@@ -44,13 +44,13 @@ fi
 toolchain=$(go env GOVERSION)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/retryproof/$name-$version-$toolchain
 
-# download_linter installs conda-forge's golangci-lint, if that was built with this release of Go.
-# Building it takes three minutes on two cores.
+# download_linter installs a linter from conda-forge, because building both takes four minutes on two
+# cores. golangci-lint must have been built with this release of Go.
 download_linter() {
   local prefix=$cache/conda
-  [[ $name == golangci-lint ]] && command -v micromamba >/dev/null || return 1
+  [[ $name == *lint ]] && command -v micromamba >/dev/null || return 1
   micromamba create -y -q -p "$prefix" --override-channels -c conda-forge "$name=$version" >&2 || return 1
-  [[ $("$prefix/bin/$name" --version) == *"built with ${toolchain%.*}."* ]] || return 1
+  [[ $name == actionlint || $("$prefix/bin/$name" --version) == *"built with ${toolchain%.*}."* ]] || return 1
   ln -sf "$prefix/bin/$name" "$cache/$name"
 }
 
