@@ -38,7 +38,7 @@ race_dirs='clock.*|idempotency.*|internal/(engine|inbox|outbox|worker)'
 race_dirs+='|store(/internal/.*|/memory|/postgres)?|queue(/memory|/kafka|/rabbitmq)?'
 readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 
-# The long scenarios are ten times as slow with the detector, so it gets only the short ones.
+# The long scenarios take several minutes with the detector, so it gets only the short ones.
 readonly SCENARIOS=github.com/retryproof/retryproof/test/scenarios
 
 groups=go patterns=() go_flags=() wrapper=()

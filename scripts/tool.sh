@@ -44,8 +44,8 @@ fi
 toolchain=$(go env GOVERSION)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/retryproof/$name-$version-$toolchain
 
-# download_linter installs a linter from conda-forge, because building both takes four minutes on two
-# cores. golangci-lint must have been built with this release of Go.
+# download_linter installs a linter from conda-forge, which is faster than building it.
+# golangci-lint must have been built with this release of Go.
 download_linter() {
   local prefix=$cache/conda
   [[ $name == *lint ]] && command -v micromamba >/dev/null || return 1
