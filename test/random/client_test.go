@@ -344,6 +344,12 @@ func (w *world) retryEverything() {
 }
 
 func (w *world) retryLate(v view) {
+	// A process that died between the key store and the database left a claim without a record.
+	// awaitRecovery cannot see it, and it blocks retries until its request would have timed out.
+	if w.has(keyStore) && v.record.State == "" && v.provider != nil {
+		time.Sleep(time.Until(w.calmAt.Add(w.timeoutOf(v.job))))
+	}
+
 	last := pending
 	for try := 0; try < 5 && !last.final(); try++ {
 		time.Sleep(time.Duration(try) * time.Second)
