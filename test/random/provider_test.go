@@ -1,6 +1,7 @@
 package random
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,10 +56,10 @@ func (w *world) newProvider(name string) *provider {
 	if w.sometimes(lowCapacity, 70) {
 		p.workers = make(chan struct{}, oneOf(w, 2, 4))
 
-		// A fixed concurrency must fit in the timeout. With less room, the shop would have to lower it.
-		if w.has(timeouts) && w.has(replicas) {
-			p.latency = min(p.latency, 80*time.Millisecond)
-		}
+		// At best, a timeout leaves room for 50 calls in the provider's queue. A backlog can fill that,
+		// but the first calls of three replicas cannot.
+		timeout := cmp.Or(p.settings.timeout, w.settings.client.Timeout, 10*time.Second)
+		p.latency = min(timeout/25, 500*time.Millisecond)
 	}
 	return p
 }
@@ -144,6 +145,12 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 		sentAt:  time.Now(),
 	}
 	reply, result, err := p.sendWithRetries(ctx, r, request)
+
+	// A repetition may hide the damage, so the timeout itself is the violation. A handler behind the
+	// middleware has its own timeout, which the operation's calls know nothing of.
+	if result == callOverloaded && j.api != viaMiddleware {
+		w.violate(needlessUnknown, j, "its call timed out behind the library's other calls")
+	}
 	if isDecline(err) && p.settings.conclusive {
 		err = &retryproof.Failure{Code: "declined", Conclusive: true}
 	}

@@ -90,7 +90,7 @@ func (v view) isBooking(value string) bool {
 // then, a copy needs a fault that kept the first reply from being stored in time.
 func (v view) allowedEffects() int {
 	late := slices.ContainsFunc(v.calls, func(c call) bool { return c.by.hadTrouble(c.began.Add(15*time.Second), c.ended.Add(45*time.Second)) })
-	if v.provider == nil || !v.hasReasonToBeUnknown() && !late && !v.hasCall(callOverloaded) {
+	if v.provider == nil || !v.hasReasonToBeUnknown() && !late {
 		return 1
 	}
 	return max(1, v.provider.maxCalls) + v.calledAgain + v.uncountedCalls()
