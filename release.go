@@ -96,7 +96,8 @@ func (c *Client[Tx]) renewManifest(ctx context.Context) error {
 	return err
 }
 
-// checkRelease returns an error unless the release may work on its database. Most calls perform no I/O.
+// checkRelease returns an error unless the release may work on its database, and a failover of that
+// database would be noticed. Most calls perform no I/O.
 func (c *Client[Tx]) checkRelease(ctx context.Context) error {
 	if tx, ok := c.Tx(ctx); ok {
 		return c.checkReleaseIn(ctx, tx)
@@ -104,12 +105,20 @@ func (c *Client[Tx]) checkRelease(ctx context.Context) error {
 	if _, foreign := store.TxFromContext[any](ctx, c.db); foreign {
 		return invalid("cannot join the context's transaction, which has another type; use the Client that began it")
 	}
-	return c.manifest.Check(ctx)
+
+	if err := c.manifest.Check(ctx); err != nil {
+		return err
+	}
+	return c.control.Scheduler.Restore.Prepare(ctx)
 }
 
 // checkReleaseIn is checkRelease for a caller that holds the connection of tx.
 func (c *Client[Tx]) checkReleaseIn(ctx context.Context, tx Tx) error {
-	return c.manifest.CheckWithin(ctx, c.db.Within(tx))
+	db := c.db.Within(tx)
+	if err := c.manifest.CheckWithin(ctx, db); err != nil {
+		return err
+	}
+	return c.control.Scheduler.Restore.PrepareWithin(ctx, db)
 }
 
 // program tells a service's programs apart, such as its web server and its worker.

@@ -35,6 +35,9 @@ type Gate struct {
 	lossless atomic.Bool           // see [Gate.TrustFailovers]
 	stopped  atomic.Bool           // the process has shut down in good order
 
+	prepared       atomic.Bool // [Gate.Prepare] has succeeded
+	preparedWithin atomic.Bool // [Gate.PrepareWithin] has done what it can
+
 	mu            sync.Mutex
 	view          view
 	check         func(ctx context.Context, lost bool) error

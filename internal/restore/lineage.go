@@ -1,11 +1,14 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // lineage returns a value that changes when the database may have lost commits, as in a failover, or
@@ -49,14 +52,84 @@ func (g *Gate) RecordLineage(ctx context.Context) error {
 	return err
 }
 
+// Prepare makes sure that the database has a lineage before it accepts work. Otherwise a standby could
+// have the service's first work but no lineage, and its promotion would look like a first start.
+// Only the first successful call performs I/O.
+func (g *Gate) Prepare(ctx context.Context) error {
+	if g.isPrepared() {
+		return nil
+	}
+
+	ctx, cancel := g.Clock.WithTimeout(core.WithValuesOf(ctx), storeTimeout)
+	defer cancel()
+
+	// A later lineage is left to the tasks, so that a read-only database can still replay results.
+	found, err := g.Row.Read(ctx, g.DB)
+	if err == nil && found.lineage == "" {
+		_, err = g.Observe(ctx, found)
+	}
+	if retrytype.CodeOf(err) == retrytype.CodeUnknown {
+		return store.Unavailable(err) // the lineage's commit is in doubt, not the caller's request
+	}
+	if err != nil {
+		return err
+	}
+	g.prepared.Store(true)
+	return nil
+}
+
+// PrepareWithin is like [Gate.Prepare] for a caller in the transaction tx.
+//
+// A missing lineage is not written through tx, which would keep the row locked. It takes a second
+// connection, but waits for that only briefly and only once, because tx may hold the pool's last one.
+func (g *Gate) PrepareWithin(ctx context.Context, tx store.DB) error {
+	if g.isPrepared() || g.preparedWithin.Load() {
+		return nil
+	}
+
+	var found State
+	if !g.sharded() { // otherwise the state is not on the transaction's shard
+		var err error
+		found, err = g.Row.Read(ctx, tx)
+		if err != nil {
+			return err
+		}
+	}
+
+	if found.lineage == "" {
+		ctx, cancel := g.Clock.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if err := g.Prepare(ctx); err != nil {
+			g.Logger.Warn("cannot record the database's lineage; until Client.Run has, a failover may go unnoticed",
+				"error", err)
+		}
+	}
+	g.preparedWithin.Store(true)
+	return nil
+}
+
+func (g *Gate) isPrepared() bool {
+	return g.prepared.Load() || g.knownLineage() != "" || g.lineage() == ""
+}
+
+// knownLineage returns the stored lineage that this process has last read.
+func (g *Gate) knownLineage() string {
+	if known := g.latest.Load(); known != nil {
+		return known.lineage
+	}
+	return ""
+}
+
 // followLineage updates s for the lineage that the driver reports.
 func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	if lineage == "" || lineage == s.lineage {
 		return
 	}
 
-	// The first lineage that a database records is not a failover.
-	if s.lineage != "" && !g.sawLosslessFailover(s, now) {
+	// The first lineage that a database records is not a failover, unless this process has read another.
+	previous := cmp.Or(s.lineage, g.knownLineage())
+	failedOver := previous != "" && previous != lineage
+	if failedOver && !g.sawLosslessFailover(s, now) {
 		s.lose(lossPossible, now)
 	}
 	s.lineage = lineage

@@ -202,3 +202,48 @@ func TestRestore_CountsTheCallOfWorkThatIsNotDue(t *testing.T) {
 	m.After(2*time.Hour, 0, retrytype.StateUnknown)
 	stateNothingLost(m.App, admin.Failed)
 }
+
+// The standby may be so far behind that it has a service's first work, but nothing that a worker wrote.
+func TestFailover_HoldsWorkFromBeforeTheFirstRun(t *testing.T) {
+	t.Parallel()
+	starts := map[string]func(*apptest.Mailer) error{
+		"the client's transaction": func(m *apptest.Mailer) error { return m.Start("ann") },
+		"the application's transaction": func(m *apptest.Mailer) error {
+			start := func(ctx context.Context, tx store.DB) error { return m.Op.Start(ctx, tx, apptest.Scope, "ann") }
+			err := m.Database.Transact(m.Context(), store.TxOptions{}, start)
+			if retrytype.CodeOf(err) == retrytype.CodeConflict { // the memory store validates what it has read
+				return m.Database.Transact(m.Context(), store.TxOptions{}, start)
+			}
+			return err
+		},
+	}
+
+	for name, start := range starts {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := apptest.NewMailer(apptest.NewApp(t))
+			m.Database.Timeline.Store(1)
+			m.Must(start(m))
+			rewind := m.Snapshot()
+			m.After(0, 1, retrytype.StateSucceeded)
+
+			rewind()
+			next := apptest.NewMailer(m.Replica())
+			next.Database.Timeline.Store(2)
+			next.After(time.Second, 0, retrytype.StateUnknown)
+		})
+	}
+}
+
+func TestFailover_ToAnEmptyStandbyIsALoss(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	rewind := a.Snapshot()
+	m := apptest.WatchedMailer(a)
+	began := m.Clock.Now()
+
+	rewind()
+	m.SwitchOver()
+	m.WantStep("recover:mail", 0)
+	apptest.Equal(t, "may have lost", m.Op.MayHaveLost(began), true)
+}
