@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
@@ -57,4 +58,33 @@ func TestServe_RejectedRetryWithFingerprinterLearnsFirstState(t *testing.T) {
 
 	rejection = retrytype.Reject(retrytype.CodeUnavailable, "the cart cannot be read", nil)
 	wantResponse(t, w.send(req{key: "K1"}), 503, retrytype.CodeUnavailable)
+}
+
+// A call that outlives its lease can still free the key, and nothing would then finish the request.
+func TestServe_RejectedRetryOfOverdueCallIsNotAccepted(t *testing.T) {
+	t.Parallel()
+	w := newBase(t, newDB(), idempotency.Config{})
+	var rejection error
+	var retry *http.Response
+
+	op, err := retryproof.Define(w.rp, "charge", retryproof.Operation[store.DB, charge, int, int]{
+		Repeat: retryproof.Never(),
+		Call: func(context.Context, string, charge) (int, error) {
+			w.clock.Advance(time.Minute)
+			rejection = errors.New("the cart is empty")
+			retry = w.send(req{key: "K1"})
+			return 0, retryproof.NoEffect(errors.New("too busy"))
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	route := idempotency.Serve(w.keys, op, func(_ *http.Request, _ retrytype.Scope, body charge) (charge, error) {
+		return body, rejection
+	})
+	route.Pending = func(charge, retrytype.ID) idempotency.Response { return idempotency.Response{} }
+	w.next = route
+
+	w.send(req{key: "K1"})
+	wantResponse(t, retry, 503, retrytype.CodeUnknown)
 }

@@ -107,10 +107,13 @@ func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 // MayBeFreed reports whether an attempt that has lost its lease could still free the key of g. It
 // does so if its process has survived, and its call has had no effect.
 func (e *Engine) MayBeFreed(g *Guard) bool {
-	if g == nil || !e.needsRequest() {
+	if g == nil || g.providerHasIt() {
 		return false
 	}
-	return g.Reason == ReasonInterrupted && !g.providerHasIt()
+	if g.State == Pending { // nothing has marked it as unknown yet; see [Records.ReleaseGuard]
+		return true
+	}
+	return e.needsRequest() && g.Reason == ReasonInterrupted
 }
 
 func isHookError(err error) bool {
