@@ -62,8 +62,15 @@ func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) strin
 		return "An operator has requested another call."
 	case stage == engine.StageUnknown && g.State == engine.Pending:
 		return "The process that made this call has not recorded its result."
+	case stage == engine.StageUnknown && usedEveryCall(g):
+		return strings.TrimSuffix(g.Explain(), ".") + ", and Operation.Repeat allows no more calls."
 	}
 	return g.Explain()
+}
+
+// usedEveryCall reports whether g has made all the calls of retryproof.UpTo, and nothing more will happen.
+func usedEveryCall(g *engine.Guard) bool {
+	return g.Repeat.Calls > 1 && g.Calls >= g.Repeat.Calls && g.Idle() && !g.Halted
 }
 
 // retryHelps reports whether [Retry] would bring forward an attempt that can advance g.
