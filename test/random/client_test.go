@@ -129,6 +129,7 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 	responded := w.onReplicaAt(at, func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
 		got = request(ctx, r, name)
+		got.invalid = j.Tip != 0 && r.lacks(addedField)
 
 		// A cache speaks for the former primary until its replica has reached the new one.
 		unaware := r.connection.last.Load().database != sentTo.database

@@ -124,7 +124,10 @@ func (w *world) awaitDiscovery() {
 	for noticed := false; !noticed; {
 		r, since := oneOf(w, w.replicas()...), time.Now()
 		time.Sleep(4 * time.Second)
-		noticed = r.stopping.Load() == nil && !r.hadTrouble(since, time.Now()) && r.client.Checked(background) == nil
+
+		// A replica that is backing off has no trouble during an outage, because it sends nothing.
+		connected := !w.database.down.active() && !r.hadTrouble(since, time.Now())
+		noticed = connected && r.stopping.Load() == nil && r.client.Checked(background) == nil
 		noticed = noticed || time.Since(w.began) > w.recoveryBound()
 	}
 	for _, j := range w.jobs() {

@@ -104,6 +104,7 @@ type response struct {
 	value    string // of a success; empty if the result is no longer stored
 	promised bool   // it is a 202, so the request must be on record
 	summary  bool   // it comes from a status check, which has no value
+	invalid  bool   // the release that got the request cannot decode it
 	request  string // identifies the request among the job's retries
 	at       time.Time
 }

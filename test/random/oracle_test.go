@@ -234,7 +234,9 @@ func (v view) checkResponses() *problem {
 				return broken(lost, "%s got 202, but the job has no record", r.request)
 			}
 		case keyReused:
-			if !v.moved {
+			// A rebuilt record has only the input, so there is nothing to compare an invalid request with.
+			incomparable := r.invalid && v.vanished
+			if !v.moved && !incomparable {
 				return broken(wrongResponse, "%s was taken for another request", r.request)
 			}
 		case refused:

@@ -47,6 +47,7 @@ type replica struct {
 	mu           sync.Mutex
 	claims       map[retrytype.ID]bool // the attempts whose end it has not stored
 	ownRecovered sync.Map              // see noteRecovery
+	hookFailed   sync.Map              // the IDs whose latest hook has failed, so that a result may still be in memory
 	troubles     [][2]time.Time        // when its database was failing or slow, or it was frozen
 }
 
@@ -180,7 +181,8 @@ func (r *replica) exit(forced bool) {
 	defer r.mu.Unlock()
 	for id, claimed := range r.claims {
 		at, recovered := r.ownRecovered.Load(id)
-		stillStoring := recovered && r.longestCalmSince(at.(time.Time)) < 5*time.Second
+		_, hookFailed := r.hookFailed.Load(id)
+		stillStoring := recovered && (hookFailed || r.longestCalmSince(at.(time.Time)) < 5*time.Second)
 		if forced && (claimed || stillStoring) {
 			r.world.interrupted.Store(id, true)
 		}

@@ -124,7 +124,11 @@ func (r *replica) write(ctx context.Context, tx store.DB, j *job, kind, value st
 // which the transaction must roll back. It calls note first.
 func (r *replica) maybeBreak(ctx context.Context, tx store.DB, j *job, note func(*facts)) error {
 	w := r.world
+	id := j.seen().id
+	r.hookFailed.Delete(id)
+
 	fail := func(ctx context.Context, tx store.DB) error {
+		r.hookFailed.Store(id, true)
 		j.note(note)
 		if err := r.write(ctx, tx, j, scrap, ""); err != nil {
 			return err
