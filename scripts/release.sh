@@ -31,6 +31,7 @@ if [[ $try == no ]]; then
   git fetch --quiet origin main
   [[ $(git rev-parse HEAD) == "$(git rev-parse FETCH_HEAD)" ]] || die "main differs from origin/main; push or pull first"
   grep -qF "## [${version#v}]" CHANGELOG.md || die "CHANGELOG.md has no section for ${version#v}"
+  ! git grep -n 'no release yet' -- '*.md' || die "replace the lines above, and the advice to import a checkout, with go get"
   CI=true scripts/test.sh --all || die "the tests failed"
 fi
 
