@@ -61,7 +61,8 @@ type runner[In, Out any] interface {
 // A retry is compared with the first request by its query and body, as described at
 // [WithFingerprint], so the input may hold values such as the current time. If In implements
 // [retryproof.Fingerprinter], that is used instead, and a retry that decode rejects gets "key-reused"
-// with the state of the first request.
+// with the state of the first request. So does such a retry of a request that was rebuilt with
+// [retryproof.Runner.Restore], of which only the input is known.
 //
 // The handler always runs op, so it requires a key for every method, unless [OptionalKey] is given.
 // An error from Operation.Prepare or a rejection from Operation.Call is sent with [ProblemOf].
