@@ -128,7 +128,9 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 	var got response
 	responded := w.onReplicaAt(at, func(r *replica) {
 		w.log(j.Job, "%s (%s) reaches %s", name, what, r)
+		began := time.Now()
 		got = request(ctx, r, name)
+		got.troubled = r.hadTrouble(began, time.Now())
 		got.invalid = j.Tip != 0 && r.lacks(addedField)
 
 		// A cache speaks for the former primary until its replica has reached the new one.

@@ -105,6 +105,7 @@ type response struct {
 	promised bool   // it is a 202, so the request must be on record
 	summary  bool   // it comes from a status check, which has no value
 	invalid  bool   // the release that got the request cannot decode it
+	troubled bool   // the database failed or was slow during the request
 	request  string // identifies the request among the job's retries
 	at       time.Time
 }

@@ -176,7 +176,17 @@ func (v view) hasReasonToBeUnknown() bool {
 	if v.record.Held && v.world.lookedRestored() && v.world.has(failover, restore) {
 		return true
 	}
-	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt()
+	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt() || v.lostSharedClaim()
+}
+
+// lostSharedClaim reports whether a database fault kept a handler's attempt from freeing its key before
+// a retry came. The claim may since have been in another Region, whose calls the record does not count.
+func (v view) lostSharedClaim() bool {
+	if v.api != viaMiddleware || !v.world.has(strongClaims) {
+		return false
+	}
+	i := slices.IndexFunc(v.responses, func(r response) bool { return r.troubled && r.status == pending })
+	return i >= 0 && i < len(v.responses)-1
 }
 
 // refusalInDoubt reports whether a call was refused through an SDK that may send several times.
