@@ -18,7 +18,7 @@ const (
 	// opened it may be about to do so again.
 	waryFor = 5 * time.Second
 
-	// newWorkPause is the longest wait for a probe of work that has arrived since the previous probe.
+	// newWorkPause is the longest wait for a probe of work that is newer than that of every earlier probe.
 	newWorkPause = 3 * time.Second
 )
 
@@ -42,6 +42,10 @@ type breaker struct {
 
 	// New work and retries probe separately, so that neither starves the other.
 	probedAt, retriedAt time.Time
+
+	// newSince is the due time after which work counts as new: that of the newest probe's work, or when
+	// the breaker opened. The time of a probe would not do, because its turn may have missed newer work.
+	newSince time.Time
 }
 
 // isOpen reports whether attempts are limited to probes.
@@ -64,9 +68,9 @@ func (b *breaker) readyAt(c candidate, now time.Time) time.Time {
 		return now
 	case c.retry:
 		return b.retriedAt.Add(b.pause)
-	case c.due.After(b.probedAt) && b.pause < panicPause.Min:
-		// Work that has arrived since the last probe may succeed where the backlog fails, so it
-		// waits less. That does not apply to the long pauses after panics.
+	case c.due.After(b.newSince) && b.pause < panicPause.Min:
+		// Work that is newer than every probe may succeed where the backlog fails, so it waits
+		// less. That does not apply to the long pauses after panics.
 		return b.probedAt.Add(min(b.pause, newWorkPause))
 	}
 	return b.probedAt.Add(b.pause)
@@ -83,6 +87,7 @@ func (b *breaker) start(c candidate, now time.Time) {
 		b.retriedAt = now
 	} else {
 		b.probedAt = now
+		b.newSince = latest(b.newSince, c.due)
 	}
 }
 
@@ -106,6 +111,7 @@ func (b *breaker) fail(f flow, now time.Time) {
 func (b *breaker) open(pauses backoff.Doubling, now time.Time) {
 	if b.pause == 0 { // it was closed, so the wait for the first probes begins now
 		b.probedAt, b.retriedAt = now, now
+		b.newSince = now
 	}
 	b.pause = pauses.After(b.probes + 1)
 }

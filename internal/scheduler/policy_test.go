@@ -187,3 +187,21 @@ func TestLoad_DeletesUnusedState(t *testing.T) {
 		t.Errorf("%d entries remain", n)
 	}
 }
+
+// A turn sees only a sample of the queue, so a probe may be old work although newer work is waiting.
+func TestBreaker_ProbeOfOldWorkDoesNotDelayNewWork(t *testing.T) {
+	t.Parallel()
+	b := breaker{tripped: true, failedAt: epoch, probes: 10}
+	b.open(harmfulPause, epoch)
+	old := candidate{due: epoch.Add(-time.Minute)}
+	arrived := candidate{due: epoch.Add(time.Second)}
+
+	now := epoch.Add(harmfulPause.Max)
+	b.start(old, now)
+	if got := b.readyAt(arrived, now).Sub(now); got != newWorkPause {
+		t.Errorf("new work waits %v, want %v", got, newWorkPause)
+	}
+	if got := b.readyAt(old, now).Sub(now); got != harmfulPause.Max {
+		t.Errorf("old work waits %v, want %v", got, harmfulPause.Max)
+	}
+}
