@@ -29,7 +29,27 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	if retrytype.CodeOf(keyErr) == retrytype.CodeConflict {
 		return Snapshot{}, keyErr // the key store is up, so a retry will succeed
 	}
-	return s.record(ctx, b, orNone(claim, keyErr))
+
+	claim = orNone(claim, keyErr)
+	if claim != nil && claim.State == ClaimVoid {
+		guard, err := s.recordVoid(ctx, b, claim)
+		return Snapshot{Guard: guard}, err
+	}
+	return s.record(ctx, b, claim)
+}
+
+// recordVoid stores the [Guard] for a VOID claim, unless the key has one, and returns the stored guard.
+// A claim expires, so a key is reported as void only once its guard is. The status check that wrote
+// the claim may have failed before that, or a failover may have lost its guard.
+func (s split) recordVoid(ctx context.Context, b BeginParams, claim *Claim) (*Guard, error) {
+	return s.guards.RecordGuard(ctx, BeginParams{
+		Scope:   b.Scope,
+		GuardID: b.GuardID,
+		Owner:   claim.Owner,
+		Now:     b.Now,
+		Until:   claim.Until,
+		Void:    true,
+	})
 }
 
 // orNone returns claim, or nil if err is set, so that a failure of the store that caches claims is

@@ -32,18 +32,8 @@ func (s strong) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 		return Snapshot{}, err
 	}
 
-	// The claim expires, so a key is reported as void only once its guard is. The status check that
-	// wrote the claim may have failed before that.
 	if claim.State == ClaimVoid {
-		void := BeginParams{
-			Scope:   b.Scope,
-			GuardID: b.GuardID,
-			Owner:   claim.Owner,
-			Now:     b.Now,
-			Until:   claim.Until,
-			Void:    true,
-		}
-		guard, err := s.guards.RecordGuard(ctx, void)
+		guard, err := s.recordVoid(ctx, b, claim)
 		return Snapshot{Key: claim, Guard: guard}, err
 	}
 	return s.record(ctx, b, claim)

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 // stateNothingLost submits the action from a process without the operation, like the CLI.
@@ -246,4 +247,19 @@ func TestFailover_ToAnEmptyStandbyIsALoss(t *testing.T) {
 	m.SwitchOver()
 	m.WantStep("recover:mail", 0)
 	apptest.Equal(t, "may have lost", m.Op.MayHaveLost(began), true)
+}
+
+func TestVoid_ReportedAfterFailoverOutlivesTheKeyStore(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t, func(c *retryproof.Config) { c.KeyStore = memory.New() }))
+	rewind := m.Snapshot()
+	_, _, err := m.Op.Void(t.Context(), apptest.Scope)
+	m.WantError(err, retrytype.NotDone, retrytype.CodeVoid)
+
+	rewind()
+	m.SwitchOver()
+	m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.NotDone, retrytype.CodeVoid)
+
+	next := apptest.NewMailer(m.Replica(func(c *retryproof.Config) { c.KeyStore = memory.New() }))
+	next.WantError(apptest.ErrOf(next.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.NotDone, retrytype.CodeVoid)
 }
