@@ -32,10 +32,25 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 
 	claim = orNone(claim, keyErr)
 	if claim != nil && claim.State == ClaimVoid {
-		guard, err := s.recordVoid(ctx, b, claim)
-		return Snapshot{Guard: guard}, err
+		return s.confirmVoid(ctx, b, claim)
 	}
 	return s.record(ctx, b, claim)
+}
+
+// confirmVoid returns the records of a key whose claim is VOID. The claim counts only if the guard agrees.
+func (s split) confirmVoid(ctx context.Context, b BeginParams, claim *Claim) (Snapshot, error) {
+	guard, err := s.guards.ReadGuard(ctx, b.GuardID)
+	if err == nil && guard.unlessReleased() == nil {
+		guard, err = s.recordVoid(ctx, b, claim)
+	}
+	if err != nil {
+		return Snapshot{}, err
+	}
+
+	if guard.State != Void { // a request has used the key while the key store was down
+		return Snapshot{Guard: guard}, nil
+	}
+	return Snapshot{Key: claim, Guard: guard}, nil
 }
 
 // recordVoid stores the [Guard] for a VOID claim, unless the key has one, and returns the stored guard.
