@@ -26,6 +26,9 @@ func (v *verdict) Error(args ...any) { v.text = fmt.Sprint(args...) }
 
 func TestRun_StartedOperations(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it searches the faults of several operations; set -short=false")
+	}
 	for name, tt := range map[string]struct {
 		deduplicates, allowUnknown bool
 		repeat                     retryproof.Repeat

@@ -100,6 +100,9 @@ func (i *installation) copyDatabase() string {
 
 func TestRegions_DisagreementFailsStartAndChangesNothing(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it starts the service several times; set -short=false")
+	}
 	i := startInstallation(t)
 
 	empty, unlisted := filepath.Join(t.TempDir(), "empty.db"), i.newDatabase()

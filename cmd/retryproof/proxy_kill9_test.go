@@ -28,6 +28,9 @@ var proxyKills = flag.Int("proxy-kills", 3, "number of kills in TestKill9_Proxy"
 //	go test ./cmd/retryproof -run Kill9_Proxy -v -args -proxy-kills 100
 func TestKill9_Proxy(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it kills a process and waits for its lease; set -short=false")
+	}
 	dir, address := t.TempDir(), clitest.FreeAddress(t)
 	binary, err := os.Executable()
 	if err != nil {

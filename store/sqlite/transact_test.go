@@ -34,6 +34,9 @@ func TestTransact_Conformance(t *testing.T) {
 
 func TestTransact_FreesConnectionAtDeadline(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it waits for deadlines in real time; set -short=false")
+	}
 	const slow = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 300000000) SELECT max(i) FROM n"
 	eachMode(t, func(t *testing.T, m mode) {
 		txtest.RunDeadline[*sql.Tx](t, slow, func(t *testing.T) txtest.Fixture { return m.fixture(t, time.Minute) })

@@ -33,7 +33,7 @@ func TestContract_HoldsInVirtualTime(t *testing.T) {
 	t.Parallel()
 	seeds := 200
 	if testing.Short() {
-		seeds = 100
+		seeds = 30
 	}
 
 	runSeeds(t, seeds, runtime.GOMAXPROCS(0), func(t *testing.T, seed uint64) (w *world) {

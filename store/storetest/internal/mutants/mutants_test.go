@@ -44,6 +44,9 @@ func database(d *driver, mutate func(*driver)) storetest.Database {
 // A failing case would fail this test too, so each mutant runs in a child process.
 func TestSuite_KillsEveryMutant(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("it runs the suite once for each mutant; set -short=false")
+	}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
