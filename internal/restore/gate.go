@@ -34,9 +34,7 @@ type Gate struct {
 	latest   atomic.Pointer[State] // what this process has last read, for any purpose
 	lossless atomic.Bool           // see [Gate.TrustFailovers]
 	stopped  atomic.Bool           // the process has shut down in good order
-
-	prepared       atomic.Bool // [Gate.Prepare] has succeeded
-	preparedWithin atomic.Bool // [Gate.PrepareWithin] has done what it can
+	prepared atomic.Bool           // the database has a lineage; see [Gate.Prepare]
 
 	mu            sync.Mutex
 	view          view

@@ -3,6 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -81,30 +82,28 @@ func (g *Gate) Prepare(ctx context.Context) error {
 // PrepareWithin is like [Gate.Prepare] for a caller in the transaction tx.
 //
 // A missing lineage is not written through tx, which would keep the row locked. It takes a second
-// connection, but waits for that only briefly and only once, because tx may hold the pool's last one.
+// connection, with a short timeout, because tx may hold the pool's last one.
 func (g *Gate) PrepareWithin(ctx context.Context, tx store.DB) error {
-	if g.isPrepared() || g.preparedWithin.Load() {
+	if g.isPrepared() {
 		return nil
 	}
 
-	var found State
 	if !g.sharded() { // otherwise the state is not on the transaction's shard
-		var err error
-		found, err = g.Row.Read(ctx, tx)
+		found, err := g.Row.Read(ctx, tx)
 		if err != nil {
 			return err
 		}
-	}
-
-	if found.lineage == "" {
-		ctx, cancel := g.Clock.WithTimeout(ctx, time.Second)
-		defer cancel()
-		if err := g.Prepare(ctx); err != nil {
-			g.Logger.Warn("cannot record the database's lineage; until Client.Run has, a failover may go unnoticed",
-				"error", err)
+		if found.lineage != "" {
+			g.prepared.Store(true)
+			return nil
 		}
 	}
-	g.preparedWithin.Store(true)
+
+	ctx, cancel := g.Clock.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := g.Prepare(ctx); err != nil {
+		return fmt.Errorf("a service's first transaction needs a second connection, unless Client.Run has started: %w", err)
+	}
 	return nil
 }
 
