@@ -10,7 +10,7 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Saga is the progress of one saga of package patterns/saga.
+// Saga is the progress of one saga of package saga.
 type Saga struct {
 	ID   retrytype.ID `json:"id"`
 	Name string       `json:"name"`

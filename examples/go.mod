@@ -20,7 +20,6 @@ require (
 	github.com/retryproof/retryproof/contrib/echo v0.0.0
 	github.com/retryproof/retryproof/contrib/gin v0.0.0
 	github.com/retryproof/retryproof/contrib/grpc v0.0.0
-	github.com/retryproof/retryproof/patterns v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0
 	github.com/retryproof/retryproof/store/dynamodb v0.0.0
 	github.com/retryproof/retryproof/store/mysql v0.0.0

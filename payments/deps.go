@@ -12,10 +12,10 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // PSP is the payment service provider, or card processor. Its errors are *retrytype.Error, and

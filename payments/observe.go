@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // observer turns each [retryproof.Observation], such as a replayed request or a sent event, into

@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // webhookRefunded is the type of the webhook that reports a refund to a merchant, whether the

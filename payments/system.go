@@ -9,10 +9,10 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/hops"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // ServiceName identifies this service to the retryproof library. It is part of the database keys of

@@ -41,7 +41,7 @@ for user in payments payments/ledger cmd/retryproof/internal/proxy; do
   imports ok "$user" idempotency
 done
 imports ok cmd/retryproof/internal/proxy cmd/retryproof/internal
-imports depguard patterns/saga payments
+imports depguard patterns/notify payments
 imports depguard payments sim
 for above in app httpapi repair totals; do imports depguard payments "payments/$above"; done
 for job in repair totals; do imports depguard "payments/$job" payments/httpapi; done
@@ -60,7 +60,7 @@ code forbidigo payments 'import "math/rand/v2"\n\nvar _ = rand.IntN(2)'
 code forbidigo payments/repair 'import "time"\n\nvar _ = time.Now'
 code forbidigo sim 'import "crypto/rand"\n\nvar _ = rand.Reader'
 code forbidigo sim/story 'import "sync"\n\nvar _ sync.WaitGroup'
-code forbidigo patterns/saga 'import c "context"\n\nvar _ = c.WithTimeout'
+code forbidigo saga 'import c "context"\n\nvar _ = c.WithTimeout'
 code ok payments 'import "math/rand/v2"\n\nfunc _(r *rand.Rand) int { return r.IntN(2) }'
 code ok store/postgres 'import "time"\n\nvar _ = time.Now'
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/saga"
 )
 
 // Cart is what a customer submits.

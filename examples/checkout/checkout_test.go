@@ -16,8 +16,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/checkout/emulators"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytest"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 )
 
 func (s *shop) routes() *http.ServeMux {

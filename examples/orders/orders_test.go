@@ -20,8 +20,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/orders"
 	"github.com/retryproof/retryproof/examples/orders/internal/testbed"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 func TestOrders_OneOrderAndShipmentPerKey(t *testing.T) {

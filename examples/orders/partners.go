@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // Partners sends webhooks to the shop's partners.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/patterns/webhook"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // shopEndpoint is the webhook endpoint of m1.

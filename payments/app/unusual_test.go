@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/patterns/webhook"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // These tests cover rare orders of events, and records that were edited at the processor.

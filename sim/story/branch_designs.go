@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/sim/topic"
 )

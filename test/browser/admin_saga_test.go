@@ -9,8 +9,8 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 )
 

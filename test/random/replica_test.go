@@ -12,8 +12,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/httppool"
-	"github.com/retryproof/retryproof/patterns/webhook"
+	"github.com/retryproof/retryproof/webhook"
 )
 
 // webhookFile holds the merchants' webhook endpoints, loaded from the --webhooks file.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )

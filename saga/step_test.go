@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/patterns/saga"
+	"github.com/retryproof/retryproof/saga"
 )
 
 func TestTx_FailureRollsBackAndUndoes(t *testing.T) {

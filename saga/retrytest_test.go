@@ -16,9 +16,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/patterns/saga"
 	"github.com/retryproof/retryproof/retrytest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
