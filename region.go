@@ -165,7 +165,7 @@ func (c *Client[Tx]) madeCall(ctx context.Context, id retrytype.ID, scope retryt
 	// A message has no home or claim that names its Region. Count its call as ours only if this
 	// database is already known to have lost commits from that time.
 	if c.ofMessage(scope) {
-		return c.control.Scheduler.Restore.Lost(at), nil
+		return c.control.Scheduler.Restore.PredatesLoss(at), nil
 	}
 
 	if c.fence != nil {

@@ -134,7 +134,7 @@ func (r *Runner[Tx, In, Reply, Out]) ReportLost(ctx context.Context, createdAt t
 // time, as far as this process knows. It performs no I/O, so a hook can use it to learn that it may
 // have run before.
 func (r *Runner[Tx, In, Reply, Out]) MayHaveLost(began time.Time) bool {
-	return r.client.control.Scheduler.Restore.Lost(began)
+	return r.client.control.Scheduler.Restore.PredatesLoss(began)
 }
 
 // hasLostCall reports whether g lacks a call that the provider received at the given time. A provider

@@ -182,7 +182,9 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 
 	// A cached result must not be replayed if the main database may have lost its record. until is the
 	// end of the request's lease, so the request began about one timeout earlier.
-	keys.Lost = func(until time.Time) bool { return c.control.Scheduler.Restore.MayBeLost(until.Add(-guards.Timeout)) }
+	keys.MayLackRecord = func(until time.Time) bool {
+		return c.control.Scheduler.Restore.MayPredateLoss(until.Add(-guards.Timeout))
+	}
 
 	switch {
 	case c.config.KeyStore == nil:

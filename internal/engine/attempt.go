@@ -21,8 +21,8 @@ type Provider struct {
 	// HasCheck reports whether the application rebuilds lost records from the provider.
 	HasCheck func() bool
 
-	// Lost reports whether a record that was due at t may lack attempts. It performs no I/O.
-	Lost func(t time.Time) bool
+	// MayHaveRun reports whether a record that was due at t may lack attempts. It performs no I/O.
+	MayHaveRun func(t time.Time) bool
 
 	// UnsafeAfterLoss reports that g must not be repeated, because the database may have lost its
 	// end. It performs no I/O.
@@ -205,7 +205,7 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	if clock.TooLate(g.Until, began) {
 		return result{unstarted: true}
 	}
-	if first && g.GivesUp(began) {
+	if first && g.tooLateForFirstCall(began) {
 		return result{unstarted: true}
 	}
 
@@ -341,7 +341,7 @@ func unconfirmedFailure(failure result) result {
 // sendCopy makes a call that may take effect in addition to an earlier one, unless a lookup finds
 // that one. Repeat.Calls must allow the call, or an operator must have granted it with [CallAgain].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
-	granted := g.Calls <= g.Granted && !g.GivesUp(e.config.Clock.Now())
+	granted := g.Calls <= g.Granted && !g.grantLapsed(e.config.Clock.Now())
 	if !granted && g.Calls > g.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}
@@ -355,7 +355,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	if found.contacted && !notFound {
 		return found
 	}
-	mayMissLostCall := notFound && e.provider.Lost(searchedAt.Add(-g.Timeout-SearchLag))
+	mayMissLostCall := notFound && e.provider.MayHaveRun(searchedAt.Add(-g.Timeout-SearchLag))
 	if granted && mayMissLostCall {
 		return found
 	}
@@ -390,7 +390,7 @@ func (e *Engine) searchShowsFirstCall(g *Guard, at time.Time) bool {
 		return false
 	}
 	searchable := at.Add(-g.Timeout - SearchLag)
-	return g.CreatedAt.Before(searchable) && !e.provider.Lost(searchable)
+	return g.CreatedAt.Before(searchable) && !e.provider.MayHaveRun(searchable)
 }
 
 // lookUp adds the provider's search, if it has one, to what the attempt has learned so far.

@@ -73,6 +73,20 @@ func (g *Guard) deduplicated(r Repeat, now time.Time) bool {
 	return r.Window > 0 && !clock.TooLate(g.CreatedAt.Add(r.Window), now)
 }
 
+// Grant is the terms on which a call beyond [Repeat] is allowed. The values are stored.
+type Grant string
+
+// The values of [Grant].
+const (
+	GrantRepeat Grant = "repeat" // by an operator, for as long as the provider deduplicates
+	GrantCopy   Grant = "copy"   // by an operator who accepts a duplicate
+)
+
+// grantLapsed reports whether the granted call could now be a duplicate that the operator has not accepted.
+func (g *Guard) grantLapsed(now time.Time) bool {
+	return g.Grant == GrantRepeat && !g.deduplicated(g.Repeat, now)
+}
+
 // providerHasIt reports whether the provider is known to have received a call, although the
 // operation has not finished.
 func (g *Guard) providerHasIt() bool {
@@ -107,7 +121,7 @@ func (g *Guard) MayBeCalled(now time.Time) bool {
 func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 	// An inline call is repeated whenever the client retries, not when the record is due. So any
 	// record from before the loss may lack a call.
-	if e.config.Inline && e.provider.Lost(g.UpdatedAt) {
+	if e.config.Inline && e.provider.MayHaveRun(g.UpdatedAt) {
 		lost = true
 	}
 
@@ -119,16 +133,14 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 	}
 	if g.State == Scheduled && !lost {
 		// After GiveUpAt the record stays SCHEDULED, and the attempt fails it without a call.
-		if !g.GivesUp(now) {
-			g.State, g.CreatedAt = Pending, micro(now)
-			g.count(g.Owner)
+		if !g.tooLateForFirstCall(now) {
+			g.beginFirstCall(now)
 		}
 		return
 	}
 
-	// An operator's "call again" lapses once the provider stops deduplicating; see [CallAgain].
-	if g.GivesUp(now) {
-		g.Granted = 0
+	if g.grantLapsed(now) {
+		g.revokeGrant()
 	}
 
 	interrupted := g.State == Pending // the previous attempt's lease ended without a result
@@ -147,7 +159,7 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		g.RejectedSince = time.Time{}
 	}
 	if !byRequest {
-		g.State = Unknown
+		g.becomeUnknown()
 	}
 
 	g.Held = e.holds(*g, now)

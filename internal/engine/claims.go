@@ -70,15 +70,15 @@ type Claims struct {
 	Service string
 	Name    string
 
-	// Lost, if set, reports whether the main database may have lost what a request wrote whose lease
+	// MayLackRecord, if set, reports whether the main database may have lost what a request wrote whose lease
 	// ended at until. It performs no I/O.
-	Lost func(until time.Time) bool
+	MayLackRecord func(until time.Time) bool
 }
 
 // read returns the claim in row, without a response whose record may have been lost.
 func (k Claims) read(row *claimRow, now time.Time) *Claim {
 	c := row.live(now)
-	if c != nil && k.Lost != nil && k.Lost(c.Until) {
+	if c != nil && k.MayLackRecord != nil && k.MayLackRecord(c.Until) {
 		c.Response = nil
 	}
 	return c

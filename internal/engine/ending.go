@@ -64,7 +64,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 
 	// The last attempt to withdraw from an inline call stays counted, which lets it free the key; see
 	// [Engine.withdrewLast].
-	if guard.Calls == 0 && guard.API == APIMiddleware && !c.row.contested {
+	if guard.Calls == 0 && guard.API == APIMiddleware && !c.row.guard.Contested {
 		guard.Reason = ReasonInterrupted
 		guard.count(by)
 	}
@@ -76,9 +76,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
-	guard.State = Unknown
-	guard.ChangedBy = by
-	guard.UpdatedAt = micro(c.now)
+	guard.endAttempt(by, c.now)
 	if uncalled {
 		guard.unclaim()
 	}
@@ -107,7 +105,7 @@ func (c *change) uncalled() bool {
 		return false
 	case g.State == Scheduled:
 		return true
-	case c.row.contested: // a conflict suggests that the provider has a call after all
+	case c.row.guard.Contested: // a conflict suggests that the provider has a call after all
 		g.Reason = ReasonMismatch
 	case g.API == APIMiddleware: // the scheduler could not call without the client's request
 		g.Reason = ReasonInterrupted
@@ -116,19 +114,4 @@ func (c *change) uncalled() bool {
 	}
 	g.Calls = 1
 	return false
-}
-
-// unclaim returns a record that was never called to the state SCHEDULED.
-func (g *Guard) unclaim() {
-	g.State = Scheduled
-	g.Reason = ""
-	g.Held = false
-	g.Granted = 0
-
-	// The client of Do does not expect an effect, such as a charge, days later. So the first call gets
-	// the same deadline as a repeated one.
-	needsDeadline := g.API == APIDo && g.Repeat.Window > 0
-	if needsDeadline && g.GiveUpAt.IsZero() {
-		g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)
-	}
 }

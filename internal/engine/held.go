@@ -41,8 +41,8 @@ func (e *Engine) holds(g Guard, now time.Time) bool {
 
 	// Repeat allows a call. But if the lost call was never made, this would be the first, which must
 	// not come after GiveUpAt.
-	tooLateForFirstCall := neverCalled && g.GivesUp(now)
-	return tooLateForFirstCall || e.provider.UnsafeAfterLoss(&g)
+	tooLate := neverCalled && g.tooLateForFirstCall(now)
+	return tooLate || e.provider.UnsafeAfterLoss(&g)
 }
 
 // ReleaseHeld lets an operation go on if the losses that have marked it are ruled out. It adds
@@ -120,14 +120,4 @@ func (g *Guard) dueBy(now time.Time) time.Time {
 		return g.Due()
 	}
 	return now
-}
-
-// addLostCall counts a call that the provider received at the given time, and makes the record due.
-// It may not have been due yet, if a Reschedule to an earlier time was lost too.
-func (g *Guard) addLostCall(at time.Time) {
-	g.State = Unknown
-	g.Reason = ReasonLostCommits
-	g.Calls = 1
-	g.CreatedAt, g.Age = micro(at), 0
-	g.Release(at, at, nil)
 }

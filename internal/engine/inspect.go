@@ -81,7 +81,7 @@ func AddConflict(ctx context.Context, db store.DB, service string, id retrytype.
 			conflict.Operation = row.guard.Name
 			isNew = addEvidence(tx, id, e)
 			if isNew {
-				row.contested = true
+				row.guard.Contested = true
 				guards.Put(tx, row)
 			}
 		}

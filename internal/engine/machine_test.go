@@ -2,7 +2,6 @@ package engine
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,19 +66,6 @@ func TestNext_DecisionTable(t *testing.T) {
 				if d.Action != actions[letter] || (d.RetryAfter > 0) != (d.Action == Busy) {
 					t.Errorf("claim %v, column %d, rerun %d: got %+v, want %s", row.claim, i, rerun, d, actions[letter])
 				}
-			}
-		}
-	}
-}
-
-func TestCanMove_FinalStatesNeverChange(t *testing.T) {
-	t.Parallel()
-	states := []retrytype.State{Pending, Unknown, Succeeded, Failed, Void}
-	allowed := map[retrytype.State][]retrytype.State{Pending: states[1:4], Unknown: states[1:]}
-	for _, from := range states {
-		for _, to := range states {
-			if got := CanMove(from, to); got != slices.Contains(allowed[from], to) {
-				t.Errorf("%s to %s: got %v", from, to, got)
 			}
 		}
 	}

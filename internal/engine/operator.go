@@ -71,37 +71,17 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 		}
 		mayDuplicate := g.MayDuplicate(now)
 
-		switch g.State {
-		case Failed:
-			g.State = Scheduled
-			g.Reference = ""
-			g.Result = nil
-			g.NeedsReview = false
-			g.redactedInput = nil
-			g.ExpiresAt = time.Time{}
-			row.prune = time.Time{}
-			row.deleteAt = time.Time{}
-		case Pending:
-			g.Reason = ReasonInterrupted
-			fallthrough
+		switch {
+		case g.State == Failed:
+			row.reopen()
+		case mayDuplicate:
+			g.grantCall(GrantCopy)
 		default:
-			// The operator has accepted the calls that may be lost. If they could still be
-			// withdrawn, the grant would then allow more than one call.
-			calls := g.Calls
-			g.withdrawLost()
-			g.Calls = calls
-			g.State = Unknown
-			g.Granted = g.Calls + 1
-			g.Held = false
+			g.grantCall(GrantRepeat)
 		}
 
 		g.GiveUpAt, g.Tries = time.Time{}, 0
 		g.Release(now, now, nil)
-
-		// The operator has not accepted a duplicate, so the grant ends before the provider forgets the key.
-		if g.State == Unknown && g.deduplicated(g.Repeat, now) {
-			g.GiveUpAt = g.CreatedAt.Add(g.Repeat.Window)
-		}
 		return mayDuplicate, nil
 	})
 }

@@ -86,7 +86,7 @@ func (e *Engine) withdrewLast(a *attempt, g *Guard) bool {
 	if !e.config.Inline || e.config.StrongClaims || g == nil {
 		return false
 	}
-	return g.countsOnly(a.owner) && !e.provider.Lost(g.CreatedAt)
+	return g.countsOnly(a.owner) && !e.provider.MayHaveRun(g.CreatedAt)
 }
 
 // needsRequest reports whether the scheduler cannot make the first call for a request: the call
@@ -336,8 +336,8 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	if g.Waiting(now) { // the backoff has grown during the wait, but a check should follow its end
 		pause = min(pause, max(g.WaitUntil.Sub(now), waitGrace/10))
 	}
-	if g.State == Scheduled && g.GiveUpAt.After(now) {
-		pause = min(pause, g.GiveUpAt.Sub(now))
+	if deadline := g.firstCallDeadline(); g.State == Scheduled && deadline.After(now) {
+		pause = min(pause, deadline.Sub(now))
 	}
 	return now.Add(pause)
 }

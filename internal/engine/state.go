@@ -25,20 +25,6 @@ const (
 // next request takes it over.
 const Released retrytype.State = "RELEASED"
 
-// CanMove reports whether an operation may change from one state to the other. UNKNOWN to UNKNOWN
-// is allowed, to record a recovery attempt that did not find the outcome.
-func CanMove(from, to retrytype.State) bool {
-	switch from {
-	case Scheduled:
-		return to == Scheduled || to.Final()
-	case Pending:
-		return to != Pending && to != Void
-	case Unknown:
-		return to == Unknown || to.Final()
-	}
-	return false
-}
-
 // API names what has written a record. The values are stored.
 type API string
 
@@ -142,8 +128,12 @@ type Guard struct {
 	Calls   int
 	callers string
 
-	// Granted is the value up to which an operator has allowed Calls to grow.
+	// Granted is the value up to which an operator has allowed Calls to grow, and Grant on what terms.
 	Granted int
+	Grant   Grant
+
+	// Contested is set once the operation has had a conflict, even after that is dismissed.
+	Contested bool
 
 	// Reason is why the outcome is unknown.
 	Reason Reason
@@ -164,6 +154,9 @@ type Guard struct {
 
 	StartAt  time.Time // the time that the application has asked for, if any
 	GiveUpAt time.Time // if set, a SCHEDULED operation fails instead of starting after this time
+
+	// FirstCallBy, if set, is when a request of Do expires that was left to the scheduler without a call.
+	FirstCallBy time.Time
 
 	// Age is how long before its Start a lost run of the same hook or subscriber may have started the
 	// operation. It is kept until the first claim.
@@ -249,5 +242,14 @@ type Snapshot struct {
 	Guard *Guard
 }
 
-// GivesUp reports whether it is too late for the first call of a started operation.
+// GivesUp reports whether the application's deadline has passed.
 func (g *Guard) GivesUp(now time.Time) bool { return !g.GiveUpAt.IsZero() && !now.Before(g.GiveUpAt) }
+
+// firstCallDeadline returns when g expires if it has not been called, or the zero time. Only started
+// work has GiveUpAt, and only a request of Do has FirstCallBy.
+func (g *Guard) firstCallDeadline() time.Time { return cmp.Or(g.GiveUpAt, g.FirstCallBy) }
+
+func (g *Guard) tooLateForFirstCall(now time.Time) bool {
+	deadline := g.firstCallDeadline()
+	return !deadline.IsZero() && !now.Before(deadline)
+}

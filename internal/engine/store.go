@@ -175,7 +175,7 @@ type TransitionParams struct {
 // Moves reports whether the conditions for the state change s hold for g. If s.Fenced is set, s.By
 // must hold g's lease.
 func (s *TransitionParams) Moves(g *Guard) bool {
-	if !slices.Contains(s.From, g.State) || !CanMove(g.State, s.To) {
+	if !slices.Contains(s.From, g.State) || !canMove(g.State, s.To) {
 		return false
 	}
 

@@ -25,9 +25,8 @@ type guardRow struct {
 
 	wasDue time.Time // Guard.Due before this process claimed the row; not stored
 
-	contested bool      // the operation has had a conflict, so its key must not be released
-	deleteAt  time.Time // when the row is deleted; zero means never
-	prune     time.Time // when [pruneGuard] next changes the row
+	deleteAt time.Time // when the row is deleted; zero means never
+	prune    time.Time // when [pruneGuard] next changes the row
 }
 
 // maxSmallResult is the size in bytes of the largest result that a [Guard] keeps for the full
@@ -101,12 +100,14 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "parent_id", &g.Scope.Parent)
 	store.Raw(c, "callers", &g.callers)
 	store.Raw(c, "reason", &g.Reason)
+	store.Raw(c, "grant_kind", &g.Grant)
 	store.Raw(c, "changed_by", &g.ChangedBy)
 
 	c.Time("created_at", &g.CreatedAt)
 	c.Time("updated_at", &g.UpdatedAt)
 	c.Time("start_at", &g.StartAt)
 	c.Time("give_up_at", &g.GiveUpAt)
+	c.Time("first_call_by", &g.FirstCallBy)
 	c.Time("wait_until", &g.WaitUntil)
 	c.Time("rejected_since", &g.RejectedSince)
 	r.expiryColumns(c)
@@ -123,7 +124,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("aborted", &g.Aborted)
 	c.Bool("redacted", &g.Redacted)
 	c.Bool("halted", &g.Halted)
-	c.Bool("contested", &r.contested)
+	c.Bool("contested", &g.Contested)
 	g.Columns(c)
 }
 

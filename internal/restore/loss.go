@@ -78,7 +78,7 @@ func (g *Gate) MarkRestored(ctx context.Context) error {
 // It does not restart a recent check, which may be the caller. One that follows a silence is
 // restarted, because it has not waited for the calls in flight.
 func (g *Gate) FoundLost(ctx context.Context, t time.Time) error {
-	if g.Loss().status == lossProven && g.Lost(t) {
+	if g.Loss().status == lossProven && g.PredatesLoss(t) {
 		return nil
 	}
 
@@ -201,18 +201,18 @@ func (g *Gate) Loss() Loss {
 	return Loss{}
 }
 
-// Lost reports whether the database may have lost changes to work that began at t. It performs no I/O.
-func (g *Gate) Lost(t time.Time) bool { return t.Before(g.Loss().end()) }
+// PredatesLoss reports whether the database may have lost changes to work that began at t. It performs no I/O.
+func (g *Gate) PredatesLoss(t time.Time) bool { return t.Before(g.Loss().end()) }
 
-// MayBeLost is like [Gate.Lost], but allows for a loss that this process has yet to read about.
-func (g *Gate) MayBeLost(t time.Time) bool {
+// MayPredateLoss is like [Gate.PredatesLoss], but allows for a loss that this process has yet to read about.
+func (g *Gate) MayPredateLoss(t time.Time) bool {
 	known := g.latest.Load()
 	if known == nil {
 		// Nothing has been read yet. A restore may have preceded this process, and a driver that
 		// reports lineages may have seen a failover since.
 		return t.Before(g.StartedAt) || g.lineage() != ""
 	}
-	return !g.Current(*known) || g.Lost(t)
+	return !g.Current(*known) || g.PredatesLoss(t)
 }
 
 // LostBefore returns the time before which due work may lack attempts. db may be
