@@ -10,7 +10,7 @@ func TestClaim_InterruptedRepeatMakesSearchIncomplete(t *testing.T) {
 	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	repeat := Repeat{Window: 23 * time.Hour}
 	e := &Engine{config: Config{Repeat: repeat}}
-	e.provider.Lost = func(time.Time) bool { return false }
+	e.provider.MayHaveRun = func(time.Time) bool { return false }
 	e.provider.UnsafeAfterLoss = func(*Guard) bool { return false }
 
 	for _, interrupted := range []bool{false, true} {
