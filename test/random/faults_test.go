@@ -25,6 +25,11 @@ func (w *world) scheduleFaults() {
 		w.outage(p.name, &p.down, 2*w.faultsLast)
 	})
 
+	w.schedule(failingSearch, 2, func() {
+		p := oneOf(w, w.providers...)
+		w.outage("the search of "+p.name, &p.searchDown, 3*time.Minute)
+	})
+
 	w.schedule(keyStore, 2, func() {
 		if w.has(strongClaims) || w.chance(50) {
 			w.outage("the key store", &w.keyStore.down, 20*time.Second)
@@ -36,7 +41,13 @@ func (w *world) scheduleFaults() {
 
 	switch {
 	case w.has(restore, failover):
-		w.within(w.faultsLast/2, w.loseCommits)
+		w.within(w.faultsLast/2, func() {
+			w.loseCommits()
+			if w.has(secondLoss) {
+				time.Sleep(w.upTo(oneOf(w, time.Second, 2*time.Minute)))
+				w.loseCommits()
+			}
+		})
 	case w.has(switchover):
 		w.within(w.faultsLast, w.switchOver)
 	}
@@ -104,7 +115,7 @@ func (w *world) loseCommits() {
 	for _, v := range w.observe() {
 		v.note(func(f *facts) {
 			f.lostOutcome = statusOf[v.record.State]
-			f.recordedBeforeLoss = v.record.ID != "" || len(f.calls) > 0
+			f.recordedBeforeLoss = f.recordedBeforeLoss || v.record.ID != "" || len(f.calls) > 0
 		})
 	}
 	w.promote(backup)
@@ -116,6 +127,11 @@ func (w *world) loseCommits() {
 		w.startAll()
 	}
 	w.awaitDiscovery()
+
+	// After a failover, nothing may show that this is wrong. A restore is on record.
+	if w.has(restore) && w.has(blunders) {
+		w.act(command(admin.NothingLost, "blunder"))
+	}
 }
 
 // awaitDiscovery waits until a replica must have noticed a failover. The library cannot know when
@@ -155,7 +171,7 @@ func (w *world) backUp() database {
 func (w *world) rewind(takenAt time.Time) {
 	for _, v := range w.observe() {
 		v.note(func(f *facts) {
-			f.rewound = !v.record.State.Final()
+			f.rewound = f.rewound || !v.record.State.Final()
 			f.calledBeforeLoss = len(f.calls) > 0
 			notDue := v.record.NextAttemptAt.After(time.Now()) || v.record.ID == "" && v.at.After(time.Now())
 			for _, c := range f.calls {
@@ -163,12 +179,15 @@ func (w *world) rewind(takenAt time.Time) {
 					f.lostCalls++
 				}
 			}
-			f.calledEarly = notDue && f.hurried && f.lostCalls > 0
-			if !f.rewound {
+			if notDue && f.hurried && f.lostCalls > 0 {
+				f.calledEarly = true
+			}
+			if v.record.State.Final() {
 				f.lostOutcome = ""
 			}
-			f.vanished = v.parent == nil && v.record.ID == "" && v.count(booked) == 0
-			f.closedAt = time.Time{}
+			if v.parent == nil && v.record.ID == "" && v.count(booked) == 0 {
+				f.vanished = true
+			}
 			for i, r := range f.responses {
 				if !r.at.Before(takenAt) {
 					f.responses[i].status = pending

@@ -100,7 +100,11 @@ func (r *replica) middleware(keys *idempotency.Keys[store.DB], p *provider) http
 	external := idempotency.External{Repeat: p.repeat(r), KeyFormat: p.settings.keyFormat, TrustRejections: p.sendsOnce()}
 	if p.searchable {
 		external.Lookup = func(ctx context.Context, key, _ string) (*idempotency.Response, error) {
-			return finalResponse(p.lookup(ctx, key)), nil
+			reply, err := p.lookup(ctx, key)
+			if err != nil && !isDecline(err) {
+				return nil, err
+			}
+			return finalResponse(reply, err), nil
 		}
 	}
 	if s.customRendered {

@@ -44,10 +44,11 @@ type facts struct {
 	calls     []call
 	effects   []*effect
 	responses []response
+	decisions []*decision
 
 	notBefore    time.Time // the time for which it is scheduled
-	callsOwed    int       // how many calls it must have, because of calledAgain
-	calledAgain  int       // by an operator
+	callsOwed    int       // how many calls it must have, because an operator has asked for one
+	commitRan    bool      // whether or not its transaction committed
 	delayedSends int       // sends that have yet to reach the provider
 
 	shardKey string // under which it has published
@@ -57,11 +58,6 @@ type facts struct {
 	deadLettered bool
 	canceled     bool // an operator may have canceled it
 	hurried      bool // an operator may have made it due early
-
-	// denials counts an operator's statements that it had no effect, except those that the library
-	// has rejected. One was recorded by closedAt.
-	denials  int
-	closedAt time.Time
 
 	recordedBeforeLoss bool // it had a record when the database lost commits
 
@@ -83,6 +79,7 @@ type call struct {
 	key          string
 	began, ended time.Time
 	result       callResult
+	waits        bool // the provider has replied that it waits for the buyer
 }
 
 // callResult is what a call has told its process.
@@ -139,6 +136,7 @@ func (j *job) seen() facts {
 	f := j.facts
 	f.calls = slices.Clone(f.calls)
 	f.responses = slices.Clone(f.responses)
+	f.decisions = slices.Clone(f.decisions)
 	return f
 }
 

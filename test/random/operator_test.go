@@ -30,7 +30,7 @@ func (w *world) act(c admin.Command) admin.ActionStatus {
 	}
 
 	about := c.Targets[0]
-	if strings.Contains(about, "/") {
+	if strings.Contains(about, "/") || c.Kind == admin.NothingLost {
 		about = ""
 	}
 	if err != nil {
@@ -54,11 +54,13 @@ func (w *world) insist(c admin.Command) bool {
 
 func (w *world) scheduleOperators() {
 	w.schedule(resolutions, 30, func() {
-		views := slices.DeleteFunc(w.observe(), func(v view) bool { return v.record.ID == "" || v.record.State.Final() })
+		views := slices.DeleteFunc(w.observe(), func(v view) bool { return v.provider == nil || v.record.ID == "" || v.record.State.Final() })
 		if len(views) > 0 {
 			w.resolve(oneOf(w, views...))
 		}
 	})
+	w.schedule(blunders, 20, w.blunderAnywhere)
+	w.schedule(blunders, 10, w.blunderInCheckout)
 	w.schedule(steering, 30, w.steer)
 	w.schedule(steering, 10, w.redriveAll)
 
@@ -78,48 +80,6 @@ func (w *world) scheduleOperators() {
 
 const erasedTenant = "eve"
 
-// resolve looks a job up at its provider, and records what it finds there. This operator is hasty,
-// and does not check first whether a call is running.
-func (w *world) resolve(v view) {
-	c := command(admin.Resolve, string(v.record.ID))
-	seen := v.seen()
-	switch {
-	case len(seen.effects) == 0:
-		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed)
-		v.note(func(f *facts) { f.denials++ })
-	case v.declined:
-		c.Outcome = retrytype.StateFailed
-	case v.api == viaMiddleware:
-		c.Outcome = retrytype.StateSucceeded
-		c.Reply = must(json.Marshal(map[string]any{"status": http.StatusOK, "body": bookingOf(seen.effects[0].receipt)}))
-	default:
-		c.Outcome = retrytype.StateSucceeded
-		c.Reply = must(json.Marshal(seen.effects[0].receipt))
-		if w.fault(resolutions, 20) {
-			c.Reply = must(json.Marshal(receipt{Reference: seen.effects[0].receipt.Reference})) // without the amount
-		}
-	}
-
-	status := w.act(c)
-	if status == admin.Failed && len(seen.effects) == 0 {
-		v.note(func(f *facts) { f.denials-- })
-	}
-	if status != admin.Done {
-		return
-	}
-	w.checkEnded(v.job, "the resolution")
-	if len(seen.effects) > 0 || w.has(failover, restore) {
-		return
-	}
-
-	v.note(func(f *facts) { f.closedAt = time.Now() })
-	for _, c := range v.seen().calls {
-		if c.result == callRunning && !w.realTime && c.by.undisturbedSince(c.began.Add(-20*time.Second)) {
-			w.violate(unfounded, v.job, "it was resolved as not done during a call of the healthy %s", c.by)
-		}
-	}
-}
-
 // steer retries or cancels any unfinished work.
 func (w *world) steer() {
 	stage := oneOf(w, "scheduled", "waiting", "running", "retrying", "retrying", "unknown", "held")
@@ -132,7 +92,7 @@ func (w *world) steer() {
 		return // it has just finished
 	}
 
-	cancels := w.chance(40) && !isUndo(item)
+	cancels := w.chance(40)
 	for _, v := range w.observe() {
 		if v.record.ID == item.ID {
 			v.note(func(f *facts) {
@@ -172,9 +132,12 @@ func (w *world) redriveAll() {
 	}
 }
 
+// wasDown reports whether work stays open for longer than any provider remembers a key.
+func (w *world) wasDown() bool { return w.has(downtime) || w.neglected.Load() }
+
 // lookedRestored reports whether there was a long silence, which to a shop with a check looks like a restore.
 func (w *world) lookedRestored() bool {
-	silent := w.has(downtime) || w.has(freezes, databaseOutages) && w.wasSilent.Load()
+	silent := w.wasDown() || w.has(freezes, databaseOutages) && w.wasSilent.Load()
 	return silent && w.has(restoreCheck)
 }
 
@@ -188,7 +151,7 @@ func (w *world) finishByHand() {
 		}
 	}
 
-	const rounds = 12 // a resolution can start more work, or meet a running lookup
+	const rounds = 16 // a resolution can start more work, meet a running lookup, or be too early
 	for round := 1; ; round++ {
 		w.awaitRecovery()
 		unknown := slices.DeleteFunc(w.observe(), func(v view) bool {
@@ -201,16 +164,19 @@ func (w *world) finishByHand() {
 		}
 
 		if round == rounds {
+			for _, v := range unknown {
+				w.violate(uselessAction, v.job, "the operator cannot end it")
+			}
 			w.violate(uselessAction, nil, "%d unknown outcomes and %d dead letters remain", len(unknown), len(letters))
 			return
 		}
 		w.redriveAll()
-		w.finishUnknown(unknown)
-		time.Sleep(time.Duration(round-1) * 2 * time.Second)
+		w.finishUnknown(unknown, round)
+		time.Sleep(time.Duration(round-1) * 5 * time.Second)
 	}
 }
 
-func (w *world) finishUnknown(views []view) {
+func (w *world) finishUnknown(views []view, round int) {
 	listed := must(w.console().Unknown(background, admin.Filter{Limit: 500})).Items
 
 	for _, v := range views {
@@ -227,27 +193,26 @@ func (w *world) finishUnknown(views []view) {
 			w.violate(needlessUnknown, v.job, "its record states no reason")
 		}
 
+		if round < 8 && w.sometimes(blunders, 20) {
+			w.actors.Go(func() { w.blunder(v) })
+			continue
+		}
+
 		// Nobody but the operator can have a started job done after all.
-		if v.api == viaStart && len(v.effects) == 0 && v.denials == 0 && v.calledAgain == 0 {
+		if v.api == viaStart && len(v.effects) == 0 && len(v.decisions) == 0 {
 			w.callAgain(v)
 		} else {
 			w.resolve(v)
 		}
 	}
+	w.actors.Wait()
 }
 
 // callAgain has a job's call made again, which awaitRecovery then waits for.
 func (w *world) callAgain(v view) {
-	v.note(func(f *facts) { f.calledAgain++ })
 	before := len(v.seen().calls)
-	if w.act(command(admin.CallAgain, string(v.record.ID))) == admin.Done {
+	if w.decide(v.job, command(admin.CallAgain, string(v.record.ID))) == admin.Done {
 		v.note(func(f *facts) { f.callsOwed = before + 1 })
-		return
-	}
-
-	now := w.view(v.job)
-	if now.record.State == retrytype.StateUnknown && now.record.NextAttemptAt.IsZero() && !w.realTime {
-		w.violate(uselessAction, v.job, "it was never sent, and the operator cannot have it sent")
 	}
 }
 
@@ -294,13 +259,16 @@ func (w *world) sendContradictions() {
 		if !v.record.State.Final() || v.api == viaMiddleware || v.broken || !w.sometimes(webhooks, 15) {
 			continue
 		}
-		if v.provider == nil || v.provider.maxCalls+v.calledAgain > 0 {
+		if v.provider == nil || v.provider.maxCalls+v.calledAgain() > 0 {
 			continue // another success may be an accepted copy
 		}
 
 		report := retryproof.Report[*receipt]{Source: "webhook", Reply: &receipt{Reference: "other", Amount: 1}}
 		if v.record.State == retrytype.StateSucceeded {
 			report.Err = oneOf[error](w, nil, &retryproof.Failure{Code: "declined"}, &retryproof.MismatchError{Detail: "amount"})
+		}
+		if expired := v.record.Reference == "" && w.neglected.Load(); expired && report.Err == nil {
+			continue // a tombstone has no reference to compare
 		}
 		w.onReplicaAt(w.ownerOf(string(v.record.ID)), func(r *replica) {
 			var err error

@@ -22,6 +22,7 @@ const (
 	lost             rule = "lost"
 	unfounded        rule = "unfounded"          // a booking or a state without an effect to match
 	unwanted         rule = "unwanted"           // a call that should not have been made, or not then
+	forgottenDebt    rule = "forgotten debt"     // an undo is neither done nor listed
 	unbalanced       rule = "unbalanced"         // a reservation is neither used nor released once
 	halfCommitted    rule = "half committed"     // a failed transaction has left a write
 	reordered        rule = "reordered"          // events of a group
@@ -60,7 +61,9 @@ func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, i
 	if len(seen.calls) > 0 && seen.calls[0].key != key {
 		w.violate(doubled, j, "its calls have different keys")
 	}
-	if !attempt.Repeat && seen.hasCall(callInDoubt, callReplied) {
+	mayHaveFailed := j.declined || seen.denied()
+	reopened := mayHaveFailed && seen.calledAgain() > 0
+	if !attempt.Repeat && seen.hasCall(callInDoubt, callReplied) && !reopened {
 		w.violate(doubled, j, "a repeated call is presented as the first")
 	}
 
@@ -68,7 +71,7 @@ func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, i
 	if w.realTime || r.hadTrouble(time.Now().Add(-time.Second), time.Now()) {
 		return
 	}
-	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError && seen.calledAgain == 0 {
+	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError && seen.calledAgain() == 0 {
 		w.violate(unwanted, j, "the first call is %v after GiveUpAt", time.Since(j.giveUpAt))
 	}
 	signaled := r.stopping.Load()
@@ -98,7 +101,7 @@ func (w *world) checkCommitted(j *job, got response) {
 
 // checkEnded verifies that a job has ended, after the library said so.
 func (w *world) checkEnded(j *job, by string) {
-	if v := w.view(j); !v.record.State.Final() && !v.rewound {
+	if v := w.view(j); !v.record.State.Final() && !v.rewound && v.calledAgain() == 0 {
 		w.violate(uselessAction, j, "%s succeeded, but the job is %q", by, v.record.State)
 	}
 }
@@ -180,7 +183,7 @@ func (v view) checkEffect() *problem {
 	if w := v.provider.window; v.api != viaStart && w > 0 { // a request that was never called ends with its window
 		expired = time.Since(v.world.began) > w
 	}
-	denied := v.denials > 0
+	denied := v.denied()
 	switch state {
 	case retrytype.StateSucceeded:
 		if !v.charged() {

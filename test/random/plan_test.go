@@ -79,6 +79,8 @@ var (
 	copies          = newFeature("copies")           // the shop prefers a copy to a loss
 	rejectedRepeats = newFeature("rejected-repeats") // a duplicate may get 409
 	lookups         = newFeature("lookups")
+	laggingSearch   = newFeature("lagging-search")
+	rejectedUndos   = newFeature("rejected-undos")
 	webhooks        = newFeature("webhooks")
 	declines        = newFeature("declines")
 	challenges      = newFeature("challenges") // the provider waits for the buyer
@@ -95,6 +97,7 @@ var (
 	foreignErrors  = newFeature("foreign-errors") // Call returns the error of another step
 	modifiedReply  = newFeature("modified-reply")
 	emptyLookups   = newFeature("empty-lookups")
+	brokenCommit   = newFeature("broken-commit") // that of a checkout's charge never succeeds
 	rejectedEvents = newFeature("rejected-events")
 )
 
@@ -102,6 +105,7 @@ var (
 var (
 	resolutions = newFeature("resolutions")
 	steering    = newFeature("steering") // retry, cancel and redrive
+	blunders    = newFeature("blunders") // any action in any state, whatever the provider shows
 	pauses      = newFeature("pauses")
 	erasures    = newFeature("erasures")
 )
@@ -134,6 +138,8 @@ var (
 	switchover      = newFeature("switchover") // a failover that loses nothing
 	failover        = newFeature("failover")
 	restore         = newFeature("restore")
+	secondLoss      = newFeature("second-loss") // the failover or restore happens twice
+	failingSearch   = newFeature("failing-search")
 	brokerFaults    = newFeature("broker-faults")
 	providerOutages = newFeature("provider-outages")
 	refusedCalls    = newFeature("refused-calls")
@@ -144,6 +150,7 @@ var (
 	delayedCalls    = newFeature("delayed-calls") // the call arrives after its sender has given up
 	lostReplies     = newFeature("lost-replies")
 	downtime        = newFeature("downtime") // no replica runs for a day
+	neglect         = newFeature("neglect")  // weeks pass before an operator ends the open work
 	ageing          = newFeature("ageing")   // clients retry weeks later
 )
 
@@ -155,7 +162,9 @@ var (
 )
 
 // common features are in half of all seeds, because many others have no effect without them.
-var common = []feature{viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups}
+var common = []feature{
+	viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups, laggingSearch, blunders,
+}
 
 // rare features are expensive, or excuse so much that they hide other bugs.
 var rare = []feature{switchover, failover, restore, downtime, poisonEvents, movedRoutes, addedHooks, addedBroker, oneShard}
@@ -163,6 +172,7 @@ var rare = []feature{switchover, failover, restore, downtime, poisonEvents, move
 // virtualOnly features need hours, exact timing, or a copy of the database.
 var virtualOnly = []feature{
 	switchover, failover, restore, downtime, ageing, poisonEvents, badNeighbour, shortWindow, slowHandlers, oneShard,
+	neglect,
 }
 
 // A plan is the set of features of one seed.
@@ -199,10 +209,13 @@ func newPlan(seed uint64, realTime bool) plan {
 	}
 
 	// A broker does not deliver again what it saw acknowledged before the database lost commits,
-	// no check can find a call that reaches the provider later, and nothing remains to tell which
-	// release made a call.
+	// and nothing remains to tell which release made a call.
 	if p.has(failover, restore) {
-		p.remove(broker, addedBroker, delayedCalls, freezes, strongClaims, movedRoutes, addedKeys)
+		p.remove(broker, addedBroker, freezes, strongClaims, movedRoutes, addedKeys)
+	}
+	// No check can find a call that reaches the provider after it.
+	if p.has(failover, restore) && p.has(restoreCheck) {
+		p.remove(delayedCalls)
 	}
 	// Every rejects a sharded database.
 	if p.has(oneShard) {

@@ -23,23 +23,32 @@ type provider struct {
 	window     time.Duration // how long the shop may rely on its deduplication; zero if it has none
 	maxCalls   int           // the shop accepts this many effects; zero if it accepts no copy
 	searchable bool
+	indexDelay time.Duration // how long its search takes to show an effect
 	resends    bool          // its SDK sends again after a broken connection
 	workers    chan struct{} // limits its concurrency; nil if nothing does
 	latency    time.Duration
 	settings   operationSettings
 
 	down       spell
+	searchDown spell
 	background atomic.Int64 // the calls that have or wait for a worker, except those of clients' requests
 
 	mu    sync.Mutex
 	byKey map[string]*effect
 }
 
+// Together, these stay below the minute that the library allows a search by default.
+const (
+	longestTransit    = 30 * time.Second
+	longestIndexDelay = 25 * time.Second
+)
+
 func (w *world) newProvider(name string) *provider {
 	p := &provider{
 		world:      w,
 		name:       name,
 		searchable: w.sometimes(lookups, 70),
+		indexDelay: setting(w, laggingSearch, w.faultDuration(longestIndexDelay)),
 		latency:    oneOf(w, 20*time.Millisecond, 200*time.Millisecond, 500*time.Millisecond),
 		settings:   w.chooseOperationSettings(),
 		byKey:      map[string]*effect{},
@@ -89,6 +98,7 @@ type effect struct {
 	keyed   bool // key was sent as an idempotency key, and not only as a reference
 	receipt receipt
 	sentAt  time.Time
+	shownAt time.Time // from then on, a search finds it
 	readyAt time.Time // until then, it waits for the buyer
 }
 
@@ -129,6 +139,8 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 	w.log(j.Job, "%s calls %s (repeat: %v)", r, p.name, attempt.Repeat)
 	w.checkCall(ctx, r, j, key, in)
 
+	w.byProviderKey.Store(key, j)
+
 	var index int
 	j.note(func(f *facts) {
 		index = len(f.calls)
@@ -164,6 +176,7 @@ func (p *provider) call(ctx context.Context, r *replica, key string, in order) (
 	w.log(j.Job, "%s: the call ends, %s (%v)", r, result, err)
 	j.note(func(f *facts) {
 		f.calls[index].result = result
+		_, f.calls[index].waits = errors.AsType[*retryproof.WaitError](err)
 		f.calls[index].ended = time.Now()
 	})
 	r.frozen.wait()
@@ -229,7 +242,7 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 		return nil, callInDoubt, context.DeadlineExceeded
 	case w.fault(delayedCalls, 12):
 		j.note(func(f *facts) { f.delayedSends++ })
-		w.within(w.faultDuration(30*time.Second), func() {
+		w.within(w.faultDuration(longestTransit), func() {
 			p.accept(request)
 			j.note(func(f *facts) { f.delayedSends-- })
 		})
@@ -329,6 +342,7 @@ func (p *provider) accept(request effect) *effect {
 	}
 
 	e := &request
+	e.shownAt = time.Now().Add(p.indexDelay)
 	e.receipt.Reference = fmt.Sprintf("ref-%08x", w.rand.Uint32())
 	if w.fault(challenges, 20) {
 		e.readyAt = time.Now().Add(w.faultDuration(time.Minute))
@@ -377,18 +391,29 @@ func (p *provider) sendWebhook(e *effect) {
 }
 
 // lookup is the shop's Operation.Lookup.
-func (p *provider) lookup(ctx context.Context, key string) (*receipt, error) {
+func (p *provider) lookup(ctx context.Context, key string) (reply *receipt, err error) {
 	w := p.world
-	if sleep(ctx, w.upTo(100*time.Millisecond)) != nil || p.down.active() {
-		return nil, retryproof.NoEffect(errConnection)
+	j := &job{}
+	if called, ok := w.byProviderKey.Load(key); ok {
+		j = called.(*job)
+		defer func() { w.log(j.Job, "search: %v (%v)", reply, err) }()
 	}
-	if w.fault(throttledCalls, 10) {
+
+	switch {
+	case sleep(ctx, w.upTo(100*time.Millisecond)) != nil, p.down.active():
+		return nil, retryproof.NoEffect(errConnection)
+	case p.searchDown.active(), w.fault(failingSearch, 15):
+		return nil, errConnection
+	case w.fault(throttledCalls, 10):
 		return nil, retryproof.Throttled(time.Second)
 	}
 
-	p.mu.Lock()
-	found := p.byKey[key]
-	p.mu.Unlock()
+	var found *effect
+	for _, e := range j.seen().effects {
+		if e.key == key && !time.Now().Before(e.shownAt) {
+			found = e
+		}
+	}
 
 	switch {
 	case found != nil:

@@ -66,7 +66,8 @@ func (v violation) shortHistory() string {
 		related = append(related, j.Job, string(j.seen().id))
 		fmt.Fprintf(&text, "%s: via %s for %q, %s\n", j.Job, j.api, j.scope.Caller, j.poison)
 		if p := j.provider; p != nil {
-			fmt.Fprintf(&text, "  %s: window %v, searchable %v, %+v\n", p.name, p.window, p.searchable, p.settings)
+			fmt.Fprintf(&text, "  %s: window %v, up to %d calls, searchable %v after %v, %+v\n",
+				p.name, p.window, p.maxCalls, p.searchable, p.indexDelay, p.settings)
 		}
 	}
 	fmt.Fprintf(&text, "record: %s %s %s\n\n", v.record.ID, v.record.State, v.record.LastError)

@@ -4,15 +4,12 @@ package random
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
@@ -31,6 +28,13 @@ type checkout struct {
 	job       *job        // names its rows and history; the oracle for jobs does not track it
 	rejectsAt string      // the step that fails, if any
 	relented  atomic.Bool // that step would now succeed, so a lost rejection is not repeated
+
+	unbookable    atomic.Bool  // the Commit of its charge fails until it is fixed
+	reordered     atomic.Bool  // an operator may have had an undo called after the later ones
+	rejectsRefund atomic.Bool  // until an operator fixes the cause
+	denied        atomic.Bool  // an operator may have ended a step
+	misjudged     atomic.Int64 // the wrong decisions that the library had to accept
+	checked       bool         // it has ended, and the oracle has judged it
 
 	mu       sync.Mutex
 	effects  []stepEffect
@@ -54,7 +58,10 @@ func (w *world) planCheckouts() {
 	for range setting(w, sagas, 2, 6) {
 		j := w.newJob(sagas, oneOf(w, "ann", "bob"), w.providers[0])
 		rejectsAt := oneOf(w, "", "", "", "charge", "pack", "ship")
-		w.checkouts = append(w.checkouts, &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]bool{}})
+		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]bool{}}
+		c.unbookable.Store(w.sometimes(brokenCommit, 30))
+		c.rejectsRefund.Store(w.sometimes(rejectedUndos, 60))
+		w.checkouts = append(w.checkouts, c)
 	}
 }
 
@@ -62,7 +69,12 @@ func (w *world) checkoutOf(b basket) *checkout {
 	return w.checkouts[slices.IndexFunc(w.checkouts, func(c *checkout) bool { return c.job.Job == b.Job })]
 }
 
-func (c *checkout) rejects(step string) bool { return c.rejectsAt == step && !c.relented.Load() }
+func (c *checkout) rejects(step string) bool {
+	if step == "refund" {
+		return c.rejectsRefund.Load()
+	}
+	return c.rejectsAt == step && !c.relented.Load()
+}
 
 func (c *checkout) effectsOf(step string) []stepEffect {
 	c.mu.Lock()
@@ -113,6 +125,9 @@ func (r *replica) callStep(name string) checkoutStep {
 			return name, r.callPartner(ctx, w.checkoutOf(b), stepEffect{step: name, key: key})
 		},
 		Commit: func(ctx context.Context, tx store.DB, b basket, _ string) (basket, error) {
+			if name == "charge" && w.checkoutOf(b).unbookable.Load() {
+				return b, errPlanned
+			}
 			err := r.writeStep(ctx, tx, name, &b)
 			return b, err
 		},
@@ -122,7 +137,7 @@ func (r *replica) callStep(name string) checkoutStep {
 	}
 	if w.partners[name].searchable {
 		op.Lookup = func(_ context.Context, key string, b basket) (string, error) {
-			if w.fault(serverErrors, 15) {
+			if w.fault(serverErrors, 15) || w.fault(failingSearch, 15) {
 				return "", errConnection
 			}
 			for _, e := range w.checkoutOf(b).effectsOf(name) {
@@ -196,10 +211,12 @@ func (w *world) startCheckout(c *checkout) {
 // rewindCheckouts notes the checkouts of which a backup has no trace.
 func (w *world) rewindCheckouts() {
 	for _, c := range w.checkouts {
-		c.relented.Store(w.chance(70))
+		if w.chance(70) {
+			c.relented.Store(true)
+		}
 		vanished := len(w.readRowsOf(c.job)) == 0
 		c.mu.Lock()
-		c.vanished = vanished
+		c.vanished = c.vanished || vanished
 		c.mu.Unlock()
 	}
 }
@@ -216,11 +233,15 @@ func (r *replica) restoreCheckouts(ctx context.Context) error {
 	return nil
 }
 
-// explainsConflict reports whether id is that of a lost saga that cannot be rebuilt: the shop has no
-// check, or the old release lacks one of its steps.
+// explainsConflict reports whether id is that of an overruled step, or of a lost saga that cannot be
+// rebuilt: the shop has no check, or the old release lacks one of its steps.
 func (w *world) explainsConflict(id retrytype.ID) bool {
 	if id == "operation checkout.insure" { // it must be reported if only the old release runs for minutes
 		return w.has(deploys...) && w.calmAt.Sub(w.began) > 5*time.Minute
+	}
+
+	if _, overruled := w.overruled.Load(id); overruled {
+		return true
 	}
 
 	i := slices.IndexFunc(w.checkouts, func(c *checkout) bool { return w.replicas()[0].checkout.ID(c.job.scope) == id })
@@ -235,127 +256,4 @@ func (w *world) explainsConflict(id retrytype.ID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.vanished
-}
-
-// isUndo reports whether canceling the work would leave a step in effect.
-func isUndo(work admin.Request) bool {
-	return work.Saga != nil && slices.ContainsFunc(work.Saga.Steps, func(s admin.SagaStep) bool {
-		return s.Undo && s.ID == work.ID
-	})
-}
-
-// finishCheckouts waits for every checkout to end, with an operator's help where that is justified.
-func (w *world) finishCheckouts() {
-	unfinished := slices.Clone(w.checkouts)
-	for began := time.Now(); len(unfinished) > 0; {
-		if time.Since(began) > w.recoveryBound() {
-			w.violate(stuck, unfinished[0].job, "the checkout does not end")
-			return
-		}
-		unfinished = slices.DeleteFunc(unfinished, w.finishCheckout)
-		time.Sleep(min(max(time.Since(began)/4, time.Second), 20*time.Second))
-	}
-}
-
-func (w *world) finishCheckout(c *checkout) (ended bool) {
-	w.startCheckout(c) // the client's retry
-	if w.regional() {
-		w.observe() // finds the Region of each step
-	}
-	sagas := oneOf(w, w.replicas()...).checkout
-	record, err := sagas.Get(background, sagas.ID(c.job.scope))
-	if err != nil {
-		// A lost saga that cannot be rebuilt ends in a conflict.
-		conflicts := must(w.console().Conflicts(background, admin.Filter{Contains: string(sagas.ID(c.job.scope))}))
-		return retrytype.CodeOf(err) == retrytype.CodeUnknown && len(conflicts.Items) > 0
-	}
-	w.log(c.job.Job, "it is %s: %v", record.Status, record.Steps)
-
-	for _, step := range record.Steps {
-		if step.State == retrytype.StateUnknown {
-			w.finishStep(c, step.Name, must(w.console().Request(background, step.ID)))
-		}
-	}
-	if record.Status == saga.Running || record.Status == saga.Compensating {
-		return false
-	}
-	w.checkCheckout(c, record)
-	return true
-}
-
-// finishStep is a careful operator, who acts only on a step that the library cannot finish.
-func (w *world) finishStep(c *checkout, name string, step admin.Request) {
-	p, calls := w.partners[name]
-	happened := len(c.effectsOf(name)) > 0
-	repeats := !calls || p.deduplicates
-	if step.State != retrytype.StateUnknown || step.ReplySaved || repeats && !step.Held || p.searchable && happened {
-		return
-	}
-	if step.Stage == "waiting" || step.Stage == "retrying" || time.Since(w.calmAt) < 30*time.Second {
-		return // a call has been requested, or a process may be about to store its outcome
-	}
-
-	c.mu.Lock()
-	inDoubt := c.inDoubt[name]
-	c.mu.Unlock()
-	_, interrupted := w.interrupted.Load(step.ID)
-	if !inDoubt && !interrupted && !w.has(failover, restore) {
-		w.violate(needlessUnknown, c.job, "no fault explains why the outcome of %s is unknown: %s", name, step.Reason)
-	}
-
-	// A refund that the library can look up is left to the library.
-	refunded := len(c.effectsOf("refund")) > 0 && !w.partners["refund"].searchable
-
-	action := command(admin.Resolve, string(step.ID))
-	switch {
-	case happened:
-		action.Outcome, action.Reply = retrytype.StateSucceeded, fmt.Appendf(nil, "%q", name)
-	case refunded && !isUndo(step), c.rejects(name):
-		action.Outcome = retrytype.StateFailed
-	default:
-		action.Kind = admin.CallAgain
-	}
-	w.log(c.job.Job, "the operator's %s %s of %s is %s", action.Kind, action.Outcome, name, w.act(action))
-}
-
-// checkCheckout verifies that a checkout is paid and shipped once, or unpaid with its stock back.
-func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
-	c.mu.Lock()
-	startedAnew := c.vanished && !w.has(restoreCheck) // nothing could show that it ran before
-	c.mu.Unlock()
-
-	written := map[string]int{}
-	for _, r := range w.readRowsOf(c.job) {
-		written[r.kind]++
-		if written[r.kind] > 1 || !slices.Contains(record.State.Path, r.kind) {
-			w.violate(halfCommitted, c.job, "it has %d rows %q, and the state %v", written[r.kind], r.kind, record.State.Path)
-		}
-	}
-
-	for _, step := range []string{"charge", "refund", "insure", "ship"} {
-		effects := len(c.effectsOf(step))
-		switch {
-		case startedAnew:
-		case effects > 1:
-			w.violate(doubled, c.job, "%s has %d effects", step, effects)
-		case step == "insure" && w.has(failover, restore) && written[step] == 0:
-			// The old release may have rebuilt the saga, or a refund has shown that it is over.
-		case effects != written[step]:
-			w.violate(lost, c.job, "%s has %d effects and %d rows", step, effects, written[step])
-		}
-	}
-
-	path := strings.ReplaceAll(strings.Join(record.State.Path, " "), " insure", "")
-	endings := map[string]saga.Status{
-		"reserve charge pack ship":                  saga.Completed,
-		"reserve release":                           saga.Compensated,
-		"reserve charge refund release":             saga.Compensated,
-		"reserve charge pack unpack refund release": saga.Compensated,
-	}
-	if endings[path] != record.Status || len(written) != len(record.State.Path) {
-		w.violate(lost, c.job, "it is %s after %q, with the rows %v", record.Status, path, written)
-	}
-	if record.Status != saga.Completed && c.rejectsAt == "" && !w.has(steering) {
-		w.violate(unfounded, c.job, "it was undone, although no step was rejected: %v", record.Failure)
-	}
 }

@@ -196,6 +196,7 @@ func bookingOf(reply receipt) string { return fmt.Sprint(reply.Reference, "/", r
 
 func (r *replica) commit(ctx context.Context, tx store.DB, j *job, reply *receipt) (string, error) {
 	reply = cmp.Or(reply, &receipt{})
+	j.note(func(f *facts) { f.commitRan = true })
 	booking := bookingOf(*reply)
 	if r.world.has(modifiedReply) {
 		reply.Amount -= fee

@@ -47,7 +47,7 @@ func (w *world) observe() []view {
 			j.note(func(f *facts) { f.id = record.ID })
 		}
 		v := view{job: j, facts: j.seen(), world: w, rows: rowsOf[j.Job], record: record}
-		if !listed && v.id != "" && w.has(ageing) {
+		if !listed && v.id != "" && w.has(ageing, neglect) {
 			v.record, _ = console.Request(background, v.id) // a tombstone is not listed
 		}
 		views = append(views, v)
@@ -90,20 +90,31 @@ func (v view) isBooking(value string) bool {
 // then, a copy needs a fault that kept the first reply from being stored in time.
 func (v view) allowedEffects() int {
 	late := slices.ContainsFunc(v.calls, func(c call) bool { return c.by.hadTrouble(c.began.Add(15*time.Second), c.ended.Add(45*time.Second)) })
-	if v.provider == nil || !v.hasReasonToBeUnknown() && !late {
+	if v.provider == nil {
 		return 1
 	}
-	return max(1, v.provider.maxCalls) + v.calledAgain + v.uncountedCalls()
+
+	allowed := 1 + v.requestedCopies()
+	if !v.hasReasonToBeUnknown() && !late {
+		return allowed
+	}
+	if v.acceptsCopies() {
+		allowed += v.provider.maxCalls - 1
+	}
+	return allowed + v.uncountedCalls()
 }
+
+// acceptsCopies reports whether Repeat allows a copy, and no search could show that it is needless.
+func (v view) acceptsCopies() bool { return v.provider.maxCalls > 0 && !v.provider.searchable }
 
 // uncountedCalls returns how many of the job's lost calls the library cannot know about. A backup
 // shows that work was due, but not how many copies were made of it.
 func (v view) uncountedCalls() int {
-	deduplicated := v.provider.window > 0 && !v.world.has(addedKeys, downtime, shortWindow)
+	deduplicated := v.provider.window > 0 && !v.world.has(addedKeys, shortWindow) && !v.world.wasDown()
 	switch {
 	case v.ranUnnoticed() && !deduplicated:
 		return v.lostCalls
-	case v.provider.maxCalls > 0:
+	case v.acceptsCopies():
 		return max(0, v.lostCalls-1)
 	}
 	return 0
@@ -136,15 +147,6 @@ func (v view) excused() bool {
 
 	// If no provider has heard of it or of its follow-ups, nothing is left that a retry could repeat.
 	return slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.root() == root && j.seen().calledBeforeLoss })
-}
-
-// misjudged reports whether an operator denied an effect that was still to come. The library can
-// prevent that only for calls that begin after it has recorded the decision.
-func (v view) misjudged() bool {
-	if v.denials == 0 || len(v.effects) == 0 {
-		return false
-	}
-	return v.closedAt.IsZero() || v.effects[0].sentAt.Before(v.closedAt)
 }
 
 // handledKinds returns the kinds of rows that the subscribers write for the job's events.
@@ -208,7 +210,7 @@ func (v view) recoverable() bool {
 		used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused }))
 		return used < p.maxCalls && !w.has(kills, gracefulStops, poisonEvents, downtime, challenges)
 	}
-	if p.window == 0 || w.has(addedKeys, downtime) {
+	if p.window == 0 || w.has(addedKeys) || w.wasDown() {
 		return false
 	}
 	if p.window > time.Hour {

@@ -34,6 +34,7 @@ type world struct {
 	healed     atomic.Bool // no more faults are injected
 	calmAt     time.Time   // when the last one had worn off
 	cured      atomic.Bool // the cause of the poison events is fixed
+	neglected  atomic.Bool // weeks have passed with work open
 	lastBeat   atomic.Pointer[time.Time]
 	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
@@ -51,10 +52,12 @@ type world struct {
 	actors    group // clients, operators and faults
 	processes group // replicas and their unfinished I/O
 
-	byScope     sync.Map // retrytype.Scope to *job
-	owners      sync.Map // the ID of a record or of other work to the index of its site
-	interrupted sync.Map // the IDs of the operations whose process died during an attempt
-	stalled     sync.Map // the IDs of those whose process stood still for longer than a lease
+	byScope       sync.Map // retrytype.Scope to *job
+	byProviderKey sync.Map // the key of a call to its *job
+	owners        sync.Map // the ID of a record or of other work to the index of its site
+	overruled     sync.Map // the IDs of the steps that an operator has resolved against their provider
+	interrupted   sync.Map // the IDs of the operations whose process died during an attempt
+	stalled       sync.Map // the IDs of those whose process stood still for longer than a lease
 
 	mu         sync.Mutex
 	byName     map[string]*job
@@ -118,6 +121,7 @@ func (w *world) run() {
 
 	// Without any help, everything that can end must end.
 	w.awaitRecovery()
+	w.neglect()
 
 	// An operator must be able to end the rest.
 	w.finishByHand()
@@ -170,10 +174,25 @@ func (w *world) age() {
 	if !w.has(ageing) {
 		return
 	}
+	almostExpired := w.settings.retention() - 15*time.Minute
+	w.skipTo(oneOf(w, almostExpired, 10*day, 28*day, 40*day, 100*day))
+}
+
+// neglect leaves the work that needs an operator open for weeks.
+func (w *world) neglect() {
+	if !w.has(neglect) {
+		return
+	}
+	w.skipTo(oneOf(w, 10*day, 40*day))
+	w.neglected.Store(true)
+}
+
+// skipTo stops the shop until the world has the given age.
+func (w *world) skipTo(age time.Duration) {
 	time.Sleep(2 * time.Minute) // duplicates that are still queued would become too old to judge
+	w.checkEndedCheckouts()
 	w.killAll()
-	almostExpired := w.settings.retention() - time.Since(w.began) - 15*time.Minute
-	time.Sleep(oneOf(w, almostExpired, 10*day, 28*day, 40*day, 100*day))
+	time.Sleep(time.Until(w.began.Add(age)))
 	w.startAll()
 	w.awaitCheck()
 

@@ -1,0 +1,269 @@
+package random
+
+// This file has the operator and the oracle for checkouts.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
+)
+
+func isUndo(step string) bool { return step == "release" || step == "refund" || step == "unpack" }
+
+func (w *world) recordOf(c *checkout) (saga.Record[basket], error) {
+	if w.regional() {
+		w.observe() // finds the Region of each step
+	}
+	sagas := oneOf(w, w.replicas()...).checkout
+	return sagas.Get(background, sagas.ID(c.job.scope))
+}
+
+// blunderInCheckout tries any action on a step, mostly the latest.
+func (w *world) blunderInCheckout() {
+	if len(w.checkouts) == 0 {
+		return
+	}
+	c := oneOf(w, w.checkouts...)
+	record, _ := w.recordOf(c) // after an error, it has no steps
+	steps := slices.DeleteFunc(record.Steps, func(s saga.StepRecord) bool { return s.ID == "" })
+	if len(steps) == 0 {
+		return
+	}
+
+	step := oneOf(w, steps[len(steps)-1], oneOf(w, steps...))
+	action := w.anyCommand(step.ID)
+	if action.Kind != admin.DismissFailure && action.Kind != admin.Dismiss { // those would settle a debt
+		w.decideStep(c, step.Name, action)
+	}
+}
+
+// decideStep submits an action on a step, and shows it to the oracle.
+func (w *world) decideStep(c *checkout, name string, action admin.Command) {
+	p, calls := w.partners[name]
+	happened := len(c.effectsOf(name)) > 0
+
+	var wrong bool
+	switch {
+	case action.Outcome == retrytype.StateSucceeded:
+		action.Reply = fmt.Appendf(nil, "%q", name)
+		wrong = !happened
+	case action.Kind == admin.CallAgain:
+		wrong = happened && !p.deduplicates
+		if isUndo(name) {
+			c.reordered.Store(true)
+		}
+	case action.Kind == admin.Resolve:
+		step, _ := w.console().Request(background, retrytype.ID(action.Targets[0])) // it may be lost
+		wrong = happened && !step.ReplySaved
+		c.denied.Store(true)
+	case action.Kind == admin.Cancel:
+		c.denied.Store(true)
+	}
+
+	status := w.act(action)
+	w.log(c.job.Job, "the operator's %s %s of %s is %s", action.Kind, action.Outcome, name, status)
+	if status == admin.Failed {
+		return
+	}
+	if action.Kind == admin.Resolve && happened != (action.Outcome == retrytype.StateSucceeded) {
+		w.overruled.Store(retrytype.ID(action.Targets[0]), true)
+	}
+	if wrong && calls && !p.searchable {
+		c.misjudged.Add(1)
+	}
+}
+
+// checkEndedCheckouts judges the checkouts that need no operator, before their state expires.
+func (w *world) checkEndedCheckouts() {
+	for _, c := range w.checkouts {
+		record, err := w.recordOf(c)
+		if err != nil || c.checked {
+			continue
+		}
+		if record.Status == saga.Completed || record.Status == saga.Compensated {
+			w.checkCheckout(c, record)
+		}
+	}
+}
+
+// payDebts verifies that every undo that has failed is listed, and has it called again. It reports
+// whether only a debt remains that the operator has to settle by hand.
+func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool) {
+	c.rejectsRefund.Store(false)
+	listed := must(w.console().Work(background, "failed", admin.Filter{Limit: 500})).Items
+
+	for _, step := range record.Steps {
+		if !isUndo(step.Name) || step.State == retrytype.StateSucceeded {
+			continue
+		}
+		if !slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == step.ID }) {
+			w.violate(forgottenDebt, c.job, "its %s is %s, and on no list", step.Name, step.State)
+			return true
+		}
+		if step.Name == "refund" && !slices.Contains(record.State.Path, "charge") {
+			settled = true // the state lacks what the refund needs
+			continue
+		}
+		w.decideStep(c, step.Name, command(admin.CallAgain, string(step.ID)))
+		return false
+	}
+	return settled
+}
+
+// finishCheckouts waits for every checkout to end, with an operator's help where that is justified.
+func (w *world) finishCheckouts() {
+	unfinished := slices.Clone(w.checkouts)
+	for began := time.Now(); len(unfinished) > 0; {
+		if time.Since(began) > w.recoveryBound() {
+			w.violate(stuck, unfinished[0].job, "the checkout does not end")
+			return
+		}
+		unfinished = slices.DeleteFunc(unfinished, w.finishCheckout)
+		time.Sleep(min(max(time.Since(began)/4, time.Second), 20*time.Second))
+	}
+}
+
+func (w *world) finishCheckout(c *checkout) (ended bool) {
+	if c.checked {
+		return true
+	}
+	w.startCheckout(c) // the client's retry
+	record, err := w.recordOf(c)
+	if err != nil {
+		// A lost saga that cannot be rebuilt ends in a conflict.
+		w.log(c.job.Job, "it cannot be read: %v", err)
+		id := w.replicas()[0].checkout.ID(c.job.scope)
+		conflicts := must(w.console().Conflicts(background, admin.Filter{Contains: string(id)}))
+		return retrytype.CodeOf(err) == retrytype.CodeUnknown && len(conflicts.Items) > 0
+	}
+	w.log(c.job.Job, "it is %s: %v", record.Status, record.Steps)
+
+	for _, step := range record.Steps {
+		if step.State == retrytype.StateUnknown {
+			w.finishStep(c, step.Name, must(w.console().Request(background, step.ID)))
+		}
+	}
+	if record.Status == saga.Running || record.Status == saga.Compensating {
+		return false
+	}
+	if record.Status == saga.UndoFailed && !w.payDebts(c, record) {
+		return false
+	}
+	w.checkCheckout(c, record)
+	return true
+}
+
+// finishStep is a careful operator, who acts only on a step that the library cannot finish.
+func (w *world) finishStep(c *checkout, name string, step admin.Request) {
+	p, calls := w.partners[name]
+	happened := len(c.effectsOf(name)) > 0
+	action := command(admin.Resolve, string(step.ID))
+	if step.ReplySaved && happened && name == "charge" && c.unbookable.Load() {
+		action.Outcome = retrytype.StateFailed
+		w.decideStep(c, name, action)
+		return
+	}
+
+	deduplicated := p.deduplicates && time.Since(step.CreatedAt) < 3*day
+	repeats := !calls || deduplicated
+	if step.State != retrytype.StateUnknown || step.ReplySaved || repeats && !step.Held || p.searchable && happened {
+		return
+	}
+	if step.Stage == "waiting" || step.Stage == "retrying" || time.Since(w.calmAt) < 30*time.Second {
+		return // a call has been requested, or a process may be about to store its outcome
+	}
+
+	c.mu.Lock()
+	inDoubt := c.inDoubt[name]
+	c.mu.Unlock()
+	_, interrupted := w.interrupted.Load(step.ID)
+	if !inDoubt && !interrupted && !w.has(failover, restore) {
+		w.violate(needlessUnknown, c.job, "no fault explains why the outcome of %s is unknown: %s", name, step.Reason)
+	}
+
+	// A refund that the library can look up is left to the library.
+	refunded := len(c.effectsOf("refund")) > 0 && !w.partners["refund"].searchable
+
+	switch {
+	case happened:
+		c.unbookable.Store(false) // a success cannot be recorded without its Commit
+		action.Outcome = retrytype.StateSucceeded
+	case refunded && !isUndo(name), c.rejects(name):
+		action.Outcome = retrytype.StateFailed
+	case w.chance(30):
+		action.Outcome = retrytype.StateVoid
+	default:
+		action.Kind = admin.CallAgain
+	}
+	w.decideStep(c, name, action)
+}
+
+// checkCheckout verifies that a checkout is paid and shipped once, or unpaid with its stock back.
+func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
+	c.checked = true
+	c.mu.Lock()
+	startedAnew := c.vanished && !w.has(restoreCheck) // nothing could show that it ran before
+	c.mu.Unlock()
+
+	written := map[string]int{}
+	for _, r := range w.readRowsOf(c.job) {
+		written[r.kind]++
+	}
+
+	// The state is that of the last undo, which lacks any that was called again afterwards.
+	if c.reordered.Load() {
+		record.State.Path = slices.DeleteFunc(record.State.Path, isUndo)
+		for _, undo := range []string{"unpack", "refund", "release"} {
+			if written[undo] > 0 {
+				record.State.Path = append(record.State.Path, undo)
+			}
+		}
+	}
+	for kind, n := range written {
+		if n > 1 || !slices.Contains(record.State.Path, kind) {
+			w.violate(halfCommitted, c.job, "it has %d rows %q, and the state %v", n, kind, record.State.Path)
+		}
+	}
+
+	for _, step := range []string{"charge", "refund", "insure", "ship"} {
+		effects := len(c.effectsOf(step))
+		switch {
+		case startedAnew, c.misjudged.Load() > 0:
+		case effects > 1:
+			w.violate(doubled, c.job, "%s has %d effects", step, effects)
+		case step == "insure" && w.has(failover, restore) && written[step] == 0:
+			// The old release may have rebuilt the saga, or a refund has shown that it is over.
+		case step == "charge" && effects > written[step]:
+			if record.Status != saga.UndoFailed && written["refund"] == 0 {
+				w.violate(forgottenDebt, c.job, "it is %s, with a charge that is neither booked nor owed", record.Status)
+			}
+		case effects != written[step]:
+			w.violate(lost, c.job, "%s has %d effects and %d rows", step, effects, written[step])
+		}
+	}
+
+	path := strings.ReplaceAll(strings.Join(record.State.Path, " "), " insure", "")
+	endings := map[string]saga.Status{
+		"reserve charge pack ship":                  saga.Completed,
+		"reserve release":                           saga.Compensated,
+		"reserve charge refund release":             saga.Compensated,
+		"reserve charge pack unpack refund release": saga.Compensated,
+	}
+	if len(c.effectsOf("charge")) > 0 && record.Status == saga.UndoFailed {
+		endings["reserve release"] = saga.UndoFailed // payDebts has found the refund listed
+	}
+	if len(c.effectsOf("charge")) > 0 {
+		endings["reserve refund release"] = saga.Compensated
+	}
+	if endings[path] != record.Status || len(written) != len(record.State.Path) {
+		w.violate(lost, c.job, "it is %s after %q, with the rows %v", record.Status, path, written)
+	}
+	if record.Status != saga.Completed && c.rejectsAt == "" && !w.has(steering) && !c.denied.Load() {
+		w.violate(unfounded, c.job, "it was undone, although no step was rejected: %v", record.Failure)
+	}
+}

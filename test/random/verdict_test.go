@@ -1,0 +1,220 @@
+package random
+
+// This file has the operator's decisions on single jobs, right or wrong, and says which wrong ones
+// the library had no way to reject.
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// A decision is a resolution or "call again" that the library has not rejected.
+type decision struct {
+	admin.Command
+	at time.Time
+
+	// wrong reports that the provider's books contradicted it when it was made. One that was only
+	// early excuses nothing, because the library knows which calls may still arrive.
+	wrong bool
+
+	// checkable reports that the library had a search or a reply to compare it with.
+	checkable bool
+}
+
+func (d *decision) denies() bool {
+	return d.Outcome == retrytype.StateFailed || d.Outcome == retrytype.StateVoid
+}
+
+func (d *decision) callsAgain() bool { return d.Kind == admin.CallAgain }
+
+func (f facts) denied() bool { return slices.ContainsFunc(f.decisions, (*decision).denies) }
+
+func (f facts) calledAgain() (times int) {
+	for _, d := range f.decisions {
+		if d.callsAgain() {
+			times++
+		}
+	}
+	return times
+}
+
+// decide submits a resolution or "call again", and shows it to the oracle.
+func (w *world) decide(j *job, c admin.Command) admin.ActionStatus {
+	v := w.view(j)
+	d := &decision{Command: c, at: time.Now(), checkable: v.provider.searchable}
+	if c.Outcome == retrytype.StateSucceeded {
+		d.wrong = !v.charged()
+	} else {
+		d.wrong = v.charged()
+		d.checkable = d.checkable || v.acknowledged()
+	}
+	j.note(func(f *facts) { f.decisions = append(f.decisions, d) })
+
+	status := w.act(c)
+	if status == admin.Failed {
+		j.note(func(f *facts) {
+			f.decisions = slices.DeleteFunc(f.decisions, func(other *decision) bool { return other == d })
+		})
+	}
+	if status != admin.Done || d.callsAgain() {
+		return status
+	}
+
+	w.checkEnded(j, "the resolution")
+	if !d.denies() || len(j.seen().effects) > 0 || w.has(failover, restore) || w.realTime {
+		return status
+	}
+	for _, c := range j.seen().calls {
+		healthy := c.by.undisturbedSince(c.began.Add(-20 * time.Second))
+		if c.result == callRunning && healthy && j.seen().calledAgain() == 0 {
+			w.violate(unfounded, j, "it was resolved as not done during a call of the healthy %s", c.by)
+		}
+	}
+	return status
+}
+
+// acknowledged reports whether the job's record must show that the provider has its call.
+func (v view) acknowledged() bool {
+	if v.api == viaMiddleware || v.world.has(failover, restore) {
+		return false
+	}
+	if v.hasConflict() {
+		return true
+	}
+	return slices.ContainsFunc(v.calls, func(c call) bool {
+		return c.waits && time.Since(c.ended) > time.Second && c.by.undisturbedSince(c.began)
+	})
+}
+
+func (v view) hasConflict() bool {
+	history, _ := v.world.console().Evidence(background, v.id) // the record may not exist
+	return slices.ContainsFunc(history, func(e admin.Evidence) bool { return e.Kind == "conflict" })
+}
+
+// An excuse is a reason why a wrong or repeated effect is not the library's fault.
+type excuse string
+
+const (
+	allowedCopy       excuse = "copies that Repeat allows"
+	whollyLost        excuse = "requests of which the database lost every trace"
+	lostEarlyCall     excuse = "calls that an operator brought forward in lost commits"
+	uncheckedDecision excuse = "wrong decisions that could not be checked"
+	overruledReply    excuse = "successes resolved as failed because Commit failed, with a conflict"
+)
+
+// excuseFor returns why the library could not prevent the harm of d, or "".
+func (v view) excuseFor(d *decision) excuse {
+	switch {
+	case !d.wrong:
+		return ""
+	case !d.checkable:
+		return uncheckedDecision
+	case d.Outcome == retrytype.StateFailed && v.commitRan && v.hasConflict():
+		return overruledReply
+	}
+	return ""
+}
+
+// misjudged reports whether an operator has recorded a wrong outcome that the library had to accept.
+func (v view) misjudged() bool {
+	return slices.ContainsFunc(v.decisions, func(d *decision) bool {
+		return !d.callsAgain() && v.excuseFor(d) != ""
+	})
+}
+
+// requestedCopies returns how many copies an operator has asked for that the library had to send.
+func (v view) requestedCopies() (n int) {
+	// Another decline does no harm, and UpTo accepts a copy without waiting for the original.
+	harmless := v.declined || v.acceptsCopies()
+	for _, d := range v.decisions {
+		if !d.callsAgain() {
+			continue
+		}
+		if harmless || v.excuseFor(d) != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// resolve looks a job up at its provider, and records what it finds there. This operator is hasty,
+// and does not check first whether a call is running.
+func (w *world) resolve(v view) {
+	c := command(admin.Resolve, string(v.record.ID))
+	switch effects := v.seen().effects; {
+	case len(effects) == 0:
+		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed)
+	case v.declined:
+		c.Outcome = retrytype.StateFailed
+	default:
+		c.Outcome, c.Reply = retrytype.StateSucceeded, v.typedReply()
+	}
+	w.decide(v.job, c)
+}
+
+// typedReply returns what an operator enters for a success. Without one, it is another job's receipt.
+func (v view) typedReply() json.RawMessage {
+	reply := receipt{Reference: "mistaken", Amount: v.Amount + v.Tip}
+	if effects := v.seen().effects; len(effects) > 0 && !v.declined {
+		reply = effects[0].receipt
+	}
+
+	if v.api == viaMiddleware {
+		return must(json.Marshal(map[string]any{"status": http.StatusOK, "body": bookingOf(reply)}))
+	}
+	if v.world.fault(resolutions, 20) {
+		return must(json.Marshal(receipt{Reference: reply.Reference})) // without the amount
+	}
+	return must(json.Marshal(reply))
+}
+
+// anyCommand returns an action on a record, chosen without a look at it. A success lacks its reply.
+func (w *world) anyCommand(id retrytype.ID) admin.Command {
+	c := command(admin.Resolve, string(id))
+	if w.chance(50) {
+		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed, retrytype.StateSucceeded)
+	} else {
+		c.Kind = oneOf(w, admin.CallAgain, admin.CallAgain, admin.CallAgain,
+			admin.Retry, admin.Cancel, admin.Dismiss, admin.DismissFailure)
+	}
+	return c
+}
+
+// blunderAnywhere tries any action on a job in any state.
+func (w *world) blunderAnywhere() {
+	state := oneOf(w, oneOf(w, states...), retrytype.StateUnknown)
+	views := slices.DeleteFunc(w.observe(), func(v view) bool {
+		return v.record.State != state || v.provider == nil
+	})
+	if len(views) > 0 {
+		w.blunder(oneOf(w, views...))
+	}
+}
+
+// blunder tries any action on a job, and sometimes several.
+func (w *world) blunder(v view) {
+	c := w.anyCommand(v.record.ID)
+	if c.Outcome == retrytype.StateSucceeded {
+		c.Reply = v.typedReply()
+	}
+
+	if c.Kind == admin.Resolve || c.Kind == admin.CallAgain {
+		w.decide(v.job, c)
+	} else {
+		v.note(func(f *facts) {
+			f.canceled = f.canceled || c.Kind == admin.Cancel
+			f.hurried = f.hurried || c.Kind == admin.Retry
+		})
+		w.act(c)
+	}
+
+	if w.chance(40) {
+		time.Sleep(w.faultDuration(10 * time.Second))
+		w.blunder(v)
+	}
+}
