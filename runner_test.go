@@ -174,7 +174,7 @@ func TestReport_UnstorableReplyIsAnError(t *testing.T) {
 
 func TestKeyStore_OutageBlocksOnlyStrongClaims(t *testing.T) {
 	t.Parallel()
-	keys := &apptest.FaultyDB{Store: memory.New()}
+	keys := &apptest.FaultyDB{T: t, Store: memory.New()}
 	keys.Fail()
 
 	split := apptest.NewTopUp(apptest.NewApp(t, withKeyStore(keys, false)))

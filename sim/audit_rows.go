@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -29,6 +30,10 @@ func (a *auditor) committed(c StoreCall) {
 			a.transitioned(row)
 		case row.Key.Table == postingsTable:
 			a.posted(row.New)
+		}
+
+		if err := engine.CheckWrite(row.Key, row.Old, row.New); err != nil && !a.externalOnly {
+			a.violate(ViolationInvalidRecord, "%v", err)
 		}
 	}
 }

@@ -29,6 +29,7 @@ const (
 	ViolationSinkWrong     = "sink-wrong"           // a merchant's daily totals do not sum to its balance
 	ViolationNoEvidence    = "no-evidence"          // no audit trail row explains a resolved outcome
 	ViolationUnclaimedCall = "unclaimed-call"       // a provider was called more often than the work was claimed
+	ViolationInvalidRecord = "invalid-record"       // a write broke an invariant of an operation's record
 )
 
 // Violation is a failed invariant.

@@ -2,6 +2,8 @@ package core
 
 import (
 	"context"
+	"strconv"
+	"strings"
 
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -13,6 +15,22 @@ func Lineage(db any) string {
 		return db.Lineage()
 	}
 	return ""
+}
+
+// loadSeparator precedes the part of a lineage that only the load of a dump changes.
+const loadSeparator = "#"
+
+// NewLineage returns the lineage of a driver that can tell a failover, which changes primary, from the
+// load of a dump, which changes load.
+func NewLineage(primary string, load int64) string {
+	return primary + loadSeparator + strconv.FormatInt(load, 10)
+}
+
+// Reloaded reports whether a dump was loaded between two lineages.
+func Reloaded(before, after string) bool {
+	_, loadBefore, known := strings.Cut(before, loadSeparator)
+	_, loadAfter, _ := strings.Cut(after, loadSeparator)
+	return known && loadBefore != loadAfter
 }
 
 // RecordRestore calls db's method RecordRestore, if it has one. Such a driver cannot tell by itself when

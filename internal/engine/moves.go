@@ -4,6 +4,7 @@ package engine
 // file assigns Guard.State.
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // moves lists the other states that can follow each state.
@@ -28,6 +30,10 @@ func canMove(from, to retrytype.State) bool { return from == to || slices.Contai
 // CheckMove returns an error if a write that replaces before, which may be nil, with after breaks an
 // invariant. Only tests call it: in production, rejecting a write could drop a provider's reply.
 func CheckMove(before, after *Guard) error {
+	if after.API == APIOnce {
+		return checkOnce(before)
+	}
+
 	isOperation := before != nil && before.API != APIOnce // an expired key of Once may be replaced
 	if isOperation && !canMove(before.State, after.State) {
 		return fmt.Errorf("the record moves from %s to %s", before.State, after.State)
@@ -52,6 +58,33 @@ func CheckMove(before, after *Guard) error {
 		return errors.New("an unfinished record is listed as failed")
 	}
 	return nil
+}
+
+// checkOnce returns an error unless a key of Once, which is written in its last state, may replace before.
+func checkOnce(before *Guard) error {
+	if before == nil || before.API == APIOnce || before.State == Released {
+		return nil
+	}
+	return errors.New("a key of Once replaces an operation")
+}
+
+// EndOnce sets the outcome of a key of Once, before that is written.
+func (g *Guard) EndOnce(failed bool) {
+	g.State = Succeeded
+	if failed {
+		g.State = Failed
+	}
+}
+
+// stateColumn maps the state. Nearly every tombstone and key of Once has succeeded, so for those that
+// state is stored as an empty string.
+func (g *Guard) stateColumn(c *store.Columns) {
+	state := g.State
+	if g.Name == "" && state == Succeeded {
+		state = ""
+	}
+	store.Text(c, "state", &state)
+	g.State = cmp.Or(state, Succeeded)
 }
 
 func (r Records) newGuard(b BeginParams) Guard {

@@ -51,7 +51,8 @@ var work = &scheduler.Table[guardRow]{
 
 func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	g := &r.guard
-	work := scheduler.Work{Service: g.Service, Queue: g.Name, Input: g.Input, Done: g.State.Final()}
+	work := scheduler.Work{Service: g.Service, Queue: g.Name, Input: g.Input}
+	work.Done = g.State.Final() || g.State == Released
 	work.Tenant, work.Destination = cmp.Or(g.Scope.Caller, g.Tenant), g.Destination
 	if g.NeedsReview {
 		work.Service, work.Done = failedOf(g.Service), false
@@ -73,15 +74,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.ChangesRarely()
 
 	r.writerColumns(c)
-
-	// Nearly every tombstone and key of Once has succeeded, so that state is stored as an empty string.
-	state := g.State
-	if g.Name == "" && state == Succeeded {
-		state = ""
-	}
-	store.Text(c, "state", &state)
-	g.State = cmp.Or(state, Succeeded)
-
+	g.stateColumn(c)
 	store.Text(c, "fingerprint", &g.Fingerprint)
 	store.Text(c, "endpoint", &g.Scope.Endpoint)
 	store.Text(c, "caller", &g.Scope.Caller)

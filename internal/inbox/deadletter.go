@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
@@ -148,6 +149,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 // stored one. Repeated and concurrent calls are safe, because the inbox deduplicates them. If the
 // dead letter does not exist, the error has CodeNotFound.
 func (c *Consumer) Redrive(ctx context.Context, id string, body []byte) error {
+	ctx = core.PinLineage(ctx, c.records.DB) // a failover may lose the letter after it was read
 	letter, err := c.records.findDeadLetter(ctx, id)
 	if err != nil {
 		return err

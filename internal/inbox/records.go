@@ -141,6 +141,10 @@ func (r Records) deadLetterKey(id string) []store.Value {
 func (r Records) addDeadLetter(ctx context.Context, p DeadLetter) (string, error) {
 	db := store.Named(r.DB, "inbox.dead_letter")
 	return store.UpdateResult(ctx, db, p.DeadLetteredAt, func(tx *store.Tx) (string, error) {
+		// If a failover has lost the message, a redrive would act on an event that never happened.
+		if err := core.CheckLineage(ctx); err != nil {
+			return "", err
+		}
 		return r.put(tx, p), nil
 	})
 }

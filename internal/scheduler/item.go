@@ -49,6 +49,15 @@ func (i *Item) Leased(now time.Time, skew time.Duration) bool {
 	return i.Owner != "" && !clock.Stale(i.Until, now, skew)
 }
 
+// leaseOwner returns the attempt whose lease the row has, even an expired one. A row that has ended has
+// none, although it may remember its last Owner.
+func (i *Item) leaseOwner() string {
+	if i.Until.IsZero() {
+		return ""
+	}
+	return i.Owner
+}
+
 // Extend moves the end of the lease, and with it the attempt that follows if this one never ends.
 func (i *Item) Extend(until time.Time) {
 	i.NextAt, i.Until = until.Add(max(0, i.NextAt.Sub(i.Until))), until

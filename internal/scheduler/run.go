@@ -149,7 +149,7 @@ func (q *Queue[T]) Fail(ctx context.Context, held *T, cause error) error {
 	return err
 }
 
-// Update calls change with the stored version of a row, if that has the same Item.Owner, and reports
+// Update calls change with the stored version of a row, if that still has the same lease, and reports
 // whether it did. It runs even if ctx is canceled. name describes the update, as in store.Op.
 func (q *Queue[T]) Update(
 	ctx context.Context, name string, held *T, change func(tx *store.Tx, row *T, now time.Time),
@@ -162,7 +162,7 @@ func (q *Queue[T]) Update(
 	now := q.Clock.Now()
 	return store.UpdateResult(ctx, store.Named(q.DB, q.Table.Kind+"."+name), now, func(tx *store.Tx) (bool, error) {
 		row := q.Table.Get(tx, key.Values()...)
-		ours := row != nil && q.Table.item(row).Owner == owner
+		ours := row != nil && q.Table.item(row).leaseOwner() == owner
 		if ours {
 			change(tx, row, now)
 		}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -173,7 +174,7 @@ func (c *connection) Update(ctx context.Context, op store.Op) error {
 		if w.fault(deadlocks, 5) {
 			return store.Conflict(errors.New("deadlock"))
 		}
-		watched := &watcher{DB: db}
+		watched := &watcher{DB: db, world: w}
 		err := watched.Update(ctx, op)
 		if err == nil && op.Name == "queue.configure" {
 			w.noteHeartbeat(op.Now)
@@ -198,7 +199,7 @@ func (c *connection) Transact(ctx context.Context, opts store.TxOptions, f txFun
 	}
 
 	return c.use(ctx, func(on *primary, db database) error {
-		watched := &watcher{}
+		watched := &watcher{world: w}
 		err := db.Transact(ctx, opts, func(ctx context.Context, tx store.DB) error {
 			watched.DB = tx
 			if err := f(store.ContextWithTx[store.DB](ctx, c, watched), watched); err != nil {
@@ -246,7 +247,7 @@ func (c *connection) commitLate(ctx context.Context, opts store.TxOptions, f txF
 
 	return c.use(ctx, func(_ *primary, db database) error {
 		begun, decided := make(chan store.DB, 1), make(chan error, 1)
-		watched := &watcher{}
+		watched := &watcher{world: w}
 		w.actors.Go(func() {
 			defer close(begun)
 			err := db.Transact(context.WithoutCancel(ctx), opts, func(_ context.Context, tx store.DB) error {
@@ -302,10 +303,13 @@ func limitSize(decide func(*store.Tx) error) func(*store.Tx) error {
 
 const operationsTable = "operations"
 
+const invalidRecord rule = "invalid record" // a write fails engine.CheckMove
+
 // A watcher notes which states a transaction gives to operations. That is the only way to learn
 // that a process was about to make a call when it died.
 type watcher struct {
 	store.DB
+	world  *world
 	states sync.Map // retrytype.ID to retrytype.State
 }
 
@@ -334,6 +338,7 @@ func (t *watcher) Update(ctx context.Context, op store.Op) error {
 		return err
 	}
 
+	op = engine.CheckWrites(op, func(err error) { t.world.violate(invalidRecord, nil, "%v", err) })
 	err := t.DB.Update(ctx, op)
 	for _, row := range *written.Load() {
 		t.states.Store(retrytype.ID(row[0].Text), stateOf(row))

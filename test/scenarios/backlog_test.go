@@ -92,7 +92,7 @@ type worker struct {
 func newWorker(t *testing.T, db *memory.Store, p *provider, configure ...func(*apptest.MailOperation)) *worker {
 	t.Helper()
 	p.doneAt = map[string]time.Time{}
-	w := &worker{T: t, db: &apptest.FaultyDB{Store: db}}
+	w := &worker{T: t, db: &apptest.FaultyDB{T: t, Store: db}}
 	op := apptest.MailOperation{Call: p.call, Repeat: retryproof.Within(time.Hour), SendsOnce: true}
 	for _, f := range configure {
 		f(&op)

@@ -74,7 +74,7 @@ func TestTombstone_EndsOnlyOnRequest(t *testing.T) {
 
 func TestDo_TakesFreedKeyWhileKeyStoreIsDown(t *testing.T) {
 	t.Parallel()
-	keys := &apptest.FaultyDB{Store: memory.New()}
+	keys := &apptest.FaultyDB{T: t, Store: memory.New()}
 	u := apptest.NewTopUp(apptest.NewApp(t, func(c *retryproof.Config) { c.KeyStore = keys }))
 	u.WantError(u.DoWith(retryproof.NoEffect(nil)), retrytype.NotDone, retrytype.CodeUnavailable)
 

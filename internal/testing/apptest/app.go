@@ -44,14 +44,14 @@ type App struct {
 // NewApp returns the first process on an empty database.
 func NewApp(t *testing.T, configure ...func(*retryproof.Config)) *App {
 	t.Helper()
-	first := &App{T: t, Database: &FaultyDB{Store: memory.New()}, Clock: clocktest.New(Epoch)}
+	first := &App{T: t, Database: &FaultyDB{Store: memory.New(), T: t}, Clock: clocktest.New(Epoch)}
 	return first.Replica(configure...)
 }
 
 // Replica returns another process on the same database.
 func (a *App) Replica(configure ...func(*retryproof.Config)) *App {
 	a.Helper()
-	b := &App{T: a.T, Database: &FaultyDB{Store: a.Database.Store}, Clock: a.Clock}
+	b := &App{T: a.T, Database: &FaultyDB{Store: a.Database.Store, T: a.T}, Clock: a.Clock}
 	config := retryproof.Config{
 		Service:  "shop",
 		Clock:    a.Clock,

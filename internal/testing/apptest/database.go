@@ -3,11 +3,14 @@ package apptest
 import (
 	"context"
 	"math"
-	"strings"
+	"strconv"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -34,18 +37,27 @@ func Credit(ctx context.Context, db store.DB, name string, amount int) error {
 	}})
 }
 
-// FaultyDB passes every store call, by name, through an optional interceptor.
+// FaultyDB passes every store call, by name, through an optional interceptor. It fails the test T
+// if a write breaks an invariant of an operation's record.
 type FaultyDB struct {
 	*memory.Store
+	T         *testing.T
 	Intercept func(name string, call func() error) error
 	LastTx    atomic.Pointer[store.TxOptions]
 
 	Lists, Listed atomic.Int64
 	Timeline      atomic.Int64 // if set, the driver reports failovers, each of which increments it
+	Loads         atomic.Int64 // with Timeline, how many loads of a dump the driver has detected
 }
 
-// Lineage changes whenever Timeline does.
-func (f *FaultyDB) Lineage() string { return strings.Repeat("/", int(f.Timeline.Load())) }
+// Lineage changes whenever Timeline or Loads does.
+func (f *FaultyDB) Lineage() string {
+	timeline := f.Timeline.Load()
+	if timeline == 0 {
+		return ""
+	}
+	return core.NewLineage(strconv.FormatInt(timeline, 10), f.Loads.Load())
+}
 
 func (f *FaultyDB) call(name string, call func() error) error {
 	if f.Intercept == nil {
@@ -56,8 +68,22 @@ func (f *FaultyDB) call(name string, call func() error) error {
 
 // Update is intercepted under the name of op.
 func (f *FaultyDB) Update(ctx context.Context, op store.Op) error {
-	return f.call(op.Name, func() error { return f.Store.Update(ctx, op) })
+	return f.call(op.Name, func() error { return checkedDB{f.Store, f.T}.Update(ctx, op) })
 }
+
+// checkedDB is a database or a transaction whose writes are checked.
+type checkedDB struct {
+	store.DB
+	t *testing.T
+}
+
+func (c checkedDB) Update(ctx context.Context, op store.Op) error {
+	op = engine.CheckWrites(op, func(err error) { c.t.Error(err) })
+	return c.DB.Update(ctx, op)
+}
+
+// Within returns tx, with its writes checked.
+func (f *FaultyDB) Within(tx store.DB) store.DB { return checkedDB{tx, f.T} }
 
 // Read is intercepted under the name "read".
 func (f *FaultyDB) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {

@@ -17,6 +17,7 @@ var Rules = []Rule{
 	{"markdown-code", findUncompiledCode},
 	{"sim-concurrency", findConcurrency},
 	{"sim-map-order", findMapOrder},
+	{"record-state", findStateAssignments},
 	{"sql-clock", findSQLClocks},
 	{"root-module", findRootRequirements},
 	{"module-path", findModulePaths},

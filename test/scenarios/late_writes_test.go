@@ -1,0 +1,102 @@
+package scenarios
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+func TestRenewal_DoesNotReviveAFreedKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := apptest.NewApp(t, apptest.SystemClock)
+		m := apptest.NewMailer(a, func(op *apptest.MailOperation) { op.Timeout = time.Minute })
+
+		renewing, freed := make(chan struct{}), make(chan struct{})
+		m.Database.Intercept = func(name string, call func() error) error {
+			if name == "operation.renew" {
+				close(renewing)
+				<-freed
+			}
+			return call()
+		}
+		m.Send = func() error {
+			<-renewing
+			return retryproof.NoEffect(nil)
+		}
+		_, err := m.Op.Do(t.Context(), apptest.Scope, "ann")
+		apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
+		close(freed)
+		synctest.Wait()
+
+		<-time.After(time.Minute)
+		m.WantStep("recover:mail", 0)
+		m.Send = func() error { return nil }
+		m.Must(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")))
+	})
+}
+
+func TestDeadLetter_DoesNotOutliveItsLostEvent(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	a.Database.Timeline.Store(1)
+	a.Must(a.Subscribe("shipping", func(context.Context, store.DB, retryproof.Message) error {
+		return apptest.ErrPermanent
+	}))
+	a.DrainFor(time.Second)
+	rewind := a.Snapshot()
+
+	a.Must(a.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return a.Publish(ctx, tx, retryproof.Event{Type: "order.placed"})
+	}))
+	a.Database.On("inbox.dead_letter", func(call func() error) error {
+		rewind()
+		a.SwitchOver()
+		return call()
+	})
+	a.WantStep("relay", 1)
+	_, _ = a.Step("consume:shipping") // it reports the failover
+	apptest.Equal(t, "timeline", a.Database.Timeline.Load(), 2)
+
+	letters, err := a.Control().DeadLetters(t.Context(), "shipping", nil, 10)
+	a.Must(err)
+	apptest.Equal(t, "dead letters", len(letters), 0)
+}
+
+func TestRedrive_StopsIfAFailoverLosesTheDeadLetter(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, apptest.ErrPermanent)
+	s.Database.Timeline.Store(1)
+	s.Consume(1)
+	rewind := s.Snapshot()
+	s.Send("a1", "bad")
+	s.Consume(1)
+	s.Want(0, 0, 1)
+
+	console := admin.New(s.Client)
+	letters, err := console.DeadLetters(t.Context(), admin.Filter{})
+	s.Must(err)
+	s.FailWith(nil)
+	s.Database.On(s.Database.LastTx.Load().Name, func(call func() error) error {
+		rewind()
+		s.SwitchOver()
+		return call()
+	})
+
+	_, err = console.Submit(t.Context(), admin.Command{
+		Kind:    admin.Redrive,
+		Targets: []string{letters.Items[0].ID},
+		Actor:   "olga",
+		Reason:  "fixed",
+	})
+	s.Must(err)
+	apptest.Equal(t, "timeline", s.Database.Timeline.Load(), 2)
+	s.Want(0, 0, 0)
+}
