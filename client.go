@@ -50,6 +50,8 @@ type Client[Tx any] struct {
 	// destination, so that the warning repeats only after another Publish.
 	published atomic.Bool
 
+	eventIDs core.EventIDs
+
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
 	wakeRelay *worker.Signal

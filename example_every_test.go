@@ -38,3 +38,46 @@ func ExampleClient_Every() {
 	// invoices for 2026-03-02
 	// invoices for 2026-03-03
 }
+
+// A large job publishes one event per account. Each ID names its day and its account, so a rerun after
+// a restore bills no account twice, even if the list has changed.
+func ExampleClient_Every_fanOut() {
+	clock := clocktest.New(time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC))
+	client := newClient(retryproof.Config{Service: "billing", Clock: clock})
+	accounts := []string{"ann", "bob"}
+
+	err := client.Every("invoices", retryproof.Daily(2, 30, time.UTC),
+		func(ctx context.Context, tx store.DB, due time.Time) error {
+			for _, account := range accounts {
+				event := retryproof.Event{
+					ID:   due.Format(time.DateOnly) + "/" + account,
+					Type: "invoice.due",
+					Body: []byte(account),
+				}
+				if err := client.Publish(ctx, tx, event); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	check(err)
+
+	err = client.Subscribe("bill", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+		fmt.Println("billing", string(m.Body))
+		return nil
+	})
+	check(err)
+
+	// A service calls client.Run instead of this loop.
+	clock.Advance(24 * time.Hour)
+	for range 10 {
+		clock.Advance(time.Second)
+		for _, task := range client.Tasks() {
+			_, err := task.RunOnce(context.Background())
+			check(err)
+		}
+	}
+	// Unordered output:
+	// billing ann
+	// billing bob
+}

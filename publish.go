@@ -50,6 +50,8 @@ type Event struct {
 // In a subscriber, in [Once] and in an operation's Prepare, Commit or Abort, an event's default ID is
 // derived from that work and the event's place among those of its type. If the database loses the
 // transaction, its rerun thus publishes duplicates that subscribers recognize. Elsewhere the ID is random.
+// Set Event.ID if you publish several events of one type, such as one per account: in a rerun with
+// another account, their places would shift. The client logs one warning if you do not.
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
 // locks a common row, such as that of the purchase that the events are about.
@@ -63,7 +65,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 	complete := make([]core.Event, len(events))
 	for i, e := range events {
 		if e.ID == "" {
-			e.ID = core.NextChildID(ctx, "event "+e.Type)
+			e.ID = c.eventIDs.Next(ctx, c.config.Logger, "event "+e.Type)
 		}
 		if e.ID == "" {
 			e.ID = entropy.Token(c.config.Rand)

@@ -52,7 +52,8 @@ var reservations = store.NewTable("reservations", func(r *reservation, c *store.
 // deduplicate.
 type shop struct {
 	*testing.T
-	db *memory.Store
+	db    *memory.Store
+	check func(ctx context.Context, lost bool) error // for RequireCheck, if set
 
 	mu       sync.Mutex
 	effects  []string          // the steps that have taken effect at a provider, in order
@@ -149,6 +150,9 @@ func (s *shop) reserve() step { return s.write("reserve", 1).Undo(s.write("relea
 func (s *shop) deploySteps(steps ...step) *replica {
 	s.Helper()
 	client := newClient(s.T, s.db)
+	if s.check != nil {
+		client.RequireCheck(s.check)
+	}
 	checkout, err := saga.Define(client, "checkout", steps...)
 	s.must(err)
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -62,7 +61,7 @@ func defineOperation[T, S, Reply any](
 	if op.Lookup != nil {
 		wrapped.Lookup = r.lookup
 	}
-	if op.CallAfterRestore != nil && !sameFunc(op.CallAfterRestore, op.Call) {
+	if op.CallAfterRestore != nil {
 		wrapped.CallAfterRestore = r.callAfterRestore
 	}
 	if op.CheckReply != nil {
@@ -77,34 +76,37 @@ func defineOperation[T, S, Reply any](
 	return r, err
 }
 
-func sameFunc(a, b any) bool { return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer() }
-
 func (r *runner[T, S, Reply]) call(ctx context.Context, key string, in step.Input[S]) (Reply, error) {
 	reply, err := r.op.Call(r.withUndoneKey(ctx, in), key, in.State)
+	return reply, r.abandonIfDue(ctx, in, err)
+}
 
+func (r *runner[T, S, Reply]) callAfterRestore(ctx context.Context, key string, in step.Input[S]) (Reply, error) {
+	reply, err := r.op.CallAfterRestore(r.withUndoneKey(ctx, in), key, in.State)
+	return reply, r.abandonIfDue(ctx, in, err)
+}
+
+// abandonIfDue returns err, the error of a call, or a conclusive failure if AbandonAfter allows that.
+func (r *runner[T, S, Reply]) abandonIfDue(ctx context.Context, in step.Input[S], err error) error {
 	// The stored plan decides whether the step's own undo follows its failure.
 	mayAbandon := r.step.barrier && in.Position.HasBarrier(r.step.name)
 	if err == nil || !mayAbandon {
-		return reply, err
+		return err
 	}
 
 	// The undo covers every earlier call, so a failure needs no confirmation.
 	if failure, ok := core.Stated[*retryproof.Failure](err); ok {
 		conclusive := *failure
 		conclusive.Conclusive = true
-		return reply, &conclusive
+		return &conclusive
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	elapsed := r.saga.client.Config().Clock.Now().Sub(attempt.CreatedAt)
 	if elapsed < r.step.abandonAfter {
-		return reply, err
+		return err
 	}
-	return reply, &retryproof.Failure{Code: "abandoned", Message: "the step had no outcome in time", Conclusive: true}
-}
-
-func (r *runner[T, S, Reply]) callAfterRestore(ctx context.Context, key string, in step.Input[S]) (Reply, error) {
-	return r.op.CallAfterRestore(r.withUndoneKey(ctx, in), key, in.State)
+	return &retryproof.Failure{Code: "abandoned", Message: "the step had no outcome in time", Conclusive: true}
 }
 
 func (r *runner[T, S, Reply]) lookup(ctx context.Context, key string, in step.Input[S]) (Reply, error) {

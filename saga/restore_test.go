@@ -68,6 +68,35 @@ func TestRestore_HoldsASagaWhoseUndoHasNoLookup(t *testing.T) {
 	}
 }
 
+type callFunc = func(context.Context, string, order) (string, error)
+
+// logged wraps a call. Unless it is inlined, all of its results have the same code address.
+//
+//go:noinline
+func (s *shop) logged(call callFunc) callFunc {
+	return func(ctx context.Context, key string, o order) (string, error) {
+		s.Log("calling with", key)
+		return call(ctx, key, o)
+	}
+}
+
+func TestCallAfterRestore_IsUsedIfItSharesAWrapperWithCall(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.check = func(context.Context, bool) error { return nil }
+		charge := s.call("charge", repeated, func(op *operation) {
+			op.Call = s.logged(op.Call)
+			op.CallAfterRestore = s.logged(func(context.Context, string, order) (string, error) { return "", refused })
+		})
+		r := s.deploySteps(s.reserve(), charge)
+		s.pass(time.Second)
+		r.restore(r.backupBefore("charge"))
+
+		r = s.deploySteps(s.reserve(), charge)
+		r.wantAfter(10*time.Minute, saga.Compensated, "", 0)
+	})
+}
+
 func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {

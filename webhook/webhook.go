@@ -63,6 +63,8 @@ type Publisher[Tx any] struct {
 	client *retryproof.Client[Tx]
 	config Config
 	runner *retryproof.Runner[Tx, delivery, int, int] // the result is the response's status
+
+	eventIDs core.EventIDs
 }
 
 // delivery is the input of the operation.
@@ -159,7 +161,7 @@ func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) 
 	e.At = cmp.Or(e.At, now)
 
 	if e.ID == "" {
-		e.ID = core.NextChildID(ctx, "webhook "+e.Type+" "+e.Group)
+		e.ID = p.eventIDs.Next(ctx, client.Logger, "webhook "+e.Type+" "+e.Group)
 	}
 	if e.ID == "" {
 		e.ID = entropy.Token(client.Rand)

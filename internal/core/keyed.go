@@ -93,6 +93,13 @@ func StoredForm(f retrytype.Fingerprint) retrytype.Fingerprint {
 	return retrytype.Fingerprint(first)
 }
 
+// Canonical returns the part of a stored fingerprint that all retries share, which is its newest version.
+// The others may depend on spelling, such as the order of a JSON object's fields.
+func Canonical(stored retrytype.Fingerprint) string {
+	newest, _, _ := strings.Cut(string(stored), ",")
+	return newest
+}
+
 // Comparable reports whether the stored fingerprint is a plain hash or uses a secret that was also
 // applied to the request's fingerprint. Otherwise the two differ even for identical requests.
 func Comparable(stored, request retrytype.Fingerprint) bool {

@@ -2,8 +2,10 @@ package core
 
 import (
 	"context"
+	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -53,9 +55,12 @@ func OriginTenant(ctx context.Context) string {
 	return ""
 }
 
-// NextChildID returns the ID of the next child of a kind, or "" if ctx has no [Origin]. Each kind is
+// EventIDs issues the default IDs of a publisher's events. The zero value is ready to use.
+type EventIDs struct{ warned atomic.Bool }
+
+// Next returns the ID of the next event of a kind, or "" if ctx has no [Origin]. Each kind is
 // numbered separately, so a rerun that adds or omits one kind does not change the IDs of the others.
-func NextChildID(ctx context.Context, kind string) string {
+func (ids *EventIDs) Next(ctx context.Context, logger *slog.Logger, kind string) string {
 	o, ok := ctx.Value(originKey{}).(*Origin)
 	if !ok {
 		return ""
@@ -67,6 +72,12 @@ func NextChildID(ctx context.Context, kind string) string {
 		o.children = map[string]int{}
 	}
 	o.children[kind]++
+
+	// Only the author knows what each event is about. Its body may differ in a rerun, as by a timestamp.
+	if o.children[kind] > 1 && ids.warned.CompareAndSwap(false, true) {
+		logger.Warn("one transaction publishes several events of a type without IDs; "+
+			"set Event.ID, or a rerun after a restore may handle one twice and drop another", "kind", kind)
+	}
 
 	parts := append([]string{kind, strconv.Itoa(o.children[kind])}, o.Name...)
 	return string(retrytype.Derive("evt", parts...)[:len("evt_")+26])
