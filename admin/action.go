@@ -46,8 +46,11 @@ const (
 
 	// NothingLost is the action with which an operator states that the failovers and restarts so far have
 	// lost no commits. Held operations then go on, or expire if they are past retryproof.GiveUpAt. Its
-	// target is any label. It fails if there is proof of the latest loss, or if that was noticed after
-	// the action was submitted. Work that an earlier restore holds stays held.
+	// target is any label. After a restore, or a failover to a standby that was behind, the statement is
+	// wrong and would repeat calls.
+	//
+	// It fails if the latest loss is a known restore, is proven, or was noticed after the action was
+	// submitted. Work that an earlier restore holds stays held.
 	NothingLost Kind = control.NothingLost
 
 	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN

@@ -72,7 +72,7 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		v.LossProven = loss.Proven()
+		v.LossProven = loss.Certain()
 	}
 
 	targets, more := targetsOf(v.Data)

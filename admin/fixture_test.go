@@ -32,8 +32,11 @@ type operation = retryproof.Operation[store.DB, string, charge, string]
 // faultyDB lets a test replace updates by name.
 type faultyDB struct {
 	*memory.Store
-	update func(name string, call func() error) error
+	update  func(name string, call func() error) error
+	lineage string // a change is a failover
 }
+
+func (f *faultyDB) Lineage() string { return f.lineage }
 
 func (f *faultyDB) Update(ctx context.Context, op store.Op) error {
 	call := func() error { return f.Store.Update(ctx, op) }

@@ -167,7 +167,11 @@ func TestHeld_OffersReleaseUnlessLossIsProven(t *testing.T) {
 	h := s.console()
 	offered := func() bool { return strings.Contains(send(h, "GET /held", "").Body.String(), `value="nothing-lost"`) }
 
-	equal(t, "offered", offered(), true)
+	equal(t, "offered after a restore", offered(), false)
+	s.db.lineage = "1"
+	equal(t, "offered on the first primary", offered(), false)
+	s.db.lineage = "2"
+	equal(t, "offered after a failover", offered(), true)
 	equal(t, "FoundLost", s.client.Control().Scheduler.Restore.FoundLost(t.Context(), s.clock.Now()), nil)
 	equal(t, "offered after proof", offered(), false)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -52,8 +53,9 @@ var reservations = store.NewTable("reservations", func(r *reservation, c *store.
 // deduplicate.
 type shop struct {
 	*testing.T
-	db    *memory.Store
-	check func(ctx context.Context, lost bool) error // for RequireCheck, if set
+	db       *memory.Store
+	check    func(ctx context.Context, lost bool) error // for RequireCheck, if set
+	timeline int                                        // the number of switchovers
 
 	mu       sync.Mutex
 	effects  []string          // the steps that have taken effect at a provider, in order
@@ -149,7 +151,7 @@ func (s *shop) reserve() step { return s.write("reserve", 1).Undo(s.write("relea
 
 func (s *shop) deploySteps(steps ...step) *replica {
 	s.Helper()
-	client := newClient(s.T, s.db)
+	client := newClient(s.T, primary{s.db, s.timeline})
 	if s.check != nil {
 		client.RequireCheck(s.check)
 	}
@@ -167,7 +169,7 @@ func (s *shop) deploySteps(steps ...step) *replica {
 	return &replica{shop: s, client: client, checkout: checkout, stop: stop}
 }
 
-func newClient(t *testing.T, db *memory.Store) *retryproof.Client[store.DB] {
+func newClient(t *testing.T, db store.Transactor[store.DB]) *retryproof.Client[store.DB] {
 	t.Helper()
 	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -258,6 +260,20 @@ func (r *replica) restore(backup *memory.Store) {
 	r.stop()
 	r.db = backup
 	r.submit(newClient(r.T, backup), admin.Restored, "backup")
+}
+
+// primary is a database that reports switchovers.
+type primary struct {
+	*memory.Store
+	timeline int
+}
+
+func (p primary) Lineage() string { return strconv.Itoa(p.timeline) }
+
+// switchOver stops the replica, and promotes a standby that has every commit.
+func (r *replica) switchOver() {
+	r.stop()
+	r.timeline++
 }
 
 func (s *shop) pass(d time.Duration) {

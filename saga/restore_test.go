@@ -56,7 +56,12 @@ func TestRestore_HoldsASagaWhoseUndoHasNoLookup(t *testing.T) {
 		inShop(t, func(s *shop) {
 			steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", withoutLookup)), s.call("ship", repeated)}
 			r := s.deploySteps(steps...)
-			r.restore(r.backupBefore("ship"))
+			backup := r.backupBefore("ship")
+			if action == admin.NothingLost {
+				r.switchOver()
+			} else {
+				r.restore(backup)
+			}
 
 			r = s.deploySteps(steps...)
 			r.wantAfter(5*time.Minute, saga.Running, "charge", 1)

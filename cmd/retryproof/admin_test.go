@@ -118,7 +118,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(0, "  never  ", "unknown")
 			u.admin(0, "done", "restored monday.dump"+audit)
 			u.admin(0, "reason", "held")
-			u.admin(0, "done", "nothing-lost monday.dump"+audit)
+			u.admin(1, "failed", "nothing-lost monday.dump"+audit)
 			u.admin(0, "next attempt", "work")
 			u.admin(0, "next attempt", "work scheduled")
 			u.admin(0, id, "find k1")

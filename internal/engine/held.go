@@ -99,9 +99,19 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 
 	return true, r.Queue.Restore.AlertOnce(ctx, func() {
 		r.Engine.observe(ObservedHeld, g.ID)
-		r.Engine.config.Logger.Error("operations are held because the database may have lost commits; "+
-			"if it has not, run 'retryproof admin nothing-lost'", "first", g.ID)
+		r.Engine.config.Logger.Error(heldAdvice(loss, g), "first", g.ID)
 	})
+}
+
+// heldAdvice returns the log message for g, the first record that a loss holds.
+func heldAdvice(loss restore.Loss, g Guard) string {
+	if !loss.CanRuleOut(g.CreatedAt) {
+		return "operations are held because the database has lost commits; " +
+			"check each with its provider, then record its outcome or call again"
+	}
+	return "operations are held because the database may have lost commits; " +
+		"run 'retryproof admin nothing-lost' only if it has every commit: " +
+		"after a restore or a failover to a standby that was behind, that would repeat calls"
 }
 
 // NeverAttempted reports whether g was started, and shows no attempt since.

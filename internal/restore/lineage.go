@@ -128,7 +128,10 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	// The first lineage that a database records is not a failover, unless this process has read another.
 	previous := cmp.Or(s.lineage, g.knownLineage())
 	failedOver := previous != "" && previous != lineage
-	if failedOver && !g.sawLosslessFailover(s, now) {
+	switch {
+	case core.Reloaded(previous, lineage):
+		s.lose(lossReported, now)
+	case failedOver && !g.sawLosslessFailover(s, now):
 		s.lose(lossPossible, now)
 	}
 	s.lineage = lineage

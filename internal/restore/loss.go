@@ -14,8 +14,8 @@ import (
 type lossStatus string
 
 const (
-	lossPossible lossStatus = "possible"
-	lossReported lossStatus = "reported"
+	lossPossible lossStatus = "possible" // a failover or a silence; only this can be ruled out
+	lossReported lossStatus = "reported" // a restore, according to an operator or the driver
 	lossProven   lossStatus = "proven"
 	lossRuledOut lossStatus = "ruled-out"
 )
@@ -49,8 +49,18 @@ func (l Loss) RuledOut(t time.Time) bool {
 	return l.status == lossRuledOut && !t.Before(l.end()) && !t.After(l.recordedAt)
 }
 
-// Proven reports whether there is proof of the latest loss, so that no operator can rule it out.
-func (l Loss) Proven() bool { return l.status == lossProven }
+// Certain reports whether the latest loss that still stands is one that no operator can rule out.
+func (l Loss) Certain() bool {
+	if l.status == lossRuledOut {
+		return !l.certainAt.IsZero()
+	}
+	return l.status == lossProven || l.status == lossReported
+}
+
+// CanRuleOut reports whether an operator can still rule out every loss since t.
+func (l Loss) CanRuleOut(t time.Time) bool {
+	return l.status == lossPossible && !t.Before(l.certainAt)
+}
 
 // notice begins a new loss. If the previous one was proven or reported, its end is kept in certainAt,
 // so that an operator who rules out the new loss does not release the work of the old one.
@@ -126,8 +136,7 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 	err := g.Row.Update(ctx, func(row *State) {
 		// The statement cannot cover a loss that was noticed after it. It removes only the latest loss,
 		// so restoredAt goes back to the last certain one.
-		refutable := row.status == lossPossible || row.status == lossReported
-		if refutable && !row.recordedAt.After(statedAt) {
+		if row.status == lossPossible && !row.recordedAt.After(statedAt) {
 			row.status, row.recordedAt = lossRuledOut, later(statedAt, row.end())
 			row.restoredAt, row.checkedAt = row.certainAt, time.Time{}
 		}
@@ -143,6 +152,8 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 	switch loss.status {
 	case "", lossRuledOut:
 		return loss, nil
+	case lossReported:
+		return Loss{}, errRestored
 	case lossProven:
 		return Loss{}, errLossProven
 	default:
@@ -151,6 +162,12 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 }
 
 var (
+	errRestored = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: "the database was restored from a backup, which lacks any calls that were made after it",
+		Hint:    "check each held operation with the provider, then record its outcome or call again",
+	}
 	errLossProven = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
@@ -160,8 +177,8 @@ var (
 	errLaterLoss = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
-		Message: "a failover or restore was noticed after this action was submitted",
-		Hint:    "if that has lost nothing either, submit the action again",
+		Message: "a possible loss of commits was noticed after this action was submitted",
+		Hint:    "submit it again only if that was neither a restore nor a failover to a standby that was behind",
 	}
 )
 

@@ -3,10 +3,10 @@ package mysql
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -65,7 +65,7 @@ func (s *Store) Lineage() string {
 	if known == nil {
 		return ""
 	}
-	return strconv.FormatInt(known.lineage, 10)
+	return core.NewLineage("", known.lineage)
 }
 
 // RecordRestore states that the load of a dump is complete. Until then, the stores of all processes

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
@@ -159,5 +160,6 @@ func (s *Store) Lineage() string {
 	if p == nil || generation == 0 {
 		return ""
 	}
-	return fmt.Sprint(p.cluster, "/", p.timeline, "/", generation)
+	primary := fmt.Sprint(p.cluster, "/", p.timeline)
+	return core.NewLineage(primary, generation)
 }

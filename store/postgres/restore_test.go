@@ -168,7 +168,7 @@ func TestRestore_ChangesTheLineageInEveryProcess(t *testing.T) {
 	d.restore("--clean", "--single-transaction")
 	d.awaitUsable()
 	after := core.Lineage(open(t, d.config))
-	if after == before || core.Lineage(d.native) != after || core.Lineage(d.sql) != after {
+	if !core.Reloaded(before, after) || core.Lineage(d.native) != after || core.Lineage(d.sql) != after {
 		t.Errorf("got lineages %q, %q and %q, want one that is not %q", after, core.Lineage(d.native), core.Lineage(d.sql), before)
 	}
 }
@@ -241,8 +241,8 @@ func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
 			if owner, err := claim(t.Context(), restarted, "paid", "second"); owner != "first" {
 				t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
 			}
-			if core.Lineage(restarted) == before {
-				t.Error("the lineage is unchanged, so due work would not be held")
+			if !core.Reloaded(before, core.Lineage(restarted)) {
+				t.Error("the lineage shows no load, so due work could be called again")
 			}
 		})
 	}

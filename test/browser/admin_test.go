@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -34,6 +35,7 @@ type shop struct {
 	*http.ServeMux
 	t      *testing.T
 	clock  *clocktest.Clock
+	db     apptest.FaultyDB
 	client *retryproof.Client[store.DB]
 	topUp  *retryproof.Runner[store.DB, map[string]int, cardCharge, cardCharge]
 
@@ -56,9 +58,11 @@ func (s *shop) must(err error) {
 func newShop(t *testing.T) *shop {
 	t.Helper()
 	s := &shop{ServeMux: http.NewServeMux(), t: t, clock: clocktest.New(time.Now())}
+	s.db.Store, s.db.T = memory.New(), t
+	s.db.Timeline.Store(1)
 	q, err := queuememory.New(s.clock, queuememory.Config{})
 	s.must(err)
-	s.client, err = retryproof.New(memory.New(), retryproof.Config{
+	s.client, err = retryproof.New(&s.db, retryproof.Config{
 		Service: "shop",
 		Queue:   q,
 		Clock:   s.clock,
@@ -333,7 +337,7 @@ func TestAdmin_ReleasesHeldWorkWithOneAction(t *testing.T) {
 		s.startReceipt(order, 0)
 	}
 	s.clock.Advance(time.Minute)
-	s.must(s.client.Control().Scheduler.Restore.MarkRestored(t.Context()))
+	s.db.Timeline.Add(1)
 	s.clock.Advance(time.Minute)
 	s.run("recover:")
 

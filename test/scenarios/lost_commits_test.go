@@ -116,6 +116,53 @@ func TestNothingLost_NeverCoversAProvenLoss(t *testing.T) {
 	m.After(time.Minute, 0, retrytype.StateUnknown)
 }
 
+func TestNothingLost_NeverCoversARestore(t *testing.T) {
+	t.Parallel()
+	record := func(m *apptest.Mailer) { m.Submit(admin.Restored, admin.Done) }
+	reload := func(m *apptest.Mailer) { m.Database.Loads.Add(1) }
+
+	for name, test := range map[string]struct {
+		restore      func(*apptest.Mailer)
+		lossless     bool
+		thenFailover bool
+	}{
+		"recorded":                          {restore: record},
+		"recorded, then a failover":         {restore: record, thenFailover: true},
+		"detected":                          {restore: reload},
+		"detected, then a failover":         {restore: reload, thenFailover: true},
+		"detected, with lossless failovers": {restore: reload, lossless: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := apptest.NewApp(t, func(c *retryproof.Config) { c.Topology.LosslessFailovers = test.lossless })
+			m := apptest.WatchedMailer(a)
+			if test.lossless {
+				m.WantStep("heartbeat", 0)
+			}
+			m.Must(m.Start("ann"))
+			rewind := m.Snapshot()
+			m.After(time.Second, 1, retrytype.StateSucceeded)
+
+			rewind()
+			test.restore(m)
+			m.Must(m.Control().Scheduler.Restore.RecordLineage(t.Context()))
+			want := admin.Failed
+			if test.thenFailover {
+				m.SwitchOver()
+				want = admin.Done // for the failover alone
+			}
+			m.After(time.Second, 1, retrytype.StateUnknown)
+			m.WantEvent("operation held")
+			apptest.Equal(t, "the log suggests it", strings.Contains(m.Logs.String(), "nothing-lost"), false)
+
+			for range 2 {
+				stateNothingLost(m.App, want)
+				m.After(time.Hour, 1, retrytype.StateUnknown)
+			}
+		})
+	}
+}
+
 func TestNothingLost_NeverCoversALaterLoss(t *testing.T) {
 	t.Parallel()
 	m := apptest.WatchedMailer(apptest.NewApp(t))

@@ -47,7 +47,7 @@ type Command struct {
 	Discard        bulkCommand    `group:"Repair:" cmd:"" help:"Delete dead letters permanently."`
 	Erase          actionCommand  `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. Operations that are unresolved or set KeepForever are kept, and retries are still deduplicated."`
 	Restored       actionCommand  `group:"Repair:" cmd:"" help:"Record a restore from backup. Run it before the service starts, so that no started operation is called twice."`
-	NothingLost    actionCommand  `group:"Repair:" cmd:"" help:"State that a failover has lost no commits, which releases all held work."`
+	NothingLost    actionCommand  `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind: calls would be repeated."`
 	Console        consoleCommand `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 
