@@ -113,11 +113,11 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		},
 		Resolve:     r.resolveAction,
 		ReplyFields: codec.Fields[Reply],
-		Timeout:     max(r.op.Timeout, r.op.Recovery.Timeout/2),
 		Local:       r.isLocal(),
 	}
 	if r.op.Lookup != nil {
 		op.Lookup = r.lookup
+		op.LostCallVisibleAt = r.engine.LostCallVisibleAt
 	}
 	return op
 }
@@ -127,7 +127,7 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 var typedReference = regexp.MustCompile(`^[ -~]{0,200}$`)
 
 func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *control.Action) error {
-	resolution := Resolution[Reply]{State: a.Outcome, Actor: a.Actor, Reason: a.Reason}
+	resolution := Resolution[Reply]{State: a.Outcome, Actor: a.Actor, Reason: a.Reason, Force: a.Force}
 	if len(a.Reply) > 0 {
 		if err := codec.DecodeStrict(a.Reply, &resolution.Reply); err != nil {
 			return invalid("the provider reply in the operator's manual resolution is not a valid %T: %v", resolution.Reply, err)
@@ -156,5 +156,5 @@ func (r *Runner[Tx, In, Reply, Out]) resolveAction(ctx context.Context, a *contr
 			Reference: reference,
 		}
 	}
-	return r.Resolve(ctx, retrytype.ID(a.Target), resolution)
+	return r.resolveAsOf(ctx, retrytype.ID(a.Target), resolution, a.CreatedAt)
 }

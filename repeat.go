@@ -43,7 +43,8 @@ func UpTo(n int) Repeat {
 }
 
 // Never does not repeat the call. The outcome stays unknown until Operation.Lookup, [Runner.Report]
-// or an operator supplies it. Use it if a second effect would do harm, as with a payout.
+// or an operator supplies it. Use it if a second effect would do harm, as with a payout. With
+// Operation.SearchLag, a call that has certainly not arrived needs no operator.
 func Never() Repeat { return Repeat{chosen: true} }
 
 // Window returns the argument of [Within], or zero for the other rules.

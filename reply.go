@@ -10,7 +10,8 @@ import (
 )
 
 // ErrNotFound is the error with which Operation.Lookup states that its search has worked and found
-// nothing. The outcome stays unknown, because the call may still be on its way.
+// nothing. One such search proves nothing, because the call may still be on its way; see
+// Operation.SearchLag.
 var ErrNotFound = engine.ErrNotAtProvider
 
 // checkReply returns an error unless a reply that did not come from Operation.Call proves a success.

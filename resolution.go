@@ -226,6 +226,11 @@ type Resolution[Reply any] struct {
 
 	Actor  string // the operator who decided; required, at most 200 bytes
 	Reason string // the evidence for the decision; required, at most 1,000 bytes
+
+	// Force accepts the decision although Operation.Lookup cannot confirm it, and says so in the audit
+	// trail. Use it if the search is broken. It overrules neither an outcome that Lookup finds, nor
+	// the wait after the last call.
+	Force bool
 }
 
 // Resolve records an operator's decision on the outcome of an UNKNOWN operation, and runs
@@ -235,11 +240,21 @@ type Resolution[Reply any] struct {
 // provider reported success, resolving it as VOID is rejected, and resolving it as FAILED records a
 // conflict.
 //
-// It returns [retrytype.CodeNotFound] if there is no such operation, [retrytype.CodeStateChanged] if the operation has
-// otherwise finished or its request is still running, or [retrytype.CodeInProgress] if the resolution is
-// FAILED or VOID and recovery is calling the provider at that moment. A PENDING operation whose
-// process has crashed counts as UNKNOWN.
+// The decision is checked against the record and, if there is one, a new Operation.Lookup. FAILED and VOID
+// are accepted only one search lag after the last call; see Operation.SearchLag.
+//
+// It returns [retrytype.CodeNotFound] if there is no such operation. It returns [retrytype.CodeStateChanged] if the
+// operation has otherwise finished, its request is still running, or the evidence is against the decision.
+// If it is merely too early, the error's RetryAfter is the time to wait. A PENDING operation whose process
+// has crashed counts as UNKNOWN.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.ID, resolution Resolution[Reply]) error {
+	return r.resolveAsOf(ctx, id, resolution, r.client.config.Clock.Now())
+}
+
+// resolveAsOf is [Runner.Resolve] for a decision that may have waited in a queue.
+func (r *Runner[Tx, In, Reply, Out]) resolveAsOf(
+	ctx context.Context, id retrytype.ID, resolution Resolution[Reply], decidedAt time.Time,
+) error {
 	err := errors.Join(
 		CheckExternalCall(ctx),
 		require(resolution.State.Final(), "Resolution.State must be SUCCEEDED, FAILED or VOID"),
@@ -252,10 +267,12 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.I
 	if err := r.client.passGate(ctx); err != nil {
 		return err
 	}
-	return r.withRecord(id, func(id retrytype.ID) error { return r.resolve(ctx, id, resolution) })
+	return r.withRecord(id, func(id retrytype.ID) error { return r.resolve(ctx, id, resolution, decidedAt) })
 }
 
-func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.ID, resolution Resolution[Reply]) (err error) {
+func (r *Runner[Tx, In, Reply, Out]) resolve(
+	ctx context.Context, id retrytype.ID, resolution Resolution[Reply], decidedAt time.Time,
+) (err error) {
 	var f engine.Finding
 	switch resolution.State {
 	case retrytype.StateSucceeded:
@@ -271,7 +288,13 @@ func (r *Runner[Tx, In, Reply, Out]) resolve(ctx context.Context, id retrytype.I
 	if err != nil {
 		return err
 	}
-	return r.resolver.Resolve(ctx, id, f, resolution.Actor, resolution.Reason)
+	return r.resolver.Resolve(ctx, id, engine.Resolution{
+		Finding:   f,
+		By:        resolution.Actor,
+		Reason:    resolution.Reason,
+		DecidedAt: decidedAt,
+		Force:     resolution.Force,
+	})
 }
 
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its

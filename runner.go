@@ -100,6 +100,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.Tombstones = op.TombstoneRetention
 	r.records.KeyFormat = op.KeyFormat
 	r.records.Repeat = op.Repeat.rule
+	r.records.SearchLag = op.SearchLag
 	r.records.Version = op.Version
 	r.records.CheckRules = r.checkRules
 	r.records.AlwaysReview = r.isUndo
@@ -125,6 +126,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		RecoveryTimeout: op.Recovery.Timeout,
 		AlertAfter:      op.Recovery.AlertAfter,
 		Repeat:          op.Repeat.rule,
+		SearchLag:       op.SearchLag,
 		Inline:          c.control.IsInline(r.label),
 		StrongClaims:    c.config.Topology.StrongClaims,
 		CallContext:     c.tasks.CallContext,

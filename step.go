@@ -197,9 +197,7 @@ func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.
 			continue
 		}
 
-		// A search shows only the calls that began before this time.
-		searchable := c.config.Clock.Now().Add(-op.Timeout - engine.SearchLag)
-
+		searchedAt := c.config.Clock.Now()
 		f, err := op.Lookup(ctx, other)
 		switch {
 		case f.State == engine.Succeeded, f.Mismatch != "", !f.WaitUntil.IsZero():
@@ -213,7 +211,7 @@ func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.
 			return name, nil
 		case err != nil && !errors.Is(err, ErrNotFound):
 			return "", fmt.Errorf("lookup of step %q after lost commits: %w", name, err)
-		case c.control.Scheduler.Restore.Loss().MayHaveRun(searchable):
+		case searchedAt.Before(op.LostCallVisibleAt(at.StartedAt)):
 			tooEarly = fmt.Errorf("the database may have lost a call of step %q; waiting until a lookup would show it", name)
 		}
 	}

@@ -54,9 +54,8 @@ const (
 	NothingLost Kind = control.NothingLost
 
 	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN
-	// operation, and runs its Commit or Abort function. The outcomes FAILED and VOID are rejected
-	// if the provider may have been called again while this action was queued, because that call
-	// may have succeeded.
+	// operation, and runs its Commit or Abort function. It fails if the evidence is against
+	// it, or if it is too early to tell; see retryproof.Runner.Resolve.
 	Resolve Kind = control.Resolve
 
 	// Dismiss is the action that closes an operation's [Conflict] after an operator has reviewed
@@ -102,6 +101,10 @@ type Command struct {
 	// reference that is not 1 to 200 printable ASCII characters.
 	Reply json.RawMessage `json:"reply,omitempty"`
 
+	// Force carries out a Resolve or CallAgain although the provider's search is broken; see
+	// retryproof.Resolution.Force. The command must then have a single target.
+	Force bool `json:"force,omitempty"`
+
 	// Reason explains the command in the audit log. It is required, and at most 1,000 bytes.
 	Reason string `json:"reason"`
 
@@ -130,6 +133,10 @@ func (c Command) validate() error {
 			"FAILED, or VOID (the call never reached the external provider)")
 	case c.Kind != Resolve && c.Outcome != "":
 		return invalid("the outcome field applies only to resolve commands; omit it")
+	case c.Force && c.Kind != Resolve && c.Kind != CallAgain:
+		return invalid("only resolve and call-again can be forced")
+	case c.Force && len(c.Targets) > 1:
+		return invalid("a forced command has one target; check each operation at the provider")
 	case replied && len(c.Targets) > 1:
 		return invalid("a provider reply belongs to one operation; resolve them one at a time")
 	case replied && (len(c.Reply) > maxReply || !json.Valid(c.Reply)):
@@ -182,6 +189,7 @@ type Action struct {
 	Kind    Kind            `json:"kind"`
 	Target  string          `json:"target"`
 	Outcome retrytype.State `json:"outcome,omitempty"`
+	Forced  bool            `json:"forced,omitempty"`
 	Actor   string          `json:"actor"`
 	Reason  string          `json:"reason"`
 	At      time.Time       `json:"at"`
@@ -198,6 +206,7 @@ func actionOf(row *control.Action) Action {
 		Kind:    Kind(row.Kind),
 		Target:  row.Target,
 		Outcome: row.Outcome,
+		Forced:  row.Force,
 		Actor:   row.Actor,
 		Reason:  row.Reason,
 		At:      row.CreatedAt.UTC(),
@@ -237,6 +246,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 			Target:  target,
 			Outcome: c.Outcome,
 			Reply:   c.Reply,
+			Force:   c.Force,
 			Actor:   c.Actor,
 			Reason:  c.Reason,
 		}

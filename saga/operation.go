@@ -50,6 +50,7 @@ func defineOperation[T, S, Reply any](
 		Abort:         r.abort,
 		KeyFormat:     op.KeyFormat,
 		Repeat:        op.Repeat,
+		SearchLag:     op.SearchLag,
 		SendsOnce:     op.SendsOnce,
 		Reference:     op.Reference,
 		Timeout:       op.Timeout,

@@ -47,6 +47,7 @@ type Action struct {
 	Name      string // the name of the operation or subscription that the action concerns, or a Queue.ID
 	Target    string // as in admin.Command, but only the percent-encoded ID of a dead letter
 	Outcome   retrytype.State
+	Force     bool
 	Actor     string
 	Reason    string
 	CreatedAt time.Time
@@ -56,11 +57,6 @@ type Action struct {
 	Reply  []byte // the provider's reply (JSON) in a manual resolution; cleared when the action ends
 
 	service string
-
-	// seenTries is the target operation's attempt count (Guard.Tries) when this action was submitted.
-	// A different count later means that the provider may have been called again since the operator's
-	// decision.
-	seenTries int
 
 	// seen is the target operation when this action was submitted. It is not stored.
 	seen *engine.Guard
@@ -93,7 +89,7 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	store.Text(c, "outcome", &a.Outcome)
 	store.Text(c, "actor", &a.Actor)
 	store.Text(c, "reason", &a.Reason)
-	store.Int(c, "operation_attempts", &a.seenTries)
+	c.Bool("forced", &a.Force)
 	c.Time("created_at", &a.CreatedAt)
 
 	c.Changes()

@@ -110,7 +110,10 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 
 func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	note := s.note(a, "requested another call")
-	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note)
+	if a.Force {
+		note = s.note(a, "forced another call")
+	}
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force)
 	if err != nil {
 		return "", err
 	}

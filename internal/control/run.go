@@ -111,10 +111,6 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 			a.Target = string(g.ID)
 			a.Name = g.Name
 			a.seen = g
-			a.seenTries = g.Tries
-			if inFlight(g, a, a.CreatedAt) {
-				a.seenTries-- // the attempt in flight may call the provider after the operator's decision
-			}
 			return nil
 		}
 		if err != nil || a.Kind == Dismiss { // a conflict can be about a record that only the provider has
@@ -283,7 +279,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	case Retry, Cancel:
 		return s.steer(ctx, a)
 	case Resolve:
-		return s.resolve(ctx, a)
+		return s.Operation(a.Name).Resolve(ctx, a)
 	}
 
 	letter, err := url.PathUnescape(a.Target)
@@ -325,34 +321,6 @@ func (s *Service) steer(ctx context.Context, a *Action) error {
 		return s.running(a.Name).Retry(ctx, id)
 	}
 	return s.running(a.Name).Cancel(ctx, id, a.Actor, a.Reason)
-}
-
-// resolve executes a manual resolution. It rejects the outcomes FAILED and VOID if the external
-// call may have been repeated while the action was queued, because the operator's decision did not
-// take that call into account.
-func (s *Service) resolve(ctx context.Context, a *Action) error {
-	op := s.Operation(a.Name)
-	g, err := engine.FindGuard(ctx, s.DB, s.Name, retrytype.ID(a.Target))
-	if err != nil {
-		return err
-	}
-
-	unfinished := g != nil && !g.State.Final()
-	if unfinished && a.Outcome != engine.Succeeded {
-		repeatable := g.Repeat.Calls+g.Granted > 0 || g.MayBeCalled(a.CreatedAt.Add(-time.Minute))
-		attemptedSince := g.Tries != a.seenTries || inFlight(g, a, s.Clock.Now())
-		if repeatable && attemptedSince {
-			return errors.New("the provider may have been called again since this manual resolution was submitted; " +
-				"check the outcome at the provider and resubmit")
-		}
-	}
-	return op.Resolve(ctx, a)
-}
-
-// inFlight reports whether the operation g has an unexpired lease held by a request, by background
-// recovery, or by an operator other than the one who submitted the action a.
-func inFlight(g *engine.Guard, a *Action, now time.Time) bool {
-	return g.Owner != a.Actor && g.Until.After(now)
 }
 
 // erase continues an operator's request to erase one caller's stored data. It scans up to

@@ -86,9 +86,9 @@ type Operation struct {
 
 	// Lookup is nil if the operation has none. With it and the fields below, one step of a saga
 	// learns about another.
-	Lookup  func(context.Context, engine.Guard) (engine.Finding, error)
-	Timeout time.Duration // of its longest call
-	Local   bool          // it calls no provider
+	Lookup            func(context.Context, engine.Guard) (engine.Finding, error)
+	LostCallVisibleAt func(sagaBegan time.Time) time.Time
+	Local             bool // it calls no provider
 }
 
 // Register makes op available to operator actions under the given name.

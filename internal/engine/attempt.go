@@ -24,6 +24,9 @@ type Provider struct {
 	// MayHaveRun reports whether a record that was due at t may lack attempts. It performs no I/O.
 	MayHaveRun func(t time.Time) bool
 
+	// LossEnd returns the time from which records are complete again, or zero. It performs no I/O.
+	LossEnd func() time.Time
+
 	// UnsafeAfterLoss reports that g must not be repeated, because the database may have lost its
 	// end. It performs no I/O.
 	UnsafeAfterLoss func(g *Guard) bool
@@ -52,6 +55,9 @@ type Provider struct {
 
 	// Expired returns the failure of an operation that was not called before Guard.GiveUpAt.
 	Expired func() Finding
+
+	// NotReceived returns the failure of a request whose searches are settled.
+	NotReceived func() Finding
 
 	// Abort, if set, runs in the transaction that frees the key of an operation without an effect.
 	Abort Hook
@@ -95,6 +101,9 @@ type result struct {
 	contacted bool   // it has made a call or a lookup
 	unstarted bool   // it gives its claim back untouched
 	gated     bool   // the reason is that the database has to be checked
+
+	search             search // its lookup, if no call has followed that
+	unconfirmedFailure []byte // as in [Guard]
 }
 
 func (r *result) conclusive() bool { return r.err == nil && r.decisive() }
@@ -102,6 +111,12 @@ func (r *result) conclusive() bool { return r.err == nil && r.decisive() }
 // attempt takes a claimed record through the rest of an attempt. If the result cannot be stored
 // now, it returns an error and stores the result later.
 func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (result, stored, error) {
+	if g.counts(a.owner) {
+		e.calling.add(a)
+		defer e.calling.remove(a)
+		g.CallingUntil = time.Time{} // this attempt knows the fate of its own call
+	}
+
 	// A request's panic goes on to its server, after the record has been marked.
 	returned := false
 	defer func() {
@@ -160,7 +175,8 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	if g.State == Unknown && g.SavedReply == nil {
 		f, err := withoutPanic(func() (Finding, error) { return e.provider.Recall(ctx, g) })
 		if err != nil || f.State != "" {
-			return result{Finding: f, err: err}
+			// The step's own searches count only once those for its saga work.
+			return result{Finding: f, err: err, search: search{at: e.config.Clock.Now()}}
 		}
 	}
 
@@ -179,20 +195,36 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 		if a.request != nil {
 			return result{} // lookups are paced in the background
 		}
-		return e.lookUp(ctx, g, result{})
+		return e.searchOnly(ctx, g)
 
-	case g.Calls == 1: // the first call, since the count includes this attempt
-		r := e.send(ctx, a, g, call)
-		doubtfulFailure := r.State == Failed && r.MayBeResent
-		if doubtfulFailure && e.provider.Lookup != nil {
-			return e.confirmFailure(ctx, g, r)
-		}
-		return r
+	case g.Calls == 1: // the count includes this attempt
+		return e.sendFirst(ctx, a, g, call)
 
 	case g.deduplicated(g.Repeat, e.config.Clock.Now()):
 		return e.repeat(ctx, a, g, call)
 	}
 	return e.sendCopy(ctx, a, g, call)
+}
+
+// sendFirst makes the call of a record that has none in doubt.
+func (e *Engine) sendFirst(ctx context.Context, a *attempt, g Guard, call Call) result {
+	// An operator has reopened a failure. It may have been recorded by mistake, or been reversed since.
+	if g.Grant != "" {
+		found, mayCall := e.lookUpBeforeCall(ctx, g, g.Grant == GrantForced)
+		stillFailed := found.State == Failed || errors.Is(found.err, errPastFailure)
+		if !mayCall && !stillFailed {
+			return found
+		}
+	}
+
+	r := e.send(ctx, a, g, call)
+	switch {
+	case r.State != Failed, r.CoversEarlierCalls:
+		return r
+	case r.Resent, r.MayBeResent && e.provider.Lookup != nil:
+		return e.confirmFailure(ctx, g, r)
+	}
+	return r
 }
 
 // send makes the call, if there is still time for it.
@@ -202,7 +234,7 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	first := g.Calls == 1
 
 	// After the lease, another attempt may be calling, or an operator may have ended the operation.
-	if clock.TooLate(g.Until, began) {
+	if clock.TooLate(g.Until, began) || g.GivesUp(began) {
 		return result{unstarted: true}
 	}
 	if first && g.tooLateForFirstCall(began) {
@@ -241,6 +273,12 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	f, err := call(ctx, g, !first)
 	r := result{Finding: f, err: err, contacted: true, sent: !core.IsStated[*core.NoEffect](err)}
 	r.reason = reasonOf(f, err)
+
+	if err == nil || r.reason == ReasonWaiting {
+		e.failedCalls.Store(0)
+	} else if r.sent {
+		e.failedCalls.Add(1)
+	}
 
 	// Work that keeps failing says nothing about the provider, so only new work and last calls count.
 	switch {
@@ -292,23 +330,6 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, g Guard, call Call) res
 	return e.lookUp(ctx, g, r)
 }
 
-// SearchLag is how long after a call the provider may still be working on it, or its search may
-// not show it.
-const SearchLag = time.Minute
-
-// searchIsComplete reports whether a lookup must by now show every earlier call that the provider has
-// accepted. That may be a recent repetition, however old the first call is.
-func (g *Guard) searchIsComplete(now time.Time) bool {
-	if g.Reason == ReasonRepeatFailed {
-		return !g.RejectedSince.IsZero() && now.Sub(g.RejectedSince) > SearchLag
-	}
-
-	// Calls includes this attempt, so 2 means one earlier call. CreatedAt is the time of that call,
-	// unless its record was lost.
-	onlyFirstCall := g.Calls == 2 && g.Reason != ReasonLostCommits
-	return onlyFirstCall && now.Sub(g.CreatedAt) > g.Timeout+SearchLag
-}
-
 // confirmFailure checks the failure of a repeated call. It may be the replay of a decline, or only
 // mean that the provider objects to the repetition, as with a 409.
 func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) result {
@@ -322,11 +343,11 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 		return failure
 	case failure.Reference != "": // the provider has a record of the failed call
 		return failure
-	case !errors.Is(found.err, ErrNotAtProvider):
+	case !found.search.empty, failure.Resent:
 		return found
 	case g.Calls == 1: // nothing suggests an earlier send
 		return failure
-	case g.searchIsComplete(e.config.Clock.Now()):
+	case e.settled(&g, found.search):
 		return failure
 	}
 	return found
@@ -335,29 +356,32 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 func unconfirmedFailure(failure result) result {
 	err := fmt.Errorf("the provider rejected the repeated call (%s), "+
 		"and no lookup or Failure.Reference ties that to the first", failure.Summary)
-	return result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed}
+	r := result{err: err, sent: true, contacted: true, reason: ReasonRepeatFailed, unconfirmedFailure: failure.Save()}
+	if failure.Resent {
+		r.reason = ReasonResent
+	}
+	return r
 }
 
 // sendCopy makes a call that may take effect in addition to an earlier one, unless a lookup finds
-// that one. Repeat.Calls must allow the call, or an operator must have granted it with [CallAgain].
+// that one. Repeat.Calls must allow the call, or it must have a [Grant].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
 	granted := g.Calls <= g.Granted && !g.grantLapsed(e.config.Clock.Now())
 	if !granted && g.Calls > g.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}
 
-	searchedAt := e.config.Clock.Now()
-
-	// A search that fails might have found the call. An operator's request then stays open for the
-	// next attempt, as it does until the search would show a call that the database has lost.
-	found := e.lookUp(ctx, g, result{})
-	notFound := errors.Is(found.err, ErrNotAtProvider)
-	if found.contacted && !notFound {
+	forced := granted && g.Grant == GrantForced
+	found, mayCall := e.lookUpBeforeCall(ctx, g, forced)
+	if !mayCall {
 		return found
 	}
-	mayMissLostCall := notFound && e.provider.MayHaveRun(searchedAt.Add(-g.Timeout-SearchLag))
-	if granted && mayMissLostCall {
+	neverArrived := e.settled(&g, found.search)
+	if found.search.empty && !neverArrived && !forced { // commits were lost since the claim
 		return found
+	}
+	if granted && g.Grant == GrantSearch {
+		e.config.Logger.Info("calling again, because the provider has no record after Operation.SearchLag", "id", g.ID)
 	}
 
 	// The last allowed call must not be wasted on a provider that is down.
@@ -376,40 +400,10 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	// The provider may only object to a duplicate, unless it has no trace of the first call.
-	neverArrived := notFound && e.searchShowsFirstCall(&g, searchedAt)
-	if neverArrived && g.Repeat.Window == 0 {
+	if neverArrived && !r.Resent {
 		return r
 	}
 	return unconfirmedFailure(r)
-}
-
-// searchShowsFirstCall reports whether g has had one call before this attempt, which a lookup at the
-// given time would have found. A call that the database has lost may be as recent as that loss.
-func (e *Engine) searchShowsFirstCall(g *Guard, at time.Time) bool {
-	if g.Calls != 2 || g.providerHasIt() {
-		return false
-	}
-	searchable := at.Add(-g.Timeout - SearchLag)
-	return g.CreatedAt.Before(searchable) && !e.provider.MayHaveRun(searchable)
-}
-
-// lookUp adds the provider's search, if it has one, to what the attempt has learned so far.
-func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
-	if e.provider.Lookup == nil {
-		return r
-	}
-
-	f, err := withoutPanic(func() (Finding, error) { return e.provider.Lookup(ctx, g) })
-	switch {
-	case err == nil:
-	case r.err == nil:
-		err = fmt.Errorf("lookup: %w", err)
-	default:
-		err = fmt.Errorf("%w; lookup: %w", r.err, err)
-	}
-	r.Finding, r.err = f, err
-	r.contacted = true
-	return r
 }
 
 var errPanic = errors.New("panic")

@@ -49,11 +49,6 @@ func (g *Guard) withdraw(owner string) {
 	g.Calls--
 }
 
-// lastCallEnded reports whether the latest counted attempt is known to have stored its result.
-func (g *Guard) lastCallEnded() bool {
-	return g.ChangedBy != "" && strings.HasSuffix(g.callers, callerOf(g.ChangedBy))
-}
-
 // countsOnly reports whether no attempt but the given one can have called.
 func (g *Guard) countsOnly(owner string) bool { return g.Calls == 1 && g.counts(owner) }
 
@@ -80,39 +75,41 @@ type Grant string
 const (
 	GrantRepeat Grant = "repeat" // by an operator, for as long as the provider deduplicates
 	GrantCopy   Grant = "copy"   // by an operator who accepts a duplicate
+	GrantForced Grant = "forced" // the same, even if the provider's search does not work
+	GrantSearch Grant = "search" // by a settled search, if the operation declares its lag
 )
 
-// grantLapsed reports whether the granted call could now be a duplicate that the operator has not accepted.
+// grantLapsed reports whether the terms of an unused grant no longer hold.
 func (g *Guard) grantLapsed(now time.Time) bool {
-	return g.Grant == GrantRepeat && !g.deduplicated(g.Repeat, now)
+	if g.Grant == GrantRepeat {
+		return !g.deduplicated(g.Repeat, now)
+	}
+	return g.providerHasIt()
 }
 
-// providerHasIt reports whether the provider is known to have received a call, although the
-// operation has not finished.
-func (g *Guard) providerHasIt() bool {
-	return g.SavedState != "" || !g.WaitUntil.IsZero() || g.Reason == ReasonMismatch || g.API == APIRestore
+// GrantedByOperator returns the value up to which an operator has allowed Guard.Calls to grow.
+func (g *Guard) GrantedByOperator() int {
+	if g.Grant == GrantSearch {
+		return 0
+	}
+	return g.Granted
 }
 
-// repeatable reports whether r or an operator allows another call, now or later.
+// repeatable reports whether r or a [Grant] allows another call, now or later.
 func (g *Guard) repeatable(r Repeat, now time.Time) bool {
 	switch {
 	case g.SavedReply != nil, g.Halted: // the outcome is known, and only storing it has failed
 		return false
-	case g.Calls < g.Granted: // an operator has asked for another call
+	case g.GivesUp(now):
+		return false
+	case g.Calls < g.Granted && !g.grantLapsed(now):
 		return true
 	case g.Held:
 		return false
 	case g.deduplicated(r, now):
 		return true
 	}
-
-	// A copy is a new effect, so it is as unwelcome after GiveUpAt as a first call.
-	return g.Calls < r.Calls && !g.providerHasIt() && !g.GivesUp(now)
-}
-
-// MayBeCalled reports whether an attempt may yet call the provider for an unknown outcome.
-func (g *Guard) MayBeCalled(now time.Time) bool {
-	return g.repeatable(g.Repeat, now) || g.counts(g.Owner)
+	return g.Calls < r.Calls && !g.providerHasIt()
 }
 
 // claim decides whether the attempt that has just leased g may call the provider, and counts it if
@@ -125,21 +122,33 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		lost = true
 	}
 
+	// A call starts only during the lease. In the background it may outlast that, if no renewal succeeds.
+	callEnds := g.Until
+	if !byRequest {
+		callEnds = micro(callEnds.Add(e.callTimeout()))
+	}
+
 	firstDue := g.firstDue()
 	g.UpdatedAt, g.Age = micro(now), 0
 
 	if g.State == Scheduled { // the release that makes the first call sets the rules
-		g.Timeout, g.Repeat = e.config.Deadline, e.config.Repeat
+		g.Timeout = e.config.Deadline
+		g.Repeat = e.config.Repeat
+		g.SearchLag = e.config.SearchLag
 	}
 	if g.State == Scheduled && !lost {
 		// After GiveUpAt the record stays SCHEDULED, and the attempt fails it without a call.
 		if !g.tooLateForFirstCall(now) {
 			g.beginFirstCall(now)
+			g.CallingUntil = callEnds
 		}
 		return
 	}
 
-	if g.grantLapsed(now) {
+	if g.Calls < g.Granted && g.grantLapsed(now) {
+		g.revokeGrant()
+	}
+	if g.Grant == GrantSearch && !e.searchDecides(g) {
 		g.revokeGrant()
 	}
 
@@ -154,17 +163,22 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 	if interrupted {
 		g.Reason = ReasonInterrupted
 	}
-	if !g.lastCallEnded() {
-		// The provider may have accepted that call, so earlier rejections prove nothing.
-		g.RejectedSince = time.Time{}
+	if !g.CallingUntil.IsZero() { // an attempt has not reported what it did
+		g.addDoubt(g.CallingUntil)
+		g.CallingUntil = time.Time{}
 	}
+	g.addLostDoubt(e.lostUntil(g.CreatedAt, g.Timeout))
 	if !byRequest {
 		g.becomeUnknown()
 	}
 
 	g.Held = e.holds(*g, now)
+	if e.searchGrantsCall(g, now) {
+		g.grantCall(GrantSearch)
+	}
 	if e.callsNow(g, now, byRequest, interrupted) {
 		g.count(g.Owner)
+		g.CallingUntil = callEnds
 	}
 }
 
@@ -172,13 +186,23 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 func (e *Engine) callsNow(g *Guard, now time.Time, byRequest, interrupted bool) bool {
 	// An earlier release may not have sent the key, so the record's own rule counts too.
 	repeat := g.Repeat.and(e.config.Repeat)
+	granted := g.Calls < g.Granted
+	hasSearch := e.provider.Lookup != nil
 
 	switch {
 	case !g.repeatable(repeat, now):
 		return false
 	case e.config.Inline && !byRequest: // the call needs the client's request
 		return false
-	case g.Calls < g.Granted, g.deduplicated(repeat, now):
+	case granted && g.Grant == GrantRepeat, granted && g.Grant == GrantForced:
+		return true
+	case g.deduplicated(repeat, now):
+		// Each call that makes several sends starts the lag again, so its failure would never be confirmed.
+		confirmsFailure := g.Reason == ReasonResent && g.UnconfirmedFailure != nil && e.wouldSettle(g, now)
+		return !confirmsFailure
+	case hasSearch && g.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(g, now):
+		return false
+	case granted:
 		return true
 	case interrupted:
 		// After a database outage, the former owner is about to store its reply.

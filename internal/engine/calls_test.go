@@ -5,33 +5,34 @@ import (
 	"time"
 )
 
-func TestClaim_InterruptedRepeatMakesSearchIncomplete(t *testing.T) {
+func TestClaim_InterruptedRepeatRestartsSearchLag(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	repeat := Repeat{Window: 23 * time.Hour}
 	e := &Engine{config: Config{Repeat: repeat}}
 	e.provider.MayHaveRun = func(time.Time) bool { return false }
+	e.provider.LossEnd = func() time.Time { return time.Time{} }
 	e.provider.UnsafeAfterLoss = func(*Guard) bool { return false }
 
 	for _, interrupted := range []bool{false, true} {
 		g := Guard{
-			State:         Unknown,
-			Repeat:        repeat,
-			CreatedAt:     now.Add(-time.Hour),
-			Reason:        ReasonRepeatFailed,
-			RejectedSince: now.Add(-2 * SearchLag),
-			ChangedBy:     "rejected",
+			State:      Unknown,
+			Repeat:     repeat,
+			CreatedAt:  now.Add(-time.Hour),
+			Reason:     ReasonRepeatFailed,
+			EmptySince: now.Add(-2 * DefaultSearchLag),
 		}
 		g.count("first")
 		g.count("rejected")
 		if interrupted {
 			g.count("killed")
+			g.CallingUntil = now.Add(-time.Second)
 		}
 
 		g.Owner = "next"
 		e.claim(&g, now, false, false)
-		if complete := g.searchIsComplete(now); complete == interrupted {
-			t.Errorf("interrupted: %v, but the search is complete: %v", interrupted, complete)
+		if settled := e.settled(&g, search{at: now, empty: true}); settled == interrupted {
+			t.Errorf("interrupted: %v, but the search is settled: %v", interrupted, settled)
 		}
 	}
 }

@@ -39,6 +39,9 @@ type Config struct {
 
 	Repeat Repeat
 
+	// SearchLag is the lag that the operation declares, or zero.
+	SearchLag time.Duration
+
 	// Inline reports that the call needs the client's request, so that only a retry can repeat it.
 	Inline bool
 

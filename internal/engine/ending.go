@@ -25,6 +25,9 @@ type Ending struct {
 	SavedState retrytype.State
 	SavedReply []byte
 
+	UnconfirmedFailure []byte // if set, it replaces that of the [Guard]
+	search             search
+
 	// Plan returns when the changed record is due, and an alert or nil. It has no side effects.
 	Plan func(*Guard) (time.Time, *Evidence)
 }
@@ -46,10 +49,17 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
-	// Keep the time of the first of several rejections in a row; see [Guard.searchIsComplete].
-	alreadyRejected := guard.Reason == ReasonRepeatFailed && !guard.RejectedSince.IsZero()
-	if end.Reason == ReasonRepeatFailed && !alreadyRejected {
-		guard.RejectedSince = micro(c.now)
+	// A rejected repetition has added no effect, so it does not start the search lag again.
+	rejectedRepeat := end.Reason == ReasonRepeatFailed && guard.Calls > 1
+	if end.Sent && !rejectedRepeat {
+		guard.addDoubt(latest(guard.Until, c.now))
+	}
+	if end.UnconfirmedFailure != nil {
+		guard.UnconfirmedFailure = end.UnconfirmedFailure
+	}
+	if holdsLease {
+		guard.CallingUntil = time.Time{}
+		guard.addSearch(end.search)
 	}
 	if end.Sent || end.Reason == ReasonMismatch {
 		guard.Reason = end.Reason
@@ -57,9 +67,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	if !end.Sent {
 		guard.withdraw(by)
 	}
-	if !end.WaitUntil.IsZero() {
-		guard.WaitUntil = micro(end.WaitUntil)
-	}
+	guard.addWait(end.WaitUntil)
 	guard.saveReply(end.SavedState, end.SavedReply)
 
 	// The last attempt to withdraw from an inline call stays counted, which lets it free the key; see

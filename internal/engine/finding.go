@@ -25,6 +25,9 @@ type Finding struct {
 	// MayBeResent reports that a failure may be the response to a resend of the SDK.
 	MayBeResent bool
 
+	// Resent reports that the call was seen to make several sends, of which the failure covers only the last.
+	Resent bool
+
 	WaitUntil time.Time // if set, when the provider expects to have decided
 	Service   string    // if set, the service in another Region that must continue the operation
 
@@ -108,6 +111,10 @@ func (e *Engine) Report(
 ) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message
+	s.If = func(g *Guard) bool { return !g.mayBePastFailure(f) }
+	if !f.WaitUntil.IsZero() {
+		s.Learn = func(g *Guard) { g.addWait(f.WaitUntil) }
+	}
 
 	out, err := e.Transition(ctx, s)
 	if err != nil {

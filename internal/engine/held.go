@@ -27,7 +27,7 @@ func (g *Guard) withdrawLost() {
 // with the record as it would be if nothing was lost.
 func (e *Engine) holds(g Guard, now time.Time) bool {
 	g.Held = false
-	if g.Calls < g.Granted { // an operator has asked for the call
+	if g.Calls < g.Granted { // the grant has allowed for the loss
 		return false
 	}
 
@@ -93,7 +93,7 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 		r.Queue.Wake().Notify()
 		return false, err
 	}
-	if !g.Held {
+	if !g.Held || r.Engine.searchDecides(&g) { // it needs no operator
 		return true, nil
 	}
 

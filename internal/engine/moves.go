@@ -112,6 +112,8 @@ func (r Records) newGuard(b BeginParams) Guard {
 		g.Tenant = b.Tenant
 	}
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
+	g.SearchLag = r.SearchLag
+	g.Listed = b.API == APIRestore
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" { // from Start: the scheduler takes the first attempt
 		g.State = Scheduled
@@ -124,12 +126,14 @@ func (r Records) newGuard(b BeginParams) Guard {
 	g.State = Pending
 	g.Owner = b.Owner
 	g.Until = micro(b.Until)
+	g.CallingUntil = g.Until
 
 	// Count the earlier call whose record is missing. The provider's window began with that call.
 	if b.Called {
 		g.Calls = 1
 		g.Reason = ReasonLostCommits
 		g.CreatedAt = micro(b.CalledAt)
+		g.addDoubt(b.Until)
 	}
 	g.count(b.Owner)
 	return g
@@ -190,7 +194,8 @@ func (g *Guard) unclaim() {
 	g.State = Scheduled
 	g.Reason = ""
 	g.Held = false
-	g.revokeGrant()
+	g.Granted = 0
+	g.clearDoubt()
 
 	// The client of Do does not expect an effect, such as a charge, days later. So the first call gets
 	// the same deadline as a repeated one.
@@ -206,6 +211,7 @@ func (g *Guard) addLostCall(at time.Time) {
 	g.State = Unknown
 	g.Reason = ReasonLostCommits
 	g.Calls = 1
+	g.Listed = true
 	g.CreatedAt, g.Age = micro(at), 0
 	g.Release(at, at, nil)
 }
@@ -222,14 +228,21 @@ func (g *Guard) grantCall(grant Grant) {
 	g.Granted = g.Calls + 1
 	g.Grant = grant
 	g.Held = false
+	g.UnconfirmedFailure = nil
+	if grant == GrantSearch {
+		g.SearchGrants++
+	}
 }
 
 func (g *Guard) revokeGrant() { g.Granted, g.Grant = 0, "" }
 
 // reopen returns a failed record to the state SCHEDULED, at an operator's request.
-func (r *guardRow) reopen() {
+func (r *guardRow) reopen(grant Grant) {
 	g := &r.guard
 	g.State = Scheduled
+	g.Grant = grant
+	g.Calls = 0
+	g.WaitUntil = time.Time{}
 	g.Reference = ""
 	g.Result = nil
 	g.NeedsReview = false
@@ -254,10 +267,17 @@ func (g *Guard) move(s TransitionParams) {
 	g.Reference, g.Result = s.Reference, s.Result
 	g.Finish()
 
+	// The provider may show this failure for as long as it keeps the key.
+	mayBeReopened := s.To != Succeeded && g.API != APIDo
+	if mayBeReopened && g.Calls > 0 && !s.Unseen {
+		g.addPastFailure(s.Reference)
+	}
+
 	// A second success is no conflict if the application or an operator has accepted a copy.
-	acceptsCopies := g.Repeat.Calls > 0 || g.Granted > 0
-	mayHaveCopies := acceptsCopies && g.Calls != 1
-	if !mayHaveCopies || s.To != Succeeded {
+	acceptsCopies := g.Repeat.Calls > 0 || g.Grant == GrantCopy || g.Grant == GrantForced
+	mayHaveCopies := s.To == Succeeded && acceptsCopies && g.Calls != 1
+	mayHaveEffect := s.To != Succeeded && s.Unverified
+	if !mayHaveCopies && !mayHaveEffect {
 		g.Calls = 0
 	}
 
@@ -266,7 +286,8 @@ func (g *Guard) move(s TransitionParams) {
 	g.Trace = ""
 	g.callers = ""
 	g.Reason = ""
-	g.RejectedSince = time.Time{}
+	g.clearDoubt()
+	g.SearchLag = 0
 	g.Timeout = 0
 	g.Repeat = Repeat{}
 	g.revokeGrant()

@@ -46,24 +46,40 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 	case g.Input == nil:
 		return stateChanged("the operation's input is no longer stored",
 			"the application must start it with a new key")
-	case g.SavedState != "" || g.Halted:
+	case g.hasOutcome():
 		return stateChanged("the provider has replied, and only recording that fails",
 			"fix Operation.Commit or Abort")
 	case g.counts(g.Owner) && g.Leased(now, 0):
 		return retrytype.Reject(retrytype.CodeInProgress, "a call is in progress", nil)
+	case g.Contested && !g.deduplicated(g.Repeat, now):
+		return stateChanged("a conflict in the operation's audit trail shows that the provider may have acted",
+			"check the provider; if a call is still needed, the application must start it with a new key")
+	case g.State.Final(), !g.MayDuplicate(now):
+		return nil
+	}
+
+	// The attempt runs the lookup. This tool may lack the application's code, so it uses only the record.
+	facts := Facts{Lag: g.lag()}
+	if g.Effect(facts) == EffectAcknowledged {
+		return stateChanged("the provider has acknowledged the call", "record the outcome that it shows")
+	}
+	acceptsCopies := g.Repeat.Calls > 0
+	if !acceptsCopies && now.Before(g.VisibleAt(facts)) {
+		return tooEarly(recentCall, g.VisibleAt(facts), now)
 	}
 	return nil
 }
 
 // MayDuplicate reports whether another call could take effect in addition to an earlier one.
 func (g *Guard) MayDuplicate(now time.Time) bool {
-	return !g.State.Final() && g.Calls > 0 && !g.deduplicated(g.Repeat, now)
+	return g.State != Succeeded && g.Calls > 0 && !g.deduplicated(g.Repeat, now)
 }
 
 // CallAgain has the call of an unknown or failed operation made once more, with the same key. It
 // adds action to the audit trail, and does nothing if that has it already. It reports whether the
-// call may be a duplicate. seen is the record when the action was submitted.
-func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, action *Evidence) (bool, error) {
+// call may be a duplicate. seen is the record when the action was submitted. force has the call
+// made even if the provider's search fails.
+func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, action *Evidence, force bool) (bool, error) {
 	return act(ctx, db, service, "operation.again", seen, action, func(row *guardRow) (bool, error) {
 		g, now := &row.guard, action.At
 		if err := g.CheckCallAgain(now); err != nil {
@@ -71,11 +87,16 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 		}
 		mayDuplicate := g.MayDuplicate(now)
 
+		grant := GrantCopy
+		if force {
+			grant = GrantForced
+		}
+
 		switch {
 		case g.State == Failed:
-			row.reopen()
+			row.reopen(grant)
 		case mayDuplicate:
-			g.grantCall(GrantCopy)
+			g.grantCall(grant)
 		default:
 			g.grantCall(GrantRepeat)
 		}

@@ -138,12 +138,19 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	params.Complete = e.completion(a)
 
 	// An outcome without a source is not from the provider: the operation has expired before its
-	// first call. That is true only while no other attempt has begun.
-	expired := r.Source == ""
-	if expired {
+	// first call, or its searches are settled. That is true only while no other attempt has begun.
+	if r.Source == "" {
 		params.From = []retrytype.State{Scheduled}
 		params.Fenced = true
 		params.Evidence = nil
+		params.Note = nil
+	}
+	if last := r.search; r.Source == "" && last.empty {
+		params.From = []retrytype.State{Unknown}
+		params.If = func(g *Guard) bool { return e.settled(g, last) }
+		params.Unseen = true
+		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner,
+			"the provider's search was empty for a whole search lag", params.Now)
 	}
 
 	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
@@ -201,9 +208,8 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause error) (stored, error) {
 	failed := *r
 	failed.err = cause
-	expired := r.Source == ""
-	if expired {
-		failed.Finding = Finding{} // the next attempt finds it expired again
+	if r.Source == "" {
+		failed.Finding = Finding{} // it is not a reply, and the next attempt infers it again
 	}
 
 	halted := errors.Is(cause, core.ErrEnded)
@@ -235,6 +241,9 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 		WaitUntil:   r.WaitUntil,
 		Service:     r.Service,
 		Unconfirmed: a.unconfirmed,
+
+		UnconfirmedFailure: r.unconfirmedFailure,
+		search:             r.search,
 	}
 	if r.Mismatch != "" {
 		end.Cause, end.Reason = errors.New(r.Mismatch), ReasonMismatch
@@ -313,7 +322,6 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 		return scheduler.Never
 	}
 
-	hasCopiesLeft := g.State == Unknown && g.Calls < g.Repeat.Calls
 	pause := retryPause.After(g.Tries)
 	switch {
 	case a.request != nil: // a client wants the outcome, so recovery starts immediately
@@ -324,11 +332,15 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 		pause = min(pause, recheckPause)
 	case r.err == nil && !r.contacted: // it was not allowed to call yet, and nothing has failed
 		pause = recheckPause
-	case hasCopiesLeft && errors.Is(r.err, ErrNotAtProvider):
-		// The lookup has found nothing, so the remaining call should follow soon after it is allowed.
-		pause = min(pause, recheckPause)
+	case r.sent && e.provider.Lookup != nil && !g.deduplicated(g.Repeat, now): // only a lookup can follow
+		pause = retryPause.Min
 	}
 	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
+	if r.search.empty && e.awaitsSettledSearch(g, now) {
+		// Search again when that would settle, and back off from that time on.
+		untilSettled := g.settlesAt(e.facts(g, r.search)).Sub(now)
+		pause = min(pause, max(untilSettled.Abs(), time.Second))
+	}
 	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))
 	}
@@ -372,6 +384,8 @@ func (e *Engine) alertFor(g *Guard, a *attempt, r *result, next time.Time) *Evid
 	case g.State == Scheduled, g.Waiting(r.at), r.unstarted:
 		return nil
 	case g.Held, g.Halted, r.Mismatch != "": // these have alerts of their own
+		return nil
+	case r.search.empty && !r.sent && e.awaitsSettledSearch(g, r.at): // it needs only time
 		return nil
 	case next.Equal(scheduler.Never):
 		return alert("", g.Explain())

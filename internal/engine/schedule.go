@@ -109,9 +109,15 @@ func (c *change) checkUncalled(lostBefore time.Time) error {
 		return errOtherRegion
 	case c.row.guard.State != Scheduled:
 		return errAttempted
-	case c.row.guard.firstDue().Before(lostBefore):
-		// The row says SCHEDULED, but it was already due when the database lost commits. The record of
-		// its call may be among them.
+	}
+
+	// The row says SCHEDULED, but if it was already due when the database lost commits, the record of
+	// its call may be among them.
+	var facts Facts
+	if c.row.guard.firstDue().Before(lostBefore) {
+		facts.LostUntil = lostBefore
+	}
+	if c.row.guard.Effect(facts) != EffectNone {
 		return errAttempted
 	}
 	return nil

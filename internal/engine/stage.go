@@ -21,8 +21,8 @@ const (
 // Stage returns the one list in which operators find the record.
 func (g *Guard) Stage(now time.Time) scheduler.State {
 	calling := g.counts(g.Owner) && g.Leased(now, 0)
-	callingForOperator := calling && g.Calls == g.Granted // see [CallAgain]
-	awaitsCall := g.State == Scheduled || g.Calls < g.Granted && g.repeatable(g.Repeat, now)
+	callingForOperator := calling && g.Calls == g.GrantedByOperator() // see [CallAgain]
+	awaitsCall := g.State == Scheduled || g.Calls < g.GrantedByOperator() && g.repeatable(g.Repeat, now)
 
 	switch {
 	case g.NeedsReview:

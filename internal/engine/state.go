@@ -104,6 +104,7 @@ type Guard struct {
 	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	Repeat       Repeat        // as configured for the first attempt
+	SearchLag    time.Duration // as declared for the first attempt, or zero
 	KeyFormat    retrytype.KeyFormat
 
 	// API is what has written the record. Version and Prepared describe the release that did: its
@@ -124,11 +125,12 @@ type Guard struct {
 	scheduler.Item
 
 	// Calls is the number of calls that may have had an effect, and callers names the latest of their
-	// attempts; see calls.go. Once the state is final, it is kept only if there may be copies.
+	// attempts; see calls.go. Once the state is final, it is kept only if there may be copies, or if
+	// no evidence has confirmed that the calls had no effect.
 	Calls   int
 	callers string
 
-	// Granted is the value up to which an operator has allowed Calls to grow, and Grant on what terms.
+	// Granted is the value up to which Calls may grow whatever Repeat says, and Grant on what terms.
 	Granted int
 	Grant   Grant
 
@@ -138,9 +140,25 @@ type Guard struct {
 	// Reason is why the outcome is unknown.
 	Reason Reason
 
-	// RejectedSince is when the provider began to reject repeated calls. It applies only while Reason
-	// is [ReasonRepeatFailed].
-	RejectedSince time.Time
+	// SearchGrants counts the calls that settled searches have allowed.
+	SearchGrants int
+
+	// CallingUntil is when the call of the latest counted attempt must have ended, until that attempt
+	// reports. DoubtUntil is when the last other call has ended that may have taken effect.
+	CallingUntil, DoubtUntil time.Time
+
+	// EmptySince is when the first of the searches began that have all been empty since that call.
+	EmptySince time.Time
+
+	// UnconfirmedFailure is the provider's rejection of a repeated call, encoded like SavedReply. It
+	// becomes the outcome once the searches are settled.
+	UnconfirmedFailure []byte
+
+	// Listed is set if the check after a restore has found the call at the provider.
+	Listed bool
+
+	// pastFailures has a line for each time that the record has failed; see [Guard.mayBePastFailure].
+	pastFailures string
 
 	// Held is set if an UNKNOWN operation would be called, had the database not possibly lost commits.
 	Held bool
@@ -153,7 +171,7 @@ type Guard struct {
 	Aborted, Redacted bool
 
 	StartAt  time.Time // the time that the application has asked for, if any
-	GiveUpAt time.Time // if set, a SCHEDULED operation fails instead of starting after this time
+	GiveUpAt time.Time // if set, no call starts after this time
 
 	// FirstCallBy, if set, is when a request of Do expires that was left to the scheduler without a call.
 	FirstCallBy time.Time

@@ -139,6 +139,15 @@ type TransitionParams struct {
 	Fenced bool   // require By to hold the lease
 	Now    time.Time
 
+	// If, if set, is a further condition on the stored record.
+	If func(*Guard) bool
+
+	// Learn, if set, adds evidence to a record that is in doubt, and leaves its state and lease alone.
+	Learn func(*Guard)
+
+	// Unseen reports that To rests on a settled search, and Unverified that no evidence confirms it.
+	Unseen, Unverified bool
+
 	// End, if set, ends the attempt By without an outcome. From is then empty.
 	End *Ending
 
@@ -176,6 +185,9 @@ type TransitionParams struct {
 // must hold g's lease.
 func (s *TransitionParams) Moves(g *Guard) bool {
 	if !slices.Contains(s.From, g.State) || !canMove(g.State, s.To) {
+		return false
+	}
+	if s.If != nil && !s.If(g) {
 		return false
 	}
 

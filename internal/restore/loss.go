@@ -241,3 +241,6 @@ func (g *Gate) LostBefore(ctx context.Context, db store.DB) (time.Time, error) {
 	}
 	return row.restoredAt, nil
 }
+
+// LossEnd returns the time from which records are complete again, or zero. It performs no I/O.
+func (g *Gate) LossEnd() time.Time { return g.Loss().end() }

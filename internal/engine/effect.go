@@ -1,0 +1,150 @@
+package engine
+
+// This file answers one question: may a record's calls have taken effect? Recovery, Cancel, sagas and
+// operator actions all use [Guard.Effect], so none of them trusts a search sooner than another.
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// DefaultSearchLag is the search lag of an operation that declares none.
+const DefaultSearchLag = time.Minute
+
+// Effect is what the evidence shows about the calls of an unfinished record.
+type Effect string
+
+// The values of [Effect].
+const (
+	EffectNone         Effect = "none"         // no call was made, or each was refused
+	EffectPossible     Effect = "possible"     // a call may have taken effect, or still may
+	EffectUnseen       Effect = "unseen"       // searches have been empty for a whole lag: they are settled
+	EffectAcknowledged Effect = "acknowledged" // the provider has a call, whatever its search shows
+)
+
+// Facts are what a process knows about a record, besides the record itself.
+type Facts struct {
+	// EmptyAt is when the search began that has just found nothing. It is zero without such a search.
+	EmptyAt time.Time
+
+	// Lag is how long after a call the provider may still act on it, or its search may not show it.
+	Lag time.Duration
+
+	// LostUntil is when the last call has ended that the database may have lost. It is zero if the
+	// record is newer than every loss of commits.
+	LostUntil time.Time
+
+	// Running reports that this process is still making an earlier call, which ignores its timeout.
+	Running bool
+}
+
+// Effect returns what the evidence shows about the calls of g. It has no side effects.
+func (g *Guard) Effect(facts Facts) Effect {
+	switch {
+	case g.providerHasIt():
+		return EffectAcknowledged
+	case g.Calls == 0 && facts.LostUntil.IsZero():
+		return EffectNone
+	case facts.Running:
+		return EffectPossible
+	case facts.EmptyAt.IsZero(), g.EmptySince.IsZero():
+		return EffectPossible
+	case facts.LostUntil.After(g.DoubtUntil): // the stored searches are from before the loss
+		return EffectPossible
+	case facts.EmptyAt.Before(g.settlesAt(facts)):
+		return EffectPossible
+	}
+	return EffectUnseen
+}
+
+// providerHasIt reports whether the provider is known to have received a call, although the
+// operation has not finished. A conflict counts even after an operator has dismissed it.
+func (g *Guard) providerHasIt() bool {
+	replied := g.SavedState != "" || !g.WaitUntil.IsZero()
+	return replied || g.Listed || g.Contested
+}
+
+// VisibleAt returns when every doubtful call of g must be visible at the provider. Before that, neither
+// a search nor an operator can know that there is none.
+func (g *Guard) VisibleAt(facts Facts) time.Time {
+	return latest(g.CreatedAt, g.DoubtUntil, g.CallingUntil, facts.LostUntil).Add(facts.Lag)
+}
+
+// settlesAt returns when an empty search is settled, if the searches until then are empty too.
+func (g *Guard) settlesAt(facts Facts) time.Time {
+	return latest(g.VisibleAt(facts), g.EmptySince.Add(facts.Lag))
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+
+// lag returns the search lag that was in force for the first call of g.
+func (g *Guard) lag() time.Duration { return cmp.Or(g.SearchLag, DefaultSearchLag) }
+
+// addDoubt records a call that may have taken effect, and was running until the given time. What
+// was learned before that call says nothing about it.
+func (g *Guard) addDoubt(until time.Time) {
+	g.DoubtUntil = latest(g.DoubtUntil, micro(until))
+	g.EmptySince = time.Time{}
+	g.UnconfirmedFailure = nil
+}
+
+// addLostDoubt is addDoubt for Facts.LostUntil. It does nothing if g allows for that loss already.
+func (g *Guard) addLostDoubt(lostUntil time.Time) {
+	if lostUntil.After(g.DoubtUntil) {
+		g.addDoubt(lostUntil)
+	}
+}
+
+// clearDoubt drops the evidence on calls whose outcome no longer needs any.
+func (g *Guard) clearDoubt() {
+	g.CallingUntil = time.Time{}
+	g.DoubtUntil = time.Time{}
+	g.EmptySince = time.Time{}
+	g.UnconfirmedFailure = nil
+	g.Listed = false
+}
+
+// A search is one lookup at the provider. The zero value means that there was none.
+type search struct {
+	at    time.Time // when it began
+	empty bool      // it has worked, and found nothing
+}
+
+// addSearch extends the series of empty searches, or ends it. A provider that is recovering from an
+// outage may have a stale index, so the lag starts again after a failure.
+func (g *Guard) addSearch(s search) {
+	switch {
+	case s.at.IsZero():
+	case !s.empty:
+		g.EmptySince = time.Time{}
+	case g.EmptySince.IsZero():
+		g.EmptySince = micro(s.at)
+	}
+}
+
+// noReference stands in Guard.pastFailures for a failure that had no reference.
+const noReference = "-"
+
+// addPastFailure keeps the reference of a failure, in case an operator has the call made again.
+func (g *Guard) addPastFailure(reference string) {
+	g.pastFailures += cmp.Or(reference, noReference) + "\n"
+}
+
+// mayBePastFailure reports whether f, from a search or a webhook, may be about a call that had failed
+// before an operator requested the current one. All of them have the same key.
+func (g *Guard) mayBePastFailure(f Finding) bool {
+	if f.State != Failed || g.pastFailures == "" {
+		return false
+	}
+	past := strings.Split(g.pastFailures, "\n")
+	return f.Reference == "" || slices.Contains(past, f.Reference) || slices.Contains(past, noReference)
+}
+
+// addWait records that the provider has the call, and expects to decide by the given time, if that is set.
+func (g *Guard) addWait(until time.Time) {
+	if !until.IsZero() {
+		g.WaitUntil = micro(until)
+	}
+}

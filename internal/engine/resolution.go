@@ -1,0 +1,261 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Resolution is an operator's decision on an unknown outcome.
+type Resolution struct {
+	Finding
+	By, Reason string
+
+	// DecidedAt is when the operator submitted it. They cannot have known of anything later.
+	DecidedAt time.Time
+
+	// Force accepts it although the provider's search cannot confirm it.
+	Force bool
+}
+
+// Resolve checks an operator's decision against the evidence, and records it. The operation must be
+// UNKNOWN, or PENDING with an expired lease. Repeating the decision is not an error.
+func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Resolution) error {
+	e := r.Engine
+	g, err := r.Records.Find(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case g == nil:
+		return ErrNotFound
+	case g.State.Final():
+		return resolution.checkApplied(g)
+	case g.State == Scheduled && resolution.State == Void:
+		return r.Cancel(ctx, r.Records, id, resolution.By, resolution.Reason)
+	case g.State == Scheduled:
+		return notUnknown(g)
+	case g.State == Pending && g.Leased(e.config.Clock.Now(), e.config.Margin):
+		return notUnknown(g)
+	}
+
+	found, err := r.searchForOperator(ctx, g)
+	if err != nil {
+		return err
+	}
+	if err := e.checkResolution(g, resolution, found); err != nil {
+		return err
+	}
+	if err := r.leaseFor(ctx, id, resolution.By, false); err != nil {
+		return err
+	}
+
+	out, err := e.Transition(ctx, e.resolutionParams(g, resolution, found))
+	if err != nil {
+		return err
+	}
+	if out.Guard != nil && out.Guard.State == Unknown { // there is new evidence
+		return stateChanged("the operation has changed during this action", "check it again")
+	}
+	if !out.Moved {
+		return resolution.checkApplied(out.Guard)
+	}
+
+	e.observe(ObservedResolved, id)
+	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
+	return nil
+}
+
+// checkApplied returns an error unless this resolution is what has ended g.
+func (r Resolution) checkApplied(g *Guard) error {
+	if g == nil || g.ChangedBy != r.By || g.State != r.State {
+		return notUnknown(g)
+	}
+	if r.Reference != "" && r.Reference != g.Reference {
+		message := fmt.Sprintf("the operation is already %s with reference %q; nothing was changed", g.State, g.Reference)
+		return stateChanged(message, "")
+	}
+	return nil
+}
+
+// searchForOperator runs the operation's lookup, if that can add anything, and updates g. The search
+// is stored, so that it can settle even while recovery is paused.
+func (r *Resolver) searchForOperator(ctx context.Context, g *Guard) (result, error) {
+	e := r.Engine
+	if _, err := r.Queue.Restore.ReadLoss(ctx); err != nil {
+		return result{}, err
+	}
+	if e.provider.Lookup == nil || g.hasOutcome() {
+		return result{}, nil
+	}
+
+	// As in recovery, the lookup gets none of the caller's values.
+	timed, cancel := e.config.Clock.WithTimeout(context.Background(), e.callTimeout())
+	defer cancel()
+	found := e.lookUp(timed, *g, result{})
+
+	lostUntil := e.lostUntil(g.CreatedAt, g.Timeout)
+	learn := func(g *Guard) {
+		g.addLostDoubt(lostUntil)
+		g.addSearch(found.search)
+		g.addWait(found.WaitUntil)
+	}
+	learn(g)
+
+	now := e.config.Clock.Now()
+	params := TransitionParams{ID: g.ID, Now: now, Learn: learn, Note: found.conflict("lookup", now)}
+	if _, err := e.Transition(ctx, params); err != nil {
+		return result{}, DatabaseFailed(err)
+	}
+	return found, nil
+}
+
+// hasOutcome reports whether the provider has replied, and only recording that has failed.
+func (g *Guard) hasOutcome() bool { return g.SavedState != "" || g.Halted }
+
+// resolutionParams returns the transition that applies an accepted resolution to g.
+func (e *Engine) resolutionParams(g *Guard, resolution Resolution, found result) TransitionParams {
+	now := e.config.Clock.Now()
+	finding := resolution.Finding
+	if found.conclusive() { // the two agree, and the provider's details have no typing errors
+		finding = found.Finding
+	}
+
+	reason := resolution.Reason
+	if resolution.Force {
+		reason = "forced: " + reason
+	}
+
+	params := finding.transition(g.ID, resolution.By, now)
+	params.From = []retrytype.State{Unknown}
+	params.Manual = true
+	params.Evidence = NewEvidence(EvidenceResolution, "", resolution.By, reason, now)
+	params.Unseen = e.settled(g, found.search)
+	params.Unverified = !params.Unseen && !found.conclusive() && g.SavedState != Failed
+
+	// A call or a webhook may have come since the check.
+	params.If = func(g *Guard) bool { return e.checkResolution(g, resolution, found) == nil }
+
+	// An operator may overrule a success that the provider has reported, but that opens a conflict.
+	params.Note = func(g *Guard) *Evidence {
+		if !params.Moves(g) || !g.savedSuccessRefutes(finding.State) {
+			return nil
+		}
+		return finding.conflict(resolution.By, now)(g)
+	}
+	return params
+}
+
+const forceHint = "if you have checked at the provider and its search is broken, force the action"
+
+// checkResolution returns the evidence against a resolution of g, or nil. found is the result of the
+// search that was made for it, if any. It performs no I/O.
+func (e *Engine) checkResolution(g *Guard, resolution Resolution, found result) error {
+	switch {
+	case g.hasOutcome():
+		return resolution.checkAgainstSaved(g)
+	case e.provider.RolledBack != nil: // there is no provider
+		return nil
+	case found.conclusive():
+		return resolution.checkAgainstOutcome(found.Finding)
+	case !found.WaitUntil.IsZero():
+		return stateChanged("the provider has the call, and has not decided yet",
+			"wait for its outcome, or cancel it at the provider")
+	case resolution.DecidedAt.Add(e.config.Margin).Before(g.CreatedAt):
+		return stateChanged("the call was made after this action was submitted", "check the provider again")
+	case resolution.State == Succeeded:
+		return e.checkSuccess(g, resolution, found)
+	}
+	return e.checkNoEffect(g, resolution, found)
+}
+
+func (r Resolution) checkAgainstSaved(g *Guard) error {
+	if g.SavedState == Succeeded && r.State == Void {
+		return errVoidAfterSuccess
+	}
+	if g.SavedState == Failed && r.State == Succeeded {
+		return stateChanged("the provider has reported a failure, and only Operation.Abort is failing",
+			"fix Operation.Abort")
+	}
+	return nil
+}
+
+var errVoidAfterSuccess = stateChanged(
+	"cannot void the operation: the provider has reported a success, and only Operation.Commit is failing",
+	"fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED")
+
+func (r Resolution) checkAgainstOutcome(found Finding) error {
+	otherReference := r.Reference != "" && found.Reference != "" && r.Reference != found.Reference
+	if r.State != found.State || otherReference {
+		return stateChanged("the provider's "+found.String(), "retry the operation, which records that outcome")
+	}
+	return nil
+}
+
+// checkSuccess checks the resolution SUCCEEDED when no search has found the outcome.
+func (e *Engine) checkSuccess(g *Guard, resolution Resolution, found result) error {
+	facts := e.facts(g, found.search)
+	switch {
+	case e.provider.Lookup == nil, resolution.Force:
+		return nil
+	case found.Mismatch != "": // only an operator can accept a record that differs
+		return nil
+	case !found.search.empty:
+		return searchFailed(found)
+	case g.Effect(facts) == EffectPossible:
+		return tooEarly("the provider's search does not show the call yet", g.settlesAt(facts), e.config.Clock.Now())
+	}
+	return stateChanged("the provider's search has no record of the call", forceHint)
+}
+
+// checkNoEffect checks the resolutions FAILED and VOID when no search has found the outcome.
+func (e *Engine) checkNoEffect(g *Guard, resolution Resolution, found result) error {
+	now := e.config.Clock.Now()
+	facts := e.facts(g, found.search)
+	effect := g.Effect(facts)
+	hasSearch := e.provider.Lookup != nil
+
+	switch {
+	case resolution.DecidedAt.Before(g.VisibleAt(facts)):
+		return tooEarly(recentCall, g.settlesAt(facts), now)
+	case resolution.Force:
+		return nil
+
+	case e.calling.byOther(g.ID, resolution.By):
+		return tooEarly("a call is still running", now.Add(facts.Lag), now)
+	case g.Contested, found.Mismatch != "":
+		return stateChanged("the operation has had a conflict, so the provider may have acted",
+			"settle it at the provider, then force the action")
+	case hasSearch && !found.search.empty:
+		return searchFailed(found)
+	case hasSearch && effect == EffectAcknowledged:
+		return stateChanged("the provider has acknowledged the call, although its search does not show it", forceHint)
+	case hasSearch && effect != EffectUnseen:
+		return tooEarly("the provider's search has not been empty for long enough", g.settlesAt(facts), now)
+
+	case now.Before(g.WaitUntil):
+		return tooEarly("the provider has the call, and has not decided yet", g.WaitUntil, now)
+	case effect == EffectAcknowledged && resolution.State == Void:
+		return stateChanged("the provider has acknowledged the call", "record the outcome that it shows")
+	}
+	return nil
+}
+
+const recentCall = "the last call may still take effect, or not be visible yet"
+
+func searchFailed(found result) error {
+	return stateChanged("the provider's search cannot confirm this ("+found.err.Error()+")", "try again later; "+forceHint)
+}
+
+// tooEarly returns the error for an action that the evidence may allow at the given time.
+func tooEarly(problem string, at, now time.Time) error {
+	wait := max(at.Sub(now), 0).Truncate(time.Second) + time.Second
+	return &retrytype.Error{
+		Outcome:    retrytype.NotDone,
+		Code:       retrytype.CodeStateChanged,
+		Message:    problem,
+		Hint:       fmt.Sprintf("check the provider again in %v, at %s", wait, now.Add(wait).UTC().Format(time.RFC3339)),
+		RetryAfter: wait,
+	}
+}

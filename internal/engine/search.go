@@ -1,0 +1,215 @@
+package engine
+
+// This file holds the lookups of an attempt, and what follows once they are settled.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+var errPastFailure = errors.New("the provider shows a failure that may be from before the call was made again")
+
+// lookUp adds the provider's search, if it has one, to what the attempt has learned so far.
+func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
+	if e.provider.Lookup == nil {
+		return r
+	}
+
+	began := e.config.Clock.Now()
+	f, err := withoutPanic(func() (Finding, error) { return e.provider.Lookup(ctx, g) })
+
+	// Such a search does not count as empty either: one that returns its first match hides the new call.
+	if g.mayBePastFailure(f) {
+		f, err = Finding{}, errPastFailure
+	}
+	r.search = search{at: began, empty: errors.Is(err, ErrNotAtProvider)}
+
+	switch {
+	case err == nil:
+	case r.err == nil:
+		err = fmt.Errorf("lookup: %w", err)
+	default:
+		err = fmt.Errorf("%w; lookup: %w", r.err, err)
+	}
+	r.Finding, r.err = f, err
+	r.contacted = true
+	return r
+}
+
+// forcedLookupTimeout keeps a search that hangs from using up the lease of a forced call.
+const forcedLookupTimeout = 5 * time.Second
+
+// lookUpBeforeCall searches for an earlier call, and reports whether the result permits another. A
+// search that fails might have found one, so only an operator can overrule that.
+func (e *Engine) lookUpBeforeCall(ctx context.Context, g Guard, forced bool) (_ result, mayCall bool) {
+	if e.provider.Lookup == nil {
+		return result{}, true
+	}
+	if !forced {
+		found := e.lookUp(ctx, g, result{})
+		return found, found.search.empty
+	}
+
+	ctx, cancel := e.config.Clock.WithTimeout(ctx, min(forcedLookupTimeout, e.config.RecoveryTimeout/4))
+	defer cancel()
+	found := e.lookUp(ctx, g, result{})
+	return found, found.err != nil && found.WaitUntil.IsZero()
+}
+
+// searchOnly is an attempt that may not call. It ends the operation if its search finds the outcome, or
+// is settled and no call can follow.
+func (e *Engine) searchOnly(ctx context.Context, g Guard) result {
+	r := e.lookUp(ctx, g, result{})
+	if !e.settled(&g, r.search) {
+		return r
+	}
+
+	now := e.config.Clock.Now()
+	switch {
+	case g.UnconfirmedFailure != nil:
+		r.Finding, r.err = e.provider.Saved(g.UnconfirmedFailure)
+		r.Source = ""
+	case !e.searchDecides(&g):
+	case g.GivesUp(now):
+		r.Finding, r.err = e.provider.Expired(), nil
+	case g.API == APIDo && !g.repeatable(g.Repeat.and(e.config.Repeat), now):
+		// The client may have moved on, so it gets a failure instead of a late effect.
+		r.Finding, r.err = e.provider.NotReceived(), nil
+	}
+	return r
+}
+
+// facts returns what this process knows about g after the search s.
+func (e *Engine) facts(g *Guard, s search) Facts {
+	facts := Facts{
+		Lag:       max(g.lag(), e.lag()) + e.config.Margin,
+		LostUntil: e.lostUntil(g.CreatedAt, g.Timeout),
+		Running:   e.calling.byOther(g.ID, g.Owner),
+	}
+	if s.empty {
+		facts.EmptyAt = s.at
+	}
+	return facts
+}
+
+func (e *Engine) lag() time.Duration { return cmp.Or(e.config.SearchLag, DefaultSearchLag) }
+
+// callTimeout returns the longest time that this release gives one call.
+func (e *Engine) callTimeout() time.Duration {
+	return max(e.config.Deadline, e.config.RecoveryTimeout/2)
+}
+
+// lostUntil returns Facts.LostUntil for work that began at the given time, with the given timeout.
+func (e *Engine) lostUntil(began time.Time, timeout time.Duration) time.Time {
+	end := e.provider.LossEnd()
+	if !began.Before(end) {
+		return time.Time{}
+	}
+	return micro(end.Add(max(timeout, e.callTimeout())))
+}
+
+// LostCallVisibleAt returns when a search must show a call whose whole record the database has lost.
+// began is when its saga started.
+func (e *Engine) LostCallVisibleAt(began time.Time) time.Time {
+	lost := Guard{CreatedAt: began, SearchLag: e.config.SearchLag}
+	return lost.VisibleAt(e.facts(&lost, search{}))
+}
+
+// settled reports whether s is an empty search that is settled.
+func (e *Engine) settled(g *Guard, s search) bool { return g.Effect(e.facts(g, s)) == EffectUnseen }
+
+// wouldSettle reports whether one more empty search, beginning now, would be settled.
+func (e *Engine) wouldSettle(g *Guard, now time.Time) bool {
+	return e.provider.Lookup != nil && e.settled(g, search{at: now, empty: true})
+}
+
+// searchDecides reports whether a settled search ends the doubt about g without an operator.
+func (e *Engine) searchDecides(g *Guard) bool {
+	// A release that declared no lag may not have sent the reference that Lookup searches for.
+	if g.SearchLag == 0 || e.config.SearchLag == 0 {
+		return false
+	}
+
+	sagaMayHaveTurned := g.API == APIStart && e.provider.UnsafeAfterLoss(g)
+	return !sagaMayHaveTurned && !g.providerHasIt()
+}
+
+// awaitsSettledSearch reports whether a settled search would advance g.
+func (e *Engine) awaitsSettledSearch(g *Guard, now time.Time) bool {
+	switch {
+	case g.providerHasIt():
+		return false
+	case g.UnconfirmedFailure != nil:
+		return true
+	case g.repeatable(g.Repeat, now):
+		return !g.deduplicated(g.Repeat, now) && !e.config.Inline
+	}
+	return e.searchDecides(g) && g.SearchGrants < maxSearchGrants
+}
+
+// maxSearchGrants is how many calls of one record settled searches can allow. It limits the harm of
+// a Lookup that never finds anything.
+const maxSearchGrants = 2
+
+// searchGrantsCall reports whether started work that Repeat allows no call gets one, because its
+// searches are settled. The attempt searches once more before it calls.
+func (e *Engine) searchGrantsCall(g *Guard, now time.Time) bool {
+	switch {
+	case g.API != APIStart, g.SearchGrants >= maxSearchGrants:
+		return false
+	case g.GivesUp(now), g.UnconfirmedFailure != nil: // a settled search ends these instead
+		return false
+	case g.repeatable(g.Repeat.and(e.config.Repeat), now):
+		return false
+	case !e.searchDecides(g), !e.wouldSettle(g, now):
+		return false
+	case g.SearchGrants+1 < maxSearchGrants:
+		return true
+	}
+
+	// A provider's search may work while its calls do not. If the last grant fails too, the work needs an
+	// operator, so it waits longer the more calls have failed in a row.
+	pause := backoff.Doubling{Min: g.lag(), Max: time.Hour}
+	return now.Sub(g.DoubtUntil) >= pause.After(int(e.failedCalls.Load())+1)
+}
+
+// callingAttempts lists the attempts of this process that may be calling the provider.
+type callingAttempts struct {
+	mu     sync.Mutex
+	owners map[retrytype.ID][]string
+}
+
+func (c *callingAttempts) add(a *attempt) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.owners == nil {
+		c.owners = map[retrytype.ID][]string{}
+	}
+	c.owners[a.id] = append(c.owners[a.id], a.owner)
+}
+
+func (c *callingAttempts) remove(a *attempt) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.owners[a.id] = slices.DeleteFunc(c.owners[a.id], func(owner string) bool { return owner == a.owner })
+	if len(c.owners[a.id]) == 0 {
+		delete(c.owners, a.id)
+	}
+}
+
+// byOther reports whether the record id has such an attempt besides the given one.
+func (c *callingAttempts) byOther(id retrytype.ID, self string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.owners[id], func(owner string) bool { return owner != self })
+}
