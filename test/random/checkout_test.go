@@ -3,6 +3,7 @@ package random
 // This file has the operator and the oracle for checkouts.
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,12 +16,50 @@ import (
 
 func isUndo(step string) bool { return step == "release" || step == "refund" || step == "unpack" }
 
+// oppositeOf returns the calls that show that a checkout went in the other direction than a step.
+func oppositeOf(step string) []string {
+	if isUndo(step) {
+		return []string{"insure", "ship"}
+	}
+	return []string{"refund"}
+}
+
 func (w *world) recordOf(c *checkout) (saga.Record[basket], error) {
 	if w.regional() {
 		w.observe() // finds the Region of each step
 	}
 	sagas := oneOf(w, w.replicas()...).checkout
-	return sagas.Get(background, sagas.ID(c.job.scope))
+	record, err := sagas.Get(background, sagas.ID(c.job.scope))
+	if retrytype.CodeOf(err) == retrytype.CodeResultExpired && w.neglected.Load() {
+		record, err = w.recordInConsole(c)
+	}
+	for _, step := range record.Steps {
+		w.stepOf.Store(string(step.ID), c.job)
+	}
+	return record, err
+}
+
+// recordInConsole reads a checkout that has stayed open for longer than its first record is kept.
+func (w *world) recordInConsole(c *checkout) (record saga.Record[basket], err error) {
+	var shown *admin.Saga
+	for id, j := range w.stepOf.Range {
+		if j == c.job && shown == nil {
+			step, _ := w.console().Request(background, retrytype.ID(id.(string))) // it may have expired too
+			shown = step.Saga
+		}
+	}
+	if shown == nil {
+		return record, errors.New("the console shows none of its steps")
+	}
+
+	record.Status = saga.Status(shown.Status)
+	for _, step := range shown.Steps {
+		record.Steps = append(record.Steps, saga.StepRecord{Name: step.Name, State: step.State, ID: step.ID})
+		if step.State == retrytype.StateSucceeded {
+			record.State.Path = append(record.State.Path, step.Name)
+		}
+	}
+	return record, nil
 }
 
 // blunderInCheckout tries any action on a step, mostly the latest.
@@ -65,16 +104,32 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) {
 		c.denied.Store(true)
 	}
 
+	// After lost commits, a decision may be true of its step, and ignore how the checkout went on.
+	denies := action.Kind == admin.Resolve && action.Outcome != retrytype.StateSucceeded
+	advances := action.Kind == admin.CallAgain || action.Outcome == retrytype.StateSucceeded
+	switch {
+	case wrong, happened, isUndo(name), !w.has(failover, restore):
+	case denies && len(c.effectsOf("ship")) > 0:
+		p, calls, wrong = w.partners["ship"], true, true
+	case advances && len(c.effectsOf("refund")) > 0:
+		p, calls, wrong = w.partners["refund"], true, true
+	}
+
+	w.log(c.job.Job, "the operator turns to %s", name)
 	status := w.act(action)
-	w.log(c.job.Job, "the operator's %s %s of %s is %s", action.Kind, action.Outcome, name, status)
 	if status == admin.Failed {
 		return
 	}
 	if action.Kind == admin.Resolve && happened != (action.Outcome == retrytype.StateSucceeded) {
 		w.overruled.Store(retrytype.ID(action.Targets[0]), true)
 	}
-	if wrong && calls && !p.searchable {
-		c.misjudged.Add(1)
+	searchMayFail := w.has(serverErrors, failingSearch)
+	switch {
+	case !wrong, !calls:
+	case !p.searchable:
+		c.misjudged.Store(new(uncheckedDecision))
+	case action.Force && !happened, action.Force && searchMayFail:
+		c.misjudged.Store(new(forcedDecision))
 	}
 }
 
@@ -144,9 +199,14 @@ func (w *world) finishCheckout(c *checkout) (ended bool) {
 	w.log(c.job.Job, "it is %s: %v", record.Status, record.Steps)
 
 	for _, step := range record.Steps {
-		if step.State == retrytype.StateUnknown {
-			w.finishStep(c, step.Name, must(w.console().Request(background, step.ID)))
+		if step.State != retrytype.StateUnknown {
+			continue
 		}
+		if reason := c.misjudged.Load(); reason != nil && isUndo(step.Name) && w.hasConflict(step.ID) {
+			c.checked, c.excuse = true, *reason // the library has stopped the undo of a shipped order
+			return true
+		}
+		w.finishStep(c, step.Name, must(w.console().Request(background, step.ID)))
 	}
 	if record.Status == saga.Running || record.Status == saga.Compensating {
 		return false
@@ -182,8 +242,16 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	inDoubt := c.inDoubt[name]
 	c.mu.Unlock()
 	_, interrupted := w.interrupted.Load(step.ID)
-	if !inDoubt && !interrupted && !w.has(failover, restore) {
+	if inDoubt == 0 && !interrupted && !w.has(failover, restore) {
 		w.violate(needlessUnknown, c.job, "no fault explains why the outcome of %s is unknown: %s", name, step.Reason)
+	}
+
+	// After lost commits, only searches can rule out that the checkout went the other way.
+	mayHaveTurned := w.has(failover, restore) && slices.ContainsFunc(oppositeOf(name), func(other string) bool {
+		return !w.partners[other].searchable
+	})
+	if p.declaresLag && !mayHaveTurned && inDoubt+w.unmadeCalls(step.ID) < callsByDeclaredLag {
+		return
 	}
 
 	// A refund that the library can look up is left to the library.
@@ -195,7 +263,7 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 		action.Outcome = retrytype.StateSucceeded
 	case refunded && !isUndo(name), c.rejects(name):
 		action.Outcome = retrytype.StateFailed
-	case w.chance(30):
+	case w.chance(30) && len(c.effectsOf("ship")) == 0, w.sometimes(blunders, 30):
 		action.Outcome = retrytype.StateVoid
 	default:
 		action.Kind = admin.CallAgain
@@ -233,7 +301,11 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	for _, step := range []string{"charge", "refund", "insure", "ship"} {
 		effects := len(c.effectsOf(step))
 		switch {
-		case startedAnew, c.misjudged.Load() > 0:
+		case effects == written[step]:
+		case startedAnew:
+			c.excuse = whollyLost
+		case c.misjudged.Load() != nil:
+			c.excuse = *c.misjudged.Load()
 		case effects > 1:
 			w.violate(doubled, c.job, "%s has %d effects", step, effects)
 		case step == "insure" && w.has(failover, restore) && written[step] == 0:
@@ -242,7 +314,7 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			if record.Status != saga.UndoFailed && written["refund"] == 0 {
 				w.violate(forgottenDebt, c.job, "it is %s, with a charge that is neither booked nor owed", record.Status)
 			}
-		case effects != written[step]:
+		default:
 			w.violate(lost, c.job, "%s has %d effects and %d rows", step, effects, written[step])
 		}
 	}

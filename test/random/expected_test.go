@@ -21,25 +21,4 @@ func explain(v violation) *expectedFailure {
 	return nil
 }
 
-var expectedFailures = []expectedFailure{
-	{
-		defect:  "nothing-lost overrules a recorded restore",
-		rules:   []rule{doubled, lost, unwanted, unfounded, wrongResponse, needlessOperator},
-		matches: func(v violation) bool { return v.world.has(restore) && v.world.has(blunders) },
-	},
-	{
-		defect:  "an operator's decision is not checked",
-		rules:   []rule{doubled, lost, unfounded, wrongResponse, needlessOperator},
-		matches: func(v violation) bool { return len(v.decisions) > 0 || v.api == sagas && v.world.has(blunders) },
-	},
-	{
-		defect:  "a copy is sent before the search can show the original",
-		rules:   []rule{doubled},
-		matches: func(v violation) bool { return v.provider != nil && v.provider.maxCalls > 0 && v.provider.searchable },
-	},
-	{
-		defect:  "a resolution closes a debt",
-		rules:   []rule{forgottenDebt},
-		matches: func(violation) bool { return true },
-	},
-}
+var expectedFailures []expectedFailure

@@ -130,7 +130,10 @@ func (w *world) loseCommits() {
 
 	// After a failover, nothing may show that this is wrong. A restore is on record.
 	if w.has(restore) && w.has(blunders) {
-		w.act(command(admin.NothingLost, "blunder"))
+		status := w.act(command(admin.NothingLost, "blunder"))
+		if status == admin.Done && !w.has(restoreCheck) { // with a check, it may be about a later silence
+			w.violate(unfounded, nil, "nothing-lost has overruled a recorded restore")
+		}
 	}
 }
 

@@ -51,11 +51,14 @@ type facts struct {
 	commitRan    bool      // whether or not its transaction committed
 	delayedSends int       // sends that have yet to reach the provider
 
+	searchFailedAt time.Time // most recently
+
 	shardKey string // under which it has published
 
 	eventFaults  int  // injected failures of its event
 	eventDoomed  bool // its event was rejected for good, or canceled by an operator
 	deadLettered bool
+	redrivenLate bool // after Retention.Inbox, which ends the guarantee
 	canceled     bool // an operator may have canceled it
 	hurried      bool // an operator may have made it due early
 
@@ -189,7 +192,7 @@ func (w *world) randomJob(api feature, parent *job) *job {
 		j.at = time.Now().Add(w.upTo(2 * w.faultsLast))
 	}
 	if api == viaStart && w.sometimes(schedules, 40) {
-		j.giveUpAt = time.Now().Add(w.upTo(2 * w.faultsLast))
+		j.giveUpAt = time.Now().Add(w.upTo(oneOf(w, 2*w.faultsLast, 3*time.Minute)))
 	}
 	if api == viaStart && !w.realTime && w.sometimes(refusedCalls, 10) {
 		j.refusedUntil = time.Now().Add(w.upTo(5 * time.Minute))

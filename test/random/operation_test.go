@@ -72,6 +72,7 @@ func define[In input[In]](r *replica, p *provider) runner {
 
 	op := retryproof.Operation[store.DB, In, *receipt, string]{
 		Repeat:    p.repeat(r),
+		SearchLag: p.searchLag,
 		SendsOnce: p.sendsOnce(),
 		Call: func(ctx context.Context, key string, in In) (*receipt, error) {
 			return p.call(ctx, r, key, in.toOrder())

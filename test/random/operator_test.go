@@ -29,15 +29,19 @@ func (w *world) act(c admin.Command) admin.ActionStatus {
 		err = errConnection
 	}
 
+	name := string(c.Kind)
+	if c.Force {
+		name = "forced " + name
+	}
 	about := c.Targets[0]
 	if strings.Contains(about, "/") || c.Kind == admin.NothingLost {
 		about = ""
 	}
 	if err != nil {
-		w.log(about, "the operator's %s of %s is not confirmed: %v", c.Kind, c.Targets[0], err)
+		w.log(about, "the operator's %s %s of %s is not confirmed: %v", name, c.Outcome, c.Targets[0], err)
 		return admin.Unconfirmed
 	}
-	w.log(about, "the operator's %s %s of %s is %s %s", c.Kind, c.Outcome, c.Targets[0], actions[0].Status, actions[0].Detail)
+	w.log(about, "the operator's %s %s of %s is %s %s", name, c.Outcome, c.Targets[0], actions[0].Status, actions[0].Detail)
 	return actions[0].Status
 }
 
@@ -118,7 +122,10 @@ func (w *world) deadLetters() []admin.DeadLetter {
 func (w *world) redriveAll() {
 	for _, letter := range w.deadLetters() {
 		j := w.job(letter.Body)
-		j.note(func(f *facts) { f.deadLettered = true })
+		j.note(func(f *facts) {
+			f.deadLettered = true
+			f.redrivenLate = time.Since(w.began) > w.settings.inboxRetention()
+		})
 		w.log(j.Job, "dead letter of %q after %d attempts: %s", letter.Subscription, letter.Attempts, letter.Reason)
 
 		// A message also uses up attempts if its process dies, or its transaction times out.
@@ -193,6 +200,9 @@ func (w *world) finishUnknown(views []view, round int) {
 			w.violate(needlessUnknown, v.job, "its record states no reason")
 		}
 
+		if v.needsNoOperator() {
+			continue // awaitRecovery waits for it
+		}
 		if round < 8 && w.sometimes(blunders, 20) {
 			w.actors.Go(func() { w.blunder(v) })
 			continue

@@ -71,8 +71,8 @@ func (w *world) checkCall(ctx context.Context, r *replica, j *job, key string, i
 	if w.realTime || r.hadTrouble(time.Now().Add(-time.Second), time.Now()) {
 		return
 	}
-	if !attempt.Repeat && !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError && seen.calledAgain() == 0 {
-		w.violate(unwanted, j, "the first call is %v after GiveUpAt", time.Since(j.giveUpAt))
+	if !j.giveUpAt.IsZero() && time.Since(j.giveUpAt) > 2*clockError && seen.calledAgain() == 0 {
+		w.violate(unwanted, j, "the call is %v after GiveUpAt", time.Since(j.giveUpAt))
 	}
 	signaled := r.stopping.Load()
 	if j.api == viaStart && signaled != nil && time.Since(*signaled) > 0 && !w.has(restoreCheck) {
@@ -148,7 +148,11 @@ func (v view) checkCounts() *problem {
 	}
 
 	for _, kind := range v.handledKinds() {
-		if v.count(kind) > v.count(published) {
+		allowed := v.count(published)
+		if v.redrivenLate {
+			allowed *= 2
+		}
+		if v.count(kind) > allowed {
 			return broken(doubled, "%d events led to %d %s rows", v.count(published), v.count(kind), kind)
 		}
 	}
@@ -190,7 +194,8 @@ func (v view) checkEffect() *problem {
 			return broken(unfounded, "it succeeded without an effect")
 		}
 	case retrytype.StateFailed:
-		if len(v.effects) == 0 && !expired && !denied {
+		notReceived := v.searchDecides() && v.count(started) == 0 && v.hasReasonToBeUnknown()
+		if len(v.effects) == 0 && !expired && !denied && !notReceived {
 			return broken(unfounded, "it failed without a decline")
 		}
 	case retrytype.StateVoid:

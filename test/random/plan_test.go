@@ -80,6 +80,7 @@ var (
 	rejectedRepeats = newFeature("rejected-repeats") // a duplicate may get 409
 	lookups         = newFeature("lookups")
 	laggingSearch   = newFeature("lagging-search")
+	declaredLag     = newFeature("declared-lag") // the shop sets SearchLag
 	rejectedUndos   = newFeature("rejected-undos")
 	webhooks        = newFeature("webhooks")
 	declines        = newFeature("declines")
@@ -106,6 +107,7 @@ var (
 	resolutions = newFeature("resolutions")
 	steering    = newFeature("steering") // retry, cancel and redrive
 	blunders    = newFeature("blunders") // any action in any state, whatever the provider shows
+	forcing     = newFeature("forcing")  // some blunders are forced
 	pauses      = newFeature("pauses")
 	erasures    = newFeature("erasures")
 )
@@ -163,7 +165,8 @@ var (
 
 // common features are in half of all seeds, because many others have no effect without them.
 var common = []feature{
-	viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups, laggingSearch, blunders,
+	viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups,
+	laggingSearch, declaredLag, blunders,
 }
 
 // rare features are expensive, or excuse so much that they hide other bugs.

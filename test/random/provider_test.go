@@ -24,6 +24,7 @@ type provider struct {
 	maxCalls   int           // the shop accepts this many effects; zero if it accepts no copy
 	searchable bool
 	indexDelay time.Duration // how long its search takes to show an effect
+	searchLag  time.Duration // what the shop declares; zero if nothing
 	resends    bool          // its SDK sends again after a broken connection
 	workers    chan struct{} // limits its concurrency; nil if nothing does
 	latency    time.Duration
@@ -52,6 +53,10 @@ func (w *world) newProvider(name string) *provider {
 		latency:    oneOf(w, 20*time.Millisecond, 200*time.Millisecond, 500*time.Millisecond),
 		settings:   w.chooseOperationSettings(),
 		byKey:      map[string]*effect{},
+	}
+	if p.searchable && w.sometimes(declaredLag, 80) {
+		shortest := setting(w, delayedCalls, longestTransit) + p.indexDelay + time.Second
+		p.searchLag = oneOf(w, shortest, shortest, time.Minute)
 	}
 	if w.sometimes(deduplication, 70) {
 		p.window = 23 * time.Hour
@@ -399,13 +404,9 @@ func (p *provider) lookup(ctx context.Context, key string) (reply *receipt, err 
 		defer func() { w.log(j.Job, "search: %v (%v)", reply, err) }()
 	}
 
-	switch {
-	case sleep(ctx, w.upTo(100*time.Millisecond)) != nil, p.down.active():
-		return nil, retryproof.NoEffect(errConnection)
-	case p.searchDown.active(), w.fault(failingSearch, 15):
-		return nil, errConnection
-	case w.fault(throttledCalls, 10):
-		return nil, retryproof.Throttled(time.Second)
+	if err := p.searchFault(ctx); err != nil {
+		j.note(func(f *facts) { f.searchFailedAt = time.Now() })
+		return nil, err
 	}
 
 	var found *effect
@@ -422,4 +423,17 @@ func (p *provider) lookup(ctx context.Context, key string) (reply *receipt, err 
 		return p.settings.nothingFound(), nil
 	}
 	return nil, retryproof.ErrNotFound
+}
+
+func (p *provider) searchFault(ctx context.Context) error {
+	w := p.world
+	switch {
+	case sleep(ctx, w.upTo(100*time.Millisecond)) != nil, p.down.active():
+		return retryproof.NoEffect(errConnection)
+	case p.searchDown.active(), w.fault(failingSearch, 15):
+		return errConnection
+	case w.fault(throttledCalls, 10):
+		return retryproof.Throttled(time.Second)
+	}
+	return nil
 }

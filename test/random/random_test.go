@@ -63,6 +63,8 @@ func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64)
 	var failures atomic.Int64
 	var mu sync.Mutex
 	expected := map[string]int{}
+	excused := map[excuse]int{}
+	var jobs int
 	var running sync.WaitGroup
 	turns := make(chan struct{}, concurrency)
 
@@ -80,6 +82,10 @@ func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64)
 
 			mu.Lock()
 			defer mu.Unlock()
+			jobs += len(w.jobs()) + len(w.checkouts)
+			for reason, n := range w.excuses {
+				excused[reason] += n
+			}
 			for _, v := range w.violations {
 				if v.expected == nil || *strictFlag {
 					failures.Add(1)
@@ -95,6 +101,9 @@ func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64)
 		t.Logf("stopped after %d failed seeds; raise -stop to go on", failures.Load())
 	}
 
+	for _, reason := range excuses {
+		t.Logf("excused, %d of %d jobs: %s", excused[reason], jobs, reason)
+	}
 	for _, defect := range slices.Sorted(maps.Keys(expected)) {
 		t.Logf("expected failure, %d times: %s", expected[defect], defect)
 	}

@@ -15,6 +15,9 @@ func (w *world) recoveryBound() time.Duration {
 	if w.realTime {
 		return 10 * time.Minute
 	}
+	if w.has(declaredLag) {
+		return 80 * time.Minute // the last call that a search allows may wait for an hour
+	}
 	return 50 * time.Minute
 }
 
@@ -93,7 +96,7 @@ func (v view) waitsFor(letters []admin.DeadLetter, elapsed time.Duration) string
 		if len(v.calls) < v.callsOwed {
 			return "the operator has asked for a call that is not made"
 		}
-		if v.record.Held && v.world.lookedRestored() {
+		if v.record.Held && v.world.lookedRestored() && !v.needsNoOperator() {
 			return "" // until the operator states that nothing was lost
 		}
 		if v.recoverable() || v.hasCall(callRunning) {

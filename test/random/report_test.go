@@ -57,6 +57,9 @@ func (v violation) shortHistory() string {
 	if v.poison != "" {
 		fmt.Fprintf(&text, "events: attempt limit %d, quiet %v\n", w.settings.maxAttempts, w.settings.quiet)
 	}
+	if v.api == sagas {
+		fmt.Fprintf(&text, "partners (deduplicates, searchable, declares lag): %v\n", w.partners)
+	}
 	if v.expected != nil {
 		fmt.Fprintln(&text, "known defect:", v.expected.defect)
 	}
@@ -66,8 +69,8 @@ func (v violation) shortHistory() string {
 		related = append(related, j.Job, string(j.seen().id))
 		fmt.Fprintf(&text, "%s: via %s for %q, %s\n", j.Job, j.api, j.scope.Caller, j.poison)
 		if p := j.provider; p != nil {
-			fmt.Fprintf(&text, "  %s: window %v, up to %d calls, searchable %v after %v, %+v\n",
-				p.name, p.window, p.maxCalls, p.searchable, p.indexDelay, p.settings)
+			fmt.Fprintf(&text, "  %s: window %v, up to %d calls, searchable %v after %v (declared: %v), %+v\n",
+				p.name, p.window, p.maxCalls, p.searchable, p.indexDelay, p.searchLag, p.settings)
 		}
 	}
 	fmt.Fprintf(&text, "record: %s %s %s\n\n", v.record.ID, v.record.State, v.record.LastError)
@@ -76,7 +79,8 @@ func (v violation) shortHistory() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range w.history {
-		if slices.Contains(related, e.about) {
+		checkout, _ := w.stepOf.Load(e.about)
+		if slices.Contains(related, e.about) || checkout == v.job {
 			fmt.Fprintf(&text, "%10.3f %-8.8s %s\n", e.at.Seconds(), e.about, fmt.Sprintf(e.format, e.args...))
 		}
 	}

@@ -29,17 +29,18 @@ type checkout struct {
 	rejectsAt string      // the step that fails, if any
 	relented  atomic.Bool // that step would now succeed, so a lost rejection is not repeated
 
-	unbookable    atomic.Bool  // the Commit of its charge fails until it is fixed
-	reordered     atomic.Bool  // an operator may have had an undo called after the later ones
-	rejectsRefund atomic.Bool  // until an operator fixes the cause
-	denied        atomic.Bool  // an operator may have ended a step
-	misjudged     atomic.Int64 // the wrong decisions that the library had to accept
-	checked       bool         // it has ended, and the oracle has judged it
+	unbookable    atomic.Bool            // the Commit of its charge fails until it is fixed
+	reordered     atomic.Bool            // an operator may have had an undo called after the later ones
+	rejectsRefund atomic.Bool            // until an operator fixes the cause
+	denied        atomic.Bool            // an operator may have ended a step
+	misjudged     atomic.Pointer[excuse] // why the library had to accept a wrong decision
+	excuse        excuse                 // why its effects differ from its rows, if they do
+	checked       bool                   // it has ended, and the oracle has judged it
 
 	mu       sync.Mutex
 	effects  []stepEffect
-	inDoubt  map[string]bool // the steps with a call that a fault has left without an outcome
-	vanished bool            // the database has lost every trace of it
+	inDoubt  map[string]int // by step, the calls that a fault has left without an outcome
+	vanished bool           // the database has lost every trace of it
 }
 
 type stepEffect struct {
@@ -48,17 +49,19 @@ type stepEffect struct {
 }
 
 // A partner is the provider of one step.
-type partner struct{ deduplicates, searchable bool }
+type partner struct{ deduplicates, searchable, declaresLag bool }
 
 func (w *world) planCheckouts() {
 	w.partners = map[string]partner{}
 	for _, step := range []string{"charge", "refund", "insure", "ship"} {
-		w.partners[step] = partner{deduplicates: w.sometimes(sagas, 50), searchable: w.sometimes(sagas, 70)}
+		p := partner{deduplicates: w.sometimes(sagas, 50), searchable: w.sometimes(sagas, 70)}
+		p.declaresLag = p.searchable && w.sometimes(declaredLag, 80)
+		w.partners[step] = p
 	}
 	for range setting(w, sagas, 2, 6) {
 		j := w.newJob(sagas, oneOf(w, "ann", "bob"), w.providers[0])
 		rejectsAt := oneOf(w, "", "", "", "charge", "pack", "ship")
-		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]bool{}}
+		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]int{}}
 		c.unbookable.Store(w.sometimes(brokenCommit, 30))
 		c.rejectsRefund.Store(w.sometimes(rejectedUndos, 60))
 		w.checkouts = append(w.checkouts, c)
@@ -135,6 +138,9 @@ func (r *replica) callStep(name string) checkoutStep {
 	if w.partners[name].deduplicates {
 		op.Repeat = retryproof.Within(3 * day)
 	}
+	if w.partners[name].declaresLag {
+		op.SearchLag = 6 * time.Second
+	}
 	if w.partners[name].searchable {
 		op.Lookup = func(_ context.Context, key string, b basket) (string, error) {
 			if w.fault(serverErrors, 15) || w.fault(failingSearch, 15) {
@@ -163,7 +169,7 @@ func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if w.fault(serverErrors, 10) {
-		c.inDoubt[call.step] = true
+		c.inDoubt[call.step]++
 		return errConnection
 	}
 	if c.rejects(call.step) {
@@ -178,10 +184,10 @@ func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect)
 
 	switch {
 	case w.fault(lostReplies, 15):
-		c.inDoubt[call.step] = true
+		c.inDoubt[call.step]++
 		return errConnection
 	case w.fault(webhooks, 30):
-		c.inDoubt[call.step] = true // the webhook is sent only once
+		c.inDoubt[call.step]++ // the webhook is sent only once
 		w.within(5*time.Second, func() {
 			report := retryproof.Report[any]{Source: "webhook", Reply: call.step}
 			w.onReplica(func(r *replica) { _, _ = r.checkout.Report(background, call.key, report) })
@@ -240,6 +246,9 @@ func (w *world) explainsConflict(id retrytype.ID) bool {
 		return w.has(deploys...) && w.calmAt.Sub(w.began) > 5*time.Minute
 	}
 
+	if j, ok := w.stepOf.Load(string(id)); ok && w.checkoutOf(basket{Job: j.(*job).Job}).misjudged.Load() != nil {
+		return true
+	}
 	if _, overruled := w.overruled.Load(id); overruled {
 		return true
 	}

@@ -51,7 +51,7 @@ func (w *world) decide(j *job, c admin.Command) admin.ActionStatus {
 		d.wrong = !v.charged()
 	} else {
 		d.wrong = v.charged()
-		d.checkable = d.checkable || v.acknowledged()
+		d.checkable = d.checkable || v.recordRefutes(c)
 	}
 	j.note(func(f *facts) { f.decisions = append(f.decisions, d) })
 
@@ -78,21 +78,29 @@ func (w *world) decide(j *job, c admin.Command) admin.ActionStatus {
 	return status
 }
 
-// acknowledged reports whether the job's record must show that the provider has its call.
-func (v view) acknowledged() bool {
+// recordRefutes reports whether the job's record must have evidence against c, which claims that the
+// job had no effect.
+func (v view) recordRefutes(c admin.Command) bool {
 	if v.api == viaMiddleware || v.world.has(failover, restore) {
 		return false
 	}
-	if v.hasConflict() {
+	if v.world.hasConflict(v.id) {
 		return true
 	}
-	return slices.ContainsFunc(v.calls, func(c call) bool {
+
+	acknowledged := slices.ContainsFunc(v.calls, func(c call) bool {
 		return c.waits && time.Since(c.ended) > time.Second && c.by.undisturbedSince(c.began)
 	})
+	if !acknowledged || v.misjudged() {
+		return false
+	}
+
+	// Once the buyer's time is up, the provider may have declined the call.
+	return c.Outcome != retrytype.StateFailed || time.Until(v.effects[0].readyAt) > clockError
 }
 
-func (v view) hasConflict() bool {
-	history, _ := v.world.console().Evidence(background, v.id) // the record may not exist
+func (w *world) hasConflict(id retrytype.ID) bool {
+	history, _ := w.console().Evidence(background, id) // the record may not exist
 	return slices.ContainsFunc(history, func(e admin.Evidence) bool { return e.Kind == "conflict" })
 }
 
@@ -101,30 +109,113 @@ type excuse string
 
 const (
 	allowedCopy       excuse = "copies that Repeat allows"
+	uncountedCopy     excuse = "copies beyond UpTo, without a search, after the database lost their count"
 	whollyLost        excuse = "requests of which the database lost every trace"
 	lostEarlyCall     excuse = "calls that an operator brought forward in lost commits"
 	uncheckedDecision excuse = "wrong decisions that could not be checked"
+	forcedDecision    excuse = "wrong decisions that were forced"
+	lateRedrive       excuse = "events handled again by a redrive after Retention.Inbox"
 	overruledReply    excuse = "successes resolved as failed because Commit failed, with a conflict"
 )
+
+var excuses = []excuse{
+	allowedCopy, uncountedCopy, whollyLost, lostEarlyCall, uncheckedDecision, forcedDecision,
+	overruledReply, lateRedrive,
+}
 
 // excuseFor returns why the library could not prevent the harm of d, or "".
 func (v view) excuseFor(d *decision) excuse {
 	switch {
+	case d.Force && d.callsAgain() && v.provider.maxCalls > 0: // it need not wait for the search
+		return forcedDecision
 	case !d.wrong:
 		return ""
+	case d.Force && !v.searchRefutes(d):
+		return forcedDecision
 	case !d.checkable:
 		return uncheckedDecision
-	case d.Outcome == retrytype.StateFailed && v.commitRan && v.hasConflict():
+	case d.Outcome == retrytype.StateFailed && v.commitRan && v.world.hasConflict(v.id):
 		return overruledReply
 	}
 	return ""
 }
 
+// searchRefutes reports whether a search must have shown an outcome against d, which no force overrules.
+func (v view) searchRefutes(d *decision) bool {
+	if !v.provider.searchable || !v.searchFailedAt.Before(d.at) || v.mayShowOldDecline() {
+		return false
+	}
+	if d.Outcome != retrytype.StateSucceeded {
+		return true // it has to wait until the search shows every call
+	}
+	return len(v.effects) > 0 && v.effects[0].shownAt.Before(d.at)
+}
+
+// countExcuses counts the jobs whose effect is doubled, lost or invented without a violation.
+func (w *world) countExcuses() {
+	w.excuses = map[excuse]int{}
+	for _, v := range w.observe() {
+		repeated := slices.ContainsFunc(v.handledKinds(), func(kind string) bool { return v.count(kind) > v.count(published) })
+		if repeated && v.redrivenLate {
+			w.excuses[lateRedrive]++
+		}
+		if reason := v.excuse(); reason != "" {
+			w.excuses[reason]++
+		}
+	}
+	for _, c := range w.checkouts {
+		if c.excuse != "" {
+			w.excuses[c.excuse]++
+		}
+	}
+}
+
+// excuse returns why the job's effects may differ from its record, or "" if they do not.
+func (v view) excuse() excuse {
+	if v.provider == nil || v.broken {
+		return ""
+	}
+	copied := v.charged() && len(v.effects) > 1
+	differs := !v.moved && v.charged() != (v.record.State == retrytype.StateSucceeded)
+	switch {
+	case !copied && !differs:
+		return ""
+	case v.excused():
+		return whollyLost
+	case v.ranUnnoticed():
+		return lostEarlyCall
+	case !differs && v.acceptsCopies() && len(v.effects) <= v.provider.maxCalls:
+		return allowedCopy
+	}
+
+	for _, d := range v.decisions {
+		if reason := v.excuseFor(d); reason != "" {
+			return reason
+		}
+	}
+	if v.calledAgain() > 0 || v.orphaned() {
+		return uncheckedDecision
+	}
+	return uncountedCopy
+}
+
 // misjudged reports whether an operator has recorded a wrong outcome that the library had to accept.
 func (v view) misjudged() bool {
+	if v.orphaned() {
+		return true
+	}
 	return slices.ContainsFunc(v.decisions, func(d *decision) bool {
 		return !d.callsAgain() && v.excuseFor(d) != ""
 	})
+}
+
+// orphaned reports whether the database has lost a follow-up, and a wrong resolution of its parent
+// is why nothing starts it again.
+func (v view) orphaned() bool {
+	if v.parent == nil || !v.rewound || v.record.ID != "" {
+		return false
+	}
+	return v.world.view(v.parent).misjudged()
 }
 
 // requestedCopies returns how many copies an operator has asked for that the library had to send.
@@ -151,6 +242,7 @@ func (w *world) resolve(v view) {
 		c.Outcome = oneOf(w, retrytype.StateVoid, retrytype.StateFailed)
 	case v.declined:
 		c.Outcome = retrytype.StateFailed
+		c.Force = v.mayShowOldDecline()
 	default:
 		c.Outcome, c.Reply = retrytype.StateSucceeded, v.typedReply()
 	}
@@ -181,6 +273,9 @@ func (w *world) anyCommand(id retrytype.ID) admin.Command {
 	} else {
 		c.Kind = oneOf(w, admin.CallAgain, admin.CallAgain, admin.CallAgain,
 			admin.Retry, admin.Cancel, admin.Dismiss, admin.DismissFailure)
+	}
+	if c.Kind == admin.Resolve || c.Kind == admin.CallAgain {
+		c.Force = w.sometimes(forcing, 60)
 	}
 	return c
 }

@@ -2,6 +2,7 @@ package random
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
@@ -199,7 +200,12 @@ func (v view) refusalInDoubt() bool {
 // recoverable reports whether the library has a way to learn an unknown outcome by itself.
 func (v view) recoverable() bool {
 	w, p := v.world, v.provider
-	if v.record.ReplySaved || p.searchable && len(v.effects) > 0 {
+	switch {
+	case v.record.ReplySaved:
+		return true
+	case v.mayShowOldDecline():
+		return false
+	case p.searchable && len(v.effects) > 0, v.needsNoOperator():
 		return true
 	}
 
@@ -222,4 +228,47 @@ func (v view) recoverable() bool {
 	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRefused })
 	crowded := w.has(backlog, limits, pauses, poisonEvents)
 	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded && !v.refusalInDoubt()
+}
+
+// mayShowOldDecline reports whether a search cannot tell the job's latest call from one that had failed
+// before an operator requested it.
+func (v view) mayShowOldDecline() bool { return v.declined && v.calledAgain() > 0 }
+
+// searchDecides reports whether the job's operation declares its search lag.
+func (v view) searchDecides() bool { return v.provider.searchLag > 0 && v.api != viaMiddleware }
+
+// callsByDeclaredLag is the first call of started work, and the two that empty searches allow.
+const callsByDeclaredLag = 3
+
+// needsNoOperator reports whether a declared search lag must end the job.
+func (v view) needsNoOperator() bool {
+	if !v.searchDecides() || v.mayShowOldDecline() {
+		return false
+	}
+	if v.count(started) == 0 {
+		return true
+	}
+
+	used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused }))
+	return used+v.world.unmadeCalls(v.record.ID) < callsByDeclaredLag
+}
+
+// unmadeCalls returns how many calls the library may have to assume for a record, although they were not made.
+func (w *world) unmadeCalls(id retrytype.ID) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.unreported[id] + w.database.primary.Load().timeline
+}
+
+// noteAttempt counts the attempts of a record that have been claimed, and have stored no result.
+func (w *world) noteAttempt(id retrytype.ID, commit string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	switch {
+	case strings.HasPrefix(commit, "operation.claim"):
+		w.unreported[id]++
+	case strings.HasPrefix(commit, "operation.transition") && w.unreported[id] > 0:
+		w.unreported[id]--
+	}
 }

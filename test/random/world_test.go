@@ -54,6 +54,7 @@ type world struct {
 
 	byScope       sync.Map // retrytype.Scope to *job
 	byProviderKey sync.Map // the key of a call to its *job
+	stepOf        sync.Map // the ID of a step to the *job of its checkout
 	owners        sync.Map // the ID of a record or of other work to the index of its site
 	overruled     sync.Map // the IDs of the steps that an operator has resolved against their provider
 	interrupted   sync.Map // the IDs of the operations whose process died during an attempt
@@ -63,6 +64,8 @@ type world struct {
 	byName     map[string]*job
 	tracked    []*job
 	keysUsed   map[retrytype.Scope]int
+	unreported map[retrytype.ID]int // see noteAttempt
+	excuses    map[excuse]int       // at the end of the run
 	history    []entry
 	violations []violation
 }
@@ -76,12 +79,13 @@ func newWorld(seed uint64, openPool poolOpener) *world {
 // newWorldOf returns a world with the given plan, and a site for each database.
 func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 	w := &world{
-		seed:     seed,
-		rand:     rand.New(&lockedSource{source: rand.NewPCG(seed, 2)}),
-		realTime: databases[0] != nil,
-		began:    time.Now(),
-		byName:   map[string]*job{},
-		keysUsed: map[retrytype.Scope]int{},
+		seed:       seed,
+		rand:       rand.New(&lockedSource{source: rand.NewPCG(seed, 2)}),
+		realTime:   databases[0] != nil,
+		began:      time.Now(),
+		byName:     map[string]*job{},
+		unreported: map[retrytype.ID]int{},
+		keysUsed:   map[retrytype.Scope]int{},
 	}
 	w.plan = p
 	w.severity = oneOf(w, 1, 1, 2, 4)
@@ -134,6 +138,7 @@ func (w *world) run() {
 	w.retryEverything()
 	w.finishByHand()
 	w.checkOutcomes()
+	w.countExcuses()
 
 	w.checkPeriodicJob()
 	w.checkHealthyWork()
