@@ -15,8 +15,10 @@ type openCall struct {
 
 // history is what the provider knows about one call.
 type history struct {
-	effects int
-	cutOff  bool // a fault kept the reply to an effect from the worker
+	requests int
+	effects  int
+	underway bool // a request has yet to land
+	cutOff   bool // a fault kept the reply to an effect from the worker
 }
 
 // A tally counts calls. One call can be in several counts.
@@ -27,6 +29,7 @@ type tally struct {
 	lost     int // took no effect, and the library does not show that
 	operator int // open, whether or not they took effect
 	active   int
+	underway int
 }
 
 func count(histories []history, open []openCall) tally {
@@ -47,6 +50,9 @@ func count(histories []history, open []openCall) tally {
 		}
 		if h.effects > 1 {
 			t.doubled++
+		}
+		if h.underway {
+			t.underway++
 		}
 		if h.cutOff {
 			t.cutOff++

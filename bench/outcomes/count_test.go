@@ -17,6 +17,7 @@ func TestCount_ClassifiesCalls(t *testing.T) {
 		"discarded":         {[]history{{}}, first, tally{operator: 1}},
 		"another is shown":  {[]history{{effects: 1}, {}}, first, tally{made: 1, lost: 1, operator: 1}},
 		"doubled and shown": {[]history{{effects: 2}}, first, tally{made: 1, doubled: 1, operator: 1}},
+		"yet to land":       {[]history{{effects: 1, underway: true}}, nil, tally{made: 1, underway: 1}},
 		"still retried":     {[]history{{}}, []openCall{{Active: true}}, tally{operator: 1, active: 1}},
 	}
 	for name, test := range tests {

@@ -5,13 +5,15 @@ import (
 	"errors"
 	"log/slog"
 	"strconv"
+	"time"
 
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 type dbosLibrary struct {
-	oneAttempt bool // retry only a call that was never sent; recovery still reruns a step
+	oneAttempt bool          // retry only a call that was never sent; recovery still reruns a step
+	lag        time.Duration // if set, the pause before a retry
 }
 
 const dbosQueue, dbosWorkflow = "calls", "call"
@@ -37,6 +39,9 @@ func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api provide
 		if l.oneAttempt {
 			options = append(options, dbos.WithStepRetryPredicate(neverSent))
 		}
+		if l.lag > 0 {
+			options = append(options, dbos.WithStepBaseInterval(l.lag), dbos.WithStepMaxInterval(l.lag))
+		}
 		step := func(ctx context.Context) (string, error) { return key, api.callUnlessFound(ctx, key, number) }
 		return dbos.RunAsStep(ctx, step, options...)
 	}
@@ -44,7 +49,7 @@ func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api provide
 	return app, dbos.Launch(app)
 }
 
-func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (_ listFunc, err error) {
+func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (_ listFunc, err error) {
 	own, err := pgxpool.NewWithConfig(ctx, pool.Config()) // for Shutdown to close
 	if err != nil {
 		return nil, err
@@ -55,7 +60,7 @@ func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (_ listFun
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, dbos.Shutdown(app, patience)) }()
+	defer func() { err = errors.Join(err, dbos.Shutdown(app, time.Minute)) }()
 
 	for number := range calls {
 		id := dbos.WithEnqueueWorkflowID(strconv.Itoa(number))

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -20,18 +19,57 @@ const (
 	deduplicates providerKind = "Deduplicates"
 	searchable   providerKind = "Can only be searched"
 	neither      providerKind = "Does neither"
+	both         providerKind = "Does both"
+)
+
+func (k providerKind) hasKeys() bool   { return k == deduplicates || k == both }
+func (k providerKind) hasSearch() bool { return k == searchable || k == both }
+
+// A fate is what the network does to a request. Unless it is delivered, the worker gets a 500.
+type fate int
+
+const (
+	delivered fate = iota
+	replyLost
+	dropped
+	landsLate // it takes effect after [lateBy]
+)
+
+type health int
+
+const (
+	healthy health = iota
+	callsFail
+	allFails // the search too
 )
 
 // A provider is an HTTP service that counts effects by the number of the call, whatever its key.
 type provider struct {
-	kind    providerKind
-	dir     string
-	server  *http.Server
-	failing atomic.Bool
+	kind   providerKind
+	drill  drill
+	dir    string
+	server *http.Server
 
 	mu        sync.Mutex
-	keys      map[string]bool
-	histories [calls]history
+	health    health
+	effects   map[string][]time.Time // by key, oldest first
+	histories []history
+}
+
+func newProvider(kind providerKind, d drill, dir string) *provider {
+	return &provider{
+		kind:      kind,
+		drill:     d,
+		dir:       dir,
+		effects:   map[string][]time.Time{},
+		histories: make([]history, d.calls),
+	}
+}
+
+func (p *provider) setHealth(h health) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.health = h
 }
 
 func providerSocket(dir string) string { return filepath.Join(dir, "provider") }
@@ -53,7 +91,7 @@ func (p *provider) start() error {
 
 // outage first returns errors that say nothing about the effect, and then refuses connections.
 func (p *provider) outage() error {
-	p.failing.Store(true)
+	p.setHealth(allFails)
 	time.Sleep(downtime)
 
 	if err := p.server.Close(); err != nil {
@@ -61,7 +99,7 @@ func (p *provider) outage() error {
 	}
 	time.Sleep(downtime)
 
-	p.failing.Store(false)
+	p.setHealth(healthy)
 	return p.start()
 }
 
@@ -72,46 +110,85 @@ func (p *provider) call(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	accepted := !p.failing.Load()
-	if accepted {
-		p.apply(r.PathValue("key"), number)
-	}
+	f := p.receive(r.PathValue("key"), number)
 	time.Sleep(latency(number))
 
-	failed := !accepted || p.failing.Load() || r.Context().Err() != nil
-	if !failed {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if f == delivered && p.health == healthy && r.Context().Err() == nil {
 		return
 	}
 	w.WriteHeader(http.StatusInternalServerError)
-	if accepted {
-		p.mu.Lock()
-		defer p.mu.Unlock()
+	if f != dropped {
 		p.histories[number].cutOff = true
 	}
+}
+
+// receive chooses the fate of a request, and carries it out.
+func (p *provider) receive(key string, number int) fate {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	h := &p.histories[number]
+	h.requests++
+	if p.health != healthy {
+		return dropped
+	}
+
+	f := delivered
+	if h.requests == 1 && p.drill.firstRequest != nil {
+		f = p.drill.firstRequest(number)
+	}
+	switch f {
+	case delivered, replyLost:
+		p.apply(key, number)
+	case landsLate:
+		h.underway = true
+		time.AfterFunc(lateBy, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			h.underway = false
+			p.apply(key, number)
+		})
+	case dropped:
+	}
+	return f
 }
 
 // latency is 1 to 3 seconds. It varies so that the workers do not move in step, and is long so that
 // a fault finds them in a call even on a busy machine.
 func latency(n int) time.Duration { return time.Duration(1000+n*773%2000) * time.Millisecond }
 
+// apply requires p.mu, as do remembers and shows.
 func (p *provider) apply(key string, number int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if p.kind == deduplicates && p.keys[key] {
+	if p.remembers(key) {
 		return
 	}
-	p.keys[key] = true
+	p.effects[key] = append(p.effects[key], time.Now())
 	p.histories[number].effects++
+}
+
+func (p *provider) remembers(key string) bool {
+	times := p.effects[key]
+	if !p.kind.hasKeys() || len(times) == 0 {
+		return false
+	}
+	return p.drill.keyLifetime == 0 || time.Since(times[len(times)-1]) < p.drill.keyLifetime
+}
+
+func (p *provider) shows(key string) bool {
+	times := p.effects[key]
+	return len(times) > 0 && time.Since(times[0]) >= p.drill.searchLag
 }
 
 func (p *provider) search(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.failing.Load() {
+	if p.health == allFails {
 		w.WriteHeader(http.StatusInternalServerError)
-	} else if !p.keys[r.PathValue("key")] {
+	} else if !p.shows(r.PathValue("key")) {
 		w.WriteHeader(http.StatusNotFound)
 	}
 }
@@ -119,7 +196,7 @@ func (p *provider) search(w http.ResponseWriter, r *http.Request) {
 func (p *provider) snapshot() []history {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.histories[:])
+	return slices.Clone(p.histories)
 }
 
 // providerClient is the SDK that every library uses. It never resends a request.
@@ -150,7 +227,7 @@ func (c providerClient) search(ctx context.Context, key string) error {
 
 // callUnlessFound is the body of a job or step, as idempotent as the provider allows.
 func (c providerClient) callUnlessFound(ctx context.Context, key string, number int) error {
-	if c.kind == searchable {
+	if c.kind.hasSearch() {
 		if err := c.search(ctx, key); !errors.Is(err, errNotFound) {
 			return err
 		}

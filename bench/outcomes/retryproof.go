@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -14,7 +15,10 @@ import (
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
-type retryproofLibrary struct{ repeat retryproof.Repeat }
+type retryproofLibrary struct {
+	repeat retryproof.Repeat
+	lag    time.Duration // Operation.SearchLag
+}
 
 type runner = retryproof.Runner[pgx.Tx, int, string, string]
 
@@ -39,7 +43,8 @@ func (l retryproofLibrary) open(
 		Timeout:   callTimeout,
 		Recovery:  retryproof.RecoveryConfig{Concurrency: concurrency},
 	}
-	if api.kind == searchable {
+	if api.kind.hasSearch() {
+		operation.SearchLag = l.lag
 		operation.Lookup = func(ctx context.Context, key string, _ int) (string, error) {
 			err := api.search(ctx, key)
 			if errors.Is(err, errNotFound) {
@@ -52,33 +57,48 @@ func (l retryproofLibrary) open(
 	return client, call, err
 }
 
-func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (listFunc, error) {
+func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (listFunc, error) {
 	client, call, err := l.open(ctx, pool, providerClient{}, postgres.Config{Migrate: true})
 	if err != nil {
 		return nil, err
 	}
 	for number := range calls {
-		// A single caller would not get the reserved workers, and so have fewer calls interrupted.
-		scope := retrytype.Scope{Caller: strconv.Itoa(number), Key: "call"}
 		err := client.Transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
-			return call.Start(ctx, tx, scope, number)
+			return call.Start(ctx, tx, scopeOf(number), number)
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
 
+	// Runner.Unresolved would miss the calls that are scheduled or have failed.
+	list := listByQuery(pool, `SELECT idempotency_key::int, state IN ('SCHEDULED', 'PENDING')
+		FROM retryproof.operations WHERE state <> 'SUCCEEDED'`)
+
 	return func(ctx context.Context) ([]openCall, error) {
-		records, err := call.Unresolved(ctx, calls)
+		open, err := list(ctx)
 		if err != nil {
 			return nil, err
 		}
-		open := make([]openCall, len(records))
-		for i, record := range records {
-			open[i] = openCall{Number: record.Input, Active: !record.NextAttemptAt.IsZero()}
+		for i, c := range open {
+			if c.Active {
+				continue
+			}
+			record, err := call.Get(ctx, call.ID(scopeOf(c.Number)))
+			if err != nil {
+				return nil, err
+			}
+			open[i].Active = !record.NextAttemptAt.IsZero()
 		}
 		return open, nil
 	}, nil
+}
+
+// scopeOf gives each call a caller. A single caller would not get the reserved workers, and so have
+// fewer calls interrupted.
+func scopeOf(number int) retrytype.Scope {
+	name := strconv.Itoa(number)
+	return retrytype.Scope{Caller: name, Key: retrytype.Key(name)}
 }
 
 func (l retryproofLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {

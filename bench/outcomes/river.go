@@ -14,7 +14,8 @@ import (
 )
 
 type riverLibrary struct {
-	oneAttempt bool // retry only a call that was never sent
+	oneAttempt bool          // retry only a call that was never sent
+	lag        time.Duration // if set, the pause before a retry
 }
 
 type callArgs struct {
@@ -28,8 +29,9 @@ const riverRetryPause = 5 * time.Second
 
 type riverWorker struct {
 	river.WorkerDefaults[callArgs]
-	api  providerClient
-	pool *pgxpool.Pool
+	api   providerClient
+	pool  *pgxpool.Pool
+	pause time.Duration
 }
 
 // Work implements river.Worker.
@@ -52,9 +54,9 @@ func (w *riverWorker) Work(ctx context.Context, job *river.Job[callArgs]) error 
 }
 
 // NextRetry replaces the default backoff, which can outlast the run.
-func (*riverWorker) NextRetry(*river.Job[callArgs]) time.Time { return time.Now().Add(riverRetryPause) }
+func (w *riverWorker) NextRetry(*river.Job[callArgs]) time.Time { return time.Now().Add(w.pause) }
 
-func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (listFunc, error) {
+func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (listFunc, error) {
 	driver := riverpgxv5.New(pool)
 	migrator, err := rivermigrate.New(driver, nil)
 	if err != nil {
@@ -85,9 +87,9 @@ func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool) (listFunc
 	return listByQuery(pool, open), nil
 }
 
-func (riverLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {
+func (l riverLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {
 	workers := river.NewWorkers()
-	river.AddWorker(workers, &riverWorker{api: api, pool: pool})
+	river.AddWorker(workers, &riverWorker{api: api, pool: pool, pause: max(l.lag, riverRetryPause)})
 	client, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
 		Queues:               map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: concurrency}},
 		FetchCooldown:        pollInterval,

@@ -11,72 +11,88 @@ import (
 	"time"
 )
 
-const (
-	downtime      = 5 * time.Second
-	callsPerFault = 55
-	patience      = 2 * time.Minute // for the next fault to be due, and for the end after the last
-)
-
 // A trial is the run of one cell.
 type trial struct {
-	index    int
-	db       *database
-	provider *provider
-	workers  [processes]*exec.Cmd
-	kills    int
-	log      *log.Logger
+	cell
+	index      int
+	dir        string
+	primary    *database
+	standby    *database // nil unless the drill needs one
+	enqueuedAt string    // the primary's WAL position once it had every call
+	provider   *provider
+	workers    [processes]*exec.Cmd
+	kills      int
+	log        *log.Logger
 }
 
-func measure(ctx context.Context, index int) (_ tally, err error) {
-	dir, err := os.MkdirTemp("", "outcomes")
+// An outcome is the result of a trial.
+type outcome struct {
+	tally
+	took time.Duration // from the start of the workers; zero if the library did not finish
+}
+
+func measure(ctx context.Context, index int) (_ outcome, err error) {
+	t := trial{cell: cells[index], index: index}
+	t.log = log.New(os.Stderr, t.title()+": ", log.Ltime|log.Lmsgprefix)
+
+	t.dir, err = os.MkdirTemp("", "outcomes")
 	if err != nil {
-		return tally{}, err
+		return outcome{}, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	defer func() { err = errors.Join(err, os.RemoveAll(t.dir)) }()
 
-	db, err := createDatabase(dir)
+	t.primary, err = startDatabase(primaryDir(t.dir), nil)
 	if err != nil {
-		return tally{}, err
+		return outcome{}, err
 	}
-	if err := db.start(); err != nil {
-		return tally{}, err
-	}
-	defer func() { err = errors.Join(err, db.stop()) }()
+	defer func() { err = errors.Join(err, t.primary.crash()) }()
 
-	c := cells[index]
-	p := &provider{kind: c.provider, dir: dir, keys: map[string]bool{}}
-	if err := p.start(); err != nil {
-		return tally{}, err
+	if t.drill.standby {
+		t.standby, err = startDatabase(standbyDir(t.dir), t.primary)
+		if err != nil {
+			return outcome{}, err
+		}
+		defer func() { err = errors.Join(err, t.standby.crash()) }()
 	}
-	defer func() { err = errors.Join(err, p.server.Close()) }()
 
-	logger := log.New(os.Stderr, fmt.Sprintf("%s: %s: ", c.provider, c.name), log.Ltime|log.Lmsgprefix)
-	t := trial{index: index, db: db, provider: p, log: logger}
+	t.provider = newProvider(t.kind, t.drill, t.dir)
+	if err := t.provider.start(); err != nil {
+		return outcome{}, err
+	}
+	defer func() { err = errors.Join(err, t.provider.server.Close()) }()
+
 	return t.run(ctx)
 }
 
-func (t *trial) run(ctx context.Context) (_ tally, err error) {
-	pool, err := connect(ctx, t.db.dir)
+func (t *trial) run(ctx context.Context) (_ outcome, err error) {
+	pool, err := connect(ctx, t.dir)
 	if err != nil {
-		return tally{}, err
+		return outcome{}, err
 	}
 	defer pool.Close()
 
-	list, err := cells[t.index].library.enqueue(ctx, pool)
+	list, err := t.library.enqueue(ctx, pool, t.drill.calls)
 	if err != nil {
-		return tally{}, err
+		return outcome{}, err
 	}
+	if err := pool.QueryRow(ctx, "SELECT pg_current_wal_lsn()::text").Scan(&t.enqueuedAt); err != nil {
+		return outcome{}, err
+	}
+
+	began := time.Now()
 	for i := range processes {
 		if err := t.startWorker(i); err != nil {
-			return tally{}, err
+			return outcome{}, err
 		}
 		defer func() { err = errors.Join(err, t.killWorker(i)) }()
 	}
 
-	if err := t.injectFaults(ctx); err != nil {
-		return tally{}, err
+	if t.drill.inject != nil {
+		if err := t.drill.inject(t, ctx); err != nil {
+			return outcome{}, err
+		}
 	}
-	return t.settle(ctx, list)
+	return t.settle(ctx, list, began)
 }
 
 func (t *trial) startWorker(i int) error {
@@ -85,7 +101,7 @@ func (t *trial) startWorker(i int) error {
 		return err
 	}
 
-	args := []string{"-worker", strconv.Itoa(i), "-cell", strconv.Itoa(t.index), "-dir", t.db.dir}
+	args := []string{"-worker", strconv.Itoa(i), "-cell", strconv.Itoa(t.index), "-dir", t.dir}
 	cmd := exec.Command(self, args...) //nolint:gosec // this program
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
@@ -111,7 +127,7 @@ func (t *trial) killWorker(i int) error {
 }
 
 // replaceWorker kills the workers in turn.
-func (t *trial) replaceWorker() error {
+func (t *trial) replaceWorker(context.Context) error {
 	i := t.kills % processes
 	t.kills++
 	if err := t.killWorker(i); err != nil {
@@ -120,62 +136,42 @@ func (t *trial) replaceWorker() error {
 	return t.startWorker(i)
 }
 
-// injectFaults goes by progress rather than time, so that a fast library cannot finish before a fault.
-func (t *trial) injectFaults(ctx context.Context) error {
-	kill := t.replaceWorker
-	faults := []func() error{t.db.restart, kill, kill, kill, kill, kill, t.provider.outage, kill, kill, kill, kill, kill}
-
-	for i, inject := range faults {
-		if err := t.awaitMade(ctx, (i+2)*callsPerFault); err != nil {
-			return err
-		}
-		time.Sleep(latency(i)) // or else the fault would always come just after an effect
-
-		made := t.made()
-		if made == calls {
-			return fmt.Errorf("the calls ended before fault %d", i+1)
-		}
-		t.log.Printf("fault %d after %d calls", i+1, made)
-		if err := inject(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (t *trial) made() int { return count(t.provider.snapshot(), nil).made }
 
-func (t *trial) awaitMade(ctx context.Context, n int) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (t *trial) await(ctx context.Context, condition func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, t.drill.patience)
 	defer cancel()
 
-	for t.made() < n {
-		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("waiting for %d calls: %w", n, err)
+	for ctx.Err() == nil {
+		if holds, err := condition(); holds || err != nil {
+			return err
 		}
 		time.Sleep(pollInterval)
 	}
-	return nil
+	return ctx.Err()
 }
 
 // settle counts the calls once the library has nothing left to do, or has had its time.
-func (t *trial) settle(ctx context.Context, list listFunc) (tally, error) {
-	deadline := time.Now().Add(patience)
-	var previous tally
+func (t *trial) settle(ctx context.Context, list listFunc, began time.Time) (outcome, error) {
+	deadline := time.Now().Add(t.drill.patience)
+	var previous outcome
 	for {
 		time.Sleep(2 * time.Second)
 		open, err := list(ctx)
 		if err != nil {
-			return tally{}, err
+			return outcome{}, err
 		}
 		current := count(t.provider.snapshot(), open)
 
 		// The library and the provider are not read at one instant, so two counts must agree.
-		finished := current == previous && current.active == 0 && current.lost == 0
-		if finished || time.Now().After(deadline) {
-			t.log.Printf("%+v", current)
-			return current, nil
+		if current == previous.tally && current.active == 0 && current.underway == 0 {
+			t.log.Printf("%+v after %.0f s", current, previous.took.Seconds())
+			return previous, nil
 		}
-		previous = current
+		if time.Now().After(deadline) {
+			t.log.Printf("%+v and out of time", current)
+			return outcome{tally: current}, nil
+		}
+		previous = outcome{current, time.Since(began)}
 	}
 }

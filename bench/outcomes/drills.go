@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/clock"
+)
+
+// A drill is a set of faults. It does not depend on the library that is put through it.
+type drill struct {
+	name     string
+	calls    int
+	patience time.Duration // for the next fault to be due, and for the end after the last
+
+	searchLag   time.Duration // from an effect until the search shows it
+	keyLifetime time.Duration // of a provider that deduplicates; zero is forever
+	standby     bool
+
+	// firstRequest, if set, chooses the fate of the first request of each call.
+	firstRequest func(number int) fate
+
+	// inject, if set, runs while the workers make their calls.
+	inject fault
+}
+
+// A fault returns when it is over.
+type fault func(*trial, context.Context) error
+
+const (
+	downtime      = 5 * time.Second
+	callsPerFault = 55
+	lateBy        = 25 * time.Second
+	longOutage    = 2 * time.Minute
+	lostCommits   = 3 * time.Second
+)
+
+var (
+	crashes = drill{
+		name:     "Crashes",
+		calls:    1000,
+		patience: 2 * time.Minute,
+		inject:   (*trial).crashEverything,
+	}
+	laggingSearch = drill{
+		name:         "Lagging search",
+		calls:        200,
+		patience:     5 * time.Minute,
+		searchLag:    30 * time.Second,
+		firstRequest: amongDropped(replyLost),
+		inject:       midway((*trial).replaceWorker),
+	}
+	lateRequests = drill{
+		name:         "Late requests",
+		calls:        200,
+		patience:     5 * time.Minute,
+		firstRequest: amongDropped(landsLate),
+	}
+	outageOfCalls = drill{
+		name:        "Long outage, search up",
+		calls:       200,
+		patience:    5 * time.Minute,
+		searchLag:   5 * time.Second,
+		keyLifetime: 30 * time.Second,
+		inject:      midway(outlastKeys(callsFail)),
+	}
+	outageOfAll = drill{
+		name:        "Long outage, search down",
+		calls:       200,
+		patience:    5 * time.Minute,
+		searchLag:   5 * time.Second,
+		keyLifetime: 30 * time.Second,
+		inject:      midway(outlastKeys(allFails)),
+	}
+	lossyFailover = drill{
+		name:      "Lossy failover",
+		calls:     200,
+		patience:  5 * time.Minute,
+		searchLag: 5 * time.Second,
+		standby:   true,
+		inject:    midway((*trial).failOver),
+	}
+)
+
+// amongDropped gives one call in 20 the fate f, and drops one in 40. A worker cannot tell them apart,
+// so it passes neither by always calling again nor by never doing so.
+func amongDropped(f fate) func(int) fate {
+	return func(number int) fate {
+		switch {
+		case number%20 == 7:
+			return f
+		case number%40 == 13:
+			return dropped
+		}
+		return delivered
+	}
+}
+
+// midway injects one fault, when a third of the calls have taken effect.
+func midway(inject fault) fault {
+	return func(t *trial, ctx context.Context) error {
+		return t.injectAfter(ctx, t.drill.calls/3, inject)
+	}
+}
+
+// injectAfter goes by progress rather than time, so that a fast library cannot finish before a fault.
+func (t *trial) injectAfter(ctx context.Context, calls int, inject fault) error {
+	err := t.await(ctx, func() (bool, error) { return t.made() >= calls, nil })
+	if err != nil {
+		return fmt.Errorf("waiting for %d calls: %w", calls, err)
+	}
+	time.Sleep(latency(calls)) // or else the fault would always come just after an effect
+
+	made := t.made()
+	if made == t.drill.calls {
+		return errors.New("the calls ended before a fault")
+	}
+	t.log.Printf("fault after %d calls", made)
+	return inject(t, ctx)
+}
+
+func (t *trial) crashEverything(ctx context.Context) error {
+	kill := (*trial).replaceWorker
+	restart := func(t *trial, _ context.Context) error { return t.primary.restart() }
+	outage := func(t *trial, _ context.Context) error { return t.provider.outage() }
+
+	faults := []fault{restart, kill, kill, kill, kill, kill, outage, kill, kill, kill, kill, kill}
+	for i, inject := range faults {
+		if err := t.injectAfter(ctx, (i+2)*callsPerFault, inject); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// outlastKeys keeps the provider failing until its keys have expired.
+func outlastKeys(h health) fault {
+	return func(t *trial, ctx context.Context) error {
+		t.provider.setHealth(h)
+		defer t.provider.setHealth(healthy)
+		return clock.System().Sleep(ctx, longOutage)
+	}
+}
+
+// failOver cuts replication, lets the primary commit for a while, and replaces it with the standby.
+func (t *trial) failOver(ctx context.Context) error {
+	// No library could recover a call whose enqueuing was lost.
+	replayed := fmt.Sprintf("pg_last_wal_replay_lsn() >= '%s'", t.enqueuedAt)
+	if err := t.await(ctx, t.standby.holds(ctx, replayed)); err != nil {
+		return fmt.Errorf("waiting for the standby: %w", err)
+	}
+	if err := t.standby.stopReplicating(ctx); err != nil {
+		return err
+	}
+	if err := t.await(ctx, t.primary.holds(ctx, "NOT EXISTS (SELECT FROM pg_stat_replication)")); err != nil {
+		return fmt.Errorf("waiting for replication to stop: %w", err)
+	}
+
+	before := t.made()
+	time.Sleep(lostCommits)
+	unrecorded := t.made() - before
+	if unrecorded == 0 {
+		return errors.New("no call was made while the standby was cut off")
+	}
+	t.log.Printf("%d calls took effect while the standby was cut off", unrecorded)
+
+	if err := t.primary.crash(); err != nil {
+		return err
+	}
+	return t.standby.control("promote")
+}
