@@ -274,17 +274,12 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	r := result{Finding: f, err: err, contacted: true, sent: !core.IsStated[*core.NoEffect](err)}
 	r.reason = reasonOf(f, err)
 
-	if err == nil || r.reason == ReasonWaiting {
-		e.failedCalls.Store(0)
-	} else if r.sent {
-		e.failedCalls.Add(1)
-	}
-
 	// Work that keeps failing says nothing about the provider, so only new work and last calls count.
+	limited := first || g.Calls == g.Repeat.Calls || g.Grant == GrantSearch
 	switch {
-	case r.conclusive():
+	case r.conclusive(), r.reason == ReasonWaiting:
 		e.lastCalls.of(&g, began).succeeded(began)
-	case r.sent && (first || g.Calls == g.Repeat.Calls):
+	case r.sent && limited:
 		e.lastCalls.of(&g, began).failed(c.Now())
 	}
 	return r
@@ -380,18 +375,20 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	if found.search.empty && !neverArrived && !forced { // commits were lost since the claim
 		return found
 	}
-	if granted && g.Grant == GrantSearch {
-		e.config.Logger.Info("calling again, because the provider has no record after Operation.SearchLag", "id", g.ID)
-	}
 
-	// The last allowed call must not be wasted on a provider that is down.
-	if !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls {
+	// The last allowed calls must not be wasted on a provider that is down.
+	bySearch := granted && g.Grant == GrantSearch
+	lastCopy := !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls
+	if bySearch || lastCopy {
 		now := e.config.Clock.Now()
-		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now)
+		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now, grantPause(g.SearchGrants))
 		if !ok {
 			return found
 		}
 		defer end()
+	}
+	if bySearch {
+		e.config.Logger.Info("calling again, because the provider has no record after Operation.SearchLag", "id", g.ID)
 	}
 
 	r := e.send(ctx, a, g, call)

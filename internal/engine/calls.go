@@ -202,13 +202,15 @@ func (e *Engine) callsNow(g *Guard, now time.Time, byRequest, interrupted bool) 
 		return !confirmsFailure
 	case hasSearch && g.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(g, now):
 		return false
+	case granted && g.Grant == GrantSearch:
+		return e.lastCalls.of(g, now).allows(g.CreatedAt, now, grantPause(g.SearchGrants))
 	case granted:
 		return true
 	case interrupted:
 		// After a database outage, the former owner is about to store its reply.
 		return false
 	case g.Calls+1 == repeat.Calls: // do not waste the last call on a provider that is down
-		return e.lastCalls.of(g, now).allows(g.CreatedAt, now)
+		return e.lastCalls.of(g, now).allows(g.CreatedAt, now, probePause)
 	}
 	return true
 }

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -24,8 +23,6 @@ type Engine struct {
 	unstored  unstored
 	lastCalls lastCallsByDestination
 	calling   callingAttempts
-
-	failedCalls atomic.Int64 // how many calls in a row have ended in doubt
 }
 
 // New returns an engine that keeps its operations' records in store.

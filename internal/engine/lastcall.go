@@ -8,10 +8,10 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 )
 
-// lastCalls decides when work may use the last call that Repeat.Calls allows it. In an outage in
-// which calls return plain errors, all waiting work would otherwise use up its calls and need an
-// operator. So the last one is made only while the provider is succeeding or, if no new work shows
-// whether it is, as a single probe.
+// lastCalls decides when work may use its last calls: the final one of Repeat.Calls, and those that
+// settled searches allow. In an outage in which calls return plain errors, all waiting work would
+// otherwise use up its calls and need an operator. So these are made only while the provider is
+// succeeding or, if no new work shows whether it is, as a single probe.
 type lastCalls struct {
 	mu           sync.Mutex
 	succeededAt  time.Time // when the latest successful call began
@@ -32,7 +32,7 @@ type lastCallsByDestination struct {
 
 // of returns the state of the destination of g.
 func (d *lastCallsByDestination) of(g *Guard, now time.Time) *lastCalls {
-	if g.Repeat.Calls == 0 { // it has no last call, so nothing needs to be kept
+	if g.Repeat.Calls == 0 && g.SearchLag == 0 { // it has no last call, so nothing needs to be kept
 		return new(lastCalls)
 	}
 
@@ -43,7 +43,7 @@ func (d *lastCallsByDestination) of(g *Guard, now time.Time) *lastCalls {
 		d.known = map[string]*lastCalls{}
 	}
 	if now.Sub(d.sweptAt) > time.Minute {
-		maps.DeleteFunc(d.known, func(_ string, l *lastCalls) bool { return now.Sub(l.usedAt) > probePause.Max })
+		maps.DeleteFunc(d.known, func(_ string, l *lastCalls) bool { return now.Sub(l.usedAt) > finalPause.Max })
 		d.sweptAt = now
 	}
 
@@ -56,18 +56,30 @@ func (d *lastCallsByDestination) of(g *Guard, now time.Time) *lastCalls {
 	return l
 }
 
-// probePause is the time between a failure and the next probe. Each failed probe leaves one
-// operation to an operator.
+// probePause is the time between a failure and the next probe. Each failed probe uses up a call of
+// one operation.
 var probePause = backoff.Doubling{Min: 30 * time.Second, Max: 10 * time.Minute}
+
+// finalPause is probePause for the final call that searches allow. It is longer, so that the probes
+// come from work that has a call to spare, for as long as there is any.
+var finalPause = backoff.Doubling{Min: 2 * time.Minute, Max: time.Hour}
+
+// grantPause returns the pause before a probe by work that has had this many grants from searches.
+func grantPause(grants int) backoff.Doubling {
+	if grants >= maxSearchGrants {
+		return finalPause
+	}
+	return probePause
+}
 
 // successLasts is how long a success shows that the provider is healthy.
 const successLasts = time.Minute
 
-// allows reports whether work whose first call began at firstAt may make its last one.
-func (l *lastCalls) allows(firstAt, now time.Time) bool {
+// allows reports whether work whose first call began at firstAt may make a last one.
+func (l *lastCalls) allows(firstAt, now time.Time, pause backoff.Doubling) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.succeeding(firstAt, now) || l.mayProbe(firstAt, now)
+	return l.succeeding(firstAt, now) || l.mayProbe(firstAt, now, pause)
 }
 
 // succeeding reports whether the provider has recently handled a call that began after firstAt. An
@@ -78,20 +90,20 @@ func (l *lastCalls) succeeding(firstAt, now time.Time) bool {
 
 // mayProbe reports whether a last call may be spent to test a provider that is not known to be
 // healthy. Such probes run one at a time, and back off.
-func (l *lastCalls) mayProbe(firstAt, now time.Time) bool {
+func (l *lastCalls) mayProbe(firstAt, now time.Time, pause backoff.Doubling) bool {
 	if l.running > 0 || now.Sub(firstAt) < probePause.Min {
 		return false
 	}
-	return now.Sub(l.failedAt) >= probePause.After(l.failedProbes+1)
+	return now.Sub(l.failedAt) >= pause.After(l.failedProbes+1)
 }
 
 // begin is like allows, but counts the call as running until end is called.
-func (l *lastCalls) begin(firstAt, now time.Time) (end func(), ok bool) {
+func (l *lastCalls) begin(firstAt, now time.Time, pause backoff.Doubling) (end func(), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	probe := !l.succeeding(firstAt, now)
-	if probe && !l.mayProbe(firstAt, now) {
+	if probe && !l.mayProbe(firstAt, now, pause) {
 		return nil, false
 	}
 

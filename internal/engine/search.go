@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -171,14 +170,10 @@ func (e *Engine) searchGrantsCall(g *Guard, now time.Time) bool {
 		return false
 	case !e.searchDecides(g), !e.wouldSettle(g, now):
 		return false
-	case g.SearchGrants+1 < maxSearchGrants:
-		return true
 	}
 
-	// A provider's search may work while its calls do not. If the last grant fails too, the work needs an
-	// operator, so it waits longer the more calls have failed in a row.
-	pause := backoff.Doubling{Min: g.lag(), Max: time.Hour}
-	return now.Sub(g.DoubtUntil) >= pause.After(int(e.failedCalls.Load())+1)
+	// A provider's search may work while its calls do not.
+	return e.lastCalls.of(g, now).allows(g.CreatedAt, now, grantPause(g.SearchGrants+1))
 }
 
 // callingAttempts lists the attempts of this process that may be calling the provider.
