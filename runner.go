@@ -103,7 +103,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.SearchLag = op.SearchLag
 	r.records.Version = op.Version
 	r.records.CheckRules = r.checkRules
-	r.records.AlwaysReview = r.isUndo
+	r.records.MustSucceed = r.isUndo
 	if !op.KeepForever {
 		r.records.Retention = c.config.Retention.Operations
 	}

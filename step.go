@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
@@ -41,6 +42,42 @@ func (r *Runner[Tx, In, Reply, Out]) localOutcome(err error) (engine.Finding, er
 func (r *Runner[Tx, In, Reply, Out]) isUndo(g *engine.Guard) bool {
 	at, _ := r.position(g)
 	return at.Undoing()
+}
+
+// starter is the Runner of another step of the same saga, whose reply may have another type.
+type starter[Tx, In any] interface {
+	Start(context.Context, Tx, retrytype.Scope, In, ...StartOption) error
+}
+
+// oweUndo lists the undo of a step that is ending as FAILED although its call has succeeded. The undo
+// is stored as failed rather than called, because the saga's state lacks what Commit would have added.
+func (r *Runner[Tx, In, Reply, Out]) oweUndo(ctx context.Context, g engine.Guard) error {
+	at, _ := r.position(&g)
+	name := at.OwnUndo(at.Step)
+	if name == "" || g.SavedState != engine.Succeeded {
+		return nil
+	}
+
+	operation := step.Operation(at.Saga, name)
+	var undo starter[Tx, In]
+	if op := r.client.control.Operation(operation); op != nil {
+		undo, _ = op.Runner.(starter[Tx, In])
+	}
+	if undo == nil {
+		return fmt.Errorf("saga %q was started with the undo %q, which this release lacks", at.Saga, name)
+	}
+
+	owed := at.Turn(name)
+	if saved, err := codec.Decode[savedReply](g.SavedReply); err == nil { // not every reply can be saved
+		owed.Reply = codec.Display(saved.Reply)
+	}
+	failure := &Failure{Code: "owed", Message: fmt.Sprintf("step %q took effect, but was not committed", at.Step)}
+	asFailed := func(o *startOptions) { o.failure = mustJSON(failure) }
+
+	start := r.hook(engine.Failed, func(ctx context.Context, tx Tx, in In) error {
+		return undo.Start(ctx, tx, step.Scope(g.Scope, operation), step.Moved(in, owed), asFailed)
+	})
+	return start(ctx, g)
 }
 
 // checkSteps returns an error if this release lacks a step that may follow g.

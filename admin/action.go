@@ -63,7 +63,8 @@ const (
 	Dismiss Kind = control.Dismiss
 
 	// DismissFailure is the action that takes a failed operation off the list "failed", after an
-	// operator has dealt with it. Its conflict, if it has one, stays open.
+	// operator has dealt with it. Its conflict, if it has one, stays open. An owed undo then counts as
+	// settled by hand, and can no longer be called.
 	DismissFailure Kind = control.DismissFailure
 
 	// Redrive is the action that retries a dead letter: an unsent event returns to the outbox, and
@@ -75,7 +76,7 @@ const (
 
 	// Erase is the action that deletes a caller's stored inputs, results and last errors, by
 	// scanning all stored requests. The idempotency keys remain, so a retry still does not run.
-	// Operations that are unresolved or have KeepForever are counted and skipped. Events, dead
+	// Operations that are unresolved, owed or have KeepForever are counted and skipped. Events, dead
 	// letters and audit records are not changed. The action fails if no request has that caller.
 	Erase Kind = control.Erase
 )

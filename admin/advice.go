@@ -28,7 +28,7 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	r.Reason = reasonFor(g, stage, failure.Code)
 
 	inDoubt := stage == engine.StageHeld || stage == engine.StageUnknown
-	if (inDoubt || g.State == engine.Failed) && g.CheckCallAgain(now) == nil {
+	if (inDoubt || g.Reopenable()) && g.CheckCallAgain(now) == nil {
 		r.Actions = append(r.Actions, CallAgain)
 		r.MayDuplicate = g.MayDuplicate(now)
 	}
@@ -48,10 +48,15 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 
 func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) string {
 	switch {
+	case g.Owed() && undoesUncommittedStep(g):
+		return "This undo is owed, but its input lacks what the step's Commit would have added, " +
+			"so settle it by hand unless it works without that."
+	case g.Owed():
+		return "This undo has not succeeded, so it is owed until you call it again or settle it by hand."
+	case g.Debt == engine.DebtSettled:
+		return "An operator has settled this undo by hand."
 	case stage == engine.StageFailed && failureCode == "expired":
 		return "The work expired before the provider accepted a call."
-	case stage == engine.StageFailed && isUndo(g):
-		return "This undo was rejected, so the step that it compensates is still in effect."
 	case stage == engine.StageFailed:
 		return "The provider rejected the call, and the application has no Abort function to handle that."
 	case stage == scheduler.Retrying && g.State == engine.Unknown:

@@ -44,6 +44,10 @@ type Request struct {
 	// Held reports that the call is not made because the database may have lost commits.
 	Held bool `json:"held,omitempty"`
 
+	// Owed reports that a saga's undo has ended without success. It stays in the stage "failed", and does
+	// not expire, until [CallAgain] or [DismissFailure].
+	Owed bool `json:"owed,omitempty"`
+
 	// ProviderKey is the idempotency key that is sent to the provider. Search the provider's
 	// records for it to find the call.
 	ProviderKey string `json:"provider_key,omitempty"`
@@ -71,6 +75,10 @@ type Request struct {
 	Input    string     `json:"input,omitempty"`
 	Result   string     `json:"result,omitempty"`
 	Evidence []Evidence `json:"evidence,omitempty"`
+
+	// UncommittedReply is set by [Admin.Request] for the undo of a step that was resolved as FAILED after
+	// its call had succeeded. It is that call's reply, if it could be saved.
+	UncommittedReply string `json:"uncommitted_reply,omitempty"`
 
 	// Saga is set by [Admin.Request] if the record belongs to a saga. Input is then the saga's state.
 	Saga *Saga `json:"saga,omitempty"`
@@ -108,6 +116,9 @@ func (a *Admin) requestOfGuard(g *engine.Guard) Request {
 		ReplySaved:  g.SavedReply != nil,
 		CreatedAt:   g.CreatedAt,
 		ExpiresAt:   g.ExpiresAt,
+	}
+	if g.Owed() {
+		r.Owed, r.ExpiresAt = true, time.Time{}
 	}
 	if g.API != engine.APIOnce {
 		a.advise(&r, g)
@@ -198,6 +209,7 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 		r, err := a.Request(ctx, id)
 		if err == nil {
 			r.Input, r.Result, r.Evidence, r.Saga = "", "", nil, nil
+			r.UncommittedReply = ""
 			page.Items = append(page.Items, r)
 		} else if retrytype.CodeOf(err) != retrytype.CodeNotFound {
 			return page, err

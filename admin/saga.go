@@ -46,6 +46,7 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, g *engine.Guard) error 
 		return err
 	}
 	r.Input = codec.Display(in.State)
+	r.UncommittedReply = at.Reply
 
 	records := map[string]Request{}
 	status, steps, err := at.Survey(func(name string) (retrytype.State, error) {
@@ -86,9 +87,9 @@ func positionOf(g *engine.Guard) (step.Position, bool) {
 	return step.PositionOf(g.Input)
 }
 
-func isUndo(g *engine.Guard) bool {
+func undoesUncommittedStep(g *engine.Guard) bool {
 	at, _ := positionOf(g)
-	return at.Undoing()
+	return at.Uncommitted()
 }
 
 func isSagaRoot(g *engine.Guard) bool {

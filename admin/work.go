@@ -82,7 +82,7 @@ func (a *Admin) eachWork(ctx context.Context, queueID string, f func(Request) bo
 //
 //	held       not called, because the database may have lost commits
 //	unknown    a call may or may not have taken effect
-//	failed     a started operation has failed, and nothing has handled that
+//	failed     a started operation has failed, and nothing has handled that; or an undo is owed
 //	retrying   an attempt had no effect, and another will follow
 //	running    a worker or the provider is working on it
 //	waiting    due, and waiting for a worker

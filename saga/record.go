@@ -18,7 +18,7 @@ const (
 	Completed    Status = step.Completed    // every step has succeeded
 	Compensating Status = step.Compensating // a step has failed, and undos remain
 	Compensated  Status = step.Compensated  // a step has failed, and every undo has succeeded
-	UndoFailed   Status = step.UndoFailed   // an undo has failed, or an operator has canceled it
+	UndoFailed   Status = step.UndoFailed   // an undo is owed, or an operator has settled it by hand
 )
 
 // Record is the stored progress of one saga.
@@ -74,16 +74,21 @@ func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error
 	saga.Scope.Parent = ""
 
 	var latest retryproof.Record[[]byte]
+	var optional string // the undo of the latest step, which has a record only if it is owed
 	ids := map[string]retrytype.ID{}
 	status, steps, err := root.Input.Position.Survey(func(name string) (retrytype.State, error) {
 		// This release may lack the step, so its record is read without its operation.
 		ids[name] = s.client.Control().IDs.OfStep(root.Scope, step.Operation(s.name, name))
 		record, err := s.client.Record(ctx, ids[name])
+		if retrytype.CodeOf(err) == retrytype.CodeNotFound && name == optional {
+			return "", nil
+		}
 		if err != nil {
 			return "", err
 		}
 
 		latest = record
+		optional = root.Input.Position.OwnUndo(name)
 		if saga.Failure == nil {
 			saga.Failure = failureOf(record)
 		}

@@ -96,8 +96,9 @@ func Call[T, S, Reply any](name string, op retryproof.Operation[T, S, Reply, S])
 // Undo returns s with the step that compensates it. That runs if s has succeeded and a later step
 // fails. Undos run one at a time, in reverse order.
 //
-// An undo that ends with a [*retryproof.Failure] is listed for an operator, who can call it again,
-// and the remaining undos go on. After any other error they wait for it.
+// An undo that ends without success, through a [*retryproof.Failure] or an operator, is still owed. It
+// stays listed until it is called again or dismissed, and the remaining undos go on. After any other
+// error they wait for it.
 //
 // Give an undo that calls a provider a Lookup. After a restore or failover, the saga uses it to learn
 // whether it was undone. Without one, the saga is held for an operator.

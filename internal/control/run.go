@@ -216,7 +216,7 @@ func (a *Action) settle(err error) {
 	if err == nil {
 		a.item = scheduler.Item{}
 		if a.Kind == Erase {
-			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved or use KeepForever)",
+			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved, owed or use KeepForever)",
 				a.erased, a.kept)
 		}
 		if a.cursor == "" {

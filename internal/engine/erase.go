@@ -37,9 +37,12 @@ func Scan(ctx context.Context, db store.DB, service, cursor string) (b Batch, er
 }
 
 // Erasable reports whether the operation's input and result may be erased. They may not while the
-// operation is unfinished, since recovery needs the input, or if it is configured to keep them
+// operation is unfinished or owed, since a call needs the input, or if it is configured to keep them
 // forever.
 func (g Guard) Erasable() bool {
+	if g.Owed() {
+		return false
+	}
 	keptForever := g.ExpiresAt.IsZero() && g.Input != nil
 	return g.API == APIOnce || g.State.Final() && !keptForever
 }

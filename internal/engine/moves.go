@@ -35,7 +35,8 @@ func CheckMove(before, after *Guard) error {
 	}
 
 	isOperation := before != nil && before.API != APIOnce // an expired key of Once may be replaced
-	if isOperation && !canMove(before.State, after.State) {
+	reopensDebt := isOperation && before.Owed() && after.State == Scheduled
+	if isOperation && !reopensDebt && !canMove(before.State, after.State) {
 		return fmt.Errorf("the record moves from %s to %s", before.State, after.State)
 	}
 
@@ -54,6 +55,8 @@ func CheckMove(before, after *Guard) error {
 		return errors.New("a record that waits for its first call counts one")
 	case after.Held && !called:
 		return errors.New("a record is held without being in doubt")
+	case after.Owed() && !after.NeedsReview:
+		return errors.New("a debt is not listed")
 	case after.NeedsReview && !after.State.Final():
 		return errors.New("an unfinished record is listed as failed")
 	}
@@ -246,6 +249,7 @@ func (r *guardRow) reopen(grant Grant) {
 	g.Reference = ""
 	g.Result = nil
 	g.NeedsReview = false
+	g.Debt = ""
 	g.redactedInput = nil
 	g.ExpiresAt = time.Time{}
 	r.prune = time.Time{}
@@ -294,6 +298,12 @@ func (g *Guard) move(s TransitionParams) {
 	g.Held = false
 	g.GiveUpAt = time.Time{}
 	g.FirstCallBy = time.Time{}
+
+	// Neither Abort nor an operator's decision about the call settles a debt.
+	if g.Owed() {
+		g.NeedsReview = true
+		return
+	}
 
 	// These fields are kept only for a failure that an operator might call again, under the same
 	// rules. A failed Do never is, because its client has moved on.

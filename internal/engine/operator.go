@@ -31,7 +31,9 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 	switch {
 	case g.State == Succeeded:
 		return stateChanged("the operation has succeeded", "")
-	case g.State == Void:
+	case g.Debt == DebtSettled:
+		return stateChanged("the undo was dismissed as settled by hand", "")
+	case g.State == Void && !g.Owed():
 		return stateChanged("the operation is void", "the application must start it with a new key")
 	case g.State == Scheduled:
 		return stateChanged("the operation is waiting for its first call", "")
@@ -93,7 +95,7 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 		}
 
 		switch {
-		case g.State == Failed:
+		case g.Reopenable():
 			row.reopen(grant)
 		case mayDuplicate:
 			g.grantCall(grant)
@@ -114,6 +116,7 @@ func DismissFailure(ctx context.Context, db store.DB, service string, seen *Guar
 			return false, retrytype.Reject(retrytype.CodeNotFound, "the operation has no failure to dismiss", nil)
 		}
 		row.guard.NeedsReview = false
+		row.settleIfOwed()
 		row.guard.redact()
 		row.guard.Finish()
 		return true, nil

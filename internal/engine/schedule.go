@@ -32,6 +32,10 @@ func (r Records) Schedule(ctx context.Context, b BeginParams) error {
 			return false, store.Conflict(errors.New("another transaction has used the operation's key"))
 		case absent:
 			c.insert(b)
+			if b.Failure != nil {
+				c.move(TransitionParams{To: Failed, Now: b.Now, Result: b.Failure})
+				c.put()
+			}
 			return true, nil
 		}
 		return false, c.startAgain(b)

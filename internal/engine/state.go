@@ -164,8 +164,11 @@ type Guard struct {
 	Held bool
 
 	// NeedsReview is set if a started operation has failed without Operation.Abort to handle that,
-	// until an operator dismisses it.
+	// or is owed, until an operator dismisses it.
 	NeedsReview bool
+
+	// Debt is set if the operation had to succeed, and has not; see Records.MustSucceed.
+	Debt Debt
 
 	// Aborted and Redacted report that Operation.Abort and Redact have been applied to a failed operation.
 	Aborted, Redacted bool

@@ -90,6 +90,9 @@ type BeginParams struct {
 
 	DueAt, StartAt, GiveUpAt time.Time // for [Records.Schedule], whose guard has no Owner
 
+	// Failure, if set, is the result with which [Records.Schedule] ends the new guard, without a call.
+	Failure []byte
+
 	Age time.Duration // as in [Guard]
 
 	// CalledAt is when the call began that Called stands for.

@@ -92,6 +92,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "trace", &g.Trace)
 	store.Raw(c, "destination", &g.Destination)
 	store.Raw(c, "tenant", &g.Tenant)
+	store.Raw(c, "debt", &g.Debt)
 	store.Raw(c, "parent_id", &g.Scope.Parent)
 	store.Raw(c, "callers", &g.callers)
 	store.Raw(c, "reason", &g.Reason)

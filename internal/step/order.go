@@ -14,6 +14,7 @@ func (p Position) Undoing() bool { return p.Failed != "" }
 func (p Position) Next(succeeded bool) (Position, bool) {
 	var remaining []string
 	switch {
+	case p.Uncommitted(): // the other undos have not waited for it
 	case p.Undoing(): // a failed undo does not stop the remaining ones
 		undos := p.UndosAfter(p.Failed)
 		remaining = undos[slices.Index(undos, p.Step)+1:]
@@ -54,6 +55,19 @@ func (p Position) UndosAfter(failed string) []string {
 	}
 	return undos
 }
+
+// OwnUndo returns the undo that is owed if the named step fails although its call has succeeded, or "".
+// With a barrier, that undo is among [Position.UndosAfter] instead.
+func (p Position) OwnUndo(name string) string {
+	i := p.index(name)
+	if i < 0 || !p.Plan[i].Calls || p.Plan[i].Barrier {
+		return ""
+	}
+	return p.Plan[i].Undo
+}
+
+// Uncommitted reports whether the record is the undo of a step whose Commit never succeeded.
+func (p Position) Uncommitted() bool { return p.Undoing() && p.Step == p.OwnUndo(p.Failed) }
 
 // Needed returns the steps and undos that may still follow p.
 func (p Position) Needed() []string {
@@ -135,7 +149,8 @@ type Progress struct {
 
 // Survey returns the state of the saga, and the progress of its steps and of the undos that it
 // needs. read returns the state of a step's record. It is called in order, and only for steps that the
-// saga has reached, so the result is consistent even while the saga advances.
+// saga has reached, so the result is consistent even while the saga advances. The exception is
+// [Position.OwnUndo], for which read returns "" if there is no record.
 func (p Position) Survey(read func(step string) (retrytype.State, error)) (string, []Progress, error) {
 	var steps []Progress
 	status, failed := Completed, ""
@@ -159,6 +174,18 @@ func (p Position) Survey(read func(step string) (retrytype.State, error)) (strin
 		steps = append(steps, progress)
 	}
 
+	var own retrytype.State
+	if undo := p.OwnUndo(failed); undo != "" {
+		var err error
+		own, err = read(undo)
+		if err != nil {
+			return "", nil, err
+		}
+		if own != "" {
+			steps = append(steps, Progress{Name: undo, Undo: true, State: own})
+		}
+	}
+
 	for _, undo := range p.UndosAfter(failed) {
 		progress := Progress{Name: undo, Undo: true}
 		if status != Compensating { // every earlier undo has ended
@@ -167,13 +194,23 @@ func (p Position) Survey(read func(step string) (retrytype.State, error)) (strin
 				return "", nil, err
 			}
 			progress.State = state
-			if !state.Final() {
-				status = Compensating
-			} else if state != retrytype.StateSucceeded {
-				status = UndoFailed
-			}
+			status = withUndo(status, state)
 		}
 		steps = append(steps, progress)
 	}
+	if own != "" {
+		status = withUndo(status, own)
+	}
 	return status, steps, nil
+}
+
+// withUndo returns the status of a saga that also has an undo in the given state.
+func withUndo(status string, undo retrytype.State) string {
+	switch {
+	case status == Compensating, !undo.Final():
+		return Compensating
+	case undo != retrytype.StateSucceeded:
+		return UndoFailed
+	}
+	return status
 }

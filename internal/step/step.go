@@ -43,6 +43,9 @@ type Position struct {
 	// Failed names the step whose failure has started the undos. It is empty until then.
 	Failed string `json:"failed,omitempty"`
 
+	// Reply is what the failed step's provider returned, for display; see [Position.Uncommitted].
+	Reply string `json:"reply,omitempty"`
+
 	// StartedAt is the earliest time at which the saga may have started. It is zero for the root.
 	StartedAt time.Time `json:"started_at,omitzero"`
 }
@@ -51,6 +54,16 @@ type Position struct {
 type Input[State any] struct {
 	State    State    `json:"state"`
 	Position Position `json:"retryproof_saga"`
+}
+
+func (in *Input[State]) moveTo(p Position) { in.Position = p }
+
+// Moved returns in, which is an [Input], with the position p.
+func Moved[In any](in In, p Position) In {
+	if input, ok := any(&in).(interface{ moveTo(Position) }); ok {
+		input.moveTo(p)
+	}
+	return in
 }
 
 // AnyInput is an [Input] with any type of state.
