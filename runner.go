@@ -102,6 +102,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.Repeat = op.Repeat.rule
 	r.records.SearchLag = op.SearchLag
 	r.records.Version = op.Version
+	r.records.CallAgainIfHeld = op.CallAgainIfHeld
 	r.records.CheckRules = r.checkRules
 	r.records.MustSucceed = r.isUndo
 	if !op.KeepForever {

@@ -20,6 +20,7 @@ type Kind string
 
 const (
 	// Retry is the action that makes the next attempt at an operation or other work due immediately.
+	// If that attempt can only look the outcome up, Action.Detail says so. It fails for held work.
 	Retry Kind = control.Retry
 
 	// CallAgain is the action that has the call of an unknown, held or failed operation made once more,
@@ -90,6 +91,11 @@ type Command struct {
 	// callers for Erase, values of Request.Queue for Pause and Resume, and any name of the backup for
 	// Restored.
 	Targets []string `json:"targets"`
+
+	// Duplicates is how many possible duplicates the operator accepts in a CallAgain with several
+	// targets. [Admin.Submit] rejects the whole command if more of them have Request.MayDuplicate, or if
+	// any has and they belong to several operations.
+	Duplicates int `json:"duplicates,omitempty"`
 
 	// Outcome is the state that a Resolve command records: SUCCEEDED, FAILED, or VOID if the call
 	// never reached the provider. It is required for Resolve and must otherwise be empty.
@@ -237,6 +243,9 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 		return nil, err
 	}
 
+	if err := a.checkBatch(ctx, c); err != nil {
+		return nil, err
+	}
 	defer a.latest.Store(nil)
 
 	var actions []Action

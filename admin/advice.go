@@ -32,6 +32,12 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 		r.Actions = append(r.Actions, CallAgain)
 		r.MayDuplicate = g.MayDuplicate(now)
 	}
+	if g.CallAgainIfHeld || undoesUncommittedStep(g) {
+		r.OneAtATime = append(r.OneAtATime, CallAgain)
+	}
+	if g.Owed() {
+		r.OneAtATime = append(r.OneAtATime, DismissFailure)
+	}
 	if a.retryHelps(g) {
 		r.Actions = append(r.Actions, Retry)
 	}
@@ -85,6 +91,8 @@ func (a *Admin) retryHelps(g *engine.Guard) bool {
 
 	switch {
 	case g.State.Final(), g.Leased(now, 0), !g.Due().After(now):
+		return false
+	case g.Held && g.OnlySearches(now):
 		return false
 	case g.State == engine.Scheduled, g.Calls < g.Granted:
 		return true

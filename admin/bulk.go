@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -14,7 +15,8 @@ type button struct {
 	Label      string
 	Question   string // to confirm, if any
 	Targets    []string
-	Duplicates int // how many of the targets have Request.MayDuplicate
+	Duplicates int      // how many of the targets have Request.MayDuplicate
+	Operations []string // of the targets
 }
 
 // buttons describes the actions that need only a reason, in the order in which they are shown.
@@ -32,17 +34,32 @@ var buttons = []button{
 type target struct {
 	id           string
 	kinds        []Kind
+	oneAtATime   []Kind
+	operation    string
 	mayDuplicate bool
+	owed         bool
+}
+
+func targetOf(r Request) target {
+	return target{
+		id:           string(r.ID),
+		kinds:        r.Actions,
+		oneAtATime:   r.OneAtATime,
+		operation:    r.Operation,
+		mayDuplicate: r.MayDuplicate,
+		owed:         r.Owed,
+	}
 }
 
 // targetsOf returns the targets in a page's data, and whether another page follows.
 func targetsOf(data any) (targets []target, more bool) {
 	switch data := data.(type) {
 	case Request:
-		return targetsOf(Page[Request]{Items: []Request{data}})
+		data.OneAtATime = nil // it is alone on its page
+		return []target{targetOf(data)}, false
 	case Page[Request]:
 		for _, r := range data.Items {
-			targets = append(targets, target{id: string(r.ID), kinds: r.Actions, mayDuplicate: r.MayDuplicate})
+			targets = append(targets, targetOf(r))
 		}
 		return targets, data.Next != ""
 	case Page[Conflict]:
@@ -89,9 +106,13 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 
 	for _, b := range buttons {
 		for _, t := range targets {
-			b.add(t)
+			if slices.Contains(t.kinds, b.Kind) && !slices.Contains(t.oneAtATime, b.Kind) {
+				b.add(t)
+			}
 		}
-		if len(b.Targets) > 0 {
+		if b.mixesDuplicates() {
+			v.MixedOperations = b.Operations
+		} else if len(b.Targets) > 0 {
 			v.Buttons = append(v.Buttons, b)
 		}
 	}
@@ -99,15 +120,24 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 }
 
 func (b *button) add(t target) {
-	if !slices.Contains(t.kinds, b.Kind) {
-		return
-	}
 	b.Targets = append(b.Targets, t.id)
+	if t.operation != "" && !slices.Contains(b.Operations, t.operation) {
+		b.Operations = append(b.Operations, t.operation)
+	}
+
 	if b.Kind == CallAgain && t.mayDuplicate {
 		b.Duplicates++
-		b.Question = "Call the provider again? If an earlier call took effect, this makes a duplicate."
+		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.operation, b.Duplicates)
+	}
+	if b.Kind == DismissFailure && t.owed {
+		b.Label = "Dismiss as settled by hand"
+		b.Question = "Have you undone the step by hand? This undo can then no longer be called."
 	}
 }
+
+// mixesDuplicates reports whether one decision about duplicates would cover several operations. A second
+// email may be harmless, while a second payout is not.
+func (b *button) mixesDuplicates() bool { return b.Duplicates > 0 && len(b.Operations) > 1 }
 
 // Can reports whether an action can work for r.
 func (*view) Can(r Request, kind Kind) bool { return slices.Contains(r.Actions, kind) }

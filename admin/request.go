@@ -38,6 +38,9 @@ type Request struct {
 	Actions      []Kind `json:"actions,omitempty"`
 	MayDuplicate bool   `json:"may_duplicate,omitempty"`
 
+	// OneAtATime lists the actions that this work accepts only as the single target of a [Command].
+	OneAtATime []Kind `json:"one_at_a_time,omitempty"`
+
 	// Reason is one sentence on why the work has not succeeded.
 	Reason string `json:"reason,omitempty"`
 

@@ -106,7 +106,9 @@ func TestSubmit_RejectsActionsThatCannotWork(t *testing.T) {
 	ofClient := s.unknown("ann", "k")
 
 	s.submit(s.Admin, command(admin.Retry, idle), admin.Failed)
-	s.submit(s.tool(), command(admin.CallAgain, aborted, ofClient, "operation/pay"), admin.Failed, admin.Failed, admin.Failed)
+	for _, target := range []string{aborted, ofClient, "operation/pay"} {
+		s.submit(s.tool(), command(admin.CallAgain, target), admin.Failed)
+	}
 	equal(t, "offered", fmt.Sprint(s.request(aborted).Actions, s.request(ofClient).Actions), "[] [resolve]")
 }
 

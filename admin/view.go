@@ -44,6 +44,9 @@ type view struct {
 	Matches     int
 	MoreMatches bool
 
+	// MixedOperations is set instead of the button for CallAgain if the operator must choose one of them.
+	MixedOperations []string
+
 	LossProven bool // on the page "held": NothingLost would fail
 }
 

@@ -151,3 +151,18 @@ func TestOwedUndo_ShowsTheUncommittedReply(t *testing.T) {
 		check(s.T, "the reply "+reply, strings.Contains(reply, "charge"), true)
 	})
 }
+
+func TestOwedUndo_IsNotDismissedInBulk(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.failToRefund(refused)
+		_, err := admin.New(r.client).Submit(s.Context(), admin.Command{
+			Kind:    admin.DismissFailure,
+			Targets: []string{"other", string(r.request("refund").ID)},
+			Actor:   "olga",
+			Reason:  "cleaning up",
+		})
+		check(s.T, "code", retrytype.CodeOf(err), retrytype.CodeInvalid)
+		r.wantFailed(1)
+	})
+}

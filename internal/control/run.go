@@ -308,13 +308,31 @@ func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 	return errors.New("the database may have lost commits since this action was submitted; check its target and submit it again")
 }
 
+// retry brings an operation's next attempt forward. The operator must not mistake that for a call.
+func (s *Service) retry(ctx context.Context, op *Operation, a *Action) error {
+	id := retrytype.ID(a.Target)
+	g, err := engine.FindGuard(ctx, s.DB, s.Name, id)
+	if err != nil {
+		return err
+	}
+
+	if g != nil && g.OnlySearches(s.Clock.Now()) {
+		if g.Held {
+			return retrytype.Reject(retrytype.CodeStateChanged,
+				"the operation is held, so a retry would send nothing; call it again, or record its outcome", nil)
+		}
+		a.Detail = "this only brings the next lookup forward; it does not repeat the call"
+	}
+	return op.Retry(ctx, id, a.Actor)
+}
+
 // steer retries or cancels an operation, or the work in another queue.
 func (s *Service) steer(ctx context.Context, a *Action) error {
 	op := s.Operation(a.Name)
 	id := strings.TrimPrefix(a.Target, a.Name+"/")
 	switch {
 	case op != nil && a.Kind == Retry:
-		return op.Retry(ctx, retrytype.ID(a.Target), a.Actor)
+		return s.retry(ctx, op, a)
 	case op != nil:
 		return op.Cancel(ctx, retrytype.ID(a.Target), a.Actor, a.Reason)
 	case a.Kind == Retry:

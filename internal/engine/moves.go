@@ -130,6 +130,7 @@ func (r Records) newGuard(b BeginParams) Guard {
 	g.Owner = b.Owner
 	g.Until = micro(b.Until)
 	g.CallingUntil = g.Until
+	g.CallAgainIfHeld = r.CallAgainIfHeld && b.API == APIDo
 
 	// Count the earlier call whose record is missing. The provider's window began with that call.
 	if b.Called {
@@ -298,6 +299,7 @@ func (g *Guard) move(s TransitionParams) {
 	g.Held = false
 	g.GiveUpAt = time.Time{}
 	g.FirstCallBy = time.Time{}
+	g.CallAgainIfHeld = false
 
 	// Neither Abort nor an operator's decision about the call settles a debt.
 	if g.Owed() {

@@ -22,11 +22,14 @@ func (g *Guard) NextAttemptAt() time.Time {
 	return g.NextAt
 }
 
+const hintNewRequest = "record its outcome, and make a new request if the effect is still wanted"
+
 // CheckCallAgain returns the reason why an operator cannot have the call made again, or nil.
 func (g *Guard) CheckCallAgain(now time.Time) error {
 	// The client of Do has moved on, and may have paid in another way. So its call is made again only
 	// if the operation accepts copies, and never after the client may have seen a failure.
 	allowsCopy := g.API == APIDo && g.Repeat.Calls > 0 && g.State != Failed
+	resumable := g.Held && g.CallAgainIfHeld
 
 	switch {
 	case g.State == Succeeded:
@@ -37,7 +40,11 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 		return stateChanged("the operation is void", "the application must start it with a new key")
 	case g.State == Scheduled:
 		return stateChanged("the operation is waiting for its first call", "")
-	case g.API != APIStart && !allowsCopy:
+	case resumable && !g.deduplicated(g.Repeat, now):
+		return stateChanged("the provider may no longer recognize the key", hintNewRequest)
+	case resumable && g.Contested:
+		return stateChanged("the operation has had a conflict", hintNewRequest)
+	case g.API != APIStart && !allowsCopy && !resumable:
 		return stateChanged("the operation belongs to a client's request", "record its outcome instead")
 	case g.Aborted:
 		return stateChanged("Operation.Abort has undone the operation",

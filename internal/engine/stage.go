@@ -45,6 +45,12 @@ func (g *Guard) Stage(now time.Time) scheduler.State {
 	return scheduler.Waiting
 }
 
+// OnlySearches reports whether another attempt at g could do no more than look its outcome up.
+func (g *Guard) OnlySearches(now time.Time) bool {
+	commitsAgain := g.Halted || g.SavedState != ""
+	return g.State == Unknown && !commitsAgain && !g.repeatable(g.Repeat, now)
+}
+
 // A Survey selects operations for an operator.
 type Survey struct {
 	Service string

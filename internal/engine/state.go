@@ -163,6 +163,9 @@ type Guard struct {
 	// Held is set if an UNKNOWN operation would be called, had the database not possibly lost commits.
 	Held bool
 
+	// CallAgainIfHeld is the setting of the release that stored a request of Do, until that has ended.
+	CallAgainIfHeld bool
+
 	// NeedsReview is set if a started operation has failed without Operation.Abort to handle that,
 	// or is owed, until an operator dismisses it.
 	NeedsReview bool

@@ -121,6 +121,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("prepared", &g.Prepared)
 	c.Bool("listed", &g.Listed)
 	c.Bool("held", &g.Held)
+	c.Bool("call_again_if_held", &g.CallAgainIfHeld)
 	c.Bool("needs_review", &g.NeedsReview)
 	c.Bool("aborted", &g.Aborted)
 	c.Bool("redacted", &g.Redacted)

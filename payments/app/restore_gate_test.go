@@ -73,7 +73,7 @@ func eachLoss(t *testing.T, test func(t *testing.T, w *world, down *bool, lose f
 func guardedWorld(t *testing.T) (w *world, down *bool) {
 	t.Helper()
 	down = new(bool)
-	w = newWorld(t, func(w *world) { w.deps.DB, w.deps.Lister = &timelines{DB: w.store}, unlistable{w.psp.Client, down} })
+	w = newWorld(t, withOperators, func(w *world) { w.deps.DB, w.deps.Lister = &timelines{DB: w.store}, unlistable{w.psp.Client, down} })
 	w.awaitCheck()
 	return w, down
 }

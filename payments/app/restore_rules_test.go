@@ -93,7 +93,7 @@ func TestRebuild_HeldRefundYieldsToItsReplacement(t *testing.T) {
 
 				w.catchUp()
 				wantFields(t, w.get(pathK1), http.StatusOK, map[string]any{"refunded": 3000.0})
-				w.wantConflicts(conflicts)
+				w.wantRefundConflicts(conflicts)
 			})
 		})
 	}
@@ -112,7 +112,7 @@ func TestRebuild_HeldRefundBesideAnotherAmountIsAConflict(t *testing.T) {
 		lose(restore)
 
 		w.catchUp()
-		w.wantConflicts(1)
+		w.wantRefundConflicts(1)
 
 		want(t, w.send(refundK1("a", "1000")), http.StatusAccepted, "") // a retry does not send it
 	})

@@ -17,6 +17,7 @@ import (
 //
 // One that does not fit beside t must have ended, or t would have been rejected. It fails now, which
 // releases its amount. One that does fit opens a conflict, since a replacement can have any amount.
+// The conflict is on that refund, which keeps an operator from sending it.
 func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, source string) error {
 	open, left, err := s.openRefundsBeside(ctx, t)
 	if err != nil {
@@ -38,8 +39,8 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 			_, err = s.refunds.Runner.Report(ctx, refund.ID,
 				retryproof.Report[string]{Source: source, Err: failure})
 		default:
-			err = s.recordConflict(ctx, t.PaymentID, source, fmt.Sprintf("refund %s may have been voided and "+
-				"replaced by %s in commits that the database has lost; check with the caller before sending it",
+			err = s.recordConflict(ctx, refund.ID, source, fmt.Sprintf("refund %s may have been voided and "+
+				"replaced by %s in commits that the database has lost; check with the caller before refunding again",
 				refund.ID, t.RefundID))
 		}
 		if err != nil {

@@ -320,7 +320,7 @@ func (s *checkoutShop) callShipmentsAgain(restoredAt time.Time) {
 }
 
 func (s *checkoutShop) act(kind admin.Kind, targets ...string) {
-	actions, err := s.operator.Submit(s.t.Context(), admin.Command{Kind: kind, Targets: targets, Actor: "alice", Reason: "drill"})
+	actions, err := s.operator.Submit(s.t.Context(), admin.Command{Kind: kind, Targets: targets, Duplicates: len(targets), Actor: "alice", Reason: "drill"})
 	must(s.t, err)
 	for _, action := range actions {
 		if action.Status != admin.Done { // a lookup may just have ended it; the audit decides

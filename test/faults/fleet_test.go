@@ -224,7 +224,7 @@ func (f *fleet) wantOneEffectEach(unknown ...orderRecord) {
 
 // act submits one command as an operator.
 func (f *fleet) act(kind admin.Kind, targets ...string) {
-	command := admin.Command{Kind: kind, Targets: targets, Actor: "alice", Reason: "drill"}
+	command := admin.Command{Kind: kind, Targets: targets, Duplicates: len(targets), Actor: "alice", Reason: "drill"}
 	actions, err := admin.New(f.observer.client).Submit(f.t.Context(), command)
 	must(f.t, err)
 

@@ -36,6 +36,18 @@ func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Contex
 	return x.submit(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name), Targets: x.Targets})
 }
 
+type callAgainCommand struct {
+	bulkCommand
+	Duplicates int `placeholder:"N" help:"With --all or several IDs, accept that N of the calls may be duplicates. If more may be, the command reports their number and changes nothing."`
+}
+
+func (x *callAgainCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	if len(x.Targets) > batchSize { // the service would count the duplicates of each batch separately
+		return cli.Misusef("give at most %d IDs, or use --all", batchSize)
+	}
+	return x.run(ctx, c, out, admin.Command{Kind: admin.CallAgain, Duplicates: x.Duplicates})
+}
+
 type resolveCommand struct {
 	bulkCommand
 	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"Outcome to record: SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`

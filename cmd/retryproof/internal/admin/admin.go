@@ -25,30 +25,30 @@ type Command struct {
 	By      string `env:"USER" help:"Your name for the audit log, with --store. With --api, the token determines it."`
 	adminapi.Flags
 
-	Status         statusCommand  `group:"Inspect:" cmd:"" help:"Count what needs an operator, and queued work."`
-	Work           workCommand    `group:"Inspect:" cmd:"" help:"List work that is retrying, running, waiting, scheduled or finished."`
-	Held           listCommand    `group:"Inspect:" cmd:"" help:"List calls that are not made because the database may have lost commits."`
-	Unknown        listCommand    `group:"Inspect:" cmd:"" help:"List operations with an unknown outcome."`
-	Failed         listCommand    `group:"Inspect:" cmd:"" help:"List started operations whose failure nothing has handled."`
-	Conflicts      listCommand    `group:"Inspect:" cmd:"" help:"List operations whose record contradicts the provider."`
-	DeadLetters    listCommand    `group:"Inspect:" cmd:"" help:"List messages that are no longer retried."`
-	Log            listCommand    `group:"Inspect:" cmd:"" help:"List operator actions and their results, newest first."`
-	Find           findCommand    `group:"Inspect:" cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
-	Show           showCommand    `group:"Inspect:" cmd:"" help:"Print a stored request or other work, with its history, as JSON."`
-	Retry          bulkCommand    `group:"Repair:" cmd:"" help:"Make the next attempt at operations or other work now."`
-	CallAgain      bulkCommand    `group:"Repair:" cmd:"" help:"Make the call of unknown, held or failed operations once more. It may be a duplicate."`
-	Cancel         bulkCommand    `group:"Repair:" cmd:"" help:"End work without another attempt. Operations must be SCHEDULED."`
-	Pause          actionCommand  `group:"Repair:" cmd:"" help:"Stop queues in all replicas; 'admin status' lists them."`
-	Resume         actionCommand  `group:"Repair:" cmd:"" help:"Restart paused queues."`
-	Resolve        resolveCommand `group:"Repair:" cmd:"" help:"Record an unknown outcome manually, after checking with the provider."`
-	Dismiss        bulkCommand    `group:"Repair:" cmd:"" help:"Close conflicts that you have corrected."`
-	DismissFailure bulkCommand    `group:"Repair:" cmd:"" help:"Take failed operations that you have dealt with off their list."`
-	Redrive        bulkCommand    `group:"Repair:" cmd:"" help:"Retry dead letters after fixing their cause."`
-	Discard        bulkCommand    `group:"Repair:" cmd:"" help:"Delete dead letters permanently."`
-	Erase          actionCommand  `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. Operations that are unresolved or set KeepForever are kept, and retries are still deduplicated."`
-	Restored       actionCommand  `group:"Repair:" cmd:"" help:"Record a restore from backup. Run it before the service starts, so that no started operation is called twice."`
-	NothingLost    actionCommand  `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind: calls would be repeated."`
-	Console        consoleCommand `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
+	Status         statusCommand    `group:"Inspect:" cmd:"" help:"Count what needs an operator, and queued work."`
+	Work           workCommand      `group:"Inspect:" cmd:"" help:"List work that is retrying, running, waiting, scheduled or finished."`
+	Held           listCommand      `group:"Inspect:" cmd:"" help:"List calls that are not made because the database may have lost commits."`
+	Unknown        listCommand      `group:"Inspect:" cmd:"" help:"List operations with an unknown outcome."`
+	Failed         listCommand      `group:"Inspect:" cmd:"" help:"List started operations whose failure nothing has handled, and owed undos."`
+	Conflicts      listCommand      `group:"Inspect:" cmd:"" help:"List operations whose record contradicts the provider."`
+	DeadLetters    listCommand      `group:"Inspect:" cmd:"" help:"List messages that are no longer retried."`
+	Log            listCommand      `group:"Inspect:" cmd:"" help:"List operator actions and their results, newest first."`
+	Find           findCommand      `group:"Inspect:" cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
+	Show           showCommand      `group:"Inspect:" cmd:"" help:"Print a stored request or other work, with its history, as JSON."`
+	Retry          bulkCommand      `group:"Repair:" cmd:"" help:"Make the next attempt at operations or other work now. It calls only if Repeat allows that."`
+	CallAgain      callAgainCommand `group:"Repair:" cmd:"" help:"Make the call of unknown, held or failed operations once more. It may be a duplicate."`
+	Cancel         bulkCommand      `group:"Repair:" cmd:"" help:"End work without another attempt. Operations must be SCHEDULED."`
+	Pause          actionCommand    `group:"Repair:" cmd:"" help:"Stop queues in all replicas; 'admin status' lists them."`
+	Resume         actionCommand    `group:"Repair:" cmd:"" help:"Restart paused queues."`
+	Resolve        resolveCommand   `group:"Repair:" cmd:"" help:"Record an unknown outcome manually, after checking with the provider."`
+	Dismiss        bulkCommand      `group:"Repair:" cmd:"" help:"Close conflicts that you have corrected."`
+	DismissFailure bulkCommand      `group:"Repair:" cmd:"" help:"Take failed operations that you have dealt with off their list."`
+	Redrive        bulkCommand      `group:"Repair:" cmd:"" help:"Retry dead letters after fixing their cause."`
+	Discard        bulkCommand      `group:"Repair:" cmd:"" help:"Delete dead letters permanently."`
+	Erase          actionCommand    `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. Operations that are unresolved or set KeepForever are kept, and retries are still deduplicated."`
+	Restored       actionCommand    `group:"Repair:" cmd:"" help:"Record a restore from backup. Run it before the service starts, so that no started operation is called twice."`
+	NothingLost    actionCommand    `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind: calls would be repeated."`
+	Console        consoleCommand   `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 
 // with calls fn with a client of the service's API.

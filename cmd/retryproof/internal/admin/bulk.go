@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -50,40 +51,80 @@ func (x *bulkCommand) run(ctx context.Context, c *Command, out cli.Output, comma
 	if _, ok := bulkLists[x.All]; !ok {
 		return cli.Misusef("give the IDs of the targets, or --all with the name of a list, such as --all unknown")
 	}
+	var items []item
 	err := c.with(ctx, func(api *adminapi.Client) (err error) {
-		command.Targets, err = x.match(ctx, api, out, command.Kind)
+		items, err = x.match(ctx, api, out, command.Kind)
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
+	if command.Kind == admin.CallAgain {
+		if err := checkDuplicates(items, command.Duplicates); err != nil {
+			return err
+		}
+	}
+	for _, each := range items {
+		command.Targets = append(command.Targets, each.ID)
+	}
 	return x.submit(ctx, c, out, command)
 }
 
-// match returns the IDs that the filter selects. It reads them all before anything changes, because
+// item is an entry of any list. Its fields are as in admin.Request.
+type item struct {
+	ID           string       `json:"id"`
+	Operation    string       `json:"operation"`
+	Actions      []admin.Kind `json:"actions"`
+	OneAtATime   []admin.Kind `json:"one_at_a_time"`
+	MayDuplicate bool         `json:"may_duplicate"`
+}
+
+// checkDuplicates applies the rule of admin.Command.Duplicates to all matches, which may fill several commands.
+func checkDuplicates(items []item, accepted int) error {
+	var operations []string
+	duplicates := 0
+	for _, each := range items {
+		if !slices.Contains(operations, each.Operation) {
+			operations = append(operations, each.Operation)
+		}
+		if each.MayDuplicate {
+			duplicates++
+		}
+	}
+
+	problem := fmt.Sprintf("%d of %d calls may be duplicates, so nothing was changed", duplicates, len(items))
+	if duplicates > 0 && len(operations) > 1 {
+		return cli.Misusef("%s; select one of the operations %q with --name", problem, operations)
+	}
+	if duplicates > accepted {
+		return cli.Misusef("%s; to accept that for %q, add --duplicates %d", problem, operations[0], duplicates)
+	}
+	return nil
+}
+
+// match returns the items that the filter selects. It reads them all before anything changes, because
 // an item whose new call fails returns to the list, and must not be taken again.
-func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.Output, kind admin.Kind) ([]string, error) {
+func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.Output, kind admin.Kind) ([]item, error) {
 	query := url.Values{"name": {x.Name}, "contains": {x.Contains}, "limit": {strconv.Itoa(batchSize)}}
 
-	var ids []string
+	var items []item
 	skipped := 0
 	for {
-		var page admin.Page[struct {
-			ID      string
-			Actions []admin.Kind
-		}]
+		var page admin.Page[item]
 		if err := api.Get(ctx, x.All, query, &page); err != nil {
 			return nil, err
 		}
 
-		for _, item := range page.Items {
-			if slices.Contains(item.Actions, kind) || slices.Contains(bulkLists[x.All], kind) {
-				ids = append(ids, item.ID)
+		for _, each := range page.Items {
+			canWork := slices.Contains(each.Actions, kind) || slices.Contains(bulkLists[x.All], kind)
+			if canWork && !slices.Contains(each.OneAtATime, kind) {
+				items = append(items, each)
 			} else {
 				skipped++
 			}
 		}
-		if len(ids) > x.Max {
+		if len(items) > x.Max {
 			return nil, cli.Misusef("more than %d items match, so nothing was changed; narrow the filter or raise --max", x.Max)
 		}
 		if page.Next == "" {
@@ -92,16 +133,19 @@ func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.O
 		query.Set("after", page.Next)
 	}
 
-	if len(ids) == 0 && skipped == 0 {
+	if len(items) == 0 && skipped == 0 {
 		return nil, fmt.Errorf("nothing was changed: no item in the list %q matches; "+
 			"retryproof admin status shows the names and counts", x.All)
 	}
-	if len(ids) == 0 {
-		return nil, fmt.Errorf("nothing was changed: %d items match, and %s can work for none", skipped, kind)
+	if len(items) == 0 {
+		return nil, fmt.Errorf("nothing was changed: %d items match, and %s can work for none in bulk; "+
+			"try one by its ID", skipped, kind)
 	}
 	if skipped > 0 {
-		fmt.Fprintf(out.Stderr, "skipping %d items for which %s cannot work\n", skipped, kind)
+		fmt.Fprintf(out.Stderr, "skipping %d items for which %s cannot work in bulk; try each by its ID\n", skipped, kind)
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids), nil // an item that was rescheduled can be on two pages
+
+	// An item that was rescheduled can be on two pages.
+	slices.SortFunc(items, func(a, b item) int { return cmp.Compare(a.ID, b.ID) })
+	return slices.CompactFunc(items, func(a, b item) bool { return a.ID == b.ID }), nil
 }

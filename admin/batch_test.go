@@ -1,0 +1,85 @@
+package admin_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+func TestCallAgain_NeedsTheNumberOfPossibleDuplicates(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, withoutAbort)
+	declined := s.attempted("declined", &retryproof.Failure{})
+	c := command(admin.CallAgain, declined, s.attempted("a", errTimeout), s.attempted("b", errTimeout))
+	s.clock.Advance(time.Hour)
+
+	for c.Duplicates = range 2 {
+		equal(t, "code", codeOf(s.Submit(t.Context(), c)), retrytype.CodeInvalid)
+	}
+	equal(t, "stored actions", len(all(s, s.Actions, admin.Filter{})), 0)
+
+	c.Duplicates = 2
+	s.submit(s.Admin, c, admin.Done, admin.Done, admin.Done)
+}
+
+func TestCallAgain_CoversOneOperationIfItMayDuplicate(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	hook := must(retryproof.Define(s.client, "hook", retryproof.Operation[store.DB, string, string, string]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "", errTimeout },
+	}))
+	start := func(ctx context.Context, tx store.DB) error { return hook.Start(ctx, tx, scope("ann", "h"), "") }
+	equal(t, "Start", s.client.Transact(t.Context(), start), nil)
+	s.step("recover:hook")
+
+	c := command(admin.CallAgain, string(hook.ID(scope("ann", "h"))), s.attempted("payout", errTimeout))
+	c.Duplicates = 2
+	s.clock.Advance(time.Hour)
+	equal(t, "code", codeOf(s.Submit(t.Context(), c)), retrytype.CodeInvalid)
+
+	h := s.console()
+	for page, want := range map[string]bool{"unknown": false, "unknown?name=hook": true} {
+		body := send(h, "GET /"+page, "").Body.String()
+		equal(t, "offered on "+page, strings.Contains(body, `value="call-again"`), want)
+	}
+}
+
+func withEmptySearch(_ *retryproof.Config, op *operation) {
+	op.Lookup = func(context.Context, string, string) (charge, error) { return charge{}, retryproof.ErrNotFound }
+}
+
+func TestRetry_ReportsThatItOnlySearches(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, withEmptySearch)
+	action := s.submit(s.Admin, command(admin.Retry, s.attempted("k", errTimeout)), admin.Done)
+	equal(t, "has a detail", action.Detail != "", true)
+}
+
+func TestCallAgain_SendsAHeldRequestOnlyIfDeclared(t *testing.T) {
+	t.Parallel()
+	for declared, want := range map[bool]admin.ActionStatus{true: admin.Done, false: admin.Failed} {
+		s := newShop(t, func(_ *retryproof.Config, op *operation) {
+			op.Repeat, op.CallAgainIfHeld = retryproof.Within(day), declared
+		})
+		s.client.RequireCheck(func(context.Context, bool) error { return nil })
+		s.step("check")
+		id := s.unknown("ann", "k")
+
+		s.clock.Advance(time.Minute)
+		s.submit(s.Admin, command(admin.Restored, "backup"), admin.Done)
+		for range 3 {
+			s.clock.Advance(time.Minute)
+			s.step("check")
+			s.step("recover:pay")
+		}
+		equal(t, "stage", s.request(id).Stage, "held")
+		s.submit(s.tool(), command(admin.CallAgain, id), want)
+	}
+}
