@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Triggers each alert whose runbook has a drill on a running service, follows its runbook
 # and waits for it to resolve. It then checks that no credit was lost or duplicated and that
-# every dashboard panel has data. Takes about two minutes.
+# every dashboard panel has data. Takes a few minutes.
 #
 #   scripts/services.sh run --only nats -- scripts/alerts.sh
 #
@@ -93,7 +93,8 @@ fault psp '[{"operation":"charge","do":"error_500"}]'
 stuck=$(curl -sS "$url/payments" -H 'Authorization: Bearer demo-u1' -H 'Idempotency-Key: stuck' \
   -d '{"order_id":"stuck","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}' | grep -o 'pay_[a-z0-9]*' | head -1)
 alert firing RetryproofOutcomeUnknown retry
-i=0; until admin resolve "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 20)); sleep 1; done # rejected while a lookup is in flight
+# VOID is rejected until the search has been empty for a minute after the last call.
+i=0; until admin resolve "$stuck" --state VOID --reason 'the processor has no charge' >/dev/null; do ((i++ < 60)); sleep 5; done
 
 sqlite3 "$dir/data/ledger.db" 'alter table retryproof_inbox rename to away'
 alert firing RetryproofConsumerStalled pay
