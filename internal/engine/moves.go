@@ -290,6 +290,7 @@ func (g *Guard) move(s TransitionParams) {
 	g.SavedState, g.SavedReply = "", nil
 	g.Trace = ""
 	g.callers = ""
+	g.rejectedAttempt = ""
 	g.Reason = ""
 	g.clearDoubt()
 	g.SearchLag = 0

@@ -35,6 +35,8 @@ func (g *Guard) Explain() string {
 		return "Operation.Commit ended its own transaction, so some of its writes may be saved."
 	case g.SavedState != "":
 		return "The provider reported " + string(g.SavedState) + ", but the transaction that records it fails."
+	case g.awaitsFreeing():
+		return "The call had no effect, but Operation.Abort has failed to free the key."
 	case g.Held:
 		return "The database may have lost commits, so calling now could repeat or revive this work."
 	}

@@ -189,6 +189,9 @@ type Guard struct {
 	// FreedBy is the attempt that last freed the key. It is set only for Operation.Prepare.
 	FreedBy string
 
+	// rejectedAttempt had no effect, but could not free the key because Operation.Abort failed.
+	rejectedAttempt string
+
 	// Halted is set if the application's Operation.Commit function wrongly committed or rolled back
 	// the transaction that it was given. Some of its writes may have committed, so only an operator
 	// may run it again.

@@ -94,6 +94,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "tenant", &g.Tenant)
 	store.Raw(c, "debt", &g.Debt)
 	store.Raw(c, "parent_id", &g.Scope.Parent)
+	store.Raw(c, "rejected_attempt", &g.rejectedAttempt)
 	store.Raw(c, "callers", &g.callers)
 	store.Raw(c, "reason", &g.Reason)
 	store.Raw(c, "grant_kind", &g.Grant)

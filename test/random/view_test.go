@@ -197,11 +197,18 @@ func (v view) refusalInDoubt() bool {
 	return v.hasCall(callRefused) && v.provider.window > 0 && !v.provider.sendsOnce()
 }
 
+// awaitsAbort reports whether only Abort can be keeping the key of a refused call from being freed.
+// With strong claims, the scheduler may not make the call instead.
+func (v view) awaitsAbort() bool {
+	mustFree := v.world.has(strongClaims) && v.world.has(reservations)
+	return mustFree && v.hasCall(callRefused) && !v.hasReasonToBeUnknown()
+}
+
 // recoverable reports whether the library has a way to learn an unknown outcome by itself.
 func (v view) recoverable() bool {
 	w, p := v.world, v.provider
 	switch {
-	case v.record.ReplySaved:
+	case v.record.ReplySaved, v.awaitsAbort():
 		return true
 	case v.mayShowOldDecline():
 		return false

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/memory"
 )
 
 func TestRenewal_DoesNotReviveAFreedKey(t *testing.T) {
@@ -99,4 +100,45 @@ func TestRedrive_StopsIfAFailoverLosesTheDeadLetter(t *testing.T) {
 	s.Must(err)
 	apptest.Equal(t, "timeline", s.Database.Timeline.Load(), 2)
 	s.Want(0, 0, 0)
+}
+
+func TestAbort_ThatOutlastsItsProcessStillFreesTheKey(t *testing.T) {
+	t.Parallel()
+	for _, failover := range []bool{false, true} {
+		keys := memory.New()
+		strong := func(c *retryproof.Config) { c.KeyStore, c.Topology.StrongClaims = keys, true }
+		abortErr := apptest.ErrBoom
+		refunding := func(op *apptest.MailOperation) {
+			op.Abort = func(ctx context.Context, tx store.DB, to string, _ *retryproof.Failure) error {
+				if abortErr != nil {
+					return abortErr
+				}
+				return apptest.Credit(ctx, tx, to, 1)
+			}
+		}
+
+		first := apptest.WatchedMailer(apptest.NewApp(t, strong), refunding)
+		first.Send = func() error { return retryproof.NoEffect(nil) }
+		_, err := first.Op.Do(t.Context(), apptest.Scope, "ann")
+		first.WantError(err, retrytype.Unknown, retrytype.CodeUnknown)
+
+		next := apptest.WatchedMailer(first.Replica(strong), refunding)
+		next.After(time.Hour, 0, retrytype.StateUnknown)
+		abortErr = nil
+		if failover { // it may have lost a later call with this key
+			next.SwitchOver()
+			next.After(time.Hour, 0, retrytype.StateUnknown)
+			continue
+		}
+
+		next.Clock.Advance(time.Hour)
+		next.RunDue()
+		next.WantBalance("ann", 1)
+		next.Must(apptest.ErrOf(next.Op.Do(t.Context(), apptest.Scope, "ann")))
+
+		// Had the first process only been paused, its release would now come too late to matter.
+		first.DrainFor(5 * time.Second)
+		next.After(0, 1, retrytype.StateSucceeded)
+		next.WantBalance("ann", 1)
+	}
 }
