@@ -139,6 +139,62 @@ func TestStart_RetriesRejectionsUntilItGivesUp(t *testing.T) {
 	apptest.Equal(t, "failure", m.Aborted[0].Code, "expired")
 }
 
+func TestStart_LatestDeadlineApplies(t *testing.T) {
+	t.Parallel()
+	soon, late := apptest.Epoch.Add(time.Minute), apptest.Epoch.Add(2*time.Hour)
+	tests := map[string]struct {
+		first, second time.Time
+		calls         int
+		want          retrytype.State
+	}{
+		"later":   {soon, late, 1, retrytype.StateSucceeded},
+		"earlier": {late, soon, 0, retrytype.StateFailed},
+		"added":   {time.Time{}, soon, 0, retrytype.StateFailed},
+		"removed": {soon, time.Time{}, 1, retrytype.StateSucceeded},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := apptest.NewMailer(apptest.NewApp(t))
+			m.Must(m.Start("ann", retryproof.GiveUpAt(tt.first)))
+			m.Must(m.Start("ann", retryproof.GiveUpAt(tt.second)))
+			m.After(time.Hour, tt.calls, tt.want)
+		})
+	}
+}
+
+func TestStart_RetryWithRelativeDeadlineIsAccepted(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.UpTo(3) })
+	start := func() { m.Must(m.Start("ann", retryproof.GiveUpAt(m.Clock.Now().Add(10*time.Minute)))) }
+
+	start()
+	m.Send = func() error { return retryproof.Throttled(0) }
+	m.After(time.Minute, 1, retrytype.StateScheduled)
+
+	start()
+	m.Send = func() error { return apptest.ErrBoom }
+	m.After(time.Minute, 2, retrytype.StateUnknown)
+	m.After(time.Hour, 2, retrytype.StateUnknown) // too late for a copy
+
+	start()
+	m.Send = func() error { return nil }
+	m.After(time.Minute, 3, retrytype.StateSucceeded)
+
+	start()
+	m.After(time.Minute, 3, retrytype.StateSucceeded)
+}
+
+func TestStart_CannotExtendWorkThatIsBeingExpired(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann", retryproof.GiveUpAt(apptest.Epoch.Add(time.Minute))))
+	m.Database.On("operation.transition", func(func() error) error { return store.Unavailable(apptest.ErrBoom) })
+	m.After(time.Hour, 0, retrytype.StateScheduled)
+
+	m.WantError(m.Start("ann"), retrytype.NotDone, retrytype.CodeStateChanged)
+}
+
 func TestStart_CrashWhileGivingUpCallsNothing(t *testing.T) {
 	t.Parallel()
 	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.Within(apptest.Month) })

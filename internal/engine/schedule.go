@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -70,7 +71,7 @@ func (c *change) startAgain(b BeginParams) error {
 		g.API, g.StartAt = APIStart, micro(b.StartAt)
 		g.NeedsReview = g.State == Failed && !g.Aborted
 		c.put()
-		return nil
+		return c.moveDeadline(b)
 	}
 
 	inFuture := b.StartAt.After(b.Now) || g.StartAt.After(b.Now)
@@ -87,6 +88,31 @@ func (c *change) startAgain(b BeginParams) error {
 	case inFuture && !micro(b.StartAt).Equal(g.StartAt):
 		return stateChanged("the operation was started for another time", "use Reschedule, or a new key")
 	}
+	return c.moveDeadline(b)
+}
+
+// moveDeadline gives unfinished work the deadline of its latest Start. A different deadline cannot
+// be an error, because every retry that computes "in ten minutes" has one.
+func (c *change) moveDeadline(b BeginParams) error {
+	g := &c.row.guard
+	switch {
+	case g.State.Final(), g.API != APIStart, micro(b.GiveUpAt).Equal(micro(g.GiveUpAt)):
+		return nil
+	case g.Grant == GrantCopy, g.Grant == GrantRepeat: // an operator has lifted the deadline
+		return nil
+	case c.row.inOtherRegion(c.Service):
+		return errOtherRegion
+	case g.State == Scheduled && g.Owner != "": // an attempt has claimed it only to fail it
+		return stateChanged("the operation has expired", "start it with a new key")
+	}
+
+	// The old deadline may be why no attempt is planned. Any other due time stays, because it shows
+	// whether lost commits may have included a call.
+	if g.GivesUp(b.Now) && g.Due().Equal(scheduler.Never) {
+		g.Release(b.Now, b.Now, nil)
+	}
+	g.GiveUpAt = b.GiveUpAt
+	c.put()
 	return nil
 }
 
