@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/budget"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
@@ -51,6 +52,9 @@ type Client[Tx any] struct {
 	published atomic.Bool
 
 	eventIDs core.EventIDs
+
+	// stepped is set once the program controls both the time and the tasks, as a simulation does.
+	stepped atomic.Bool
 
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
@@ -222,7 +226,13 @@ func (t Task) step(ctx context.Context) (int, error) {
 //
 // RunOnce is one turn of the loop that Run repeats. It starts as many due calls as may run
 // concurrently, waits for them, and returns their number. Call it until it returns 0.
+//
+// Outside Run, the client starts a goroutine to store the replies that the database did not take at
+// first. A test that sets Config.Clock and calls Tasks decides when that happens: it must run the
+// "results" tasks itself.
 func (c *Client[Tx]) Tasks() []Task {
+	c.stepped.Store(c.config.Clock != clock.System())
+
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
 		tasks = append(tasks, Task{
@@ -237,6 +247,9 @@ func (c *Client[Tx]) Tasks() []Task {
 	}
 	return tasks
 }
+
+// tasksRun reports whether the background tasks can be relied on to run in this process.
+func (c *Client[Tx]) tasksRun() bool { return c.stepped.Load() || c.tasks.Running() }
 
 // failingTasks implements admin.Admin.FailingTasks.
 func (c *Client[Tx]) failingTasks(d time.Duration) []string {

@@ -131,6 +131,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		Inline:          c.control.IsInline(r.label),
 		StrongClaims:    c.config.Topology.StrongClaims,
 		CallContext:     c.tasks.CallContext,
+		TasksRun:        c.tasksRun,
 		Stopping:        c.tasks.Stopping,
 		Clock:           c.config.Clock,
 		Rand:            c.config.Rand,

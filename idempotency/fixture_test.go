@@ -110,6 +110,8 @@ func newBase(t testing.TB, db *faultyDB, config idempotency.Config) *fixture {
 		t.Fatal(err)
 	}
 
+	w.rp.Tasks() // on the manual clock, nothing runs until the test steps it
+
 	if config.Caller == nil {
 		config.Caller = bearer
 	}

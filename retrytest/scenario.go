@@ -126,6 +126,7 @@ func (s *scenario[Tx]) start(ctx context.Context) (*replica, error) {
 	client.Control().Manifest.Off = true
 	client.AddObserver(r)
 	r.tasks, r.stats, r.control = client.Tasks, client.Control().Stats, client.Control()
+	client.Tasks() // from here on, the client starts no background work by itself
 
 	p := &Process[Tx]{Client: client, replica: r}
 	p.HTTP = &http.Client{Transport: p.Transport(http.DefaultTransport)}

@@ -56,6 +56,9 @@ type Config struct {
 	// CallContext returns the parent context of background calls, which a shutdown may cancel.
 	CallContext func() context.Context
 
+	// TasksRun reports whether something repeats [Engine.ResultsTask].
+	TasksRun func() bool
+
 	// Stopping reports whether background work must start no more calls.
 	Stopping func(context.Context) bool
 }

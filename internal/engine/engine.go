@@ -63,6 +63,7 @@ type Request struct {
 func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
 	e.unstored.requests.Add(1)
 	defer e.unstored.requests.Add(-1)
+	e.ensureWriter()
 
 	if now := e.config.Clock.Now(); r.Arrived.IsZero() || r.Arrived.After(now) {
 		r.Arrived = now

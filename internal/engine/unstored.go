@@ -1,8 +1,10 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,6 +30,10 @@ const (
 
 	// storePause is the time between two steps while results are waiting.
 	storePause = 250 * time.Millisecond
+
+	// writerPatience is how long [Engine.writeAlone] goes on without storing anything. The program
+	// may have closed the database for good.
+	writerPatience = time.Hour
 )
 
 // hookPause is the time between two runs of an application's transaction that keeps failing.
@@ -38,22 +44,64 @@ type unstored struct {
 	wake     worker.Signal
 	requests atomic.Int64 // in progress
 	count    atomic.Int64 // includes those that a step is storing
-	storing  atomic.Int64 // the results that their own attempts are trying to store
+	writing  atomic.Bool  // [Engine.writeAlone] is running
 
 	mu      sync.Mutex
 	waiting []*keptResult
+	atRisk  map[*resultLabel]bool // every result from the end of its call until it is stored
+}
+
+// A resultLabel is what an operator needs to record a result that the process has lost.
+type resultLabel struct {
+	id        retrytype.ID
+	outcome   string
+	reference string
+}
+
+func (l *resultLabel) attrs() []any {
+	return []any{"id", l.id, "outcome", l.outcome, "reference", l.reference}
 }
 
 type keptResult struct {
 	attempt      attempt
 	result       result
+	label        *resultLabel
 	hookFailures int
 	notBefore    time.Time
 }
 
-// remaining returns the number of results that would be lost with the process. It reads storing first,
-// because a result that cannot be stored moves from there to count.
-func (u *unstored) remaining() int64 { return u.storing.Load() + u.count.Load() }
+// track notes that a result would be lost with the process, until untrack is called.
+func (u *unstored) track(a *attempt, r *result) *resultLabel {
+	label := &resultLabel{id: a.id, outcome: string(Unknown), reference: r.Reference}
+	if r.decisive() {
+		label.outcome = string(r.State)
+	} else if !r.sent {
+		label.outcome = "no effect"
+	}
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.atRisk == nil {
+		u.atRisk = map[*resultLabel]bool{}
+	}
+	u.atRisk[label] = true
+	return label
+}
+
+func (u *unstored) untrack(label *resultLabel) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	delete(u.atRisk, label)
+}
+
+// remaining returns the results that would be lost with the process.
+func (u *unstored) remaining() []*resultLabel {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(u.atRisk), func(a, b *resultLabel) int {
+		return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a.outcome, b.outcome))
+	})
+}
 
 func (u *unstored) add(k *keptResult) {
 	u.mu.Lock()
@@ -89,8 +137,8 @@ func (e *Engine) checkRoom() error {
 
 // storeOrKeep stores an attempt's result or, if that fails, keeps it for [Engine.StoreResults].
 func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored, error) {
-	e.unstored.storing.Add(1)
-	defer e.unstored.storing.Add(-1)
+	label := e.unstored.track(a, &r)
+	defer e.unstored.untrack(label)
 
 	r.at = e.config.Clock.Now()
 	out, err := e.storeResult(ctx, a, &r)
@@ -102,9 +150,51 @@ func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored,
 }
 
 func (e *Engine) keep(a *attempt, r result) {
+	label := e.unstored.track(a, &r)
 	e.unstored.count.Add(1)
-	e.unstored.add(&keptResult{attempt: *a, result: r})
+	e.unstored.add(&keptResult{attempt: *a, result: r, label: label})
 	e.unstored.wake.Notify()
+
+	// Without a shutdown to come, this is the only chance to name the reply.
+	mayMissDrain := !e.config.TasksRun() || e.config.Stopping(context.Background())
+	if mayMissDrain && r.decisive() {
+		e.config.Logger.Warn("a reply waits for the database, and is lost if the process stops first", label.attrs()...)
+	}
+	e.ensureWriter()
+}
+
+// ensureWriter starts a writer for the waiting results, unless they have one. No other process can
+// store them, and this one may only serve requests.
+func (e *Engine) ensureWriter() {
+	if e.needsWriter() && e.unstored.writing.CompareAndSwap(false, true) {
+		e.config.Clock.Go(e.writeAlone)
+	}
+}
+
+func (e *Engine) needsWriter() bool { return e.unstored.count.Load() > 0 && !e.config.TasksRun() }
+
+// writeAlone does the work of [Engine.ResultsTask] for as long as that is needed and not running.
+func (e *Engine) writeAlone() {
+	ctx, c := context.Background(), e.config.Clock
+
+	progressAt := c.Now()
+	for e.needsWriter() {
+		worker.WaitFor(ctx, c, storePause)
+		n, err := e.StoreResults(ctx)
+		if n > 0 {
+			progressAt = c.Now()
+		}
+
+		if c.Now().Sub(progressAt) > writerPatience {
+			e.config.Logger.Error("results cannot be stored; the next request will try again",
+				"results", e.unstored.count.Load(), "error", err)
+			e.unstored.writing.Store(false)
+			return
+		}
+	}
+
+	e.unstored.writing.Store(false)
+	e.ensureWriter() // a result may have arrived since the last check
 }
 
 // isPermanent reports whether the database has rejected a write that it will never accept.
@@ -158,6 +248,7 @@ func (e *Engine) StoreResults(ctx context.Context) (int, error) {
 			u.add(kept)
 			return
 		}
+		u.untrack(kept.label)
 		u.count.Add(-1)
 		done.Add(1)
 	})
@@ -186,7 +277,7 @@ func (e *Engine) drain(ctx context.Context) {
 	// A result is worth storing even after the shutdown's timeout.
 	ctx = context.WithoutCancel(ctx)
 	progressAt := c.Now()
-	for u.remaining() > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
+	for len(u.remaining()) > 0 && c.Now().Sub(progressAt) < e.config.WriteTimeout {
 		if n, _ := e.StoreResults(ctx); n > 0 {
 			progressAt = c.Now()
 		} else {
@@ -194,8 +285,7 @@ func (e *Engine) drain(ctx context.Context) {
 		}
 	}
 
-	if n := u.remaining(); n > 0 {
-		e.config.Logger.Error("stopping with results that the database has not taken; their outcomes will be unknown",
-			"results", n)
+	for _, label := range u.remaining() {
+		e.config.Logger.Error("stopping with a result that the database has not taken", label.attrs()...)
 	}
 }

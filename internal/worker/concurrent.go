@@ -27,9 +27,9 @@ type hiddenDeadline struct{ context.Context }
 
 func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
-// waitFor blocks until d has passed, and reports false if ctx has ended. Unlike Clock.Sleep it does
+// WaitFor blocks until d has passed, and reports false if ctx has ended. Unlike Clock.Sleep it does
 // not move a manual clock, so a timer that runs beside a call cannot make that call time out.
-func waitFor(ctx context.Context, c clock.Clock, d time.Duration) bool {
+func WaitFor(ctx context.Context, c clock.Clock, d time.Duration) bool {
 	timer, cancel := c.WithTimeout(ctx, d)
 	defer cancel()
 	c.Wait(timer)
@@ -98,7 +98,7 @@ func Repeat(ctx context.Context, c clock.Clock, interval time.Duration, f func(c
 	ctx, cancel := WithCancel(ctx, c)
 	c.Go(func() {
 		defer cancel()
-		for waitFor(ctx, c, interval) {
+		for WaitFor(ctx, c, interval) {
 			f(ctx)
 		}
 	})

@@ -169,6 +169,13 @@ func (g *Group) Wake(name string) {
 	}
 }
 
+// Running reports whether [Group.Run] is in progress.
+func (g *Group) Running() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.run != nil
+}
+
 // Stopping reports whether no new call should start, because ctx has ended or [Group.Run] is shutting
 // down. Unlike the function [Stopping], it needs no value from ctx.
 func (g *Group) Stopping(ctx context.Context) bool {

@@ -75,7 +75,7 @@ func Substitute(ctx context.Context, delay time.Duration) (stop func()) {
 	needed, stop := WithCancel(r.accepting, r.config.Clock)
 
 	r.start(func() {
-		if !waitFor(needed, r.config.Clock, delay) {
+		if !WaitFor(needed, r.config.Clock, delay) {
 			return
 		}
 		if !r.substitutes.take() {
