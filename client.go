@@ -227,9 +227,9 @@ func (t Task) step(ctx context.Context) (int, error) {
 // RunOnce is one turn of the loop that Run repeats. It starts as many due calls as may run
 // concurrently, waits for them, and returns their number. Call it until it returns 0.
 //
-// Outside Run, the client starts a goroutine to store the replies that the database did not take at
-// first. A test that sets Config.Clock and calls Tasks decides when that happens: it must run the
-// "results" tasks itself.
+// Outside Run, the client starts a goroutine to store a reply of [Runner.Do] that the database did not
+// take at first. A test that sets Config.Clock and calls Tasks decides when that happens: it must run
+// the "results" tasks itself.
 func (c *Client[Tx]) Tasks() []Task {
 	c.stepped.Store(c.config.Clock != clock.System())
 

@@ -160,7 +160,11 @@ func (e *Engine) keep(a *attempt, r result) {
 	if mayMissDrain && r.decisive() {
 		e.config.Logger.Warn("a reply waits for the database, and is lost if the process stops first", label.attrs()...)
 	}
-	e.ensureWriter()
+
+	// Whatever has run a background attempt also runs the other tasks.
+	if a.request != nil {
+		e.ensureWriter()
+	}
 }
 
 // ensureWriter starts a writer for the waiting results, unless they have one. No other process can
