@@ -34,7 +34,8 @@ func Within(d time.Duration) Repeat {
 //
 // The last call is made only while other calls are succeeding or, if there are none, for one request
 // at a time with growing pauses. If its outcome is unknown too, the request waits for an operator.
-// Set Operation.SendsOnce if you can, so that a refused connection does not count as a call.
+// So that a refused connection does not count as a call, return [NoEffect] for it or, with HTTP, set
+// Operation.SendsOnce.
 //
 // Calls whose records the database has lost count as one.
 func UpTo(n int) Repeat {
@@ -45,6 +46,9 @@ func UpTo(n int) Repeat {
 // Never does not repeat the call. The outcome stays unknown until Operation.Lookup, [Runner.Report]
 // or an operator supplies it. Use it if a second effect would do harm, as with a payout. With
 // Operation.SearchLag, a call that has certainly not arrived needs no operator.
+//
+// An HTTP client may still resend a request by itself. If a call succeeds after one of its requests
+// got no response, the success is stored and a conflict asks an operator to check for a duplicate.
 func Never() Repeat { return Repeat{chosen: true} }
 
 // Window returns the argument of [Within], or zero for the other rules.

@@ -15,60 +15,83 @@ import (
 // The error of a call describes its last send, and SDKs send again by themselves. A provider that
 // charges, drops the connection and then refuses the next one looks like a provider that did nothing.
 
-// sends counts the HTTP requests of one call. An SDK may drop the context, so a request that it
-// sees is evidence, but seeing none is not.
+// sends describes the HTTP tries of one call. An SDK may drop the context or use another protocol,
+// so a try that was seen is evidence, but seeing none is not.
 type sends struct {
-	mu          sync.Mutex
-	written     int  // requests that have left the process
-	answered    int  // those that got a response
-	lastWritten bool // the latest try has written its request
+	tries    int // includes failed connections
+	written  int // requests that have left the process
+	answered int // those that got a response
+	earlier  int // those that were written before the latest try
+
+	// overtaken reports that a request was written while an earlier one had no response.
+	overtaken bool
+
+	// What the operation declares.
+	once   bool
+	repeat Repeat
 }
 
-func (s *sends) watch(ctx context.Context) context.Context {
-	note := func(change func()) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		change()
+// watchSends returns a context that counts its HTTP tries, and a function that returns them.
+func watchSends(ctx context.Context) (context.Context, func() sends) {
+	var mu sync.Mutex
+	var s sends
+
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) {
+			mu.Lock()
+			defer mu.Unlock()
+			s.tries++
+			s.earlier = s.written
+		},
+		WroteHeaders: func() {
+			mu.Lock()
+			defer mu.Unlock()
+			s.overtaken = s.overtaken || s.hasUnanswered()
+			s.earlier = s.written
+			s.written++
+		},
+		GotFirstResponseByte: func() {
+			mu.Lock()
+			defer mu.Unlock()
+			s.answered++
+		},
 	}
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn:              func(string) { note(func() { s.lastWritten = false }) },
-		WroteHeaders:         func() { note(func() { s.written, s.lastWritten = s.written+1, true }) },
-		GotFirstResponseByte: func() { note(func() { s.answered++ }) },
-	})
+	return httptrace.WithClientTrace(ctx, trace), func() sends {
+		mu.Lock()
+		defer mu.Unlock()
+		return s
+	}
 }
 
-// judge returns the error of a call as a whole, given that of its last send.
-func (s *sends) judge(err error, sendsOnce bool, repeat Repeat) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s sends) hasUnanswered() bool { return s.answered < s.written }
 
-	// A resend may get a 409 because the first send is running or has succeeded.
-	failure, failed := core.Stated[*Failure](err)
-	mayObjectToResend := failed && failure.Reference == "" && !failure.Conclusive
-	if mayObjectToResend && s.answered < s.written {
-		return fmt.Errorf("%w: the last send failed with: %s", engine.ErrResent, failure.Error())
+// seenInDoubt reports whether a request was seen that the call's last response does not account for.
+// A try that could not connect has sent nothing, and so leaves no doubt.
+func (s sends) seenInDoubt() bool {
+	if s.hasUnanswered() { // whatever the operation declares: net/http itself resends some requests
+		return true
 	}
+	return s.earlier > 0 && !s.once
+}
 
+// mayHideResend reports whether to allow for sends that could not be seen. That is affordable only
+// with Within, where repeating the call ends the doubt.
+func (s sends) mayHideResend() bool {
+	return s.tries == 0 && !s.once && s.repeat.Window() > 0
+}
+
+// callError returns the error of a call as a whole, given that of its last send.
+func (s sends) callError(err error) error {
 	refusal, refused := core.Stated[*core.NoEffect](err)
 	if !refused {
-		// The only send could not connect, so nothing has reached the provider.
-		if sendsOnce && s.written == 0 && isDialError(err) {
+		neverConnected := s.tries > 0 && s.written == 0 && isDialError(err)
+		if neverConnected && s.once {
 			return NoEffect(err)
 		}
 		return err
 	}
 
-	// The refusal covers the whole call only if no earlier send can have taken effect. Seeing none is
-	// not proof, so with Within, where repeating the call is safe, it takes SendsOnce.
-	earlier := s.written
-	if s.lastWritten {
-		earlier--
-	}
-	switch {
-	case s.answered < s.written: // net/http itself resends some requests after a broken connection
-	case sendsOnce:
-		return err
-	case earlier == 0 && repeat.Window() == 0:
+	if !s.seenInDoubt() && !s.mayHideResend() {
 		return err
 	}
 
@@ -78,6 +101,27 @@ func (s *sends) judge(err error, sendsOnce bool, repeat Repeat) error {
 		Message: "the last send was refused",
 		Err:     fmt.Errorf("%w: %w", engine.ErrResent, refusal.Err),
 	}
+}
+
+// qualify adds what the sends show to the outcome of a call that has returned err.
+func (s sends) qualify(f *engine.Finding, err error) {
+	if err == nil {
+		f.MayBeDoubled = s.repeat == Never() && s.overtaken && s.hasUnanswered()
+		return
+	}
+
+	failure, failed := core.Stated[*Failure](err)
+	if !failed {
+		return
+	}
+	if failure.Conclusive {
+		f.CoversEarlierCalls = true
+		return
+	}
+
+	// A failure such as 409 may be the provider's objection to the resend of a request that has succeeded.
+	f.Resent = s.seenInDoubt()
+	f.MayBeResent = s.mayHideResend() && failure.Reference == ""
 }
 
 func isDialError(err error) bool {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
@@ -34,6 +36,12 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		want       retrytype.Outcome
 	}{
 		"one 429":                       {repeat: never, sends: []string{answers}, want: retrytype.NotDone},
+		"one 429, within":               {repeat: within, sends: []string{answers}, want: retrytype.NotDone},
+		"one 409":                       {repeat: never, sends: []string{answers}, failure: true, want: retrytype.NotDone},
+		"refused, then 429":             {repeat: within, sends: []string{refuses, answers}, want: retrytype.NotDone},
+		"answered, then 409":            {repeat: never, sends: []string{answers, answers}, failure: true, want: retrytype.Unknown},
+		"a login, then a decline":       {repeat: never, sendsOnce: true, sends: []string{answers, answers}, failure: true, want: retrytype.NotDone},
+		"an unseen refusal":             {repeat: never, want: retrytype.NotDone},
 		"only refused connections":      {repeat: never, sends: []string{refuses, refuses}, want: retrytype.NotDone},
 		"dropped, then refused":         {repeat: never, sends: []string{drops, refuses}, want: retrytype.Unknown},
 		"dropped, then 409":             {repeat: within, sends: []string{drops, answers}, failure: true, want: retrytype.Unknown},
@@ -71,6 +79,121 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 			_, _, err = m.Op.Void(t.Context(), apptest.Scope)
 			freed := tt.want == retrytype.NotDone && !tt.failure
 			apptest.Equal(t, "the key can be voided", retrytype.CodeOf(err) == retrytype.CodeVoid, freed)
+		})
+	}
+}
+
+// hangUp is the status with which a scripted provider closes the connection.
+const hangUp = 0
+
+// scriptedProvider responds with each status in turn, and then repeats the last. post sends one
+// request with net/http, and classifies the response.
+func scriptedProvider(t *testing.T, statuses ...int) (post func(context.Context) error, received *atomic.Int64) {
+	t.Helper()
+	received = new(atomic.Int64)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		status := statuses[min(int(received.Add(1)), len(statuses))-1]
+		if status == hangUp {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(status)
+	}))
+	t.Cleanup(server.Close)
+
+	return func(ctx context.Context) error {
+		// The deadline of ctx is on the test's clock.
+		request, _ := http.NewRequestWithContext(context.WithoutCancel(ctx), http.MethodPost, server.URL, nil)
+		request.Header.Set("Idempotency-Key", "k")
+		response, err := server.Client().Do(request)
+		if err != nil {
+			return err
+		}
+		_ = response.Body.Close()
+
+		switch response.StatusCode {
+		case http.StatusOK:
+			return nil
+		case http.StatusTooManyRequests:
+			return retryproof.Throttled(time.Minute)
+		}
+		return &retryproof.Failure{Code: response.Status}
+	}, received
+}
+
+func TestSendsOnce_UnseenDialErrorProvesNothing(t *testing.T) {
+	t.Parallel()
+	pay, payouts := scriptedProvider(t, http.StatusOK)
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Send = func() error {
+		m.Must(pay(t.Context()))
+		receipt, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:1", nil)
+		return apptest.ErrOf(http.DefaultClient.Do(receipt))
+	}
+
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateUnknown)
+	m.After(time.Hour, 1, retrytype.StateUnknown)
+	apptest.Equal(t, "payouts", payouts.Load(), 1)
+}
+
+func TestWithin_OneThrottledRequestLeavesNoDoubt(t *testing.T) {
+	t.Parallel()
+	for name, then := range map[string]func(*apptest.Mailer){
+		"expires":     func(m *apptest.Mailer) { m.After(time.Hour, 1, retrytype.StateFailed) },
+		"is rejected": func(m *apptest.Mailer) { m.After(time.Minute, 2, retrytype.StateFailed) },
+		"is canceled": func(m *apptest.Mailer) {
+			m.Must(m.Transact(m.Context(), func(ctx context.Context, tx store.DB) error {
+				return m.Op.Cancel(ctx, tx, apptest.Scope)
+			}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			post, _ := scriptedProvider(t, http.StatusTooManyRequests, http.StatusBadRequest)
+			var m *apptest.Mailer
+			m = apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+				op.Repeat, op.SendsOnce = retryproof.Within(23*time.Hour), false
+				op.Call = func(ctx context.Context, _, _ string) (string, error) {
+					m.Calls++
+					return "", post(ctx)
+				}
+			})
+
+			m.Must(m.Start("ann", retryproof.GiveUpAt(apptest.Epoch.Add(10*time.Minute))))
+			m.After(0, 1, retrytype.StateScheduled)
+			then(m)
+		})
+	}
+}
+
+func TestNever_ResendByNetHTTPOpensConflict(t *testing.T) {
+	t.Parallel()
+	const ok = http.StatusOK
+	tests := map[string]struct {
+		repeat    retryproof.Repeat
+		statuses  []int
+		conflicts int
+	}{
+		"resent":       {retryproof.Never(), []int{ok, hangUp, ok}, 1},
+		"all answered": {retryproof.Never(), []int{ok, ok}, 0},
+		"deduplicated": {retryproof.Within(time.Hour), []int{ok, hangUp, ok}, 0},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			post, received := scriptedProvider(t, tt.statuses...)
+			u := apptest.NewTopUp(apptest.NewApp(t), func(op *apptest.TopUpOperation) {
+				op.Repeat = tt.repeat
+				op.Call = func(ctx context.Context, _ string, _ int) (string, error) {
+					_ = post(ctx) // a login, which leaves a connection to reuse
+					return "ch_1", post(ctx)
+				}
+			})
+
+			u.Must(u.Do())
+			apptest.Equal(t, "requests", int(received.Load()), len(tt.statuses))
+			u.WantBalance("ann", 10)
+			u.WantConflicts(tt.conflicts)
 		})
 	}
 }

@@ -46,7 +46,7 @@ type External struct {
 	// attempt, even after the handler has obtained the key for its external call from
 	// [DerivedKey]. It does not apply to a rerun. Set it if the handler only forwards the
 	// request to a service that rejects requests before doing any work, and never sends twice.
-	// With [retryproof.Within], a [retryproof.NoEffect] that is passed to [Report] needs it too.
+	// For an error that is passed to [Report], it has the effect of [retryproof.Operation].SendsOnce.
 	TrustRejections bool
 }
 
@@ -105,7 +105,7 @@ func (k *Keys[Tx]) Middleware(name string, external External, opts ...Option) (*
 	op := retryproof.Operation[Tx, handlerInput, storedResponse, storedResponse]{
 		Call:      m.call,
 		Repeat:    external.Repeat,
-		SendsOnce: true, // attempt.outcome decides which rejections to trust
+		SendsOnce: true, // call marks the rejections for which this does not hold
 		KeyFormat: external.KeyFormat,
 	}
 	if external.Lookup != nil {
@@ -207,6 +207,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	case outcomeUnknown:
 		return storedResponse{}, errInconclusive
 	case outcomeNotDone:
+		if attempt.mayHaveResent(m.external) {
+			return storedResponse{}, &core.MayBeResent{Err: errReleased}
+		}
 		return storedResponse{}, errReleased
 	}
 

@@ -53,3 +53,52 @@ func TestMiddleware_LooksUpAFailureThatMayFollowAResend(t *testing.T) {
 		}
 	}
 }
+
+func TestMiddleware_WeighsRejectionByRequestsSeen(t *testing.T) {
+	t.Parallel()
+	provider := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(provider.Close)
+
+	never, within := retryproof.Never(), retryproof.Within(time.Hour)
+	tests := []struct {
+		repeat   retryproof.Repeat
+		requests int
+		reported error
+		trusted  bool
+	}{
+		{within, 0, retryproof.Throttled(0), false},
+		{within, 1, retryproof.Throttled(0), true},
+		{never, 2, retryproof.Throttled(0), false},
+		{never, 1, &retryproof.Failure{}, true},
+		{never, 2, &retryproof.Failure{}, false},
+	}
+	for _, tt := range tests {
+		client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys := idempotency.New(client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+		middleware, err := keys.Middleware("pay", idempotency.External{Repeat: tt.repeat})
+		if err != nil {
+			t.Fatal(err)
+		}
+		route := middleware.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			idempotency.DerivedKey(r.Context())
+			for range tt.requests {
+				request, _ := http.NewRequestWithContext(r.Context(), http.MethodPost, provider.URL, nil)
+				if response, err := provider.Client().Do(request); err == nil {
+					_ = response.Body.Close()
+				}
+			}
+			idempotency.Report(r.Context(), tt.reported)
+			w.WriteHeader(http.StatusTeapot)
+		}))
+
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", http.NoBody)
+		r.Header.Set(idempotency.HeaderKey, "k1")
+		route.ServeHTTP(w, r)
+		if delivered := w.Code == http.StatusTeapot; delivered != tt.trusted {
+			t.Errorf("%+v: got the status %d", tt, w.Code)
+		}
+	}
+}

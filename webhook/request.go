@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -99,6 +100,9 @@ func (p *Publisher[Tx]) post(ctx context.Context, _ string, d delivery) (int, er
 
 	// Not through a Client, which would follow redirects: the 200 of a login page is no acknowledgement.
 	response, err := p.config.Transport.RoundTrip(request)
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return 0, retryproof.NoEffect(err) // SendsOnce alone cannot see into every Config.Transport
+	}
 	if err != nil {
 		return 0, err
 	}

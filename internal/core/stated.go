@@ -12,8 +12,8 @@ type NoEffect struct{ Err error }
 func (e *NoEffect) Error() string { return e.Err.Error() }
 func (e *NoEffect) Unwrap() error { return e.Err }
 
-// MayBeResent wraps a failure that may be the response to a resend of an SDK, although the operation
-// declares SendsOnce.
+// MayBeResent wraps a failure or a [NoEffect] that may be the response to a resend of an SDK, although
+// the operation declares SendsOnce.
 type MayBeResent struct{ Err error }
 
 func (e *MayBeResent) Error() string { return e.Err.Error() }

@@ -35,6 +35,10 @@ type Finding struct {
 	// a finding is recorded as a conflict and does not decide the outcome.
 	Mismatch string
 
+	// MayBeDoubled reports that a call that must not be repeated has succeeded after one of its requests
+	// got no response. The success counts, and is also recorded as a conflict.
+	MayBeDoubled bool
+
 	// Result is the encoded result to store with the operation's final state. If Commit, the
 	// application's function that records the outcome, is set, its return value is stored instead.
 	Result []byte
@@ -99,6 +103,9 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	case secondSuccess && g.Calls <= 1: // a higher count remains only if copies were accepted
 		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s",
 			f, g.Reference)
+	case f.MayBeDoubled:
+		return "resent", fmt.Sprintf("%s after an earlier HTTP request got no response; "+
+			"check the provider for a duplicate, and turn off the HTTP client's retries", f)
 	}
 	return "", ""
 }

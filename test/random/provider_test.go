@@ -202,26 +202,44 @@ func (r *replica) errorOfAnotherStep(ctx context.Context) error {
 
 // sendWithRetries is the provider's SDK. Like real ones, it returns only its last error.
 func (p *provider) sendWithRetries(ctx context.Context, r *replica, request effect) (*receipt, callResult, error) {
-	reply, result, err := p.send(ctx, r, request)
+	reply, result, err := p.sendOverHTTP(ctx, r, request)
 	if !p.resends || result != callInDoubt || !errors.Is(err, errConnection) {
 		return reply, result, err
-	}
-
-	// If the SDK drops the context, only a lookup can reveal the first send.
-	if trace := httptrace.ContextClientTrace(ctx); !p.searchable {
-		trace.WroteHeaders()
 	}
 
 	// A broken connection often means that the provider is restarting.
 	if p.world.fault(resendingSDK, 30) {
 		p.down.last(100 * time.Millisecond)
 	}
-	reply, result, err = p.send(ctx, r, request)
+	reply, result, err = p.sendOverHTTP(ctx, r, request)
 	switch result {
 	case callRefused:
 		result = callMisled
 	case callCutShort, callOverloaded:
 		result = callInDoubt
+	}
+	return reply, result, err
+}
+
+// hidesSends reports whether the SDK drops the context. Only a lookup can then reveal a resend.
+func (p *provider) hidesSends() bool { return p.searchable }
+
+// sendOverHTTP is send, reported to the context as net/http would.
+func (p *provider) sendOverHTTP(ctx context.Context, r *replica, request effect) (*receipt, callResult, error) {
+	reply, result, err := p.send(ctx, r, request)
+	if p.hidesSends() {
+		return reply, result, err
+	}
+
+	trace := httptrace.ContextClientTrace(ctx)
+	trace.GetConn(p.name)
+	switch {
+	case errors.Is(err, errRefused):
+	case errors.Is(err, errConnection), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		trace.WroteHeaders()
+	default:
+		trace.WroteHeaders()
+		trace.GotFirstResponseByte()
 	}
 	return reply, result, err
 }

@@ -192,9 +192,9 @@ func (v view) lostSharedClaim() bool {
 	return i >= 0 && i < len(v.responses)-1
 }
 
-// refusalInDoubt reports whether a call was refused through an SDK that may send several times.
+// refusalInDoubt reports whether a call was refused through an SDK that may resend unseen.
 func (v view) refusalInDoubt() bool {
-	return v.hasCall(callRefused) && v.provider.window > 0 && !v.provider.sendsOnce()
+	return v.hasCall(callRefused) && v.provider.window > 0 && !v.provider.sendsOnce() && v.provider.hidesSends()
 }
 
 // awaitsAbort reports whether only Abort can be keeping the key of a refused call from being freed.
