@@ -336,7 +336,7 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 		return found // the first call's decline, rather than an objection to the repetition
 	case found.err == nil:
 		return failure
-	case failure.Reference != "": // the provider has a record of the failed call
+	case failure.Reference != "" && g.Repeat.Window > 0: // the provider's only record for this key
 		return failure
 	case !found.search.empty, failure.Resent:
 		return found

@@ -98,7 +98,7 @@ func (c *change) moveDeadline(b BeginParams) error {
 	switch {
 	case g.State.Final(), g.API != APIStart, micro(b.GiveUpAt).Equal(micro(g.GiveUpAt)):
 		return nil
-	case g.Grant == GrantCopy, g.Grant == GrantRepeat: // an operator has lifted the deadline
+	case g.Grant != "" && g.Grant != GrantSearch: // an operator has lifted the deadline
 		return nil
 	case c.row.inOtherRegion(c.Service):
 		return errOtherRegion

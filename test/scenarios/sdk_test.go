@@ -60,6 +60,9 @@ func payOut(ctx context.Context, api *stripe.Client) (string, error) {
 	if rejection.HTTPStatusCode == http.StatusTooManyRequests {
 		return "", retryproof.Throttled(0)
 	}
+	if rejection.HTTPStatusCode == http.StatusPaymentRequired {
+		return "", &retryproof.Failure{Code: "insufficient_funds", Reference: "ch_2"}
+	}
 	return "", &retryproof.Failure{Code: "rejected"}
 }
 
@@ -77,6 +80,7 @@ func TestStripeSDK_ResendsAreTakenIntoAccount(t *testing.T) {
 		"one 400":           {within, []int{400}, retrytype.NotDone, 0, 0},
 		"504, then 409":     {never, []int{504, 409}, retrytype.Unknown, 10, 0},
 		"the same, within":  {within, []int{504, 409}, retrytype.Unknown, 10, 0},
+		"504, then 402":     {never, []int{504, 402}, retrytype.Unknown, 10, 0},
 		"dropped, then 429": {never, []int{dropped, 429}, retrytype.Unknown, 10, 0},
 		"dropped, then 200": {never, []int{dropped, 200}, retrytype.Done, 10, 1},
 	}
