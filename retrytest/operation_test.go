@@ -290,7 +290,7 @@ func TestRun_ResendsAndLateRejections(t *testing.T) {
 		"resend without HTTP":     {call: trustDial(direct), lookup: find, want: []string{"had acted", "cannot connect"}},
 		"library sees the resend": {call: trust429(trustDial(withContext)), lookup: find},
 		"SendsOnce is true":       {call: trust429(charge), lookup: find, sendsOnce: true},
-		"SendsOnce is false":      {call: retrying, sendsOnce: true, want: []string{"remove Operation.SendsOnce"}},
+		"SendsOnce is false":      {call: trustDial(retrying), sendsOnce: true, want: []string{"remove Operation.SendsOnce"}},
 	})
 }
 
