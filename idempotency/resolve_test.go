@@ -32,7 +32,7 @@ func TestMiddlewareResolve_SetsResponseOfRetries(t *testing.T) {
 	} {
 		w := newFixture(t, idempotency.Config{}, withStatus(500))
 		w.send(req{key: "K1"})
-		w.clock.Advance(time.Minute)
+		w.clock.Advance(2 * time.Minute)
 
 		records, err := w.mw.Unresolved(t.Context(), 10)
 		if err != nil || len(records) != 1 || records[0].Scope != firstScope || records[0].State != unknown {

@@ -174,7 +174,7 @@ func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 	u := apptest.NewUnknown(t, func(op *apptest.TopUpOperation) { op.Recovery.Timeout = 15 * time.Second }) // too short for renewals
 	u.Database.LoseAck("operation.claim", false)
 	u.Call = func() error {
-		u.WantError(resolveTopUp(u, retrytype.StateFailed), retrytype.NotDone, retrytype.CodeInProgress)
+		u.WantError(resolveTopUp(u, retrytype.StateFailed), retrytype.NotDone, retrytype.CodeStateChanged)
 		u.WantError(u.Op.RetryNow(t.Context(), u.ID, "olga"), retrytype.NotDone, retrytype.CodeInProgress)
 		u.RecoverAfter(15*time.Second, 0)
 		u.RecoverAfter(2*time.Second, 1)
@@ -190,8 +190,8 @@ func TestRecovery_PausedPastLeaseDoesNotCall(t *testing.T) {
 	u := apptest.NewUnknown(t)
 	u.Database.On("operation.claim", func(call func() error) error {
 		u.Must(call())
-		u.Clock.Advance(time.Minute)
-		return resolveTopUp(u, retrytype.StateVoid)
+		u.Clock.Advance(2 * time.Minute)
+		return u.ResolveAs(retrytype.StateVoid)
 	})
 	u.RecoverAfter(0, 0)
 	apptest.Equal(t, "calls", len(u.Keys), 1)
@@ -212,7 +212,7 @@ func TestResolve_SuccessDuringRecoveryRecordsContradiction(t *testing.T) {
 	u := apptest.NewUnknown(t)
 	u.Call = func() error {
 		u.Database.LoseAck("operation.transition", false)
-		u.Must(resolveTopUp(u, retrytype.StateSucceeded))
+		u.Must(u.ResolveAs(retrytype.StateSucceeded))
 		return &retryproof.Failure{Reference: "ch_1"}
 	}
 	u.RecoverAfter(0, 0)

@@ -38,6 +38,7 @@ func TestCallAgain_WithoutWarningEndsWithTheWindow(t *testing.T) {
 func TestCallAgain_DoesNotOverrideALaterResolution(t *testing.T) {
 	t.Parallel()
 	m := unknownMail(t, retryproof.Never())
+	m.Clock.Advance(2 * time.Minute)
 	m.Database.On("operation.again", func(write func() error) error {
 		failed := retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "sent by hand"}
 		m.Must(m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), failed))
@@ -64,10 +65,12 @@ func TestActions_DoNotApplyToALaterCall(t *testing.T) {
 		m.Send = func() error { return tt.err }
 		m.Must(m.Start("ann"))
 		m.After(0, 1, tt.state)
+		m.Clock.Advance(2 * time.Minute)
 
 		m.Database.On(tt.write, func(write func() error) error {
 			m.Submit(admin.CallAgain, admin.Done)
 			m.After(time.Second, 2, tt.state)
+			m.Clock.Advance(2 * time.Minute)
 			return write()
 		})
 		m.Submit(tt.kind, admin.Failed)

@@ -52,7 +52,7 @@ func TestStrongClaims_VoidOverridesUncommittedSuccess(t *testing.T) {
 	u.WantUnknown(u.Do())
 
 	u.Database.Intercept = nil
-	u.Clock.Advance(time.Minute)
+	u.Clock.Advance(2 * time.Minute)
 	u.Must(u.ResolveAs(retrytype.StateVoid))
 	apptest.Equal(t, "code", retrytype.CodeOf(u.Do()), retrytype.CodeVoid)
 }

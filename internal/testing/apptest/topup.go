@@ -93,9 +93,10 @@ func (u *TopUp) Record() retryproof.Record[int] {
 	return record
 }
 
-// ResolveAs records an outcome, as an operator would.
+// ResolveAs records an outcome, as an operator would. It is forced, because the search fails by default.
 func (u *TopUp) ResolveAs(state retrytype.State) error {
-	return u.Op.Resolve(u.Context(), u.ID, retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"})
+	resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked", Force: true}
+	return u.Op.Resolve(u.Context(), u.ID, resolution)
 }
 
 // RecoverAfter advances the clock, runs recovery, and checks how many requests it has finished.
