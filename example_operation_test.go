@@ -84,7 +84,8 @@ func ExampleOperation_lookup() {
 			}
 			return charges[0], nil
 		},
-		Commit: markPaid,
+		SearchLag: time.Minute, // a call that is not visible by then will never take effect
+		Commit:    markPaid,
 	})
 	check(err)
 

@@ -193,6 +193,7 @@ func TestProviderKey_FindsTheRecord(t *testing.T) {
 		u.WantBalance("ann", 10)
 
 		u, key = newUnknown()
+		u.LookupErr = nil
 		resolution := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_1", Actor: "eve", Reason: "seen"}
 		u.Must(u.Op.Resolve(t.Context(), key, resolution))
 		u.WantBalance("ann", 10)

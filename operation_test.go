@@ -247,7 +247,8 @@ func TestResolve_FinishesUnknownOutcome(t *testing.T) {
 		u := apptest.NewTopUp(apptest.NewApp(t))
 		u.WantUnknown(u.DoWith(apptest.ErrBoom))
 
-		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"}
+		u.Clock.Advance(2 * time.Minute)
+		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked", Force: true}
 		u.Must(u.Op.Resolve(t.Context(), u.ID, resolution))
 		u.Must(u.Op.Resolve(t.Context(), u.ID, resolution))
 		apptest.Equal(t, "code of a retry", retrytype.CodeOf(u.Do()), code)

@@ -102,7 +102,11 @@ func TestWithin_FailureOfRepeatNeedsEvidence(t *testing.T) {
 		u.WantUnknown(u.DoWith(apptest.ErrBoom))
 
 		u.LookupErr = tt.lookupErr
-		u.Call = func() error { return &retryproof.Failure{Code: "409", Reference: tt.reference} }
+		reject := func() error { return &retryproof.Failure{Code: "409", Reference: tt.reference} }
+		u.Call = reject
+		u.Must(apptest.ErrOf(u.Step("recover:top-up")))
+
+		u.Call = reject
 		u.Clock.Advance(tt.after)
 		u.Must(apptest.ErrOf(u.Step("recover:top-up")))
 
@@ -183,15 +187,17 @@ func TestCallAgain_WaitsWhileTheLookupFails(t *testing.T) {
 		m.After(0, 1, retrytype.StateUnknown)
 
 		m.Send = func() error { return nil }
+		m.Clock.Advance(2 * time.Minute)
 		m.Submit(admin.CallAgain, admin.Done)
 		m.After(time.Hour, 1, retrytype.StateUnknown)
 
 		if searchReturns {
 			lookupErr = retryproof.ErrNotFound
+			m.After(time.Hour, 1, retrytype.StateUnknown)
 			m.After(time.Hour, 2, retrytype.StateSucceeded)
 			continue
 		}
-		failed := retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "not sent"}
+		failed := retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "not sent", Force: true}
 		m.Must(m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), failed))
 		m.After(time.Hour, 1, retrytype.StateFailed)
 	}

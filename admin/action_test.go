@@ -43,6 +43,7 @@ func TestResolve_BadTargetDoesNotStopOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, repeatable)
 	targets := []string{s.unknown("ann", "a"), s.neighbour("other").unknown("ann", "a"), s.unknown("ann", "b")}
+	s.clock.Advance(2 * time.Minute)
 
 	s.submit(s.Admin, resolution("FAILED", "", targets...), admin.Done, admin.Failed, admin.Done)
 	equal(t, "aborts", s.aborts, 2)
@@ -78,7 +79,7 @@ func TestRetry_SkipsBackoff(t *testing.T) {
 func TestOpen_QueuesForTheService(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	resolve := s.submit(s.tool(), resolution("SUCCEEDED", reply, s.unknown("ann", "k")), admin.Queued)
+	resolve := s.submit(s.tool(), resolution("SUCCEEDED", reply, s.oldUnknown("ann", "k")), admin.Queued)
 	redrive := s.submit(s.tool(), command(admin.Redrive, s.deadLetters(retryproof.Event{})...), admin.Queued)
 
 	// Neither another service nor a replica without the code takes them.
@@ -101,7 +102,7 @@ func TestRun_PassesActionsThatItCannotRun(t *testing.T) {
 	s := newShop(t)
 	targets := slices.Repeat([]string{"elsewhere/x"}, 100)
 	stuck := s.submit(s.tool(), command(admin.Redrive, targets...), slices.Repeat([]admin.ActionStatus{admin.Queued}, 100)...)
-	void := s.submit(s.tool(), resolution("VOID", "", s.unknown("ann", "k")), admin.Queued)
+	void := s.submit(s.tool(), resolution("VOID", "", s.oldUnknown("ann", "k")), admin.Queued)
 
 	s.step("admin")
 	s.wantStatus(void, admin.Done)
@@ -130,7 +131,7 @@ func TestResolve_OutdatedDecisionIsRejected(t *testing.T) {
 		"expired":       func(s *shop) { s.clock.Advance(2 * time.Hour) },
 	} {
 		s := newShop(t, repeatable)
-		void := s.submit(s.tool(), resolution("VOID", "", s.unknown("ann", "k")), admin.Queued)
+		void := s.submit(s.tool(), resolution("VOID", "", s.oldUnknown("ann", "k", repeatable)), admin.Queued)
 
 		meanwhile(s)
 		s.step("admin")
@@ -139,23 +140,16 @@ func TestResolve_OutdatedDecisionIsRejected(t *testing.T) {
 	}
 }
 
-func TestResolve_WaitsForLookupInProgress(t *testing.T) {
+func TestResolve_RejectsDecisionFromBeforeTheCall(t *testing.T) {
 	t.Parallel()
-	var s *shop
-	var void admin.Action
-	s = newShop(t, func(_ *retryproof.Config, op *operation) {
-		op.Lookup = func(ctx context.Context, _, _ string) (charge, error) {
-			attempt, _ := retryproof.AttemptFromContext(ctx)
-			void = s.submit(s.Admin, resolution("VOID", "", string(attempt.ID)), admin.Queued)
-			return charge{}, errTimeout
-		}
-	})
-	s.unknown("ann", "k")
+	s := newShop(t)
+	failed := s.submit(s.tool(), resolution("FAILED", "", s.start("k", 0)), admin.Queued)
 	s.step("recover:pay")
 
-	s.clock.Advance(time.Minute)
+	s.clock.Advance(10 * time.Minute)
 	s.step("admin")
-	s.wantStatus(void, admin.Done)
+	s.wantStatus(failed, admin.Failed)
+	equal(t, "calls and aborts", [2]int{s.calls, s.aborts}, [2]int{1, 0})
 }
 
 func TestRedrive_FailureKeepsDeadLetter(t *testing.T) {
@@ -244,7 +238,7 @@ func TestResolve_RejectsVoidQueuedDuringRepeatedCall(t *testing.T) {
 			return charge{}, errTimeout
 		}
 	})
-	id := s.unknown("ann", "k")
+	id := s.oldUnknown("ann", "k", repeatable)
 
 	var void admin.Action
 	during = func() { void = s.submit(s.tool(), resolution(retrytype.StateVoid, "", id), admin.Queued) }

@@ -140,6 +140,13 @@ func (s *shop) unknown(caller, key string) string {
 	return string(s.pay.ID(scope(caller, key)))
 }
 
+// oldUnknown is like unknown for a call that is old enough to resolve, even by the clock of admin.Open.
+func (s *shop) oldUnknown(caller, key string, options ...option) string {
+	s.Helper()
+	earlier := func(c *retryproof.Config, _ *operation) { c.Clock = clocktest.New(time.Now().Add(-5 * time.Minute)) }
+	return openShop(s.T, s.db.Store, append(options, earlier)...).unknown(caller, key)
+}
+
 // deadLetters publishes events that the handler rejects, and returns the IDs of all dead letters.
 func (s *shop) deadLetters(events ...retryproof.Event) (ids []string) {
 	s.Helper()

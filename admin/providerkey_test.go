@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
@@ -36,6 +37,7 @@ func TestRequest_ShowsAndFindsTheKeyThatTheProviderGot(t *testing.T) {
 			t.Errorf("a search for %s: got %+v, want only %s", sent, found, id)
 		}
 
+		s.clock.Advance(2 * time.Minute)
 		void := command(admin.Resolve, sent)
 		void.Outcome = retrytype.StateVoid
 		s.submit(s.Admin, void, admin.Done)

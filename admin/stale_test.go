@@ -58,5 +58,6 @@ func TestRestored_EndsQueuedActionsExceptErasures(t *testing.T) {
 	s.wantStatus(erase, admin.Done)
 	equal(t, "state", s.request(id).State, retrytype.StateUnknown)
 
+	s.clock.Advance(2 * time.Minute)
 	s.submit(s.Admin, resolution("VOID", "", id), admin.Done)
 }

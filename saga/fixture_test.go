@@ -225,6 +225,15 @@ func (r *replica) act(kind admin.Kind, name string) {
 	r.submit(r.client, kind, string(r.request(name).ID))
 }
 
+// wantRejected checks that the evidence does not allow an action on the named step.
+func (r *replica) wantRejected(kind admin.Kind, name string) {
+	r.Helper()
+	command := admin.Command{Kind: kind, Targets: []string{string(r.request(name).ID)}, Actor: "olga", Reason: "checked"}
+	actions, err := admin.New(r.client).Submit(r.Context(), command)
+	r.must(err)
+	check(r.T, "the action", actions[0].Status, admin.Failed)
+}
+
 func (s *shop) submit(client *retryproof.Client[store.DB], kind admin.Kind, target string) {
 	s.Helper()
 	command := admin.Command{Kind: kind, Targets: []string{target}, Actor: "olga", Reason: "checked"}

@@ -115,7 +115,7 @@ func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
 		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
 		r.wantConflicts(1)
 
-		r.act(admin.CallAgain, "refund")
+		r.wantRejected(admin.CallAgain, "refund")
 		r.wantAfter(time.Minute, saga.Compensating, "charge ship", 1)
 	})
 }
@@ -166,17 +166,15 @@ func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
 func TestCallAgain_EndsAHeldStepThatIsRefused(t *testing.T) {
 	t.Parallel()
 	plain := &retryproof.Failure{Code: "refused"}
-	slow := func(op *operation) { op.Timeout = time.Hour }
 
 	for name, c := range map[string]struct {
 		failure   error
 		configure func(*operation)
 		ends      bool
 	}{
-		"conclusively":                 {refused, withoutLookup, true},
-		"after a complete search":      {plain, func(*operation) {}, true},
-		"without a search":             {plain, withoutLookup, false},
-		"while a lost call may arrive": {plain, slow, false},
+		"conclusively":            {refused, withoutLookup, true},
+		"after a complete search": {plain, func(*operation) {}, true},
+		"without a search":        {plain, withoutLookup, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -267,9 +265,11 @@ func TestCallAgain_WaitsUntilALostCallIsSearchable(t *testing.T) {
 		r = s.deploy(ship)
 		r.wantAfter(5*time.Minute, saga.Running, "charge", 1)
 
+		r.wantRejected(admin.CallAgain, "ship")
+		r.wantAfter(12*time.Minute, saga.Running, "charge", 1)
+
 		r.act(admin.CallAgain, "ship")
-		r.wantAfter(time.Minute, saga.Running, "charge", 1)
-		r.wantAfter(20*time.Minute, saga.Completed, "charge ship", 1)
+		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
 	})
 }
 

@@ -70,7 +70,6 @@ func TestActions_DoNotApplyToALaterCall(t *testing.T) {
 		m.Database.On(tt.write, func(write func() error) error {
 			m.Submit(admin.CallAgain, admin.Done)
 			m.After(time.Second, 2, tt.state)
-			m.Clock.Advance(2 * time.Minute)
 			return write()
 		})
 		m.Submit(tt.kind, admin.Failed)
