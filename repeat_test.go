@@ -116,6 +116,30 @@ func TestWithin_FailureOfRepeatNeedsEvidence(t *testing.T) {
 	}
 }
 
+// The SDK takes no context. Its first send has succeeded, and the provider rejects its second.
+func TestWithin_RejectionOfAHiddenResendWaitsForTheSearch(t *testing.T) {
+	t.Parallel()
+	shown := false
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+		op.Repeat, op.SendsOnce = retryproof.Within(time.Hour), false
+		op.Lookup = func(context.Context, string, string) (string, error) {
+			if !shown {
+				return "", retryproof.ErrNotFound
+			}
+			return "sent", nil
+		}
+	})
+	m.Send = func() error { return &retryproof.Failure{Code: "409"} }
+	scope := retrytype.Scope{Key: "k1"}
+
+	_, err := m.Op.Do(t.Context(), scope, "hello")
+	apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.Unknown)
+
+	shown = true
+	m.DrainFor(time.Minute)
+	m.Must(apptest.ErrOf(m.Op.Do(t.Context(), scope, "hello")))
+}
+
 // The first call is old, but the provider is still working on the second when it rejects the third.
 func TestWithin_RejectionWaitsForARecentRepeat(t *testing.T) {
 	t.Parallel()

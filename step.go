@@ -211,6 +211,24 @@ func (r *Runner[Tx, In, Reply, Out]) recallSaga(ctx context.Context, g engine.Gu
 	return r.failed("lookup", &Failure{Code: "undone", Message: detail}), nil
 }
 
+// checkNotPassed implements engine.Provider.CheckNotPassed.
+func (r *Runner[Tx, In, Reply, Out]) checkNotPassed(ctx context.Context, g engine.Guard) error {
+	at, inDoubt := r.positionBeforeLoss(&g)
+	if !inDoubt || at.Undoing() {
+		return nil
+	}
+
+	at.Failed = at.Step // search as the undos would after its failure
+	found, err := r.findOpposite(ctx, g, at)
+	if err != nil {
+		return err
+	}
+	if found != "" {
+		return fmt.Errorf("the saga made the later call %q before the database lost commits", found)
+	}
+	return nil
+}
+
 // findOpposite returns the first step of at.Opposite that its provider knows, or "".
 func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.Guard, at step.Position) (string, error) {
 	c := r.client
@@ -249,7 +267,8 @@ func (r *Runner[Tx, In, Reply, Out]) findOpposite(ctx context.Context, g engine.
 		case err != nil && !errors.Is(err, ErrNotFound):
 			return "", fmt.Errorf("lookup of step %q after lost commits: %w", name, err)
 		case searchedAt.Before(op.LostCallVisibleAt(at.StartedAt)):
-			tooEarly = fmt.Errorf("the database may have lost a call of step %q; waiting until a lookup would show it", name)
+			tooEarly = fmt.Errorf("the database may have lost a call of step %q; a lookup would show it from %s",
+				name, op.LostCallVisibleAt(at.StartedAt).UTC().Format(time.RFC3339))
 		}
 	}
 	return "", tooEarly

@@ -120,6 +120,34 @@ func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
 	})
 }
 
+func TestResolve_DoesNotFailAStepThatTheSagaHadPassed(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		charge := s.call("charge").Undo(s.call("refund", withoutLookup))
+		steps := []step{s.reserve(), charge, s.write("pack", 0), s.call("ship")}
+		r := s.deploySteps(steps...)
+		backup := r.backupBefore("pack")
+		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
+
+		r.restore(backup)
+		r = s.deploySteps(steps...)
+		r.wantAfter(5*time.Minute, saga.Running, "charge ship", 1)
+
+		actions, err := admin.New(r.client).Submit(s.Context(), admin.Command{
+			Kind:    admin.Resolve,
+			Targets: []string{string(r.request("pack").ID)},
+			Outcome: retrytype.StateVoid,
+			Actor:   "olga",
+			Reason:  "it is not packed",
+		})
+		s.must(err)
+		check(s.T, "the resolution", actions[0].Status, admin.Failed)
+
+		r.act(admin.CallAgain, "pack")
+		r.wantAfter(5*time.Minute, saga.Completed, "charge ship", 1)
+	})
+}
+
 func TestRestore_RebuildsALostSaga(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {

@@ -39,6 +39,9 @@ type Provider struct {
 	// and no error, that is the result of the attempt.
 	Recall func(ctx context.Context, g Guard) (Finding, error)
 
+	// CheckNotPassed returns an error unless searches show that such work had not gone on beyond g.
+	CheckNotPassed func(ctx context.Context, g Guard) error
+
 	// RolledBack is set if the operation has no effect but its Commit. It returns the outcome of an
 	// attempt whose Commit has failed.
 	RolledBack func(cause error) (Finding, error)
@@ -340,8 +343,8 @@ func (e *Engine) confirmFailure(ctx context.Context, g Guard, failure result) re
 		return failure
 	case !found.search.empty, failure.Resent:
 		return found
-	case g.Calls == 1: // nothing suggests an earlier send
-		return failure
+	case g.Calls == 1: // the SDK may have hidden a send, which the search cannot show yet
+		return found
 	case e.settled(&g, found.search):
 		return failure
 	}

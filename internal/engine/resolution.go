@@ -47,6 +47,9 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	if err := e.checkResolution(g, resolution, found); err != nil {
 		return err
 	}
+	if err := e.checkLaterSteps(g, resolution, found); err != nil {
+		return err
+	}
 	if err := r.leaseFor(ctx, id, resolution.By, false); err != nil {
 		return err
 	}
@@ -109,6 +112,21 @@ func (r *Resolver) searchForOperator(ctx context.Context, g *Guard) (result, err
 		return result{}, DatabaseFailed(err)
 	}
 	return found, nil
+}
+
+// checkLaterSteps rejects a resolution that would undo a saga whose lost commits may have completed it.
+func (e *Engine) checkLaterSteps(g *Guard, resolution Resolution, found result) error {
+	if resolution.State == Succeeded || resolution.Force || g.hasOutcome() || found.conclusive() {
+		return nil
+	}
+
+	timed, cancel := e.config.Clock.WithTimeout(context.Background(), e.callTimeout())
+	defer cancel()
+	_, err := withoutPanic(func() (Finding, error) { return Finding{}, e.provider.CheckNotPassed(timed, *g) })
+	if err != nil {
+		return stateChanged(err.Error(), "let this step succeed, or check the later steps at their providers and force the action")
+	}
+	return nil
 }
 
 // hasOutcome reports whether the provider has replied, and only recording that has failed.
