@@ -131,7 +131,9 @@ func (w *world) loseCommits() {
 	// After a failover, nothing may show that this is wrong. A restore is on record.
 	if w.has(restore) && w.has(blunders) {
 		status := w.act(command(admin.NothingLost, "blunder"))
-		if status == admin.Done && !w.has(restoreCheck) { // with a check, it may be about a later silence
+
+		// A silence or a new lineage is a further possible loss, which the statement may rule out.
+		if status == admin.Done && !w.has(restoreCheck, failover, switchover) {
 			w.violate(unfounded, nil, "nothing-lost has overruled a recorded restore")
 		}
 	}

@@ -106,6 +106,7 @@ func define[In input[In]](r *replica, p *provider) runner {
 	}
 	if p.settings.lateIsFine {
 		op.CallAfterRestore = op.Call
+		op.CallAgainIfHeld = op.Repeat.Window() > 0
 	}
 	if w.has(reservations) && !r.lacks(addedHooks) {
 		op.Prepare = func(ctx context.Context, tx store.DB, in In) error { return r.prepare(ctx, tx, jobOf(in)) }
