@@ -239,3 +239,24 @@ func TestCallAgain_IgnoresEarlierDecline(t *testing.T) {
 	s.searchErr = &retryproof.Failure{Reference: "second"}
 	s.runFor(time.Hour, 2, retrytype.StateFailed)
 }
+
+func TestCallAgain_CanBeForcedPastBrokenSearch(t *testing.T) {
+	t.Parallel()
+	for _, firstErr := range []error{apptest.ErrBoom, &retryproof.Failure{}} {
+		s := newSearchable(t, retryproof.Never(), 0)
+		s.callErr, s.searchErr = firstErr, apptest.ErrBoom
+		s.Must(s.Start("ann"))
+		s.RunDue()
+		s.Clock.Advance(time.Hour)
+
+		s.callErr = nil
+		s.Submit(admin.CallAgain, admin.Done)
+		s.RunDue()
+		apptest.Equal(t, "calls", s.Calls, 1)
+
+		targets := []string{string(s.Op.ID(apptest.Scope))}
+		forced := admin.Command{Kind: admin.CallAgain, Targets: targets, Force: true, Actor: "olga", Reason: "checked"}
+		s.Must(apptest.ErrOf(admin.New(s.Client).Submit(t.Context(), forced)))
+		s.After(time.Second, 2, retrytype.StateSucceeded)
+	}
+}
