@@ -125,6 +125,10 @@ type Report[Reply any] struct {
 	// redelivery of that message is recognized as a duplicate.
 	EventID string
 
+	// Actor and Detail, if set, replace the source and the summary in the audit trail. A reconciliation
+	// can name the operator who ran it, and the entry that it found.
+	Actor, Detail string
+
 	// Reply and Err state the reported outcome, in the form that Operation.Call would have returned
 	// it.
 	Reply Reply
@@ -201,7 +205,7 @@ func (r *Runner[Tx, In, Reply, Out]) report(ctx context.Context, id retrytype.ID
 		actor += "-" + message.EventID
 	}
 
-	out, err := r.engine.Report(ctx, id, f, actor, message)
+	out, err := r.engine.Report(ctx, id, f, cmp.Or(report.Actor, actor), report.Detail, message)
 	switch {
 	case err != nil:
 		return "", err

@@ -154,6 +154,8 @@ func (r *runner[T, S, Reply]) ReportAny(
 	return r.Report(ctx, id, retryproof.Report[Reply]{
 		Source:  report.Source,
 		EventID: report.EventID,
+		Actor:   report.Actor,
+		Detail:  report.Detail,
 		Reply:   reply,
 		Err:     report.Err,
 	})

@@ -114,10 +114,13 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 // webhook. If message is not nil, it is recorded in the inbox in the same transaction, so a
 // redelivery changes nothing.
 func (e *Engine) Report(
-	ctx context.Context, id retrytype.ID, f Finding, by string, message *core.InboxEntry,
+	ctx context.Context, id retrytype.ID, f Finding, by, detail string, message *core.InboxEntry,
 ) (TransitionResult, error) {
 	s := f.transition(id, by, e.config.Clock.Now())
 	s.Inbox = message
+	if detail != "" {
+		s.Evidence = NewEvidence(EvidenceResolution, "", by, detail, s.Now)
+	}
 	s.If = func(g *Guard) bool { return !g.mayBePastFailure(f) }
 	if !f.WaitUntil.IsZero() {
 		s.Learn = func(g *Guard) { g.addWait(f.WaitUntil) }

@@ -69,11 +69,7 @@ func TestGate_StoredPaymentIsReadableInAnOutage(t *testing.T) {
 		want(t, w.send(sale("open", "2", challengeCard)), 202, "")
 		w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 		w.send(request{key: keyK1})
-		w.clock.Advance(10 * time.Second)
-		void := payments.Outcome{State: retrytype.StateVoid}
-		if err := w.system.Charges.Resolve(t.Context(), idOf("u1", keyK1), void, "olga", "not sent"); err != nil {
-			t.Fatal(err)
-		}
+		w.forceVoid(w.system.Charges, idOf("u1", keyK1))
 		*down = true
 		lose(w.backUp())
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/payments"
@@ -137,11 +138,7 @@ func TestGate_PaymentWhoseEndWasLostIsNotCharged(t *testing.T) {
 		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 		restore := w.backUp()
 
-		w.clock.Advance(10 * time.Second)
-		void := payments.Outcome{State: retrytype.StateVoid}
-		if err := w.system.Charges.Resolve(t.Context(), idOf("u1", keyK1), void, "olga", "not at the processor"); err != nil {
-			t.Fatal(err)
-		}
+		w.forceVoid(w.system.Charges, idOf("u1", keyK1))
 		want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
 		lose(restore)
 
@@ -284,5 +281,15 @@ func TestGate_AtMostOnceMailIsNotSentAgain(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// forceVoid waits until a lost request can no longer arrive, and voids it as an operator would.
+func (w *world) forceVoid(op *payments.Operation, id retrytype.ID) {
+	w.t.Helper()
+	w.clock.Advance(90 * time.Second)
+	void := retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "olga", Reason: "not sent", Force: true}
+	if err := op.Runner.Resolve(w.t.Context(), id, void); err != nil {
+		w.t.Fatal(err)
 	}
 }

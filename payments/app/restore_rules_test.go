@@ -5,9 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // These tests check that rebuilt payments and refunds follow the rules of live ones.
@@ -84,10 +82,7 @@ func TestRebuild_HeldRefundYieldsToItsReplacement(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				void := payments.Outcome{State: retrytype.StateVoid}
-				if err := w.system.Refunds.Resolve(t.Context(), refunds[0].ID, void, "olga", "not sent"); err != nil {
-					t.Fatal(err)
-				}
+				w.forceVoid(w.system.Refunds, refunds[0].ID)
 				want(t, w.send(refundK1("b", amount)), http.StatusCreated, "")
 				lose(restore)
 
@@ -217,10 +212,7 @@ func TestRebuild_OrderIsPaidTwiceOnceItsRefundFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	void := payments.Outcome{State: retrytype.StateVoid}
-	if err := w.system.Refunds.Resolve(t.Context(), refunds[0].ID, void, "olga", "not sent"); err != nil {
-		t.Fatal(err)
-	}
+	w.forceVoid(w.system.Refunds, refunds[0].ID)
 	w.deliver()
 	w.wantDuplicateOrders(1)
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
-	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
@@ -215,14 +215,23 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 		}
 	}
 
-	result := payments.Outcome{State: remote.State, Ref: remote.Ref, Code: "reconciliation"}
-	reason := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
+	detail := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
 		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
 
-	err := b.Resolve(ctx, retrytype.ID(reference), result, b.actor, conv.Printable(reason))
-	switch retrytype.CodeOf(err) {
-	case retrytype.CodeStateChanged, retrytype.CodeInProgress, retrytype.CodeNotFound:
-		return false, nil // a request or recovery is handling it, or already has
+	// The list is the processor's own statement, so unlike an operator's it needs no search to confirm it.
+	report := retryproof.Report[string]{
+		Source: "reconciliation",
+		Actor:  b.actor,
+		Detail: conv.Printable(detail),
+		Reply:  remote.Ref,
 	}
-	return err == nil, err
+	if remote.State != retrytype.StateSucceeded {
+		report.Err = &retryproof.Failure{Code: "reconciliation", Reference: remote.Ref}
+	}
+
+	result, err := b.Runner.Report(ctx, retrytype.ID(reference), report)
+	if errs.IsNotFound(err) {
+		return false, nil // its request has freed the key
+	}
+	return result == retryproof.ReportApplied, err
 }
