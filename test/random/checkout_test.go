@@ -160,7 +160,10 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 			w.violate(forgottenDebt, c.job, "its %s is %s, and on no list", step.Name, step.State)
 			return true
 		}
-		if step.Name == "refund" && !slices.Contains(record.State.Path, "charge") {
+
+		// The operator checks the provider first, because the database may have lost an earlier "call again".
+		unpaid := step.Name == "refund" && len(c.effectsOf("refund")) == 0
+		if unpaid && !slices.Contains(record.State.Path, "charge") {
 			settled = true // the state lacks what the refund needs
 			continue
 		}
