@@ -2,12 +2,15 @@ package admin
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // advise sets the fields that tell an operator where an operation stands, and what to do about it.
@@ -27,14 +30,7 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	}
 	r.Reason = reasonFor(g, stage, failure.Code)
 
-	inDoubt := stage == engine.StageHeld || stage == engine.StageUnknown
-	if (inDoubt || g.Reopenable()) && g.CheckCallAgain(now) == nil {
-		r.Actions = append(r.Actions, CallAgain)
-		r.MayDuplicate = g.MayDuplicate(now)
-	}
-	if g.CallAgainIfHeld || undoesUncommittedStep(g) {
-		r.OneAtATime = append(r.OneAtATime, CallAgain)
-	}
+	adviseCall(r, g, now)
 	if g.Owed() {
 		r.OneAtATime = append(r.OneAtATime, DismissFailure)
 	}
@@ -43,8 +39,9 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	}
 
 	switch {
-	case inDoubt, g.State == engine.Unknown:
+	case stage == engine.StageHeld, stage == engine.StageUnknown, g.State == engine.Unknown:
 		r.Actions = append(r.Actions, Resolve)
+		r.Outcomes, r.TooEarlyUntil = g.Outcomes(now, a.service.Scheduler.Skew)
 	case stage == engine.StageFailed:
 		r.Actions = append(r.Actions, DismissFailure)
 	case g.State == engine.Scheduled && !isSagaRoot(g):
@@ -52,8 +49,35 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	}
 }
 
+// adviseCall sets the fields that concern [CallAgain].
+func adviseCall(r *Request, g *engine.Guard, now time.Time) {
+	stage := g.Stage(now)
+	stalled := g.RequestedCallStalled(now)
+	if g.CallAgainIfHeld || undoesUncommittedStep(g) || stalled {
+		r.OneAtATime = append(r.OneAtATime, CallAgain)
+	}
+	if !needsOperator(stage) && !g.Reopenable() && !stalled {
+		return
+	}
+
+	err := g.CheckCallAgain(now)
+	if err == nil {
+		r.Actions = append(r.Actions, CallAgain)
+		r.MayDuplicate = g.MayDuplicate(now)
+		return
+	}
+
+	rejection, ok := errors.AsType[*retrytype.Error](err)
+	tooEarly := ok && rejection.RetryAfter > 0
+	if needsOperator(stage) && !tooEarly {
+		r.CannotCallAgain = err.Error()
+	}
+}
+
 func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) string {
 	switch {
+	case g.Owed() && g.Contested:
+		return "A conflict suggests that this undo took effect, so check the provider before you settle it by hand."
 	case g.Owed() && undoesUncommittedStep(g):
 		return "This undo is owed, but its input lacks what the step's Commit would have added, " +
 			"so settle it by hand unless it works without that."

@@ -83,3 +83,20 @@ func TestCallAgain_SendsAHeldRequestOnlyIfDeclared(t *testing.T) {
 		s.submit(s.tool(), command(admin.CallAgain, id), want)
 	}
 }
+
+func TestCallAgain_CanBeForcedOnceAReopenedFailureStalls(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, withoutAbort, func(_ *retryproof.Config, op *operation) {
+		op.Lookup = func(context.Context, string, string) (charge, error) { return charge{}, errTimeout }
+	})
+	c := command(admin.CallAgain, s.attempted("declined", &retryproof.Failure{}))
+	s.callErr = nil
+
+	for _, wantCalls := range []int{1, 2} {
+		s.submit(s.Admin, c, admin.Done)
+		s.clock.Advance(time.Minute)
+		s.step("recover:pay")
+		equal(t, "calls", s.calls, wantCalls)
+		c.Force = true
+	}
+}

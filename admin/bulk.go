@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // A button submits an action for its targets. The page carries their IDs, so that the action never
@@ -141,3 +143,17 @@ func (b *button) mixesDuplicates() bool { return b.Duplicates > 0 && len(b.Opera
 
 // Can reports whether an action can work for r.
 func (*view) Can(r Request, kind Kind) bool { return slices.Contains(r.Actions, kind) }
+
+// CanRecord reports whether r can be resolved with an outcome.
+func (*view) CanRecord(r Request, outcome retrytype.State) bool {
+	return slices.Contains(r.Outcomes, outcome)
+}
+
+// ResolvesInBulk reports whether the page lists work that can be resolved without a reply.
+func (v *view) ResolvesInBulk() bool {
+	if v.Page != "held" && v.Page != "unknown" {
+		return false
+	}
+	page, _ := v.Data.(Page[Request])
+	return slices.ContainsFunc(page.Items, func(r Request) bool { return v.CanRecord(r, retrytype.StateFailed) })
+}

@@ -216,6 +216,9 @@ func readCommand(r *http.Request, api bool) (c Command, err error) {
 	if kind := form.Get("all"); kind != "" {
 		c.Kind, c.Targets = Kind(kind), form["all-"+kind]
 	}
+	if c.Kind == CallAgain || c.Kind == Resolve {
+		c.Force = form.Get("force") == "true"
+	}
 	if c.Kind == CallAgain {
 		c.Duplicates, _ = strconv.Atoi(form.Get("duplicates")) // without a number, none is accepted
 	}

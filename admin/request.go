@@ -38,6 +38,17 @@ type Request struct {
 	Actions      []Kind `json:"actions,omitempty"`
 	MayDuplicate bool   `json:"may_duplicate,omitempty"`
 
+	// Outcomes lists the states that [Resolve] can record now, unless a lookup contradicts them.
+	Outcomes []retrytype.State `json:"outcomes,omitempty"`
+
+	// TooEarlyUntil is set while the last call may still take effect, or not be visible at the provider.
+	// Actions and Outcomes omit what must wait for that.
+	TooEarlyUntil time.Time `json:"too_early_until,omitzero"`
+
+	// CannotCallAgain is why [CallAgain] is not offered for held, unknown or failed work, unless it is
+	// only too early.
+	CannotCallAgain string `json:"cannot_call_again,omitempty"`
+
 	// OneAtATime lists the actions that this work accepts only as the single target of a [Command].
 	OneAtATime []Kind `json:"one_at_a_time,omitempty"`
 

@@ -166,3 +166,18 @@ func TestOwedUndo_IsNotDismissedInBulk(t *testing.T) {
 		r.wantFailed(1)
 	})
 }
+
+func TestOwedUndo_IsNotCalledIfOnlyItsCommitFailed(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		refund := s.call("refund", brokenCommit, withoutLookup)
+		r := s.deploySteps(s.reserve(), s.call("charge").Undo(refund), s.call("ship"))
+		s.reject("ship", refused)
+		s.must(r.start(tea))
+		s.pass(time.Minute)
+
+		r.resolve("refund", retrytype.StateFailed)
+		r.wantAction(admin.Command{Kind: admin.CallAgain}, string(r.wantFailed(1)[0].ID), admin.Failed)
+		r.wantAfter(time.Minute, saga.UndoFailed, "charge refund", 0)
+	})
+}

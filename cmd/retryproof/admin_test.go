@@ -236,6 +236,35 @@ func TestAdmin_CallsAgainByFilter(t *testing.T) {
 	u.admin(0, `"failed": 0`, "status --format json")
 }
 
+// startTimingOut starts two requests of a new operation, and leaves their outcomes unknown.
+func (u *libraryUser) startTimingOut(name string) {
+	op, err := retryproof.Define(u.client, name, retryproof.Operation[*store.Tx, string, string, string]{
+		Repeat: retryproof.UpTo(2), // so that an operator need not wait for the search lag
+		Call:   func(context.Context, string, string) (string, error) { return "", errors.New("timeout") },
+	})
+	u.must(err)
+	for _, key := range []retrytype.Key{"a", "b"} {
+		_, _ = op.Do(u.t.Context(), retrytype.Scope{Caller: name, Key: key}, "hello")
+	}
+}
+
+func TestAdmin_NeedsConsentForDuplicatesAndForce(t *testing.T) {
+	t.Parallel()
+	u := newLibraryUser(t, "sqlite:"+filepath.Join(t.TempDir(), "shop.db"))
+	u.startTimingOut("mail")
+	u.startTimingOut("text")
+
+	const again = "call-again --by olga --reason outage "
+	u.admin(2, "--name", again+"--all unknown --duplicates 4")
+	u.admin(2, "--duplicates 2", again+"--all unknown --name mail --duplicates 1")
+	u.admin(0, "done", again+"--all unknown --name mail --duplicates 2")
+
+	id := u.admin(0, "more at", "unknown --name text")
+	u.admin(2, "one ID", again+"--all unknown --name text --force")
+	u.admin(0, "forced call-again", again+"--force "+id)
+	u.admin(1, "forced resolve", "resolve --by olga --reason checked --state VOID --wait 1ms --force "+id)
+}
+
 func statusWithPassword(t *testing.T, url, password string) int {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)

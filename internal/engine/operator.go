@@ -38,7 +38,7 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 		return stateChanged("the undo was dismissed as settled by hand", "")
 	case g.State == Void && !g.Owed():
 		return stateChanged("the operation is void", "the application must start it with a new key")
-	case g.State == Scheduled:
+	case g.State == Scheduled && !g.RequestedCallStalled(now):
 		return stateChanged("the operation is waiting for its first call", "")
 	case resumable && !g.deduplicated(g.Repeat, now):
 		return stateChanged("the provider may no longer recognize the key", hintNewRequest)
@@ -79,6 +79,12 @@ func (g *Guard) CheckCallAgain(now time.Time) error {
 	return nil
 }
 
+// RequestedCallStalled reports whether attempts have failed to make the call that an operator has
+// requested. It may be waiting for a broken search, so the operator can still force it.
+func (g *Guard) RequestedCallStalled(now time.Time) bool {
+	return g.Grant == GrantCopy && g.Stage(now) == scheduler.Retrying
+}
+
 // MayDuplicate reports whether another call could take effect in addition to an earlier one.
 func (g *Guard) MayDuplicate(now time.Time) bool {
 	return g.State != Succeeded && g.Calls > 0 && !g.deduplicated(g.Repeat, now)
@@ -110,6 +116,10 @@ func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, ac
 		}
 
 		switch {
+		case g.State == Scheduled: // only the terms of the requested call change
+			g.Grant = grant
+			g.Release(now, g.dueBy(now), nil)
+			return false, nil
 		case g.Reopenable():
 			row.reopen(grant)
 		case mayDuplicate:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -49,6 +50,22 @@ func (g *Guard) Stage(now time.Time) scheduler.State {
 func (g *Guard) OnlySearches(now time.Time) bool {
 	commitsAgain := g.Halted || g.SavedState != ""
 	return g.State == Unknown && !commitsAgain && !g.repeatable(g.Repeat, now)
+}
+
+// Outcomes returns the resolutions of an unfinished record that its stored evidence does not rule out,
+// and when that list grows, if it will. A lookup may still reject them. margin is Config.Margin.
+func (g *Guard) Outcomes(now time.Time, margin time.Duration) (outcomes []retrytype.State, moreAt time.Time) {
+	all := []retrytype.State{Succeeded, Failed, Void}
+	if g.hasOutcome() {
+		return slices.DeleteFunc(all, func(state retrytype.State) bool {
+			return Resolution{Finding: Finding{State: state}}.checkAgainstSaved(g) != nil
+		}), time.Time{}
+	}
+
+	if at := g.VisibleAt(Facts{Lag: g.lag() + margin}); now.Before(at) {
+		return []retrytype.State{Succeeded}, at
+	}
+	return all, time.Time{}
 }
 
 // A Survey selects operations for an operator.

@@ -292,6 +292,7 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 		return s.topUp.Start(ctx, tx, topUp, map[string]int{"cents": 2500})
 	}))
 	s.run("recover:")
+	s.clock.Advance(2 * time.Minute) // the search lag
 
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)

@@ -1,13 +1,19 @@
 package browser
 
 import (
+	"context"
+	"database/sql"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // post sends an authenticated POST and returns the status code.
@@ -53,6 +59,34 @@ func (p *tab) follow(selector string) {
 	p.await(fmt.Sprintf(`(document.querySelector(%q).click(), true)`, selector))
 }
 
+// skipSearchLag waits for an empty search for the unknown payment. It then makes its record look as if
+// five minutes had passed since, and recovery had backed off.
+func (s *server) skipSearchLag() {
+	s.t.Helper()
+	db, err := sql.Open("sqlite", sqlite.Config{Path: filepath.Join(s.data, "ledger.db")}.DSN())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer func() { _ = db.Close() }()
+
+	const update = `UPDATE retryproof_operations
+		SET created_at = created_at - ?1, calling_until = calling_until - ?1, doubt_until = doubt_until - ?1,
+			search_empty_since = search_empty_since - ?1,
+			next_attempt_at = next_attempt_at + ?1, due_at = due_at + ?1, row_version = row_version + 1
+		WHERE state = 'UNKNOWN' AND search_empty_since > 0 AND coalesce(lease_expires_at, 0) = 0`
+
+	ctx, cancel := context.WithTimeout(s.t.Context(), tabTimeout)
+	defer cancel()
+	await(ctx, s.t, "an empty search", func() bool {
+		result, err := db.ExecContext(ctx, update, (5 * time.Minute).Microseconds())
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		changed, _ := result.RowsAffected()
+		return changed > 0
+	})
+}
+
 // An operator finds an unknown payment, resolves it, dismisses a conflict and reconciles the day.
 func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	t.Parallel()
@@ -78,14 +112,16 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	p.follow("#found a")
 	p.inspect("payment")
 	p.await(`state.textContent === 'UNKNOWN' && document.querySelectorAll('#hops tbody tr').length === 10`)
-	for resolved := false; !resolved; { // a resolution fails while recovery is calling the processor
-		p.follow("a[href^='request?id=']")
-		p.inspect("request")
-		p.follow("[value=VOID]")
-		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the processor has no charge, ticket 4711"+kb.Enter))
-		p.inspect("actions")
-		resolved, _ = evaluate[bool](p, `document.querySelector('main .badge').textContent === 'done'`)
-	}
+	p.follow("a[href^='request?id=']")
+	p.await(`!!document.getElementById('too-early')`)
+
+	s.skipSearchLag()
+	p.do(chromedp.Reload())
+	p.inspect("request")
+	p.follow("[value=VOID]")
+	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the processor has no charge, ticket 4711"+kb.Enter))
+	p.inspect("actions")
+	p.await(`document.querySelector('main .badge').textContent === 'done'`)
 	p.follow("a[href^='request?id=']")
 	p.inspect("request")
 	p.follow("a[href^='payment?id=']")

@@ -36,8 +36,14 @@ func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Contex
 	return x.submit(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name), Targets: x.Targets})
 }
 
+// override holds the flag of the actions that are checked with the provider's search.
+type override struct {
+	Force bool `help:"Act although the service's search cannot confirm it, after you have checked at the provider. It takes one ID, and is marked in the audit log."`
+}
+
 type callAgainCommand struct {
 	bulkCommand
+	override
 	Duplicates int `placeholder:"N" help:"With --all or several IDs, accept that N of the calls may be duplicates. If more may be, the command reports their number and changes nothing."`
 }
 
@@ -45,11 +51,12 @@ func (x *callAgainCommand) Run(ctx context.Context, c *Command, out cli.Output) 
 	if len(x.Targets) > batchSize { // the service would count the duplicates of each batch separately
 		return cli.Misusef("give at most %d IDs, or use --all", batchSize)
 	}
-	return x.run(ctx, c, out, admin.Command{Kind: admin.CallAgain, Duplicates: x.Duplicates})
+	return x.run(ctx, c, out, admin.Command{Kind: admin.CallAgain, Duplicates: x.Duplicates, Force: x.Force})
 }
 
 type resolveCommand struct {
 	bulkCommand
+	override
 	State string `required:"" enum:"SUCCEEDED,FAILED,VOID" help:"Outcome to record: SUCCEEDED, FAILED, or VOID if the call never reached the provider and never will."`
 	Reply string `placeholder:"JSON" help:"The result that Operation.Call would return; required for SUCCEEDED."`
 }
@@ -61,7 +68,12 @@ func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 	if x.Reply != "" && x.All != "" {
 		return cli.Misusef("--reply belongs to one operation; give its ID instead of --all")
 	}
-	return x.run(ctx, c, out, admin.Command{Kind: admin.Resolve, Outcome: retrytype.State(x.State), Reply: []byte(x.Reply)})
+	return x.run(ctx, c, out, admin.Command{
+		Kind:    admin.Resolve,
+		Outcome: retrytype.State(x.State),
+		Reply:   []byte(x.Reply),
+		Force:   x.Force,
+	})
 }
 
 // submit submits command as one action per target, waits up to --wait for the results and prints

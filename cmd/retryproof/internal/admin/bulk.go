@@ -40,6 +40,9 @@ func (x *bulkCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 }
 
 func (x *bulkCommand) run(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
+	if command.Force && len(x.Targets) != 1 {
+		return cli.Misusef("--force takes one ID; check each operation at the provider")
+	}
 	if len(x.Targets) > 0 {
 		if x.All != "" || x.filter != (filter{}) {
 			return cli.Misusef("give either IDs, or --all with its filter")
@@ -138,11 +141,11 @@ func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.O
 			"retryproof admin status shows the names and counts", x.All)
 	}
 	if len(items) == 0 {
-		return nil, fmt.Errorf("nothing was changed: %d items match, and %s can work for none in bulk; "+
-			"try one by its ID", skipped, kind)
+		return nil, fmt.Errorf("nothing was changed: %d items match, and %s can work for none in bulk now; "+
+			"try one by its ID to see why", skipped, kind)
 	}
 	if skipped > 0 {
-		fmt.Fprintf(out.Stderr, "skipping %d items for which %s cannot work in bulk; try each by its ID\n", skipped, kind)
+		fmt.Fprintf(out.Stderr, "skipping %d items for which %s cannot work in bulk now; try one by its ID to see why\n", skipped, kind)
 	}
 
 	// An item that was rescheduled can be on two pages.

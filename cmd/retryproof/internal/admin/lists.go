@@ -29,6 +29,9 @@ var (
 		[]any{"id", "state", "operation", "caller", "since", "next attempt", "actions", "reason", "last error"},
 		func(r admin.Request) []any {
 			kinds := strings.Trim(fmt.Sprint(r.Actions), "[]")
+			if !r.TooEarlyUntil.IsZero() {
+				kinds += " (more at " + stamp(r.TooEarlyUntil) + ")"
+			}
 			next := "never"
 			if !r.NextAttemptAt.IsZero() {
 				next = stamp(r.NextAttemptAt)
@@ -56,6 +59,9 @@ var (
 		[]any{"target", "action", "status", "time", "by", "reason", "detail"},
 		func(a admin.Action) []any {
 			kind := string(a.Kind) + " " + string(a.Outcome)
+			if a.Forced {
+				kind = "forced " + kind
+			}
 			return []any{a.Target, kind, string(a.Status), stamp(a.At), a.Actor, a.Reason, a.Detail}
 		},
 	}

@@ -1,0 +1,89 @@
+package browser
+
+import (
+	"context"
+	"errors"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// openUnknownPayout shows a payout whose call has just timed out, and whose search is broken.
+func (s *shop) openUnknownPayout() (p *tab, reloadLater func()) {
+	payout, err := retryproof.Define(s.client, "payout", retryproof.Operation[store.DB, int, string, string]{
+		Repeat: retryproof.Never(),
+		Call: func(context.Context, string, int) (string, error) {
+			if s.broken.Load() {
+				return "", errors.New("POST /payouts: 504")
+			}
+			return "po_1", nil
+		},
+		Lookup: func(context.Context, string, int) (string, error) { return "", errors.New("GET /payouts: 503") },
+	})
+	s.must(err)
+
+	scope := retrytype.Scope{Caller: "ann", Key: "june"}
+	s.must(s.client.Transact(s.t.Context(), func(ctx context.Context, tx store.DB) error {
+		return payout.Start(ctx, tx, scope, 2500)
+	}))
+	s.broken.Store(true)
+	s.run("recover:")
+	s.broken.Store(false)
+
+	server := httptest.NewServer(s)
+	s.t.Cleanup(server.Close)
+	page := server.URL + "/staff/retries/request?id=" + string(payout.ID(scope))
+	p = openTab(s.t, page)
+	return p, func() {
+		s.clock.Advance(5 * time.Minute)
+		s.run("recover:")
+		p.do(chromedp.Navigate(page))
+	}
+}
+
+func TestAdmin_ResolutionWaitsAndThenNeedsForce(t *testing.T) {
+	p, reloadLater := newShop(t).openUnknownPayout()
+	p.inspect("request")
+	p.await(`!!document.getElementById('too-early') && !document.querySelector('[value=VOID], #call-again')`)
+
+	void := func() {
+		p.follow("[value=VOID]")
+		p.await(`reason.value = 'the bank has no payout'`)
+		p.click("resolve")
+	}
+	reloadLater()
+	void()
+	p.await(`/503/.test(document.querySelector('main li:has([data-value=failed]) .error')?.textContent)`)
+
+	reloadLater()
+	p.follow(".resolve summary")
+	p.click("force-resolve")
+	void()
+	p.await(`!!document.querySelector('main li:has([data-value=done]) [data-value=forced]')`)
+	p.inspect("actions")
+}
+
+func TestAdmin_ForcesACallThatWaitsForABrokenSearch(t *testing.T) {
+	p, reloadLater := newShop(t).openUnknownPayout()
+	callAgain := func() {
+		p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'the bank has no payout'`)
+		p.click("call-again")
+		p.await(`!!document.querySelector('main li:first-child [data-value=done]')`)
+		reloadLater()
+	}
+	reloadLater()
+	callAgain()
+	p.await(`!!document.querySelector('#summary [data-value=retrying]')`)
+
+	p.follow(".bulk summary")
+	p.click("force-call")
+	p.inspect("request")
+	callAgain()
+	p.await(`!!document.querySelector('#summary [data-value=SUCCEEDED]')`)
+}
