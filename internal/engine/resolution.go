@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -97,6 +98,9 @@ func (r *Resolver) searchForOperator(ctx context.Context, g *Guard) (result, err
 	timed, cancel := e.config.Clock.WithTimeout(context.Background(), e.callTimeout())
 	defer cancel()
 	found := e.lookUp(timed, *g, result{})
+	if errors.Is(found.err, errors.ErrUnsupported) { // this request has no search, rather than a broken one
+		return result{}, nil
+	}
 
 	lostUntil := e.lostUntil(g.CreatedAt, g.Timeout)
 	learn := func(g *Guard) {
@@ -201,7 +205,7 @@ func (r Resolution) checkAgainstSaved(g *Guard) error {
 
 var errVoidAfterSuccess = stateChanged(
 	"cannot void the operation: the provider has reported a success, and only Operation.Commit is failing",
-	"fix Operation.Commit, or undo the call at the provider and resolve the operation as FAILED")
+	"fix Operation.Commit, or resolve the operation as FAILED and then undo the call; a saga lists that undo")
 
 func (r Resolution) checkAgainstOutcome(found Finding) error {
 	otherReference := r.Reference != "" && found.Reference != "" && r.Reference != found.Reference
@@ -215,7 +219,7 @@ func (r Resolution) checkAgainstOutcome(found Finding) error {
 func (e *Engine) checkSuccess(g *Guard, resolution Resolution, found result) error {
 	facts := e.facts(g, found.search)
 	switch {
-	case e.provider.Lookup == nil, resolution.Force:
+	case !found.contacted, resolution.Force:
 		return nil
 	case found.Mismatch != "": // only an operator can accept a record that differs
 		return nil
@@ -232,7 +236,7 @@ func (e *Engine) checkNoEffect(g *Guard, resolution Resolution, found result) er
 	now := e.config.Clock.Now()
 	facts := e.facts(g, found.search)
 	effect := g.Effect(facts)
-	hasSearch := e.provider.Lookup != nil
+	hasSearch := found.contacted
 
 	switch {
 	case resolution.DecidedAt.Before(g.VisibleAt(facts)):

@@ -373,10 +373,10 @@ func (s search) plausible(ctx context.Context, none absence) bool {
 	return err == nil && failedAt.IsZero()
 }
 
-var errNeedsCaller = errors.New("the proxy cannot ask the upstream in the background whether it executed " +
-	"this request, because the route has no lookup setting (a status query) or no credentials in " +
-	"lookup.headers; until those are configured, the outcome stays unknown " +
-	"unless the client retries or an operator records it")
+var errNeedsCaller = fmt.Errorf("%w: the proxy cannot ask the upstream in the background whether it executed "+
+	"this request, because the route has no lookup setting (a status query) or no credentials in "+
+	"lookup.headers; until those are configured, the outcome stays unknown "+
+	"unless the client retries or an operator records it", errors.ErrUnsupported)
 
 // recoverInBackground implements idempotency.External.Lookup: it queries the upstream for the
 // unknown outcome of a request whose client never retries. Callers' credentials are not stored, so
