@@ -97,14 +97,6 @@ func (g *Guard) MayDuplicate(now time.Time) bool {
 func CallAgain(ctx context.Context, db store.DB, service string, seen *Guard, action *Evidence, force bool) (bool, error) {
 	return act(ctx, db, service, "operation.again", seen, action, func(row *guardRow) (bool, error) {
 		g, now := &row.guard, action.At
-
-		// A failure was reopened without force, and its call is waiting for a search that works.
-		if force && g.State == Scheduled && g.Grant == GrantCopy {
-			g.Grant = GrantForced
-			g.Release(now, g.dueBy(now), nil)
-			return false, nil
-		}
-
 		if err := g.CheckCallAgain(now); err != nil {
 			return false, err
 		}
