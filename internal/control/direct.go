@@ -69,7 +69,8 @@ func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause
 		a.end(Failed, clip.Text(cause.Error(), clip.Reason))
 	}
 
-	s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
+	s.Logger.Info("operator action ended",
+		"id", a.ID, "kind", a.Kind, "actor", a.Actor, "forced", a.Force, "status", a.Status)
 	if err := s.save(ctx, *a); err != nil {
 		s.Logger.Warn("cannot store the result of an operator action", "id", a.ID, "error", err)
 	}

@@ -205,7 +205,8 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 	if a.Status == Queued {
 		s.actions.Wake().Notify() // an erasure continues immediately
 	} else {
-		s.Logger.Info("operator action ended", "id", a.ID, "kind", a.Kind, "actor", a.Actor, "status", a.Status)
+		s.Logger.Info("operator action ended",
+			"id", a.ID, "kind", a.Kind, "actor", a.Actor, "forced", a.Force, "status", a.Status)
 	}
 	return scheduler.Result{}
 }

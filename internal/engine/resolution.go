@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -46,6 +47,7 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 		return err
 	}
 	if err := e.checkResolution(g, resolution, found); err != nil {
+		e.storeFound(ctx, id, found)
 		return err
 	}
 	if err := e.checkLaterSteps(g, resolution, found); err != nil {
@@ -69,6 +71,16 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	e.observe(ObservedResolved, id)
 	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
 	return nil
+}
+
+// storeFound records the outcome, if any, that has refuted a resolution. If the search broke before
+// recovery saw it too, the same mistake could otherwise be forced.
+func (e *Engine) storeFound(ctx context.Context, id retrytype.ID, found result) {
+	if !found.conclusive() {
+		return
+	}
+	a := &attempt{id: id, owner: "lookup", until: e.config.Clock.Now(), shardKey: core.ShardKey(ctx)}
+	_, _ = e.storeOrKeep(ctx, a, found)
 }
 
 // checkApplied returns an error unless this resolution is what has ended g.
@@ -210,7 +222,8 @@ var errVoidAfterSuccess = stateChanged(
 func (r Resolution) checkAgainstOutcome(found Finding) error {
 	otherReference := r.Reference != "" && found.Reference != "" && r.Reference != found.Reference
 	if r.State != found.State || otherReference {
-		return stateChanged("the provider's "+found.String(), "retry the operation, which records that outcome")
+		return stateChanged("the provider's "+found.String()+", which differs from this decision",
+			"the provider's outcome is recorded instead")
 	}
 	return nil
 }
@@ -228,7 +241,8 @@ func (e *Engine) checkSuccess(g *Guard, resolution Resolution, found result) err
 	case g.Effect(facts) == EffectPossible:
 		return tooEarly("the provider's search does not show the call yet", g.settlesAt(facts), e.config.Clock.Now())
 	}
-	return stateChanged("the provider's search has no record of the call", forceHint)
+	return stateChanged("the provider's search has no record of the call",
+		"if it was never made, call again or resolve it as VOID; "+forceHint)
 }
 
 // checkNoEffect checks the resolutions FAILED and VOID when no search has found the outcome.

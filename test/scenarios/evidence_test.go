@@ -194,6 +194,19 @@ func TestResolve_IsCheckedAgainstSearch(t *testing.T) {
 	}
 }
 
+func TestResolve_KeepsOutcomeThatRefutesIt(t *testing.T) {
+	t.Parallel()
+	s := newSearchable(t, retryproof.Never(), 0)
+	s.Must(s.Start("ann"))
+	s.runFor(time.Hour, 1, retrytype.StateUnknown)
+
+	s.searchErr = nil
+	s.wantRejected(retrytype.StateVoid, false)
+	s.searchErr = apptest.ErrBoom
+	s.wantRejected(retrytype.StateVoid, true)
+	s.After(0, 1, retrytype.StateSucceeded)
+}
+
 func TestCallAgain_RemembersConflict(t *testing.T) {
 	t.Parallel()
 	s := newSearchable(t, retryproof.Never(), 0)
