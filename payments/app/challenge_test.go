@@ -250,9 +250,20 @@ func TestChallenge_OperatorCannotFailAnOpenOne(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, withOperators)
 	w.startChallenge()
+	w.clock.Advance(searchWait)
 
 	for _, state := range []string{"FAILED", "VOID"} {
-		got := w.resolveManually("", state, "", "no charge in the dashboard")
+		got := w.force("", state, "", "no charge in the dashboard")
+		if got.Status != admin.Failed || !strings.Contains(got.Detail, "has not decided") {
+			t.Errorf("%s: got %+v", state, got)
+		}
+	}
+
+	// Without the processor, only the payment's row shows that the challenge is open.
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.Error500, Always: true})
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.Error500, Always: true})
+	for _, state := range []string{"FAILED", "VOID"} {
+		got := w.force("", state, "", "no charge in the dashboard")
 		if got.Status != admin.Failed || !strings.Contains(got.Detail, "cancel the payment") {
 			t.Errorf("%s: got %+v", state, got)
 		}

@@ -67,9 +67,12 @@ func TestConflict_RecordedOnceInEveryState(t *testing.T) {
 			w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 			payload := w.webhooks()[0]
-			if state != retrytype.StateUnknown {
-				reference := map[bool]string{true: chargeID(t, w)}[state == retrytype.StateSucceeded]
-				wantAction(t, w.resolveManually("", string(state), reference, "seen"), admin.Done)
+			if state == retrytype.StateSucceeded {
+				wantAction(t, w.resolveManually("", "SUCCEEDED", chargeID(t, w), "seen"), admin.Done)
+			}
+			if state == retrytype.StateFailed {
+				w.clock.Advance(searchWait)
+				w.failWrongly()
 			}
 			evt9 := edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)
 			before, balance := w.audit(), w.audit().OutboxWaiting
@@ -109,7 +112,8 @@ func TestConflict_SecondOneIsRecordedSeparately(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload := w.webhooks()[0]
 	wantWebhook(t, w.post(edited(t, payload, eventID(t, payload), "evt_9", `"amount":3000`, `"amount":2900`)), "conflict")
-	wantAction(t, w.resolveManually("", "FAILED", "", "not found"), admin.Done)
+	w.clock.Advance(searchWait)
+	w.failWrongly()
 	wantWebhook(t, w.post(payload), "conflict") // succeeded at the processor, FAILED locally
 	w.wantConflicts(2)
 	w.wantMetric("retryproof_psp_conflicts_total ", 2)

@@ -49,7 +49,8 @@ func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.duringNextCharge(func() {
-		wantAction(t, w.resolveManually("", "VOID", "", "confirmed by support"), admin.Done)
+		w.clock.Advance(searchWait)
+		wantAction(t, w.force("", "VOID", "", "confirmed by support"), admin.Done)
 	})
 	w.resolve(0)
 	w.wantState(keyK1, retrytype.StateVoid)
@@ -67,7 +68,8 @@ func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 		})
 		w.resolve(0)
 		w.psp.set(nil)
-		wantAction(t, w.resolveManually("", "FAILED", "", "confirmed by support"), admin.Done)
+		w.clock.Advance(searchWait)
+		wantAction(t, w.force("", "FAILED", "", "confirmed by support"), admin.Done)
 	})
 	want(t, w.send(request{key: keyK1}), http.StatusPaymentRequired, "")
 	w.wantState(keyK1, retrytype.StateFailed)
@@ -82,7 +84,7 @@ func TestResolution_CannotFailPaymentDuringRecovery(t *testing.T) {
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		for _, state := range []string{"VOID", "FAILED"} {
-			wantAction(t, w.resolveManually("", state, "", "confirmed by support"), admin.Failed)
+			wantAction(t, w.force("", state, "", "confirmed by support"), admin.Failed)
 		}
 		return next(ctx, r)
 	})
@@ -172,7 +174,7 @@ func TestConflict_MistypedManualReference(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), admin.Done)
+		wantAction(t, w.force("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), admin.Done)
 		return next(ctx, r)
 	})
 	w.resolve(0)

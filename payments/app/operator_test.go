@@ -15,10 +15,10 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// withOperators configures the operators alice and bob.
+// withOperators adds the operators alice and bob to the default one.
 func withOperators(w *world) {
 	w.config.API.Operator = func(token string) (string, bool) {
-		name, ok := map[string]string{"op-alice": "alice", "op-bob": "bob"}[token]
+		name, ok := map[string]string{"op-alice": "alice", "op-bob": "bob", "t-olga": "olga"}[token]
 		return name, ok
 	}
 }
@@ -148,6 +148,31 @@ func (w *world) resolveManually(id, state, reference, reason string) admin.Actio
 	return w.submit("op-alice", resolution(id, state, reference, reason))
 }
 
+// force is resolveManually for an outcome that the processor's search does not confirm.
+func (w *world) force(id, state, reference, reason string) admin.Action {
+	w.t.Helper()
+	c := resolution(id, state, reference, reason)
+	c.Force = true
+	return w.submit("op-alice", c)
+}
+
+// searchWait is longer than a call's lease and the search lag together.
+const searchWait = 90 * time.Second
+
+// settleSearch checks that one empty search cannot fail id, and waits until a second one can.
+func (w *world) settleSearch(id string) {
+	w.t.Helper()
+	wantAction(w.t, w.resolveManually(id, "FAILED", "", "too early"), admin.Failed)
+	w.clock.Advance(searchWait)
+}
+
+// failWrongly fails K1's payment while the search that would find its charge is down.
+func (w *world) failWrongly() {
+	w.t.Helper()
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationSearch, Do: pspemulator.Error500})
+	wantAction(w.t, w.force("", "FAILED", "", "not in the dashboard"), admin.Done)
+}
+
 // unknown returns a world in which K1's payment is UNKNOWN.
 func unknown(t *testing.T, tune ...func(*world)) *world {
 	t.Helper()
@@ -196,8 +221,14 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			t.Parallel()
 			w := unknown(t)
 			want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
-			w.clock.Advance(time.Hour)
-			wantAction(t, w.resolveManually("", c.state, c.reference, "seen in the dashboard"), admin.Done)
+			w.settleSearch("")
+			w.at(3600)
+			resolve, detail := w.resolveManually, "seen in the dashboard"
+			if c.state == "SUCCEEDED" { // the processor has no such charge
+				wantAction(t, resolve("", c.state, c.reference, detail), admin.Failed)
+				resolve, detail = w.force, "forced: "+detail
+			}
+			wantAction(t, resolve("", c.state, c.reference, "seen in the dashboard"), admin.Done)
 			for range 2 {
 				want(t, w.send(request{key: keyK1}), c.status, c.code)
 				w.clock.Advance(48 * time.Hour) // the claim expires
@@ -211,7 +242,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 				t.Fatalf("got %+v, want %s with one evidence", shown, c.state)
 			}
 			if e := shown.Evidence[0]; e.Kind != "resolution" || e.Actor != "operator alice" ||
-				e.Detail != "seen in the dashboard" ||
+				e.Detail != detail ||
 				!e.At.Equal(start.Add(time.Hour)) {
 				t.Errorf("got %+v, want the operator, time and reason", e)
 			}
@@ -227,7 +258,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 func TestResolution_FinalStateIsKept(t *testing.T) {
 	t.Parallel()
 	w := unknown(t)
-	wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
+	wantAction(t, w.force("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
 	wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
 	rejected := func(got admin.Action, words string) {
 		t.Helper()
@@ -238,6 +269,7 @@ func TestResolution_FinalStateIsKept(t *testing.T) {
 
 	rejected(w.resolveManually("", "FAILED", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "VOID", "", "no"), "SUCCEEDED")
+	rejected(w.force("", "VOID", "", "no"), "SUCCEEDED")
 	rejected(w.resolveManually("", "SUCCEEDED", "ch_2", "seen again"), "ch_1")
 	rejected(w.submit("op-bob", resolution("", "SUCCEEDED", "ch_1", "me too")), "SUCCEEDED")
 	w.deliver()
@@ -273,9 +305,10 @@ func TestResolution_RejectsInvalidFields(t *testing.T) {
 			http.StatusBadRequest, retrytype.CodeInvalid)
 	}
 
+	w.clock.Advance(searchWait) // so that only the reference is wrong
 	for _, reference := range []string{"ch é", "ch_1\u200b", "ch_1\n", long[:201]} {
-		wantAction(t, w.resolveManually("", "SUCCEEDED", reference, "x"), admin.Failed)
-		wantAction(t, w.resolveManually("", "FAILED", reference, "x"), admin.Failed)
+		wantAction(t, w.force("", "SUCCEEDED", reference, "x"), admin.Failed)
+		wantAction(t, w.force("", "FAILED", reference, "x"), admin.Failed)
 	}
 
 	w.wantState(keyK1, retrytype.StateUnknown)
@@ -295,8 +328,13 @@ func TestResolution_OfRefund(t *testing.T) {
 			id := string(idOfRefundAll)
 			reference := map[bool]string{true: "re_by_hand"}[state == "SUCCEEDED"]
 			wantAction(t, w.resolveManually("ref_missing", state, reference, "x"), admin.Failed)
+			w.settleSearch(id)
+			resolve := w.resolveManually
+			if state == "SUCCEEDED" { // the processor has no such refund
+				resolve = w.force
+			}
 			for range 2 {
-				wantAction(t, w.resolveManually(id, state, reference, "seen in the dashboard"), admin.Done)
+				wantAction(t, resolve(id, state, reference, "seen in the dashboard"), admin.Done)
 			}
 			w.wantRefunds(refunded, map[retrytype.State]int64{retrytype.State(state): 1})
 			shown := w.operatorView()

@@ -102,7 +102,7 @@ func withDifferences(t *testing.T) (*world, []string) {
 	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
 
 	missing := w.open("missing")
-	wantAction(t, w.resolveManually(string(missing), "SUCCEEDED", "ch_missing", "confirmed by support"), admin.Done)
+	wantAction(t, w.force(string(missing), "SUCCEEDED", "ch_missing", "confirmed by support"), admin.Done)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
 	w.chargeDirectly(void, 3000)

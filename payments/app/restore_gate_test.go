@@ -287,7 +287,7 @@ func TestGate_AtMostOnceMailIsNotSentAgain(t *testing.T) {
 // forceVoid waits until a lost request can no longer arrive, and voids it as an operator would.
 func (w *world) forceVoid(op *payments.Operation, id retrytype.ID) {
 	w.t.Helper()
-	w.clock.Advance(90 * time.Second)
+	w.clock.Advance(searchWait)
 	void := retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "olga", Reason: "not sent", Force: true}
 	if err := op.Runner.Resolve(w.t.Context(), id, void); err != nil {
 		w.t.Fatal(err)

@@ -29,6 +29,7 @@ func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
 	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
 	w.resolveFor(12 * time.Hour) // to the alert
+	w.clock.Advance(searchWait)
 	wantAction(t, w.resolveManually(string(idOf("u1", keyK2)), "FAILED", "", "gone"), admin.Done)
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest, Always: true})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")

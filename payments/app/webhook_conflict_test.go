@@ -119,12 +119,13 @@ func TestConflict_PaymentFailsDuringWebhook(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	payload, healthy := w.webhooks()[0], w.system
+	w.clock.Advance(searchWait)
 	deps, raced := w.deps, false
 	deps.DB = faultyDB{DB: w.store, before: func(op string) error {
 		if op == opTransition && !raced {
 			raced = true
 			w.system = healthy
-			wantAction(t, w.resolveManually("", "FAILED", "", "the processor says that there is none"), admin.Done)
+			w.failWrongly()
 		}
 		return nil
 	}}
