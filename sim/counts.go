@@ -50,9 +50,10 @@ type Counts struct {
 	Adjustments int `json:"adjustments"`
 	Reconciled  int `json:"adjustments_reconciled"`
 	// Resolutions counts an operator's manual resolutions, and LateResolutions those that arrived after
-	// the operation was already final.
-	Resolutions     int `json:"verdicts"`
-	LateResolutions int `json:"verdicts_moved"`
+	// the operation was already final. RejectedResolutions lacked evidence, or came too early.
+	Resolutions         int `json:"verdicts"`
+	LateResolutions     int `json:"verdicts_moved"`
+	RejectedResolutions int `json:"verdicts_rejected"`
 	// LateNotifications counts the attempts at a notification after its first.
 	LateNotifications int `json:"late_notices"`
 	// LogDuplicates counts resent batches that the Kafka-like log dropped as duplicates by their

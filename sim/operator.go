@@ -105,11 +105,15 @@ func (w *World) resolveListed(p *Process, name string) {
 
 		request := Message{Label: "operator resolution", Path: "/admin/actions.json", Body: body}
 		for _, action := range askConsole[admin.Action](w, p, request) {
-			switch action.Status {
-			case admin.Done:
+			t := w.audit.byID[string(o.ID)]
+			switch {
+			case action.Status == admin.Done:
 				w.counts.Resolutions++
-			case admin.Failed:
+			case action.Status != admin.Failed: // it is still queued
+			case t != nil && t.state.Final():
 				w.counts.LateResolutions++
+			default:
+				w.counts.RejectedResolutions++
 			}
 		}
 	}

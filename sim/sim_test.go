@@ -44,6 +44,25 @@ func TestRun_NoViolations(t *testing.T) {
 		}
 		counts.Add(r.Counts)
 	}
+	t.Logf("%+v", counts)
+}
+
+// A short run does not check coverage, and would pass with an operator who is always rejected.
+func TestRun_OperatorIsAcceptedAndRejected(t *testing.T) {
+	t.Parallel()
+	var counts Counts
+	for seed := uint64(1); counts.Resolutions == 0 || counts.RejectedResolutions == 0; seed++ {
+		if seed > 200 {
+			t.Fatalf("got %+v, want accepted and rejected resolutions", counts)
+		}
+		p := PlanOf(seed)
+		p.Operator = true
+		r, err := Run(p)
+		if err != nil || r.Violation != nil {
+			t.Fatal(r.Violation, err)
+		}
+		counts.Add(r.Counts)
+	}
 }
 
 func uncovered(counts Counts) (paths []string) {
