@@ -94,26 +94,35 @@ step "5. Refunds cannot exceed the amount paid"
 request POST "/payments/$payment/refunds" -H "$buyer" -H "Idempotency-Key: excess-$run" -d '{"amount":2001}'
 expect 422 '"code":"limit-exceeded"'
 
-step "6. The provider returns 500, so the payment outcome stays unknown"
-fault '{"operation":"charge","do":"error_500","when":"before"}'
+step "6. The provider charges but returns 500, and its search is down, so the outcome stays unknown"
+fault '{"operation":"charge","do":"error_500","when":"after"},{"operation":"charge","do":"webhook_never"}'
+fault '{"operation":"search","do":"error_500","always":true}'
 pay "stuck-$run" "stuck-$run"
 expect 202 '"state":"PROCESSING"'
 stuck=$(field id)
 request GET /admin/unknown.json -H "$operator"
 expect 200 "$stuck"
 
-step "7. An operator confirms that there was no charge and voids the payment"
+step "7. An operator cannot void the payment, but finds its charge at the provider and records it"
+# resolve FIELDS submits a resolution of the payment with the given JSON fields.
 resolve() {
   request POST /admin/actions.json -H "$operator" -H "$json" \
-    -d '{"kind":"resolve","targets":["'"$stuck"'"],"outcome":"'"$1"'","reason":"'"$2"'"}'
+    -d '{"kind":"resolve","targets":["'"$stuck"'"],"reason":"ticket 4711",'"$1"'}'
 }
-# The action fails while recovery is calling the provider.
-poll_until '"status":"done"' resolve VOID 'provider support confirmed that no charge exists, ticket 4711'
+resolve '"outcome":"VOID"'
+expect 200 '"status":"failed"'
+request GET /outside/psp/_emulator/charges
+body=$(tr -d '\n' <<<"$body" | tr '{' '\n' | grep "$stuck") || fail "the provider has no charge for $stuck"
+# The search cannot confirm the charge, so the resolution has to be forced.
+resolve '"outcome":"SUCCEEDED","reply":"'"$(field intent)"'","force":true'
+expect 200 '"status":"done"'
 expect 200 '"actor":"operator demo"'
-resolve FAILED 'conflicting resolution'
+resolve '"outcome":"FAILED","force":true'
 expect 200 '"status":"failed"'
 pay "stuck-$run" "stuck-$run"
-expect 409 '"code":"void"'
+expect 201 '"state":"SUCCEEDED"'
+request DELETE /outside/psp/_emulator/faults
+expect 200 faults
 
 step "8. Reconciliation compares today's payments with the provider's records"
 request POST /admin/reconcile.json -H "$operator" -H "$json" -d '{"day":"'"$(date -u +%F)"'","reason":"daily check"}'
