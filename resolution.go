@@ -161,6 +161,9 @@ const (
 // returns [retrytype.CodeNotFound], and records nothing, if there is no such operation. It returns
 // [retrytype.CodeInvalid] for an incomplete reply; see Operation.CheckReply.
 //
+// If Commit fails, Report returns an error and should be repeated. Until then, the reported success
+// rules out any call that could be a duplicate.
+//
 // id is the request's ID, or the key that Operation.Call has received, as in retrytype.ID(key).
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if err := CheckExternalCall(ctx); err != nil {

@@ -203,7 +203,7 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	case g.Calls == 1: // the count includes this attempt
 		return e.sendFirst(ctx, a, g, call)
 
-	case g.deduplicated(g.Repeat, e.config.Clock.Now()):
+	case g.deduplicated(g.Repeat.and(e.config.Repeat), e.config.Clock.Now()):
 		return e.repeat(ctx, a, g, call)
 	}
 	return e.sendCopy(ctx, a, g, call)

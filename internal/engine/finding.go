@@ -127,6 +127,9 @@ func (e *Engine) Report(
 	}
 
 	out, err := e.Transition(ctx, s)
+	if isHookError(err) && f.State == Succeeded {
+		e.rememberSuccess(ctx, id)
+	}
 	if err != nil {
 		return out, err
 	}
@@ -134,6 +137,18 @@ func (e *Engine) Report(
 		return out, ErrNotFound
 	}
 	return out, nil
+}
+
+// rememberSuccess stores that the provider has reported a success whose Commit has failed, so that
+// no copy or VOID follows. The reply is not kept: it may be the cause, and would hide that of a lookup.
+func (e *Engine) rememberSuccess(ctx context.Context, id retrytype.ID) {
+	learn := func(g *Guard) {
+		if g.SavedState == "" {
+			g.SavedState = Succeeded
+		}
+	}
+	// The report fails in any case, so the provider delivers it again.
+	_, _ = e.Transition(ctx, TransitionParams{ID: id, Now: e.config.Clock.Now(), Learn: learn})
 }
 
 // ErrNotFound reports that no operation has the given ID.

@@ -187,6 +187,8 @@ const forceHint = "if you have checked at the provider and its search is broken,
 // search that was made for it, if any. It performs no I/O.
 func (e *Engine) checkResolution(g *Guard, resolution Resolution, found result) error {
 	switch {
+	case resolution.DecidedAt.Add(e.config.Margin).Before(g.CreatedAt):
+		return stateChanged("the call was made after this action was submitted", "check the provider again")
 	case g.hasOutcome():
 		return resolution.checkAgainstSaved(g)
 	case e.provider.RolledBack != nil: // there is no provider
@@ -196,8 +198,6 @@ func (e *Engine) checkResolution(g *Guard, resolution Resolution, found result) 
 	case !found.WaitUntil.IsZero():
 		return stateChanged("the provider has the call, and has not decided yet",
 			"wait for its outcome, or cancel it at the provider")
-	case resolution.DecidedAt.Add(e.config.Margin).Before(g.CreatedAt):
-		return stateChanged("the call was made after this action was submitted", "check the provider again")
 	case resolution.State == Succeeded:
 		return e.checkSuccess(g, resolution, found)
 	}

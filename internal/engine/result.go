@@ -383,7 +383,7 @@ func (e *Engine) alertFor(g *Guard, a *attempt, r *result, next time.Time) *Evid
 		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", g.Tries))
 	case g.State == Scheduled, g.Waiting(r.at), r.unstarted:
 		return nil
-	case g.Held, g.Halted, r.Mismatch != "": // these have alerts of their own
+	case g.Held && !e.searchDecides(g), g.Halted, r.Mismatch != "": // these have alerts of their own
 		return nil
 	case r.search.empty && !r.sent && e.awaitsSettledSearch(g, r.at): // it needs only time
 		return nil

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -46,6 +47,8 @@ func (e *Engine) lookUp(ctx context.Context, g Guard, r result) result {
 // forcedLookupTimeout keeps a search that hangs from using up the lease of a forced call.
 const forcedLookupTimeout = 5 * time.Second
 
+var errSlowLookup = errors.New("the lookup has left no time to start the call; make it faster, or force the call")
+
 // lookUpBeforeCall searches for an earlier call, and reports whether the result permits another. A
 // search that fails might have found one, so only an operator can overrule that.
 func (e *Engine) lookUpBeforeCall(ctx context.Context, g Guard, forced bool) (_ result, mayCall bool) {
@@ -54,6 +57,10 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, g Guard, forced bool) (_ 
 	}
 	if !forced {
 		found := e.lookUp(ctx, g, result{})
+		nothingNew := found.search.empty || errors.Is(found.err, errPastFailure)
+		if nothingNew && clock.TooLate(g.Until, e.config.Clock.Now()) {
+			return result{err: errSlowLookup}, false // as an error, it backs off and alerts
+		}
 		return found, found.search.empty
 	}
 
