@@ -103,6 +103,7 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 			"input": reflect.TypeFor[In](), "reply": reflect.TypeFor[Reply](), "result": reflect.TypeFor[Out](),
 		},
 		SendsOnce: r.op.SendsOnce,
+		Job:       r.op.Repeat.job,
 
 		Retry: r.RetryNow,
 		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {

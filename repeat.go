@@ -17,6 +17,7 @@ import (
 // of its first call, unless a later release is stricter.
 type Repeat struct {
 	rule   engine.Repeat
+	job    bool // it gives up after its last call; see [DefineJob]
 	chosen bool
 	err    error
 }
@@ -30,10 +31,10 @@ func Within(d time.Duration) Repeat {
 }
 
 // UpTo makes at most n calls that may each take effect, including the first. Use it if a rare copy
-// does less harm than a loss, as with most emails. n must be at least 2.
+// does less harm than a loss, but many would not. Otherwise [DefineJob] is simpler. n must be at least 2.
 //
-// The last call is made only while other calls are succeeding or, if there are none, for one request
-// at a time with growing pauses. If its outcome is unknown too, the request waits for an operator.
+// The pauses between the calls double from one minute to six hours. If the outcome of the last one is
+// unknown too, the request waits for an operator.
 // So that a refused connection does not count as a call, return [NoEffect] for it or, with HTTP, set
 // Operation.SendsOnce.
 //

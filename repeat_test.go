@@ -2,15 +2,11 @@ package retryproof_test
 
 import (
 	"context"
-	"fmt"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
@@ -48,39 +44,18 @@ func TestNever_MakesNoIdleAttempts(t *testing.T) {
 	m.WantError(m.Op.RetryNow(t.Context(), record.ID, "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
 }
 
-func TestUpTo_OutageSparesLastCalls(t *testing.T) {
+func TestUpTo_PausesGrowFromAMinute(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const emails = 200
-		var mu sync.Mutex
-		sent, upAt := map[string]int{}, time.Now().Add(5*time.Minute)
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Repeat = retryproof.UpTo(3) })
+	m.Send = func() error { return apptest.ErrBoom }
+	m.Must(m.Start("ann"))
 
-		a := apptest.NewApp(t, func(c *retryproof.Config) { c.Clock = clock.System() })
-		m := apptest.NewMailer(a, func(op *apptest.MailOperation) {
-			op.Repeat = retryproof.UpTo(2)
-			op.Call = func(_ context.Context, _, to string) (string, error) {
-				if time.Now().Before(upAt) {
-					return "", apptest.ErrBoom
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				sent[to]++
-				return "sent", nil
-			}
-		})
-		go func() { _ = m.Client.Run(t.Context()) }()
-
-		for i := range emails {
-			_, _ = m.Op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, fmt.Sprint(i))
-		}
-		time.Sleep(15 * time.Minute)
-
-		mu.Lock()
-		defer mu.Unlock()
-		if unsent := emails - len(sent); unsent > 3 {
-			t.Errorf("%d emails are unsent, want at most the 3 probes", unsent)
-		}
-	})
+	m.After(0, 1, retrytype.StateUnknown)
+	m.After(59*time.Second, 1, retrytype.StateUnknown)
+	m.After(10*time.Second, 2, retrytype.StateUnknown)
+	m.After(119*time.Second, 2, retrytype.StateUnknown)
+	m.After(20*time.Second, 3, retrytype.StateUnknown)
+	m.After(24*time.Hour, 3, retrytype.StateUnknown)
 }
 
 func TestWithin_FailureOfRepeatNeedsEvidence(t *testing.T) {

@@ -307,8 +307,7 @@ func (r *Runner[Tx, In, Reply, Out]) resolve(
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
 // backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
 // is running, and [retrytype.CodeNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
-// It also returns the latter if an attempt could neither repeat the call nor look it up. It cannot
-// hurry the last call of [UpTo], which waits for a healthy provider.
+// It also returns the latter if an attempt could neither repeat the call nor look it up.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id retrytype.ID, actor string) error {
 	if err := CheckExternalCall(ctx); err != nil {
 		return err

@@ -101,6 +101,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.KeyFormat = op.KeyFormat
 	r.records.Repeat = op.Repeat.rule
 	r.records.SearchLag = op.SearchLag
+	r.records.Job = op.Repeat.job
 	r.records.Version = op.Version
 	r.records.CallAgainIfHeld = op.CallAgainIfHeld
 	r.records.CheckRules = r.checkRules
@@ -128,6 +129,7 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 		AlertAfter:      op.Recovery.AlertAfter,
 		Repeat:          op.Repeat.rule,
 		SearchLag:       op.SearchLag,
+		Job:             op.Repeat.job,
 		Inline:          c.control.IsInline(r.label),
 		StrongClaims:    c.config.Topology.StrongClaims,
 		CallContext:     c.tasks.CallContext,

@@ -28,8 +28,8 @@ const (
 	// Otherwise an unknown call is repeated only while the window of retryproof.Within lasts.
 	CallAgain Kind = control.CallAgain
 
-	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, and
-	// becomes VOID. An event or message becomes a dead letter.
+	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
+	// job between attempts, and becomes VOID. An event or message becomes a dead letter.
 	Cancel Kind = control.Cancel
 
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.

@@ -39,6 +39,9 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	}
 
 	switch {
+	case g.JobAwaitsAttempt(now):
+		r.Actions = append(r.Actions, Cancel)
+	case g.Job && stage == scheduler.Running:
 	case stage == engine.StageHeld, stage == engine.StageUnknown, g.State == engine.Unknown:
 		r.Actions = append(r.Actions, Resolve)
 		r.Outcomes, r.TooEarlyUntil = g.Outcomes(now, a.service.Scheduler.Skew)
@@ -85,6 +88,12 @@ func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) strin
 		return "This undo has not succeeded, so it is owed until you call it again or settle it by hand."
 	case g.Debt == engine.DebtSettled:
 		return "An operator has settled this undo by hand."
+	case g.Job && stage == engine.StageFailed && g.Calls > 0:
+		return "The job has given up, although one of its attempts may have taken effect."
+	case g.Job && stage == engine.StageFailed:
+		return "The job has failed, and will not be retried."
+	case g.Job && stage == scheduler.Retrying:
+		return "The last attempt did not succeed, and another will follow."
 	case stage == engine.StageFailed && failureCode == "expired":
 		return "The work expired before the provider accepted a call."
 	case stage == engine.StageFailed:
@@ -125,10 +134,7 @@ func (a *Admin) retryHelps(g *engine.Guard) bool {
 	case op != nil && op.Lookup != nil:
 		return true
 	}
-
-	// The last copy that retryproof.UpTo allows waits for a healthy provider, however often it is retried.
-	awaitsLastCopy := g.Calls+1 == g.Repeat.Calls
-	return !g.Idle() && !g.Waiting(now) && !awaitsLastCopy
+	return !g.Idle() && !g.Waiting(now)
 }
 
 // adviseWork is like [Admin.advise] for work that is not an operation.

@@ -84,6 +84,9 @@ type Operation struct {
 	SampleKey   func() string   // as in manifest.Queue
 	SendsOnce   bool            // if set, package retrytest does not simulate an SDK that resends
 
+	// Job reports that retryproof.DefineJob has defined the operation.
+	Job bool
+
 	// Lookup is nil if the operation has none. With it and the fields below, one step of a saga
 	// learns about another.
 	Lookup            func(context.Context, engine.Guard) (engine.Finding, error)

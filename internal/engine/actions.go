@@ -55,11 +55,7 @@ func (r *Resolver) retryHelps(ctx context.Context, g Guard) bool {
 	e := r.Engine
 	g.Halted = false // the operator has checked its writes
 
-	// Leave out the last call that Repeat.Calls allows. It waits for a healthy provider (see
-	// [lastCalls]), and an operator's retry would not bring it forward.
-	repeat := g.Repeat.and(e.config.Repeat)
-	repeat.Calls = max(0, repeat.Calls-1)
-	if e.canAdvance(&g, repeat, e.config.Clock.Now()) {
+	if g.Job || e.canAdvance(&g, g.Repeat.and(e.config.Repeat), e.config.Clock.Now()) {
 		return true
 	}
 

@@ -59,6 +59,9 @@ type Provider struct {
 	// Expired returns the failure of an operation that was not called before Guard.GiveUpAt.
 	Expired func() Finding
 
+	// GaveUp returns the failure of a job that gets no further call.
+	GaveUp func(lastError string) Finding
+
 	// NotReceived returns the failure of a request whose searches are settled.
 	NotReceived func() Finding
 
@@ -104,6 +107,7 @@ type result struct {
 	contacted bool   // it has made a call or a lookup
 	unstarted bool   // it gives its claim back untouched
 	gated     bool   // the reason is that the database has to be checked
+	gaveUp    bool   // it ends a job without evidence
 
 	search             search // its lookup, if no call has followed that
 	unconfirmedFailure []byte // as in [Guard]
@@ -197,6 +201,9 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	case !g.counts(a.owner): // [Engine.claim] has not allowed this attempt to call
 		if a.request != nil {
 			return result{} // lookups are paced in the background
+		}
+		if now := e.config.Clock.Now(); e.jobIsOver(&g, now) {
+			return e.giveUpJob(&g, now)
 		}
 		return e.searchOnly(ctx, g)
 
@@ -381,8 +388,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 
 	// The last allowed calls must not be wasted on a provider that is down.
 	bySearch := granted && g.Grant == GrantSearch
-	lastCopy := !granted && g.Calls >= g.Repeat.and(e.config.Repeat).Calls
-	if bySearch || lastCopy {
+	if bySearch {
 		now := e.config.Clock.Now()
 		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now, grantPause(g.SearchGrants))
 		if !ok {
@@ -395,6 +401,10 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	r := e.send(ctx, a, g, call)
+	refused := r.contacted && !r.sent
+	if now := e.config.Clock.Now(); g.Job && refused && now.Sub(g.DoubtUntil) > jobRefusedFor {
+		return e.giveUpJob(&g, now)
+	}
 	if r.State != Failed || r.CoversEarlierCalls {
 		return r
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/backoff"
 )
 
 // A record counts the calls that may have reached the provider. An attempt is counted in the
@@ -66,6 +67,17 @@ func (r Repeat) and(other Repeat) Repeat {
 // deduplicated reports whether the provider would still recognize another call as a duplicate.
 func (g *Guard) deduplicated(r Repeat, now time.Time) bool {
 	return r.Window > 0 && !clock.TooLate(g.CreatedAt.Add(r.Window), now)
+}
+
+// upToPause is the time between two calls under Repeat.Calls.
+var upToPause = backoff.Doubling{Min: time.Minute, Max: 6 * time.Hour}
+
+// copyPause returns the time between the last call of g and a copy of it.
+func (g *Guard) copyPause() time.Duration {
+	if g.Job {
+		return jobPause.After(g.Calls)
+	}
+	return upToPause.After(g.Calls)
 }
 
 // Grant is the terms on which a call beyond [Repeat] is allowed. The values are stored.
@@ -135,6 +147,7 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		g.Timeout = e.config.Deadline
 		g.Repeat = e.config.Repeat
 		g.SearchLag = e.config.SearchLag
+		g.Job = e.config.Job
 	}
 	if g.State == Scheduled && !lost {
 		// After GiveUpAt the record stays SCHEDULED, and the attempt fails it without a call.
@@ -164,6 +177,7 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		g.Reason = ReasonInterrupted
 	}
 	if !g.CallingUntil.IsZero() { // an attempt has not reported what it did
+		interrupted = interrupted || !byRequest
 		g.addDoubt(g.CallingUntil)
 		g.CallingUntil = time.Time{}
 	}
@@ -209,8 +223,8 @@ func (e *Engine) callsNow(g *Guard, now time.Time, byRequest, interrupted bool) 
 	case interrupted:
 		// After a database outage, the former owner is about to store its reply.
 		return false
-	case g.Calls+1 == repeat.Calls: // do not waste the last call on a provider that is down
-		return e.lastCalls.of(g, now).allows(g.CreatedAt, now, probePause)
+	case hasSearch: // lookups are due more often than copies
+		return now.Sub(g.DoubtUntil) >= g.copyPause()
 	}
 	return true
 }

@@ -26,6 +26,10 @@ func (g *Guard) withdrawLost() {
 // holds reports whether only the possible loss of commits keeps g from being called. It compares g
 // with the record as it would be if nothing was lost.
 func (e *Engine) holds(g Guard, now time.Time) bool {
+	if g.Job { // it runs again or gives up
+		return false
+	}
+
 	g.Held = false
 	if g.Calls < g.Granted { // the grant has allowed for the loss
 		return false

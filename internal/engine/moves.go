@@ -116,6 +116,7 @@ func (r Records) newGuard(b BeginParams) Guard {
 	}
 	g.Timeout, g.Repeat = r.Timeout, r.Repeat
 	g.SearchLag = r.SearchLag
+	g.Job = r.Job
 	g.Listed = b.API == APIRestore
 	g.Version, g.Prepared = r.Version, b.Prepare != nil
 	if b.Owner == "" { // from Start: the scheduler takes the first attempt
@@ -207,6 +208,9 @@ func (g *Guard) unclaim() {
 	if needsDeadline && g.FirstCallBy.IsZero() {
 		g.FirstCallBy = g.CreatedAt.Add(g.Repeat.Window)
 	}
+	if g.Job && g.FirstCallBy.IsZero() {
+		g.FirstCallBy = g.UpdatedAt.Add(jobRefusedFor)
+	}
 }
 
 // addLostCall counts a call that the provider received at the given time, and makes the record due.
@@ -282,6 +286,9 @@ func (g *Guard) move(s TransitionParams) {
 	acceptsCopies := g.Repeat.Calls > 0 || g.Grant == GrantCopy || g.Grant == GrantForced
 	mayHaveCopies := s.To == Succeeded && acceptsCopies && g.Calls != 1
 	mayHaveEffect := s.To != Succeeded && s.Unverified
+	if g.Job && g.Calls > 1 { // nothing has shown what the earlier calls did
+		mayHaveEffect = true
+	}
 	if !mayHaveCopies && !mayHaveEffect {
 		g.Calls = 0
 	}
@@ -317,6 +324,8 @@ func (g *Guard) move(s TransitionParams) {
 		g.Tenant = ""
 		return
 	}
-	g.Aborted = s.Commit != nil // for a failure, s.Commit runs Operation.Abort
+
+	// For a failure, s.Commit runs Operation.Abort. That of a job only informs the application.
+	g.Aborted = s.Commit != nil && !g.Job
 	g.NeedsReview = g.API == APIStart && !g.Aborted && !s.Manual
 }

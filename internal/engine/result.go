@@ -145,6 +145,10 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		params.Evidence = nil
 		params.Note = nil
 	}
+	if r.gaveUp {
+		params.From = []retrytype.State{Unknown}
+		params.Unverified = true
+	}
 	if last := r.search; r.Source == "" && last.empty {
 		params.From = []retrytype.State{Unknown}
 		params.If = func(g *Guard) bool { return e.settled(g, last) }
@@ -295,7 +299,7 @@ func (e *Engine) completion(a *attempt) *Completion {
 var retryPause = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
 
 // recheckPause is the longest delay of an operation that waits for something other than its own
-// backoff: a replica that can read it, or a healthy provider for its last call.
+// backoff: a replica that can read it, or the reply of an interrupted attempt.
 const recheckPause = 30 * time.Second
 
 // nextAttempt returns when g is due after an attempt, or scheduler.Never if no attempt could
@@ -314,6 +318,10 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	}
 
 	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
+	if r.sent && e.jobIsOver(g, now) {
+		return now // that attempt gives up
+	}
+
 	stuck := g.State == Unknown && !e.canAdvance(g, g.Repeat, now)
 	if stuck && !needsOtherProcess {
 		if g.Waiting(now) {
@@ -336,6 +344,9 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 		pause = retryPause.Min
 	}
 	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
+	if e.copyIsNext(g, r) {
+		pause = time.Duration(float64(g.copyPause()) * (1 + jitter/10))
+	}
 	if r.search.empty && e.awaitsSettledSearch(g, now) {
 		// Search again when that would settle, and back off from that time on.
 		untilSettled := g.settlesAt(e.facts(g, r.search)).Sub(now)
@@ -351,7 +362,19 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	if deadline := g.firstCallDeadline(); g.State == Scheduled && deadline.After(now) {
 		pause = min(pause, deadline.Sub(now))
 	}
+	if g.Job && g.GiveUpAt.After(now) {
+		pause = min(pause, g.GiveUpAt.Sub(now))
+	}
 	return now.Add(pause)
+}
+
+// copyIsNext reports whether an attempt has left a call in doubt, or found an interrupted one, and the
+// next attempt would make a copy of it.
+func (e *Engine) copyIsNext(g *Guard, r *result) bool {
+	if g.State != Unknown || g.Calls >= g.Repeat.Calls || g.hasOutcome() || e.provider.Lookup != nil {
+		return false
+	}
+	return r.sent || r.err == nil
 }
 
 // canAdvance reports whether background attempts have any way to learn the unknown outcome of g.
@@ -359,7 +382,7 @@ func (e *Engine) canAdvance(g *Guard, repeat Repeat, now time.Time) bool {
 	switch {
 	case g.Halted:
 		return false
-	case g.SavedReply != nil, e.provider.Lookup != nil:
+	case g.SavedReply != nil, e.provider.Lookup != nil, g.Job:
 		return true
 	}
 	return !e.config.Inline && g.repeatable(repeat, now)
@@ -379,6 +402,8 @@ func (e *Engine) alertFor(g *Guard, a *attempt, r *result, next time.Time) *Evid
 	switch {
 	case errors.Is(r.err, ErrUnreadable):
 		return alert("unreadable", ErrUnreadable.Error()+"; deploy one that can")
+	case g.Job && !isHookError(r.err): // it ends by itself
+		return nil
 	case g.State == Scheduled && g.Tries >= alertRefused:
 		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", g.Tries))
 	case g.State == Scheduled, g.Waiting(r.at), r.unstarted:

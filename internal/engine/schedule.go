@@ -165,7 +165,10 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 	now := r.Queue.Clock.Now()
 	op := opOn("operation.cancel", id, now)
 	check := func(c *change) (*Guard, error) {
-		if err := c.checkUncalled(lostBefore); err != nil {
+		// Canceling a job only stops its retries, and does not claim that it has had no effect.
+		err := c.checkUncalled(lostBefore)
+		stopsRetries := errors.Is(err, errAttempted) && c.row.guard.JobAwaitsAttempt(now)
+		if err != nil && !stopsRetries {
 			return nil, err
 		}
 
@@ -233,6 +236,7 @@ func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParam
 		g := &c.row.guard
 		g.StartAt = micro(b.StartAt)
 		g.GiveUpAt = b.GiveUpAt
+		g.FirstCallBy = time.Time{}
 		g.UpdatedAt = micro(b.Now)
 		g.Age = b.Age
 		g.Release(b.Now, b.DueAt, nil)

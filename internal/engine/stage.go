@@ -36,6 +36,10 @@ func (g *Guard) Stage(now time.Time) scheduler.State {
 		// An ordinary recovery attempt does not count: its record stays in the list of unknown
 		// outcomes.
 		return scheduler.Running
+	case g.Job && calling:
+		return scheduler.Running
+	case g.Job && g.State != Scheduled && !g.Halted:
+		return scheduler.Retrying
 	case !awaitsCall:
 		return StageUnknown
 	case g.Tries > 0, g.State == Scheduled && g.LastError() != "":

@@ -140,6 +140,9 @@ type Guard struct {
 	// Reason is why the outcome is unknown.
 	Reason Reason
 
+	// Job is set if the record gives up instead of waiting for an operator; see job.go.
+	Job bool
+
 	// SearchGrants counts the calls that settled searches have allowed.
 	SearchGrants int
 
@@ -179,7 +182,7 @@ type Guard struct {
 	StartAt  time.Time // the time that the application has asked for, if any
 	GiveUpAt time.Time // if set, no call starts after this time
 
-	// FirstCallBy, if set, is when a request of Do expires that was left to the scheduler without a call.
+	// FirstCallBy, if set, is when a job or a request of Do expires whose calls have all been refused.
 	FirstCallBy time.Time
 
 	// Age is how long before its Start a lost run of the same hook or subscriber may have started the
@@ -272,8 +275,8 @@ type Snapshot struct {
 // GivesUp reports whether the application's deadline has passed.
 func (g *Guard) GivesUp(now time.Time) bool { return !g.GiveUpAt.IsZero() && !now.Before(g.GiveUpAt) }
 
-// firstCallDeadline returns when g expires if it has not been called, or the zero time. Only started
-// work has GiveUpAt, and only a request of Do has FirstCallBy.
+// firstCallDeadline returns when g expires if it has not been called, or the zero time. The
+// application's own deadline takes precedence.
 func (g *Guard) firstCallDeadline() time.Time { return cmp.Or(g.GiveUpAt, g.FirstCallBy) }
 
 func (g *Guard) tooLateForFirstCall(now time.Time) bool {

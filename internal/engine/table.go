@@ -121,6 +121,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Int(c, "operation_version", &g.Version)
 	c.Bool("prepared", &g.Prepared)
 	c.Bool("listed", &g.Listed)
+	c.Bool("job", &g.Job)
 	c.Bool("held", &g.Held)
 	c.Bool("call_again_if_held", &g.CallAgainIfHeld)
 	c.Bool("needs_review", &g.NeedsReview)

@@ -85,14 +85,17 @@ func TestShutdown_SendsNoCopyAfterLookup(t *testing.T) {
 
 		var calls atomic.Int64
 		m := apptest.NewMailer(apptest.NewApp(t, apptest.SystemClock), func(op *apptest.MailOperation) {
+			settlesAt := time.Now().Add(76 * time.Second) // the lease, the search lag and the clock skew
 			op.Repeat = retryproof.UpTo(3)
 			op.Call = func(context.Context, string, string) (string, error) {
 				calls.Add(1)
 				return "", apptest.ErrBoom
 			}
 			op.Lookup = func(context.Context, string, string) (string, error) {
-				stop()
-				time.Sleep(time.Second)
+				if !time.Now().Before(settlesAt) {
+					stop()
+					time.Sleep(time.Second)
+				}
 				return "", retryproof.ErrNotFound
 			}
 		})

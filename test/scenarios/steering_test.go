@@ -77,12 +77,10 @@ func TestActions_DoNotApplyToALaterCall(t *testing.T) {
 	}
 }
 
-func TestRetryNow_RejectsALastCopy(t *testing.T) {
+func TestRetryNow_HurriesACopy(t *testing.T) {
 	t.Parallel()
 	m := unknownMail(t, retryproof.UpTo(2))
-	m.WantError(m.Op.RetryNow(t.Context(), m.Op.ID(apptest.Scope), "olga"), retrytype.NotDone, retrytype.CodeStateChanged)
-
-	m.Submit(admin.CallAgain, admin.Done)
+	m.Must(m.Op.RetryNow(t.Context(), m.Op.ID(apptest.Scope), "olga"))
 	m.After(0, 2, retrytype.StateUnknown)
 }
 

@@ -161,7 +161,7 @@ func TestStart_RecordLostDuringFailedCallGetsItsCopy(t *testing.T) {
 	m.Must(m.Start("ann"))
 	m.WantStep("recover:mail", 1)
 
-	m.Clock.Advance(time.Minute)
+	m.Clock.Advance(2 * time.Minute)
 	m.WantStep("recover:mail", 1)
 	apptest.Equal(t, "state", storedState(m), retrytype.StateSucceeded)
 }

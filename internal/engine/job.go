@@ -1,0 +1,39 @@
+package engine
+
+// A job is an operation that accepts copies, and that gives up where any other would wait for an operator.
+
+import (
+	"time"
+
+	"github.com/retryproof/retryproof/internal/backoff"
+)
+
+// jobPause is the time between two calls of a job. Twenty calls take about three days.
+var jobPause = backoff.Doubling{Min: 5 * time.Second, Max: 10 * time.Hour}
+
+// jobRefusedFor is how long a job is retried while its calls are refused, which uses up none of them.
+const jobRefusedFor = 72 * time.Hour
+
+// jobIsOver reports whether g is a job in doubt that gets no further call.
+func (e *Engine) jobIsOver(g *Guard, now time.Time) bool {
+	if !g.Job || g.State != Unknown || g.hasOutcome() {
+		return false
+	}
+	return !g.repeatable(g.Repeat.and(e.config.Repeat), now)
+}
+
+// giveUpJob returns the result that ends a job whose calls may have taken effect.
+func (e *Engine) giveUpJob(g *Guard, now time.Time) result {
+	if g.GivesUp(now) {
+		return result{Finding: e.provider.Expired(), gaveUp: true}
+	}
+	return result{Finding: e.provider.GaveUp(g.LastError()), gaveUp: true}
+}
+
+// JobAwaitsAttempt reports whether g is an unfinished job that no attempt is working on.
+func (g *Guard) JobAwaitsAttempt(now time.Time) bool {
+	if !g.Job || g.hasOutcome() || g.Leased(now, 0) {
+		return false
+	}
+	return g.State == Scheduled || g.State == Unknown
+}
