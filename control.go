@@ -105,13 +105,9 @@ func (r *Runner[Tx, In, Reply, Out]) controls() *control.Operation {
 		SendsOnce: r.op.SendsOnce,
 		Job:       r.op.Repeat.job,
 
-		Retry: r.RetryNow,
-		Cancel: func(ctx context.Context, id retrytype.ID, actor, reason string) error {
-			if err := r.client.passGate(ctx); err != nil {
-				return err
-			}
-			return r.resolver.Cancel(ctx, r.records, id, actor, reason)
-		},
+		Retry:       r.RetryNow,
+		Cancel:      r.cancelAction,
+		CancelSaga:  r.cancelSaga,
 		Resolve:     r.resolveAction,
 		ReplyFields: codec.Fields[Reply],
 		Local:       r.isLocal(),

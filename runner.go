@@ -106,6 +106,9 @@ func (r *Runner[Tx, In, Reply, Out]) build() {
 	r.records.CallAgainIfHeld = op.CallAgainIfHeld
 	r.records.CheckRules = r.checkRules
 	r.records.MustSucceed = r.isUndo
+	if r.ofSaga() {
+		r.records.Init = initStep
+	}
 	if !op.KeepForever {
 		r.records.Retention = c.config.Retention.Operations
 	}

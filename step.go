@@ -14,9 +14,15 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// ofSaga reports whether the operation is a saga's root, step or undo.
+func (r *Runner[Tx, In, Reply, Out]) ofSaga() bool {
+	_, ok := any((*In)(nil)).(step.AnyInput)
+	return ok
+}
+
 // position returns where g belongs in its saga. It reports false unless g is a step or an undo.
 func (r *Runner[Tx, In, Reply, Out]) position(g *engine.Guard) (step.Position, bool) {
-	if _, ofSaga := any((*In)(nil)).(step.AnyInput); !ofSaga {
+	if !r.ofSaga() {
 		return step.Position{}, false
 	}
 	at, ok := step.PositionOf(g.Input)
@@ -51,7 +57,7 @@ type starter[Tx, In any] interface {
 
 // oweUndo lists the undo of a step that is ending as FAILED although its call has succeeded. The undo
 // is stored as failed rather than called, because the saga's state lacks what Commit would have added.
-func (r *Runner[Tx, In, Reply, Out]) oweUndo(ctx context.Context, g engine.Guard) error {
+func (r *Runner[Tx, In, Reply, Out]) oweUndo(ctx context.Context, g engine.Guard, cause *Failure) error {
 	at, _ := r.position(&g)
 	name := at.OwnUndo(at.Step)
 	if name == "" || g.SavedState != engine.Succeeded {
@@ -68,6 +74,8 @@ func (r *Runner[Tx, In, Reply, Out]) oweUndo(ctx context.Context, g engine.Guard
 	}
 
 	owed := at.Turn(name)
+	owed.Failure = string(mustJSON(cause))
+	owed.CancelRequested = at.CancelRequested || g.CancelRequested
 	if saved, err := codec.Decode[savedReply](g.SavedReply); err == nil { // not every reply can be saved
 		owed.Reply = codec.Display(saved.Reply)
 	}
@@ -164,8 +172,9 @@ func (r *Runner[Tx, In, Reply, Out]) mayHaveTurned(g *engine.Guard) bool {
 	}
 
 	// If g undoes the saga because a provider rejected a step, the lost run cannot have passed that
-	// step either. It may have passed a Tx step, or one with a barrier, which can be abandoned.
-	refused := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed)
+	// step either. It may have passed a Tx step, a canceled one, or one with a barrier, which can be
+	// abandoned.
+	refused := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed) && !at.Canceled
 	if refused {
 		return false
 	}

@@ -12,6 +12,8 @@
 // ends one step starts the next, so a crash loses nothing. Retries, lookups, metrics and the console
 // work as for any other operation, and sagas need no table of their own.
 //
+// [Sleep] makes a saga wait, [Saga.Cancel] stops and undoes it, and [OnEnd] reports how it has ended.
+//
 // A step whose outcome is unknown is resolved before anything is undone. If the called service has a
 // barrier, such as [Participant], see [Step.AbandonAfter].
 //

@@ -58,10 +58,11 @@ type shop struct {
 	timeline int                                        // the number of switchovers
 
 	mu       sync.Mutex
-	effects  []string          // the steps that have taken effect at a provider, in order
-	keys     map[string]string // by step
-	rejects  map[string]error  // what a step returns instead of taking effect
-	responds map[string]error  // what a step returns after taking effect
+	ended    saga.Record[order] // what the hook has last received
+	effects  []string           // the steps that have taken effect at a provider, in order
+	keys     map[string]string  // by step
+	rejects  map[string]error   // what a step returns instead of taking effect
+	responds map[string]error   // what a step returns after taking effect
 }
 
 func inShop(t *testing.T, test func(*shop)) {
@@ -155,7 +156,7 @@ func (s *shop) deploySteps(steps ...step) *replica {
 	if s.check != nil {
 		client.RequireCheck(s.check)
 	}
-	checkout, err := saga.Define(client, "checkout", steps...)
+	checkout, err := saga.Define(client, "checkout", append([]step{saga.OnEnd(s.countEnd)}, steps...)...)
 	s.must(err)
 
 	ctx, cancel := context.WithCancel(s.Context())
@@ -167,6 +168,36 @@ func (s *shop) deploySteps(steps ...step) *replica {
 	})
 	s.Cleanup(stop)
 	return &replica{shop: s, client: client, checkout: checkout, stop: stop}
+}
+
+// countEnd counts the commits of the hook, in a row that is named after the status.
+func (s *shop) countEnd(ctx context.Context, db store.DB, ended saga.Record[order]) error {
+	s.mu.Lock()
+	s.ended = ended
+	err := s.rejects["hook"]
+	s.mu.Unlock()
+	if err != nil {
+		return err
+	}
+
+	return db.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
+		reservations.Add(tx, &reservation{string(ended.Status), 1})
+		return nil
+	}})
+}
+
+// wantEnds checks that the hook has committed once if the saga has ended, and with no other status.
+func (s *shop) wantEnds(status saga.Status) {
+	s.Helper()
+	for _, end := range []saga.Status{saga.Completed, saga.Compensated, saga.UndoFailed} {
+		row, err := reservations.Find(s.Context(), s.db, store.S(end))
+		s.must(err)
+		if end == status {
+			check(s.T, "one hook with "+string(end), row != nil && row.count == 1, true)
+		} else if end != saga.UndoFailed { // the debt may have been paid since
+			check(s.T, "the hooks with "+string(end), row, nil)
+		}
+	}
 }
 
 func newClient(t *testing.T, db store.Transactor[store.DB]) *retryproof.Client[store.DB] {
@@ -193,6 +224,7 @@ func (r *replica) wantAfter(d time.Duration, status saga.Status, effects string,
 	r.must(err)
 	stock, err := reservations.Find(r.Context(), r.db, store.S("tea"))
 	r.must(err)
+	r.wantEnds(status)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -3,6 +3,7 @@ package saga
 // This file turns a step into an operation whose end starts the next step.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,11 +18,11 @@ import (
 
 // operation is the runner of a step, without the type of its reply.
 type operation[T, S any] interface {
-	Start(context.Context, T, retrytype.Scope, step.Input[S], ...retryproof.StartOption) error
 	ID(retrytype.Scope) retrytype.ID
 	Get(context.Context, retrytype.ID) (retryproof.Record[step.Input[S]], error)
 	Restore(context.Context, retrytype.Scope, step.Input[S], time.Time) (bool, error)
 
+	StartStep(context.Context, T, retrytype.Scope, step.Input[S]) error
 	ReportAny(context.Context, retrytype.ID, retryproof.Report[any]) (retryproof.ReportResult, error)
 	KeyFormat() retrytype.KeyFormat
 }
@@ -77,6 +78,13 @@ func defineOperation[T, S, Reply any](
 	return r, err
 }
 
+func (r *runner[T, S, Reply]) StartStep(ctx context.Context, tx T, scope retrytype.Scope, in step.Input[S]) error {
+	if r.step.until == nil || in.Position.Stopping() {
+		return r.Start(ctx, tx, scope, in)
+	}
+	return r.Start(ctx, tx, scope, in, retryproof.At(r.step.until(in.State)))
+}
+
 func (r *runner[T, S, Reply]) call(ctx context.Context, key string, in step.Input[S]) (Reply, error) {
 	reply, err := r.op.Call(r.withUndoneKey(ctx, in), key, in.State)
 	return reply, r.abandonIfDue(ctx, in, err)
@@ -124,6 +132,12 @@ func (r *runner[T, S, Reply]) withUndoneKey(ctx context.Context, in step.Input[S
 }
 
 func (r *runner[T, S, Reply]) commit(ctx context.Context, tx T, in step.Input[S], reply Reply) (S, error) {
+	// A Tx step that was already running leaves a cancel to the next call, which lost commits may have
+	// put in doubt. Without one, this is the place to stop.
+	if in.Position.Stopping() && !in.Position.CallsRemain() {
+		return in.State, canceled()
+	}
+
 	if r.op.Commit != nil {
 		state, err := r.op.Commit(ctx, tx, in.State, reply)
 		if err != nil {
@@ -139,6 +153,12 @@ func (r *runner[T, S, Reply]) abort(ctx context.Context, tx T, in step.Input[S],
 		if err := r.op.Abort(ctx, tx, in.State, failure); err != nil {
 			return err
 		}
+	}
+
+	if at := &in.Position; !at.Undoing() {
+		cause := cmp.Or(failure, canceled())
+		at.Failure = encodeFailure(cause)
+		at.Canceled = at.Stopping() && cause.Code == step.CodeCanceled
 	}
 	return r.saga.advance(ctx, tx, in, false)
 }

@@ -1,10 +1,13 @@
 package saga
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -30,9 +33,13 @@ type Record[S any] struct {
 	// State is the saga's state after its latest finished step.
 	State S
 
-	// Failure is why the saga is undone. Its Code is "canceled" if an operator has canceled a step.
+	// Failure is why the saga is undone. Its Code is "canceled" if the saga or a step was canceled.
 	// It is nil while the saga is running, and once it has completed.
 	Failure *retryproof.Failure
+
+	// CancelRequested reports that [Saga.Cancel] has stored a request. With the status [Completed], it
+	// came too late.
+	CancelRequested bool
 
 	// Steps lists the saga's steps, followed by the undos that it needs.
 	Steps []StepRecord
@@ -55,8 +62,10 @@ func (s *Saga[T, S]) ID(scope retrytype.Scope) retrytype.ID {
 }
 
 // Get returns the saga with the given ID, or [retrytype.CodeNotFound]. It returns
-// [retrytype.CodeResultExpired] once the state has expired, as the input and result of an operation
-// do, or was erased, and [retrytype.CodeUnknown] for a lost saga that [Saga.Restore] could not rebuild.
+// [retrytype.CodeResultExpired] once the saga has ended and its state has expired, as the result of an
+// operation does, or was erased. It returns [retrytype.CodeUnknown] for a lost saga that [Saga.Restore]
+// could not rebuild.
+//
 // Call it outside a transaction.
 func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error) {
 	root, err := s.root.Get(ctx, id)
@@ -64,41 +73,52 @@ func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error
 		return Record[S]{}, err
 	}
 	if root.State == retrytype.StateVoid {
-		return Record[S]{}, errLost
+		return Record[S]{}, step.ErrLost
 	}
 	if root.Input.Position.Plan == nil {
-		return Record[S]{}, errExpired
+		return Record[S]{}, step.ErrExpired
 	}
 
 	saga := Record[S]{ID: root.ID, Scope: root.Scope}
 	saga.Scope.Parent = ""
 
-	var latest retryproof.Record[[]byte]
-	var optional string // the undo of the latest step, which has a record only if it is owed
+	config := s.client.Config()
+	ctx, cancel := config.Clock.WithTimeout(ctx, config.Timeout)
+	defer cancel()
+
+	var latest *engine.Guard // the last record that has not expired
+	var optional string      // the undo of the latest step, which has a record only if it is owed
 	ids := map[string]retrytype.ID{}
 	status, steps, err := root.Input.Position.Survey(func(name string) (retrytype.State, error) {
 		// This release may lack the step, so its record is read without its operation.
 		ids[name] = s.client.Control().IDs.OfStep(root.Scope, step.Operation(s.name, name))
-		record, err := s.client.Record(ctx, ids[name])
-		if retrytype.CodeOf(err) == retrytype.CodeNotFound && name == optional {
-			return "", nil
-		}
-		if err != nil {
+		record, err := engine.FindGuard(ctx, s.client.DB(), config.Service, ids[name])
+		switch {
+		case err != nil:
 			return "", err
+		case record == nil && name == optional:
+			return "", nil
+		case record == nil:
+			return "", engine.ErrNotFound
 		}
 
-		latest = record
-		optional = root.Input.Position.OwnUndo(name)
-		if saga.Failure == nil {
-			saga.Failure = failureOf(record)
+		if record.Input != nil {
+			latest = record
 		}
+		optional = root.Input.Position.OwnUndo(name)
 		return record.State, nil
 	})
 	if err != nil {
 		return Record[S]{}, err
 	}
+	if latest == nil {
+		return Record[S]{}, step.ErrExpired
+	}
 
+	at, _ := step.PositionOf(latest.Input)
 	saga.Status = Status(status)
+	saga.Failure = failureOf(latest, at)
+	saga.CancelRequested = at.CancelRequested || latest.CancelRequested
 	for _, each := range steps {
 		saga.Steps = append(saga.Steps, StepRecord{Name: each.Name, State: each.State, ID: ids[each.Name]})
 	}
@@ -106,32 +126,40 @@ func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error
 	return saga, err
 }
 
-var errExpired = &retrytype.Error{
-	Outcome: retrytype.Done,
-	Code:    retrytype.CodeResultExpired,
-	Message: "the saga was started, but its state is no longer stored",
+// failureOf returns why a saga is undone, or nil. latest is its last record, which has the position at.
+func failureOf(latest *engine.Guard, at step.Position) *retryproof.Failure {
+	switch {
+	case at.Undoing():
+		return decodeFailure(at.Failure)
+	case latest.State == engine.Void:
+		return canceled()
+	case latest.State == engine.Failed:
+		expired := &retryproof.Failure{Message: "the failure's details are no longer stored"}
+		return cmp.Or(decodeFailure(string(latest.Result)), expired)
+	}
+	return nil
 }
 
-func failureOf(record retryproof.Record[[]byte]) *retryproof.Failure {
-	if record.State == retrytype.StateVoid {
-		return &retryproof.Failure{Code: "canceled", Message: "an operator canceled the step"}
-	}
-	return record.Failure
+func encodeFailure(failure *retryproof.Failure) string {
+	data, _ := json.Marshal(failure) // its fields can always be encoded
+	return string(data)
+}
+
+func decodeFailure(data string) (failure *retryproof.Failure) {
+	_ = json.Unmarshal([]byte(data), &failure) // it is empty if nothing has failed
+	return failure
 }
 
 // stateOf returns the newest state in the record of a step.
-func stateOf[S any](record retryproof.Record[[]byte]) (S, error) {
+func stateOf[S any](record *engine.Guard) (S, error) {
 	var zero S
 	if record.State == retrytype.StateSucceeded {
-		if record.Result == "" {
-			return zero, errExpired
+		if len(record.Result) == 0 {
+			return zero, step.ErrExpired
 		}
-		return codec.Decode[S]([]byte(record.Result))
+		return codec.Decode[S](record.Result)
 	}
 
-	if record.Input == nil {
-		return zero, errExpired
-	}
 	in, err := codec.Decode[step.Input[S]](record.Input)
 	return in.State, err
 }

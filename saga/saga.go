@@ -25,6 +25,7 @@ type Saga[T, S any] struct {
 
 	plan   []step.Entry // of new sagas
 	inline []Step[T, S] // the steps that run in the transaction of Start
+	onEnd  func(context.Context, T, Record[S]) error
 
 	root       *retryproof.Runner[T, step.Input[S], step.Local, step.Local]
 	names      []string // of all steps and undos
@@ -38,17 +39,34 @@ type Saga[T, S any] struct {
 // A saga keeps the list of steps that it began with, so a deploy can add or reorder steps. A replica
 // that lacks one of them leaves the saga to others, and alerts an operator if none takes it. To
 // remove a step, see [Step.Retired].
+//
+// One of the steps may be an [OnEnd] hook instead.
 func Define[T, S any](client *retryproof.Client[T], name string, steps ...Step[T, S]) (*Saga[T, S], error) {
 	s := &Saga[T, S]{client: client, name: name, operations: map[string]operation[T, S]{}}
 
 	var all []Step[T, S]
 	for _, each := range steps {
+		if each.onEnd != nil && s.onEnd != nil {
+			return nil, store.Invalid(fmt.Sprintf("saga %q has more than one OnEnd", name))
+		}
+		if each.onEnd != nil {
+			s.onEnd = each.onEnd
+			continue
+		}
+
 		s.addToPlan(each)
 		all = append(all, each)
 		if each.undo != nil {
 			all = append(all, *each.undo)
 		}
 	}
+	if len(all) > maxSteps {
+		return nil, store.Invalid(fmt.Sprintf("saga %q has more than %d steps and undos", name, maxSteps))
+	}
+	if len(s.inline) == len(s.plan) {
+		return nil, store.Invalid(fmt.Sprintf("saga %q has no Call or Sleep step; for a transaction, use retryproof.Once", name))
+	}
+	all = append(all, s.addEndStep())
 
 	for _, each := range all {
 		if err := each.validate(); err != nil {
@@ -58,12 +76,6 @@ func Define[T, S any](client *retryproof.Client[T], name string, steps ...Step[T
 			return nil, s.invalidStep(each, errors.New("another step or undo has that name"))
 		}
 		s.names = append(s.names, each.name)
-	}
-	if len(all) > maxSteps {
-		return nil, store.Invalid(fmt.Sprintf("saga %q has more than %d steps and undos", name, maxSteps))
-	}
-	if len(s.inline) == len(s.plan) {
-		return nil, store.Invalid(fmt.Sprintf("saga %q has no Call step; for a transaction, use retryproof.Once", name))
 	}
 
 	for _, each := range all {
@@ -95,11 +107,22 @@ func (s *Saga[T, S]) addToPlan(next Step[T, S]) {
 	}
 
 	beforeFirstCall := len(s.inline) == len(s.plan)
-	if beforeFirstCall && next.write != nil {
+	if beforeFirstCall && next.write != nil && next.until == nil {
 		entry.Inline = true
 		s.inline = append(s.inline, next)
 	}
 	s.plan = append(s.plan, entry)
+}
+
+// addEndStep returns the empty step that follows a last call if every call has an undo. A saga turns
+// only when a step fails, so a cancel during that call needs one. It is always defined, for the sagas
+// of other releases.
+func (s *Saga[T, S]) addEndStep() Step[T, S] {
+	end := emptyStep[T, S]("_end")
+	if s.plan[len(s.plan)-1].Calls && !slices.ContainsFunc(s.plan, step.Entry.Irreversible) {
+		s.addToPlan(end)
+	}
+	return end
 }
 
 // defineRoot registers the operation whose record stands for a whole saga. That record stops a second
@@ -108,7 +131,7 @@ func (s *Saga[T, S]) defineRoot() (err error) {
 	root := localOperation[T, step.Input[S], step.Local]()
 	root.Prepare = s.begin
 	root.Abort = func(context.Context, T, step.Input[S], *retryproof.Failure) error {
-		return retrytype.Reject(retrytype.CodeStateChanged, "the saga has begun; cancel its current step instead", nil)
+		return retrytype.Reject(retrytype.CodeStateChanged, "this record stands for a whole saga; cancel that instead", nil)
 	}
 
 	s.root, err = retryproof.Define(s.client, s.name, root)
@@ -130,16 +153,9 @@ func (s *Saga[T, S]) Start(ctx context.Context, tx T, scope retrytype.Scope, sta
 
 	err := s.root.Start(ctx, tx, s.scopeOf(scope, ""), s.initial(state))
 	if retrytype.CodeOf(err) == retrytype.CodeVoid {
-		return errLost // "void" would invite the client to pay again with a new key
+		return step.ErrLost // "void" would invite the client to pay again with a new key
 	}
 	return err
-}
-
-// errLost describes a saga whose root is void; see [Saga.Restore].
-var errLost = &retrytype.Error{
-	Code:    retrytype.CodeUnknown,
-	Message: "the database has lost this saga, which may have taken effect",
-	Hint:    "an operator must settle its conflict",
 }
 
 func (s *Saga[T, S]) initial(state S) step.Input[S] {
@@ -159,8 +175,17 @@ func (s *Saga[T, S]) begin(ctx context.Context, tx T, in step.Input[S]) error {
 	return s.advance(ctx, tx, in, true)
 }
 
-// advance starts the step or undo that follows the one that is ending in tx.
+// advance runs in the transaction that ends a step or an undo. It locks the root last, because the
+// next undo may be ending concurrently, and waiting for the root.
 func (s *Saga[T, S]) advance(ctx context.Context, tx T, in step.Input[S], succeeded bool) error {
+	if err := s.startNext(ctx, tx, in, succeeded); err != nil {
+		return err
+	}
+	return s.updateStatus(ctx, tx, in, succeeded)
+}
+
+// startNext starts the step or undo that follows the one that is ending in tx, if there is one.
+func (s *Saga[T, S]) startNext(ctx context.Context, tx T, in step.Input[S], succeeded bool) error {
 	next, ok := in.Position.Next(succeeded)
 	if !ok {
 		return nil
@@ -172,7 +197,7 @@ func (s *Saga[T, S]) advance(ctx context.Context, tx T, in step.Input[S], succee
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	in.Position = next
-	err := op.Start(ctx, tx, s.scopeOf(attempt.Scope, next.Step), in)
+	err := op.StartStep(ctx, tx, s.scopeOf(attempt.Scope, next.Step), in)
 
 	// When an operator calls a failed undo again, the next one may have ended long ago.
 	if next.Undoing() && retrytype.CodeOf(err) == retrytype.CodeStateChanged {

@@ -146,6 +146,8 @@ func TestDefine_RejectsInvalidSteps(t *testing.T) {
 	for name, steps := range map[string][]step{
 		"no steps":                   nil,
 		"no call":                    {s.write("a", 1)},
+		"two hooks":                  {s.call("a"), saga.OnEnd(s.countEnd), saga.OnEnd(s.countEnd)},
+		"a sleep as an undo":         {s.call("a").Undo(sleepFor(time.Hour))},
 		"a zero step":                {{}},
 		"no Repeat":                  {s.call("a", func(op *operation) { op.Repeat = retryproof.Repeat{} })},
 		"one name twice":             {s.call("a").Undo(s.call("a"))},

@@ -9,8 +9,8 @@ import (
 	"github.com/retryproof/retryproof/internal/step"
 )
 
-// Step is one step of a saga, or the undo of one. [Tx] and [Call] create it. T is the driver's
-// transaction type, and S is the saga's state.
+// Step is one step of a saga, or the undo of one. [Tx], [Call] and [Sleep] create it. T is the
+// driver's transaction type, and S is the saga's state.
 //
 // Its name is stored, and is part of the provider's key. It must be unique within the saga.
 type Step[T, S any] struct {
@@ -21,7 +21,9 @@ type Step[T, S any] struct {
 	barrier      bool
 	abandonAfter time.Duration
 
-	write func(context.Context, T, *S) error // set only by Tx
+	write func(context.Context, T, *S) error        // set by Tx and Sleep
+	until func(S) time.Time                         // set only by Sleep
+	onEnd func(context.Context, T, Record[S]) error // set only by OnEnd
 
 	// define registers the step's operation. It hides the type of the provider's reply.
 	define func(saga *Saga[T, S], self Step[T, S]) (operation[T, S], error)
@@ -33,8 +35,8 @@ type Step[T, S any] struct {
 // Tx returns a step that only writes to the database. write may change the state, and its
 // transaction commits once.
 //
-// The steps before a saga's first [Call] run in the transaction of [Saga.Start], which returns
-// their error. Any other runs in a separate transaction. If it returns a [*retryproof.Failure],
+// The steps before a saga's first [Call] or [Sleep] run in the transaction of [Saga.Start], which
+// returns their error. Any other runs in a separate transaction. If it returns a [*retryproof.Failure],
 // that transaction rolls back and the saga is undone. After any other error it is retried.
 func Tx[T, S any](name string, write func(ctx context.Context, tx T, state *S) error) Step[T, S] {
 	op := localOperation[T, S, S]()
@@ -49,6 +51,25 @@ func Tx[T, S any](name string, write func(ctx context.Context, tx T, state *S) e
 		s.err = errors.New("its function is nil")
 	}
 	return s
+}
+
+// Sleep returns a step that waits until the time that until returns, which may have passed. It occupies
+// no worker or connection, and survives restarts. [Saga.Cancel] ends it immediately.
+//
+// until is called when the step before it ends. Go cannot infer T here, so name it:
+//
+//	saga.Sleep[*sql.Tx]("cooling-off", func(o Order) time.Time { return o.ShipAt })
+func Sleep[T, S any](name string, until func(state S) time.Time) Step[T, S] {
+	s := emptyStep[T, S](name)
+	s.until = until
+	if until == nil {
+		s.err = errors.New("its function is nil")
+	}
+	return s
+}
+
+func emptyStep[T, S any](name string) Step[T, S] {
+	return Tx(name, func(context.Context, T, *S) error { return nil })
 }
 
 // localOperation returns an operation whose call does nothing, and so can always be repeated.
@@ -94,7 +115,7 @@ func Call[T, S, Reply any](name string, op retryproof.Operation[T, S, Reply, S])
 }
 
 // Undo returns s with the step that compensates it. That runs if s has succeeded and a later step
-// fails. Undos run one at a time, in reverse order.
+// fails, or the saga is canceled. Undos run one at a time, in reverse order.
 //
 // An undo that ends without success, through a [*retryproof.Failure] or an operator, is still owed. It
 // stays listed until it is called again or dismissed, and the remaining undos go on. After any other
@@ -140,6 +161,8 @@ func (s Step[T, S]) validate() error {
 		return nil
 	case s.barrier && (s.write != nil || s.undo.write != nil):
 		return errors.New("AbandonAfter requires the step and its undo to be calls")
+	case s.undo.until != nil:
+		return errors.New("its undo cannot be a Sleep")
 	case s.undo.hasAbort:
 		return errors.New("its undo cannot have Operation.Abort, because an operator handles that failure")
 	case s.undo.undo != nil, s.undo.retired:

@@ -87,6 +87,9 @@ type Operation struct {
 	// Job reports that retryproof.DefineJob has defined the operation.
 	Job bool
 
+	// CancelSaga cancels the saga whose root has this operation and scope, in the client's transaction tx.
+	CancelSaga func(ctx context.Context, tx any, scope retrytype.Scope) error
+
 	// Lookup is nil if the operation has none. With it and the fields below, one step of a saga
 	// learns about another.
 	Lookup            func(context.Context, engine.Guard) (engine.Finding, error)

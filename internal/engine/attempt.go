@@ -62,6 +62,12 @@ type Provider struct {
 	// GaveUp returns the failure of a job that gets no further call.
 	GaveUp func(lastError string) Finding
 
+	// Canceled returns the failure of a step that Guard.CancelRequested has stopped.
+	Canceled func() Finding
+
+	// Irreversible reports whether g is a saga's call that has no undo. It performs no I/O.
+	Irreversible func(g *Guard) bool
+
 	// NotReceived returns the failure of a request whose searches are settled.
 	NotReceived func() Finding
 
@@ -188,6 +194,9 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	}
 
 	switch {
+	case g.State == Scheduled && g.CancelRequested:
+		return result{Finding: e.provider.Canceled()}
+
 	case g.State == Scheduled: // it was claimed too late for a call
 		return result{Finding: e.provider.Expired()}
 

@@ -93,6 +93,9 @@ const (
 
 // grantLapsed reports whether the terms of an unused grant no longer hold.
 func (g *Guard) grantLapsed(now time.Time) bool {
+	if g.Grant == GrantSearch && g.CancelRequested {
+		return true
+	}
 	if g.Grant == GrantRepeat {
 		return !g.deduplicated(g.Repeat, now)
 	}
@@ -150,8 +153,8 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		g.Job = e.config.Job
 	}
 	if g.State == Scheduled && !lost {
-		// After GiveUpAt the record stays SCHEDULED, and the attempt fails it without a call.
-		if !g.tooLateForFirstCall(now) {
+		// After GiveUpAt or a cancel the record stays SCHEDULED, and the attempt fails it without a call.
+		if !g.endsUncalled(now) {
 			g.beginFirstCall(now)
 			g.CallingUntil = callEnds
 		}

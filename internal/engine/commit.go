@@ -116,5 +116,10 @@ func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResu
 	if !result.Moved {
 		return result, errNotMoved
 	}
+
+	// Not every store has locked the record that s.Commit was given.
+	if result.Guard.CancelRequested != guard.CancelRequested {
+		return result, store.Conflict(errors.New("the saga was canceled while its step was ending"))
+	}
 	return result, nil
 }

@@ -46,7 +46,10 @@ func (e *Engine) holds(g Guard, now time.Time) bool {
 	// Repeat allows a call. But if the lost call was never made, this would be the first, which must
 	// not come after GiveUpAt.
 	tooLate := neverCalled && g.tooLateForFirstCall(now)
-	return tooLate || e.provider.UnsafeAfterLoss(&g)
+
+	// Nor must it defeat a cancel. A call with an undo is made, since that settles it without an operator.
+	defeatsCancel := neverCalled && g.CancelRequested && e.provider.Irreversible(&g)
+	return tooLate || defeatsCancel || e.provider.UnsafeAfterLoss(&g)
 }
 
 // ReleaseHeld lets an operation go on if the losses that have marked it are ruled out. It adds

@@ -45,7 +45,7 @@ func CheckMove(before, after *Guard) error {
 	switch {
 	case ended && !after.Until.IsZero():
 		return errors.New("a record that has ended has a lease")
-	case ended && !after.NeedsReview && !after.Due().IsZero():
+	case ended && !after.NeedsReview && !after.listedAsSaga() && !after.Due().IsZero():
 		return errors.New("a record that has ended is due")
 	case !ended && after.Due().IsZero():
 		return errors.New("an unfinished record is never due")

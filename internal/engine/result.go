@@ -317,6 +317,10 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 		return now // a background attempt confirms the loss, and alerts
 	}
 
+	if g.State == Scheduled && g.CancelRequested && r.contacted {
+		return now // its call was refused, and the next attempt ends it
+	}
+
 	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
 	if r.sent && e.jobIsOver(g, now) {
 		return now // that attempt gives up

@@ -84,6 +84,8 @@ func (e *Engine) searchOnly(ctx context.Context, g Guard) result {
 		r.Finding, r.err = e.provider.Saved(g.UnconfirmedFailure)
 		r.Source = ""
 	case !e.searchDecides(&g):
+	case g.CancelRequested:
+		r.Finding, r.err = e.provider.Canceled(), nil
 	case g.GivesUp(now):
 		r.Finding, r.err = e.provider.Expired(), nil
 	case g.API == APIDo && !g.repeatable(g.Repeat.and(e.config.Repeat), now):
@@ -171,7 +173,7 @@ func (e *Engine) searchGrantsCall(g *Guard, now time.Time) bool {
 	switch {
 	case g.API != APIStart, g.SearchGrants >= maxSearchGrants:
 		return false
-	case g.GivesUp(now), g.UnconfirmedFailure != nil: // a settled search ends these instead
+	case g.GivesUp(now), g.CancelRequested, g.UnconfirmedFailure != nil: // a settled search ends these instead
 		return false
 	case g.repeatable(g.Repeat.and(e.config.Repeat), now):
 		return false

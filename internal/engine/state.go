@@ -176,6 +176,14 @@ type Guard struct {
 	// Debt is set if the operation had to succeed, and has not; see Records.MustSucceed.
 	Debt Debt
 
+	// CancelRequested is set on a step whose saga is to be undone. It gets no first call, but one that
+	// is in doubt may be repeated.
+	CancelRequested bool
+
+	// SagaStatus is set on the root of a saga, and owedUndos names the undos that have not succeeded.
+	SagaStatus string
+	owedUndos  string
+
 	// Aborted and Redacted report that Operation.Abort and Redact have been applied to a failed operation.
 	Aborted, Redacted bool
 
@@ -282,4 +290,9 @@ func (g *Guard) firstCallDeadline() time.Time { return cmp.Or(g.GiveUpAt, g.Firs
 func (g *Guard) tooLateForFirstCall(now time.Time) bool {
 	deadline := g.firstCallDeadline()
 	return !deadline.IsZero() && !now.Before(deadline)
+}
+
+// endsUncalled reports whether g fails instead of making a first call.
+func (g *Guard) endsUncalled(now time.Time) bool {
+	return g.CancelRequested || g.tooLateForFirstCall(now)
 }

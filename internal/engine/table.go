@@ -57,6 +57,9 @@ func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	if g.NeedsReview {
 		work.Service, work.Done = failedOf(g.Service), false
 	}
+	if g.listedAsSaga() {
+		work.Service, work.Queue, work.Done = sagasOf(g.Service), g.SagaStatus, false
+	}
 	return &g.Item, work
 }
 
@@ -93,6 +96,8 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Raw(c, "destination", &g.Destination)
 	store.Raw(c, "tenant", &g.Tenant)
 	store.Raw(c, "debt", &g.Debt)
+	store.Raw(c, "saga_status", &g.SagaStatus)
+	store.Raw(c, "owed_undos", &g.owedUndos)
 	store.Raw(c, "parent_id", &g.Scope.Parent)
 	store.Raw(c, "rejected_attempt", &g.rejectedAttempt)
 	store.Raw(c, "callers", &g.callers)
@@ -125,6 +130,7 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("held", &g.Held)
 	c.Bool("call_again_if_held", &g.CallAgainIfHeld)
 	c.Bool("needs_review", &g.NeedsReview)
+	c.Bool("cancel_requested", &g.CancelRequested)
 	c.Bool("aborted", &g.Aborted)
 	c.Bool("redacted", &g.Redacted)
 	c.Bool("halted", &g.Halted)

@@ -82,6 +82,9 @@ func (p Position) Needed() []string {
 // shows that the saga had already gone the other way. For a step, they are the undos that would
 // follow its failure. For an undo, they are the steps that were skipped.
 func (p Position) Opposite() []string {
+	if p.Canceled && !p.HasBarrier(p.Failed) { // a loss that is noticed later may hide that step's own call
+		return append([]string{p.Failed}, p.StepsAfter(p.Failed)...)
+	}
 	if p.Undoing() {
 		return p.StepsAfter(p.Failed)
 	}
@@ -113,6 +116,28 @@ func (p Position) Undone() string {
 func (p Position) HasBarrier(name string) bool {
 	i := p.index(name)
 	return i >= 0 && p.Plan[i].Barrier
+}
+
+// Irreversible reports whether the named step is a call without an undo.
+func (p Position) Irreversible(name string) bool {
+	i := p.index(name)
+	return i >= 0 && p.Plan[i].Irreversible()
+}
+
+// Irreversible reports whether e is a call without an undo. After its success, a cancel is too late.
+func (e Entry) Irreversible() bool { return e.Calls && e.Undo == "" }
+
+// Stopping reports whether a request to cancel applies to the step at p.
+func (p Position) Stopping() bool {
+	if !p.CancelRequested || p.Undoing() {
+		return false
+	}
+	return !slices.ContainsFunc(p.Plan[:p.index(p.Step)], Entry.Irreversible)
+}
+
+// CallsRemain reports whether the step at p, or a later one, calls a provider.
+func (p Position) CallsRemain() bool {
+	return p.IsCall(p.Step) || slices.ContainsFunc(p.StepsAfter(p.Step), p.IsCall)
 }
 
 // Has reports whether the plan has the named step or undo.

@@ -1,9 +1,9 @@
 // Package step defines how a saga is stored.
 //
 // A saga has no table. Each of its steps is the record of an operation, and that record's input
-// holds the saga's state and a [Position]. One more record, the root, stands for the saga as a whole
-// and keeps it from starting twice. Package saga writes these records, the root package applies
-// the rules that differ for them, and package admin shows them.
+// holds the saga's state and a [Position]. One more record, the root, stands for the saga as a whole.
+// It has the status, and keeps the saga from starting twice. Package saga writes these records, the root
+// package applies the rules that differ for them, and package admin shows them.
 package step
 
 import (
@@ -42,6 +42,16 @@ type Position struct {
 
 	// Failed names the step whose failure has started the undos. It is empty until then.
 	Failed string `json:"failed,omitempty"`
+
+	// Failure is that step's retryproof.Failure, as JSON.
+	Failure string `json:"failure,omitempty"`
+
+	// TookEffect reports that the failed step's call had succeeded.
+	TookEffect bool `json:"took_effect,omitempty"`
+
+	// CancelRequested reports that the saga was asked to stop, and Canceled that this has failed the step.
+	CancelRequested bool `json:"cancel_requested,omitempty"`
+	Canceled        bool `json:"canceled,omitempty"`
 
 	// Reply is what the failed step's provider returned, for display; see [Position.Uncommitted].
 	Reply string `json:"reply,omitempty"`

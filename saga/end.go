@@ -1,0 +1,84 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/step"
+)
+
+// OnEnd returns an argument for [Define] that runs hook in the transaction that ends a saga. Use it to set
+// an order's final status, publish an event or start a job. It is not a step, so it has no name or undo.
+//
+// saga.Status is [Completed], [Compensated] or [UndoFailed], and saga.Steps is nil. After UndoFailed, hook
+// runs once more, with Compensated, if the owed undos succeed within Config.Retention.Operations.
+//
+// If hook returns an error, the transaction rolls back and is retried, without another call. It cannot
+// fail the saga.
+func OnEnd[T, S any](hook func(ctx context.Context, tx T, saga Record[S]) error) Step[T, S] {
+	return Step[T, S]{onEnd: hook}
+}
+
+// progressOf returns what the end of the step or undo at a position means for its saga.
+func progressOf(at step.Position, succeeded bool) engine.SagaProgress {
+	_, more := at.Next(succeeded)
+	progress := engine.SagaProgress{
+		Undoing: at.Undoing() || !succeeded,
+		Last:    !more && !at.Uncommitted(), // such an undo runs beside the others
+	}
+
+	switch {
+	case at.Undoing() && succeeded:
+		progress.Undone = at.Step
+	case at.Undoing():
+		progress.Owed = at.Step
+	case at.TookEffect:
+		progress.Owed = at.OwnUndo(at.Step)
+	}
+	return progress
+}
+
+// updateStatus records the status that the saga has after the step that is ending in tx. If the saga
+// ends too, it runs the hook.
+func (s *Saga[T, S]) updateStatus(ctx context.Context, tx T, in step.Input[S], succeeded bool) error {
+	progress := progressOf(in.Position, succeeded)
+	if !progress.Undoing && !progress.Last {
+		return nil
+	}
+
+	config := s.client.Config()
+	records := engine.Records{
+		DB:        s.client.DB().Within(tx),
+		Service:   config.Service,
+		Name:      s.name,
+		Retention: config.Retention.Operations,
+	}
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	status, err := records.AdvanceSaga(ctx, s.ID(attempt.Scope), progress, config.Clock.Now())
+	if err != nil {
+		return err
+	}
+	if status == "" || s.onEnd == nil {
+		return nil
+	}
+
+	saga := Record[S]{
+		ID:              s.ID(attempt.Scope),
+		Scope:           attempt.Scope,
+		Status:          Status(status),
+		State:           in.State,
+		Failure:         decodeFailure(in.Position.Failure),
+		CancelRequested: in.Position.CancelRequested,
+	}
+	saga.Scope.Parent = ""
+	err = s.onEnd(ctx, tx, saga)
+
+	// In the transaction of a Tx step, a Failure would count as that step's, and undo the saga.
+	if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
+		return fmt.Errorf("saga %q: OnEnd: %s", s.name, failure.Error())
+	}
+	return err
+}

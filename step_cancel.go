@@ -1,0 +1,163 @@
+package retryproof
+
+// This file cancels sagas. The request is stored in the record of the current step, so it is
+// serialized with that step's end, which passes it on to the next.
+
+import (
+	"context"
+	"errors"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/step"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// cancelSaga implements control.Operation.CancelSaga. r is the runner of the saga's root.
+func (r *Runner[Tx, In, Reply, Out]) cancelSaga(ctx context.Context, untyped any, scope retrytype.Scope) error {
+	c := r.client
+	if err := scope.Valid(); err != nil {
+		return err
+	}
+	tx, _ := untyped.(Tx)
+	tx, err := c.orContextTx(ctx, tx)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := c.bound(c.route(ctx, scope))
+	defer cancel()
+	return r.requestCancel(ctx, tx, r.ID(scope), c.config.Service, "requested by the application")
+}
+
+// cancelAction carries out an operator's action on an operation, a step or a whole saga.
+func (r *Runner[Tx, In, Reply, Out]) cancelAction(ctx context.Context, id retrytype.ID, actor, reason string) error {
+	c := r.client
+	if err := c.passGate(ctx); err != nil {
+		return err
+	}
+	if !r.ofSaga() {
+		return r.resolver.Cancel(ctx, r.records, id, actor, reason)
+	}
+
+	g, err := r.locate(ctx, id)
+	if err != nil {
+		return err
+	}
+	if g.SagaStatus == "" {
+		return r.resolver.Cancel(ctx, r.records, id, actor, reason)
+	}
+	return c.Transact(c.route(ctx, g.Scope), func(ctx context.Context, tx Tx) error {
+		return r.requestCancel(ctx, tx, g.ID, actor, reason)
+	})
+}
+
+// requestCancel finds the current step of a saga, and stores the request there.
+func (r *Runner[Tx, In, Reply, Out]) requestCancel(ctx context.Context, tx Tx, id retrytype.ID, actor, reason string) error {
+	c := r.client
+	records, err := r.within(ctx, tx)
+	if err != nil {
+		return err
+	}
+
+	// The root is not locked, because a step that is ending locks it after its own record.
+	root, err := records.Find(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case root == nil:
+		return engine.ErrNotFound
+	case root.State == engine.Void:
+		return step.ErrLost
+	case root.SagaStatus == "":
+		return retrytype.Reject(retrytype.CodeResultExpired, step.ErrExpired.Message, nil)
+	case !root.SagaIsOpen():
+		return &step.TooLateError{Status: root.SagaStatus}
+	}
+
+	at, _ := step.PositionOf(root.Input)
+	request := engine.NewAction(actor, "canceled the saga: "+reason, c.config.Clock.Now())
+	steps := at.StepsAfter("")
+	for i, name := range steps {
+		g, err := records.RequestCancel(ctx, c.control.IDs.OfStep(root.Scope, step.Operation(at.Saga, name)), request)
+		switch {
+		case err != nil:
+			return err
+		case g == nil: // another Region has yet to replicate it
+			return retrytype.Reject(retrytype.CodeUnavailable, "the saga's current step is not visible yet", nil)
+		case !g.State.Final():
+			return c.stopStep(ctx, tx, g, actor, reason)
+		case g.State != engine.Succeeded: // the saga is being undone already
+			return nil
+		case at.Irreversible(name) && i < len(steps)-1:
+			return &step.TooLateError{Status: step.Running}
+		}
+	}
+	return &step.TooLateError{Status: step.Completed}
+}
+
+// stopper is the Runner of a step, whatever its other types.
+type stopper[Tx any] interface {
+	voidIfUncalled(ctx context.Context, tx Tx, g *engine.Guard, actor, reason string) error
+}
+
+// stopStep ends a canceled step in tx if it can. Otherwise the step's next attempt acts on the request.
+func (c *Client[Tx]) stopStep(ctx context.Context, tx Tx, g *engine.Guard, actor, reason string) error {
+	op := c.control.Operation(g.Name)
+	if op == nil || g.State != engine.Scheduled {
+		return nil
+	}
+	runner, ok := op.Runner.(stopper[Tx])
+	if !ok {
+		return nil
+	}
+	return runner.voidIfUncalled(ctx, tx, g, actor, reason)
+}
+
+func (r *Runner[Tx, In, Reply, Out]) voidIfUncalled(ctx context.Context, tx Tx, g *engine.Guard, actor, reason string) error {
+	_, decodeErr := decodeInput[In](g.Input)
+	needsOtherRelease := decodeErr != nil || r.checkRules(g) != nil
+	if needsOtherRelease {
+		return nil
+	}
+
+	records, err := r.within(ctx, tx)
+	if err != nil {
+		return err
+	}
+	err = r.resolver.Cancel(ctx, records, g.ID, actor, reason)
+
+	_, fromAbort := errors.AsType[*engine.HookError](err)
+	if !fromAbort && retrytype.CodeOf(err) == retrytype.CodeStateChanged { // commits may be lost
+		r.client.wakeAfterCommit(ctx, r.resolver.Queue.Wake())
+		return nil
+	}
+	return r.client.failedHook(ctx, err)
+}
+
+// initStep implements engine.Records.Init for the records of a saga.
+func initStep(g *engine.Guard) {
+	at, ok := step.PositionOf(g.Input)
+	if ok && at.Step == "" {
+		g.OpenSaga()
+	}
+	g.CancelRequested = at.Stopping()
+}
+
+// isIrreversible implements engine.Provider.Irreversible.
+func (r *Runner[Tx, In, Reply, Out]) isIrreversible(g *engine.Guard) bool {
+	at, _ := r.position(g)
+	return at.Irreversible(at.Step)
+}
+
+// withStepEnd adds to the input of a step that is ending in state what its record has gained since it
+// was started.
+func (r *Runner[Tx, In, Reply, Out]) withStepEnd(in In, g *engine.Guard, state retrytype.State) In {
+	at, ok := r.position(g)
+	if !ok || at.Undoing() {
+		return in
+	}
+
+	at.CancelRequested = at.CancelRequested || g.CancelRequested
+	at.TookEffect = state == engine.Failed && g.SavedState == engine.Succeeded
+	return step.Moved(in, at)
+}
