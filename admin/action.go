@@ -29,7 +29,8 @@ const (
 	CallAgain Kind = control.CallAgain
 
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
-	// job between attempts, and becomes VOID. An event or message becomes a dead letter.
+	// job between attempts, and becomes VOID. An event or message becomes a dead letter. With the ID of a [Saga], it does what
+	// saga.Saga.Cancel does.
 	Cancel Kind = control.Cancel
 
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.

@@ -47,7 +47,7 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 		r.Outcomes, r.TooEarlyUntil = g.Outcomes(now, a.service.Scheduler.Skew)
 	case stage == engine.StageFailed:
 		r.Actions = append(r.Actions, DismissFailure)
-	case g.State == engine.Scheduled && !isSagaRoot(g):
+	case g.State == engine.Scheduled && g.SagaStatus == "":
 		r.Actions = append(r.Actions, Cancel)
 	}
 }

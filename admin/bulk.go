@@ -40,6 +40,7 @@ type target struct {
 	operation    string
 	mayDuplicate bool
 	owed         bool
+	wholeSaga    bool
 }
 
 func targetOf(r Request) target {
@@ -50,6 +51,7 @@ func targetOf(r Request) target {
 		operation:    r.Operation,
 		mayDuplicate: r.MayDuplicate,
 		owed:         r.Owed,
+		wholeSaga:    r.Saga != nil && r.Saga.ID == r.ID,
 	}
 }
 
@@ -130,6 +132,10 @@ func (b *button) add(t target) {
 	if b.Kind == CallAgain && t.mayDuplicate {
 		b.Duplicates++
 		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.operation, b.Duplicates)
+	}
+	if b.Kind == Cancel && t.wholeSaga {
+		b.Label = "Cancel saga"
+		b.Question = "Cancel this saga? It is undone, unless a call without an undo has already taken effect."
 	}
 	if b.Kind == DismissFailure && t.owed {
 		b.Label = "Dismiss as settled by hand"

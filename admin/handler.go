@@ -45,6 +45,7 @@ type Config struct {
 //	GET  request.json?id=                            (also action)
 //	GET  unknown.json?name=&contains=&after=&limit=  (also the other stages of Admin.Work)
 //	GET  actions.json?name=&contains=&after=&limit=  (also conflicts and dead-letters)
+//	GET  sagas.json?status=&name=&contains=&after=&limit=
 //	POST actions.json                                (a Command; returns a Page of Action)
 //
 // Cross-origin POST requests are rejected, and an Access-Control-Allow-Origin header from earlier
@@ -180,6 +181,8 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})
 	case "request":
 		return h.admin.Request(ctx, retrytype.ID(q.Get("id")))
+	case "sagas":
+		return h.admin.Sagas(ctx, q.Get("status"), f)
 	case "conflicts":
 		return h.admin.Conflicts(ctx, f)
 	case "dead-letters":

@@ -145,7 +145,7 @@ func FuzzHandler_Query(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string) {
 		values, _ := url.ParseQuery(query)
 		h := newShop(t).console()
-		for _, page := range append([]string{"", "queues", "work", "conflicts", "dead-letters", "find", "request", "actions", "layout"}, stages...) {
+		for _, page := range append([]string{"", "queues", "work", "sagas", "conflicts", "dead-letters", "find", "request", "actions", "layout"}, stages...) {
 			if w := send(h, "GET /"+page+"?"+values.Encode(), ""); w.Code >= 500 {
 				t.Errorf("%s: got %d: %s", page, w.Code, w.Body)
 			}

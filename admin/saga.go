@@ -1,11 +1,15 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -18,8 +22,17 @@ type Saga struct {
 	// Status is RUNNING, COMPLETED, COMPENSATING, COMPENSATED or UNDO_FAILED.
 	Status string `json:"status"`
 
-	// Steps lists the steps in order, followed by the undos that the saga needs.
-	Steps []SagaStep `json:"steps"`
+	Caller string        `json:"caller"`
+	Key    retrytype.Key `json:"key"`
+
+	// StartedAt and EndedAt are set only by [Admin.Sagas].
+	StartedAt time.Time `json:"started_at,omitzero"`
+	EndedAt   time.Time `json:"ended_at,omitzero"`
+
+	// CancelRequested reports that the saga was asked to stop. Steps lists the steps in order, followed by
+	// the undos that the saga needs. Both are set only by [Admin.Request].
+	CancelRequested bool       `json:"cancel_requested,omitempty"`
+	Steps           []SagaStep `json:"steps,omitempty"`
 }
 
 // SagaStep is one step or undo of a [Saga]. State is empty if the saga has not reached it. ID is
@@ -35,6 +48,49 @@ type SagaStep struct {
 	FinishedAt time.Time       `json:"finished_at,omitzero"`
 }
 
+var sagaStatuses = []string{step.Running, step.Compensating, step.UndoFailed, step.Completed, step.Compensated}
+
+// Sagas lists the sagas with a status, newest first. status is as in [Saga], and defaults to RUNNING.
+// Filter.Name selects the name of a saga, and Contains searches the ID, caller and key.
+//
+// A saga is listed once [retryproof.Client.Run] has picked it up, and until it expires. It stays under
+// UNDO_FAILED while an owed undo is called again. To stop one, submit [Cancel] with its ID.
+func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga], error) {
+	status = strings.ToUpper(cmp.Or(status, step.Running))
+	if !slices.Contains(sagaStatuses, status) {
+		return Page[Saga]{}, invalid("the status of a saga must be one of %s", strings.Join(sagaStatuses, ", "))
+	}
+	p, err := newPager[Saga](f)
+	if err != nil {
+		return Page[Saga]{}, err
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	offer := func(root *engine.Guard, at scheduler.Cursor) bool {
+		saga := Saga{
+			ID:        root.ID,
+			Name:      root.Name,
+			Status:    root.SagaStatus,
+			Caller:    root.Scope.Caller,
+			Key:       root.Scope.Key,
+			StartedAt: root.CreatedAt,
+		}
+		if !root.SagaIsOpen() {
+			saga.EndedAt = root.UpdatedAt
+		}
+
+		position := cursorAt(at)
+		position.Name = saga.Name // for Filter.Name
+		return p.offer(saga, position, string(saga.ID), saga.Caller, string(saga.Key))
+	}
+	err = engine.EachSaga(ctx, a.service.DB, a.service.Name, status, p.last.position(), offer)
+	return p.Page, err
+}
+
+// SagaStatuses returns the lists of the page "sagas".
+func (*view) SagaStatuses() []string { return sagaStatuses }
+
 // addSaga sets r.Saga if g belongs to a saga. It needs none of the application's code.
 func (a *Admin) addSaga(ctx context.Context, r *Request, g *engine.Guard) error {
 	at, ofSaga := positionOf(g)
@@ -48,6 +104,12 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, g *engine.Guard) error 
 	r.Input = codec.Display(in.State)
 	r.UncommittedReply = at.Reply
 
+	r.Saga = &Saga{
+		ID:     a.service.IDs.OfStep(g.Scope, at.Saga),
+		Name:   at.Saga,
+		Caller: g.Scope.Caller,
+		Key:    g.Scope.Key,
+	}
 	records := map[string]Request{}
 	status, steps, err := at.Survey(func(name string) (retrytype.State, error) {
 		id := a.service.IDs.OfStep(g.Scope, step.Operation(at.Saga, name))
@@ -56,13 +118,21 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, g *engine.Guard) error 
 			return "", err
 		}
 		records[name] = a.requestOfGuard(record)
+		r.Saga.CancelRequested = r.Saga.CancelRequested || record.CancelRequested
 		return record.State, nil
 	})
 	if err != nil {
 		return err
 	}
 
-	r.Saga = &Saga{ID: a.service.IDs.OfStep(g.Scope, at.Saga), Name: at.Saga, Status: status}
+	tooLate := slices.ContainsFunc(steps, func(progress step.Progress) bool {
+		return progress.State == engine.Succeeded && at.Irreversible(progress.Name)
+	})
+	if g.SagaStatus == step.Running && !tooLate && !r.Saga.CancelRequested {
+		r.Actions = append(r.Actions, Cancel)
+	}
+
+	r.Saga.Status = status
 	for _, progress := range steps {
 		record := records[progress.Name]
 		r.Saga.Steps = append(r.Saga.Steps, SagaStep{
@@ -90,9 +160,4 @@ func positionOf(g *engine.Guard) (step.Position, bool) {
 func undoesUncommittedStep(g *engine.Guard) bool {
 	at, _ := positionOf(g)
 	return at.Uncommitted()
-}
-
-func isSagaRoot(g *engine.Guard) bool {
-	at, ofSaga := positionOf(g)
-	return ofSaga && at.Step == ""
 }

@@ -74,6 +74,7 @@ var titles = map[string]string{
 	"held":         "Held",
 	"failed":       "Failed",
 	"finished":     "Finished",
+	"sagas":        "Sagas",
 	"conflicts":    "Conflicts",
 	"dead-letters": "Dead letters",
 	"find":         "Look up",
@@ -85,7 +86,7 @@ var titles = map[string]string{
 func (*view) Menu() []string {
 	return []string{
 		"overview", "held", "unknown", "failed", "conflicts", "dead-letters",
-		"queues", "retrying", "running", "waiting", "scheduled", "finished", "find", "actions",
+		"queues", "retrying", "running", "waiting", "scheduled", "finished", "sagas", "find", "actions",
 	}
 }
 
