@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,6 +32,9 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 	r.Reason = reasonFor(g, stage, failure.Code)
 
 	adviseCall(r, g, now)
+	if slices.Contains(r.Actions, CallAgain) && g.MayHaveBeenReopened(a.service.Scheduler.Restore.LossEnd()) {
+		r.MayDuplicate = true
+	}
 	if g.Owed() {
 		r.OneAtATime = append(r.OneAtATime, DismissFailure)
 	}

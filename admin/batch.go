@@ -14,6 +14,10 @@ func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 		return nil
 	}
 
+	if _, err := a.service.Scheduler.Restore.ReadLoss(ctx); err != nil {
+		return err
+	}
+
 	batch := button{Kind: c.Kind}
 	for _, id := range c.Targets {
 		t, err := a.findTarget(ctx, id)
@@ -48,6 +52,8 @@ func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 	}
 
 	t := targetOf(a.requestOfGuard(g))
-	t.mayDuplicate = g.MayDuplicate(a.now()) // even if it cannot be called yet: it may be by its turn
+	if g.MayDuplicate(a.now()) { // even if it cannot be called yet: it may be by its turn
+		t.mayDuplicate = true
+	}
 	return t, nil
 }

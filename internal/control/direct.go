@@ -110,6 +110,10 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 }
 
 func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
+	if _, err := s.Scheduler.Restore.ReadLoss(ctx); err != nil {
+		return "", err
+	}
+
 	note := s.note(a, "requested another call")
 	if a.Force {
 		note = s.note(a, "forced another call")
@@ -120,7 +124,7 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	}
 
 	s.Scheduler.Signal("operation", a.Name).Notify()
-	if mayDuplicate {
+	if mayDuplicate || a.seen.MayHaveBeenReopened(s.Scheduler.Restore.LossEnd()) {
 		return "an earlier call may have taken effect, so this one may be a duplicate", nil
 	}
 	return "", nil

@@ -225,6 +225,8 @@ func (e *Engine) consult(ctx context.Context, a *attempt, g Guard, call Call) re
 	return e.sendCopy(ctx, a, g, call)
 }
 
+var errLostCallHidden = errors.New("the database may have lost a call; waiting until a lookup would show it")
+
 // sendFirst makes the call of a record that has none in doubt.
 func (e *Engine) sendFirst(ctx context.Context, a *attempt, g Guard, call Call) result {
 	// An operator has reopened a failure. It may have been recorded by mistake, or been reversed since.
@@ -233,6 +235,12 @@ func (e *Engine) sendFirst(ctx context.Context, a *attempt, g Guard, call Call) 
 		stillFailed := found.State == Failed || errors.Is(found.err, errPastFailure)
 		if !mayCall && !stillFailed {
 			return found
+		}
+
+		// The database may have lost the same request and its call, which a search need not show yet.
+		searched := !found.search.at.IsZero()
+		if searched && found.search.at.Before(e.LostCallVisibleAt(time.Time{})) {
+			return result{err: errLostCallHidden}
 		}
 	}
 

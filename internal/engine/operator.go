@@ -90,6 +90,12 @@ func (g *Guard) MayDuplicate(now time.Time) bool {
 	return g.State != Succeeded && g.Calls > 0 && !g.deduplicated(g.Repeat, now)
 }
 
+// MayHaveBeenReopened reports whether g has failed before a loss of commits that ended at lossEnd.
+// Those commits may include an operator's request for another call, and that call's success.
+func (g *Guard) MayHaveBeenReopened(lossEnd time.Time) bool {
+	return g.Reopenable() && g.UpdatedAt.Before(lossEnd)
+}
+
 // CallAgain has the call of an unknown or failed operation made once more, with the same key. It
 // adds action to the audit trail, and does nothing if that has it already. It reports whether the
 // call may be a duplicate. seen is the record when the action was submitted. force has the call

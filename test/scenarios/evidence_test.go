@@ -273,3 +273,28 @@ func TestCallAgain_CanBeForcedPastBrokenSearch(t *testing.T) {
 		s.After(time.Second, 2, retrytype.StateSucceeded)
 	}
 }
+
+func TestCallAgain_AllowsForItsOwnLostCall(t *testing.T) {
+	t.Parallel()
+	s := newSearchable(t, retryproof.Never(), 0)
+	s.callErr = &retryproof.Failure{}
+	s.Must(s.Start("ann"))
+	s.runFor(time.Hour, 1, retrytype.StateFailed)
+
+	rewind := s.Snapshot()
+	s.callErr = nil
+	s.Submit(admin.CallAgain, admin.Done)
+	s.After(time.Second, 2, retrytype.StateSucceeded)
+	rewind()
+	s.SwitchOver()
+	s.runFor(5*time.Second, 2, retrytype.StateFailed)
+
+	request, err := admin.New(s.Client).Request(t.Context(), s.Op.ID(apptest.Scope))
+	s.Must(err)
+	apptest.Equal(t, "may duplicate", request.MayDuplicate, true)
+
+	s.Submit(admin.CallAgain, admin.Done)
+	s.runFor(time.Minute, 2, retrytype.StateScheduled)
+	s.searchErr = nil
+	s.runFor(5*time.Minute, 2, retrytype.StateSucceeded)
+}
