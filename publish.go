@@ -94,6 +94,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 		return err
 	}
 
+	if recorder := c.control.Recorder; recorder != nil {
+		recorder.Published(complete)
+	}
 	c.published.Store(true)
 	c.wakeAfterCommit(ctx, c.wakeRelay)
 	return nil

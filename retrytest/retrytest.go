@@ -1,6 +1,9 @@
-// Package retrytest verifies that an HTTP handler or a subscriber is safe to retry. It runs in an
-// ordinary Go test, on the application's own router and database driver.
+// Package retrytest tests an application in ordinary Go tests, on its own router and database driver.
 //
+// [New] returns an isolated client with a fake clock, for unit tests. The test can list what was
+// started and published, run the work that is due, and let time pass.
+//
+// The rest of this overview is about verifying that an HTTP handler or a subscriber is safe to retry.
 // [Run] sends a request to discover the commits and external calls that its handler makes. It then
 // sends a new request for each way in which one of them can fail, retries as a client would, and
 // checks that the request took effect exactly once. If a check fails, it reports the steps of the

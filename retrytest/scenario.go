@@ -15,7 +15,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/engine"
-	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/store"
 )
@@ -67,8 +66,7 @@ func runScenario[Tx any](ctx context.Context, db store.Transactor[Tx], c Case[Tx
 		return nil, err
 	}
 
-	// A separate service keeps the unfinished work of other scenarios and tests out of this one.
-	c.Config.Service = "retrytest-" + entropy.Token(entropy.System())
+	c.Config.Service = uniqueService()
 	s := &scenario[Tx]{Case: c, world: w, db: db}
 	w.ignored = c.IgnoreFields
 	if !seq.plan.isRace() {

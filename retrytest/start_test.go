@@ -87,3 +87,24 @@ func TestRun_StartedOperations(t *testing.T) {
 		})
 	}
 }
+
+func TestRun_AllowsTheCopiesOfAJob(t *testing.T) {
+	t.Parallel()
+	mail := &fakeMail{}
+	retrytest.Run(t, memory.New(), testCase{
+		Start: func(p *process) (http.Handler, error) {
+			job, err := retryproof.DefineJob(p.Client, "email", func(ctx context.Context, in Email) error {
+				return p.Call(ctx, "send", func() error { return mail.Send(ctx, in) })
+			})
+			if err != nil {
+				return nil, err
+			}
+			return nil, p.Client.Subscribe("receipts", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+				return job.Start(ctx, tx, m.Scope(), Email{To: "ann"})
+			})
+		},
+		Message:   func(string) queue.Message { return queue.Message{Type: "order.placed"} },
+		Count:     func() retrytest.Counts { return retrytest.Counts{"emails": int64(len(mail.sent))} },
+		MaxFaults: 1,
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -61,6 +62,9 @@ type Service struct {
 	// also keeps that from starting again.
 	ReportLostSaga func(ctx context.Context, saga string, scope retrytype.Scope, detail string) error
 
+	// Recorder is nil, except in a unit test. It is set before any use.
+	Recorder Recorder
+
 	Operator
 
 	actions    *scheduler.Queue[Action]
@@ -68,6 +72,12 @@ type Service struct {
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
+}
+
+// Recorder receives each Start and Publish, for package retrytest. Their transactions may still roll back.
+type Recorder interface {
+	Started(name string, id retrytype.ID, input []byte)
+	Published(events []core.Event)
 }
 
 // Operation holds the functions with which operator actions retry or manually resolve requests of

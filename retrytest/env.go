@@ -1,0 +1,206 @@
+package retrytest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Env is the environment of one unit test. Its clock stands still, and background work runs only
+// during [Env.Drain] and [Env.Advance]. Except for Now, call its methods on the test's goroutine.
+type Env[Tx any] struct {
+	// Client is the client on which to build the application. Do not call its Run method.
+	Client *retryproof.Client[Tx]
+
+	t        testing.TB
+	clock    *manualClock
+	recorder *recorder
+}
+
+// New returns an environment whose keys, jobs, events and schedules are separate from those of every
+// other, so parallel tests can share db. It does not delete its rows, so use a test database.
+//
+// At most one config is allowed. Its Service and Queue are replaced, and its Clock only sets the time
+// at which the test begins. Its Logger defaults to the test's output.
+func New[Tx any](t testing.TB, db store.Transactor[Tx], config ...retryproof.Config) *Env[Tx] {
+	t.Helper()
+	if len(config) > 1 {
+		t.Fatal("retrytest: New takes at most one Config")
+	}
+	var settings retryproof.Config
+	if len(config) == 1 {
+		settings = config[0]
+	}
+
+	start := cmp.Or(settings.Clock, clock.System()).Now()
+	e := &Env[Tx]{t: t, clock: &manualClock{Clock: clock.System(), now: start}}
+	messages, err := memory.New(e.clock, memory.Config{})
+	e.must(err)
+	e.recorder = &recorder{Queue: messages, t: t}
+
+	settings.Service = uniqueService()
+	settings.Queue = e.recorder
+	settings.Clock = e.clock
+	if settings.Logger == nil {
+		settings.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	}
+	e.Client, err = retryproof.New(db, settings)
+	e.must(err)
+
+	e.Client.Control().Manifest.Off = true
+	e.Client.Control().Recorder = e.recorder
+	e.Client.AddObserver(e.recorder)
+	e.Client.Tasks() // from here on, the client starts no background work by itself
+	return e
+}
+
+// uniqueService returns a Config.Service that keeps the work of other tests out of this one.
+func uniqueService() string { return "retrytest-" + entropy.Token(entropy.System()) }
+
+func (e *Env[Tx]) must(err error) {
+	e.t.Helper()
+	if err != nil {
+		e.t.Fatalf("retrytest: %v", err)
+	}
+}
+
+// Now returns the test's time, in UTC. Give it to the application in place of time.Now.
+func (e *Env[Tx]) Now() time.Time { return e.clock.Now() }
+
+// Drain runs all work that is due, and the work that this causes, until none is left: jobs,
+// operations, sagas, subscribers and schedules. An attempt that fails does not fail the test; see
+// [Env.Errors]. Its retry is due later, and needs [Env.Advance].
+func (e *Env[Tx]) Drain() {
+	e.t.Helper()
+	e.drain("")
+}
+
+// maxDrainRounds ends a test whose work keeps causing more work.
+const maxDrainRounds = 10_000
+
+// drain runs the tasks whose names start with prefix until they are idle, and reports whether they had work.
+func (e *Env[Tx]) drain(prefix string) (worked bool) {
+	e.t.Helper()
+	var busy []string
+	for round := range maxDrainRounds {
+		busy = e.runEachTask(prefix)
+		if len(busy) == 0 {
+			return round > 0
+		}
+	}
+	e.t.Fatalf("retrytest: the tasks %q still have work after %d rounds; look for work that starts itself",
+		busy, maxDrainRounds)
+	return true
+}
+
+// runEachTask gives each task one turn, and returns the names of those that had work.
+func (e *Env[Tx]) runEachTask(prefix string) (busy []string) {
+	for _, task := range e.Client.Tasks() {
+		// Pruning covers all services, so by this clock it would delete the rows of other tests.
+		if strings.HasPrefix(task.Name, "prune") || !strings.HasPrefix(task.Name, prefix) {
+			continue
+		}
+
+		delivered := e.recorder.Stats().Delivered // a subscriber does not count a message that fails
+		n, err := task.RunOnce(e.t.Context())
+		if err != nil {
+			e.recorder.fail(task.Name, err)
+		}
+		if n > 0 || e.recorder.Stats().Delivered > delivered {
+			busy = append(busy, task.Name)
+		}
+	}
+	return busy
+}
+
+// Advance lets d pass. It stops the clock whenever work is due and runs that as [Env.Drain] does, so
+// one call covers a series of retries or scheduled times.
+func (e *Env[Tx]) Advance(d time.Duration) {
+	e.t.Helper()
+	if d < 0 {
+		e.must(fmt.Errorf("cannot advance by the negative duration %v", d))
+	}
+	end := e.Now().Add(d).Truncate(clock.Precision)
+	e.Drain()
+
+	for pause := time.Second; e.Now().Before(end); {
+		e.clock.moveTo(e.nextStop(end, pause))
+		if e.drain("") {
+			pause = time.Second
+		} else {
+			pause = min(2*pause, time.Minute)
+		}
+	}
+}
+
+// nextStop returns the next time at which work is due, or end if that is sooner. Work that is already
+// due is being held back, as by a circuit breaker, and gets another chance after pause.
+func (e *Env[Tx]) nextStop(end time.Time, pause time.Duration) time.Time {
+	e.t.Helper()
+	now, stop := e.Now(), end
+	include := func(due time.Time) {
+		if !due.After(now) {
+			due = now.Add(pause)
+		}
+		if due.Before(stop) {
+			stop = due
+		}
+	}
+
+	if due, ok := e.recorder.NextDue(); ok {
+		include(due)
+	}
+	states := []scheduler.State{scheduler.Waiting, scheduler.Scheduled, scheduler.Retrying, scheduler.Running}
+	for _, source := range e.Client.Control().Scheduler.Sources() {
+		for _, state := range states {
+			err := source.Each(e.t.Context(), state, func(earliest scheduler.Entry) bool {
+				include(earliest.NextAt)
+				return false
+			})
+			e.must(err)
+		}
+	}
+	return stop
+}
+
+// manualClock is a clock whose time the test sets. Timeouts take real time, because they bound real I/O.
+type manualClock struct {
+	clock.Clock
+
+	mu  sync.Mutex
+	now time.Time
+}
+
+func (c *manualClock) Now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.now
+}
+
+// moveTo moves the clock forward to t, rounded up so that what is due at t can run.
+func (c *manualClock) moveTo(t time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.After(c.now) {
+		c.now = t.Add(clock.Precision - 1).Truncate(clock.Precision).UTC()
+	}
+}
+
+// Sleep skips d, as for a rate limit. It also pauses briefly, because the caller may be backing off
+// from a real transaction.
+func (c *manualClock) Sleep(ctx context.Context, d time.Duration) error {
+	c.moveTo(c.Now().Add(d))
+	return c.Clock.Sleep(ctx, min(d, 10*time.Millisecond))
+}

@@ -1,0 +1,179 @@
+package retrytest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/codec"
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
+	sagastep "github.com/retryproof/retryproof/internal/step"
+	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Started returns the inputs with which the named job, operation or saga was started, in order. It
+// includes work that has since ended, but no duplicate and no Start that has not committed. It runs
+// nothing. The test fails if name is not defined, or if In is not its input type.
+func Started[In, Tx any](e *Env[Tx], name string) []In {
+	e.t.Helper()
+	decode := codec.Decode[In]
+	switch defined := e.inputType(name); defined {
+	case nil:
+		e.t.Fatalf("retrytest: no job, operation or saga is named %q", name)
+	case reflect.TypeFor[In]():
+	case reflect.TypeFor[sagastep.Input[In]]():
+		decode = func(data []byte) (In, error) {
+			in, err := codec.Decode[sagastep.Input[In]](data)
+			return in.State, err
+		}
+	default:
+		e.t.Fatalf("retrytest: the input of %q is %v, not %v", name, defined, reflect.TypeFor[In]())
+	}
+
+	var inputs []In
+	for _, start := range e.recorder.startsOf(name) {
+		record, err := engine.ReadRecord(e.t.Context(), e.Client.DB(), start.id)
+		e.must(err)
+		if record == nil {
+			continue // its transaction has not committed
+		}
+
+		in, err := decode(start.input) // the record may have been redacted
+		e.must(err)
+		inputs = append(inputs, in)
+	}
+	return inputs
+}
+
+// inputType returns nil if no operation has that name.
+func (e *Env[Tx]) inputType(name string) reflect.Type {
+	service := e.Client.Control()
+	for _, source := range service.Scheduler.Sources() {
+		_, stored := source.Names()
+		if op := service.Operation(stored); op != nil && op.Label == name {
+			return op.Types["input"]
+		}
+	}
+	return nil
+}
+
+// Published returns the committed events of the given types, by default all, in the order in which
+// they were published. It runs no subscriber.
+func (e *Env[Tx]) Published(types ...string) []retryproof.Event {
+	e.t.Helper()
+	e.drain("relay") // only committed events reach the queue
+
+	r := e.recorder
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	// A transaction that is retried publishes the same events again, and its last run counts.
+	var events []retryproof.Event
+	unmatched := slices.Clone(r.sent)
+	for _, event := range slices.Backward(r.events) {
+		id := e.Client.DB().ID().Name(event.ID)
+		i := slices.IndexFunc(unmatched, func(m queue.Message) bool {
+			return m.ID == id && m.Type == event.Type && bytes.Equal(m.Body, event.Body)
+		})
+		if i < 0 {
+			continue
+		}
+		unmatched = slices.Delete(unmatched, i, i+1)
+		if len(types) == 0 || slices.Contains(types, event.Type) {
+			events = append(events, retryproof.Event(event))
+		}
+	}
+	slices.Reverse(events)
+	return events
+}
+
+// Errors returns the errors so far of jobs, calls, subscribers, schedules and the client's tasks,
+// joined by [errors.Join], or nil. They are also in the test's log.
+func (e *Env[Tx]) Errors() error {
+	e.recorder.mu.Lock()
+	defer e.recorder.mu.Unlock()
+	return errors.Join(e.recorder.errs...)
+}
+
+// recorder is the queue, the observer and the control.Recorder of an [Env].
+type recorder struct {
+	*memory.Queue
+	t testing.TB
+
+	mu     sync.Mutex
+	starts []recordedStart // committed or not
+	events []core.Event    // committed or not
+	sent   []queue.Message
+	errs   []error
+}
+
+type recordedStart struct {
+	name  string
+	id    retrytype.ID
+	input []byte
+}
+
+func (r *recorder) Started(name string, id retrytype.ID, input []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	start := recordedStart{name: name, id: id, input: input}
+	i := slices.IndexFunc(r.starts, func(s recordedStart) bool { return s.id == id })
+	if i >= 0 {
+		r.starts[i] = start // the earlier one was equivalent, or has rolled back
+		return
+	}
+	r.starts = append(r.starts, start)
+}
+
+func (r *recorder) startsOf(name string) []recordedStart {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.starts), func(s recordedStart) bool { return s.name != name })
+}
+
+func (r *recorder) Published(events []core.Event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, event := range events {
+		event.Body = bytes.Clone(event.Body) // the application may reuse its buffer
+		r.events = append(r.events, event)
+	}
+}
+
+func (r *recorder) Send(ctx context.Context, messages ...queue.Message) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sent = append(r.sent, messages...)
+	return r.Queue.Send(ctx, messages...)
+}
+
+// Observe implements retryproof.Observer.
+func (*recorder) Observe(retryproof.Observation) {}
+
+// Start implements retryproof.SpanObserver, to collect the errors of calls and subscribers.
+func (r *recorder) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
+	watched := work.Event == "call" || work.Component == "inbox"
+	return ctx, func(err error) {
+		if watched && err != nil {
+			r.fail(work.Name, err)
+		}
+	}
+}
+
+func (r *recorder) fail(name string, err error) {
+	r.t.Logf("retrytest: %s: %v", name, err)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.errs = append(r.errs, fmt.Errorf("%s: %w", name, err))
+}
