@@ -54,7 +54,8 @@ type Event struct {
 // another account, their places would shift. The client logs one warning if you do not.
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
-// locks a common row, such as that of the purchase that the events are about.
+// locks a common row, such as that of the purchase that the events are about. Jobs and operations that
+// their subscribers start are not ordered; see docs/library/events.md.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
 	tx, err := c.orContextTx(ctx, tx)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"time"
 
@@ -91,4 +92,42 @@ func ExampleKeys_Middleware() {
 	// charging the card
 	// 201 replayed=""
 	// 201 replayed="true"
+}
+
+// checkMember stands in for your access check.
+func checkMember(_ context.Context, _, _ string) error { return nil }
+
+func tenantAndUser(r *http.Request) (string, error) {
+	user, err := userID(r)
+	if err != nil {
+		return "", err
+	}
+	tenant := r.Header.Get("X-Tenant")
+	if err := checkMember(r.Context(), tenant, user); err != nil {
+		return "", err
+	}
+	return url.PathEscape(tenant) + "/" + user, nil
+}
+
+// One user sends the same key and body to two tenants. Each gets its own response.
+func ExampleConfig_tenantHeader() {
+	client, _ := retryproof.New(memory.New(), retryproof.Config{Service: "orders"})
+	keys := idempotency.New(client, idempotency.Config{Caller: tenantAndUser})
+	handler := keys.Tx(func(w http.ResponseWriter, r *http.Request, _ store.DB) error {
+		_, err := fmt.Fprint(w, "an order for ", r.Header.Get("X-Tenant"))
+		return err
+	})
+
+	for _, tenant := range []string{"north", "south"} {
+		r := httptest.NewRequest(http.MethodPost, "/orders", nil)
+		r.Header.Set("Idempotency-Key", "K1")
+		r.Header.Set("X-Tenant", tenant)
+
+		w := httptest.NewRecorder()
+		handler.ServeHTTP(w, r)
+		fmt.Println(w.Body)
+	}
+	// Output:
+	// an order for north
+	// an order for south
 }

@@ -16,7 +16,7 @@ import (
 type Config struct {
 	// Caller returns a stable ID of the authenticated user or tenant. Derive it from verified
 	// credentials. Do not return the token itself: the ID is stored, and a retry with a refreshed
-	// token would run again.
+	// token would run again. If a header or the host name selects the tenant, include that tenant.
 	//
 	// It runs first for every request, including replays, and again while a duplicate waits, so it is
 	// also the place to check that the caller may still access the resource. If it reads r.Body, it
