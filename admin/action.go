@@ -31,6 +31,7 @@ const (
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
 	// job between attempts, and becomes VOID. An event or message becomes a dead letter. With the ID of a [Saga], it does what
 	// saga.Saga.Cancel does.
+	// A job of Client.Every skips the time that is failing.
 	Cancel Kind = control.Cancel
 
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.

@@ -150,8 +150,14 @@ func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
 	if e.State == scheduler.Retrying {
 		r.Reason = "The last attempt did not finish the work, and another will follow."
 	}
-	awaitsItsTime := e.State == scheduler.Scheduled && strings.HasPrefix(r.Queue, periodic.Kind+"/")
-	if e.NextAt.After(a.now()) && !awaitsItsTime {
+	if strings.HasPrefix(r.Queue, periodic.Kind+"/") {
+		if e.Attempts == 0 {
+			return // it runs at its time
+		}
+		r.Reason = "This scheduled time has failed, and later times wait for it. Canceling skips only this time."
+		e.CanCancel = true
+	}
+	if e.NextAt.After(a.now()) {
 		r.Actions = append(r.Actions, Retry)
 	}
 	if e.CanCancel {

@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -339,7 +340,14 @@ func (s *Service) steer(ctx context.Context, a *Action) error {
 	case a.Kind == Retry:
 		return s.running(a.Name).Retry(ctx, id)
 	}
-	return s.running(a.Name).Cancel(ctx, id, a.Actor, a.Reason)
+
+	source := s.running(a.Name)
+	if kind, name := source.Names(); kind == periodic.Kind {
+		if err := periodic.CheckSkip(ctx, s.DB, s.Name, name, a.CreatedAt); err != nil {
+			return err
+		}
+	}
+	return source.Cancel(ctx, id, a.Actor, a.Reason)
 }
 
 // erase continues an operator's request to erase one caller's stored data. It scans up to

@@ -54,6 +54,7 @@ func (j *Job) Add(s *scheduler.Scheduler) {
 		Guarded:     true,
 		Check:       j.prepare,
 		Run:         j.attempt,
+		Abandon:     j.skip,
 		Claimed: func(p *plan, now time.Time, _ bool) {
 			if p.triedAt.IsZero() {
 				p.triedAt = now
@@ -83,7 +84,7 @@ func (j *Job) FailingSince(t time.Time) bool {
 // waits for that time. Moving it back would commit some times twice.
 func (j *Job) ranAhead(p *plan) bool {
 	latest := j.queue.Clock.Now().Add(j.queue.Skew + time.Minute)
-	return p.last.After(latest) || p.triedAt.After(latest)
+	return p.last.due.After(latest) || p.triedAt.After(latest)
 }
 
 func (j *Job) key() []store.Value { return []store.Value{store.S(j.queue.Service), store.S(j.Name)} }
@@ -114,13 +115,18 @@ func (j *Job) prepare(ctx context.Context) error {
 		q.Wake().Expect(recheck) // keeps FailingSince current if another process succeeds
 	}
 
-	next, err := j.Times.sooner(p, q.Clock.Now())
-	if err != nil || next.Equal(p.next) {
+	if p.Tries > 0 {
+		return nil // the next attempt chooses its time anyway
+	}
+
+	// The plan is never postponed here, because a release with an earlier time may still be running.
+	next, err := j.Times.next(p.last, p.next, j.addedAt)
+	if err != nil || !next.Before(p.next) {
 		return err
 	}
 	_, err = q.Update(ctx, "replan", p, func(tx *store.Tx, stored *plan, now time.Time) {
 		// Another replica may have attempted or moved the plan since it was read.
-		if stored.Tries == 0 && stored.next.Equal(p.next) && stored.last.Equal(p.last) {
+		if stored.Tries == 0 && stored.next.Equal(p.next) && stored.last.due.Equal(p.last.due) {
 			stored.moveTo(tx, next, now)
 		}
 	})
@@ -154,17 +160,6 @@ func (j *Job) warnIfEnded(next time.Time) {
 func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 	q := j.queue
 
-	// An operator's retry makes the row due, but must not run a time that has yet to come.
-	if held.next.After(q.Clock.Now()) {
-		_, err := q.Update(ctx, "return", held, func(tx *store.Tx, p *plan, now time.Time) {
-			p.Return()
-			p.Release(now, p.next, nil)
-			p.triedAt = time.Time{}
-			plans.Save(tx, p, now)
-		})
-		return scheduler.Result{Err: err}
-	}
-
 	// A function that ignores its deadline would otherwise keep the job's only worker.
 	err := worker.Supervise(ctx, q.Clock, func() (err error) {
 		defer func() {
@@ -173,11 +168,7 @@ func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 			}
 		}()
 
-		last, err := j.commit(ctx, held)
-		if err != nil {
-			return err
-		}
-		return j.planAfter(ctx, held, last)
+		return j.runNext(ctx, held)
 	})
 	if err != nil {
 		return scheduler.Result{Err: errors.Join(err, q.Fail(ctx, held, err))}
@@ -187,8 +178,44 @@ func (j *Job) attempt(ctx context.Context, held *plan) scheduler.Result {
 	return scheduler.Result{}
 }
 
+// runNext runs the next time of this process's schedule, or plans it if it is not due.
+func (j *Job) runNext(ctx context.Context, held *plan) error {
+	next, err := j.Times.next(held.last, held.next, j.addedAt)
+	if err != nil {
+		return err
+	}
+
+	// The row was due because of another release's schedule, or an operator's retry.
+	now := j.queue.Clock.Now()
+	if next.After(now) {
+		return j.planAfter(ctx, held, held.last)
+	}
+
+	current, err := j.catchUp(next, now)
+	if err != nil {
+		return err
+	}
+	last, err := j.commit(ctx, held.last, current)
+	if err != nil {
+		return err
+	}
+	return j.planAfter(ctx, held, last)
+}
+
+// catchUp returns the oldest time from next to now that Job.CatchUp allows.
+func (j *Job) catchUp(next, now time.Time) (run, error) {
+	oldest, skipped, err := j.Times.catchUp(next, now, j.CatchUp)
+
+	// This comes before the commit, so that a crash cannot make the loss a silent one.
+	if skipped > 0 {
+		j.queue.Logger.Warn("a scheduled job is further behind than WithCatchUp allows; skipping its oldest times",
+			Kind, j.Name, "skipped", skipped, "from", next, "resuming_at", oldest.due.UTC())
+	}
+	return oldest, err
+}
+
 // committed ends a transaction whose planned time another attempt has dealt with.
-type committed struct{ due time.Time }
+type committed struct{ last run }
 
 func (*committed) Error() string { return "the scheduled time has already committed" }
 
@@ -196,66 +223,54 @@ func (*committed) Error() string { return "the scheduled time has already commit
 // lacks would be skipped.
 var errRunLost = errors.New("the database has lost a run of the job during this attempt")
 
-// hasReached reports whether the job's mark, its latest committed time, is t or later.
-func (j *Job) hasReached(tx *store.Tx, t time.Time) bool {
+// lastRun returns the job's mark, its latest committed time. It is zero if there is none.
+func (j *Job) lastRun(tx *store.Tx) run {
 	m := marks.Get(tx, j.key()...)
 	if m == nil {
-		return t.IsZero()
+		return run{}
 	}
-	return !m.due.Before(t)
+	return m.run
 }
 
-// commit runs the job, unless its mark has already reached the planned time. It returns the time of the
-// mark afterwards.
-func (j *Job) commit(ctx context.Context, held *plan) (time.Time, error) {
-	q := j.queue
-	planned, previous := held.planned(), held.last
-	due, skipped, err := j.Times.catchUp(planned, q.Clock.Now(), j.CatchUp)
-	if err != nil {
-		return time.Time{}, err
+// moveMark moves the mark only from previous. Releases can disagree about the time that follows it,
+// and only one of those times may commit.
+func (j *Job) moveMark(tx *store.Tx, previous, current run) error {
+	last := j.lastRun(tx)
+	if last.due.After(previous.due) {
+		return &committed{last}
 	}
-
-	decide := func(tx *store.Tx) error {
-		if j.hasReached(tx, planned) {
-			return &committed{marks.Get(tx, j.key()...).due}
-		}
-		if !j.hasReached(tx, previous) {
-			return errRunLost
-		}
-		marks.Put(tx, &mark{service: q.Service, name: j.Name, due: due})
-		return nil
+	if last.due.Before(previous.due) {
+		return errRunLost
 	}
+	marks.Put(tx, &mark{service: j.queue.Service, name: j.Name, run: current})
+	return nil
+}
 
-	// This comes before the commit, so that a crash cannot make the loss a silent one.
-	if skipped > 0 {
-		q.Logger.Warn("a scheduled job is further behind than WithCatchUp allows; skipping its oldest times",
-			Kind, j.Name, "skipped", skipped, "from", planned, "resuming_at", due.UTC())
+// commit runs the job, unless its mark has already moved on from previous. It returns the mark afterwards.
+func (j *Job) commit(ctx context.Context, previous, current run) (run, error) {
+	op := store.Op{
+		Name:   Kind + ".mark",
+		Reads:  []store.Key{marks.At(j.key()...)},
+		Decide: func(tx *store.Tx) error { return j.moveMark(tx, previous, current) },
 	}
-
-	err = j.Transact(ctx, due, func(ctx context.Context, tx store.DB) error {
-		return tx.Update(ctx, store.Op{Name: Kind + ".mark", Reads: []store.Key{marks.At(j.key()...)}, Decide: decide})
-	})
+	err := j.Transact(ctx, current.due, func(ctx context.Context, tx store.DB) error { return tx.Update(ctx, op) })
 	if earlier, ok := errors.AsType[*committed](err); ok {
-		return earlier.due.In(planned.Location()), nil
+		return earlier.last, nil
 	}
-	return due, err
+	return current, err
 }
 
 // planAfter ends the attempt, and plans the time after last, which has committed. If that fails,
 // the next attempt sees from the mark that last is done, and does not run it again.
-func (j *Job) planAfter(ctx context.Context, held *plan, last time.Time) error {
-	next, replaced, err := j.Times.following(last)
+func (j *Job) planAfter(ctx context.Context, held *plan, last run) error {
+	next, err := j.Times.next(last, held.next, j.addedAt)
 	if err != nil {
 		return err
-	}
-	if !replaced.IsZero() {
-		j.queue.Logger.Info("the schedule has changed; skipping its time in a period that already had a run",
-			Kind, j.Name, "ran", last, "skipped", replaced)
 	}
 	j.warnIfEnded(next)
 
 	_, err = j.queue.Update(ctx, "finish", held, func(tx *store.Tx, p *plan, now time.Time) {
-		if !j.hasReached(tx, last) {
+		if j.lastRun(tx).due.Before(last.due) {
 			p.Release(now, now, errRunLost)
 			plans.Save(tx, p, now)
 			return

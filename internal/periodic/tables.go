@@ -6,6 +6,9 @@
 //
 // They are separate because the lease is renewed while the job runs. With one row, a renewal would
 // wait for the job's lock or, under REPEATABLE READ, make every long job fail to commit.
+//
+// Releases with different schedules share both rows. The plan therefore only says when to look at the job.
+// Each release works out from its own schedule which time its function runs for.
 package periodic
 
 import (
@@ -20,9 +23,25 @@ import (
 // Kind is the kind of a job's queue.
 const Kind = manifest.Schedule
 
+// run is a scheduled time, with what a release that has another schedule needs to know about it.
+type run struct {
+	due    time.Time
+	offset int           // the seconds east of UTC in its schedule's location
+	period time.Duration // of its schedule; see [Times.periodAfter]
+}
+
+func (r *run) columns(c *store.Columns, dueColumn string) {
+	c.Time(dueColumn, &r.due)
+	store.Int(c, "utc_offset", &r.offset)
+	store.Int(c, "period_ns", &r.period)
+}
+
+// local returns the time with the date and clock that its schedule gave it.
+func (r *run) local() time.Time { return r.due.In(time.FixedZone("", r.offset)) }
+
 type mark struct {
 	service, name string
-	due           time.Time
+	run
 }
 
 var marks = store.NewTable("schedule_marks", func(m *mark, c *store.Columns) {
@@ -30,15 +49,14 @@ var marks = store.NewTable("schedule_marks", func(m *mark, c *store.Columns) {
 	store.Text(c, "name", &m.name)
 	c.Key()
 	c.Changes()
-	c.Time("committed_run_at", &m.due)
+	m.columns(c, "committed_run_at")
 })
 
 type plan struct {
 	service, name string
 
-	last    time.Time // a copy of the mark, made after the commit
+	last    run       // a copy of the mark, made after the commit
 	next    time.Time // the scheduled time to run next, or scheduler.Never
-	offset  int       // the seconds east of UTC in which next was planned
 	triedAt time.Time // when that was first attempted
 	scheduler.Item
 }
@@ -50,9 +68,8 @@ var plans = &scheduler.Table[plan]{
 		store.Text(c, "name", &p.name)
 		c.Key()
 		c.Changes()
-		c.Time("last_run_at", &p.last)
+		p.last.columns(c, "last_run_at")
 		c.Time("next_run_at", &p.next)
-		store.Int(c, "utc_offset", &p.offset)
 		c.Time("first_attempt_at", &p.triedAt)
 		p.Columns(c)
 	}, scheduler.Index),
@@ -71,17 +88,12 @@ func Tables() []*store.Schema { return []*store.Schema{plans.Schema, marks.Schem
 
 func (p *plan) ended() bool { return p.next.Equal(scheduler.Never) }
 
-// planned returns the next time with the date and clock that its schedule gave it. A later release may
-// use another location.
-func (p *plan) planned() time.Time { return p.next.In(time.FixedZone("", p.offset)) }
-
 // failing reports whether an attempt at the next time has failed, or its process has stopped.
 func (p *plan) failing() bool { return p.Tries > 1 || p.LastError() != "" }
 
 // moveTo stores the plan with another next time, and without attempts.
 func (p *plan) moveTo(tx *store.Tx, next, now time.Time) {
 	p.next, p.triedAt = next, time.Time{}
-	_, p.offset = next.Zone()
 	p.Item = scheduler.Item{NextAt: next}
 	plans.Save(tx, p, now)
 }
@@ -103,7 +115,7 @@ func ReadStatus(ctx context.Context, db store.DB, service, name string) (Status,
 		return Status{}, err
 	}
 
-	status := Status{LastRun: p.last, LastError: p.LastError()}
+	status := Status{LastRun: p.last.due, LastError: p.LastError()}
 	if !p.ended() {
 		status.NextRun = p.next
 	}

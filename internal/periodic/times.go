@@ -2,6 +2,7 @@ package periodic
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -43,70 +44,131 @@ func (times Times) twoAfter(t time.Time) (first, second time.Time, err error) {
 	return first, second, err
 }
 
-// following returns the time to run after last. If last was planned by another schedule, it takes the
-// place of this schedule's time in the same period, which is returned as replaced. Otherwise moving a
-// job from 02:00 to 03:00 would run it twice on one day.
-func (times Times) following(last time.Time) (next, replaced time.Time, err error) {
-	first, second, err := times.twoAfter(last)
+// The calendar periods, each by its shortest length.
+const (
+	daylightSaving = 2 * time.Hour
+
+	daily   = 24*time.Hour - daylightSaving
+	weekly  = 7*24*time.Hour - daylightSaving
+	monthly = 28*24*time.Hour - daylightSaving
+	yearly  = 365*24*time.Hour - daylightSaving
+)
+
+// periodAfter returns the distance between the next two times after t, rounded down to a calendar
+// period if it is a day or more.
+func (times Times) periodAfter(t time.Time) (time.Duration, error) {
+	first, second, err := times.twoAfter(t)
+	return periodBetween(first, second), err
+}
+
+func periodBetween(first, second time.Time) time.Duration {
+	if second.Equal(scheduler.Never) {
+		return math.MaxInt64
+	}
+	distance := second.Sub(first)
+	for _, period := range []time.Duration{yearly, monthly, weekly, daily} {
+		if distance >= period {
+			return period
+		}
+	}
+	return distance
+}
+
+// next returns the time of this schedule that follows last. Another schedule may have run last, and
+// chosen planned. addedAt is when this process began to use the schedule.
+func (times Times) next(last run, planned, addedAt time.Time) (time.Time, error) {
+	if last.due.IsZero() {
+		return times.first(planned, addedAt)
+	}
+	period, err := times.periodAfter(last.due)
 	if err != nil {
-		return next, replaced, err
+		return time.Time{}, err
 	}
 
-	// Find out whether another schedule planned last, by asking for the time after last minus a
-	// second. If last is one of this schedule's times, the result is last. If the schedule is
-	// relative, such as "an hour from now", the result moves by that second. Otherwise it is first
-	// again.
-	earlier, err := times.After(last.Add(-time.Second))
-	if err != nil {
-		return next, replaced, err
+	// A daily run does not stand for its month.
+	if last.period < period {
+		return times.After(last.due)
 	}
-	changed := earlier.Equal(first)
+
+	next, err := times.following(last.local())
+	if err != nil || last.period == period {
+		return next, err
+	}
+
+	// A monthly job that becomes a daily one has not missed the days before that deploy.
+	first, err := times.first(planned, addedAt)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if first.After(next) {
+		return first, nil
+	}
+	return next, nil
+}
+
+// first returns the time at which a new schedule begins.
+func (times Times) first(planned, addedAt time.Time) (time.Time, error) {
+	first, err := times.After(addedAt)
+	if err != nil || !first.After(planned) {
+		return first, err
+	}
+
+	// The plan is from before this process started. A restart must not postpone it.
+	own, err := times.includes(planned)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if own {
+		return planned.In(first.Location()), nil
+	}
+	return times.After(planned)
+}
+
+// includes reports whether t can be a time of this schedule. The time after t minus a second is then
+// t itself or, for a relative schedule such as "an hour from now", has moved by that second.
+func (times Times) includes(t time.Time) (bool, error) {
+	next, err := times.After(t)
+	if err != nil {
+		return false, err
+	}
+	earlier, err := times.After(t.Add(-time.Second))
+	return !earlier.Equal(next), err
+}
+
+// following returns the time to run after last. If last belongs to another schedule, it takes the
+// place of this schedule's time in the same period. Otherwise moving a job from 02:00 to 03:00 would
+// run it twice on one day.
+func (times Times) following(last time.Time) (time.Time, error) {
+	first, second, err := times.twoAfter(last)
+	if err != nil || first.Equal(scheduler.Never) {
+		return first, err
+	}
+	own, err := times.includes(last)
+	if err != nil || own {
+		return first, err
+	}
 
 	// After a change of location, go on from the same date and clock in the new one.
-	if changed && !first.Equal(scheduler.Never) && !sameOffset(last, first.Location()) {
+	if !sameOffset(last, first.Location()) {
 		year, month, day := last.Date()
 		moved := time.Date(year, month, day, last.Hour(), last.Minute(), last.Second(), 0, first.Location())
-		next, replaced, err = times.following(moved)
+		next, err := times.following(moved)
 		if err != nil || next.After(last) {
-			return next, replaced, err
+			return next, err
 		}
-		return first, next, nil // next is not after the last committed time, so it could never run
+		return first, nil // next is not after the last committed time, so it could never run
 	}
 
-	if changed && samePeriod(last, first, second) {
-		return second, first, nil
+	if samePeriod(last, first, second) {
+		return second, nil
 	}
-	return first, time.Time{}, nil
+	return first, nil
 }
 
 func sameOffset(t time.Time, loc *time.Location) bool {
 	_, own := t.Zone()
 	_, other := t.In(loc).Zone()
 	return own == other
-}
-
-// sooner returns p.next or, if this schedule would lose a whole period by waiting for that, its own
-// next time. A yearly job that becomes a daily one thus does not wait for the end of the year.
-func (times Times) sooner(p *plan, now time.Time) (time.Time, error) {
-	if p.Tries > 0 {
-		return p.next, nil // a time that has been attempted is finished first
-	}
-	if p.last.After(now) { // another replica's clock is ahead
-		now = p.last
-	}
-
-	first, second, err := times.twoAfter(now)
-	if err != nil {
-		return time.Time{}, err
-	}
-
-	// Keep the plan if the last run was in the same period as first, which would then have two
-	// runs.
-	losesPeriod := p.ended() || second.Before(p.next)
-	if losesPeriod && !samePeriod(p.last, first, second) {
-		return first, nil
-	}
-	return p.next, nil
 }
 
 // samePeriod reports whether t is in the same year, month, week, day or shorter interval as first.
@@ -116,41 +178,29 @@ func samePeriod(t, first, second time.Time) bool {
 		return false // the last time of a schedule has no period
 	}
 
-	const day, daylightSaving = 24 * time.Hour, 2 * time.Hour
 	t = t.In(first.Location())
 	sameYear := t.Year() == first.Year()
 
-	switch period := second.Sub(first); {
-	case period >= 365*day-daylightSaving:
+	switch period := periodBetween(first, second); period {
+	case yearly:
 		return sameYear
-	case period >= 28*day-daylightSaving:
+	case monthly:
 		return sameYear && t.Month() == first.Month()
-	case period >= 7*day-daylightSaving:
+	case weekly:
 		year, week := t.ISOWeek()
 		firstYear, firstWeek := first.ISOWeek()
 		return year == firstYear && week == firstWeek
-	case period >= day-daylightSaving:
+	case daily:
 		return sameYear && t.YearDay() == first.YearDay()
 	default:
 		return t.Truncate(period).Equal(first.Truncate(period))
 	}
 }
 
-// catchUp returns the oldest of the latest limit times from planned to now, in the schedule's location,
-// and the number of times before it.
-func (times Times) catchUp(planned, now time.Time, limit int) (due time.Time, skipped int, err error) {
-	next, _, err := times.following(planned)
-	if err != nil {
-		return due, 0, err
-	}
-
-	// The plan stores only a UTC offset. Restore the schedule's location, unless that would change
-	// the date and clock that were planned.
-	if sameOffset(planned, next.Location()) {
-		planned = planned.In(next.Location())
-	}
-
-	kept := []time.Time{planned}
+// catchUp returns the oldest of the latest limit times from next to now, and the number of times before
+// it. next must not be after now.
+func (times Times) catchUp(next, now time.Time, limit int) (oldest run, skipped int, err error) {
+	var kept []time.Time
 	for !next.After(now) {
 		kept = append(kept, next)
 		if len(kept) > limit {
@@ -160,8 +210,12 @@ func (times Times) catchUp(planned, now time.Time, limit int) (due time.Time, sk
 
 		next, err = times.After(next)
 		if err != nil {
-			return due, 0, err
+			return run{}, 0, err
 		}
 	}
-	return kept[0], skipped, nil
+
+	oldest.due = kept[0]
+	_, oldest.offset = oldest.due.Zone()
+	oldest.period, err = times.periodAfter(oldest.due)
+	return oldest, skipped, err
 }
