@@ -90,41 +90,46 @@ type payload struct {
 // be reused. It also limits the size of the response headers in the default transport.
 const maxDrained = 64 << 10
 
-// post sends d to its endpoint in one HTTP request, and returns the status if that is 2xx. The effect of
-// a webhook is its acknowledgement, so any other response counts as none.
-func (p *Publisher[Tx]) post(ctx context.Context, _ string, d delivery) (int, error) {
+// post sends d to its endpoint in one HTTP request. Only a 2xx status acknowledges it.
+func (p *Publisher[Tx]) post(ctx context.Context, d delivery) error {
 	request, err := p.newRequest(ctx, d)
 	if err != nil {
-		return 0, retryproof.NoEffect(err)
+		return retryproof.NoEffect(err)
 	}
 
 	// Not through a Client, which would follow redirects: the 200 of a login page is no acknowledgement.
 	response, err := p.config.Transport.RoundTrip(request)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return 0, retryproof.NoEffect(err) // SendsOnce alone cannot see into every Config.Transport
+		return retryproof.NoEffect(err)
 	}
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer func() { _ = response.Body.Close() }()
 	_, _ = io.CopyN(io.Discard, response.Body, maxDrained)
 
 	status := response.StatusCode
 	if status/100 == 2 {
-		return status, nil
+		return nil
 	}
 
 	message := "the endpoint returned status " + strconv.Itoa(status)
-	if status == http.StatusGone { // the reference makes this final even after a timeout
-		return 0, &retryproof.Failure{Code: "gone", Message: message, Reference: d.ID}
+	now := p.client.Config().Clock.Now()
+	retryAfter, _ := httpx.ParseRetryAfter(response.Header.Get("Retry-After"), now)
+	switch status {
+	case http.StatusGone:
+		return &retryproof.Failure{Code: "gone", Message: message}
+	case http.StatusTooManyRequests:
+		return fmt.Errorf("%s: %w", message, retryproof.Throttled(retryAfter))
 	}
 
-	refusal := &retrytype.Error{Outcome: retrytype.NotDone, Code: retrytype.CodeUnavailable, Message: message}
-	refusal.RetryAfter, _ = httpx.ParseRetryAfter(response.Header.Get("Retry-After"), p.client.Config().Clock.Now())
-	if status == http.StatusTooManyRequests {
-		refusal.Code = retrytype.CodeRateLimited
+	// The receiver may have handled the event before it, or a gateway in front of it, failed.
+	return &retrytype.Error{
+		Outcome:    retrytype.Unknown,
+		Code:       retrytype.CodeUnknown,
+		Message:    message,
+		RetryAfter: retryAfter,
 	}
-	return 0, retryproof.NoEffect(refusal)
 }
 
 func (p *Publisher[Tx]) newRequest(ctx context.Context, d delivery) (*http.Request, error) {

@@ -6,8 +6,8 @@
 //
 //	{"type": Event.Type, "timestamp": Event.At, "data": Event.Body}
 //
-// Each webhook is a started operation named [Operation], whose destination and tenant is its endpoint:
-//   - An event is delivered at least once, or is listed for an operator, who can have it sent again.
+// Each webhook is a job named [Operation], whose destination and tenant is its endpoint:
+//   - An event is delivered at least once, or is listed as failed, and can then be sent again.
 //     Every copy has the same webhook-id.
 //   - A slow or failing endpoint does not delay the others, as long as fewer than 128 are slow at once.
 //   - Events are not ordered, so one that an endpoint rejects does not block the rest.
@@ -47,12 +47,12 @@ type Config struct {
 	// Timeout limits one attempt. Defaults to 15 seconds.
 	Timeout time.Duration
 
-	// Concurrency limits the requests from one process to one endpoint, as in retryproof.RecoveryConfig.
+	// Concurrency limits the requests from one process to one endpoint, as in retryproof.JobConfig.
 	// Defaults to 8.
 	Concurrency int
 
-	// GiveUpAfter is how long an event is retried before it is left to an operator. The delay between
-	// attempts doubles from 2 seconds to 15 minutes. A Retry-After header extends it, up to 1 hour, and
+	// GiveUpAfter is how long an event is retried before it is listed as failed. The delay between
+	// attempts doubles from 5 seconds to 10 hours. A Retry-After header extends it, up to 1 hour, and
 	// pauses the endpoint for up to a minute. Status 410 fails an event immediately. Defaults to 72 hours.
 	GiveUpAfter time.Duration
 }
@@ -62,12 +62,12 @@ type Config struct {
 type Publisher[Tx any] struct {
 	client *retryproof.Client[Tx]
 	config Config
-	runner *retryproof.Runner[Tx, delivery, int, int] // the result is the response's status
+	job    *retryproof.Job[Tx, delivery]
 
 	eventIDs core.EventIDs
 }
 
-// delivery is the input of the operation.
+// delivery is the input of the job.
 type delivery struct {
 	ID       string    `json:"id"` // the webhook-id header
 	Endpoint string    `json:"endpoint"`
@@ -88,7 +88,7 @@ func (d delivery) withoutBody() delivery {
 	return d
 }
 
-// New defines the operation that delivers webhooks. Call it once per client, at start-up. It performs
+// New defines the job that delivers webhooks. Call it once per client, at start-up. It performs
 // no I/O.
 func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], error) {
 	if err := config.validate(); err != nil {
@@ -96,27 +96,21 @@ func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], 
 	}
 	p := &Publisher[Tx]{client: client, config: config.withDefaults()}
 
-	op := retryproof.Operation[Tx, delivery, int, int]{
-		Call:        p.post,
-		Repeat:      retryproof.Within(p.config.GiveUpAfter), // receivers deduplicate by webhook-id
-		SendsOnce:   true,
+	settings := retryproof.JobConfig[Tx, delivery]{
+		MaxAttempts: p.config.maxAttempts(),
+		Timeout:     p.config.Timeout,
+		Concurrency: p.config.Concurrency,
 		Destination: func(d delivery) string { return d.Endpoint },
 		Redact:      delivery.withoutBody,
-		Timeout:     p.config.Timeout,
-		Recovery: retryproof.RecoveryConfig{
-			Concurrency: p.config.Concurrency,
-			Timeout:     2 * p.config.Timeout, // a repeated call gets half
-			Unchecked:   true,
-		},
 	}
 
 	// The record outlives any redelivery of the message that caused it. Writable Regions cannot delete it.
 	if !strings.Contains(client.Config().Service, "@") {
-		op.TombstoneRetention = client.Config().Retention.Inbox
+		settings.TombstoneRetention = client.Config().Retention.Inbox
 	}
 
 	var err error
-	p.runner, err = retryproof.Define(client, Operation, op)
+	p.job, err = retryproof.DefineJob(client, Operation, p.post, settings)
 	if err != nil {
 		return nil, err
 	}
@@ -143,6 +137,10 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
+
+// maxAttempts returns enough attempts to outlast GiveUpAfter: a job's usual 20, and one for each of
+// its longest pauses. The limit ends an event that an operator sends again after its deadline.
+func (c Config) maxAttempts() int { return 20 + int(c.GiveUpAfter/(10*time.Hour)) }
 
 // Publish stores an event in tx, and retryproof.Client.Run delivers it if tx commits. The event's Group
 // names its endpoint and is required, its Body must be JSON, and its Headers are not sent.
@@ -184,5 +182,5 @@ func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) 
 		Trace:    e.Trace,
 	}
 	scope := retrytype.Scope{Endpoint: "service:" + client.Service + "/" + Operation, Caller: e.Group, Key: retrytype.Key(id)}
-	return p.runner.Start(ctx, tx, scope, d, retryproof.GiveUpAt(now.Add(p.config.GiveUpAfter)))
+	return p.job.Start(ctx, tx, scope, d, retryproof.GiveUpAt(now.Add(p.config.GiveUpAfter)))
 }

@@ -36,6 +36,8 @@ type fixture struct {
 	db      *memory.Store
 	respond func(r *http.Request) (status int, header http.Header)
 
+	giveUpAfter time.Duration
+
 	mu  sync.Mutex
 	got []received
 }
@@ -65,7 +67,8 @@ func (f *fixture) process(db store.DB) (app *retryproof.Client[*store.Tx], webho
 	f.check(err)
 
 	webhooks, err = New(app, Config{
-		Transport: f,
+		Transport:   f,
+		GiveUpAfter: f.giveUpAfter,
 		Endpoint: func(_ context.Context, name string) (Endpoint, error) {
 			return Endpoint{URL: "https://" + name, Secrets: []string{secret}}, nil
 		},
@@ -222,11 +225,14 @@ func TestPublisher_RejectedEventDoesNotBlockItsEndpoint(t *testing.T) {
 
 func TestPublisher_RetryAfterPausesTheEndpoint(t *testing.T) {
 	t.Parallel()
-	for _, value := range []string{"50", "Sat, 01 Jan 2000 00:00:50 GMT"} {
+	for status, value := range map[int]string{
+		http.StatusTooManyRequests:    "50",
+		http.StatusServiceUnavailable: "Sat, 01 Jan 2000 00:00:50 GMT",
+	} {
 		inVirtualTime(t, func(t *testing.T, f *fixture) {
 			f.respond = func(*http.Request) (int, http.Header) {
 				if len(f.requestsTo("a")) == 1 {
-					return http.StatusTooManyRequests, http.Header{"Retry-After": {value}}
+					return status, http.Header{"Retry-After": {value}}
 				}
 				return http.StatusOK, nil
 			}
@@ -304,6 +310,44 @@ func TestPublisher_OperatorSendsAgainWithSameID(t *testing.T) {
 	}
 }
 
+func TestPublisher_OnlyRefusalCountsAsNoEffect(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]retrytype.State{
+		http.StatusBadGateway:      retrytype.StateUnknown,
+		http.StatusTooManyRequests: retrytype.StateScheduled,
+	} {
+		inVirtualTime(t, func(t *testing.T, f *fixture) {
+			f.respond = func(*http.Request) (int, http.Header) { return status, nil }
+			app, client := f.process(f.db)
+			f.publish(client, "a", 1)
+			f.check(f.deliver(app))
+
+			retrying, err := admin.New(app).Work(t.Context(), "retrying", admin.Filter{})
+			if len(retrying.Items) != 1 || retrying.Items[0].State != want {
+				t.Errorf("status %d: got %+v, %v, want one retrying event that is %s", status, retrying, err, want)
+			}
+		})
+	}
+}
+
+func TestPublisher_RetriesUntilGiveUpAfter(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, f *fixture) {
+		f.respond = func(*http.Request) (int, http.Header) { return http.StatusBadGateway, nil }
+		f.giveUpAfter = 500 * time.Hour
+		app, client := f.process(f.db)
+		f.publish(client, "a", 1)
+		for range 500 {
+			f.check(f.deliver(app))
+			pass(t.Context(), time.Hour)
+		}
+		f.wantBacklog(1)
+
+		f.check(f.deliver(app))
+		f.wantBacklog(0)
+	})
+}
+
 // dyingDB fails the update that would record an attempt.
 type dyingDB struct{ store.DB }
 
@@ -359,7 +403,7 @@ func TestPublisher_DefaultTransportRejectsInternalAddresses(t *testing.T) {
 	}}
 	_, p := (&fixture{t: t}).process(memory.New())
 	p.config = config.withDefaults()
-	if _, err := p.post(t.Context(), "", delivery{Body: "1"}); err == nil || !strings.Contains(err.Error(), "not public") {
+	if err := p.post(t.Context(), delivery{Body: "1"}); err == nil || !strings.Contains(err.Error(), "not public") {
 		t.Errorf("got %v, want the address rejected", err)
 	}
 
