@@ -99,6 +99,42 @@ func TestAtLeastOnce_LimitsVisibleCopies(t *testing.T) {
 	}
 }
 
+func TestRun_SurvivesOutage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		policy notify.Policy
+		fault  error
+		outage time.Duration
+	}{
+		"errors":                  {notify.AtLeastOnce, errors.New("502"), 2 * time.Minute},
+		"timeouts":                {notify.AtLeastOnce, errLostRequest, 2 * time.Minute},
+		"errors with a search":    {notify.Lookup, errors.New("502"), 2 * time.Minute},
+		"refusals use up no copy": {notify.AtLeastOnce, errBusy, 10 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(w *world) {
+				ends := time.Now().Add(c.outage)
+				p := &provider{fault: func(string, int) error {
+					if time.Now().Before(ends) {
+						return c.fault
+					}
+					return nil
+				}}
+				w.start(through(notify.Channel{Provider: p, Direct: true, Policy: c.policy}))
+
+				var recipients []string
+				for i := range 20 {
+					recipients = append(recipients, fmt.Sprintf("buyer%02d", i))
+					w.add(message(recipients[i], "e1"))
+					w.pass(3 * time.Second)
+				}
+				w.pass(c.outage + 15*time.Minute)
+				w.wantAccepted(p, recipients...)
+			})
+		})
+	}
+}
+
 func TestLookup_WaitsForASearchOfItsOwnMessage(t *testing.T) {
 	simulate(t, func(w *world) {
 		p := &provider{fault: func(address string, call int) error {

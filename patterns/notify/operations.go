@@ -58,6 +58,7 @@ func sent(r push.Receipt) outcome {
 }
 
 const (
+	// maxCopies sends span three minutes, so the last one outlasts a shorter outage.
 	maxCopies = 3
 
 	// maxSearchedCalls is high, because each call follows a search that has found no earlier one.
