@@ -99,22 +99,16 @@ func TestDrill_SwitchoverKeepsTheBacklog(t *testing.T) {
 	}
 }
 
-// finishEmails waits until all emails are sent. Up to 1% may have used both of their calls, and are
-// sent with one action. It returns their number.
-func (f *fleet) finishEmails() int {
-	var ids []string
-	for _, r := range f.settle(func(orderRecord) bool { return true }) {
-		ids = append(ids, string(r.ID))
-	}
-	if limit := (f.orders + 99) / 100; len(ids) > limit {
-		f.t.Errorf("%d emails need an operator, want at most %d", len(ids), limit)
-	}
-
-	if len(ids) > 0 {
-		f.act(admin.CallAgain, ids...)
-		f.awaitAllBooked()
-	}
-	return len(ids)
+// awaitEmails waits until the job of every order has succeeded.
+func (f *fleet) awaitEmails() {
+	const query = "SELECT idempotency_key::int FROM retryproof.operations WHERE state = 'SUCCEEDED'"
+	await(f.t, "send every email", time.Second, func(ctx context.Context) error {
+		sent, err := f.numbers(ctx, query)
+		if err != nil {
+			return err
+		}
+		return equal("emails sent", len(sent), f.orders)
+	})
 }
 
 func TestDrill_KillsLoseNoEmail(t *testing.T) {
@@ -126,13 +120,13 @@ func TestDrill_KillsLoseNoEmail(t *testing.T) {
 		f.duringCalls(size.calls/size.kills, f.kill)
 	}
 	lastKill := time.Now()
-	manual := f.finishEmails()
+	f.awaitEmails()
 
 	copies := 0
 	for order := 1; order <= f.orders; order++ {
 		senders := f.provider.effectsOf(order)
 		if len(senders) == 0 {
-			t.Errorf("email %d is booked, but was not sent", order)
+			t.Errorf("email %d has succeeded, but was not sent", order)
 			continue
 		}
 		for _, pid := range senders[:len(senders)-1] {
@@ -145,15 +139,17 @@ func TestDrill_KillsLoseNoEmail(t *testing.T) {
 	if copies == 0 {
 		t.Error("no kill has interrupted a call")
 	}
-	t.Logf("%d emails, %d kills; %d copies; %d needed one action; all sent %.0fs after the last kill",
-		f.orders, len(f.kills), copies, manual, time.Since(lastKill).Seconds())
+	t.Logf("%d emails, %d kills; %d copies; all sent %.0fs after the last kill",
+		f.orders, len(f.kills), copies, time.Since(lastKill).Seconds())
 }
 
 func TestDrill_MailOutageLosesNoEmail(t *testing.T) {
 	t.Parallel()
 	outage := sizeOfDrills().mailOutage
 	f := startFleet(t, senderConfig{Kind: emails, Store: newDatabase(t)})
-	rest := f.warmUp()
+	f.place(sizeOfDrills().calls / 10)
+	f.awaitEmails()
+	rest := sizeOfDrills().calls - f.orders
 
 	// No email is placed afterwards, so new work may not show that the server is back.
 	f.provider.stop()
@@ -164,10 +160,10 @@ func TestDrill_MailOutageLosesNoEmail(t *testing.T) {
 	f.provider.start()
 
 	recovered := time.Now()
-	manual := f.finishEmails()
+	f.awaitEmails()
 	f.wantOneEffectEach()
-	t.Logf("%d emails, %d during an outage of %v; %d needed one action; all sent %.0fs after it",
-		f.orders, rest, outage, manual, time.Since(recovered).Seconds())
+	t.Logf("%d emails, %d during an outage of %v; all sent %.0fs after it",
+		f.orders, rest, outage, time.Since(recovered).Seconds())
 }
 
 func TestDrill_ChargeResentBySDKIsBookedOnce(t *testing.T) {

@@ -116,11 +116,15 @@ func (f *fleet) retryUntilAccepted(order int) {
 	}
 }
 
-// awaitHeld waits until the provider holds replies to both Do and Start. It returns their orders,
-// each with the ID of the calling process.
+// awaitHeld waits until the provider holds replies to both Do and Start, or to a job. It returns their
+// orders, each with the ID of the calling process.
 func (f *fleet) awaitHeld() (held map[int]int) {
 	await(f.t, "hold replies", 10*time.Millisecond, func(context.Context) error {
 		held = f.provider.heldCalls()
+		if f.observer.job != nil {
+			return equal("a job is in flight", len(held) > 0, true)
+		}
+
 		methods := map[bool]bool{}
 		for order := range held {
 			methods[usesDo(order)] = true

@@ -32,7 +32,7 @@ type callKind string
 const (
 	payouts   callKind = "payouts"   // HTTP, never repeated
 	shipments callKind = "shipments" // HTTP, deduplicated by the provider
-	emails    callKind = "emails"    // SMTP, one copy allowed
+	emails    callKind = "emails"    // SMTP, as a job
 	charges   callKind = "charges"   // stripe-go with its default retries
 )
 
@@ -45,10 +45,11 @@ type senderConfig struct {
 }
 
 // sender is an application on the library's defaults. It makes one call for each order, and books
-// a receipt for it.
+// a receipt for it. A sender of emails has a job instead of an operation, and books nothing.
 type sender struct {
 	client *retryproof.Client[pgx.Tx]
 	op     *retryproof.Runner[pgx.Tx, int, int, int]
+	job    *retryproof.Job[pgx.Tx, int]
 }
 
 const senderSchema = "CREATE TABLE receipts (id int)" // without a key, so that a second commit would show
@@ -72,6 +73,11 @@ func openSender(ctx context.Context, c senderConfig) (s sender, _ error) {
 		return s, err
 	}
 
+	if c.Kind == emails {
+		s.job, err = retryproof.DefineJob(s.client, "send", c.mail)
+		return s, err
+	}
+
 	op := retryproof.Operation[pgx.Tx, int, int, int]{
 		Commit: func(ctx context.Context, tx pgx.Tx, order, _ int) (int, error) {
 			_, err := tx.Exec(ctx, "INSERT INTO receipts VALUES ($1)", order)
@@ -83,8 +89,6 @@ func openSender(ctx context.Context, c senderConfig) (s sender, _ error) {
 		op.Call, op.Repeat = c.post, retryproof.Never()
 	case shipments:
 		op.Call, op.Repeat = c.post, retryproof.Within(time.Hour)
-	case emails:
-		op.Call, op.Repeat = c.mail, retryproof.UpTo(2)
 	case charges:
 		op.Call, op.Repeat = c.charge, retryproof.Within(23*time.Hour)
 	}
@@ -111,17 +115,17 @@ func (c senderConfig) post(ctx context.Context, key string, order int) (int, err
 const emailSubject = "Subject: Order %d from process %d"
 
 // mail returns its errors as they are, like a job that was written for a queue.
-func (c senderConfig) mail(ctx context.Context, _ string, order int) (int, error) {
+func (c senderConfig) mail(ctx context.Context, order int) error {
 	client, err := smtp.Dial(c.Provider)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	hangUp := func() { _ = client.Close() }
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 
 	text := fmt.Sprintf(emailSubject, order, os.Getpid()) + "\r\n\r\nThank you.\r\n"
-	return order, client.SendMail("shop@example.com", []string{"buyer@example.com"}, strings.NewReader(text))
+	return client.SendMail("shop@example.com", []string{"buyer@example.com"}, strings.NewReader(text))
 }
 
 const (
@@ -156,9 +160,14 @@ func (c senderConfig) charge(ctx context.Context, key string, order int) (int, e
 
 // start starts orders in one transaction.
 func (s sender) start(ctx context.Context, orders ...int) error {
+	start := s.op.Start
+	if s.job != nil {
+		start = s.job.Start
+	}
+
 	return s.client.Transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		for _, order := range orders {
-			if err := s.op.Start(ctx, tx, scopeOf(order), order); err != nil {
+			if err := start(ctx, tx, scopeOf(order), order); err != nil {
 				return err
 			}
 		}
@@ -172,7 +181,7 @@ func (s sender) serveOrder(w http.ResponseWriter, r *http.Request) {
 
 	var info retryproof.Info
 	var err error
-	if usesDo(order) {
+	if usesDo(order) && s.job == nil {
 		_, err = s.op.Do(r.Context(), scopeOf(order), order, retryproof.WithInfo(&info))
 	} else {
 		err = s.start(r.Context(), order)
