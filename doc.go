@@ -1,7 +1,7 @@
 // Package retryproof makes retries safe with idempotency keys, recoverable external calls, and a
 // transactional outbox and inbox, all in the application's own database.
 //
-// Create one [Client] with [New], and call [Client.Run] in every replica. The client does four jobs.
+// Create one [Client] with [New], and call [Client.Run] in every replica. The client has four uses.
 // Below, Tx is your driver's transaction type, such as pgx.Tx or *sql.Tx.
 //
 // # A transaction
@@ -34,8 +34,12 @@
 //
 // # A call later
 //
-// [Runner.Start] stores a call in your transaction. It is made in the background, and only if the
-// transaction commits. Here, email is another operation.
+// [DefineJob] registers work that may safely run twice. It is retried after any error or crash.
+//
+//	email, err := retryproof.DefineJob(client, "email", sendEmail)
+//
+// [Job.Start] stores it in your transaction. It runs in the background, and only if the transaction
+// commits. [Runner.Start] does the same for an operation.
 //
 //	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
 //		if err := insertOrder(ctx, tx, order); err != nil {

@@ -301,7 +301,9 @@ func ExampleOperation_tombstoneRetention() {
 	const day = 24 * time.Hour
 	ctx, client := context.Background(), newShop()
 	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call:               sendEmail,
+		Call: func(ctx context.Context, _ string, email Email) (struct{}, error) {
+			return struct{}{}, sendEmail(ctx, email)
+		},
 		Repeat:             retryproof.UpTo(2),
 		TombstoneRetention: 30 * day, // after the 90 days of Config.Retention.Operations
 	})

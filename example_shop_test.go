@@ -79,24 +79,21 @@ func markPaid(_ context.Context, _ Tx, order Order, charge Charge) (string, erro
 	return "receipt for " + charge.ID, nil
 }
 
-func sendEmail(_ context.Context, _ string, email Email) (struct{}, error) {
+func sendEmail(_ context.Context, email Email) error {
 	fmt.Printf("to %s: %s\n", email.To, email.Text)
-	return struct{}{}, nil
+	return nil
 }
 
-type emailRunner = retryproof.Runner[Tx, Email, struct{}, struct{}]
+type emailJob = retryproof.Job[Tx, Email]
 
-func defineEmail(client *retryproof.Client[Tx]) *emailRunner {
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call:   sendEmail,
-		Repeat: retryproof.UpTo(2),
-	})
+func defineEmail(client *retryproof.Client[Tx]) *emailJob {
+	email, err := retryproof.DefineJob(client, "email", sendEmail)
 	check(err)
 	return email
 }
 
 // startWelcome starts an email to Ann, and returns its scope.
-func startWelcome(client *retryproof.Client[Tx], email *emailRunner, opts ...retryproof.StartOption) retrytype.Scope {
+func startWelcome(client *retryproof.Client[Tx], email *emailJob, opts ...retryproof.StartOption) retrytype.Scope {
 	scope := retrytype.Scope{Caller: "ann", Key: "welcome"}
 	check(client.Transact(context.Background(), func(ctx context.Context, tx Tx) error {
 		return email.Start(ctx, tx, scope, Email{To: "ann@example.com", Text: "Welcome"}, opts...)

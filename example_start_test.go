@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -18,11 +17,7 @@ func Example_callLater() {
 	ctx, client := context.Background(), newShop()
 	order := Order{ID: "order-17", Cents: 3000}
 
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call:      sendEmail,
-		Repeat:    retryproof.UpTo(2), // a rare copy is better than a lost email
-		SendsOnce: true,               // sendEmail has no retry loop
-	})
+	email, err := retryproof.DefineJob(client, "email", sendEmail)
 	check(err)
 
 	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
@@ -42,19 +37,50 @@ func Example_callLater() {
 	// to ann@example.com: Thank you
 }
 
-// Every call times out. After the second, the email waits for an operator.
-func ExampleUpTo() {
-	ctx, client := context.Background(), newShop()
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call: func(context.Context, string, Email) (struct{}, error) {
-			fmt.Println("sending")
-			return struct{}{}, errors.New("timeout")
+// Every attempt fails. After the third, the job gives up and the application is notified.
+func ExampleDefineJob() {
+	client := newShop()
+	sendEmail := func(context.Context, Email) error {
+		fmt.Println("sending")
+		return errors.New("timeout")
+	}
+	markUndelivered := func(_ context.Context, _ Tx, to, code string) error {
+		fmt.Println(to, code)
+		return nil
+	}
+
+	email, err := retryproof.DefineJob(client, "email", sendEmail, retryproof.JobConfig[Tx, Email]{
+		MaxAttempts: 3,
+		OnFailure: func(ctx context.Context, tx Tx, email Email, failure *retryproof.Failure) error {
+			return markUndelivered(ctx, tx, email.To, failure.Code)
 		},
-		Repeat: retryproof.UpTo(2),
 	})
 	check(err)
 
 	startWelcome(client, email)
+	runFor(client, 10*time.Minute)
+	// Output:
+	// sending
+	// sending
+	// sending
+	// ann@example.com gave-up
+}
+
+// Every call times out. After the second, the letter waits for an operator.
+func ExampleUpTo() {
+	ctx, client := context.Background(), newShop()
+	letter, err := retryproof.Define(client, "letter", retryproof.Operation[Tx, Order, string, string]{
+		Call: func(context.Context, string, Order) (string, error) {
+			fmt.Println("sending")
+			return "", errors.New("timeout")
+		},
+		Repeat: retryproof.UpTo(2), // each copy costs postage
+	})
+	check(err)
+
+	check(client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+		return letter.Start(ctx, tx, retrytype.Scope{Caller: "ann", Key: "order-17"}, Order{ID: "order-17"})
+	}))
 	runFor(client, 10*time.Minute)
 
 	status, err := admin.New(client).Status(ctx)
@@ -88,15 +114,10 @@ func ExampleAt() {
 // The mail server stays down until the email is no longer worth sending.
 func ExampleGiveUpAt() {
 	ctx, client := context.Background(), newShop()
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call: func(context.Context, string, Email) (struct{}, error) {
-			return struct{}{}, retryproof.NoEffect(errors.New("421 try again later"))
-		},
-		Repeat: retryproof.UpTo(2),
-		Abort: func(_ context.Context, _ Tx, _ Email, failure *retryproof.Failure) error {
-			if failure != nil {
-				fmt.Println(failure.Code)
-			}
+	send := func(context.Context, Email) error { return errors.New("421 try again later") }
+	email, err := retryproof.DefineJob(client, "email", send, retryproof.JobConfig[Tx, Email]{
+		OnFailure: func(_ context.Context, _ Tx, _ Email, failure *retryproof.Failure) error {
+			fmt.Println(failure.Code)
 			return nil
 		},
 	})
@@ -113,7 +134,7 @@ func ExampleGiveUpAt() {
 	// Output: expired
 }
 
-func ExampleRunner_Cancel() {
+func ExampleJob_Cancel() {
 	ctx, client := context.Background(), newShop()
 	email := defineEmail(client)
 	scope := startWelcome(client, email)
@@ -127,7 +148,7 @@ func ExampleRunner_Cancel() {
 	// Output: canceled: true
 }
 
-func ExampleRunner_Reschedule() {
+func ExampleJob_Reschedule() {
 	ctx, client := context.Background(), newShop()
 	email := defineEmail(client)
 	now := client.Config().Clock.Now()
@@ -141,19 +162,16 @@ func ExampleRunner_Reschedule() {
 	// Output: to ann@example.com: Welcome
 }
 
-// A throttled call had no effect, so it is made again even with Never.
+// A throttled call had no effect, so it uses up no attempt.
 func ExampleThrottled() {
 	client := newShop()
 	status := http.StatusTooManyRequests
 
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call: func(ctx context.Context, key string, email Email) (struct{}, error) {
-			if status == http.StatusTooManyRequests {
-				return struct{}{}, retryproof.Throttled(30 * time.Second) // from Retry-After
-			}
-			return sendEmail(ctx, key, email)
-		},
-		Repeat: retryproof.Never(),
+	email, err := retryproof.DefineJob(client, "email", func(ctx context.Context, email Email) error {
+		if status == http.StatusTooManyRequests {
+			return retryproof.Throttled(30 * time.Second) // from Retry-After
+		}
+		return sendEmail(ctx, email)
 	})
 	check(err)
 
@@ -168,34 +186,12 @@ func ExampleThrottled() {
 	// to ann@example.com: Welcome
 }
 
-// Each recipient's domain gets its own workers, so one that is down delays no other.
-func ExampleRecoveryConfig() {
+// The mail provider's limits are known, and the text of an email is stored only until it has been sent.
+func ExampleJobConfig() {
 	client := newShop()
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call:   sendEmail,
-		Repeat: retryproof.UpTo(2),
-		Recovery: retryproof.RecoveryConfig{
-			Concurrency: 4,  // calls in progress, in each process
-			Rate:        50, // attempts per second, in all replicas together
-		},
-		Destination: func(email Email) string {
-			_, domain, _ := strings.Cut(email.To, "@")
-			return domain
-		},
-	})
-	check(err)
-
-	startWelcome(client, email)
-	runFor(client, time.Minute)
-	// Output: to ann@example.com: Welcome
-}
-
-// The text of an email is stored only until it has been sent.
-func ExampleOperation_redact() {
-	ctx, client := context.Background(), newShop()
-	email, err := retryproof.Define(client, "email", retryproof.Operation[Tx, Email, struct{}, struct{}]{
-		Call:   sendEmail,
-		Repeat: retryproof.UpTo(2),
+	email, err := retryproof.DefineJob(client, "email", sendEmail, retryproof.JobConfig[Tx, Email]{
+		Concurrency: 4,  // attempts in progress, in each process
+		Rate:        50, // attempts per second, in all replicas together
 		Redact: func(email Email) Email {
 			email.Text = "" // may contain a token
 			return email
@@ -203,15 +199,35 @@ func ExampleOperation_redact() {
 	})
 	check(err)
 
-	var info retryproof.Info
-	scope := retrytype.Scope{Caller: "ann", Key: "sign-in-5"}
-	_, err = email.Do(ctx, scope, Email{To: "ann@example.com", Text: "4711"}, retryproof.WithInfo(&info))
-	check(err)
+	scope := startWelcome(client, email)
+	runFor(client, time.Minute)
 
-	record, err := email.Get(ctx, info.ID)
+	record, err := email.Get(context.Background(), email.ID(scope))
 	check(err)
 	fmt.Printf("stored: %+v\n", record.Input)
 	// Output:
-	// to ann@example.com: 4711
+	// to ann@example.com: Welcome
 	// stored: {To:ann@example.com Text:}
+}
+
+// Each customer's server gets its own workers, so one that is down delays no other.
+func ExampleJobConfig_destination() {
+	type Ping struct{ Host, Path string }
+	sendPing := func(_ context.Context, ping Ping) error {
+		fmt.Println("POST", ping.Host+ping.Path)
+		return nil
+	}
+
+	client := newShop()
+	ping, err := retryproof.DefineJob(client, "ping", sendPing, retryproof.JobConfig[Tx, Ping]{
+		Destination: func(ping Ping) string { return ping.Host }, // the server that sendPing connects to
+	})
+	check(err)
+
+	check(client.Transact(context.Background(), func(ctx context.Context, tx Tx) error {
+		scope := retrytype.Scope{Caller: "ann", Key: "post-17"}
+		return ping.Start(ctx, tx, scope, Ping{Host: "ann.example", Path: "/feed"})
+	}))
+	runFor(client, time.Minute)
+	// Output: POST ann.example/feed
 }

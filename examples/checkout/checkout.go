@@ -29,10 +29,10 @@ type shop struct {
 	client  *retryproof.Client[*sql.Tx]
 	cards   cards
 	carrier carrier
-	mail    func(ctx context.Context, key string, order Order) (string, error)
+	mail    func(ctx context.Context, order Order) error
 
 	checkout *saga.Saga[*sql.Tx, Order]
-	receipt  *retryproof.Runner[*sql.Tx, Order, string, string]
+	receipt  *retryproof.Job[*sql.Tx, Order]
 }
 
 // call is a step whose provider replies with an ID.
@@ -68,10 +68,7 @@ func (s *shop) shipped(ctx context.Context, tx *sql.Tx, order Order, tracking st
 
 // The receipt is not a step, because a mistyped email address must not refund a shipped order.
 func (s *shop) defineReceipt() (err error) {
-	s.receipt, err = retryproof.Define(s.client, "receipt", retryproof.Operation[*sql.Tx, Order, string, string]{
-		Call:   s.mail,
-		Repeat: retryproof.UpTo(2), // a rare copy is better than no receipt
-	})
+	s.receipt, err = retryproof.DefineJob(s.client, "receipt", s.mail)
 	return err
 }
 

@@ -61,12 +61,8 @@ func (f *fixture) newShop(client *retryproof.Client[*sql.Tx], web *http.Client) 
 func (f *fixture) start(p *retrytest.Process[*sql.Tx]) (http.Handler, error) {
 	s := f.newShop(p.Client, p.HTTP)
 	send := s.mail
-	s.mail = func(ctx context.Context, key string, order Order) (id string, err error) {
-		err = p.Call(ctx, "send the receipt", func() error {
-			id, err = send(ctx, key, order)
-			return err
-		})
-		return id, err
+	s.mail = func(ctx context.Context, order Order) error {
+		return p.Call(ctx, "send the receipt", func() error { return send(ctx, order) })
 	}
 	return s.routes(), errors.Join(s.defineCheckout(), s.defineReceipt())
 }

@@ -13,36 +13,33 @@ import (
 // mailer sends through the SMTP relay on a port of this machine.
 type mailer struct{ port int }
 
-func (m mailer) sendReceipt(ctx context.Context, key string, order Order) (string, error) {
+func (m mailer) sendReceipt(ctx context.Context, order Order) error {
 	message := mail.NewMsg()
 	if err := errors.Join(message.From("shop@example.com"), message.To(order.Email)); err != nil {
-		return "", &retryproof.Failure{Code: "invalid_address"}
+		return &retryproof.Failure{Code: "invalid_address"}
 	}
-	message.SetMessageIDWithValue(key + "@example.com") // some mailboxes drop a copy with the same ID
+	job, _ := retryproof.AttemptFromContext(ctx)
+	message.SetMessageIDWithValue(string(job.ID) + "@example.com") // some mailboxes drop a copy with the same ID
 	message.Subject("Your receipt")
 	message.SetBodyString(mail.TypeTextPlain, fmt.Sprintf("You paid $%d.%02d for %s. Your parcel is %s.",
 		order.Cents/100, order.Cents%100, order.Item, order.Tracking))
 
 	client, err := mail.NewClient("127.0.0.1", mail.WithPort(m.port), mail.WithTLSPolicy(mail.NoTLS))
 	if err != nil {
-		return "", retryproof.NoEffect(err)
+		return err
 	}
 	if err := client.DialWithContext(ctx); err != nil {
-		return "", retryproof.NoEffect(err)
+		return err
 	}
 	defer func() { _ = client.Close() }()
 
 	err = client.Send(message)
 	if message.IsDelivered() {
-		return message.GetMessageID(), nil
+		return nil
 	}
 
-	rejection, ok := errors.AsType[*mail.SendError](err)
-	switch {
-	case ok && rejection.ErrorCode() >= 500:
-		return "", &retryproof.Failure{Code: "mail_rejected"}
-	case ok && rejection.ErrorCode() >= 400:
-		return "", retryproof.NoEffect(err)
+	if rejection, ok := errors.AsType[*mail.SendError](err); ok && rejection.ErrorCode() >= 500 {
+		return &retryproof.Failure{Code: "mail_rejected"} // a retry would not help
 	}
-	return "", err // the server may have accepted it
+	return err
 }

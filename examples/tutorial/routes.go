@@ -48,11 +48,7 @@ func routes(client *retryproof.Client[*sql.Tx], p provider) (*http.ServeMux, err
 		return Payment{User: scope.Caller, Cents: body.Cents}, nil
 	}))
 
-	email, err := retryproof.Define(client, "email", retryproof.Operation[*sql.Tx, string, string, string]{
-		Call:      p.mail,
-		Repeat:    retryproof.UpTo(2), // a rare copy is better than a lost email
-		SendsOnce: true,               // p.mail has no retry loop
-	})
+	email, err := retryproof.DefineJob(client, "email", p.mail)
 	if err != nil {
 		return nil, err
 	}
