@@ -163,6 +163,9 @@ var (
 	badNeighbour     = newFeature("bad-neighbour")
 )
 
+// emails are sent by a retryproof.Job, through a mail server that often fails.
+var emails = newFeature("emails")
+
 // common features are in half of all seeds, because many others have no effect without them.
 var common = []feature{
 	viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups,
@@ -229,7 +232,7 @@ func newPlan(seed uint64, realTime bool) plan {
 		p.remove(strongClaims)
 	}
 	if p.has(strongClaims) {
-		p.remove(sagas, startBesideDo, backlog, badNeighbour)
+		p.remove(sagas, emails, startBesideDo, backlog, badNeighbour)
 	}
 	// An SDK that resends without a key doubles the call by itself.
 	if p.has(addedKeys) {

@@ -30,6 +30,7 @@ type replica struct {
 	client     *retryproof.Client[store.DB]
 	admin      *admin.Admin
 	runners    map[*provider]runner
+	email      *retryproof.Job[store.DB, order]
 	checkout   *saga.Saga[store.DB, basket]
 	routes     *http.ServeMux
 	closePool  func() error

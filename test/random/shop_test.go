@@ -97,6 +97,9 @@ func (r *replica) buildShop() {
 		r.addRoutes(keys, p)
 	}
 
+	if w.has(emails) {
+		r.defineEmail()
+	}
 	if w.has(sagas) {
 		r.defineCheckout()
 	}

@@ -44,6 +44,7 @@ type world struct {
 	keyStore  *server
 	broker    *messageBroker
 	providers []*provider
+	mailing   mailing
 	neighbour neighbour
 	checkouts []*checkout
 	partners  map[string]partner // by step
@@ -107,6 +108,7 @@ func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 	w.broker = w.newBroker()
 	w.providers = []*provider{w.newProvider("card"), w.newProvider("mail")}
 	w.planCheckouts()
+	w.planEmails()
 	w.slots = make([]atomic.Pointer[replica], len(w.sites)+setting(w, replicas, 1, 2))
 	return w
 }
@@ -118,6 +120,7 @@ func (w *world) run() {
 
 	w.scheduleClients()
 	w.scheduleCheckouts()
+	w.scheduleEmails()
 	w.scheduleOperators()
 	w.scheduleFaults()
 	time.Sleep(w.faultsLast)
@@ -125,6 +128,7 @@ func (w *world) run() {
 
 	// Without any help, everything that can end must end.
 	w.awaitRecovery()
+	w.finishEmails()
 	w.neglect()
 
 	// An operator must be able to end the rest.
