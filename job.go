@@ -41,9 +41,15 @@ type JobConfig[Tx, In any] struct {
 	// unfinished, or if their keys must still count as used.
 	RenamedFrom string
 
-	// Destination, Redact and TombstoneRetention are as in [Operation].
-	Destination        func(In) string
-	Redact             func(In) In
+	// Destination names the server that a job calls, such as the host of a webhook, so that one which is
+	// down delays no other. See Operation.Destination.
+	Destination func(In) string
+
+	// Redact returns what a finished job keeps of its input. See Operation.Redact.
+	Redact func(In) In
+
+	// TombstoneRetention is how long a job's key stays used after its record has expired. Zero means
+	// forever. See Operation.TombstoneRetention.
 	TombstoneRetention time.Duration
 }
 
