@@ -107,6 +107,12 @@ func TestEvery_CancelSkipsOneFailingTime(t *testing.T) {
 	apptest.Idle(5*time.Hour, a)
 	wantRuns(a, "01/01:00")
 
+	retrying, err := admin.New(a.Replica().Client).Work(t.Context(), "retrying", admin.Filter{})
+	a.Must(err)
+	if len(retrying.Items) != 1 || !slices.Contains(retrying.Items[0].Actions, admin.Cancel) {
+		t.Errorf("got %+v, want the failing time with the action Cancel", retrying.Items)
+	}
+
 	// The first command is queued. By the time that it runs, another time is failing.
 	cancelFrom(a.Replica())
 	a.Clock.Advance(time.Second)

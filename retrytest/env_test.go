@@ -149,3 +149,25 @@ func TestEnv_MisuseFailsTheTest(t *testing.T) {
 		call.Wait()
 	}
 }
+
+func TestEnv_AdvanceEndsTheSleepOfASaga(t *testing.T) {
+	t.Parallel()
+	env, mail := retrytest.New(t, memory.New()), &fakeMail{}
+	wakeAt := env.Now().Add(14 * 24 * time.Hour)
+	trial, err := saga.Define(env.Client, "trial",
+		saga.Sleep[store.DB]("free", func(Email) time.Time { return wakeAt }),
+		saga.Call("bill", retryproof.Operation[store.DB, Email, int, Email]{
+			Repeat: retryproof.Within(time.Hour),
+			Call:   func(ctx context.Context, _ string, in Email) (int, error) { return 1, mail.Send(ctx, in) },
+		}))
+	must(t, err)
+	must(t, env.Client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return trial.Start(ctx, tx, scopeOf("ann"), Email{"ann"})
+	}))
+
+	env.Advance(wakeAt.Sub(env.Now()) - time.Second)
+	wantList(t, mail.sent)
+	env.Advance(time.Second)
+	wantList(t, mail.sent, Email{"ann"})
+	must(t, env.Errors())
+}
