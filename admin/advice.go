@@ -60,7 +60,7 @@ func (a *Admin) advise(r *Request, g *engine.Guard) {
 func adviseCall(r *Request, g *engine.Guard, now time.Time) {
 	stage := g.Stage(now)
 	stalled := g.RequestedCallStalled(now)
-	if g.CallAgainIfHeld || undoesUncommittedStep(g) || stalled {
+	if g.CallAgainIfHeld || g.CancelRequested || undoesUncommittedStep(g) || stalled {
 		r.OneAtATime = append(r.OneAtATime, CallAgain)
 	}
 	if !needsOperator(stage) && !g.Reopenable() && !stalled {
@@ -90,6 +90,8 @@ func reasonFor(g *engine.Guard, stage scheduler.State, failureCode string) strin
 			"so settle it by hand unless it works without that."
 	case g.Owed():
 		return "This undo has not succeeded, so it is owed until you call it again or settle it by hand."
+	case g.Held && g.CancelRequested:
+		return "The saga was canceled, but lost commits may include this step, so resolve it as VOID if it never ran."
 	case g.Debt == engine.DebtSettled:
 		return "An operator has settled this undo by hand."
 	case g.Job && stage == engine.StageFailed && g.Calls > 0:

@@ -3,6 +3,7 @@ package saga_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -232,6 +233,7 @@ func TestCancel_SearchesForLaterCallsAfterARestore(t *testing.T) {
 		r := cancelRestored(s, 2*time.Minute, s.call("ship", repeated, withoutLookup))
 		r.wantAfter(10*time.Minute, saga.Running, "charge ship", 1)
 		check(s.T, "stage", r.request("ship").Stage, "held")
+		check(s.T, "not called in bulk", slices.Contains(r.request("ship").OneAtATime, admin.CallAgain), true)
 	})
 }
 

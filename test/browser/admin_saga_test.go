@@ -3,6 +3,7 @@ package browser
 import (
 	"context"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 )
 
 // startCheckout starts a saga whose shipment is refused. So is its refund, while the shop is broken.
-func (s *shop) startCheckout() retrytype.ID {
+func (s *shop) startCheckout(beforeShipping ...saga.Step[store.DB, map[string]string]) retrytype.ID {
 	type order = map[string]string
 	write := func(context.Context, store.DB, *order) error { return nil }
 	call := func(name, refusal string) saga.Step[store.DB, order] {
@@ -29,11 +30,12 @@ func (s *shop) startCheckout() retrytype.ID {
 			},
 		})
 	}
-	checkout, err := saga.Define(s.client, "checkout",
+	steps := []saga.Step[store.DB, order]{
 		saga.Tx("reserve", write).Undo(saga.Tx("release", write)),
 		call("charge", "").Undo(call("refund", "the account's balance is too low")),
 		call("ship", "the carrier does not serve that address"),
-	)
+	}
+	checkout, err := saga.Define(s.client, "checkout", slices.Insert(steps, 2, beforeShipping...)...)
 	s.must(err)
 
 	scope := retrytype.Scope{Caller: "ann", Key: "cart-7"}
@@ -45,15 +47,9 @@ func (s *shop) startCheckout() retrytype.ID {
 
 func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
 	s := newShop(t)
-	advance := func() {
-		for range 4 {
-			s.run("recover:")
-			s.clock.Advance(2 * time.Second)
-		}
-	}
 	s.broken.Store(true)
 	id := s.startCheckout()
-	advance()
+	s.advanceSagas()
 
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
@@ -71,7 +67,44 @@ func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
 	p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'topped up'`)
 	p.click("call-again")
 	p.await(`!!document.querySelector('[data-value=done]')`)
-	advance()
+	s.advanceSagas()
 	p.do(chromedp.Navigate(page))
 	p.await(`!!document.querySelector('#summary [data-value=COMPENSATED]')`)
+}
+
+func TestAdmin_ListsAndCancelsASaga(t *testing.T) {
+	s := newShop(t)
+	s.startCheckout(saga.Sleep[store.DB]("cooling-off", func(map[string]string) time.Time {
+		return s.clock.Now().Add(time.Hour)
+	}))
+	s.advanceSagas()
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	list := server.URL + "/staff/retries/sagas"
+	p := openTab(t, list)
+	p.inspect("sagas")
+	p.follow(".rows a")
+	p.await(`document.getElementById('cancel')?.innerText === 'Cancel saga'`)
+	p.inspect("request")
+
+	p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'the customer called'`)
+	p.click("cancel")
+	p.await(`!!document.querySelector('[data-value=done]')`)
+	s.advanceSagas()
+
+	p.do(chromedp.Navigate(list))
+	p.await(`!!document.querySelector('.empty')`)
+	p.await(`document.getElementById('status').value = 'COMPENSATED'`)
+	p.click("filter")
+	p.await(`!!document.querySelector('.rows [data-value=COMPENSATED]')`)
+	p.follow(".rows a")
+	p.await(`!!document.getElementById('canceled') && !document.getElementById('cancel')`)
+}
+
+func (s *shop) advanceSagas() {
+	for range 4 {
+		s.run("recover:")
+		s.clock.Advance(2 * time.Second)
+	}
 }

@@ -30,6 +30,7 @@ type Command struct {
 	Held           listCommand      `group:"Inspect:" cmd:"" help:"List calls that are not made because the database may have lost commits."`
 	Unknown        listCommand      `group:"Inspect:" cmd:"" help:"List operations with an unknown outcome."`
 	Failed         listCommand      `group:"Inspect:" cmd:"" help:"List started operations whose failure nothing has handled, and owed undos."`
+	Sagas          sagasCommand     `group:"Inspect:" cmd:"" help:"List sagas by their status, newest first."`
 	Conflicts      listCommand      `group:"Inspect:" cmd:"" help:"List operations whose record contradicts the provider."`
 	DeadLetters    listCommand      `group:"Inspect:" cmd:"" help:"List messages that are no longer retried."`
 	Log            listCommand      `group:"Inspect:" cmd:"" help:"List operator actions and their results, newest first."`
@@ -37,7 +38,7 @@ type Command struct {
 	Show           showCommand      `group:"Inspect:" cmd:"" help:"Print a stored request or other work, with its history, as JSON."`
 	Retry          bulkCommand      `group:"Repair:" cmd:"" help:"Make the next attempt at operations or other work now. It calls only if Repeat allows that."`
 	CallAgain      callAgainCommand `group:"Repair:" cmd:"" help:"Make the call of unknown, held or failed operations once more. It may be a duplicate."`
-	Cancel         bulkCommand      `group:"Repair:" cmd:"" help:"End work without another attempt. Operations must be SCHEDULED."`
+	Cancel         bulkCommand      `group:"Repair:" cmd:"" help:"End work without another attempt, or stop and undo a saga. Operations must be SCHEDULED."`
 	Pause          actionCommand    `group:"Repair:" cmd:"" help:"Stop queues in all replicas; 'admin status' lists them."`
 	Resume         actionCommand    `group:"Repair:" cmd:"" help:"Restart paused queues."`
 	Resolve        resolveCommand   `group:"Repair:" cmd:"" help:"Record an unknown outcome manually, after checking with the provider."`

@@ -45,6 +45,12 @@ var (
 			return []any{string(r.ID), r.Queue, r.Caller, r.Attempts, stamp(r.NextAttemptAt), r.LastError}
 		},
 	}
+	sagas = table[admin.Saga]{
+		[]any{"id", "saga", "status", "caller", "started", "ended"},
+		func(s admin.Saga) []any {
+			return []any{string(s.ID), s.Name, s.Status, s.Caller, stamp(s.StartedAt), stamp(s.EndedAt)}
+		},
+	}
 	conflicts = table[admin.Conflict]{
 		[]any{"id", "operation", "since", "detail"},
 		func(c admin.Conflict) []any { return []any{string(c.ID), c.Operation, stamp(c.At), c.Detail} },
@@ -68,7 +74,7 @@ var (
 )
 
 type filter struct {
-	Name     string `help:"Take only items of this operation or subscription, or for 'admin work' this queue."`
+	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' this queue."`
 	Contains string `help:"Take only items with this text in a field such as the ID or error, ignoring case."`
 }
 
@@ -101,6 +107,9 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 	switch name := parsed.Selected().Name; name {
 	case "held", "unknown", "failed":
 		return needs.list(ctx, c, out, name, query)
+	case "sagas":
+		query.Set("status", c.Sagas.Status)
+		return sagas.list(ctx, c, out, name, query)
 	case "conflicts":
 		return conflicts.list(ctx, c, out, name, query)
 	case "dead-letters":
@@ -117,6 +126,11 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 
 type workCommand struct {
 	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,finished,retrying" help:"scheduled, waiting, running, finished or retrying (the default)."`
+	listCommand
+}
+
+type sagasCommand struct {
+	Status string `arg:"" optional:"" help:"running (the default), compensating, undo_failed, completed or compensated."`
 	listCommand
 }
 
