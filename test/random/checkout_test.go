@@ -39,7 +39,7 @@ func (w *world) recordOf(c *checkout) (saga.Record[basket], error) {
 	return record, err
 }
 
-// recordInConsole reads a checkout that has stayed open for longer than its first record is kept.
+// recordInConsole reads a checkout whose undo has been owed for longer than a finished saga is kept.
 func (w *world) recordInConsole(c *checkout) (record saga.Record[basket], err error) {
 	var shown *admin.Saga
 	for id, j := range w.stepOf.Range {
@@ -53,9 +53,12 @@ func (w *world) recordInConsole(c *checkout) (record saga.Record[basket], err er
 	}
 
 	record.Status = saga.Status(shown.Status)
+	if record.Status == saga.Running {
+		w.violate(lost, c.job, "it has expired while it is running")
+	}
 	for _, step := range shown.Steps {
 		record.Steps = append(record.Steps, saga.StepRecord{Name: step.Name, State: step.State, ID: step.ID})
-		if step.State == retrytype.StateSucceeded {
+		if step.State == retrytype.StateSucceeded && step.Name != "cooling-off" {
 			record.State.Path = append(record.State.Path, step.Name)
 		}
 	}
@@ -285,6 +288,8 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	for _, r := range w.readRowsOf(c.job) {
 		written[r.kind]++
 	}
+	w.checkEnd(c, record, written)
+	w.checkSleepAndCancel(c, record)
 
 	// The state is that of the last undo, which lacks any that was called again afterwards.
 	if c.reordered.Load() {
@@ -338,7 +343,8 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	if endings[path] != record.Status || len(written) != len(record.State.Path) {
 		w.violate(lost, c.job, "it is %s after %q, with the rows %v", record.Status, path, written)
 	}
-	if record.Status != saga.Completed && c.rejectsAt == "" && !w.has(steering) && !c.denied.Load() {
+	stopped := w.has(steering) || c.denied.Load() || c.mayBeCanceled.Load()
+	if record.Status != saga.Completed && c.rejectsAt == "" && !stopped {
 		w.violate(unfounded, c.job, "it was undone, although no step was rejected: %v", record.Failure)
 	}
 }

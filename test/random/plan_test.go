@@ -81,6 +81,8 @@ var (
 	lookups         = newFeature("lookups")
 	laggingSearch   = newFeature("lagging-search")
 	declaredLag     = newFeature("declared-lag") // the shop sets SearchLag
+	coolingOff      = newFeature("cooling-off")  // checkouts sleep before they ship
+	sagaCancels     = newFeature("saga-cancels")
 	rejectedUndos   = newFeature("rejected-undos")
 	webhooks        = newFeature("webhooks")
 	declines        = newFeature("declines")

@@ -28,6 +28,11 @@ type checkout struct {
 	job       *job        // names its rows and history; the oracle for jobs does not track it
 	rejectsAt string      // the step that fails, if any
 	relented  atomic.Bool // that step would now succeed, so a lost rejection is not repeated
+	shipAt    time.Time   // when its sleep ends
+
+	mayBeCanceled atomic.Bool                       // a cancel was attempted
+	mustNotShip   atomic.Bool                       // one was accepted before the shipment was reached
+	tooLate       atomic.Pointer[saga.TooLateError] // why one was rejected
 
 	unbookable    atomic.Bool            // the Commit of its charge fails until it is fixed
 	reordered     atomic.Bool            // an operator may have had an undo called after the later ones
@@ -62,6 +67,9 @@ func (w *world) planCheckouts() {
 		j := w.newJob(sagas, oneOf(w, "ann", "bob"), w.providers[0])
 		rejectsAt := oneOf(w, "", "", "", "charge", "pack", "ship")
 		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]int{}}
+		if w.sometimes(coolingOff, 70) {
+			c.shipAt = time.Now().Add(w.upTo(2 * time.Minute))
+		}
 		c.unbookable.Store(w.sometimes(brokenCommit, 30))
 		c.rejectsRefund.Store(w.sometimes(rejectedUndos, 60))
 		w.checkouts = append(w.checkouts, c)
@@ -91,11 +99,21 @@ func (r *replica) defineCheckout() {
 		r.callStep("charge").Undo(r.callStep("refund")),
 		r.localStep("pack").Undo(r.localStep("unpack")),
 		r.callStep("ship"),
+		saga.OnEnd(r.endCheckout),
+	}
+	if r.world.has(coolingOff) {
+		shipAt := func(b basket) time.Time { return r.world.checkoutOf(b).shipAt }
+		steps = slices.Insert(steps, 2, saga.Sleep[store.DB]("cooling-off", shipAt))
 	}
 	if !r.old {
-		steps = slices.Insert(steps, 2, r.callStep("insure"))
+		steps = slices.Insert(steps, len(steps)-3, r.callStep("insure")) // before "pack"
 	}
 	r.checkout = must(saga.Define(r.client, "checkout", steps...))
+}
+
+// endCheckout writes a row that is named after the status.
+func (r *replica) endCheckout(ctx context.Context, tx store.DB, ended saga.Record[basket]) error {
+	return r.writeStep(ctx, tx, string(ended.Status), &basket{Job: ended.State.Job})
 }
 
 func (r *replica) localStep(name string) checkoutStep {
@@ -201,6 +219,13 @@ func (w *world) scheduleCheckouts() {
 	for _, c := range w.checkouts {
 		for range 3 {
 			w.within(w.faultsLast, func() { w.startCheckout(c) })
+		}
+		if w.sometimes(sagaCancels, 60) {
+			w.within(w.faultsLast, func() { w.cancelCheckout(c) })
+			w.within(w.faultsLast/4, func() { // often while its calls are running
+				w.startCheckout(c)
+				w.within(time.Second, func() { w.cancelCheckout(c) })
+			})
 		}
 	}
 }
