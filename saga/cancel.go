@@ -31,7 +31,7 @@ func (s *Saga[T, S]) Cancel(ctx context.Context, tx T, scope retrytype.Scope) er
 // TooLateError reports that [Saga.Cancel] has changed nothing.
 type TooLateError struct {
 	// Status is how the saga has ended. It is [Running] if a call without an undo has succeeded, and
-	// steps remain.
+	// steps remain. With [Compensated], an earlier Cancel may have succeeded.
 	Status Status
 }
 

@@ -16,6 +16,8 @@ type Cart struct {
 	Card    string `json:"card"`  // the ID of a Stripe PaymentMethod
 	Address string `json:"address"`
 	Email   string `json:"email"`
+
+	ShipAt time.Time `json:"ship_at,omitzero"` // optional; until then, a cancel is always in time
 }
 
 // Order is the saga's state. It passes from step to step.
@@ -44,13 +46,16 @@ func (s *shop) defineCheckout() (err error) {
 
 	charge := call{Call: s.cards.charge, Lookup: s.cards.findCharge, Repeat: sameKey, Commit: paid}
 	refund := call{Call: s.cards.refund, Lookup: s.cards.findRefund, Repeat: sameKey}
-	ship := call{Call: s.carrier.ship, Lookup: s.carrier.find, Repeat: never, Commit: s.shipped}
-	ship.SendsOnce = true // so a refused connection is retried
+	ship := call{Call: s.carrier.ship, Lookup: s.carrier.find, Repeat: never, Commit: shipped}
+	ship.SendsOnce = true             // so a refused connection is retried
+	ship.SearchLag = 30 * time.Second // a parcel that its search lacks by then was never booked
 
 	s.checkout, err = saga.Define(s.client, "checkout",
 		saga.Tx("reserve", reserve).Undo(saga.Tx("release", release)),
 		saga.Call("charge", charge).Undo(saga.Call("refund", refund)),
+		saga.Sleep[*sql.Tx]("cooling-off", func(order Order) time.Time { return order.ShipAt }),
 		saga.Call("ship", ship),
+		saga.OnEnd(s.ended),
 	)
 	return err
 }
@@ -60,10 +65,16 @@ func paid(_ context.Context, _ *sql.Tx, order Order, payment string) (Order, err
 	return order, nil
 }
 
-func (s *shop) shipped(ctx context.Context, tx *sql.Tx, order Order, tracking string) (Order, error) {
+func shipped(_ context.Context, _ *sql.Tx, order Order, tracking string) (Order, error) {
 	order.Tracking = tracking
-	step, _ := retryproof.AttemptFromContext(ctx)
-	return order, s.receipt.Start(ctx, tx, step.Scope, order)
+	return order, nil
+}
+
+func (s *shop) ended(ctx context.Context, tx *sql.Tx, checkout saga.Record[Order]) error {
+	if checkout.Status != saga.Completed {
+		return nil
+	}
+	return s.receipt.Start(ctx, tx, checkout.Scope, checkout.State)
 }
 
 // The receipt is not a step, because a mistyped email address must not refund a shipped order.

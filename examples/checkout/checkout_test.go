@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -156,6 +157,25 @@ func TestStatus_ShowsHowACheckoutEnds(t *testing.T) {
 		if got.Status != want {
 			t.Errorf("%s: got %s, want %s", cart, status.Body, want)
 		}
+	}
+}
+
+func TestCancel_RefundsAnOrderThatWaits(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	s := f.startWithoutFaults()
+	tomorrow := time.Now().Add(24 * time.Hour).Format(time.RFC3339)
+	cart := strings.Replace(tea, "{", `{"ship_at":"`+tomorrow+`",`, 1)
+	location := f.send(s, post(cart)("k1"), http.StatusAccepted).Header().Get("Location")
+
+	cancel := httptest.NewRequest(http.MethodPost, location+"/cancel", nil)
+	f.send(s, cancel, http.StatusAccepted)
+	want := retrytest.Counts{"reserved": 1, "released": 1, "charges": 1, "refunds": 1, "parcels": 0, "receipts": 0}
+	if got := f.count(); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if again := f.send(s, cancel, http.StatusConflict); !strings.Contains(again.Body.String(), string(saga.Compensated)) {
+		t.Errorf("a second cancel: got %s, want the status", again.Body)
 	}
 }
 

@@ -10,6 +10,8 @@
 // The card "pm_card_chargeDeclined" is declined, the address "Atlantis" is refused, and mail to
 // "ann@example.invalid" is rejected. The console is at /admin/.
 //
+// With a future "ship_at", the order waits until then. POST /checkouts/ID/cancel cancels it.
+//
 // With -stripe, -carrier and -smtp-port, it starts no emulators, and reads STRIPE_KEY and
 // CARRIER_SECRET from the environment.
 package main

@@ -25,6 +25,7 @@ func metadata(ctx context.Context, key string, order Order) map[string]string {
 		"card":     order.Card,
 		"address":  order.Address,
 		"email":    order.Email,
+		"ship_at":  order.ShipAt.Format(time.RFC3339Nano),
 	}
 }
 
@@ -67,6 +68,10 @@ func (s *shop) restore(ctx context.Context, m map[string]string, at time.Time) e
 
 	scope := retrytype.Scope{Caller: m["customer"], Key: retrytype.Key(m["checkout"])}
 	cart := Cart{Item: m["item"], Cents: cents, Card: m["card"], Address: m["address"], Email: m["email"]}
+	cart.ShipAt, err = time.Parse(time.RFC3339, m["ship_at"])
+	if err != nil {
+		return err
+	}
 	_, err = s.checkout.Restore(ctx, scope, Order{Cart: cart}, m["key"], at)
 	return err
 }

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
@@ -19,6 +21,7 @@ func (s *shop) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("POST /checkouts", keys.Tx(s.startCheckout))
 	mux.HandleFunc("GET /checkouts/{id}", s.showCheckout)
+	mux.HandleFunc("POST /checkouts/{id}/cancel", s.cancelCheckout)
 	mux.HandleFunc("POST /webhooks/carrier", s.receivePickup)
 	return mux
 }
@@ -61,6 +64,9 @@ func readCart(r *http.Request) (Cart, error) {
 			return cart, errors.New("item, card, address and email must each have 1 to 500 bytes")
 		}
 	}
+	if time.Until(cart.ShipAt) > 365*24*time.Hour {
+		return cart, errors.New("ship_at must be within a year")
+	}
 	return cart, nil
 }
 
@@ -71,22 +77,51 @@ type progress struct {
 }
 
 func (s *shop) showCheckout(w http.ResponseWriter, r *http.Request) {
-	// After a restore, a paid checkout may be missing until the check has rebuilt it.
-	if err := s.client.Checked(r.Context()); err != nil {
-		idempotency.ProblemOf(err).Write(w)
-		return
-	}
-
-	record, err := s.checkout.Get(r.Context(), retrytype.ID(r.PathValue("id")))
+	record, err := s.findCheckout(r)
 	if err != nil {
 		idempotency.ProblemOf(err).Write(w)
 		return
 	}
-	if record.Scope.Caller != customer(r) {
-		http.NotFound(w, r)
+	_ = respond(w, http.StatusOK, progress{record.Status, record.State, record.Failure})
+}
+
+// cancelCheckout needs no idempotency key, because a second cancel changes nothing.
+func (s *shop) cancelCheckout(w http.ResponseWriter, r *http.Request) {
+	record, err := s.findCheckout(r)
+	if err != nil {
+		idempotency.ProblemOf(err).Write(w)
 		return
 	}
-	_ = respond(w, http.StatusOK, progress{record.Status, record.State, record.Failure})
+
+	err = s.client.Transact(r.Context(), func(ctx context.Context, tx *sql.Tx) error {
+		return s.checkout.Cancel(ctx, tx, record.Scope)
+	})
+	if late, ok := errors.AsType[*saga.TooLateError](err); ok {
+		_ = respond(w, http.StatusConflict, map[string]saga.Status{"status": late.Status})
+		return
+	}
+	if err != nil {
+		idempotency.ProblemOf(err).Write(w)
+		return
+	}
+	w.WriteHeader(http.StatusAccepted)
+}
+
+// findCheckout returns the checkout in the request's path, if it is the customer's own.
+func (s *shop) findCheckout(r *http.Request) (none saga.Record[Order], _ error) {
+	// After a restore, a paid checkout may be missing until the check has rebuilt it.
+	if err := s.client.Checked(r.Context()); err != nil {
+		return none, err
+	}
+
+	record, err := s.checkout.Get(r.Context(), retrytype.ID(r.PathValue("id")))
+	if err != nil {
+		return none, err
+	}
+	if record.Scope.Caller != customer(r) {
+		return none, retrytype.Reject(retrytype.CodeNotFound, "no such checkout", nil)
+	}
+	return record, nil
 }
 
 // receivePickup ends the wait of the step "ship".

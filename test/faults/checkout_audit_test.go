@@ -58,6 +58,9 @@ func (s *checkoutShop) audit(ctx context.Context) (map[string]int, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(conflicts.Items) == 0 {
+		return nil, errors.New("the check has yet to report the checkout whose item was lost")
+	}
 	if len(conflicts.Items) != 1 || string(conflicts.Items[0].ID) != s.ids[s.unrestorable] {
 		s.t.Fatalf("want a conflict only for the checkout whose item was lost, got %+v", conflicts.Items)
 	}

@@ -15,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -37,6 +36,7 @@ func TestDrill_CheckoutsEndPaidAndShippedOrUndone(t *testing.T) {
 	t.Parallel()
 	size := sizeOfDrills()
 	tenth := size.checkouts / 10
+	nextRelease := buildWithPackStep(t)
 	s := startCheckoutShop(t, size.checkouts)
 
 	for i := range size.kills {
@@ -48,7 +48,7 @@ func TestDrill_CheckoutsEndPaidAndShippedOrUndone(t *testing.T) {
 	for _, p := range s.replicas {
 		s.placeDuring(tenth, func() {
 			p.stop(syscall.SIGTERM)
-			p.args[0] = s.nextRelease
+			p.args[0] = nextRelease
 			p.start()
 		})
 	}
@@ -66,9 +66,8 @@ func TestDrill_CheckoutsEndPaidAndShippedOrUndone(t *testing.T) {
 
 	restoredAt := s.restore(dump)
 	for n := 9 * tenth; n < size.checkouts; n += 2 {
-		must(t, s.submit(n)) // a late retry, whose key was lost too
+		must(t, s.customer(n)) // a late retry, whose key was lost too
 	}
-	s.callShipmentsAgain(restoredAt)
 
 	var tally map[string]int
 	await(t, "every checkout ends", 2*time.Second, func(ctx context.Context) (err error) {
@@ -86,17 +85,17 @@ func TestDrill_CheckoutsEndPaidAndShippedOrUndone(t *testing.T) {
 // checkoutShop is examples/checkout on three replicas. Checkout n has its own item and price, which
 // identify it in the stock and at the providers.
 type checkoutShop struct {
-	t           *testing.T
-	database    string
-	db          *pgxpool.Pool
-	replicas    []*process
-	nextRelease string
-	operator    *admin.Admin // set by the restore
+	t        *testing.T
+	database string
+	db       *pgxpool.Pool
+	replicas []*process
+	operator *admin.Admin // set by connectOperator
 
 	providers   *emulators.Providers
 	calls       atomic.Int64 // that the providers have carried out
 	carrierDown atomic.Bool
 
+	customer     func(n int) error // places checkout n
 	placed       int
 	ids          []string
 	lost         map[int]bool // the checkouts that the backup lacks
@@ -115,9 +114,9 @@ var checkoutBinary = builder("examples/checkout")
 
 func startCheckoutShop(t *testing.T, checkouts int) *checkoutShop {
 	s := &checkoutShop{t: t, database: newDatabase(t), ids: make([]string, checkouts), unrestorable: checkouts * 8 / 10}
+	s.customer = func(n int) error { return s.submit(n, time.Time{}) }
 	s.db = connect(t, s.database)
 	binary := checkoutBinary(t)
-	s.nextRelease = buildWithPackStep(t)
 	addresses := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
 
 	var err error
@@ -205,7 +204,7 @@ func (s *checkoutShop) placeDuring(checkouts int, incident func()) {
 	var customers sync.WaitGroup
 	errs := make([]error, checkouts)
 	for i := range checkouts {
-		customers.Go(func() { errs[i] = s.submit(first + i) })
+		customers.Go(func() { errs[i] = s.customer(first + i) })
 	}
 	await(s.t, "the providers are called", 10*time.Millisecond, func(context.Context) error {
 		return equal("enough calls", s.calls.Load()-before >= int64(checkouts), true)
@@ -217,7 +216,7 @@ func (s *checkoutShop) placeDuring(checkouts int, incident func()) {
 }
 
 // submit tries one replica after another until checkout n is accepted.
-func (s *checkoutShop) submit(n int) error {
+func (s *checkoutShop) submit(n int, shipAt time.Time) error {
 	card, address := "pm_card_visa", "1 Main St"
 	if isDeclined(n) {
 		card = "pm_card_chargeDeclined"
@@ -225,7 +224,8 @@ func (s *checkoutShop) submit(n int) error {
 	if isRefused(n) {
 		address = "Atlantis"
 	}
-	cart := fmt.Sprintf(`{"item":"%d","cents":%d,"card":%q,"address":%q,"email":"%[1]d@example.com"}`, n, basePrice+n, card, address)
+	cart := fmt.Sprintf(`{"item":"%d","cents":%d,"card":%q,"address":%q,"ship_at":%q,"email":"%[1]d@example.com"}`,
+		n, basePrice+n, card, address, shipAt.Format(time.RFC3339Nano))
 
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
@@ -271,13 +271,11 @@ func (s *checkoutShop) restore(dump string) time.Time {
 	}
 	s.postgresTool("pg_restore", "--clean", "--single-transaction", dump)
 
-	db, err := postgres.New(s.t.Context(), s.db, postgres.Config{})
+	restored := admin.Command{Kind: admin.Restored, Targets: []string{"dump"}, Actor: "alice", Reason: "drill"}
+	s.connectOperator()
+	actions, err := s.operator.Submit(s.t.Context(), restored)
 	must(s.t, err)
-	s.t.Cleanup(func() { _ = db.Close() })
-	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
-	must(s.t, err)
-	s.operator = admin.New(client)
-	s.act(admin.Restored, "dump")
+	must(s.t, equal("recording the restore", actions[0].Status, admin.Done))
 	restoredAt := time.Now()
 
 	s.findLost()
@@ -288,43 +286,11 @@ func (s *checkoutShop) restore(dump string) time.Time {
 	return restoredAt
 }
 
-// callShipmentsAgain is the operator's one action. It comes once a search shows every earlier call, and
-// the checkouts have done what they can by themselves.
-func (s *checkoutShop) callShipmentsAgain(restoredAt time.Time) {
-	pause(s.t.Context(), time.Until(restoredAt.Add(75*time.Second)))
-
-	var targets []string
-	stages := map[string]int{}
-	await(s.t, "only shipments are left", 2*time.Second, func(ctx context.Context) error {
-		targets = nil
-		clear(stages)
-
-		var busy error
-		err := s.operator.EachOperation(ctx, func(r admin.Request) bool {
-			switch {
-			case r.State.Final(), r.Operation == "receipt":
-			case r.Operation == "checkout.ship" && slices.Contains(r.Actions, admin.CallAgain):
-				targets = append(targets, string(r.ID))
-				stages[r.Stage]++
-			default:
-				busy = fmt.Errorf("%s of %s is %s: %s", r.Operation, r.Key, r.Stage, r.LastError)
-			}
-			return busy == nil
-		})
-		return errors.Join(err, busy)
-	})
-
-	must(s.t, equal("shipments are held", stages["held"] > 0, true))
-	s.act(admin.CallAgain, targets...)
-	s.t.Logf("%.0fs after the restore, one action for these shipments: %v", time.Since(restoredAt).Seconds(), stages)
-}
-
-func (s *checkoutShop) act(kind admin.Kind, targets ...string) {
-	actions, err := s.operator.Submit(s.t.Context(), admin.Command{Kind: kind, Targets: targets, Duplicates: len(targets), Actor: "alice", Reason: "drill"})
+func (s *checkoutShop) connectOperator() {
+	db, err := postgres.New(s.t.Context(), s.db, postgres.Config{})
 	must(s.t, err)
-	for _, action := range actions {
-		if action.Status != admin.Done { // a lookup may just have ended it; the audit decides
-			s.t.Logf("%s: %s", kind, action.Detail)
-		}
-	}
+	s.t.Cleanup(func() { _ = db.Close() })
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	must(s.t, err)
+	s.operator = admin.New(client)
 }
