@@ -29,6 +29,18 @@ func (r *Runner[Tx, In, Reply, Out]) position(g *engine.Guard) (step.Position, b
 	return at, ok && at.Step != ""
 }
 
+// withSaga makes the saga of a step count as an enclosing request. Each job that is started with the
+// saga's scope then gets its own record, whichever step starts it.
+func (r *Runner[Tx, In, Reply, Out]) withSaga(ctx context.Context, g *engine.Guard) context.Context {
+	at, ok := r.position(g)
+	if !ok {
+		return ctx
+	}
+	scope := g.Scope
+	scope.Parent = ""
+	return withEnclosing(ctx, scope, r.client.control.IDs.Of(scope), at.Saga)
+}
+
 // isLocal reports whether the operation is a step that only writes to the database.
 func (r *Runner[Tx, In, Reply, Out]) isLocal() bool {
 	_, local := any((*Reply)(nil)).(*step.Local)

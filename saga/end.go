@@ -16,6 +16,9 @@ import (
 // saga.Status is [Completed], [Compensated] or [UndoFailed], and saga.Steps is nil. After UndoFailed, hook
 // runs once more, with Compensated, if the owed undos succeed within Config.Retention.Operations.
 //
+// Each job that hook starts with saga.Scope gets its own record, which is the same in both runs. If the
+// job's input can differ between them, add saga.Status to the key, or the second Start fails.
+//
 // If hook returns an error, the transaction rolls back and is retried, without another call. It cannot
 // fail the saga.
 func OnEnd[T, S any](hook func(ctx context.Context, tx T, saga Record[S]) error) Step[T, S] {

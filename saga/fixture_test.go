@@ -158,7 +158,11 @@ func (s *shop) deploySteps(steps ...step) *replica {
 	}
 	checkout, err := saga.Define(client, "checkout", append([]step{saga.OnEnd(s.countEnd)}, steps...)...)
 	s.must(err)
+	return s.run(client, checkout)
+}
 
+// run starts the background work of a client.
+func (s *shop) run(client *retryproof.Client[store.DB], checkout *saga.Saga[store.DB, order]) *replica {
 	ctx, cancel := context.WithCancel(s.Context())
 	done := make(chan error)
 	go func() { done <- client.Run(ctx) }()
