@@ -35,6 +35,7 @@ type JobConfig[Tx, In any] struct {
 	// OnFailure runs in the transaction that ends a job without success, unless it was canceled.
 	// failure is the one that the function returned, or has the code "gave-up", "expired" (see
 	// [GiveUpAt]) or "operator". It runs again if an operator restarts the job and that fails too.
+	// The message of "gave-up" is the function's last error, so do not show it to customers.
 	OnFailure func(ctx context.Context, tx Tx, in In, failure *Failure) error
 
 	// RenamedFrom is the name under which the job was first defined. Set it if jobs with that name are

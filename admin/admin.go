@@ -103,7 +103,8 @@ type Status struct {
 	Truncated       bool      `json:"truncated,omitempty"`
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
 
-	// OldestWaitingAt is the earliest due time of the counted operations that wait for a call.
+	// OldestWaitingAt is the earliest due time of the counted operations that wait for a call. It omits
+	// jobs whose receiver is failing, because the scheduler slows those down and they end by themselves.
 	OldestWaitingAt time.Time `json:"oldest_waiting_at,omitzero"`
 
 	Conflicts         int64     `json:"conflicts"`

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 // countOperations adds the service's operations to s, and returns their counts by queue ID.
 func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string) (map[string]*control.Queue, error) {
 	now, queues := a.now(), map[string]*control.Queue{}
+	jobs := backlogs{}
 	count := func(g *engine.Guard, _ scheduler.Cursor) scheduler.Visit {
 		id := control.QueueID(operationKind, g.Name)
 		if queues[id] == nil {
@@ -23,7 +25,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		queues[id].Counts[g.Stage(now)]++
 		s.addStopped(g, now)
 		if len(urgent) == 0 || slices.Contains(urgent, g.Name) {
-			s.addDelayed(g, now)
+			s.addDelayed(g, jobs, now)
 		}
 		return scheduler.Passed
 	}
@@ -39,6 +41,12 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 			s.Truncated = true
 		}
 	}
+
+	for _, b := range jobs { // order: only the earliest time is kept
+		if b.failed < failingJobs && !b.dueAt.IsZero() {
+			s.OldestWaitingAt = earliest(s.OldestWaitingAt, b.dueAt)
+		}
+	}
 	return queues, nil
 }
 
@@ -51,16 +59,47 @@ func (s *Status) addStopped(g *engine.Guard, now time.Time) {
 	}
 }
 
-func (s *Status) addDelayed(g *engine.Guard, now time.Time) {
+func (s *Status) addDelayed(g *engine.Guard, jobs backlogs, now time.Time) {
 	switch g.Stage(now) {
 	case engine.StageUnknown:
 		s.Unknown++
 		s.OldestUnknownAt = earliest(s.OldestUnknownAt, g.CreatedAt)
 	case scheduler.Waiting, scheduler.Retrying:
-		if !g.Due().After(now) {
+		if g.Job {
+			jobs.add(g, now)
+		} else if !g.Due().After(now) {
 			s.OldestWaitingAt = earliest(s.OldestWaitingAt, g.Due())
 		}
 	}
+}
+
+// A receiver is failing if this many of its jobs have failed recently. Those attempts also show that
+// workers are running.
+const (
+	failingJobs   = 5
+	failingWithin = 10 * time.Minute
+)
+
+// A receiver is a job's destination or, if it names none, its tenant.
+type receiver struct{ job, name string }
+
+type backlog struct {
+	dueAt  time.Time // of the most overdue job, or zero
+	failed int       // the jobs that have failed within failingWithin
+}
+
+type backlogs map[receiver]backlog
+
+func (all backlogs) add(g *engine.Guard, now time.Time) {
+	to := receiver{g.Name, cmp.Or(g.Destination, g.Scope.Caller, g.Tenant)}
+	b := all[to]
+	if !g.Due().After(now) {
+		b.dueAt = earliest(b.dueAt, g.Due())
+	}
+	if now.Sub(g.UpdatedAt) < failingWithin && g.LastError() != "" {
+		b.failed++
+	}
+	all[to] = b
 }
 
 // earliest returns the earlier of two times. soFar is zero at first.

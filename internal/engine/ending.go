@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -88,6 +89,13 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	if uncalled {
 		guard.unclaim()
 	}
+
+	// Only a refusal starts this deadline. After a shutdown or a bad release, the job has not run yet.
+	refused := uncalled && core.IsStated[*core.NoEffect](end.Cause)
+	if guard.Job && refused && guard.FirstCallBy.IsZero() {
+		guard.FirstCallBy = guard.UpdatedAt.Add(jobRefusedFor)
+	}
+
 	if end.Service != "" {
 		guard.Service = end.Service
 	}

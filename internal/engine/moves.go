@@ -208,9 +208,6 @@ func (g *Guard) unclaim() {
 	if needsDeadline && g.FirstCallBy.IsZero() {
 		g.FirstCallBy = g.CreatedAt.Add(g.Repeat.Window)
 	}
-	if g.Job && g.FirstCallBy.IsZero() {
-		g.FirstCallBy = g.UpdatedAt.Add(jobRefusedFor)
-	}
 }
 
 // addLostCall counts a call that the provider received at the given time, and makes the record due.
