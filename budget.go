@@ -23,6 +23,10 @@ func (c *Client[Tx]) newBudget() *budget.Budget {
 
 	pool, size := db.ConnectionPool()
 	b := &budget.Budget{Pool: pool, Limit: c.config.BackgroundConnections, Clock: c.config.Clock}
+	b.Size = func() int { // database/sql can resize its pool at any time
+		_, size := db.ConnectionPool()
+		return size
+	}
 	switch {
 	case b.Limit > 0: // set by the application
 	case size == 0: // the pool has no limit
@@ -46,4 +50,14 @@ func (c *Client[Tx]) acquireForTask(ctx context.Context) (release func(), _ erro
 		return func() {}, nil
 	}
 	return c.budget.Acquire(ctx, "task "+name, time.Minute)
+}
+
+// awaitConnection waits until the pool has room for another transaction.
+func (c *Client[Tx]) awaitConnection(ctx context.Context) (release func(), _ error) {
+	if c.budget == nil {
+		return func() {}, nil
+	}
+	ctx, cancel := c.bound(ctx)
+	defer cancel()
+	return c.budget.Begin(ctx)
 }

@@ -199,3 +199,77 @@ func TestBudget_ShutdownStoresAReplyThatWaitsForAConnection(t *testing.T) {
 		})
 	}
 }
+
+func newPooledClient(t *testing.T, size int) (*retryproof.Client[store.DB], *slowPool) {
+	t.Helper()
+	pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, size)}
+	config := retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)}
+	client, err := retryproof.New[store.DB](pool, config)
+	apptest.Equal(t, "error", err, nil)
+	return client, pool
+}
+
+func TestBudget_LongSchedulesLeaveRoomForEvents(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := newPooledClient(t, 4)
+		var runs, handled atomic.Int64
+		report := func(ctx context.Context, _ store.DB, _ time.Time) error {
+			runs.Add(1)
+			select {
+			case <-ctx.Done():
+			case <-time.After(2 * time.Minute):
+			}
+			return nil
+		}
+		for _, name := range []string{"sales", "stock"} {
+			apptest.Equal(t, "error", client.Every(name, retryproof.Interval(10*time.Minute), report), nil)
+		}
+		apptest.Equal(t, "error", client.Subscribe("mail", func(context.Context, store.DB, retryproof.Message) error {
+			handled.Add(1)
+			return nil
+		}), nil)
+		var running sync.WaitGroup
+		running.Go(func() { _ = client.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+
+		apptest.Elapse(10*time.Minute + 10*time.Second)
+		apptest.Equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return client.Publish(ctx, tx, retryproof.Event{})
+		}), nil)
+		apptest.Elapse(5 * time.Second)
+		apptest.Equal(t, "handled", handled.Load(), 1)
+
+		apptest.Elapse(5 * time.Minute)
+		apptest.Equal(t, "runs", runs.Load(), 2)
+	})
+}
+
+func TestBudget_TransactionsLeaveAConnectionForReadsOutsideThem(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, pool := newPooledClient(t, 20)
+		readFromPool := func(ctx context.Context, _ store.DB) (int, error) {
+			apptest.Elapse(time.Millisecond)
+			select {
+			case pool.connections <- struct{}{}:
+				<-pool.connections
+			case <-ctx.Done():
+			}
+			return 0, ctx.Err()
+		}
+
+		var requests sync.WaitGroup
+		var failed atomic.Int64
+		for n := range 60 {
+			requests.Go(func() {
+				scope := retrytype.Scope{Endpoint: "orders", Key: retrytype.Key(fmt.Sprint(n))}
+				if _, err := retryproof.Once(t.Context(), client, scope, 0, readFromPool); err != nil {
+					failed.Add(1)
+				}
+			})
+		}
+		requests.Wait()
+		apptest.Equal(t, "failed requests", failed.Load(), 0)
+	})
+}

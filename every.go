@@ -68,7 +68,7 @@ func (c *Client[Tx]) Every(
 	}
 	job.Transact = func(ctx context.Context, due time.Time, advance periodic.Advance) error {
 		// All jobs count as one user of the budget, so that long ones leave room for other work.
-		release, err := c.budget.Acquire(ctx, "schedules", options.timeout)
+		release, err := c.budget.AcquireLong(ctx, "schedules", options.timeout)
 		if err != nil {
 			return err
 		}

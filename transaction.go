@@ -131,10 +131,20 @@ func (c *Client[Tx]) transact(ctx context.Context, opts store.TxOptions, fn func
 	}
 	defer release()
 
+	leave, err := c.awaitConnection(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
 	var wake worker.Signals
 	defer wake.Notify() // also after an error, because the transaction may still have committed
 
 	return c.db.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
+		if c.budget != nil { // the store takes the connection back from a function that ignores its deadline
+			defer context.AfterFunc(ctx, leave)() //nolint:forbidigo // The simulator has no pool.
+		}
+
 		state := &txState{isolation: opts.Isolation, wake: &wake}
 		defer state.ended.Store(true)
 

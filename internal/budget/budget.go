@@ -4,11 +4,15 @@
 // It counts the transactions that run the application's code, such as subscribers and the Commit of a
 // started operation, because only those can be slow. The library's own statements never wait for it,
 // so a slow subscriber cannot make a lease expire.
+//
+// It also keeps all transactions together from taking the whole pool; see [Budget.Begin].
 package budget
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +25,7 @@ import (
 type Budget struct {
 	// Pool identifies the pool. The budgets of all clients that share it count the same connections.
 	Pool  any
+	Size  func() int // of the whole pool; zero if it has no limit
 	Limit int
 	Clock clock.Clock
 }
@@ -35,7 +40,8 @@ type usage struct {
 
 type request struct {
 	user    string
-	limit   int
+	limit   int       // for all users
+	share   int       // for this one
 	turnAt  time.Time // its place in the line
 	granted bool
 	wake    context.CancelFunc
@@ -57,10 +63,48 @@ func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration
 		return func() {}, nil
 	}
 
+	// One user leaves a connection to the others, unless it would then have only one itself.
+	return b.acquire(ctx, user, max(2, b.Limit-1), maxWait)
+}
+
+// AcquireLong is like [Budget.Acquire], for a user whose transactions may take minutes. That leaves a
+// connection to the others even if there are only two.
+func (b *Budget) AcquireLong(ctx context.Context, user string, maxWait time.Duration) (release func(), _ error) {
+	if b == nil {
+		return func() {}, nil
+	}
+	return b.acquire(ctx, user, max(1, b.Limit-1), maxWait)
+}
+
+// allTransactions is the key under which [Budget.Begin] counts the transactions of a pool.
+type allTransactions struct{ pool any }
+
+// anyone is the user of those transactions, which are served in the order of their arrival.
+const anyone = ""
+
+// Begin waits until a transaction, of a request or in the background, can begin and leave one connection
+// of the pool free. Transactions whose code also queries the pool would otherwise wait for each other.
+// release may be called more than once.
+func (b *Budget) Begin(ctx context.Context) (release func(), _ error) {
+	size := b.Size()
+	if size <= 2 { // the pool has no limit, or no connection to spare
+		return func() {}, nil
+	}
+
+	all := Budget{Pool: allTransactions{b.Pool}, Limit: size - 1, Clock: b.Clock}
+	release, err := all.acquire(ctx, anyone, all.Limit, time.Hour)
+	if err != nil {
+		cause := cmp.Or(ctx.Err(), context.DeadlineExceeded)
+		return nil, store.Unavailable(fmt.Errorf("waiting for a connection of the pool: %w", cause))
+	}
+	return sync.OnceFunc(release), nil
+}
+
+func (b *Budget) acquire(ctx context.Context, user string, share int, maxWait time.Duration) (func(), error) {
 	ctx, wake := b.Clock.WithTimeout(ctx, maxWait)
 	defer wake()
 
-	r := &request{user: user, limit: b.Limit, wake: wake}
+	r := &request{user: user, limit: b.Limit, share: share, wake: wake}
 	now := b.Clock.Now()
 	b.update(func(u *usage) {
 		// A user whose last transaction was slow queues as if it had arrived later.
@@ -79,7 +123,9 @@ func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration
 		took := b.Clock.Now().Sub(grantedAt)
 		b.update(func(u *usage) {
 			u.count(user, -1)
-			u.took[user] = took
+			if user != anyone {
+				u.took[user] = took
+			}
 		})
 	}, nil
 }
@@ -130,8 +176,7 @@ func (b *Budget) update(change func(*usage)) {
 func (u *usage) next() *request {
 	var best *request
 	for _, r := range u.waiting {
-		// One user leaves a connection to the others, unless it would then have only one itself.
-		if u.total >= r.limit || u.held[r.user] >= max(2, r.limit-1) {
+		if u.total >= r.limit || u.held[r.user] >= r.share {
 			continue
 		}
 		if best == nil || u.before(r, best) {
