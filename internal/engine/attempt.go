@@ -160,8 +160,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, g Guard, call Call) (r
 	return r, out, err
 }
 
-// reportIfHung logs an attempt for as long as it outlasts its timeouts, until stop is called. The
-// attempt keeps its worker, so that hung calls cannot pile up and a late reply is still stored.
+// reportIfHung logs an attempt for as long as it outlasts its timeouts, until stop is called.
 func (e *Engine) reportIfHung(a *attempt) (stop func()) {
 	limit := e.config.RecoveryTimeout + e.config.WriteTimeout + time.Second
 	return worker.Repeat(context.Background(), e.config.Clock, limit, func(context.Context) {
@@ -300,15 +299,6 @@ func (e *Engine) send(ctx context.Context, a *attempt, g Guard, call Call) resul
 	f, err := call(ctx, g, !first)
 	r := result{Finding: f, err: err, contacted: true, sent: !core.IsStated[*core.NoEffect](err)}
 	r.reason = reasonOf(f, err)
-
-	// Work that keeps failing says nothing about the provider, so only new work and last calls count.
-	limited := first || g.Calls == g.Repeat.Calls || g.Grant == GrantSearch
-	switch {
-	case r.conclusive(), r.reason == ReasonWaiting:
-		e.lastCalls.of(&g, began).succeeded(began)
-	case r.sent && limited:
-		e.lastCalls.of(&g, began).failed(c.Now())
-	}
 	return r
 }
 
@@ -402,18 +392,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	if found.search.empty && !neverArrived && !forced { // commits were lost since the claim
 		return found
 	}
-
-	// The last allowed calls must not be wasted on a provider that is down.
-	bySearch := granted && g.Grant == GrantSearch
-	if bySearch {
-		now := e.config.Clock.Now()
-		end, ok := e.lastCalls.of(&g, now).begin(g.CreatedAt, now, grantPause(g.SearchGrants))
-		if !ok {
-			return found
-		}
-		defer end()
-	}
-	if bySearch {
+	if granted && g.Grant == GrantSearch {
 		e.config.Logger.Info("calling again, because the provider has no record after Operation.SearchLag", "id", g.ID)
 	}
 

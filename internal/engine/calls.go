@@ -220,7 +220,7 @@ func (e *Engine) callsNow(g *Guard, now time.Time, byRequest, interrupted bool) 
 	case hasSearch && g.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(g, now):
 		return false
 	case granted && g.Grant == GrantSearch:
-		return e.lastCalls.of(g, now).allows(g.CreatedAt, now, grantPause(g.SearchGrants))
+		return g.MayCallExtra
 	case granted:
 		return true
 	case interrupted:

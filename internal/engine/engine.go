@@ -20,9 +20,8 @@ type Engine struct {
 	config   Config
 	policy   Policy
 
-	unstored  unstored
-	lastCalls lastCallsByDestination
-	calling   callingAttempts
+	unstored unstored
+	calling  callingAttempts
 }
 
 // New returns an engine that keeps its operations' records in store.

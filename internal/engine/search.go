@@ -182,7 +182,7 @@ func (e *Engine) searchGrantsCall(g *Guard, now time.Time) bool {
 	}
 
 	// A provider's search may work while its calls do not.
-	return e.lastCalls.of(g, now).allows(g.CreatedAt, now, grantPause(g.SearchGrants+1))
+	return g.MayCallExtra
 }
 
 // callingAttempts lists the attempts of this process that may be calling the provider.

@@ -54,6 +54,7 @@ func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 	work := scheduler.Work{Service: g.Service, Queue: g.Name, Input: g.Input}
 	work.Done = g.State.Final() || g.State == Released
 	work.Tenant, work.Destination = cmp.Or(g.Scope.Caller, g.Tenant), g.Destination
+	work.Called = g.Calls > 0 && g.Repeat.Window == 0
 	if g.NeedsReview {
 		work.Service, work.Done = failedOf(g.Service), false
 	}

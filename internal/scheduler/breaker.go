@@ -46,6 +46,9 @@ type breaker struct {
 	// newSince is the due time after which work counts as new: that of the newest probe's work, or when
 	// the breaker opened. The time of a probe would not do, because its turn may have missed newer work.
 	newSince time.Time
+
+	// Calls with a [Stake] have longer pauses on top of these, which do not lapse.
+	doubts doubts
 }
 
 // isOpen reports whether attempts are limited to probes.
@@ -131,6 +134,9 @@ func (w *witnesses) add(f flow, now time.Time) {
 	copy(w[1:], w[:i])
 	w[0].flow, w[0].at = f, now
 }
+
+// several reports whether more than one flow has had the problem.
+func (w *witnesses) several() bool { return !w[1].at.IsZero() }
 
 // widespreadSince reports whether five flows have had the problem after t.
 func (w *witnesses) widespreadSince(t time.Time) bool { return w[len(w)-1].at.After(t) }

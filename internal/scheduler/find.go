@@ -240,13 +240,17 @@ func (q *Queue[T]) collect(found *sample, rows []listed[T], now time.Time) {
 
 func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
 	item, work := q.Table.Describe(row)
-	return candidate{
+	c := candidate{
 		flow:  work.flow(),
 		due:   item.due,
 		bytes: item.bytes,
 		retry: item.Tries > 0,
 		local: q.Local != nil && q.Local(row, now),
 	}
+	if q.Stake != nil && !c.local {
+		c.stake = q.Stake(row, now)
+	}
+	return c
 }
 
 // admitsOthers reports whether work like row could start if it were another tenant's, and had just arrived.
@@ -268,8 +272,8 @@ func (q *Queue[T]) admitsAny(due []candidate, now time.Time) bool {
 
 // wantsNewest reports whether newer work than row would start before it.
 func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
-	if q.Table.item(row).lane >= retryLanes {
-		return false // only the lanes of new work are ever served newest first
+	if q.Table.item(row).lane == laterLane {
+		return false
 	}
 	c := q.candidate(row, now)
 	c.due = now
@@ -277,6 +281,9 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.load.copyFor([]candidate{c})
+	if c.retry { // calls that were refused and now wait for a probe must not hide the lookups behind them
+		return c.stake == FirstCall && l.stakeAt(c, now).After(now)
+	}
 	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)
 }
 

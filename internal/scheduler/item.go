@@ -16,6 +16,9 @@ type Item struct {
 	Tries  int       // how many times the row has been leased
 	NextAt time.Time // the earliest time of the next attempt
 
+	// MayCallExtra tells Queue.Claimed that the breaker allows an [ExtraCall]. It is not stored.
+	MayCallExtra bool
+
 	history string // the latest attempts, as JSON
 	bytes   int    // the size of a large input, which scans omit
 

@@ -34,6 +34,7 @@ type usage struct{ running, bytes int }
 type health struct {
 	running  int
 	retrying int // how many of the running attempts are retries
+	staked   int // how many have a [Stake]
 
 	servedAt time.Time // when an attempt last began or ended
 	freshAt  time.Time // the start of the latest attempt at new work
@@ -140,6 +141,10 @@ func (l *load) count(c candidate, n int) {
 		f.retrying += n
 		d.retrying += n
 	}
+	if c.stake != NoStake {
+		f.staked += n
+		d.staked += n
+	}
 
 	tenant := l.tenants[c.tenant]
 	tenant.running += n
@@ -154,6 +159,7 @@ func (l *load) count(c candidate, n int) {
 type report struct {
 	Result
 	flow  flow
+	due   time.Time
 	began time.Time
 	retry bool
 }
@@ -161,13 +167,13 @@ type report struct {
 func (r report) throttled() bool { return retrytype.CodeOf(r.Cause) == retrytype.CodeRateLimited }
 func (r report) timedOut() bool  { return errors.Is(r.Cause, context.DeadlineExceeded) }
 
-// probePause returns the pauses between probes that may fail like r. A call that hangs is harmful
-// even if it can be repeated, because it holds a worker.
+// probePause returns the pauses between probes that may fail like r. A call that hangs is harmful,
+// because it holds a worker. Lookups wait for these too, so [doubts] has the pauses for a [Stake].
 func (r report) probePause() backoff.Doubling {
 	switch {
 	case r.Panicked:
 		return panicPause
-	case r.Unrepeatable, r.timedOut():
+	case r.timedOut():
 		return harmfulPause
 	}
 	return harmlessPause
@@ -231,6 +237,10 @@ func (l *load) recordFailure(r report, now time.Time) {
 		return
 	}
 
+	if r.Unrepeatable {
+		l.recordDoubt(r, now)
+	}
+
 	// Rejections return sooner than successes, so a few in a row are normal near a rate limit.
 	if r.throttled() && now.Sub(own.window.succeededAt) < 2*time.Second {
 		return
@@ -263,7 +273,10 @@ func (l *load) recordFailure(r report, now time.Time) {
 // isProbing reports whether any breaker holds back the work of a flow.
 func (l *load) isProbing(of flow, now time.Time) bool {
 	for _, h := range []*health{l.flows[of], l.destinations[of.destination]} {
-		if h != nil && h.breaker.isOpen(now) {
+		if h == nil {
+			continue
+		}
+		if h.breaker.isOpen(now) || h.breaker.doubts.isOpen() {
 			return true
 		}
 	}
@@ -290,6 +303,7 @@ func (h *health) unused(now time.Time) bool {
 		h.window.succeededAt.Add(recent),
 		h.window.nextAt.Add(pacedFor),
 		h.breaker.failedAt.Add(panicPause.Max+lapseAfter),
+		h.breaker.doubts.lastAt.Add(finalPause.Max),
 	)
 	return h.running == 0 && now.After(neededUntil)
 }

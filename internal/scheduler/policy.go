@@ -14,6 +14,7 @@ type candidate struct {
 	bytes int  // the size of its input, if that is large
 	retry bool // it has been attempted before
 	local bool // its attempt makes no call
+	stake Stake
 }
 
 // A flow is the work of one tenant for one destination.
@@ -51,8 +52,8 @@ const (
 	byteBudget = 8 << 20
 	largeInput = 16 << 10
 
-	// bytesPause is the time between two looks at a budget that another queue may be using.
-	bytesPause = 100 * time.Millisecond
+	// sharedPause is the time between two looks at what the other queues have in flight.
+	sharedPause = 100 * time.Millisecond
 )
 
 // choose returns the candidates that may start now, most deserving first. bytes is how much of
@@ -73,6 +74,9 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 			c, fresh = fresh[0], fresh[1:]
 		}
 
+		if c.stake >= ExtraCall && planned.stakeAt(c, now).After(now) {
+			c.stake = NoStake // the attempt goes ahead without its call
+		}
 		if !planned.hasWorker(c, now) {
 			continue
 		}
@@ -81,7 +85,7 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 			continue
 		}
 		if c.bytes > 0 && bytes >= byteBudget {
-			wait = sooner(wait, bytesPause)
+			wait = sooner(wait, sharedPause)
 			continue
 		}
 
@@ -126,7 +130,8 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 	for i := range places {
 		p := &places[i]
 		own, dest := l.flows[p.flow], l.destinations[p.destination]
-		if !p.retry && dest.breaker.prefersNewest(now) {
+		outage := dest.breaker.prefersNewest(now) || dest.breaker.doubts.flows.widespread()
+		if !p.retry && outage {
 			p.round = own.breaker.failures // the best probe comes from a tenant that has not failed
 			continue
 		}
@@ -151,7 +156,8 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 // prefersNewest reports whether c should go before the older work of its flow.
 func (l *load) prefersNewest(c candidate, now time.Time) bool {
 	f, d := l.flows[c.flow], l.destinations[c.destination]
-	return !c.retry && (f.breaker.prefersNewest(now) || d.breaker.prefersNewest(now))
+	failing := f.breaker.prefersNewest(now) || d.breaker.prefersNewest(now) || len(l.rationedBy(c)) > 0
+	return !c.retry && failing
 }
 
 // hasWorker reports whether the running attempts leave room for c.
@@ -244,5 +250,6 @@ func (l *load) readyAt(c candidate, now time.Time) time.Time {
 		f.breaker.readyAt(c, now),
 		d.breaker.readyAt(c, now),
 		l.panics.readyAt(c, now),
+		l.stakeAt(c, now),
 	)
 }

@@ -16,7 +16,8 @@ import (
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // parseWork turns "a1 a2 B1@host" into candidates, oldest first. The letter is the tenant, in upper case
-// for a retry. "+" marks an input of 2 MiB, and "-" an attempt that makes no call.
+// for a retry. "+" marks an input of 2 MiB, and "-" an attempt that makes no call. "!" marks a
+// first call that is at stake, "?" an extra call, and "$" the final one.
 func parseWork(list string) (due []candidate) {
 	names := strings.Fields(list)
 	for i, name := range names {
@@ -29,6 +30,7 @@ func parseWork(list string) (due []candidate) {
 			bytes: strings.Count(name, "+") * 2 << 20,
 			retry: tenant != name[:1],
 			local: strings.Contains(name, "-"),
+			stake: Stake(1 + strings.Index("!?$", name[len(name)-1:])),
 		})
 	}
 	return due
@@ -69,16 +71,30 @@ var policyTests = []struct {
 	{name: "retries leave half to new work", running: "A B C d", due: "E1", want: ""},
 
 	{name: "a tenant gets half of the bytes", due: "a1+ a2+ a3+ a4", want: "a1+ a2+ a4"},
-	{name: "bytes are limited", running: "a++ b++", due: "c1+ d1", want: "d1", wait: bytesPause},
-	{name: "a huge input runs alone", due: "a1++++++++ b1+", want: "a1++++++++", wait: bytesPause},
+	{name: "bytes are limited", running: "a++ b++", due: "c1+ d1", want: "d1", wait: sharedPause},
+	{name: "a huge input runs alone", due: "a1++++++++ b1+", want: "a1++++++++", wait: sharedPause},
 
 	{name: "four failures", ended: "a a a a", result: refused, due: "a1 a2", want: "a1 a2"},
 	{name: "failed retries", ended: "A A A A A A", result: refused, due: "A1 A2", want: "A1 A2"},
 	{name: "not found", ended: "a a a a a a", due: "a1 a2", want: "a1 a2"},
 	{
 		name: "a failing tenant waits alone", ended: "a a a a a", result: inDoubt,
-		due: "a1 b1 b2", want: "b1 b2", wait: time.Second,
+		due: "a1! b1! b2!", want: "b1! b2!", wait: stakePause.Min,
 	},
+	{
+		name: "failing tenants share their probes", ended: "a a a b b", result: inDoubt, after: stakePause.Min,
+		due: "a1! b1!", want: "b1!", wait: stakePause.Min,
+	},
+	{
+		name: "two failing tenants delay no other", ended: "a a a b b", result: inDoubt,
+		due: "c1! c2!", want: "c1! c2!",
+	},
+	{name: "a withheld call leaves the lookup", ended: "a b c d e", result: inDoubt, due: "F1?", want: "F1"},
+	{
+		name: "a call to spare probes first", ended: "a b c d e", result: inDoubt, after: time.Minute,
+		due: "F1$ G1? H1?", want: "F1 G1? H1",
+	},
+	{name: "one final call probes later", ended: "a", result: inDoubt, after: finalPause.Min, due: "F1$ G1$", want: "F1$ G1"},
 	{
 		name: "the newest work and one retry probe", ended: "a a a a a", result: refused, after: time.Second,
 		due: "A1 A2 a3 a4", want: "a4 A1",
@@ -89,11 +105,11 @@ var policyTests = []struct {
 	},
 	{
 		name: "five tenants in doubt stop their destination", ended: "a b c d e", result: inDoubt,
-		due: "f1 f2@x g1-", want: "f2@x g1-", wait: time.Second,
+		due: "f1! f2@x! g1-", want: "f2@x! g1-", wait: stakePause.Min,
 	},
 	{
-		name: "a tenant that has not failed probes", ended: "a b c d e", result: inDoubt, after: time.Second,
-		due: "f1 g1 a1", want: "g1", wait: time.Second,
+		name: "a tenant that has not failed probes", ended: "a b c d e", result: inDoubt, after: stakePause.Min,
+		due: "f1! g1! a1!", want: "g1!", wait: stakePause.Min,
 	},
 	{name: "five refused tenants do not", ended: "a b c d e", result: refused, due: "f1 g1", want: "g1 f1"},
 	{name: "timeouts lower the window", ended: "A A A A A", result: timedOut, due: "a1 a2 a3 a4", want: "a1 a2 a3"},
@@ -131,7 +147,11 @@ func TestChoose_FollowsThePolicy(t *testing.T) {
 
 			var names []string
 			for _, c := range chosen {
-				names = append(names, strings.Fields(tt.due)[c.row])
+				name := strings.Fields(tt.due)[c.row]
+				if c.stake == NoStake {
+					name = strings.TrimRight(name, "?$")
+				}
+				names = append(names, name)
 			}
 			if got := strings.Join(names, " "); got != tt.want || wait != tt.wait {
 				t.Errorf("chose %q and a wait of %v, want %q and %v", got, wait, tt.want, tt.wait)

@@ -57,6 +57,9 @@ type Queue[T any] struct {
 	// then do not delay it.
 	Local func(row *T, now time.Time) bool
 
+	// Stake, if set, returns what the next attempt at a row would risk.
+	Stake func(row *T, now time.Time) Stake
+
 	// Claimed, if set, changes a row in the transaction that leases it. If lost is set, the row was due
 	// before the database lost commits, so it may lack attempts. It must have no other effect.
 	Claimed func(row *T, now time.Time, lost bool)
@@ -88,8 +91,10 @@ type queueState struct {
 
 	mu      sync.Mutex
 	load    *load
-	waiting bool // due work may be waiting for a worker
-	freed   bool // an attempt has ended since a turn last read the start of the queue
+	slots   []*slot // oldest first
+	hung    int     // see [Queue.abandonHung]
+	waiting bool    // due work may be waiting for a worker
+	freed   bool    // an attempt has ended since a turn last read the start of the queue
 }
 
 // Add adds the queue to the client's tasks, under the given name. Work that this process does not

@@ -33,25 +33,36 @@ type Result struct {
 
 // run gives a claimed row a worker, which makes the attempt.
 func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
-	began := q.Clock.Now()
-	q.root().bytes.add(c.bytes)
+	s := &slot{candidate: c, began: q.Clock.Now()}
+	q.root().inFlight.add(+1, c)
 
 	q.mu.Lock()
-	q.load.start(c, began)
+	q.load.start(c, s.began)
+	q.slots = append(q.slots, s)
 	q.mu.Unlock()
 
 	worker.Go(ctx, func(ctx context.Context) error {
-		defer q.release(c)
+		var result Result
+		defer func() {
+			if q.vacate(s) {
+				q.record(s.report(result))
+				q.release(c)
+			} else if result.Succeeded { // its timeout has been counted, but was no outage
+				q.record(s.report(result))
+			}
+		}()
 
-		result := q.Attempt(ctx, row)
-		q.record(report{Result: result, flow: c.flow, began: began, retry: c.retry})
+		if item := q.Table.item(row); c.retry && item.Interrupted() >= suspectAfter {
+			defer q.isolate(ctx, c)()
+		}
+		result = q.Attempt(ctx, row)
 		return result.Err
 	})
 }
 
 // release frees the worker of an attempt, and offers it to the work that is waiting.
 func (q *Queue[T]) release(c candidate) {
-	q.root().bytes.add(-c.bytes)
+	q.root().inFlight.add(-1, c)
 	now := q.Clock.Now()
 
 	q.mu.Lock()

@@ -38,7 +38,7 @@ type Scheduler struct {
 	signals  map[queueID]*worker.Signal
 	polled   []polledQueue
 
-	bytes bytesInFlight
+	inFlight inFlight
 }
 
 // queueID identifies a queue in a service.

@@ -34,6 +34,10 @@ type Work struct {
 	Input   []byte
 	Done    bool // the work has finished, and is not scheduled again
 
+	// Called reports that a request has spent its [FirstCall]. It is then listed among the retries, so
+	// that first calls that wait for the breaker do not hide it.
+	Called bool
+
 	// Destination is where its calls go, if a queue has several. It has at most 255 bytes.
 	Destination string
 }
@@ -62,7 +66,7 @@ func (t *Table[T]) Save(tx *store.Tx, row *T, now time.Time) {
 
 		// Only due work enters the lane of its tenant, so scans of those lanes have nothing to skip.
 		if !item.due.After(now) {
-			item.lane = work.flow().lane(item.Tries > 0)
+			item.lane = work.flow().lane(item.Tries > 0 || work.Called)
 		}
 
 		// Scans omit a large input, so the policy needs its size in a separate column.

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,6 +24,7 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 			return 0, err
 		}
 	}
+	q.abandonHung()
 	if !q.awaitTurn(ctx) {
 		return 0, nil
 	}
@@ -109,37 +111,54 @@ func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 	return q.settings.paused, err
 }
 
-// choose applies the policy. The inputs of the chosen rows count against the process's budget until
-// unreserve is called.
+// choose applies the policy. The chosen rows count as in flight until unreserve is called.
 func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Duration, unreserve func()) {
 	now := q.Clock.Now()
-	budget := &q.root().bytes
+	process := &q.root().inFlight
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	budget.mu.Lock()
-	defer budget.mu.Unlock()
+	process.mu.Lock()
+	defer process.mu.Unlock()
 
-	chosen, wait = choose(q.load, due, budget.used, now)
-
-	reserved := 0
-	for _, c := range chosen {
-		reserved += c.bytes
+	allowed := due
+	if process.suspects > 0 && now.Sub(process.suspectAt) < maxIsolation {
+		allowed = slices.DeleteFunc(slices.Clone(due), func(c candidate) bool { return c.stake != NoStake })
 	}
-	budget.used += reserved
-	return chosen, wait, func() { budget.add(-reserved) }
+	chosen, wait = choose(q.load, allowed, process.bytes, now)
+	if len(allowed) < len(due) {
+		wait = sooner(wait, sharedPause)
+	}
+
+	reserved := slices.Clone(chosen)
+	process.addLocked(+1, reserved)
+	return chosen, wait, func() { process.add(-1, reserved...) }
 }
 
-// bytesInFlight is how much of [byteBudget] a process is using.
-type bytesInFlight struct {
-	mu   sync.Mutex
-	used int
+// inFlight describes the attempts of all of a client's queues.
+type inFlight struct {
+	mu     sync.Mutex
+	bytes  int // how much of [byteBudget] they use
+	staked int // how many have a [Stake]
+
+	suspects  int       // see [Queue.isolate]
+	suspectAt time.Time // when the latest of those began
 }
 
-func (b *bytesInFlight) add(n int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.used += n
+// add counts each of the attempts n times, where n is 1 or -1.
+func (f *inFlight) add(n int, attempts ...candidate) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.addLocked(n, attempts)
+}
+
+func (f *inFlight) addLocked(n int, attempts []candidate) {
+	for _, c := range attempts {
+		f.bytes += n * c.bytes
+		if c.stake != NoStake {
+			f.staked += n
+		}
+	}
 }
 
 // startAll claims the chosen rows and starts their attempts. It returns how many it has started.
@@ -153,7 +172,7 @@ func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []sto
 	for i, c := range chosen {
 		keys[i] = found[c.row]
 	}
-	rows, err := q.claim(ctx, keys)
+	rows, err := q.claim(ctx, keys, chosen)
 	if err != nil {
 		return 0, err
 	}

@@ -1,0 +1,107 @@
+package scheduler
+
+// This file keeps an attempt that hangs, or that kills its process, from harming other work.
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// A slot is the worker that an attempt holds.
+type slot struct {
+	candidate
+	began time.Time
+}
+
+func (s *slot) report(result Result) report {
+	return report{Result: result, flow: s.flow, due: s.due, began: s.began, retry: s.retry}
+}
+
+// maxHung is how many attempts of a queue may be running without a worker. It bounds what they leak.
+const maxHung = 1000
+
+// abandonHung takes the workers from attempts that ignore their timeout, and counts them as timed out.
+// They keep running, so a late reply is still stored.
+func (q *Queue[T]) abandonHung() {
+	for s := q.takeHung(); s != nil; s = q.takeHung() {
+		q.record(s.report(Result{Cause: context.DeadlineExceeded, Unrepeatable: s.stake != NoStake}))
+		q.release(s.candidate)
+	}
+}
+
+// takeHung removes and returns the oldest slot if its attempt is overdue, or returns nil.
+func (q *Queue[T]) takeHung() *slot {
+	now := q.Clock.Now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if len(q.slots) == 0 || q.hung >= maxHung {
+		return nil
+	}
+	oldest := q.slots[0]
+	if now.Sub(oldest.began) < q.Timeout+storeTimeout {
+		return nil
+	}
+	q.slots = slices.Delete(q.slots, 0, 1)
+	q.hung++
+	return oldest
+}
+
+// vacate removes the slot of an attempt that has ended. It reports false if that was abandoned.
+func (q *Queue[T]) vacate(s *slot) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	i := slices.Index(q.slots, s)
+	if i < 0 {
+		q.hung--
+		return false
+	}
+	q.slots = slices.Delete(q.slots, i, i+1)
+	return true
+}
+
+const (
+	// suspectAfter is the number of consecutive attempts that never ended, after which a row may be what
+	// kills its process. Any crash interrupts one.
+	suspectAfter = 2
+
+	// maxIsolation is how long a suspect holds back other calls.
+	maxIsolation = 30 * time.Second
+)
+
+// isolate keeps the process from starting calls that a crash would strand, until end is called. It waits
+// for those that are running, but leaves most of the lease to the suspect c.
+func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
+	process := &q.root().inFlight
+	now := q.Clock.Now()
+
+	process.mu.Lock()
+	process.suspects++
+	process.suspectAt = now
+	process.mu.Unlock()
+
+	deadline := now.Add(Lease(q.Timeout) / 3)
+	for process.hasStakeBesides(c) && q.Clock.Now().Before(deadline) {
+		if q.Clock.Sleep(ctx, sharedPause) != nil {
+			break
+		}
+	}
+
+	return func() {
+		process.mu.Lock()
+		defer process.mu.Unlock()
+		process.suspects--
+	}
+}
+
+func (f *inFlight) hasStakeBesides(c candidate) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if c.stake != NoStake {
+		return f.staked > 1
+	}
+	return f.staked > 0
+}
