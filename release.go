@@ -5,20 +5,14 @@ package retryproof
 import (
 	"context"
 	"errors"
-	"fmt"
-	"hash/crc32"
-	"reflect"
 	"regexp"
 	"runtime/debug"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
-	"github.com/retryproof/retryproof/internal/scheduler"
-	"github.com/retryproof/retryproof/internal/step"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -51,6 +45,7 @@ func (c *Client[Tx]) initManifest() {
 		Describe:     c.describe,
 		BeforeRegion: c.checkFinished,
 		BeforeDrop:   c.checkDrained,
+		HasRecords:   hasRecords,
 	}
 	c.tasks.Add(worker.Loop{
 		Name:       "manifest",
@@ -61,14 +56,23 @@ func (c *Client[Tx]) initManifest() {
 	})
 }
 
+// hasRecords implements manifest.Keeper.HasRecords.
+func hasRecords(ctx context.Context, db store.DB, service string, operation manifest.Queue) (bool, error) {
+	if operation.Job {
+		return engine.HasUnresolved(ctx, db, service, operation.Name)
+	}
+	if operation.Name == "" {
+		unsent, err := outbox.HasEvents(ctx, db, service)
+		if err != nil || unsent {
+			return unsent, err
+		}
+	}
+	return engine.MayHaveRecords(ctx, db, service, operation.Name)
+}
+
 // checkDrained rejects the release if an operation that it leaves behind has unfinished requests.
 func (c *Client[Tx]) checkDrained(ctx context.Context, operation string) error {
-	unfinished := false
-	found := func(*engine.Guard, scheduler.Cursor) bool {
-		unfinished = true
-		return false
-	}
-	err := engine.EachUnresolved(ctx, c.db, c.config.Service, operation, scheduler.Cursor{}, found)
+	unfinished, err := engine.HasUnresolved(ctx, c.db, c.config.Service, operation)
 	if err != nil || !unfinished {
 		return err
 	}
@@ -159,41 +163,13 @@ func (c *Client[Tx]) describeQueue(kind, name string) manifest.Queue {
 	if op := c.control.Operation(name); op != nil && kind == manifest.Operation {
 		q.Alias = op.Label
 		q.SampleKey = op.SampleKey()
-		q.Shape = digest(fieldsOf(op.Types["input"]))
+		q.Job = op.Job
 	}
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
 		q.Alias = s.label
-		q.Shape = digest(s.types)
 		q.ShardRule = s.shardBy.declaration()
 	}
-	if kind == manifest.Schedule {
-		q.Shape = digest([]string{name}) // nothing shows that a job is that of another program
-	}
 	return q
-}
-
-// fieldsOf describes a type in a way that renaming or moving it does not change.
-func fieldsOf(t reflect.Type) (names []string) {
-	if t.Implements(reflect.TypeFor[step.AnyInput]()) {
-		t = t.Field(0).Type // the state is what tells sagas apart
-	}
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct {
-		return []string{t.Kind().String()}
-	}
-
-	for _, field := range reflect.VisibleFields(t) {
-		names = append(names, field.Name)
-	}
-	slices.Sort(names)
-	return names
-}
-
-func digest(names []string) string {
-	joined := strings.Join(names, "\n")
-	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(joined)))
 }
 
 // sampleKey returns the provider's key for a fixed request. It changes with the way keys are derived.

@@ -52,9 +52,14 @@ const (
 	// target is any label. After a restore, or a failover to a standby that was behind, the statement is
 	// wrong and would repeat calls.
 	//
-	// It fails if the latest loss is a known restore, is proven, or was noticed after the action was
+	// It fails if the latest loss is a restore or a reload, is proven, or was noticed after the action was
 	// submitted. Work that an earlier restore holds stays held.
 	NothingLost Kind = control.NothingLost
+
+	// Moved is like NothingLost for tables that were reloaded with every commit, as from a dump that was
+	// taken after the service had stopped. It also lets MySQL accept writes again. It fails after
+	// Restored, or if a loss is proven. For a database that does not replace its original, see [DetachCopy].
+	Moved Kind = control.Moved
 
 	// Resolve is the action that records an operator's decision on the outcome of an UNKNOWN
 	// operation, and runs its Commit or Abort function. It fails if the evidence is against
@@ -129,7 +134,7 @@ const (
 
 var kinds = []Kind{
 	Retry, CallAgain, Cancel, Pause, Resume, Resolve, Dismiss, DismissFailure,
-	Redrive, Discard, Erase, Restored, NothingLost,
+	Redrive, Discard, Erase, Restored, NothingLost, Moved,
 }
 
 func (c Command) validate() error {
@@ -233,8 +238,8 @@ func actionOf(row *control.Action) Action {
 const inlineFor = 5 * time.Second
 
 // Submit stores one action per target of c, and applies it. Retry, Cancel, Resolve, Redrive and Erase
-// need the application's code, and NothingLost may take long. Those that this process cannot finish
-// within about 5 seconds stay [Queued] for [retryproof.Client.Run], which checks every 5 seconds.
+// need the application's code, and NothingLost and Moved may take long. Those that this process cannot
+// finish within about 5 seconds stay [Queued] for [retryproof.Client.Run], which checks every 5 seconds.
 // Except for an erasure, a queued action expires after an hour, or when the database loses commits.
 //
 // Check the status of each action: a nil error only means that all are stored. After an error, the

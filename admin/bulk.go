@@ -94,6 +94,7 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 			return err
 		}
 		v.LossProven = loss.Certain()
+		v.Reloaded = loss.Reloaded()
 	}
 
 	targets, more := targetsOf(v.Data)

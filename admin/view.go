@@ -48,6 +48,7 @@ type view struct {
 	MixedOperations []string
 
 	LossProven bool // on the page "held": NothingLost would fail
+	Reloaded   bool // on that page: the tables were restored, copied or moved
 }
 
 func (v *view) render(w http.ResponseWriter, status int) {

@@ -60,6 +60,21 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 	return err
 }
 
+// ReplaceID gives a copy of a database a new installation ID, and reads that into instance. Unfinished
+// calls would be repeated with other keys, so use admin.DetachCopy, which ends them first.
+func ReplaceID(ctx context.Context, db DB, instance *Instance) error {
+	// The rows are immutable. If the process stops after deleting them, the next one generates the ID.
+	err := db.Update(ctx, Op{Decide: func(tx *Tx) error {
+		identities.Delete(tx, S(installationName))
+		identities.Delete(tx, S(formatName))
+		return nil
+	}})
+	if err != nil {
+		return err
+	}
+	return LoadID(ctx, db, instance, nil)
+}
+
 // storeID gives a new database the generated ID, unless another process is first. It returns the
 // ID that is stored.
 func storeID(ctx context.Context, db DB, generated string) (string, error) {

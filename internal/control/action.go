@@ -29,6 +29,8 @@ const (
 	Pause    = "pause"
 	Resume   = "resume"
 	Restored = "restored"
+	Moved    = "moved"
+	Copied   = "copied"
 )
 
 // The statuses of an operator action, stored in Action.Status. Package admin describes each one.
@@ -67,7 +69,7 @@ type Action struct {
 	// unsure is set after an execution with an unknown outcome.
 	unsure bool
 
-	// cursor is where Erase or NothingLost resumes its scan. erased and kept count the matching records
+	// cursor is where Erase, NothingLost or Moved resumes its scan. erased and kept count the matching records
 	// that it has erased and left unchanged so far.
 	cursor       string
 	erased, kept int

@@ -19,7 +19,7 @@ import (
 // needsQueue reports whether the action may have to wait for a process with the application's code,
 // or scans too many records for one request.
 func (a *Action) needsQueue() bool {
-	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost}, a.Kind)
+	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost, Moved}, a.Kind)
 }
 
 // Audit records a as the action that run carries out, and returns the error of run.

@@ -5,21 +5,42 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
-// One execution of a NothingLost action ends at the first of these limits.
+// One execution of a NothingLost or Moved action ends at the first of these limits.
 const (
 	releaseScan = 2000 // unfinished operations examined
 	releaseTime = runTimeout / 6
 )
 
+// noticeMove records the reload that a new Moved action is about. No replica may have seen it yet, and an
+// action covers only what was noticed before it.
+func (s *Service) noticeMove(ctx context.Context) error {
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	// If the database accepts writes already, RecordRestore would look like a second reload.
+	err := s.Manifest.Probe(ctx)
+	if retrytype.CodeOf(err) == retrytype.CodeMisconfigured {
+		err = core.RecordRestore(ctx, s.DB)
+	}
+	if err != nil {
+		return err
+	}
+
+	_, err = s.Scheduler.Restore.ReadLoss(ctx)
+	return err
+}
+
 // releaseHeld rules out the latest loss of commits, and releases the operations that it holds. It
 // continues from a.cursor, which is empty afterwards if the scan is complete.
 func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
-	loss, err := s.Scheduler.Restore.RuleOutLoss(ctx, a.CreatedAt)
+	loss, err := s.Scheduler.Restore.RuleOutLoss(ctx, a.CreatedAt, a.Kind == Moved)
 	if err != nil {
 		return err
 	}

@@ -67,6 +67,12 @@ func (s *Service) skipPoll() bool {
 // is applied directly. Any other is queued and, if run is set and this process can, executed once.
 // Submit updates *a with the result.
 func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
+	if a.Kind == Moved {
+		if err := s.noticeMove(ctx); err != nil {
+			return err
+		}
+	}
+
 	s.identify(a)
 	a.Status = Queued
 	if err := s.aim(ctx, a); err != nil {
@@ -99,7 +105,7 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 
 // aim sets a.Name to the operation or queue of a new action's target.
 func (s *Service) aim(ctx context.Context, a *Action) error {
-	if slices.Contains([]string{Redrive, Discard, Erase, Restored, NothingLost}, a.Kind) {
+	if slices.Contains([]string{Redrive, Discard, Erase, Restored, NothingLost, Moved}, a.Kind) {
 		return nil
 	}
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
@@ -178,7 +184,7 @@ func (s *Service) cannotRun(a *Action) bool {
 		return a.Name != "" && !s.Subscribed(a.Name)
 	case Erase:
 		return s.Detached
-	case NothingLost:
+	case NothingLost, Moved:
 		return false
 	}
 	return true // a newer release has submitted it
@@ -270,7 +276,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if a.Kind == Erase { // repeating it after a restore is what the operator wants
 		return s.erase(ctx, a)
 	}
-	if a.Kind == NothingLost { // it rejects a loss that is newer than itself
+	if a.Kind == NothingLost || a.Kind == Moved { // it rejects a loss that is newer than itself
 		return s.releaseHeld(ctx, a)
 	}
 	if err := s.checkNotRevived(ctx, a); err != nil {

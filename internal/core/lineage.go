@@ -33,6 +33,23 @@ func Reloaded(before, after string) bool {
 	return known && loadBefore != loadAfter
 }
 
+// ReloadAdvice lists what an operator can state about tables that were loaded from a dump.
+const ReloadAdvice = "run 'retryproof admin restored' if this is a backup that replaces the database, " +
+	"'retryproof admin copied' if it is a copy for staging or development, " +
+	"or 'retryproof admin moved' if it was moved with every commit"
+
+// RecordCopy calls detach, which makes db another installation. A driver that rejects writes after the
+// load of a dump accepts those of detach.
+func RecordCopy(ctx context.Context, db any, detach func() error) error {
+	type sealed interface {
+		RecordCopy(context.Context, func() error) error
+	}
+	if db, ok := As[sealed](db); ok {
+		return db.RecordCopy(ctx, detach)
+	}
+	return detach()
+}
+
 // RecordRestore calls db's method RecordRestore, if it has one. Such a driver cannot tell by itself when
 // a restore is complete.
 func RecordRestore(ctx context.Context, db any) error {

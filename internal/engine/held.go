@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -112,6 +113,9 @@ func (r *Resolver) confirmLoss(ctx context.Context, g Guard) (bool, error) {
 
 // heldAdvice returns the log message for g, the first record that a loss holds.
 func heldAdvice(loss restore.Loss, g Guard) string {
+	if loss.Reloaded() {
+		return "operations are held because the tables have been reloaded; " + core.ReloadAdvice
+	}
 	if !loss.CanRuleOut(g.CreatedAt) {
 		return "operations are held because the database has lost commits; " +
 			"check each with its provider, then record its outcome or call again"

@@ -107,6 +107,38 @@ func EachUnresolved(
 	})
 }
 
+// HasUnresolved reports whether an operation has an unfinished request.
+func HasUnresolved(ctx context.Context, db store.DB, service, name string) (found bool, err error) {
+	err = EachUnresolved(ctx, db, service, name, scheduler.Cursor{}, func(*Guard, scheduler.Cursor) bool {
+		found = true
+		return false
+	})
+	return found, err
+}
+
+// maxSearched limits [MayHaveRecords]. An index by name would cost every request.
+const maxSearched = 10_000
+
+// MayHaveRecords reports whether an operation has a record or a tombstone, or the table is too large to
+// rule that out. An empty name stands for all of the service's requests.
+func MayHaveRecords(ctx context.Context, db store.DB, service, name string) (bool, error) {
+	matches := Records{Service: service, Name: name}.isThisOperation
+	if name == "" {
+		matches = func(row *guardRow) bool { return row.guard.OfService(service) }
+	}
+
+	searched, possible := 0, false
+	err := guards.Each(ctx, db, store.List{MaxBlob: maxListedBlob}, func(row *guardRow) bool {
+		searched++
+		possible = matches(row) || searched > maxSearched
+		return !possible
+	})
+	return possible, err
+}
+
+// maxListedBlob lets a scan omit inputs and results, but not the names in an index.
+const maxListedBlob = 255
+
 // UnresolvedNames returns the names of the service's operations that have unfinished requests,
 // without reading their inputs. The manifest may lack some, because a process that only starts work
 // in its own transactions stores none.

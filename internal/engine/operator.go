@@ -138,13 +138,17 @@ func DismissFailure(ctx context.Context, db store.DB, service string, seen *Guar
 		if !row.guard.NeedsReview {
 			return false, retrytype.Reject(retrytype.CodeNotFound, "the operation has no failure to dismiss", nil)
 		}
-		row.guard.NeedsReview = false
-		row.settleIfOwed()
-		row.guard.redact()
-		row.guard.Finish()
+		row.dismiss()
 		return true, nil
 	})
 	return err
+}
+
+func (r *guardRow) dismiss() {
+	r.guard.NeedsReview = false
+	r.settleIfOwed()
+	r.guard.redact()
+	r.guard.Finish()
 }
 
 // act applies an operator's action to a record once.

@@ -118,7 +118,8 @@ func compareServices(r Release, others []*Manifest) error {
 
 		// Either side may declare it, since either may be the first to start on a new database.
 		declared := declaresService(r.Unrelated, name) || declaresService(other.Unrelated, service)
-		if !declared && resemblesService(r, other) {
+		used := !slices.Contains(r.unused, Service+" "+other.Service)
+		if !declared && used && slices.Contains(other.Programs, r.Program) {
 			former = union(former, name)
 			labels = append(labels, Service+" "+name)
 		}
@@ -136,28 +137,6 @@ func declaresService(unrelated []string, name string) bool {
 	return slices.Contains(unrelated, Service+" "+name) || slices.Contains(unrelated, anyService)
 }
 
-// resemblesService reports whether r may be the service other under a new name: they share a
-// program or a name, or there are no names to compare.
-func resemblesService(r Release, other *Manifest) bool {
-	if slices.Contains(other.Programs, r.Program) {
-		return true
-	}
-
-	// Only the names that the application chooses identify a service: those of its operations,
-	// subscriptions and schedules. The library's own queues, such as the outbox, do not.
-	otherHasNames := false
-	for _, entry := range other.Entries {
-		if entry.nameIsInKeys() && r.defines(entry.Queue) {
-			return true
-		}
-		otherHasNames = otherHasNames || entry.nameIsInKeys()
-	}
-
-	// A service that only uses Once has no names to tell it by, and its program may have been
-	// renamed with it.
-	return !otherHasNames || !slices.ContainsFunc(r.Queues, Queue.nameIsInKeys)
-}
-
 // compareQueues returns an error if an operation or subscription that is new in r may be one in m renamed.
 func compareQueues(r, accepted Release, m *Manifest) error {
 	var problems []error
@@ -167,22 +146,15 @@ func compareQueues(r, accepted Release, m *Manifest) error {
 			continue
 		}
 
-		var former *Entry
-		var labels []string
+		var former, labels []string
 		for _, entry := range m.Entries {
-			if !mayReplace(r, q, entry) {
-				continue
-			}
-			labels = append(labels, entry.label())
-
-			// The error suggests one former name. Prefer one with the same input fields or event
-			// types.
-			if former == nil || entry.Shape == q.Shape {
-				former = entry
+			if mayReplace(r, q, entry) {
+				former = append(former, entry.Name)
+				labels = append(labels, entry.label())
 			}
 		}
 		if former != nil {
-			problems = append(problems, renamed(q, former.Name, unrelatedLine(r, labels)))
+			problems = append(problems, renamed(q, former, unrelatedLine(r, labels)))
 		}
 	}
 	return errors.Join(problems...)
@@ -197,9 +169,8 @@ func mayReplace(r Release, q Queue, stored *Entry) bool {
 		return false
 	}
 
-	// It looks like a rename if this program used to define the stored queue. Lacking another
-	// program's queue is normal, unless the new one has the same input fields or event types.
-	return slices.Contains(stored.Programs, r.Program) || stored.Shape == q.Shape
+	// Lacking another program's queue is normal.
+	return slices.Contains(stored.Programs, r.Program) && !slices.Contains(r.unused, stored.label())
 }
 
 // dropped returns the operations that r declares unrelated to one that it adds, and that no other
@@ -231,13 +202,20 @@ func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 	return names
 }
 
-func renamed(q Queue, former, unrelated string) error {
+func renamed(q Queue, candidates []string, unrelated string) error {
+	former := candidates[0]
 	remedy := fmt.Sprintf("add `RenamedFrom: %q` to the Operation", former)
+	if q.Job {
+		remedy = fmt.Sprintf("add `RenamedFrom: %q` to the JobConfig", former)
+	}
 	if q.Kind == Subscription {
 		remedy = fmt.Sprintf("pass `retryproof.RenamedFrom(%q)` to Subscribe", former)
 	}
 	if q.Kind == Schedule {
 		remedy = fmt.Sprintf("go on passing %q to Every, or both releases would run the job", former)
+	}
+	if len(candidates) > 1 {
+		remedy += fmt.Sprintf(" (use whichever of %q was its name)", candidates)
 	}
 	return Unsafe("%s %q is new, and %q is not defined. If it was renamed, %s. Otherwise add `%s` to Config",
 		q.Kind, q.Name, former, remedy, unrelated)

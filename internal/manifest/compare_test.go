@@ -9,18 +9,15 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// release returns a release whose operations are written as "name" or "name:shape".
+// release returns a release with operations. Every name but "typo" has records.
 func release(service, program string, operations ...string) Release {
 	r := Release{Service: service, Program: program}
 	for _, operation := range operations {
-		name, shape, found := strings.Cut(operation, ":")
-		if !found {
-			shape = name
-		}
-		r.Queues = append(r.Queues, Queue{Kind: Operation, Name: name, Shape: shape})
+		r.Queues = append(r.Queues, Queue{Kind: Operation, Name: operation})
 	}
 	return r
 }
@@ -53,20 +50,20 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 		"evidently another service":    {releases: []Release{web("a"), release("mail", "mailer", "b")}},
 		"declared service":             {releases: []Release{web(), billing, web()}},
 		"declaring service goes first": {releases: []Release{billing, web()}},
+		"unused operation":             {releases: []Release{web("typo"), web("a")}},
+		"unused service":               {releases: []Release{release("typo", "web", "a"), web("a")}},
+		"another program's service":    {releases: []Release{web(), release("store", "store")}},
 		"same shard rule":              {releases: []Release{web().shardedBy("x"), web().shardedBy("x")}},
 
-		"rename":                      {[]Release{web("a"), web("b")}, `RenamedFrom: "a"`},
-		"rename beside a worker":      {[]Release{web("a", "m"), worker("m"), web("b", "m")}, `RenamedFrom: "a"`},
-		"rename and move":             {[]Release{web("a"), worker("b:a")}, `RenamedFrom: "a"`},
-		"rename and removal":          {[]Release{web("a", "b"), web("c:b")}, `RenamedFrom: "b"`},
-		"incomplete declaration":      {[]Release{web("a", "b"), web("c").declaring("operation a")}, `{"operation a", "operation b"}`},
-		"renamed service":             {[]Release{web("a"), release("store", "web", "b")}, `Service: "shop"`},
-		"renamed service and program": {[]Release{web("a"), release("store", "store", "a")}, `Service: "shop"`},
-		"the same with only Once":     {[]Release{web(), release("store", "store")}, `Unrelated: []string{"service shop"}`},
-		"renamed second service":      {[]Release{web(), billing, release("bills", "web").declaring("service shop")}, `Service: "billing"`},
-		"changed shard rule":          {[]Release{web().shardedBy("x"), web().shardedBy("y")}, "ShardKey: retryproof.x"},
-		"removed shard rule":          {[]Release{web().shardedBy("x"), web()}, "ShardKey: retryproof.x"},
-		"added shard rule":            {[]Release{web(), web().shardedBy("x")}, "Remove Config.Topology.ShardKey"},
+		"rename":                 {[]Release{web("a"), web("b")}, `RenamedFrom: "a"`},
+		"rename beside a worker": {[]Release{web("a", "m"), worker("m"), web("b", "m")}, `RenamedFrom: "a"`},
+		"rename and removal":     {[]Release{web("a", "b"), web("c")}, `["a" "b"]`},
+		"incomplete declaration": {[]Release{web("a", "b"), web("c").declaring("operation a")}, `{"operation a", "operation b"}`},
+		"renamed service":        {[]Release{web("a"), release("store", "web", "b")}, `Service: "shop"`},
+		"renamed second service": {[]Release{web(), billing, release("bills", "web").declaring("service shop")}, `Service: "billing"`},
+		"changed shard rule":     {[]Release{web().shardedBy("x"), web().shardedBy("y")}, "ShardKey: retryproof.x"},
+		"removed shard rule":     {[]Release{web().shardedBy("x"), web()}, "ShardKey: retryproof.x"},
+		"added shard rule":       {[]Release{web(), web().shardedBy("x")}, "Remove Config.Topology.ShardKey"},
 	} {
 		db := memory.New()
 		for i, r := range tt.releases {
@@ -77,6 +74,9 @@ func TestCheck_RejectsOnlyUnsafeReleases(t *testing.T) {
 				Logger:     slog.New(slog.DiscardHandler),
 				Describe:   func() Release { return r },
 				BeforeDrop: func(context.Context, string) error { return nil },
+				HasRecords: func(_ context.Context, _ store.DB, service string, operation Queue) (bool, error) {
+					return service != "typo" && operation.Name != "typo", nil
+				},
 			}
 			err := keeper.Check(t.Context())
 

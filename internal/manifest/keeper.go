@@ -43,6 +43,10 @@ type Keeper struct {
 	// BeforeDrop can likewise reject a release that replaces an operation with an unrelated one.
 	BeforeDrop func(ctx context.Context, operation string) error
 
+	// HasRecords reports whether db, which may be a transaction, may have records that a rename of the
+	// operation would lose. The zero Queue stands for the whole service.
+	HasRecords func(ctx context.Context, db store.DB, service string, operation Queue) (bool, error)
+
 	// Off is set, before any use, if the process is no release of a lasting service: it is a tool, or
 	// a test with a made-up name. Nothing is then compared or added.
 	Off bool
@@ -52,6 +56,8 @@ type Keeper struct {
 
 	mu    sync.Mutex // never held during I/O
 	state state
+
+	used sync.Map // the names for which HasRecords has reported lasting records
 }
 
 // state is what a Keeper knows.
@@ -162,6 +168,10 @@ func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
 		return err
 	}
 	release := k.Describe()
+	release.unused, err = k.findUnused(ctx, tx, release, own, others)
+	if err != nil {
+		return err
+	}
 	if err := compare(release, before.accepted, own, others); err != nil {
 		return k.reject(err)
 	}
@@ -249,6 +259,11 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 		if err := k.BeforeDrop(ctx, name); err != nil {
 			return nil, err
 		}
+	}
+
+	release.unused, err = k.findUnused(ctx, k.DB, release, own, others)
+	if err != nil {
+		return nil, err
 	}
 
 	merge := func(m *Manifest) error {

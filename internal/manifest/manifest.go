@@ -42,6 +42,8 @@ type Release struct {
 	Unrelated  []string // as in retryproof.Config
 	IDPrefixes map[string]string
 	Queues     []Queue
+
+	unused []string // the stored names that have nothing to protect, written as in Unrelated
 }
 
 // Queue describes an operation, a subscription or other background work.
@@ -55,8 +57,8 @@ type Queue struct {
 	// SampleKey is the provider's key for a fixed request to an operation.
 	SampleKey string `json:"sample_key,omitempty"`
 
-	// Shape is a digest of an operation's input fields, or of a subscription's event types.
-	Shape string `json:"shape,omitempty"`
+	// Job marks an operation of retryproof.DefineJob, whose name matters only to its unfinished work.
+	Job bool `json:"job,omitempty"`
 
 	// ShardRule is how a subscription's messages get their shard keys, if they have any.
 	ShardRule string `json:"shard_rule,omitempty"`

@@ -39,6 +39,9 @@ func (g *Gate) Observe(ctx context.Context, found State) (State, error) {
 	if err := g.Row.Update(ctx, func(s *State) { g.followLineage(s, lineage, now) }); err != nil {
 		return State{}, err
 	}
+	if core.Reloaded(found.lineage, lineage) {
+		g.Logger.Warn("the tables have been reloaded, as from a dump; " + core.ReloadAdvice)
+	}
 	return g.read(ctx)
 }
 
@@ -130,7 +133,7 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	failedOver := previous != "" && previous != lineage
 	switch {
 	case core.Reloaded(previous, lineage):
-		s.lose(lossReported, now)
+		s.lose(lossReloaded, now)
 	case failedOver && !g.sawLosslessFailover(s, now):
 		s.lose(lossPossible, now)
 	}

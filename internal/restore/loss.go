@@ -14,8 +14,9 @@ import (
 type lossStatus string
 
 const (
-	lossPossible lossStatus = "possible" // a failover or a silence; only this can be ruled out
-	lossReported lossStatus = "reported" // a restore, according to an operator or the driver
+	lossPossible lossStatus = "possible" // a failover or a silence
+	lossReloaded lossStatus = "reloaded" // the driver has found new tables: a restore, a copy or a move
+	lossReported lossStatus = "reported" // a restore, according to an operator
 	lossProven   lossStatus = "proven"
 	lossRuledOut lossStatus = "ruled-out"
 )
@@ -57,15 +58,21 @@ func (l Loss) Certain() bool {
 	return l.status == lossProven || l.status == lossReported
 }
 
-// CanRuleOut reports whether an operator can still rule out every loss since t.
+// CanRuleOut reports whether an operator can still rule out every loss since t as a lossless failover.
 func (l Loss) CanRuleOut(t time.Time) bool {
 	return l.status == lossPossible && !t.Before(l.certainAt)
 }
 
-// notice begins a new loss. If the previous one was proven or reported, its end is kept in certainAt,
-// so that an operator who rules out the new loss does not release the work of the old one.
+// Reloaded reports whether the latest loss is a reload of the tables that no operator has explained.
+func (l Loss) Reloaded() bool { return l.status == lossReloaded }
+
+// notice begins a new loss. The end of the previous one is kept in certainAt, so that an operator who
+// rules out the new loss does not release the work of the old one. A failover merges with the next
+// loss instead, unless that is a reload: a complete move is no evidence about the failover.
 func (l *Loss) notice(status lossStatus, now time.Time) {
-	if l.status == lossProven || l.status == lossReported {
+	stands := l.status != "" && l.status != lossRuledOut
+	merges := l.status == lossPossible && status != lossReloaded
+	if stands && !merges {
 		l.certainAt = l.end()
 	}
 	l.status = status
@@ -127,16 +134,23 @@ func (s *State) prove(t, now time.Time) {
 
 // RuleOutLoss records an operator's statement, made at the given time, that the database has lost
 // nothing. It is safe to repeat. A check that is due still runs, and may prove the operator wrong.
-func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error) {
+//
+// The statement covers reloaded tables only if moved is set.
+func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time, moved bool) (Loss, error) {
 	// The statement itself may have come back with a backup, so a new lineage is recorded first.
 	if _, err := g.ReadLoss(ctx); err != nil {
 		return Loss{}, err
 	}
 
 	err := g.Row.Update(ctx, func(row *State) {
+		covered := row.status == lossPossible
+		if row.Reloaded() {
+			covered = moved
+		}
+
 		// The statement cannot cover a loss that was noticed after it. It removes only the latest loss,
 		// so restoredAt goes back to the last certain one.
-		if row.status == lossPossible && !row.recordedAt.After(statedAt) {
+		if covered && !row.recordedAt.After(statedAt) {
 			row.status, row.recordedAt = lossRuledOut, later(statedAt, row.end())
 			row.restoredAt, row.checkedAt = row.certainAt, time.Time{}
 		}
@@ -148,6 +162,9 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 	loss, err := g.ReadLoss(ctx)
 	if err != nil {
 		return Loss{}, err
+	}
+	if loss.Reloaded() && !moved {
+		return Loss{}, errReloaded
 	}
 	switch loss.status {
 	case "", lossRuledOut:
@@ -162,6 +179,12 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time) (Loss, error
 }
 
 var (
+	errReloaded = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: "the tables have been reloaded, which no failover does",
+		Hint:    core.ReloadAdvice,
+	}
 	errRestored = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,

@@ -50,7 +50,7 @@ type seal struct {
 
 var errSealBroken = sqltable.Misconfigured(
 	"mysql: the database has been emptied or loaded from a dump, and may be incomplete",
-	`when the load has finished, record it with "retryproof admin restored"; `+
+	"when the load has finished, "+core.ReloadAdvice+"; "+
 		"to begin with no data instead, drop the store's tables and migrate",
 	nil,
 )
@@ -76,12 +76,32 @@ func (s *Store) RecordRestore(ctx context.Context) error {
 		return nil
 	}
 
-	replace := fmt.Sprintf("REPLACE INTO %s VALUES (1, %d, %s)", d.sealTable(), newLineage(), probe)
-	unmark := "DELETE FROM " + d.sealTable() + " WHERE id = 2"
-	if err := d.writeSeal(ctx, replace, unmark); err != nil {
+	if err := d.replaceSeal(ctx); err != nil {
 		return err
 	}
 	return d.loadSeal(ctx)
+}
+
+// RecordCopy accepts this store's writes while detach makes a loaded dump another installation. Other
+// processes cannot write before that has succeeded. admin.DetachCopy calls it, so use that instead.
+func (s *Store) RecordCopy(ctx context.Context, detach func() error) error {
+	d := s.db
+	d.detaching.Store(true)
+	defer d.detaching.Store(false)
+
+	if err := detach(); err != nil {
+		return err
+	}
+	if d.seal.Load() == nil {
+		return nil
+	}
+	return d.replaceSeal(ctx)
+}
+
+func (d *database) replaceSeal(ctx context.Context) error {
+	replace := fmt.Sprintf("REPLACE INTO %s VALUES (1, %d, %s)", d.sealTable(), newLineage(), probe)
+	unmark := "DELETE FROM " + d.sealTable() + " WHERE id = 2"
+	return d.writeSeal(ctx, replace, unmark)
 }
 
 func newLineage() int64 { return 1 + int64(entropy.System().Uint64()>>2) }
@@ -121,7 +141,7 @@ func (d *database) loadSeal(ctx context.Context) error {
 
 // checkSeal returns an error unless the database has the intact seal that it had when e began.
 func (e *executor) checkSeal(ctx context.Context) error {
-	if e.seal == nil {
+	if e.seal == nil || e.db.detaching.Load() {
 		return nil
 	}
 	found, err := e.readSeal(ctx, "")

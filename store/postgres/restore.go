@@ -19,25 +19,10 @@ import (
 // keys last. In between, a used idempotency key would look new, and could be inserted twice.
 //
 // So every statement requires its table's primary key, and the generation of the tables that the store
-// knows. The generation is the transaction that inserted the installation ID, which changes in two ways:
+// knows. The generation is the OID of the table of identities, which changes when a restore recreates it.
+// The store moves to the new generation when all tables are complete, and that changes its lineage.
 //
-//   - A restore recreates the tables. The store moves to the new generation when all of them are
-//     complete, and that changes its lineage.
-//   - TRUNCATE or DELETE empties them for a restore of only the data. Nothing shows when that is
-//     complete, so the store stays unusable. The next process has another lineage.
-
-// origin tells the two apart.
-type origin struct {
-	table      tableID // of the identities
-	generation int64   // 0 if there is no installation ID
-	rewritten  bool    // the table of identities has been truncated or rebuilt, or has lost a row
-}
-
-// A tableID changes when a table is recreated. Its oid is 0 if the table does not exist.
-type tableID struct {
-	cluster string
-	oid     int64
-}
+// Maintenance and TRUNCATE keep the OID. So does a load of only the data, which needs a stopped service.
 
 // replacedTables is in the error of a statement that has found another generation.
 const replacedTables = "replaced tables"
@@ -47,29 +32,21 @@ var errReplaced = sqltable.Reject(retrytype.CodeUnavailable,
 	"retry; the store uses them as soon as they are complete, or logs why it cannot",
 )
 
-var errEmptied = sqltable.Misconfigured(
-	"postgres: the store's tables have been emptied, as for pg_restore --data-only",
-	`stop the service, finish the restore, and record it with "retryproof admin restored"; `+
-		"to begin with no data instead, drop the tables and migrate",
-	nil,
-)
-
 // primaryKey returns the name that PostgreSQL gives to the primary key of t. It has at most 63 bytes.
 func primaryKey(t *store.Schema) string { return fmt.Sprintf("%.58s_pkey", t.Name) }
 
-// precondition implements sqltable.DB.Precondition. PostgreSQL looks up the name of the key when it
-// plans the statement, and plans again after any change to the table or its key.
+// precondition implements sqltable.DB.Precondition. It reads no row: PostgreSQL evaluates it when it
+// prepares the statement, and does that again after any change to the relations that it names.
+//
+// A statement must name t before this condition. Otherwise it could look up the old OID, wait for a
+// restore's lock on t, and then use the new table.
 func (d *database) precondition(t *store.Schema, generation int64) string {
 	hasKey := fmt.Sprintf("'%s%s'::regclass IS NOT NULL", d.Prefix, primaryKey(t))
 	if generation == 0 {
 		return hasKey
 	}
-	return fmt.Sprintf("%s AND (CASE WHEN (%s) = '%d' THEN '1' ELSE '%s' END)::int = 1",
-		hasKey, d.selectGeneration(), generation, replacedTables)
-}
-
-func (d *database) selectGeneration() string {
-	return "SELECT xmin FROM " + d.Name(store.Identities) + " WHERE name = 'installation'"
+	return fmt.Sprintf("%s AND (CASE WHEN '%s'::regclass = '%d'::oid THEN '1' ELSE '%s' END)::int = 1",
+		hasKey, d.Name(store.Identities), generation, replacedTables)
 }
 
 // checkPrimaryKeys returns an error if an existing table lacks its primary key.
@@ -86,35 +63,15 @@ func (d *database) checkPrimaryKeys(found sqltable.Found) error {
 	return nil
 }
 
-func (d *database) readOrigin(ctx context.Context) (origin, error) {
+// readGeneration returns 0 if the table of identities does not exist.
+func (d *database) readGeneration(ctx context.Context) (int64, error) {
 	ctx, cancel := d.config.boundSetup(ctx)
 	defer cancel()
 
-	const query = `SELECT coalesce(max(c.oid::bigint), 0),
-			coalesce(bool_or(c.relfilenode <> c.oid OR pg_stat_get_tuples_deleted(c.oid) > 0), false)
-		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`
-	var o origin
-	err := d.pool.QueryRow(ctx, query, d.config.Schema, store.Identities.Name).Scan(&o.table.oid, &o.rewritten)
-	if err != nil || o.table.oid == 0 {
-		return o, setupError(err)
-	}
-	o.table.cluster = d.primary.Load().cluster
-
-	err = d.pool.QueryRow(ctx, "SELECT coalesce(("+d.selectGeneration()+")::text::bigint, 0)").Scan(&o.generation)
-	return o, setupError(err)
-}
-
-// checkNotEmptied keeps a process from taking tables that await their rows for those of a new
-// installation, which would know none of the earlier requests.
-func (d *database) checkNotEmptied(ctx context.Context) error {
-	current, err := d.readOrigin(ctx)
-	if err != nil {
-		return err
-	}
-	if current.generation == 0 && current.rewritten {
-		return errEmptied
-	}
-	return nil
+	const query = "SELECT coalesce(to_regclass($1::text)::oid::bigint, 0)"
+	var generation int64
+	err := d.pool.QueryRow(ctx, query, d.Name(store.Identities)).Scan(&generation)
+	return generation, setupError(err)
 }
 
 // watchTables has the tables inspected in the background if err calls for that.
@@ -138,27 +95,21 @@ func (d *database) followTables(ctx context.Context) error {
 	}
 
 	known := d.Generation.Load()
-	current, err := d.readOrigin(ctx)
+	current, err := d.readGeneration(ctx)
 	if err != nil {
 		return err
 	}
 
-	switch {
-	case current.table.oid == 0: // every statement fails until the table is back
+	if current == 0 || current == known { // without the table, every statement fails
 		return nil
-	case known == 0:
-	case current.table != d.origin.Load().table:
+	}
+
+	if known != 0 {
 		if err := d.checkRestored(ctx); err != nil {
 			return err
 		}
-		if current.generation == 0 {
-			return errReplaced // It was read before the restore had loaded the rows.
-		}
-	case current.generation != known:
-		return errEmptied
 	}
-	d.origin.Store(&current)
-	d.Generation.CompareAndSwap(known, current.generation)
+	d.Generation.CompareAndSwap(known, current)
 	return nil
 }
 

@@ -218,7 +218,7 @@ func TestRestore_LastsUntilPgRestoreDisconnects(t *testing.T) {
 	d.awaitUsable()
 }
 
-func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
+func TestRestore_EmptiedTablesStayUsable(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
 		"TRUNCATE": "TRUNCATE {schema}.identities, {schema}.test_claims",
@@ -227,38 +227,49 @@ func TestRestore_EmptiedTablesAreNotUsedUntilARestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDumped(t)
-			before := core.Lineage(d.native)
-
 			runStatement(t, d.config.URL, strings.ReplaceAll(script, "{schema}", d.config.Schema))
-			d.wantRejectedForAWhile("empty tables")
-			d.wantUnusable("empty tables")
 
-			d.restore("--data-only", "--table=identities")
-			d.wantRejectedForAWhile("one loaded table")
-
-			d.restore("--data-only", "--table=test_claims")
-			restarted := open(t, d.config)
-			if owner, err := claim(t.Context(), restarted, "paid", "second"); owner != "first" {
-				t.Errorf("got owner %q, %v, want the one in the dump", owner, err)
+			for name, use := range d.uses() {
+				if err := use(); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
 			}
-			if !core.Reloaded(before, core.Lineage(restarted)) {
-				t.Error("the lineage shows no load, so due work could be called again")
-			}
+			mustClaim(t, open(t, d.config), "new", "first")
 		})
 	}
 }
 
-// wantRejectedForAWhile checks the running stores for longer than they take to inspect their tables.
-func (d *dumped) wantRejectedForAWhile(stage string) {
-	d.t.Helper()
-	watching, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
-	defer cancel()
+func TestRestore_IsNoticedByAStatementThatWaitsForIt(t *testing.T) {
+	t.Parallel()
+	d, ctx := newDumped(t), t.Context()
 
-	for watching.Err() == nil {
-		for name, use := range d.uses() {
-			if use() == nil {
-				d.t.Fatalf("%s: %s succeeded", stage, name)
-			}
-		}
+	// Behind a pooler, every statement is parsed anew, and has no short lock timeout.
+	config := d.config
+	config.Pooled, config.Timeout = true, time.Minute
+	reader := open(t, config)
+
+	restore, err := pgx.Connect(ctx, d.config.URL)
+	must(t, err)
+	defer func() { _ = restore.Close(ctx) }()
+	_, err = restore.Exec(ctx, strings.ReplaceAll(`BEGIN;
+		LOCK {schema}.test_claims;
+		ALTER TABLE {schema}.identities RENAME TO replaced;
+		CREATE TABLE {schema}.identities (LIKE {schema}.replaced)`, "{schema}", d.config.Schema))
+	must(t, err)
+
+	result := make(chan error, 1)
+	go func() {
+		_, err := claims.Find(ctx, reader, store.S("paid"))
+		result <- err
+	}()
+	const waits = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND relation = $1::text::regclass)"
+	for waiting := false; !waiting && len(result) == 0; {
+		must(t, restore.QueryRow(ctx, waits, d.config.Schema+".test_claims").Scan(&waiting))
+	}
+
+	_, err = restore.Exec(ctx, "COMMIT")
+	must(t, err)
+	if <-result == nil {
+		t.Error("the statement has read a restored table")
 	}
 }

@@ -53,7 +53,7 @@ func (d *database) statements(t *store.Schema) *statements {
 	}
 
 	match := strings.Join(same, " AND ")
-	read, join := "SELECT t."+columnList(t.Columns, ", t.")+" FROM ", " JOIN "+name+" t ON "+match
+	read, join := "SELECT t."+columnList(t.Columns, ", t.")+" FROM "+name+" t JOIN ", " ON "+match
 	insert := fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM ", name, columnList(t.Columns, ", "))
 	update := fmt.Sprintf("UPDATE %s t SET %s FROM ", name, strings.Join(set, ", "))
 	given := sqltable.WithoutSequence(t, t.Columns)

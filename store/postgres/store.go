@@ -50,8 +50,7 @@ type database struct {
 	original  *pgxpool.Config // unmodified pool configuration, used to look for a new primary
 	connected atomic.Bool     // true once database.pool is set and background goroutines may use it
 	primary   atomic.Pointer[primary]
-	origin    atomic.Pointer[origin] // of the tables; set before Generation
-	probing   sync.Map               // set of hosts that are being checked to see if one is the new primary
+	probing   sync.Map // set of hosts that are being checked to see if one is the new primary
 	monitor   monitor
 }
 
@@ -213,9 +212,6 @@ func (s *Store) initialize(ctx context.Context) error {
 	defer cancel()
 
 	if err := checkGrants(d.pool.QueryRow(setup, selectMissingGrants, d.tableNames())); err != nil {
-		return err
-	}
-	if err := d.checkNotEmptied(ctx); err != nil {
 		return err
 	}
 	if err := store.LoadID(ctx, d, &d.Instance, d.config.Rand); err != nil {

@@ -169,7 +169,7 @@ func TestNothingLost_NeverCoversALaterLoss(t *testing.T) {
 	m.Must(m.Start("ann"))
 	m.SwitchOver()
 
-	_, err := m.Control().Scheduler.Restore.RuleOutLoss(t.Context(), apptest.Epoch)
+	_, err := m.Control().Scheduler.Restore.RuleOutLoss(t.Context(), apptest.Epoch, false)
 	m.WantError(err, retrytype.NotDone, retrytype.CodeStateChanged)
 	m.After(time.Minute, 0, retrytype.StateUnknown)
 }

@@ -28,7 +28,7 @@ type submission struct {
 // actionCommand implements the actions whose targets are in no list. The subcommand's name is used as
 // the action's admin.Kind.
 type actionCommand struct {
-	Targets []string `arg:"" name:"target" sep:"none" help:"Queues, callers for 'admin erase', or any name for the restore or failover."`
+	Targets []string `arg:"" name:"target" sep:"none" help:"Queues, callers for 'admin erase', or any name for the restore, move or failover."`
 	submission
 }
 

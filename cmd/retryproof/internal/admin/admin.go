@@ -49,6 +49,8 @@ type Command struct {
 	Erase          actionCommand    `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. Operations that are unresolved or set KeepForever are kept, and retries are still deduplicated."`
 	Restored       actionCommand    `group:"Repair:" cmd:"" help:"Record a restore from backup. Run it before the service starts, so that no started operation is called twice."`
 	NothingLost    actionCommand    `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind: calls would be repeated."`
+	Moved          actionCommand    `group:"Repair:" cmd:"" help:"Record a move without loss. It releases held work. Wrong for an older backup: calls would be repeated."`
+	Copied         copiedCommand    `group:"Repair:" cmd:"" help:"Declare a copy of production. It loses its unfinished work, and gets a new installation ID."`
 	Console        consoleCommand   `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 

@@ -224,7 +224,9 @@ func TestKeySpace_FollowsNameAndOptionallyHost(t *testing.T) {
 func TestKeySpace_RenamedProxyDoesNotStart(t *testing.T) {
 	t.Parallel()
 	s, config := newShop(t), byAPIKey+plainRoute+sharedStore(t)
-	start(t, s.URL, config).stop()
+	first := start(t, s.URL, config)
+	first.want(first.retry("k1"), 201)
+	first.stop()
 
 	command := &Command{Config: filepath.Join(t.TempDir(), "proxy.yaml"), Listen: "127.0.0.1:0"}
 	clitest.WriteFile(t, command.Config, "upstream: {url: "+s.URL+", name: store}\n"+config)

@@ -1,0 +1,78 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/store"
+)
+
+// inheritedRetention is how long a copy keeps the input of voided work. A tool does not know the
+// application's setting.
+const inheritedRetention = 30 * 24 * time.Hour
+
+// Inherited returns the keys of every service's unfinished operations and sagas, listed failures and debts.
+func Inherited(ctx context.Context, db store.DB) (keys []store.Key, err error) {
+	list := store.List{Index: scheduler.Index.Name, MaxBlob: maxListedBlob}
+	err = guards.Each(ctx, db, list, func(row *guardRow) bool {
+		if row.guard.hasWork() {
+			keys = append(keys, guards.At(store.S(row.guard.ID)))
+		}
+		return true
+	})
+	return keys, err
+}
+
+func (g *Guard) hasWork() bool { return !g.State.Final() || g.NeedsReview || g.SagaIsOpen() }
+
+// EndInherited ends the records of [Inherited] in a copy of a database, without running any hook. Their
+// calls belong to the original, so here the unfinished ones become VOID. Their keys stay used.
+func EndInherited(ctx context.Context, db store.DB, keys []store.Key, action *Evidence) error {
+	end := func(part []store.Key) error {
+		op := store.Op{Name: "operation.inherited", Now: action.At, Reads: part}
+		op.Decide = func(tx *store.Tx) error {
+			for _, key := range part {
+				c := change{tx: tx, now: action.At, row: guards.Get(tx, key.Values()...)}
+				c.Retention = inheritedRetention
+				c.endInherited(action)
+			}
+			return nil
+		}
+		return db.Update(ctx, op)
+	}
+
+	for range 2 { // a PENDING record needs two moves
+		for batch := range slices.Chunk(keys, ScanPage) {
+			if err := store.InParts(batch, end); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c *change) endInherited(action *Evidence) {
+	if c.row == nil || !c.row.guard.hasWork() {
+		return
+	}
+
+	// No status describes a saga that was abandoned halfway. Without one, it cannot be canceled either.
+	g := &c.row.guard
+	if g.SagaIsOpen() {
+		g.SagaStatus, g.owedUndos = "", ""
+		c.schedulePruning(0)
+	}
+
+	switch {
+	case g.State == Pending:
+		g.becomeUnknown()
+	case g.State == Scheduled, g.State == Unknown:
+		c.move(TransitionParams{To: Void, By: action.Actor, Now: c.now, Manual: true, Evidence: action})
+	case g.NeedsReview:
+		c.note(action)
+		c.row.dismiss()
+	}
+	c.put()
+}

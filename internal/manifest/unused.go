@@ -1,0 +1,74 @@
+package manifest
+
+import (
+	"context"
+	"slices"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// A suspect is a name that a release's program had before, and lacks now.
+type suspect struct {
+	label     string
+	service   string
+	operation Queue // zero if the name is the service's
+}
+
+// suspects lists the names that are protected only if they have records. Subscriptions and schedules
+// always are, since two releases would both handle the next message or time.
+func suspects(r Release, own *Manifest, others []*Manifest) (found []suspect) {
+	for _, entry := range own.Entries {
+		if entry.Kind == Operation && !r.defines(entry.Queue) && slices.Contains(entry.Programs, r.Program) {
+			found = append(found, suspect{label: entry.label(), service: r.Service, operation: entry.Queue})
+		}
+	}
+	if own.established() {
+		return found
+	}
+
+	alwaysProtected := func(entry *Entry) bool { return entry.Kind == Subscription || entry.Kind == Schedule }
+	for _, other := range others {
+		if slices.Contains(other.Programs, r.Program) && !slices.ContainsFunc(other.Entries, alwaysProtected) {
+			found = append(found, suspect{label: Service + " " + other.Service, service: other.Service})
+		}
+	}
+	return found
+}
+
+// findUnused returns the value for Release.unused. It reads from db only if r is rejected otherwise.
+func (k *Keeper) findUnused(
+	ctx context.Context, db store.DB, r Release, own *Manifest, others []*Manifest,
+) (unused []string, _ error) {
+	if compare(r, k.snapshot().accepted, own, others) == nil {
+		return nil, nil
+	}
+	if core.Shards(k.DB) != nil { // a transaction would see only its own shard
+		ctx, db = core.WithValuesOf(ctx), k.DB
+	}
+	ctx, cancel := k.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	for _, s := range suspects(r, own, others) {
+		// Every request to a rejected release gets here, and must not repeat the search.
+		if _, known := k.used.Load(s.label); known {
+			continue
+		}
+
+		used, err := k.HasRecords(ctx, db, s.service, s.operation)
+		if retrytype.CodeOf(err) == retrytype.CodeInvalid {
+			continue // a transaction of store.Portable cannot search
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		if !used {
+			unused = append(unused, s.label)
+		} else if !s.operation.Job {
+			k.used.Store(s.label, true)
+		}
+	}
+	return unused, nil
+}
