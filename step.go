@@ -229,6 +229,15 @@ func (r *Runner[Tx, In, Reply, Out]) recallSaga(ctx context.Context, g engine.Gu
 	if at.Undoing() {
 		return engine.Finding{Source: "lookup", State: engine.Unknown, Mismatch: detail}, nil
 	}
+
+	// A Sleep or Tx step has no Lookup, but a later call shows that it had succeeded. The saga must reach
+	// that call again, to record and undo it.
+	if r.isLocal() {
+		later, err := r.findLaterCall(ctx, g, at)
+		if later != "" || err != nil {
+			return engine.Finding{}, err
+		}
+	}
 	return r.failed("lookup", &Failure{Code: "undone", Message: detail}), nil
 }
 
@@ -239,8 +248,7 @@ func (r *Runner[Tx, In, Reply, Out]) checkNotPassed(ctx context.Context, g engin
 		return nil
 	}
 
-	at.Failed = at.Step // search as the undos would after its failure
-	found, err := r.findOpposite(ctx, g, at)
+	found, err := r.findLaterCall(ctx, g, at)
 	if err != nil {
 		return err
 	}
@@ -248,6 +256,12 @@ func (r *Runner[Tx, In, Reply, Out]) checkNotPassed(ctx context.Context, g engin
 		return fmt.Errorf("the saga made the later call %q before the database lost commits", found)
 	}
 	return nil
+}
+
+// findLaterCall returns the first step after at that its provider knows, or "".
+func (r *Runner[Tx, In, Reply, Out]) findLaterCall(ctx context.Context, g engine.Guard, at step.Position) (string, error) {
+	at.Failed = at.Step // search as the undos would after its failure
+	return r.findOpposite(ctx, g, at)
 }
 
 // findOpposite returns the first step of at.Opposite that its provider knows, or "".

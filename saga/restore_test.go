@@ -320,3 +320,20 @@ func TestCallAgain_DoesNotRefundWhileTheShipmentCannotBeSearched(t *testing.T) {
 		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
 	})
 }
+
+func TestRestore_PassesASleepThatAnUndoneSagaHadPassed(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		rest := []step{sleepFor(10 * time.Second), s.call("insure").Undo(s.call("uninsure")), s.call("ship")}
+		r := s.deploy(rest...)
+		s.reject("ship", refused)
+		s.must(r.start(tea))
+		backup := r.backup()
+		r.wantAfter(time.Minute, saga.Compensated, "charge insure uninsure refund", 0)
+
+		r.restore(backup)
+		r = s.deploy(rest...)
+		r.wantAfter(5*time.Minute, saga.Compensated, "charge insure uninsure refund", 0)
+		r.wantConflicts(0)
+	})
+}
