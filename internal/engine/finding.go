@@ -93,6 +93,8 @@ func (f Finding) contradiction(g *Guard) (name, detail string) {
 	secondSuccess := storedSuccess && reportedSuccess && otherReference
 
 	switch {
+	case g.Job: // it may run twice, and its failure or cancellation does not rule out an effect
+		return "", ""
 	case bothFinal && storedSuccess != reportedSuccess:
 		return f.Reference + " " + string(f.State), fmt.Sprintf("%s, but the operation is recorded as %s", f, g.State)
 	case g.savedSuccessRefutes(f.State):
