@@ -273,7 +273,7 @@ func (w *world) noteAttempt(id retrytype.ID, commit string) {
 	defer w.mu.Unlock()
 
 	switch {
-	case strings.HasPrefix(commit, "operation.claim"):
+	case strings.HasPrefix(commit, "operation.claim"), strings.HasPrefix(commit, "operation.takeover"):
 		w.unreported[id]++
 	case strings.HasPrefix(commit, "operation.transition") && w.unreported[id] > 0:
 		w.unreported[id]--
