@@ -32,6 +32,8 @@ var notGenerated = map[string]string{
 	"retryproof.Failure.Data":              "keys.Middleware sets it for each decline",
 	"retryproof.Failure.Message":           "it is only shown to the client",
 	"retryproof.MismatchError.Reference":   "it only names the conflict",
+	"retryproof.Report.Actor":              "it only affects the audit trail",
+	"retryproof.Report.Detail":             "it only affects the audit trail",
 	"retryproof.Resolution":                "the operator's commands become resolutions",
 	"retryproof.ShardByJSONField":          "the oracle identifies an event by its body; ShardByHeader stands for it",
 	"retryproof.Task":                      "the library stores nothing about a task",
