@@ -185,7 +185,7 @@ func TestAdmin_UsesTheAPIWithTheSameOutput(t *testing.T) {
 	u.admin(0, "olga", "redrive --by eve --reason r "+letter)
 	u.admin(0, "done", `resolve --state SUCCEEDED --reply "ch_1" --reason r `+id)
 	u.admin(0, "", "sagas completed")
-	u.admin(1, "UNDO_FAILED", "sagas asleep")
+	u.admin(2, "UNDO_FAILED", "sagas asleep")
 	u.admin(0, "done", "dismiss --reason r --all conflicts")
 
 	t.Setenv(adminapi.TokenVariable, "guess")
