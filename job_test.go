@@ -171,3 +171,22 @@ func TestJob_SurvivesAnHourOfErrors(t *testing.T) {
 		apptest.Equal(t, "delivered", len(delivered), jobs)
 	})
 }
+
+func TestJob_FailoverUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	h := &hookJob{App: apptest.NewApp(t)}
+	h.Database.Timeline.Store(1)
+
+	var err error
+	work := func(context.Context, string) error { return nil }
+	h.job, err = retryproof.DefineJob(h.Client, "hook", work, retryproof.JobConfig[store.DB, string]{MaxAttempts: 1})
+	h.Must(err)
+	h.WantStep("recover:hook", 0)
+	h.Must(h.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return h.job.Start(ctx, tx, apptest.Scope, "ann")
+	}))
+
+	h.Clock.Advance(time.Second)
+	h.SwitchOver()
+	h.runToEnd(retrytype.StateSucceeded)
+}

@@ -137,6 +137,16 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		lost = true
 	}
 
+	// An attempt that gives its claim back leaves the old due time, but has counted this loss already.
+	if strings.HasSuffix(g.callers, lostCommits) && !e.provider.MayHaveRun(g.UpdatedAt) {
+		lost = false
+	}
+
+	// A job runs at least once, so a call that it may never have made must not use up its attempts.
+	if g.Job && e.config.Job {
+		lost = false
+	}
+
 	// A call starts only during the lease. In the background it may outlast that, if no renewal succeeds.
 	callEnds := g.Until
 	if !byRequest {
