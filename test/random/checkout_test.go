@@ -159,9 +159,21 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 		if !isUndo(step.Name) || step.State == retrytype.StateSucceeded {
 			continue
 		}
-		if !slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == step.ID }) {
+		if step.Name == "refund" && c.refundDismissed.Load() {
+			settled = true
+			continue
+		}
+		i := slices.IndexFunc(listed, func(r admin.Request) bool { return r.ID == step.ID })
+		if i < 0 {
 			w.violate(forgottenDebt, c.job, "its %s is %s, and on no list", step.Name, step.State)
 			return true
+		}
+
+		// A refund that was resolved as failed over the provider's success must not be sent again.
+		_, overruled := w.overruled.Load(step.ID)
+		if overruled && step.Name == "refund" && !slices.Contains(listed[i].Actions, admin.CallAgain) {
+			c.refundDismissed.Store(w.act(command(admin.DismissFailure, string(step.ID))) == admin.Done)
+			return false
 		}
 
 		// The operator checks the provider first, because the database may have lost an earlier "call again".
@@ -316,6 +328,8 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			c.excuse = *c.misjudged.Load()
 		case effects > 1:
 			w.violate(doubled, c.job, "%s has %d effects", step, effects)
+		case step == "refund" && effects == 1 && c.refundDismissed.Load():
+			c.excuse = overruledReply
 		case step == "insure" && w.has(failover, restore) && written[step] == 0:
 			// The old release may have rebuilt the saga, or a refund has shown that it is over.
 		case step == "charge" && effects > written[step]:
@@ -339,6 +353,10 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	}
 	if len(c.effectsOf("charge")) > 0 {
 		endings["reserve refund release"] = saga.Compensated
+	}
+	if c.refundDismissed.Load() {
+		endings["reserve charge release"] = saga.UndoFailed
+		endings["reserve charge pack unpack release"] = saga.UndoFailed
 	}
 	if endings[path] != record.Status || len(written) != len(record.State.Path) {
 		w.violate(lost, c.job, "it is %s after %q, with the rows %v", record.Status, path, written)

@@ -364,7 +364,7 @@ func (t *watcher) report(r *replica, name string) {
 	mayCallWhileUnknown := leases && r.world.has(switchover)
 
 	for id, state := range t.states.Range {
-		r.world.noteAttempt(id.(retrytype.ID), name)
+		r.world.noteAttempt(r, id.(retrytype.ID), name)
 		if state == retrytype.StateUnknown {
 			r.noteRecovery(id.(retrytype.ID))
 		}

@@ -34,13 +34,14 @@ type checkout struct {
 	mustNotShip   atomic.Bool                       // one was accepted before the shipment was reached
 	tooLate       atomic.Pointer[saga.TooLateError] // why one was rejected
 
-	unbookable    atomic.Bool            // the Commit of its charge fails until it is fixed
-	reordered     atomic.Bool            // an operator may have had an undo called after the later ones
-	rejectsRefund atomic.Bool            // until an operator fixes the cause
-	denied        atomic.Bool            // an operator may have ended a step
-	misjudged     atomic.Pointer[excuse] // why the library had to accept a wrong decision
-	excuse        excuse                 // why its effects differ from its rows, if they do
-	checked       bool                   // it has ended, and the oracle has judged it
+	unbookable      atomic.Bool            // the Commit of its charge fails until it is fixed
+	reordered       atomic.Bool            // an operator may have had an undo called after the later ones
+	refundDismissed atomic.Bool            // it was paid, but an operator has overruled that
+	rejectsRefund   atomic.Bool            // until an operator fixes the cause
+	denied          atomic.Bool            // an operator may have ended a step
+	misjudged       atomic.Pointer[excuse] // why the library had to accept a wrong decision
+	excuse          excuse                 // why its effects differ from its rows, if they do
+	checked         bool                   // it has ended, and the oracle has judged it
 
 	mu       sync.Mutex
 	effects  []stepEffect

@@ -264,18 +264,27 @@ func (v view) needsNoOperator() bool {
 func (w *world) unmadeCalls(id retrytype.ID) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.unreported[id] + w.database.primary.Load().timeline
+
+	calls := w.database.primary.Load().timeline
+	for _, n := range w.unreported[id] {
+		calls += n
+	}
+	return calls
 }
 
-// noteAttempt counts the attempts of a record that have been claimed, and have stored no result.
-func (w *world) noteAttempt(id retrytype.ID, commit string) {
+// noteAttempt counts the attempts of a record that have been claimed, and have stored no result. It counts
+// them by process, so that a write that is repeated does not stand for the result of a dead one.
+func (w *world) noteAttempt(r *replica, id retrytype.ID, commit string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	switch {
 	case strings.HasPrefix(commit, "operation.claim"), strings.HasPrefix(commit, "operation.takeover"):
-		w.unreported[id]++
-	case strings.HasPrefix(commit, "operation.transition") && w.unreported[id] > 0:
-		w.unreported[id]--
+		if w.unreported[id] == nil {
+			w.unreported[id] = map[*replica]int{}
+		}
+		w.unreported[id][r]++
+	case strings.HasPrefix(commit, "operation.transition") && w.unreported[id][r] > 0:
+		w.unreported[id][r]--
 	}
 }

@@ -65,8 +65,8 @@ type world struct {
 	byName     map[string]*job
 	tracked    []*job
 	keysUsed   map[retrytype.Scope]int
-	unreported map[retrytype.ID]int // see noteAttempt
-	excuses    map[excuse]int       // at the end of the run
+	unreported map[retrytype.ID]map[*replica]int // see noteAttempt
+	excuses    map[excuse]int                    // at the end of the run
 	history    []entry
 	violations []violation
 }
@@ -85,7 +85,7 @@ func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 		realTime:   databases[0] != nil,
 		began:      time.Now(),
 		byName:     map[string]*job{},
-		unreported: map[retrytype.ID]int{},
+		unreported: map[retrytype.ID]map[*replica]int{},
 		keysUsed:   map[retrytype.Scope]int{},
 	}
 	w.plan = p
