@@ -73,13 +73,19 @@ func (w *world) checkPeriodicJob() {
 
 	startsLate := w.realTime || w.has(kills, gracefulStops, downtime, failover, restore) || w.has(deploys...)
 	owed := !startsLate
+	skips := w.skips.Load()
 	for _, due := range w.closingTimes() {
 		n := commits[due.Format(time.RFC3339Nano)]
 		owed = owed || n > 0
 		if n > 1 {
 			w.violate(doubled, nil, "the periodic job has committed %d times for %v", n, due)
 		}
-		if n == 0 && owed {
+		if n > 0 || !owed {
+			continue
+		}
+
+		skips--
+		if skips < 0 {
 			w.violate(lost, nil, "the periodic job has not committed for %v", due)
 		}
 	}

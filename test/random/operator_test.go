@@ -29,6 +29,11 @@ func (w *world) act(c admin.Command) admin.ActionStatus {
 		err = errConnection
 	}
 
+	rejected := err == nil && actions[0].Status == admin.Failed
+	if c.Kind == admin.Cancel && strings.HasPrefix(c.Targets[0], "schedule/") && !rejected {
+		w.skips.Add(1)
+	}
+
 	name := string(c.Kind)
 	if c.Force {
 		name = "forced " + name

@@ -30,11 +30,12 @@ type world struct {
 
 	began      time.Time
 	faultsLast time.Duration
-	severity   int         // multiplies the probability of each fault
-	healed     atomic.Bool // no more faults are injected
-	calmAt     time.Time   // when the last one had worn off
-	cured      atomic.Bool // the cause of the poison events is fixed
-	neglected  atomic.Bool // weeks have passed with work open
+	severity   int          // multiplies the probability of each fault
+	healed     atomic.Bool  // no more faults are injected
+	calmAt     time.Time    // when the last one had worn off
+	cured      atomic.Bool  // the cause of the poison events is fixed
+	skips      atomic.Int64 // how many times of the periodic job the operator may have canceled
+	neglected  atomic.Bool  // weeks have passed with work open
 	lastBeat   atomic.Pointer[time.Time]
 	wasSilent  atomic.Bool // no heartbeat has reached the database for a minute
 
