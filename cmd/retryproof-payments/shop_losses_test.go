@@ -83,7 +83,7 @@ func TestRegions_FormerPrimaryStopsTakingPayments(t *testing.T) {
 	i.want(cli.ExitOK, "", "regions", "--store", primary, "add", "R2", "http://"+listen)
 
 	// R2 stands for a Region that has followed a promotion which R1 cannot see.
-	description := strings.NewReplacer(`"R1"`, `"R2"`, "/1/", "/2/").Replace(r1.get("/region").body)
+	description := strings.NewReplacer(`"R1"`, `"R2"`, "/1#", "/2#").Replace(r1.get("/region").body)
 	r2 := &http.Server{Addr: listen, ReadHeaderTimeout: time.Minute}
 	r2.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, description) })
 	go func() { _ = r2.ListenAndServe() }()

@@ -32,7 +32,7 @@ type description struct {
 	Region       string                   `json:"region"`
 	Installation retrytype.InstallationID `json:"installation"`
 	Settings     Settings                 `json:"settings"`
-	// Lineage begins with the cluster and the timeline of the Region's primary, as in "7301/2/16390".
+	// Lineage begins with the cluster and the timeline of the Region's primary, as in "7301/2#16390".
 	Lineage string `json:"lineage,omitempty"`
 	// Heartbeat is a timestamp that the reporting Region wrote to its database moments ago. If
 	// another Region finds an older one in its own database, the two are using separate copies.
@@ -43,8 +43,8 @@ type description struct {
 func supersedes(a, b string) bool {
 	clusterA, timelineA, _ := strings.Cut(a, "/")
 	clusterB, timelineB, _ := strings.Cut(b, "/")
-	timelineA, _, _ = strings.Cut(timelineA, "/")
-	timelineB, _, _ = strings.Cut(timelineB, "/")
+	timelineA, _, _ = strings.Cut(timelineA, "#")
+	timelineB, _, _ = strings.Cut(timelineB, "#")
 	return clusterA == clusterB && cmp.Or(len(timelineA)-len(timelineB), strings.Compare(timelineA, timelineB)) > 0
 }
 
