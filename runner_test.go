@@ -269,3 +269,20 @@ func TestVoid_ReportsStateAndRecord(t *testing.T) {
 		u.Must(apptest.ErrOf(u.Op.Get(u.Context(), u.ID)))
 	})
 }
+
+func TestDo_OvertakenClaimIsNotLeftInDoubt(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Timeout = time.Second })
+	do := func() error { return apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")) }
+	m.Send = func() error { return retryproof.NoEffect(nil) }
+	m.WantError(do(), retrytype.NotDone, retrytype.CodeUnavailable)
+
+	m.Send = func() error { return nil }
+	m.Database.On("operation.takeover", func(write func() error) error {
+		m.Must(write())
+		m.After(3*time.Second, 1, retrytype.StateUnknown)
+		return store.Unconfirmed(apptest.ErrBoom)
+	})
+	m.WantError(do(), retrytype.Unknown, retrytype.CodeUnknown)
+	m.After(time.Second, 2, retrytype.StateSucceeded)
+}

@@ -89,7 +89,11 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	if err != nil {
 		return d, err
 	}
-	if d.Action == Busy && a.unconfirmed { // its own claim may still arrive, and would never be used
+
+	// The request's own claim will never be used. It may still arrive, or recovery has overtaken it.
+	mayStillClaim := d.Action == Busy && a.unconfirmed
+	overtaken := d.Action == NotFinal && d.Guard.counts(a.owner)
+	if mayStillClaim || overtaken {
 		_, _ = e.storeOrKeep(ctx, a, result{unstarted: true})
 	}
 	if d.Action != Run {
