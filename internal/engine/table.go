@@ -65,7 +65,8 @@ func describe(r *guardRow) (*scheduler.Item, scheduler.Work) {
 }
 
 // guardColumns lays the row out for the tombstone that it becomes, which is kept for years: every
-// empty text column costs a byte, and the others cost nothing when they are NULL.
+// empty text column costs a byte, and the others cost nothing when they are NULL. Beyond 72 columns,
+// PostgreSQL's bitmap of NULLs would add 8 bytes to every row.
 func guardColumns(r *guardRow, c *store.Columns) {
 	g := &r.guard
 	store.Text(c, "id", &g.ID)
@@ -132,11 +133,24 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	c.Bool("call_again_if_held", &g.CallAgainIfHeld)
 	c.Bool("needs_review", &g.NeedsReview)
 	c.Bool("cancel_requested", &g.CancelRequested)
-	c.Bool("aborted", &g.Aborted)
-	c.Bool("redacted", &g.Redacted)
+	g.closedByColumn(c)
 	c.Bool("halted", &g.Halted)
 	c.Bool("contested", &g.Contested)
 	g.Columns(c)
+}
+
+// closedByColumn maps which of the application's functions keeps a failure from being called again.
+// One reason is enough.
+func (g *Guard) closedByColumn(c *store.Columns) {
+	var closedBy string
+	if g.Aborted {
+		closedBy = "abort"
+	} else if g.Redacted {
+		closedBy = "redact"
+	}
+	store.Raw(c, "closed_by", &closedBy)
+	g.Aborted = closedBy == "abort"
+	g.Redacted = closedBy == "redact"
 }
 
 // redactedValue returns the field that the column "redacted_result" holds. Only Once has a redacted
