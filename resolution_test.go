@@ -58,6 +58,10 @@ func TestResolve_FailingSavedSuccessOpensConflict(t *testing.T) {
 	u.CommitErr = apptest.ErrBoom
 	u.WantUnknown(u.Do())
 
+	// This operator may have checked the provider before the call arrived.
+	u.WantError(u.ResolveAs(retrytype.StateFailed), retrytype.NotDone, retrytype.CodeStateChanged)
+
+	u.Clock.Advance(2 * time.Minute)
 	u.Must(u.ResolveAs(retrytype.StateFailed))
 	apptest.Equal(t, "conflicts", u.Stats().Conflicts, 1)
 }

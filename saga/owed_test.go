@@ -174,7 +174,7 @@ func TestOwedUndo_IsNotCalledIfOnlyItsCommitFailed(t *testing.T) {
 		r := s.deploySteps(s.reserve(), s.call("charge").Undo(refund), s.call("ship"))
 		s.reject("ship", refused)
 		s.must(r.start(tea))
-		s.pass(time.Minute)
+		s.pass(2 * time.Minute)
 
 		r.resolve("refund", retrytype.StateFailed)
 		r.wantAction(admin.Command{Kind: admin.CallAgain}, string(r.wantFailed(1)[0].ID), admin.Failed)

@@ -190,7 +190,7 @@ func (e *Engine) checkResolution(g *Guard, resolution Resolution, found result) 
 	case resolution.DecidedAt.Add(e.config.Margin).Before(g.CreatedAt):
 		return stateChanged("the call was made after this action was submitted", "check the provider again")
 	case g.hasOutcome():
-		return resolution.checkAgainstSaved(g)
+		return resolution.checkAgainstSaved(g, e.facts(g, found.search), e.config.Clock.Now())
 	case e.provider.RolledBack != nil: // there is no provider
 		return nil
 	case found.conclusive():
@@ -204,13 +204,20 @@ func (e *Engine) checkResolution(g *Guard, resolution Resolution, found result) 
 	return e.checkNoEffect(g, resolution, found)
 }
 
-func (r Resolution) checkAgainstSaved(g *Guard) error {
+func (r Resolution) checkAgainstSaved(g *Guard, facts Facts, now time.Time) error {
 	if g.SavedState == Succeeded && r.State == Void {
 		return errVoidAfterSuccess
 	}
 	if g.SavedState == Failed && r.State == Succeeded {
 		return stateChanged("the provider has reported a failure, and only Operation.Abort is failing",
 			"fix Operation.Abort")
+	}
+
+	// FAILED is for an operator who knows of the success. An earlier decision may rest on a look at the
+	// provider from before the call, and Commit may have failed only once.
+	visibleAt := g.VisibleAt(facts)
+	if g.savedSuccessRefutes(r.State) && r.DecidedAt.Before(visibleAt) {
+		return tooEarly("the provider has just reported a success, and Operation.Commit is being retried", visibleAt, now)
 	}
 	return nil
 }

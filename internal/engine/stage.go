@@ -60,13 +60,19 @@ func (g *Guard) OnlySearches(now time.Time) bool {
 // and when that list grows, if it will. A lookup may still reject them. margin is Config.Margin.
 func (g *Guard) Outcomes(now time.Time, margin time.Duration) (outcomes []retrytype.State, moreAt time.Time) {
 	all := []retrytype.State{Succeeded, Failed, Void}
+	facts := Facts{Lag: g.lag() + margin}
+	at := g.VisibleAt(facts)
 	if g.hasOutcome() {
+		if g.SavedState == Succeeded && now.Before(at) {
+			moreAt = at
+		}
 		return slices.DeleteFunc(all, func(state retrytype.State) bool {
-			return Resolution{Finding: Finding{State: state}}.checkAgainstSaved(g) != nil
-		}), time.Time{}
+			resolution := Resolution{Finding: Finding{State: state}, DecidedAt: now}
+			return resolution.checkAgainstSaved(g, facts, now) != nil
+		}), moreAt
 	}
 
-	if at := g.VisibleAt(Facts{Lag: g.lag() + margin}); now.Before(at) {
+	if now.Before(at) {
 		return []retrytype.State{Succeeded}, at
 	}
 	return all, time.Time{}

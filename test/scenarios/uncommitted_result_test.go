@@ -30,6 +30,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 		u.Database.Fail()
 		u.WantUnknown(u.Do())
 		u.Database.Intercept, u.CommitErr = nil, nil
+		u.Clock.Advance(2 * time.Minute) // the search lag
 
 		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"}
 		u.Must(u.Op.Resolve(t.Context(), u.ID, resolution))
