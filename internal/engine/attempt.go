@@ -18,9 +18,6 @@ type Provider struct {
 	// Gate returns an error while the database may have lost commits and has not been checked.
 	Gate func(context.Context) error
 
-	// HasCheck reports whether the application rebuilds lost records from the provider.
-	HasCheck func() bool
-
 	// MayHaveRun reports whether a record that was due at t may lack attempts. It performs no I/O.
 	MayHaveRun func(t time.Time) bool
 

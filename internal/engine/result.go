@@ -28,12 +28,17 @@ type stored struct {
 func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
 	out, err := e.writeResult(ctx, a, r)
 	recordLost := err == nil && out.Guard == nil && r.sent
-	if !recordLost || e.provider.HasCheck() {
+	if !recordLost {
 		return out, err
 	}
 
-	// A failover has lost the record during the call, and no check will rebuild it. Without one, the
-	// client's retry would call again.
+	// A failover has lost the record during the call. The application's check goes first, because it
+	// usually rebuilds the record.
+	if err := e.provider.Gate(ctx); err != nil {
+		return stored{}, perhapsRecorded(err)
+	}
+
+	// Without a record, the client's retry would call again.
 	err = e.retry(ctx, a.id, func(ctx context.Context) error { return a.reinsert(ctx, r) })
 	if err != nil {
 		return stored{}, perhapsRecorded(err)
@@ -359,7 +364,11 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))
 	}
+	return now.Add(g.limitPause(pause, now))
+}
 
+// limitPause shortens a pause that would end after one of the record's deadlines.
+func (g *Guard) limitPause(pause time.Duration, now time.Time) time.Duration {
 	if g.Waiting(now) { // the backoff has grown during the wait, but a check should follow its end
 		pause = min(pause, max(g.WaitUntil.Sub(now), waitGrace/10))
 	}
@@ -369,7 +378,7 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	if g.Job && g.GiveUpAt.After(now) {
 		pause = min(pause, g.GiveUpAt.Sub(now))
 	}
-	return now.Add(pause)
+	return pause
 }
 
 // copyIsNext reports whether an attempt has left a call in doubt, or found an interrupted one, and the

@@ -123,6 +123,24 @@ func TestDo_RecordLostDuringCallIsStoredAgain(t *testing.T) {
 	}
 }
 
+func TestDo_RecordLostDuringCallIsStoredAgainIfCheckMissesIt(t *testing.T) {
+	t.Parallel()
+	a, calls := apptest.NewApp(t), 0
+	a.RequireCheck(func(context.Context, bool) error { return nil })
+	m := apptest.NewMailer(a, func(op *apptest.MailOperation) {
+		op.Call = func(ctx context.Context, _, _ string) (string, error) {
+			calls++
+			loseRecord(ctx, a)
+			return "sent", nil
+		}
+	})
+
+	for range 2 {
+		m.Must(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")))
+	}
+	apptest.Equal(t, "calls", calls, 1)
+}
+
 func TestStart_RecordLostDuringCallIsStoredAgain(t *testing.T) {
 	t.Parallel()
 	for want, cause := range map[retrytype.State]error{
