@@ -284,21 +284,24 @@ func (c *connection) commitLate(ctx context.Context, opts store.TxOptions, f txF
 // if they were large.
 func limitSize(decide func(*store.Tx) error) func(*store.Tx) error {
 	return func(tx *store.Tx) error {
+		ofOthers := writtenRecords(tx) // a driver may run several updates in one transaction
 		if err := decide(tx); err != nil {
 			return err
 		}
-
-		large := 0
-		tx.EachRow(func(key store.Key, _, row store.Row, _, written bool) {
-			if written && row != nil && key.Table.Name == operationsTable {
-				large++
-			}
-		})
-		if large > 4 {
+		if writtenRecords(tx)-ofOthers > 4 {
 			return store.TooLarge("the transaction is too large")
 		}
 		return nil
 	}
+}
+
+func writtenRecords(tx *store.Tx) (n int) {
+	tx.EachRow(func(key store.Key, _, row store.Row, _, written bool) {
+		if written && row != nil && key.Table.Name == operationsTable {
+			n++
+		}
+	})
+	return n
 }
 
 const operationsTable = "operations"

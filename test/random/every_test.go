@@ -56,6 +56,14 @@ func (w *world) checkPeriodicJob() {
 		return
 	}
 
+	// After an outage from the very start, the job may be backing off and have no plan yet.
+	for range 60 {
+		if w.realTime || len(w.readRows(store.S(periodicJob))) > 0 {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+
 	for deadline := time.Now().Add(15 * time.Minute); w.plansPeriodicRun(); time.Sleep(2 * time.Second) {
 		if time.Now().After(deadline) {
 			w.violate(stuck, nil, "the periodic job has not reached the end of its schedule")

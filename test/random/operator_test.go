@@ -140,7 +140,12 @@ func (w *world) redriveAll() {
 		if !faulty && !exhausted && !w.realTime {
 			w.violate(needlessOperator, j, "its event is a dead letter: %s", letter.Reason)
 		}
-		w.act(command(admin.Redrive, letter.ID))
+		status := w.act(command(admin.Redrive, letter.ID))
+
+		// A subscriber that handles an event again may fail, as when it starts work that has since ended.
+		if status == admin.Failed && seen.redrivenLate && w.view(j).eventsHandled() {
+			w.act(command(admin.Discard, letter.ID))
+		}
 	}
 }
 
