@@ -281,7 +281,7 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 	s.mailHangs.Store(true)
 	for order := range 200 {
 		s.startReceipt(order, 0)
-		s.clock.Advance(2 * time.Minute) // longer than the queue waits for a failing provider
+		s.clock.Advance(6 * time.Minute) // longer than the queue waits for a failing provider
 		s.run("recover:")
 	}
 	s.mailHangs.Store(false)

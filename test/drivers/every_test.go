@@ -34,7 +34,8 @@ func TestEvery_CommitsEachTimeOnceWithTwoReplicas(t *testing.T) {
 
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		db := openPostgres(t, postgres.Config{Tables: tables, Features: features})
+		// On a pool of four, scheduled jobs take turns.
+		db := openPostgres(t, postgres.Config{Tables: tables, Features: features, MaxConns: 6})
 		runEvery(t, db, long)
 	})
 	t.Run("mysql", func(t *testing.T) {
