@@ -26,7 +26,7 @@ type database struct {
 
 	seal      *atomic.Pointer[seal] // the latest that was read; nil on Vitess and with Config.SkipSchemaCheck
 	sealBroke chan struct{}         // wakes maintainSeal
-	detaching atomic.Bool           // see [Store.RecordCopy]
+	detaching *atomic.Bool          // see [Store.RecordCopy]
 
 	shards *atomic.Pointer[map[string]store.DB]
 	shard  string // set in the copy of the database that is a view of one shard, such as "shop:-80"

@@ -122,6 +122,7 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 		shards:   new(atomic.Pointer[map[string]store.DB]),
 
 		sealBroke: make(chan struct{}, 1),
+		detaching: new(atomic.Bool),
 	}
 	d.Start(clock.System().Now())
 	d.shards.Store(new(map[string]store.DB))
