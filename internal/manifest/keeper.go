@@ -56,8 +56,7 @@ type Keeper struct {
 
 	mu    sync.Mutex // never held during I/O
 	state state
-
-	used sync.Map // the names for which HasRecords has reported lasting records
+	used  []string // the names for which HasRecords has reported lasting records
 }
 
 // state is what a Keeper knows.

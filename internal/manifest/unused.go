@@ -52,7 +52,7 @@ func (k *Keeper) findUnused(
 
 	for _, s := range suspects(r, own, others) {
 		// Every request to a rejected release gets here, and must not repeat the search.
-		if _, known := k.used.Load(s.label); known {
+		if k.isUsed(s.label) {
 			continue
 		}
 
@@ -67,8 +67,20 @@ func (k *Keeper) findUnused(
 		if !used {
 			unused = append(unused, s.label)
 		} else if !s.operation.Job {
-			k.used.Store(s.label, true)
+			k.markUsed(s.label)
 		}
 	}
 	return unused, nil
+}
+
+func (k *Keeper) isUsed(label string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Contains(k.used, label)
+}
+
+func (k *Keeper) markUsed(label string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.used = append(k.used, label)
 }
