@@ -164,7 +164,9 @@ const (
 // If Commit fails, Report returns an error and should be repeated. Until then, the reported success
 // rules out any call that could be a duplicate.
 //
-// id is the request's ID, or the key that Operation.Call has received, as in retrytype.ID(key).
+// id is the request's ID, or the key that Operation.Call has received, as in retrytype.ID(key). It finds
+// only this operation's requests. If those go to several providers or accounts, first check with
+// [Runner.Get] that this one went to the report's sender.
 func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id retrytype.ID, report Report[Reply]) (ReportResult, error) {
 	if err := CheckExternalCall(ctx); err != nil {
 		return "", err

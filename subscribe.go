@@ -27,6 +27,7 @@ type Message struct {
 	// Source and Service identify the publisher by its [retrytype.InstallationID] and Config.Service. If the
 	// publisher does not use retryproof, Source is the CloudEvents source, if any, and Service is
 	// empty. If the publisher sets Config.Topology.ShardKey, Source ends in "/" and the event's shard key.
+	// Neither is authenticated: any producer that can write to the broker can set them.
 	Source  string
 	Service string
 

@@ -53,7 +53,8 @@ const maxResultBytes = 8 << 10
 //
 // Limitations: an attempt without a recorded outcome is retried, so the called service must honor
 // the idempotency key. If an action only writes to the database that holds the barriers, use
-// [Participant.In].
+// [Participant.In]. All callers share one space of keys. If they do not trust each other, prefix each
+// key with the authenticated caller, or one could read or cancel another's action.
 //
 // Crash points: after the barrier is stored as STARTED, the action is retried with the same key,
 // and a compensation first resolves the action's outcome. After the undo but before CANCELLED is

@@ -36,9 +36,9 @@ type runner[T, S, Reply any] struct {
 	op   retryproof.Operation[T, S, Reply, S] // as the application has written it
 }
 
-// defineOperation registers the operation of a step. label is the step's current name.
+// defineOperation registers the operation of a step.
 func defineOperation[T, S, Reply any](
-	saga *Saga[T, S], s Step[T, S], label string, op retryproof.Operation[T, S, Reply, S],
+	saga *Saga[T, S], s Step[T, S], op retryproof.Operation[T, S, Reply, S],
 ) (operation[T, S], error) {
 	if s.barrier && op.Repeat.Window() <= max(s.abandonAfter, 0) {
 		return nil, errors.New("AbandonAfter requires a Repeat of Within, with a longer duration")
@@ -74,7 +74,7 @@ func defineOperation[T, S, Reply any](
 	}
 
 	var err error
-	r.Runner, err = retryproof.Define(saga.client, step.Operation(saga.name, label), wrapped)
+	r.Runner, err = retryproof.Define(saga.client, step.Operation(saga.name, s.label), wrapped)
 	return r, err
 }
 

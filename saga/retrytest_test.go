@@ -91,7 +91,7 @@ func (c *trial) start(p *retrytest.Process[store.DB]) (http.Handler, error) {
 	}))
 	mux.HandleFunc("POST /pickups/{key}", func(w http.ResponseWriter, r *http.Request) {
 		report := retryproof.Report[any]{Source: "carrier", Reply: "ship"}
-		if _, err := checkout.Report(r.Context(), r.PathValue("key"), report); err != nil {
+		if _, err := checkout.Report(r.Context(), "ship", r.PathValue("key"), report); err != nil {
 			idempotency.ProblemOf(err).Write(w)
 		}
 	})

@@ -30,6 +30,7 @@ type Saga[T, S any] struct {
 	root       *retryproof.Runner[T, step.Input[S], step.Local, step.Local]
 	names      []string // of all steps and undos
 	operations map[string]operation[T, S]
+	calls      map[string]operation[T, S] // those that call a provider, by their current names
 }
 
 // Define registers a saga and the operations of its steps. Call it at start-up in every replica,
@@ -42,7 +43,12 @@ type Saga[T, S any] struct {
 //
 // One of the steps may be an [OnEnd] hook instead.
 func Define[T, S any](client *retryproof.Client[T], name string, steps ...Step[T, S]) (*Saga[T, S], error) {
-	s := &Saga[T, S]{client: client, name: name, operations: map[string]operation[T, S]{}}
+	s := &Saga[T, S]{
+		client:     client,
+		name:       name,
+		operations: map[string]operation[T, S]{},
+		calls:      map[string]operation[T, S]{},
+	}
 
 	var all []Step[T, S]
 	for _, each := range steps {
@@ -84,6 +90,9 @@ func Define[T, S any](client *retryproof.Client[T], name string, steps ...Step[T
 			return nil, s.invalidStep(each, err)
 		}
 		s.operations[each.name] = op
+		if each.write == nil {
+			s.calls[each.label] = op
+		}
 	}
 	if err := s.defineRoot(); err != nil {
 		return nil, err
@@ -207,21 +216,17 @@ func (s *Saga[T, S]) startNext(ctx context.Context, tx T, in step.Input[S], succ
 }
 
 // Report passes on the outcome of a step that its provider has announced, as in a verified webhook.
-// key is what the step's Call has received, and report.Reply must have the type that it returns.
-// The results and errors are those of [retryproof.Runner.Report].
-func (s *Saga[T, S]) Report(ctx context.Context, key string, report retryproof.Report[any]) (retryproof.ReportResult, error) {
-	for _, name := range s.names {
-		op := s.operations[name]
-		record, err := op.Get(ctx, retrytype.ID(key))
-		if retrytype.CodeOf(err) == retrytype.CodeNotFound {
-			continue
-		}
-		if err != nil {
-			return "", err
-		}
-		return op.ReportAny(ctx, record.ID, report)
+// name is the step or undo that calls this provider. Never take it from the webhook, or one provider
+// could report the outcome of another's step.
+//
+// key is what the step's Call has received, and report.Reply must have the type that it returns. The key
+// of any other step gets [retrytype.CodeNotFound]. The other results are those of [retryproof.Runner.Report].
+func (s *Saga[T, S]) Report(ctx context.Context, name, key string, report retryproof.Report[any]) (retryproof.ReportResult, error) {
+	op := s.calls[name]
+	if op == nil {
+		return "", store.Invalid(fmt.Sprintf("saga %q has no Call step named %q", s.name, name))
 	}
-	return "", retrytype.Reject(retrytype.CodeNotFound, fmt.Sprintf("no step of saga %q has that key", s.name), nil)
+	return op.ReportAny(ctx, retrytype.ID(key), report)
 }
 
 // scopeOf returns the scope of a step's record, or that of the root if name is empty.

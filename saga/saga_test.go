@@ -91,14 +91,33 @@ func TestReport_EndsAWait(t *testing.T) {
 		s.must(r.start(tea))
 		r.wantAfter(time.Minute, saga.Running, "charge ship", 1)
 
-		_, err := r.checkout.Report(s.Context(), "other", retryproof.Report[any]{Source: "webhook", Reply: "parcel"})
+		_, err := r.checkout.Report(s.Context(), "ship", "other", retryproof.Report[any]{Source: "webhook", Reply: "parcel"})
 		check(s.T, "another key", retrytype.CodeOf(err), retrytype.CodeNotFound)
-		_, err = r.checkout.Report(s.Context(), s.keyOf("ship"), retryproof.Report[any]{Source: "webhook", Reply: 7})
+		_, err = r.checkout.Report(s.Context(), "ship", s.keyOf("ship"), retryproof.Report[any]{Source: "webhook", Reply: 7})
 		check(s.T, "another type", retrytype.CodeOf(err), retrytype.CodeInvalid)
 
-		_, err = r.checkout.Report(s.Context(), s.keyOf("ship"), retryproof.Report[any]{Source: "webhook", Reply: "parcel"})
+		_, err = r.checkout.Report(s.Context(), "ship", s.keyOf("ship"), retryproof.Report[any]{Source: "webhook", Reply: "parcel"})
 		s.must(err)
 		r.wantAfter(time.Second, saga.Completed, "charge ship mail", 1)
+	})
+}
+
+func TestReport_RejectsKeyOfAnotherStep(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.responds["insure"] = &retryproof.WaitError{For: "the insurer", Until: time.Now().Add(time.Hour)}
+		r := s.deploy(s.call("insure", withoutLookup), s.call("ship"))
+		s.must(r.start(tea))
+		r.wantAfter(time.Minute, saga.Running, "charge insure", 1)
+
+		for _, outcome := range []error{nil, &retryproof.Failure{}} {
+			report := retryproof.Report[any]{Source: "carrier", EventID: "1", Reply: "parcel", Err: outcome}
+			_, err := r.checkout.Report(s.Context(), "ship", s.keyOf("insure"), report)
+			check(s.T, "another step's key", retrytype.CodeOf(err), retrytype.CodeNotFound)
+			_, err = r.checkout.Report(s.Context(), "_end", s.keyOf("insure"), report)
+			check(s.T, "a step without a provider", retrytype.CodeOf(err), retrytype.CodeInvalid)
+		}
+		r.wantAfter(time.Minute, saga.Running, "charge insure", 1)
 	})
 }
 

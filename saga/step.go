@@ -14,7 +14,8 @@ import (
 //
 // Its name is stored, and is part of the provider's key. It must be unique within the saga.
 type Step[T, S any] struct {
-	name    string
+	name    string // the first name, which is stored
+	label   string // the current name
 	undo    *Step[T, S]
 	retired bool
 
@@ -95,12 +96,12 @@ func localOperation[T, In, Out any]() retryproof.Operation[T, In, step.Local, Ou
 // op.RenamedFrom is the former name of the step. op must not have Prepare; add a [Tx] step instead.
 // Redact, KeepForever and TombstoneRetention are not supported, because every step stores the state.
 func Call[T, S, Reply any](name string, op retryproof.Operation[T, S, Reply, S]) Step[T, S] {
-	s := Step[T, S]{name: name, hasAbort: op.Abort != nil}
+	s := Step[T, S]{name: name, label: name, hasAbort: op.Abort != nil}
 	if op.RenamedFrom != "" {
 		s.name = op.RenamedFrom
 	}
 	s.define = func(saga *Saga[T, S], self Step[T, S]) (operation[T, S], error) {
-		return defineOperation(saga, self, name, op)
+		return defineOperation(saga, self, op)
 	}
 
 	switch {

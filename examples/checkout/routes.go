@@ -134,7 +134,7 @@ func (s *shop) receivePickup(w http.ResponseWriter, r *http.Request) {
 
 	tracking, outcome := parcel.outcome()
 	report := retryproof.Report[any]{Source: "carrier", Reply: tracking, Err: outcome}
-	if _, err := s.checkout.Report(r.Context(), parcel.Reference, report); err != nil {
+	if _, err := s.checkout.Report(r.Context(), "ship", parcel.Reference, report); err != nil {
 		idempotency.ProblemOf(err).Write(w) // never 2xx, so the carrier delivers it again
 		return
 	}

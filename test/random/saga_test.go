@@ -209,7 +209,7 @@ func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect)
 		c.inDoubt[call.step]++ // the webhook is sent only once
 		w.within(5*time.Second, func() {
 			report := retryproof.Report[any]{Source: "webhook", Reply: call.step}
-			w.onReplica(func(r *replica) { _, _ = r.checkout.Report(background, call.key, report) })
+			w.onReplica(func(r *replica) { _, _ = r.checkout.Report(background, call.step, call.key, report) })
 		})
 		return &retryproof.WaitError{For: "the webhook", Until: time.Now().Add(10 * time.Second)}
 	}
