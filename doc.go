@@ -92,9 +92,12 @@
 // any is decoded as a json.Number. JSON replaces invalid UTF-8, so keep binary data in a []byte.
 //
 // A process never acts on a stored value that its type cannot hold completely. It reports the field
-// and leaves the record to a release that can read it. Dropping a zero value, or a pointer to one,
-// counts as no loss. To replace a field, add another, and go on reading the old one while stored
+// and leaves the record to a release that can read it. Dropping a zero field is no loss, but dropping a
+// pointer to zero is. To replace a field, add another, and go on reading the old one while stored
 // values use it.
+//
+// A value may encrypt itself in its marshal method, with a random nonce; see the encryption example.
+// A field must use MarshalJSON or MarshalText for that, because MarshalBinary applies only to a whole value.
 //
 // An input is fingerprinted by its non-zero fields, in any order, unless it implements
 // [Fingerprinter]. Adding a field therefore does not turn a retry into a different request.

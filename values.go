@@ -12,6 +12,9 @@ import (
 // idempotency key is reused, for example to ignore a client timestamp. For other input types, the
 // whole input is compared, apart from the order of fields and fields that are zero. Times are
 // compared as instants, and a json.RawMessage by its content. If a zone matters, give it its own field.
+//
+// A value that encrypts itself with a random nonce is compared by all that it holds in memory. If that
+// is more than its plaintext, it must implement Fingerprinter, even if it is only a field of the input.
 type Fingerprinter interface {
 	Fingerprint() retrytype.Fingerprint
 }

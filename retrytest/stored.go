@@ -101,8 +101,12 @@ func checkGolden(path string, types map[string]reflect.Type, examples map[reflec
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 
-		if line := formatSample(sample); !slices.Contains(recorded[name], line) {
-			text += name + "\t" + line + "\n"
+		isCurrent := func(line string) bool {
+			data, _ := parseSample(line) // checkSamples has parsed it
+			return codec.Equivalent(types[name], data, sample)
+		}
+		if !slices.ContainsFunc(recorded[name], isCurrent) {
+			text += name + "\t" + formatSample(sample) + "\n"
 			unrecorded = append(unrecorded, name)
 		}
 		if recorded[name] == nil {
@@ -165,13 +169,19 @@ func formatSample(data []byte) string {
 	return binaryPrefix + base64.StdEncoding.EncodeToString(data)
 }
 
-// decodeSample decodes the result of formatSample into type t, as the library would in production.
-func decodeSample(sample string, t reflect.Type) (err error) {
-	data := []byte(sample)
+// parseSample reverses formatSample.
+func parseSample(sample string) ([]byte, error) {
 	if encoded, ok := strings.CutPrefix(sample, binaryPrefix); ok {
-		if data, err = base64.StdEncoding.DecodeString(encoded); err != nil {
-			return err
-		}
+		return base64.StdEncoding.DecodeString(encoded)
+	}
+	return []byte(sample), nil
+}
+
+// decodeSample decodes the result of formatSample into type t, as the library would in production.
+func decodeSample(sample string, t reflect.Type) error {
+	data, err := parseSample(sample)
+	if err != nil {
+		return err
 	}
 	return codec.DecodeInto(data, reflect.New(t).Interface())
 }

@@ -2,9 +2,7 @@ package codec
 
 import (
 	"cmp"
-	"encoding"
 	"encoding/json"
-	"maps"
 	"reflect"
 	"strings"
 	"time"
@@ -16,15 +14,46 @@ import (
 // depend neither on the order of a struct's fields nor on fields with a zero value. A pointer to
 // zero and a map entry that is zero still differ from absence. Times are compared as instants, and
 // embedded JSON as by [strictjson.Canonical]. v must be encodable.
-func Canonical[T any](v T) ([]byte, error) {
-	if t, ok := any(&v).(*time.Time); ok {
-		return Encode(t.UTC())
-	}
-	if _, ok := any(&v).(binary); ok {
-		return Encode(v)
-	}
+//
+// The result contains the plaintext of values that encrypt themselves, so it must never be stored.
+func Canonical[T any](v T) ([]byte, error) { return canonicalFrom(&v) }
 
-	data, err := json.Marshal(canonical(reflect.ValueOf(&v).Elem()))
+func canonicalFrom(pointer any) ([]byte, error) {
+	var c canonicalizer
+	v := reflect.ValueOf(pointer).Elem()
+
+	switch p := pointer.(type) {
+	case *time.Time:
+		return Encode(p.UTC())
+	case binary:
+		data, random, err := encodeTwice(v, marshalBinary)
+		if !random {
+			return data, err
+		}
+		return c.encode(c.plaintext(v))
+	}
+	if _, ok := binaryEnvelope(pointer); ok {
+		return c.encode(c.plaintext(v))
+	}
+	return c.encode(c.value(v))
+}
+
+// maxPlaintextDepth ends a cycle among fields that encoding/json has not visited.
+const maxPlaintextDepth = 1000
+
+// canonicalizer copies a value, with each struct replaced by a map, whose keys encoding/json sorts.
+type canonicalizer struct {
+	onlyPlaintext bool // replace with null whatever is outside the values with a random encoding
+
+	depth int // levels below the outermost such value, or 0 outside one
+	err   error
+}
+
+func (c *canonicalizer) encode(copied any) ([]byte, error) {
+	if c.err != nil {
+		return nil, c.err
+	}
+	data, err := marshal(copied)
 	if err != nil {
 		return nil, err
 	}
@@ -34,14 +63,126 @@ func Canonical[T any](v T) ([]byte, error) {
 	return data, nil // ambiguous JSON, as with a repeated member, equals only itself
 }
 
-// inUTC returns the instant that a marshaler encodes, or else the marshaler. Going by the encoding
-// covers wrappers such as pgtype.Timestamptz, and leaves alone those that encode a local date.
-func inUTC(marshaler any) any {
-	data, err := json.Marshal(marshaler)
-	if err != nil {
-		return marshaler
+func (c *canonicalizer) value(v reflect.Value) any {
+	if c.err != nil {
+		return nil
+	}
+	if !marshalsItself(v) {
+		return c.contents(v)
 	}
 
+	data, random, err := encodeTwice(v, marshal)
+	if err != nil {
+		c.err = err
+		return nil
+	}
+	if random {
+		return c.plaintext(v)
+	}
+	return c.leaf(inUTC(data))
+}
+
+// plaintext copies a value that has a random encoding.
+func (c *canonicalizer) plaintext(v reflect.Value) any {
+	if custom, ok := pointerToCopy(v).Interface().(fingerprinter); ok {
+		return custom.Fingerprint()
+	}
+	if !isData(v.Type(), map[reflect.Type]bool{}) {
+		c.err = errNotData
+		return nil
+	}
+
+	c.depth++
+	defer func() { c.depth-- }()
+	return c.contents(v)
+}
+
+// contents copies v without calling its own marshal method.
+func (c *canonicalizer) contents(v reflect.Value) any {
+	if c.depth > maxPlaintextDepth {
+		c.err = errNotData
+		return nil
+	}
+	if c.depth > 0 {
+		c.depth++
+		defer func() { c.depth-- }()
+	}
+
+	switch t := v.Type(); t.Kind() {
+	case reflect.Struct:
+		return c.fields(v)
+
+	case reflect.Pointer, reflect.Interface:
+		if v.IsNil() {
+			return nil
+		}
+		return c.value(v.Elem())
+
+	case reflect.Map:
+		entries := reflect.MakeMap(reflect.MapOf(t.Key(), reflect.TypeFor[any]()))
+		for key, value := range v.Seq2() {
+			entries.SetMapIndex(key, reflect.ValueOf(new(c.value(value))).Elem())
+		}
+		return entries.Interface()
+
+	case reflect.Slice, reflect.Array:
+		if t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 {
+			break
+		}
+		elements := make([]any, v.Len())
+		for i := range elements {
+			elements[i] = c.value(v.Index(i))
+		}
+		return elements
+	}
+	return c.leaf(withoutMarshaler(v))
+}
+
+func (c *canonicalizer) fields(v reflect.Value) map[string]any {
+	each := eachField
+	if c.depth > 0 {
+		each = eachFieldInMemory
+	}
+
+	members := map[string]any{}
+	each(v, func(name string, value reflect.Value) {
+		if !isUnset(value) {
+			members[name] = c.value(value)
+		}
+	})
+	return members
+}
+
+func (c *canonicalizer) leaf(v any) any {
+	if c.onlyPlaintext && c.depth == 0 {
+		return nil
+	}
+	return v
+}
+
+// withoutMarshaler returns a scalar or a slice of bytes in a type that has no marshal method.
+func withoutMarshaler(v reflect.Value) any {
+	switch {
+	case !isMarshaler(v.Type()):
+	case v.Kind() == reflect.String:
+		return v.String()
+	case v.Kind() == reflect.Slice:
+		return v.Bytes()
+	case v.Kind() == reflect.Bool:
+		return v.Bool()
+	case v.CanInt():
+		return v.Int()
+	case v.CanUint():
+		return v.Uint()
+	case v.CanFloat():
+		return v.Float()
+	}
+	return v.Interface()
+}
+
+// inUTC returns the instant in a marshaler's output, or else that output. Going by the encoding
+// covers wrappers such as pgtype.Timestamptz, and leaves alone those that encode a local date.
+func inUTC(data []byte) any {
 	var t time.Time
 	if data[0] != '"' || t.UnmarshalJSON(data) != nil {
 		return json.RawMessage(data)
@@ -49,64 +190,44 @@ func inUTC(marshaler any) any {
 	return t.UTC().Format(time.RFC3339Nano)
 }
 
-// isZeroTime reports whether v is the zero time.Time, in any zone.
-func isZeroTime(v reflect.Value) bool {
-	return v.Type() == reflect.TypeFor[time.Time]() && v.CanInterface() && v.Interface().(time.Time).IsZero()
-}
-
-// canonical returns v with each struct replaced by a map, whose keys encoding/json sorts.
-func canonical(v reflect.Value) any {
-	switch t := v.Type(); {
-	case implements[json.Marshaler](t), implements[encoding.TextMarshaler](t):
-		addressable := reflect.New(t) // the method may have a pointer receiver
-		addressable.Elem().Set(v)
-		return inUTC(addressable.Interface())
-
-	case t.Kind() == reflect.Struct:
-		return canonicalFields(v)
-
-	case t.Kind() == reflect.Pointer, t.Kind() == reflect.Interface:
-		if v.IsNil() {
-			return nil
-		}
-		return canonical(v.Elem())
-
-	case t.Kind() == reflect.Map:
-		entries := reflect.MakeMap(reflect.MapOf(t.Key(), reflect.TypeFor[any]()))
-		for key, value := range v.Seq2() {
-			entries.SetMapIndex(key, reflect.ValueOf(new(canonical(value))))
-		}
-		return entries.Interface()
-
-	case t.Kind() == reflect.Array, t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8:
-		elements := make([]any, v.Len())
-		for i := range elements {
-			elements[i] = canonical(v.Index(i))
-		}
-		return elements
+// isUnset reports whether a field with the value v counts as absent.
+func isUnset(v reflect.Value) bool {
+	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
+		return v.Len() == 0
 	}
-	return v.Interface()
+	if v.Type() == reflect.TypeFor[time.Time]() && v.CanInterface() {
+		return v.Interface().(time.Time).IsZero() // in any zone
+	}
+	return v.IsZero()
 }
 
-func canonicalFields(v reflect.Value) map[string]any {
-	promoted, own := map[string]any{}, map[string]any{}
-	for _, field := range storedFields(v.Type()) {
-		value := v.Field(field.Index[0])
+// eachField visits the fields of the struct v that encoding/json stores, including promoted ones.
+func eachField(v reflect.Value, visit func(name string, value reflect.Value)) {
+	for i := range v.NumField() {
+		field, value := v.Type().Field(i), v.Field(i)
+		tag := field.Tag.Get("json")
+		name, _, _ := strings.Cut(tag, ",")
+		embedded := field.Anonymous && reflect.Indirect(value).Kind() == reflect.Struct
+
+		switch {
+		case tag == "-":
+		case embedded && name == "":
+			eachField(reflect.Indirect(value), visit)
+		case embedded, field.IsExported():
+			visit(cmp.Or(name, field.Name), value)
+		}
+	}
+}
+
+// eachFieldInMemory visits all fields of the struct v. A type that hides its plaintext often keeps it in
+// one that is unexported or tagged "-". Without that field, different requests would look the same.
+func eachFieldInMemory(v reflect.Value, visit func(name string, value reflect.Value)) {
+	for field, value := range pointerToCopy(v).Elem().Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-
-		switch kind := value.Kind(); {
-		case !field.IsExported() && !field.Anonymous:
-		case value.IsZero(), isZeroTime(value):
-		case (kind == reflect.Slice || kind == reflect.Map) && value.Len() == 0:
-		case field.Anonymous && name == "" && reflect.Indirect(value).Kind() == reflect.Struct:
-			maps.Copy(promoted, canonicalFields(reflect.Indirect(value)))
-		case kind == reflect.Struct && !field.IsExported(): // embedded under a JSON name
-			own[name] = canonicalFields(value)
-		default:
-			own[cmp.Or(name, field.Name)] = canonical(value)
+		if name == "" || name == "-" {
+			name = field.Name
 		}
+		readable := reflect.NewAt(field.Type, value.Addr().UnsafePointer()).Elem()
+		visit(name, readable)
 	}
-
-	maps.Copy(promoted, own)
-	return promoted
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -12,8 +13,8 @@ import (
 	"time"
 )
 
-// Check returns an error if encoding a value of type T would silently drop a field, or if the
-// result could not be decoded again.
+// Check returns an error if encoding a value of type T would silently drop a field or ignore a marshal
+// method, or if the result could not be decoded again.
 func Check[T any]() error { return CheckType(reflect.TypeFor[T]()) }
 
 // CheckType is [Check] for the type t.
@@ -25,16 +26,15 @@ func CheckUntyped[T any](v T) error {
 	if !shapeOf(reflect.TypeFor[T]()).untyped {
 		return nil
 	}
-	return checkValue(reflect.ValueOf(v))
+	return checkValue(reflect.ValueOf(&v).Elem())
 }
 
 func checkValue(v reflect.Value) error {
 	if !v.IsValid() {
 		return nil
 	}
-	var s shape
-	if err := s.checkJSON(v.Type(), map[reflect.Type]bool{}); err != nil || !s.untyped {
-		return err
+	if s := shapeAt(site{t: v.Type(), addressable: v.CanAddr()}); s.err != nil || !s.untyped {
+		return s.err
 	}
 
 	switch v.Kind() {
@@ -64,22 +64,37 @@ type shape struct {
 	// optional is set if the type contains a pointer, map or interface, in which zero differs from absence,
 	// or a marshaler, which may hide one of those or fail to round-trip.
 	optional bool
+
+	marshalers bool // the type contains a marshaler, whose encoding may be random
 }
 
-var shapes sync.Map //nolint:forbidigo // reflect.Type to shape; never iterated
+// site is a type and the place where it is used, which decides the marshal methods that apply.
+type site struct {
+	t           reflect.Type
+	whole       bool // it is the stored value, rather than a part of it
+	addressable bool
+}
 
-func shapeOf(t reflect.Type) shape {
-	if known, ok := shapes.Load(t); ok {
+var shapes sync.Map //nolint:forbidigo // site to shape; never iterated
+
+func shapeOf(t reflect.Type) shape { return shapeAt(site{t: t, whole: true, addressable: true}) }
+
+func shapeAt(at site) shape {
+	if known, ok := shapes.Load(at); ok {
 		return known.(shape)
 	}
 
 	var s shape
-	if implements[binary](t) {
-		s.err = checkEmbedded(t, binary.MarshalBinary)
-	} else {
-		s.err = s.checkJSON(t, map[reflect.Type]bool{})
+	envelope, isEnvelope := binaryEnvelope(reflect.New(at.t).Interface())
+	switch {
+	case at.whole && isEnvelope:
+		s = shapeOf(reflect.TypeOf(envelope.Content()).Elem())
+	case at.whole && implements[binary](at.t):
+		s.err = errors.Join(checkEmbedded(at.t, binary.MarshalBinary), checkComparable(at.t, marshalBinary))
+	default:
+		s.err = s.checkJSON(at.t, at.addressable, map[site]bool{})
 	}
-	shapes.Store(t, s)
+	shapes.Store(at, s)
 	return s
 }
 
@@ -87,28 +102,34 @@ func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
+func (s *shape) checkJSON(t reflect.Type, addressable bool, visited map[site]bool) error {
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Map || k == reflect.Interface {
 		s.optional = true
 	}
 
-	switch {
-	case visited[t], t == reflect.TypeFor[time.Time]():
+	at := site{t: t, addressable: addressable}
+	if visited[at] || t == reflect.TypeFor[time.Time]() {
 		return nil
-	case implements[json.Marshaler](t):
-		s.optional = true
-		return checkEmbedded(t, json.Marshaler.MarshalJSON)
-	case implements[encoding.TextMarshaler](t):
-		s.optional = true
-		return checkEmbedded(t, encoding.TextMarshaler.MarshalText)
 	}
-	visited[t] = true
+	visited[at] = true
+
+	if err := checkMethodsUsed(t, addressable); err != nil {
+		return err
+	}
+	if isMarshaler(t) {
+		s.optional, s.marshalers = true, true
+		return checkMarshaler(t)
+	}
 
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return s.checkJSON(t.Elem(), visited)
+	case reflect.Pointer, reflect.Slice:
+		return s.checkJSON(t.Elem(), true, visited)
+	case reflect.Map:
+		return s.checkJSON(t.Elem(), false, visited)
+	case reflect.Array:
+		return s.checkJSON(t.Elem(), addressable, visited)
 	case reflect.Struct:
-		return s.checkFields(t, visited)
+		return s.checkFields(t, addressable, visited)
 	case reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return fmt.Errorf("type %v cannot be encoded as JSON", t)
 	case reflect.Interface:
@@ -120,14 +141,27 @@ func (s *shape) checkJSON(t reflect.Type, visited map[reflect.Type]bool) error {
 	return nil
 }
 
-func (s *shape) checkFields(t reflect.Type, visited map[reflect.Type]bool) error {
+func checkMarshaler(t reflect.Type) error {
+	if !isUnmarshaler(t) && isRandom(t, marshal) {
+		return fmt.Errorf("type %v has a random encoding that it cannot decode; add UnmarshalJSON", t)
+	}
+	if err := checkComparable(t, marshal); err != nil {
+		return err
+	}
+	if implements[json.Marshaler](t) {
+		return checkEmbedded(t, json.Marshaler.MarshalJSON)
+	}
+	return checkEmbedded(t, encoding.TextMarshaler.MarshalText)
+}
+
+func (s *shape) checkFields(t reflect.Type, addressable bool, visited map[site]bool) error {
 	for _, field := range storedFields(t) {
 		promoted := field.Anonymous && field.Type.Kind() == reflect.Struct
 		if !field.IsExported() && !promoted {
 			return fmt.Errorf("unexported field %v.%s would not be stored; export it or tag it `json:\"-\"`",
 				t, field.Name)
 		}
-		if err := s.checkJSON(field.Type, visited); err != nil {
+		if err := s.checkJSON(field.Type, addressable, visited); err != nil {
 			return err
 		}
 	}
@@ -143,6 +177,9 @@ func checkNames(t reflect.Type, taken map[string]bool) error {
 			inner = inner.Elem()
 		}
 		promoted := field.Anonymous && name == "" && inner.Kind() == reflect.Struct
+		if promoted && isMarshaler(inner) { // t would have inherited the method, unless it is ambiguous
+			return fmt.Errorf("the marshal method of the embedded field %v.%s is ignored; give that field a name", t, field.Name)
+		}
 		name = cmp.Or(name, field.Name)
 		if promoted {
 			// Record the embedded type too, so that one which embeds itself ends the recursion.
@@ -175,7 +212,8 @@ func storedFields(t reflect.Type) (fields []reflect.StructField) {
 
 // checkEmbedded rejects a struct with several fields that inherits its marshal method from an
 // embedded one, such as time.Time, because the other fields would be lost. Reflection cannot tell
-// an inherited method from a declared one, so it compares the encodings of the zero values.
+// an inherited method from a declared one, so it compares the encodings of the zero values. If
+// those are random, it rejects the struct in either case.
 func checkEmbedded[M any](t reflect.Type, marshal func(M) ([]byte, error)) error {
 	if t.Kind() != reflect.Struct || len(storedFields(t)) < 2 {
 		return nil
@@ -186,7 +224,12 @@ func checkEmbedded[M any](t reflect.Type, marshal func(M) ([]byte, error)) error
 	}
 
 	for field := range t.Fields() {
-		if field.Anonymous && implements[M](field.Type) && bytes.Equal(zero(t), zero(field.Type)) {
+		if !field.Anonymous || !implements[M](field.Type) {
+			continue
+		}
+		inner := zero(field.Type)
+		random := !bytes.Equal(inner, zero(field.Type))
+		if random || bytes.Equal(zero(t), inner) {
 			return fmt.Errorf("type %v inherits the marshal method of its embedded field %s, which would drop its "+
 				"other fields; give that field a name", t, field.Name)
 		}

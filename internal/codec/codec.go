@@ -17,25 +17,49 @@ type binary interface {
 	encoding.BinaryUnmarshaler
 }
 
+// Envelope is implemented by a pointer to a struct of the library that holds an application's value
+// in a field. It lets that value keep its binary encoding, which encoding/json would ignore.
+type Envelope interface {
+	// Content returns a pointer to the application's value.
+	Content() any
+
+	// Wrap returns the stored form of the envelope, given that of its content.
+	Wrap(content []byte) ([]byte, error)
+
+	// Unwrap reverses Wrap. It sets everything but the content.
+	Unwrap(data []byte) (content []byte, err error)
+}
+
+// binaryEnvelope reports whether pointer is an [Envelope] whose content has a binary encoding.
+func binaryEnvelope(pointer any) (Envelope, bool) {
+	envelope, ok := pointer.(Envelope)
+	if ok {
+		_, ok = envelope.Content().(binary)
+	}
+	return envelope, ok
+}
+
 // Encode returns the bytes to store for v. They are never nil on success, because a stored nil
 // means that there is no value.
 func Encode[T any](v T) ([]byte, error) { return EncodeFrom(&v) }
 
 // EncodeFrom is [Encode] for the value that pointer points to.
 func EncodeFrom(pointer any) (data []byte, err error) {
+	if envelope, ok := binaryEnvelope(pointer); ok {
+		content, err := EncodeFrom(envelope.Content())
+		if err != nil {
+			return nil, err
+		}
+		return envelope.Wrap(content)
+	}
+
 	switch p := pointer.(type) {
 	case binary:
 		data, err = p.MarshalBinary()
 	case *[]byte:
 		data = bytes.Clone(*p)
 	default:
-		data, err = json.Marshal(p)
-		if err != nil {
-			return data, err
-		}
-		if t := reflect.TypeOf(p).Elem(); shapeOf(t).optional || isMarked(data) {
-			data, err = mark(data, t)
-		}
+		data, err = encodeJSON(p)
 	}
 	if err != nil {
 		return data, err
@@ -44,6 +68,41 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 		return []byte{}, nil
 	}
 	return data, nil
+}
+
+// encodeJSON fails if its result could not be read back.
+func encodeJSON(pointer any) ([]byte, error) {
+	data, err := marshal(pointer)
+	if err != nil {
+		return nil, err
+	}
+	t := reflect.TypeOf(pointer).Elem()
+	s := shapeOf(t)
+	if !s.optional && !isMarked(data) {
+		return data, nil
+	}
+
+	decoded := reflect.New(t).Interface()
+	if err := decodeJSON(data, decoded); err != nil {
+		return nil, err
+	}
+	if s.marshalers || s.untyped {
+		if err := checkPlaintext(data, pointer, decoded); err != nil {
+			return nil, err
+		}
+	}
+	return mark(data, decoded)
+}
+
+// marshal is json.Marshal without the escapes for HTML, which make a "<" six times as long.
+func marshal(v any) ([]byte, error) {
+	var out bytes.Buffer
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), nil
 }
 
 // Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
@@ -55,6 +114,14 @@ func Decode[T any](data []byte) (v T, err error) {
 
 // DecodeInto is [Decode] into the zero value that pointer points to.
 func DecodeInto(data []byte, pointer any) error {
+	if envelope, ok := binaryEnvelope(pointer); ok {
+		content, err := envelope.Unwrap(data)
+		if err != nil {
+			return err
+		}
+		return DecodeInto(content, envelope.Content())
+	}
+
 	switch p := pointer.(type) {
 	case binary:
 		if err := p.UnmarshalBinary(data); err != nil {
@@ -63,7 +130,11 @@ func DecodeInto(data []byte, pointer any) error {
 		if !json.Valid(data) {
 			return nil // other formats define their own compatibility
 		}
-		return checkLossless(data, p, p.MarshalBinary)
+		again, random, err := encodeTwice(reflect.ValueOf(p).Elem(), marshalBinary)
+		if err != nil || random {
+			return err
+		}
+		return checkLossless(data, again, p)
 	case *[]byte:
 		*p = bytes.Clone(data)
 		return nil
@@ -79,7 +150,11 @@ func decodeJSON(data []byte, pointer any) error {
 	if err := unmarshal(data, pointer, shapeOf(reflect.TypeOf(pointer).Elem()).untyped); err != nil {
 		return err
 	}
-	return checkLossless(data, pointer, func() ([]byte, error) { return json.Marshal(pointer) })
+	again, err := marshal(pointer)
+	if err != nil {
+		return err
+	}
+	return checkLossless(data, again, pointer)
 }
 
 // unmarshal decodes JSON into v. If untyped is set, numbers in fields of type any become

@@ -41,8 +41,8 @@ func TestEncode_RoundTrips(t *testing.T) {
 	roundTrip(t, packed{"raw"}, "raw")
 	roundTrip(t, int64(1<<53+1), "9007199254740993")
 	roundTrip(t, node{}, `{"Next":null}`)
-	roundTrip(t, node{Next: &node{}}, `{"$zeros":[".next"],"value":{"Next":{"Next":null}}}`)
-	roundTrip(t, map[string]int{"$zeros": 1}, `{"$zeros":null,"value":{"$zeros":1}}`)
+	roundTrip(t, node{Next: &node{}}, `{"$zeros":{"next":0},"value":{"Next":{"Next":null}}}`)
+	roundTrip(t, map[string]int{"$zeros": 1}, `{"$zeros":0,"value":{"$zeros":1}}`)
 }
 
 func TestEncode_EmptyIsNotAbsent(t *testing.T) {
@@ -151,5 +151,25 @@ func TestDecode_KeepsZeroInsideMarshaler(t *testing.T) {
 
 	if decodeErr[struct{ Discount struct{ Rate *int } }](string(data)) == nil {
 		t.Errorf("a type without the field decoded %s", data)
+	}
+}
+
+func TestDecode_KeepsZeroInsideElements(t *testing.T) {
+	t.Parallel()
+	type line struct{ Tax *int }
+	type order struct{ Lines map[string][]line }
+	const stored = `{"$zeros":{"lines":{"tax":0}},"value":{"Lines":{"a":[{"Tax":0},{"Tax":null},{"Tax":0}]}}}`
+	roundTrip(t, order{map[string][]line{"a": {{new(0)}, {}, {new(0)}}}}, stored)
+
+	if decodeErr[struct{ Lines map[string][]struct{} }](stored) == nil {
+		t.Error("a type without the field was accepted")
+	}
+	if decodeErr[struct {
+		Lines map[string][]struct{ Tax int }
+	}](stored) == nil {
+		t.Error("a type that takes zero for absence was accepted")
+	}
+	if err := errors.Join(decodeErr[struct{ Lines json.RawMessage }](stored), decodeErr[map[string]any](stored)); err != nil {
+		t.Error(err)
 	}
 }

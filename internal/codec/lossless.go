@@ -2,7 +2,6 @@ package codec
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -12,12 +11,9 @@ import (
 )
 
 // checkLossless returns an error if v, which was decoded from stored, lacks a non-zero part of it.
-// It encodes v again and compares, which also covers custom marshalers and narrowed numbers.
-func checkLossless(stored []byte, v any, marshal func() ([]byte, error)) error {
-	again, err := marshal()
-	if err != nil {
-		return err
-	}
+// It compares stored with again, a new encoding of v, which also covers custom marshalers and
+// narrowed numbers.
+func checkLossless(stored, again []byte, v any) error {
 	if bytes.Equal(stored, again) || !json.Valid(again) {
 		return nil
 	}
@@ -30,63 +26,92 @@ func checkLossless(stored []byte, v any, marshal func() ([]byte, error)) error {
 		return err
 	}
 
-	if path, lost := firstLoss(before, after); lost {
+	before = maskRandom(before, reflect.ValueOf(v))
+	if path := firstLoss(before, after); path != nil {
 		return lossError(v, path)
 	}
 	return nil
 }
 
-func lossError(pointer any, path string) error {
-	return fmt.Errorf("type %v cannot hold the stored value of $%s", reflect.TypeOf(pointer).Elem(), path)
+// jsonPath lists the steps to a value, such as ".name" and "[2]", the innermost first.
+type jsonPath []string
+
+func lossError(pointer any, path jsonPath) error {
+	slices.Reverse(path)
+	return fmt.Errorf("type %v cannot hold the stored value of $%s", reflect.TypeOf(pointer).Elem(), strings.Join(path, ""))
 }
 
-// firstLoss returns the path of the first value in before that after lacks or has changed.
-func firstLoss(before, after any) (path string, lost bool) {
+// firstLoss returns the path of the first value in before that after lacks or has changed, or nil.
+func firstLoss(before, after any) jsonPath {
 	switch before := before.(type) {
+	case ciphertext:
+		return nil
+
 	case map[string]any:
-		kept, _ := after.(map[string]any)
+		members, _ := after.(map[string]any)
+		kept := jsonObject{members: members}
 		for _, name := range slices.Sorted(maps.Keys(before)) {
-			if path, lost := firstLoss(before[name], member(kept, name)); lost {
-				return "." + name + path, true
+			found, _ := kept.find(name)
+			if path := firstLoss(before[name], members[found]); path != nil {
+				return append(path, "."+name)
 			}
 		}
-		return "", false
+		return nil
 
 	case []any:
 		kept, _ := after.([]any)
 		for i, element := range before {
 			if i == len(kept) {
-				return fmt.Sprintf("[%d]", i), true
+				return jsonPath{fmt.Sprintf("[%d]", i)}
 			}
-			if path, lost := firstLoss(element, kept[i]); lost {
-				return fmt.Sprintf("[%d]%s", i, path), true
+			if path := firstLoss(element, kept[i]); path != nil {
+				return append(path, fmt.Sprintf("[%d]", i))
 			}
 		}
-		return "", false
+		return nil
 	}
+
 	bothZero := isZero(before) && isZero(after)
-	return "", before != after && !bothZero
+	if before == after || bothZero {
+		return nil
+	}
+	return jsonPath{""}
 }
 
-// member finds a member as encoding/json finds a field: by its exact name, or else ignoring case.
-func member(object map[string]any, name string) any {
-	if value, ok := object[name]; ok {
-		return value
+// jsonObject finds a member as encoding/json finds a field: by its exact name, or else ignoring case.
+type jsonObject struct {
+	members map[string]any
+	byLower map[string]string // built on the first miss
+}
+
+// find returns the name of the matching member. If there is none, it returns name and false.
+func (o *jsonObject) find(name string) (string, bool) {
+	if _, ok := o.members[name]; ok {
+		return name, true
 	}
-	for _, other := range slices.Sorted(maps.Keys(object)) {
-		if strings.EqualFold(other, name) {
-			return object[other]
+
+	if o.byLower == nil {
+		o.byLower = map[string]string{}
+		for _, other := range slices.Sorted(maps.Keys(o.members)) {
+			o.byLower[strings.ToLower(other)] = other
 		}
 	}
-	return nil
+	if other, ok := o.byLower[strings.ToLower(name)]; ok {
+		return other, true
+	}
+	return name, false
 }
 
 // isZero reports whether v is the JSON form of a zero value.
 func isZero(v any) bool {
 	switch v := v.(type) {
 	case map[string]any:
-		_, lost := firstLoss(v, nil)
-		return !lost
+		for _, member := range v { // order: any non-zero member decides
+			if !isZero(member) {
+				return false
+			}
+		}
+		return true
 	case []any:
 		return len(v) == 0
 	}
@@ -94,6 +119,7 @@ func isZero(v any) bool {
 }
 
 // Restores reports whether decoding data, the encoding of v, gives a value that behaves like v.
+// It returns false if the encoding has ignored a marshal method, because data may then be plaintext.
 func Restores[T any](data []byte, v T) bool {
 	restored, err := Decode[T](data)
 	if err != nil {
@@ -113,7 +139,10 @@ func same(a, b reflect.Value) bool {
 	if a.Type() != b.Type() {
 		return false
 	}
-	if t := a.Type(); implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t) {
+	if !a.IsZero() && checkMethodsUsed(a.Type(), a.CanAddr()) != nil {
+		return false
+	}
+	if t := a.Type(); isMarshaler(t) {
 		return CheckType(t) == nil && a.IsZero() == b.IsZero()
 	}
 

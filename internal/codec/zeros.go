@@ -3,22 +3,25 @@ package codec
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
 )
 
-// marked is the stored form of a value that has explicit zeros: zeros that differ from absence, such
-// as one behind a pointer or in a map. In JSON they look like the plain zeros that a reader may drop.
+// marked is the stored form of a value that has explicit zeros: fields that are set although their
+// JSON is zero, such as a pointer to 0. They look like the plain zeros that a reader may drop.
+//
+// Zeros is a tree of the names of those fields, such as {"lines":{"discount":0}}. It has neither
+// indexes nor map keys, which a client could choose, and so is no larger than the value.
 type marked struct {
-	Zeros []string        `json:"$zeros"`
+	Zeros any             `json:"$zeros"`
 	Value json.RawMessage `json:"value"`
 }
 
 func isMarked(data []byte) bool { return bytes.HasPrefix(data, []byte(`{"$zeros":`)) }
 
-// Plain returns stored JSON without its list of explicit zeros, for a reader that lacks the type.
+// Plain returns stored JSON without the names of its explicit zeros, for a reader that lacks the type.
 func Plain(data []byte) []byte {
 	var m marked
 	if isMarked(data) && json.Unmarshal(data, &m) == nil {
@@ -27,18 +30,14 @@ func Plain(data []byte) []byte {
 	return data
 }
 
-// mark returns the stored form of data, which is JSON for type t. It fails if data cannot be read back.
-func mark(data []byte, t reflect.Type) ([]byte, error) {
-	decoded := reflect.New(t).Interface()
-	if err := decodeJSON(data, decoded); err != nil {
-		return nil, err
-	}
-
-	zeros := explicitZeros(decoded)
-	if zeros == nil && !isMarked(data) { // a map can have any key
+// mark returns the stored form of the JSON data. decoded points to the value that data decodes to.
+func mark(data []byte, decoded any) ([]byte, error) {
+	var fields fieldTree
+	fields.add(reflect.ValueOf(decoded))
+	if !fields.hasZero && !isMarked(data) { // a map can have any key
 		return data, nil
 	}
-	return json.Marshal(marked{zeros, data})
+	return marshal(marked{fields.zeros(), data})
 }
 
 // decodeMarked reverses mark. It fails if the value that pointer points to lacks an explicit zero.
@@ -51,48 +50,161 @@ func decodeMarked(data []byte, pointer any) error {
 		return err
 	}
 
-	kept := explicitZeros(pointer)
-	for _, path := range m.Zeros {
-		if _, ok := slices.BinarySearch(kept, path); !ok {
-			return lossError(pointer, path)
+	var fields fieldTree
+	fields.add(reflect.ValueOf(pointer))
+	if path := fields.firstMissing(m.Zeros); path != nil {
+		return lossError(pointer, path)
+	}
+	return nil
+}
+
+// fieldTree holds the fields that are set in a decoded value. All elements of a slice or map share
+// one node.
+type fieldTree struct {
+	fields map[string]*fieldTree // by lower-case name, because encoding/json ignores case
+
+	hasZero bool // this field, or one below it, is an explicit zero
+	open    bool // its type declares no fields, and keeps whatever it is given
+}
+
+// add records the fields of v, and reports whether the JSON of v is zero.
+func (n *fieldTree) add(v reflect.Value) (zero bool) {
+	if marshalsItself(v) {
+		return n.addMarshaler(v)
+	}
+
+	zero = true
+	switch v.Kind() {
+	case reflect.Pointer:
+		return v.IsNil() || n.add(v.Elem())
+
+	case reflect.Interface:
+		n.open = true
+		return isZero(v.Interface())
+
+	case reflect.Struct:
+		eachField(v, func(name string, value reflect.Value) {
+			if !isUnset(value) {
+				field := n.field(name)
+				zero = n.note(field, field.add(value)) && zero
+			}
+		})
+		return zero
+
+	case reflect.Map:
+		n.open = n.open || isScalar(v.Type().Elem())
+		for _, element := range v.Seq2() {
+			zero = n.add(element) && zero
+		}
+		return zero
+
+	case reflect.Slice, reflect.Array:
+		if !isScalar(v.Type().Elem()) {
+			for i := range v.Len() {
+				n.add(v.Index(i))
+			}
+		}
+		return v.Len() == 0
+	}
+	return v.IsZero() || isZero(v.Interface()) // the latter for a json.Number
+}
+
+// addMarshaler is add for a value that encodes itself. Only its output shows the fields of a struct.
+func (n *fieldTree) addMarshaler(v reflect.Value) (zero bool) {
+	data, random, _ := encodeTwice(v, marshal) // decodeJSON has encoded this value
+	if random {
+		n.open = true
+		return false
+	}
+
+	var generic any
+	_ = unmarshal(data, &generic, true)
+	if isScalar(v.Type()) || holdsAnyJSON(v.Type()) {
+		n.open = true
+		return isZero(generic)
+	}
+	return n.addJSON(generic)
+}
+
+func (n *fieldTree) addJSON(v any) (zero bool) {
+	switch v := v.(type) {
+	case map[string]any:
+		zero = true
+		for name, member := range v { // order: irrelevant to a set
+			field := n.field(name)
+			zero = n.note(field, field.addJSON(member)) && zero
+		}
+		return zero
+	case []any:
+		for _, element := range v {
+			n.addJSON(element)
+		}
+	}
+	return isZero(v)
+}
+
+func (n *fieldTree) field(name string) *fieldTree {
+	if n.fields == nil {
+		n.fields = map[string]*fieldTree{}
+	}
+	name = strings.ToLower(name)
+	if n.fields[name] == nil {
+		n.fields[name] = new(fieldTree)
+	}
+	return n.fields[name]
+}
+
+// note records whether a value of one of n's fields is zero, and returns that.
+func (n *fieldTree) note(field *fieldTree, zero bool) bool {
+	field.hasZero = field.hasZero || zero
+	n.hasZero = n.hasZero || field.hasZero
+	return zero
+}
+
+// zeros returns the tree for marked.Zeros.
+func (n *fieldTree) zeros() any {
+	names := map[string]any{}
+	for name, field := range n.fields { // order: encoding/json sorts
+		if field.hasZero {
+			names[name] = field.zeros()
+		}
+	}
+	if len(names) == 0 {
+		return 0
+	}
+	return names
+}
+
+// firstMissing returns the first of the stored explicit zeros that n lacks, or nil.
+func (n *fieldTree) firstMissing(zeros any) jsonPath {
+	if n.open {
+		return nil
+	}
+
+	names, _ := zeros.(map[string]any)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		field := n.field(name)
+		if path := field.firstMissing(names[name]); path != nil {
+			return append(path, "."+name)
+		}
+
+		_, hasFields := names[name].(map[string]any)
+		if !hasFields && !field.hasZero && !field.open {
+			return jsonPath{"." + name}
 		}
 	}
 	return nil
 }
 
-// explicitZeros returns the sorted paths of the zero members in a decoded value's canonical form,
-// which has no plain zeros. They are in lower case, because encoding/json ignores the case of names.
-func explicitZeros(pointer any) []string {
-	var generic any
-	data, _ := json.Marshal(canonical(reflect.ValueOf(pointer))) // decodeJSON has encoded this value
-	_ = unmarshal(data, &generic, true)
-
-	paths := appendZeros(nil, "", generic)
-	slices.Sort(paths)
-	return paths
+// isScalar reports whether t is a boolean, a number or a string.
+func isScalar(t reflect.Type) bool {
+	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }
 
-// maxPathBytes bounds the work and space that a deeply nested value from a client can cause.
-const maxPathBytes = 256
-
-func appendZeros(paths []string, path string, v any) []string {
-	if len(path) > maxPathBytes {
-		return paths
+// holdsAnyJSON reports whether t is like json.RawMessage or map[string]any.
+func holdsAnyJSON(t reflect.Type) bool {
+	if t.Kind() != reflect.Slice && t.Kind() != reflect.Map {
+		return false
 	}
-
-	switch v := v.(type) {
-	case map[string]any:
-		for name, member := range v { // order: the caller sorts
-			inner := path + "." + strings.ToLower(name)
-			if isZero(member) {
-				paths = append(paths, inner)
-			}
-			paths = appendZeros(paths, inner, member)
-		}
-	case []any:
-		for i, element := range v {
-			paths = appendZeros(paths, fmt.Sprintf("%s[%d]", path, i), element)
-		}
-	}
-	return paths
+	return isScalar(t.Elem()) || t.Elem().Kind() == reflect.Interface
 }

@@ -66,6 +66,21 @@ type Input[State any] struct {
 	Position Position `json:"retryproof_saga"`
 }
 
+// Content implements [codec.Envelope].
+func (in *Input[State]) Content() any { return &in.State }
+
+// Wrap implements [codec.Envelope]. The position stays readable without the state's type.
+func (in *Input[State]) Wrap(state []byte) ([]byte, error) {
+	return codec.Encode(Input[[]byte]{State: state, Position: in.Position})
+}
+
+// Unwrap implements [codec.Envelope].
+func (in *Input[State]) Unwrap(data []byte) ([]byte, error) {
+	stored, err := codec.Decode[Input[[]byte]](data)
+	in.Position = stored.Position
+	return stored.State, err
+}
+
 func (in *Input[State]) moveTo(p Position) { in.Position = p }
 
 // Moved returns in, which is an [Input], with the position p.
