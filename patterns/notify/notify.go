@@ -11,10 +11,11 @@
 //	push.copies   AtLeastOnce, if the recipient would see each copy
 //	push.once     AtMostOnce
 //	push.lookup   Lookup
-//	push.devices  finds the recipient's devices, and starts one of the above for each
+//	push.devices  applies [Dedup] and [Cap], and starts one of the above for each of the recipient's devices
 //
 // Messages are not ordered. For each call of a provider, the client's observers receive the Component
-// "notify", the notifier's name, the event's ID, and the Event "sent", "failed" or "rejected".
+// "notify", the notifier's name, the event's ID, and the Event "sent", "failed" or "rejected". They also
+// receive "duplicate" or "capped" for a dropped message, and "failed_open" for each check that was skipped.
 package notify
 
 import (
@@ -51,6 +52,12 @@ type Config struct {
 	// default and minimum is the client's Retention.Inbox. In a service with a Region, there is no limit.
 	Retention time.Duration
 
+	// Dedup drops messages that repeat a recent Message.DedupKey. Optional.
+	Dedup Dedup
+
+	// Cap limits the messages to each recipient. Optional.
+	Cap Cap
+
 	// Outdated is called before each send. If it returns true, the message is rejected instead. Optional.
 	Outdated func(ctx context.Context, m Message) bool
 }
@@ -81,6 +88,10 @@ type Message struct {
 	// replaces an earlier message with the same ReplaceID. Optional.
 	ReplaceID string `json:"replace_id,omitempty"`
 
+	// DedupKey is the same for messages of different events that the recipient needs only once, such as
+	// "overdue:invoice-42". It requires Config.Dedup. Optional.
+	DedupKey string `json:"dedup_key,omitempty"`
+
 	// Type is the kind of message, such as "receipt"; see Channel.PolicyByType. Optional.
 	Type string `json:"type,omitempty"`
 
@@ -92,12 +103,12 @@ type Message struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// Check returns the error with which [Notifier.Add] would reject m as invalid, or nil.
+// Check returns the error with which any notifier would reject m as invalid, or nil.
 func (m Message) Check() error {
 	if m.To == "" || m.EventID == "" {
 		return store.Invalid("notify: Message.To and EventID are required")
 	}
-	return retrytype.CheckText("notify: a field of Message", m.To, m.EventID, m.Source, m.ReplaceID, m.Type, m.Title, m.Body)
+	return retrytype.CheckText("notify: a field of Message", m.To, m.EventID, m.Source, m.ReplaceID, m.DedupKey, m.Type, m.Title, m.Body)
 }
 
 // Notifier stores notifications in transactions of type Tx, and sends them. It is safe for concurrent use.
@@ -159,7 +170,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("notify: channel %q: %w", name, err)
 		}
 	}
-	return nil
+	return errors.Join(c.Dedup.validate(), c.Cap.validate())
 }
 
 // Add stores a notification in tx, and retryproof.Client.Run sends it if tx commits. tx is as in
@@ -171,13 +182,16 @@ func (n *Notifier[Tx]) Add(ctx context.Context, tx Tx, m Message) error {
 	if err := m.Check(); err != nil {
 		return err
 	}
+	if m.DedupKey != "" && n.config.Dedup.DB == nil {
+		return store.Invalid("notify: Message.DedupKey requires Config.Dedup")
+	}
 	if !m.Since.IsZero() {
 		ctx = core.WithOrigin(ctx, &core.Origin{Since: core.OriginTime(ctx, m.Since)})
 	}
 
 	// With one direct channel there is nothing to find, which saves two transactions.
 	in := input{Message: m}
-	if len(n.direct) == 1 && !n.HasDevices() {
+	if len(n.direct) == 1 && !n.HasDevices() && !n.isLimited(m) {
 		in.Route = n.direct[0]
 	}
 	return n.start(ctx, tx, n.scope(m.Key), in)

@@ -39,7 +39,7 @@ func (in input) Fingerprint() retrytype.Fingerprint {
 }
 
 func (in input) withoutText() input {
-	in.Title, in.Body = "", ""
+	in.Title, in.Body, in.DedupKey = "", "", ""
 	return in
 }
 
@@ -131,7 +131,7 @@ func (n *Notifier[Tx]) start(ctx context.Context, tx Tx, scope retrytype.Scope, 
 func (n *Notifier[Tx]) findRoutes(ctx context.Context, _ string, in input) (outcome, error) {
 	routes := slices.Clone(n.direct)
 	if !n.HasDevices() {
-		return outcome{Routes: routes}, nil
+		return n.admit(ctx, in, routes), nil
 	}
 
 	registered, err := devicesOf(ctx, n.db, in.To)
@@ -147,7 +147,7 @@ func (n *Notifier[Tx]) findRoutes(ctx context.Context, _ string, in input) (outc
 	if len(routes) == 0 {
 		return n.reject(in, "the recipient has no device"), nil
 	}
-	return outcome{Routes: routes}, nil
+	return n.admit(ctx, in, routes), nil
 }
 
 func (n *Notifier[Tx]) startEach(ctx context.Context, tx Tx, in input, found outcome) (outcome, error) {

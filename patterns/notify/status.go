@@ -23,7 +23,8 @@ const (
 	// Sent means that a provider has accepted the message, for at least one device.
 	Sent State = "SENT"
 
-	// Rejected means that every send was rejected, has expired or was canceled.
+	// Rejected means that every send was rejected, has expired or was canceled, or that [Dedup] or [Cap]
+	// has dropped the message.
 	Rejected State = "REJECTED"
 )
 
@@ -32,7 +33,7 @@ type Status struct {
 	State  State
 	Reason string // why it was rejected, or why its outcome is unknown
 
-	// Sends has an element for each device and direct channel, unless the only channel is a direct one.
+	// Sends has an element for each device and direct channel. It may be empty if the only channel is direct.
 	Sends []Send
 }
 
@@ -85,7 +86,7 @@ func (r Reader) KeyOf(scope retrytype.Scope) (Key, bool) {
 }
 
 // Get returns the status of a notification, or nil if it does not exist. Once its results have expired
-// or been erased, one that a provider has rejected counts as sent.
+// or been erased, one that was dropped, or that a provider has rejected, counts as sent.
 func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 	status, found, err := r.read(ctx, r.scope(k))
 	if err != nil || len(found.Routes) == 0 {

@@ -31,7 +31,7 @@ import (
 // Window admits a limited number of requests per key. The zero value admits every request.
 type Window struct {
 	// DB stores the requests admitted for each key. The store/valkey driver is a good fit, but any
-	// database with [Tables] works. If nil, every request is admitted.
+	// database with [Tables] works if you run store.Prune on them. If nil, every request is admitted.
 	DB store.DB
 	// Timeout is how long to wait for DB before admitting the request unchecked. Defaults to
 	// 100 ms.
