@@ -69,6 +69,7 @@ func TestUsage_ErrorIsOneLineWithHint(t *testing.T) {
 		{serve("--cross-region", "forward"), "requires --region"},
 		{serve("--region", "R1"), "Regions require --store"},
 		{serve("--keys", "etcd://u:hunter2@h/x"), "etcd:"},
+		{serve("--store", "memory", "--queue", "memory", "--totals", "external", "--totals-publish", "on-checkpoint"), "Flink"},
 		{serve("--tls-cert", "cert.pem"), "both a certificate and a key"},
 		{[]string{"serve", "--log-level", "loud"}, "debug"},
 		{[]string{"audit"}, "--store"},

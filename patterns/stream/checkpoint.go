@@ -247,9 +247,9 @@ func (j *Job[R, E]) Each(ctx context.Context, f func(R) bool) (err error) {
 }
 
 // write stores the results that changed since the last write in the results table, where readers
-// see them.
+// see them. With Config.PublishOnCheckpoint, it leaves them to commit.
 func (j *Job[R, E]) write(ctx context.Context, now time.Time) error {
-	if len(j.unwritten) == 0 {
+	if len(j.unwritten) == 0 || j.config.PublishOnCheckpoint {
 		return nil
 	}
 
@@ -366,6 +366,13 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 		reads = append(reads, t.state.At(t.key(c.job, c.row)...))
 	}
 
+	if len(j.unwritten) > 0 {
+		reads = append(reads, jobs.At(store.S(j.config.Job)))
+	}
+	for _, c := range j.unwritten {
+		reads = append(reads, t.results.At(t.key(c.job, c.row)...))
+	}
+
 	for _, p := range slices.Concat(j.deadLetters, j.redriven) {
 		reads = append(reads, deadLetters.At(store.S(p.job), store.S(p.digest)))
 	}
@@ -394,9 +401,25 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 			for _, p := range j.redriven {
 				deadLetters.Delete(tx, store.S(p.job), store.S(p.digest))
 			}
-			return nil
+			return j.publish(tx, next)
 		},
 	})
+}
+
+// publish writes the results that have waited for the checkpoint next, in its transaction.
+func (j *Job[R, E]) publish(tx *store.Tx, next checkpoint) error {
+	if len(j.unwritten) == 0 {
+		return nil
+	}
+	if _, err := j.results.checkGeneration(tx); err != nil {
+		return err
+	}
+
+	// The checkpoint includes these rows. A tag from before its barrier makes a restore skip them.
+	for _, c := range j.unwritten {
+		j.program.Tables.results.Put(tx, &result[R]{c.job, c.row, next.tag - 1})
+	}
+	return nil
 }
 
 // maxRows is the number of result rows in memory above which a checkpoint empties the cache. Rows
@@ -406,8 +429,9 @@ const maxRows = 100_000
 // saved updates the in-memory state after a checkpoint commits.
 func (j *Job[R, E]) saved(next checkpoint, added []*chunk) {
 	for _, c := range j.unsaved {
-		c.unsaved = false
+		c.unsaved, c.unwritten = false, false
 	}
+	j.unwritten = j.unwritten[:0]
 
 	for _, k := range added {
 		k.ids = nil

@@ -51,9 +51,9 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 	}
 }
 
-// redriveBatch limits the dead-lettered events that are retried per checkpoint. Each changes two
-// rows, and DynamoDB allows 100 per transaction.
-const redriveBatch = 40
+// redriveBatch limits the dead-lettered events that are retried per checkpoint. Each changes up to
+// three rows, and DynamoDB allows 100 per transaction.
+const redriveBatch = 30
 
 // redrive retries the job's dead-lettered events. Those for which Program.Row no longer fails are
 // processed and removed from the dead letters. The others stay stored.

@@ -14,9 +14,9 @@
 //   - No event is dropped silently. A late event or a reused ID marks its result for a recount. An
 //     undecodable event is dead-lettered and retried on the next start.
 //
-// Limitations: after a crash, results may move backwards until the job catches up. Late events are
-// not counted automatically; the application recomputes the marked results and calls
-// [Job.Correct].
+// Limitations: after a crash, results may move backwards until the job catches up, unless
+// Config.PublishOnCheckpoint is set. Late events are not counted automatically; the application
+// recomputes the marked results and calls [Job.Correct].
 //
 // Crash points: the job resumes from the last committed checkpoint. If that checkpoint was not yet
 // confirmed to the source, some events are redelivered and deduplicated by ID.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -56,8 +57,39 @@ func (s *flakyDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 
 func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 	t.Parallel()
+	runRandomFaults(t, false)
+}
+
+func TestJob_PublishOnCheckpointTakesNothingBack(t *testing.T) {
+	t.Parallel()
+	runRandomFaults(t, true)
+}
+
+// takenBack reports whether a result has lost events since counts was filled, and fills it again.
+func takenBack(t *testing.T, db store.DB, counts map[string]int64) bool {
+	t.Helper()
+	before := maps.Clone(counts)
+	clear(counts)
+	err := totals.Each(t.Context(), db, "totals", nil, nil, func(r total) bool {
+		counts[r.Merchant] = r.Count
+		return true
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for merchant, count := range before {
+		if counts[merchant] < count {
+			return true
+		}
+	}
+	return false
+}
+
+func runRandomFaults(t *testing.T, onCheckpoint bool) {
+	reversals := 0
 	seeds := uint64(100)
-	if testing.Short() {
+	if testing.Short() || onCheckpoint {
 		seeds = 20
 	}
 
@@ -67,9 +99,10 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 		db := &flakyDB{DB: w.db, rand: r}
 		w.db = db
 		w.config.Horizon = time.Minute
+		w.config.PublishOnCheckpoint = onCheckpoint
 		w.restart()
 		others := []*stream.Job[total, sale]{w.job}
-		want := map[string]total{}
+		want, counts := map[string]total{}, map[string]int64{}
 		for i := range 400 {
 			switch w.clock.Advance(time.Duration(r.IntN(1000)) * time.Millisecond); r.IntN(8) {
 			case 0:
@@ -97,6 +130,10 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 			default:
 				_, _ = w.job.RunOnce(t.Context())
 			}
+
+			if seed < 20 && takenBack(t, db.DB, counts) {
+				reversals++
+			}
 		}
 
 		db.off = true
@@ -113,5 +150,11 @@ func TestJob_ResultsAreExactUnderRandomFaults(t *testing.T) {
 		if !slices.Equal(got, rows) {
 			t.Fatalf("seed %d: got\n%q, want\n%q", seed, got, rows)
 		}
+	}
+
+	// Without the option there must be some, or these faults would prove nothing about it.
+	t.Logf("readers saw results taken back %d times", reversals)
+	if (reversals == 0) != onCheckpoint {
+		t.Errorf("got %d reversals with PublishOnCheckpoint = %v", reversals, onCheckpoint)
 	}
 }

@@ -84,6 +84,11 @@ type Config struct {
 	// CheckpointEvery is the minimum interval between checkpoints. Defaults to 2 s.
 	CheckpointEvery time.Duration
 
+	// PublishOnCheckpoint writes results only in the transaction of a checkpoint, so readers never see
+	// one that a crash takes back. They are then as old as the last checkpoint, and WriteEvery has no
+	// effect. Defaults to false.
+	PublishOnCheckpoint bool
+
 	// Lease is how long other processes wait before taking over the job from an unresponsive one.
 	// Correctness does not depend on it, because a replaced process cannot write. Defaults to 6 s.
 	Lease time.Duration

@@ -7,6 +7,7 @@ package totals
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -39,6 +40,9 @@ type Config struct {
 	// External indicates that another program, such as an Apache Flink job, writes the totals. The
 	// Job compares them with the ledger, and serves its own sum where they differ.
 	External bool
+	// PublishOnCheckpoint shows a total only once a checkpoint includes it, so that a crash never takes
+	// it back. The totals are then up to 2 seconds old. It cannot be combined with External.
+	PublishOnCheckpoint bool
 	// SingleProcess indicates that no other process can open the database. After a crash, the job
 	// then resumes without waiting for the previous process's lease to expire.
 	SingleProcess bool
@@ -61,6 +65,11 @@ type Job struct {
 
 // New returns a Job and adds it to the system's background tasks. It performs no I/O.
 func New(system *payments.System, config Config) (*Job, error) {
+	if config.External && config.PublishOnCheckpoint {
+		return nil, errors.New("totals: an external job decides when its totals appear; " +
+			"give the Flink job --publish on-checkpoint instead")
+	}
+
 	deps := system.Deps()
 	if config.TimeZone == nil {
 		config.TimeZone = func(string) *time.Location { return time.UTC }
@@ -74,11 +83,12 @@ func New(system *payments.System, config Config) (*Job, error) {
 	feed := ledger.NewFeed(deps.DB)
 	var err error
 	j.stream, err = stream.New(j.db, ledgerSource{feed}, Program(config.TimeZone), stream.Config{
-		Job:           JobName,
-		SingleProcess: config.SingleProcess,
-		Clock:         j.clock,
-		Rand:          deps.Rand,
-		Observe:       j.observe,
+		Job:                 JobName,
+		SingleProcess:       config.SingleProcess,
+		PublishOnCheckpoint: config.PublishOnCheckpoint,
+		Clock:               j.clock,
+		Rand:                deps.Rand,
+		Observe:             j.observe,
 	})
 	if err != nil {
 		return nil, err

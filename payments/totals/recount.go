@@ -47,8 +47,8 @@ var recounts = store.NewTable("totals_recounts", func(r *Recount, c *store.Colum
 })
 
 // correctionsPerCheckpoint is the most daily totals of merchants that are corrected in one
-// transaction (a checkpoint). DynamoDB allows only 100 rows per transaction.
-const correctionsPerCheckpoint = 50
+// transaction (a checkpoint). Each changes up to two rows, and DynamoDB allows 100 per transaction.
+const correctionsPerCheckpoint = 45
 
 // WrongTotal is a merchant's daily total that differs from the sum of that day's postings in the
 // accounting journal.

@@ -14,8 +14,9 @@ import (
 
 // totalsFlags configure how each merchant's daily payment totals are computed.
 type totalsFlags struct {
-	Totals    string            `group:"Daily totals:" advanced:"" enum:"serve,external" default:"serve" help:"Source of merchants' daily totals: serve (polls the database) or external (such as Apache Flink)."`
-	TimeZones map[string]string `group:"Daily totals:" advanced:"" name:"time-zones" placeholder:"m1=Europe/Berlin;*=UTC" help:"Time zone by merchant; * covers all others. Default: UTC."`
+	Totals        string            `group:"Daily totals:" advanced:"" enum:"serve,external" default:"serve" help:"Source of merchants' daily totals: serve (polls the database) or external (such as Apache Flink)."`
+	TotalsPublish string            `group:"Daily totals:" advanced:"" enum:"immediate,on-checkpoint" default:"immediate" help:"When totals appear: immediate, or on-checkpoint (later, but a crash takes none back)."`
+	TimeZones     map[string]string `group:"Daily totals:" advanced:"" name:"time-zones" placeholder:"m1=Europe/Berlin;*=UTC" help:"Time zone by merchant; * covers all others. Default: UTC."`
 }
 
 // allMerchants is the --time-zones key that applies to every merchant without its own entry.
@@ -43,5 +44,6 @@ func (s *service) openTotals(context.Context) (err error) {
 		return cli.Misuse(err)
 	}
 	s.config.Totals.External = s.flags.Totals == "external"
+	s.config.Totals.PublishOnCheckpoint = s.flags.TotalsPublish == "on-checkpoint"
 	return nil
 }
