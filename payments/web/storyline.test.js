@@ -136,6 +136,7 @@ test('snapshots are formatted as rows', () => {
   const got = snapshotRows(s);
   assert.deepEqual(got[1], ['key record', 'COMPLETE, pointer, expires 3,605.02']);
   assert.deepEqual(got.filter(([name]) => name.startsWith('balance')), [['balance of m1', '12,000'], ['balance of m2', '1']]);
+  assert.deepEqual(snapshotRows({ ...s, sink: { m1: 15_000 } }).at(-4), ['sink total of m1', '15,000']);
   assert.deepEqual(got.at(-2), ['shown, alerts', '1, 2']);
   assert.equal(snapshotRows({ ...s, key_record: { state: 'IN_PROGRESS', owner: 'A1', in_progress_until: 5.02 } })[1][1], 'IN_PROGRESS, owner A1, until 5.02');
 });

@@ -219,6 +219,7 @@ var designBranches = []scenario{{
 	constraints: func(p Params) []constraint {
 		return append(naiveConstraints(p), mainConstraints(p)...)
 	},
-	program: compareDesigns,
-	expect:  expectSixWays,
+	program:  compareDesigns,
+	measures: []measure{chargedByDesign},
+	expect:   expectSixWays,
 }}

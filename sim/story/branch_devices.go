@@ -117,7 +117,10 @@ var deviceBranches = []scenario{{
 		}
 	},
 	program: runLikes,
-	expect:  expectLikes,
+	measures: []measure{
+		contrast("post", post+", without versions", post+", with versions", "stale-write"),
+	},
+	expect: expectLikes,
 }, {
 	id:    "reinstall",
 	title: "The app loses its journal",

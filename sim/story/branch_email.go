@@ -151,6 +151,10 @@ var emailBranches = []scenario{{
 		return []constraint{{p.Visibility <= time.Hour, "visibility ≤ 1 h: every poll of the worker is simulated"}}
 	},
 	program: runEmails,
+	measures: []measure{
+		contrast("emails", "no record, first attempt accepted: emails",
+			"look up, first attempt accepted: emails", "duplicate-message"),
+	},
 	expect: func(_ Params, r *Result) {
 		for _, row := range mailRows {
 			for i, first := range mailCases {

@@ -59,8 +59,9 @@ var keyBranches = []scenario{{
 			pay(p.ResolveAt+stepGap, "api-1", "A2b"),
 			snapshot(p.ResolveAt+stepGap, "after 11", stepGap-time.Millisecond))
 	},
-	world:  environment{webhookTwice: true},
-	expect: expectWebhookFirst,
+	world:    environment{webhookTwice: true},
+	measures: []measure{credited},
+	expect:   expectWebhookFirst,
 }}
 
 var noGuardBranch = scenario{
@@ -71,6 +72,7 @@ var noGuardBranch = scenario{
 	constraints: mainConstraints,
 	world:       environment{without: []string{"guard"}},
 	steps:       mainSteps,
+	fixedBy:     "main",
 	expect:      expectNoGuard,
 }
 

@@ -177,8 +177,9 @@ var mailBranches = []scenario{{
 			},
 		}
 	},
-	program: runMailbox,
-	expect:  expectMail,
+	program:  runMailbox,
+	measures: []measure{mailPlace},
+	expect:   expectMail,
 }}
 
 func expectMail(p Params, r *Result) {

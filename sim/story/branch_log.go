@@ -44,6 +44,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{log: &sim.Log{}},
 	steps:       logSteps(sim.CrashAfter, sim.OpLogAppend),
+	measures:    []measure{credited},
 	expect:      expectLog(false, false),
 }, {
 	id:    "K-txn-committed",
@@ -53,6 +54,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       transactionalLog,
 	steps:       logSteps(sim.CrashAfter, sim.OpLogCommit),
+	measures:    []measure{credited},
 	expect:      expectLog(true, false),
 }, {
 	id:    "K-txn-open",
@@ -62,6 +64,7 @@ var logBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       transactionalLog,
 	steps:       logSteps(sim.CrashBefore, sim.OpLogCommit),
+	measures:    []measure{credited},
 	expect:      expectLog(true, true),
 }}
 

@@ -159,6 +159,7 @@ var mainBranch = scenario{
 	constraints: mainConstraints,
 	steps:       mainSteps,
 	numbers:     mainNumbers,
+	measures:    []measure{charged, notified},
 	expect: func(p Params, r *Result) {
 		q := predict(p, byID)
 		expectSettlement(p, r, q)

@@ -179,6 +179,7 @@ var naiveBranches = []scenario{{
 		"that both requests are the same payment.",
 	constraints: naiveConstraints,
 	program:     runNaive,
+	fixedBy:     "D-deadline",
 	expect:      expectNaive,
 }}
 

@@ -24,6 +24,7 @@ var queueBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{byContent: true, rewrite: countedBody},
 	steps:       crashAfterPush,
+	measures:    []measure{credited},
 	expect:      expectDuplicates(never),
 }, {
 	id:    "group-change",
@@ -33,6 +34,7 @@ var queueBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{perGroup: true, rewrite: changedGroup},
 	steps:       crashAfterPush,
+	measures:    []measure{credited},
 	expect:      expectDuplicates(newGroup),
 }}
 
@@ -65,6 +67,8 @@ var notificationBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{without: []string{"intent-record", "replace-id"}},
 	steps:       crashAfterPush,
+	measures:    []measure{notified},
+	fixedBy:     "main",
 	expect:      expectPushes(false),
 }, {
 	id:          "N-replace",
@@ -73,6 +77,8 @@ var notificationBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{without: []string{"intent-record"}},
 	steps:       crashAfterPush,
+	measures:    []measure{notified},
+	fixedBy:     "main",
 	expect:      expectPushes(true),
 }, {
 	id:    "R",
@@ -82,6 +88,8 @@ var notificationBranches = []scenario{{
 	constraints: mainConstraints,
 	world:       environment{without: []string{"finish-unfinished"}},
 	steps:       crashBeforePush,
+	measures:    []measure{notified},
+	fixedBy:     "R-rule",
 	expect:      expectNotified(false),
 }, {
 	id:          "R-rule",
@@ -89,6 +97,7 @@ var notificationBranches = []scenario{{
 	lesson:      "The worker crashes before its push, and the redelivery sends the notification.",
 	constraints: mainConstraints,
 	steps:       crashBeforePush,
+	measures:    []measure{notified},
 	expect:      expectNotified(true),
 }}
 

@@ -156,6 +156,7 @@ var refundBranches = []scenario{{
 		"reconciliation finds evidence.",
 	constraints: refundConstraints,
 	steps:       refundSteps,
+	measures:    []measure{charged, refunded},
 	expect:      expectRefund,
 }}
 

@@ -70,6 +70,7 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true},
+	measures:    []measure{charged, credited},
 	expect:      expectFailure(1, 1),
 }, {
 	id:          "F-attempt-key",
@@ -78,6 +79,7 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true, without: []string{"region-free-key"}},
+	fixedBy:     "F",
 	expect:      expectFailure(2, 1),
 }, {
 	id:          "F-random-event",
@@ -86,6 +88,8 @@ var regionBranches = []scenario{{
 	constraints: failConstraints,
 	steps:       failSteps,
 	world:       environment{twoRegions: true, without: []string{"derived-event-id"}},
+	measures:    []measure{credited},
+	fixedBy:     "F",
 	expect:      expectFailure(1, 2),
 }, {
 	id:    "F2",
@@ -99,6 +103,8 @@ var regionBranches = []scenario{{
 		multiWriter: true,
 		without:     []string{"home-region"},
 	},
+	measures: []measure{credited},
+	fixedBy:  "F2-home",
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, p.CopyAt < p.Network+p.Lag)
 	},
@@ -109,6 +115,7 @@ var regionBranches = []scenario{{
 	constraints: claimConstraints,
 	steps:       claimSteps,
 	world:       environment{twoRegions: true, routed: true},
+	measures:    []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
 		r.chosen("R2's forwarded request reaches R1", r.timesInStep("from api R2", "claim"),
@@ -127,6 +134,7 @@ var regionBranches = []scenario{{
 		multiWriter:  true,
 		without:      []string{"home-region"},
 	},
+	measures: []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
 		r.expectFinal(chosen, "K1's record is in", "the shared key store")
@@ -138,6 +146,7 @@ var regionBranches = []scenario{{
 	constraints: claimConstraints,
 	steps:       claimSteps,
 	world:       environment{twoRegions: true},
+	measures:    []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
 		r.expectFinal(chosen, "K1's record is in", "the ledger's database")
@@ -152,6 +161,7 @@ var regionBranches = []scenario{{
 	constraints: windowConstraints,
 	steps:       windowSteps,
 	world:       environment{twoRegions: true},
+	measures:    []measure{credited},
 	expect:      expectWindows,
 }}
 

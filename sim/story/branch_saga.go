@@ -68,6 +68,7 @@ var sagaBranches = []scenario{{
 		"and each compensating call has its own key.",
 	constraints: sagaConstraints,
 	program:     runSagaDeclined,
+	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
 		r.expectResponse(chosen, "A1", "A1", "409 COMPENSATED", 0)
 		expectFlight(p, r, "COMPENSATED", "FREE", 0,
@@ -80,6 +81,7 @@ var sagaBranches = []scenario{{
 		"meantime, because sagas provide no isolation.",
 	constraints: sagaConstraints,
 	program:     runSagaRefund,
+	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
 		back := chargeSentAt(p) + 3*p.PSPLatency + 2*p.Network
 		r.expectResponse(chosen, "A1", "A1", "409 COMPENSATED", 0)
@@ -96,6 +98,7 @@ var sagaBranches = []scenario{{
 		"calls the PSP again with the same key.",
 	constraints: sagaConstraints,
 	program:     runSagaLostResponse,
+	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
 		r.expectResponse(chosen, "A1, while the outcome is unknown", "A1", "202 RUNNING", 0)
 		r.expectResponse(chosen, "A2, the phone's retry", "A2", "201 COMPLETED", p.ClientTimeout)
@@ -112,7 +115,8 @@ var sagaBranches = []scenario{{
 			"3·network + 15 s + margin < resume_at: the crashed server's lease must have expired",
 		})
 	},
-	program: runSagaCrash,
+	program:  runSagaCrash,
+	measures: []measure{charged, booked},
 	expect: func(p Params, r *Result) {
 		r.chosen("responses to the phone", len(r.Responses), 0)
 		expectFlight(p, r, "COMPLETED", "SOLD", 2, bookedLog)
@@ -130,8 +134,9 @@ var sagaBranches = []scenario{{
 				"the delayed reservation must not coincide with its timeout or its cancellation",
 		})
 	},
-	program: runSagaLate,
-	expect:  expectLateOriginal,
+	program:  runSagaLate,
+	measures: []measure{charged, booked},
+	expect:   expectLateOriginal,
 }}
 
 const bookedLog = "seat SUCCEEDED, charge SUCCEEDED, ticket SUCCEEDED"

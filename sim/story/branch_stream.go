@@ -69,6 +69,7 @@ func restoreSteps(p Params) []step {
 		jobStep(p.CrashAt, func(t *totals) { t.note("stream job", "crash", "crashes") }),
 		startStep(p.RestoreAt, "S3"),
 		pollStep(p.RestoreAt+2*pollDelay, "S4"),
+		snapshot(p.RestoreAt+2*pollDelay, "P5", 0),
 	)
 }
 
@@ -140,6 +141,7 @@ var streamBranches = []scenario{{
 		"m2 is deleted. The replay then brings m1 up to date.",
 	constraints: restoreConstraints,
 	steps:       restoreSteps,
+	measures:    []measure{sinkTotals},
 	expect:      expectRestore,
 }, {
 	id:          "S",
@@ -148,6 +150,7 @@ var streamBranches = []scenario{{
 	world:       environment{streamMutant: "full-flush"},
 	constraints: restoreConstraints,
 	steps:       restoreSteps,
+	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		expectBrokenRestore(p, r, "full-flush", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
 	},
@@ -159,6 +162,7 @@ var streamBranches = []scenario{{
 	world:       environment{streamMutant: "barrier-tag"},
 	constraints: restoreConstraints,
 	steps:       restoreSteps,
+	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		expectBrokenRestore(p, r, "barrier-tag", sinkWith(p, 1)+", m2 "+amount(p.DeclinedAmount))
 	},
@@ -170,6 +174,7 @@ var streamBranches = []scenario{{
 	world:       environment{streamMutant: "checkpointed-dedup"},
 	constraints: restoreConstraints,
 	steps:       restoreSteps,
+	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		expectBrokenRestore(p, r, "checkpointed-dedup", sinkWith(p, 0))
 	},
@@ -180,6 +185,7 @@ var streamBranches = []scenario{{
 		"merchant is recounted.",
 	constraints: copyConstraints,
 	steps:       copySteps,
+	measures:    []measure{sinkTotals},
 	expect:      expectHorizon,
 }, {
 	id:    "no-floor",
@@ -189,6 +195,7 @@ var streamBranches = []scenario{{
 	world:       environment{streamMutant: "watermark-floor"},
 	constraints: copyConstraints,
 	steps:       copySteps,
+	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		r.given("without a saved watermark",
 			r.final("after the duplicate, without watermark-floor"), sinkWith(p, choose[int64](isLate(p), 2, 1)))
@@ -218,6 +225,7 @@ var streamBranches = []scenario{{
 			startStep(p.RestoreAt, "restored"),
 			pollStep(p.RestoreAt+2*pollDelay, "old changes again"))
 	},
+	measures: []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		want := p.Opening + p.Amount
 		if p.RestoreAt-p.CheckpointAt > sim.IDRetention {
@@ -240,6 +248,7 @@ var streamBranches = []scenario{{
 	steps: func(p Params) []step {
 		return append(restoreSteps(p), pollStep(nextCheckpointAt(p), "the next checkpoint"))
 	},
+	measures: []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
 		r.expectFinal(given, "S2", sinkWith(p, 0))
 		r.expectFinal(given, "S4", sinkWith(p, 0))
@@ -269,6 +278,7 @@ func expectRestore(p Params, r *Result) {
 		right+", m2 "+amount(p.DeclinedAmount))
 	r.given("S3: version 2 resets the sink", r.final("S3"), before)
 	r.given("S4: the replay", r.final("S4"), right)
+	r.given("P5: the sink", sinkList(r.snapshot("P5").Sink), right)
 	r.given("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
 }
 

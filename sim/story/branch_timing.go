@@ -134,6 +134,7 @@ var formulaBranches = []scenario{{
 		"timeout, then by the time the phone gives up, A1 has either started or never will.",
 	constraints: stampConstraints,
 	program:     compareDeadlines,
+	measures:    []measure{chargedByDesign},
 	expect:      expectDeadlines,
 }, {
 	id:          "formula-1",
@@ -141,6 +142,7 @@ var formulaBranches = []scenario{{
 	lesson:      "An expiring key record misses a late retry. The durable ledger row does not.",
 	constraints: mainConstraints,
 	program:     compareRetention,
+	measures:    []measure{chargedByDesign},
 	expect:      expectRetention,
 }}
 

@@ -3,11 +3,14 @@ package story
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/sim"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -34,72 +37,118 @@ func (unreachableDB) List(context.Context, store.List) ([]store.Row, error) {
 	return nil, errUnreachable
 }
 
+// reminderCap is the number of reminders that a recipient may get within capLength.
+const reminderCap = 3
+
+// billing is a service that sends reminders through a notifier with a window and a cap.
+type billing struct {
+	st       *stage
+	p        *sim.Process
+	phone    notify.Sender
+	client   *retryproof.Client[*store.Tx]
+	notifier *notify.Notifier[*store.Tx]
+
+	sent, probes int // the messages that reached the provider
+}
+
 // runReminders requests the same reminder twice with a working deduplication cache, and then twice
 // with an unreachable one. The recipient's frequency cap is kept in a separate database.
 func runReminders(st *stage) {
-	for _, name := range []string{"cache up", "cache down"} {
-		cache := newDB()
-		if name == "cache down" {
-			cache = unreachableDB{cache}
-		}
+	st.recordErr(remindTwice(st, "cache up", newDB()))
+	st.recordErr(remindTwice(st, "cache down", unreachableDB{newDB()}))
+}
 
-		p, d := st.w.AddProcess("w1")
-		accept := window.Window{
-			DB:    cache,
-			Clock: d.Clock,
-			Observe: func(what string, _ error) {
-				st.addLine("cache", st.tags["w1"], "enter", "%s", map[string]string{
-					window.ObservedEntered:  "new reminder: accepted",
-					window.ObservedRejected: "duplicate reminder: dropped",
-					window.ObservedFailedOpen: "unreachable: fails open, since a duplicate " +
-						"reminder is better than none",
-				}[what])
-			},
-		}
-		caps := window.Window{DB: newDB(), Clock: d.Clock}
-		recipientCap := window.Entry{Key: "reminders to " + buyer, Length: capLength, Limit: 3}
-		sent, began := 0, st.w.Now()
-		for i, at := range []time.Duration{0, st.p.RemindAgainAt} {
-			request := fmt.Sprintf("%s, request %d", name, i+1)
-			st.runAt(began+at, func() {
-				st.tags["w1"] = request
-				st.addLine("billing", request, "ask", "%s: %s", request, reminder)
-				st.w.Go(p, 0, func() {
-					if accept.Enter(background,
-						window.Entry{Key: reminder, Request: request, Length: st.p.RemindWindow}) != nil {
-						return
-					}
+func remindTwice(st *stage, name string, cache store.DB) error {
+	b, err := newBilling(st, cache)
+	if err != nil {
+		return err
+	}
+	defer b.p.Kill()
 
-					recipientCap.Request = request // only accepted reminders count against the cap
-					if caps.Enter(background, recipientCap) != nil {
-						return
-					}
-
-					st.recordErr(d.Push.Send(background, push.Notification{
-						To:    buyer,
-						Title: "Payment due",
-						Body:  "Your invoice is overdue for order " + order,
-					}))
-					st.addLine("w1", request, "push", "pushes")
-					sent++
-				})
+	began := st.w.Now()
+	for i, at := range []time.Duration{0, st.p.RemindAgainAt} {
+		request := fmt.Sprintf("%s, request %d", name, i+1)
+		st.runAt(began+at, func() {
+			st.addLine("billing", request, "ask", "%s: %s", request, reminder)
+			b.request(notify.Message{
+				Key:      notify.Key{To: buyer, EventID: fmt.Sprint("reminder-", i+1)},
+				DedupKey: reminder,
+				Title:    "Payment due",
+				Body:     "Your invoice is overdue for order " + order,
 			})
-		}
-
-		st.runUntil(st.w.Now() + time.Second)
-		// A rejected probe returns the requests that count against the cap.
-		recipientCap.Request, recipientCap.Limit = "probe", 1
-		st.w.Go(p, 0, func() {
-			st.setFinal(name+": reminders sent", sent)
-			st.setFinal(name+": counted against the cap", len(caps.Enter(background, recipientCap)))
 		})
-		st.runUntil(st.w.Now())
+	}
+
+	// The probes that pass show how much of the cap is left.
+	for i := range reminderCap {
+		probe := notify.Message{Key: notify.Key{To: buyer, EventID: fmt.Sprint("probe-", i)}, Type: "probe"}
+		st.runAt(st.w.Now()+time.Second, func() { b.request(probe) })
+	}
+	st.runUntil(st.w.Now() + time.Second)
+
+	st.setFinal(name+": reminders sent", b.sent)
+	st.setFinal(name+": counted against the cap", reminderCap-b.probes)
+	return nil
+}
+
+func newBilling(st *stage, cache store.DB) (*billing, error) {
+	p, d := st.w.AddProcess("w1")
+	b := &billing{st: st, p: p, phone: d.Push}
+
+	db := store.Portable(newDB())
+	config := retryproof.Config{Service: "billing", Clock: d.Clock, Rand: d.Rand, Logger: d.Logger, Observer: b}
+	var err error
+	if b.client, err = retryproof.New(db, config); err != nil {
+		return nil, err
+	}
+
+	b.notifier, err = notify.New(b.client, "reminders", notify.Config{
+		Channels: map[string]notify.Channel{"push": notify.DirectChannel(b)},
+		Dedup:    notify.Dedup{DB: cache, Window: st.p.RemindWindow},
+		Cap:      notify.Cap{DB: newDB(), Limit: reminderCap, Period: capLength},
+	})
+	return b, err
+}
+
+// request adds m, and takes two turns of the background tasks: one to admit it, and one to send it.
+func (b *billing) request(m notify.Message) {
+	add := func(ctx context.Context, tx *store.Tx) error { return b.notifier.Add(ctx, tx, m) }
+	b.st.w.Go(b.p, 0, func() {
+		b.st.recordErr(b.client.Transact(background, add))
+		for _, task := range slices.Repeat(b.client.Tasks(), 2) {
+			_, err := task.RunOnce(background)
+			b.st.recordErr(err)
+		}
+	})
+}
+
+// Send implements notify.Sender. Probes do not reach the phone.
+func (b *billing) Send(ctx context.Context, n push.Notification) error {
+	if n.Type == "probe" {
+		b.probes++
+		return nil
+	}
+	b.sent++
+	b.st.addLine("w1", "reminder", "push", "pushes")
+	return b.phone.Send(ctx, n)
+}
+
+// Observe implements retryproof.Observer. It adds the decisions of the window to the timeline.
+func (b *billing) Observe(o retryproof.Observation) {
+	if o.Component != "notify" {
+		return
+	}
+	switch o.Event {
+	case "duplicate":
+		b.st.addLine("cache", o.ID, "enter", "duplicate reminder: dropped")
+	case "failed_open":
+		b.st.addLine("cache", o.ID, "enter", "unreachable: fails open, since a duplicate reminder is better than none")
 	}
 }
 
 var reminderBranches = []scenario{{
 	id:    "window",
-	title: "Two reminders in one window",
+	title: "Two reminders in one window, with the cache down and up",
 	lesson: "Two separate requests describe the same reminder. A cached key drops the " +
 		"second within the window; if the cache is down, both are sent.",
 	constraints: func(p Params) []constraint {
@@ -115,6 +164,9 @@ var reminderBranches = []scenario{{
 		}
 	},
 	program: runReminders,
+	measures: []measure{
+		contrast("reminders", "cache down: reminders sent", "cache up: reminders sent", "duplicate-message"),
+	},
 	expect: func(p Params, r *Result) {
 		sent := choose(p.RemindAgainAt > p.RemindWindow, 2, 1)
 		r.expectFinal(given, "cache up: reminders sent", sent)

@@ -73,7 +73,13 @@ type Result struct {
 	Variants []Variant `json:"ways,omitempty"`
 	// IDs maps the short display names in the result, such as pay_7, to the real IDs.
 	IDs []Name `json:"ids"`
-	// Violation is the first invariant violation that the simulator detected, or "none".
+	// Figure is the quantity that the scenario is about, such as "charged $60.00". An unsafe scenario
+	// either runs its fix too, which gives FixedFigure, or names the scenario that does in FixedBy.
+	Figure      string `json:"figure"`
+	FixedFigure string `json:"fixed_figure,omitempty"`
+	FixedBy     string `json:"fixed_by,omitempty"`
+	// Violation is the invariant violation that Figure shows, or else the first that the simulator
+	// detected, or "none".
 	Violation string  `json:"harm"`
 	Checks    []Check `json:"checks"`
 	// Hash is the hash of the simulator's event trace. Runs with equal parameters have equal hashes.
@@ -82,6 +88,8 @@ type Result struct {
 	lines  []Line
 	lanes  []string
 	params Params
+	// correctSink holds the totals of the correct stream job, if Sink holds those of a broken one.
+	correctSink map[string]int64
 }
 
 // Charge is a card charge recorded by the provider.
@@ -228,6 +236,8 @@ type Snapshot struct {
 	Intent        string           `json:"intent"`
 	Notifications Notifications    `json:"notifications"`
 	LastResponse  string           `json:"phone_knows"`
+	// Sink holds the totals of the stream job, if one runs; see Result.Sink.
+	Sink map[string]int64 `json:"sink,omitempty"`
 }
 
 // KeyRecord is the stored record of an idempotency key.

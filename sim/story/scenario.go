@@ -30,6 +30,10 @@ type scenario struct {
 	program func(*stage)
 	// numbers holds the rules that group the timeline's lines into numbered events.
 	numbers []eventRule
+	// measures read the figures for the summary. The default is the amount charged.
+	measures []measure
+	// fixedBy is the ID of the scenario that corrects the figure of this unsafe one.
+	fixedBy string
 	// expect computes the expected outcome and compares the result with it.
 	expect expectation
 }
@@ -144,7 +148,8 @@ func Run(id string, set ...string) (Result, error) {
 		return Result{}, fmt.Errorf("story: %s: %w", id, err)
 	}
 
-	s.verify(p, &r)
+	s.verify(p, &r) // first, so that the expectations check what the auditor found
+	s.summarize(p, &r)
 	return r, nil
 }
 

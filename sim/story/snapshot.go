@@ -28,6 +28,7 @@ func (st *stage) snapshot(shown time.Duration) *Snapshot {
 		Intent:        "none",
 		KeyRecord:     st.keyRecord(),
 		Sends:         slices.Clone(st.sends),
+		Sink:          st.shownSink(),
 	}
 	out.ChargedTotal, out.PSPRequests = sumCharges(charges)
 
@@ -86,6 +87,14 @@ func (st *stage) decodeClaim(claim row) KeyRecord {
 		return KeyRecord{State: state, Owner: owner, ExpiresAt: expires, Holds: holds}
 	}
 	return KeyRecord{State: state, ExpiresAt: expires}
+}
+
+// shownSink returns the totals of the stream job, or those of the broken one if two run.
+func (st *stage) shownSink() map[string]int64 {
+	if len(st.totals) == 0 {
+		return nil
+	}
+	return st.totals[len(st.totals)-1].sink
 }
 
 func (st *stage) balances() map[string]int64 {
@@ -160,6 +169,7 @@ func (st *stage) result(rules []eventRule) Result {
 		Sends:         st.sends,
 		Refunds:       st.refundRows(),
 		Finals:        st.finals,
+		Sink:          st.shownSink(),
 		Violation:     "none",
 	}
 	slices.SortStableFunc(r.Responses, func(a, b Response) int { return cmp.Compare(a.At, b.At) })
@@ -173,8 +183,8 @@ func (st *stage) result(rules []eventRule) Result {
 		r.Screen = append(r.Screen, Shown{ReplaceID: st.names.show(n.ReplaceID), Body: n.Body})
 	}
 
-	if n := len(st.totals); n > 0 {
-		r.Sink = st.totals[n-1].sink
+	if len(st.totals) > 1 {
+		r.correctSink = st.totals[0].sink
 	}
 
 	st.narrate(&r, rules)

@@ -99,13 +99,14 @@ func (t *totals) start() {
 	p, d := t.w.AddProcess("stream job")
 	var err error
 	t.job, err = stream.New(t.db, t, turnoversJob(t.version), stream.Config{
-		Horizon:         t.p.Horizon,
-		CheckpointEvery: t.p.CheckpointEvery,
-		Lease:           2*t.p.CheckpointEvery + time.Second,
-		SingleProcess:   true,
-		Clock:           p.Clock(),
-		Rand:            d.Rand,
-		Observe:         t.observed,
+		Horizon:             t.p.Horizon,
+		CheckpointEvery:     t.p.CheckpointEvery,
+		PublishOnCheckpoint: t.env.transactionalSink,
+		Lease:               2*t.p.CheckpointEvery + time.Second,
+		SingleProcess:       true,
+		Clock:               p.Clock(),
+		Rand:                d.Rand,
+		Observe:             t.observed,
 	})
 	t.recordErr(err)
 }
@@ -141,8 +142,7 @@ func (t *totals) poll(tag string) {
 	t.setFinal(tag, now)
 }
 
-// shown formats the stream job's output totals as readers see them. With a transactional sink,
-// those are the totals at the last checkpoint.
+// shown formats the stream job's output totals as readers see them.
 func (t *totals) shown() string {
 	var all []string
 	t.sink = map[string]int64{}
@@ -151,12 +151,7 @@ func (t *totals) shown() string {
 		all = append(all, r.merchant+" "+amount(r.total))
 		return true
 	}
-	if t.env.transactionalSink {
-		t.recordErr(t.job.Each(background, add))
-	} else {
-		t.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
-	}
-
+	t.recordErr(turnovers.Each(background, t.db, "main", nil, nil, add))
 	return strings.Join(all, ", ")
 }
 

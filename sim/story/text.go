@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"unicode/utf8"
 )
 
@@ -24,6 +25,10 @@ func (r *Result) Text(out io.Writer) {
 	r.snapshots(w)
 	r.responseTable(w)
 	r.count(w)
+	w.line("\n  Result: %s; violation: %s", r.Figure, r.Violation)
+	if fix := r.fix(); fix != "" {
+		w.line("  Fixed:  %s", fix)
+	}
 	r.idTable(w)
 	w.line("\nExpectations, computed from the parameters ([G]: prescribed by the reference scenario)")
 	for _, c := range r.Checks {
@@ -87,6 +92,11 @@ func (r *Result) snapshots(w writer) {
 	w.line("")
 	for _, row := range rows {
 		w.line("%s", row)
+	}
+	for _, name := range names {
+		if sink := r.Snapshots[name].Sink; sink != nil {
+			w.line("  %-15s %s", "sink at "+name, sinkList(sink))
+		}
 	}
 }
 
@@ -161,10 +171,9 @@ func (r *Result) count(w writer) {
 		}
 	}
 
-	w.line("  Totals: %s, %s; %s%s; m1 %s; %d shown, %s; violation: %s",
+	w.line("  Totals: %s, %s; %s%s; m1 %s; %d shown, %s",
 		plural(len(r.Charges), "charge"), dollars(r.ChargedTotal), plural(credits, "credit"), debits,
-		amount(r.Balances[merchant]), r.Notifications.Shown, plural(r.Notifications.Alerts, "alert"),
-		r.Violation)
+		amount(r.Balances[merchant]), r.Notifications.Shown, plural(r.Notifications.Alerts, "alert"))
 	w.line("    charges: %s", chargeList(r.Charges))
 	w.line("    credits: %s", creditList(r.Credits))
 	for _, f := range r.Refunds {
@@ -209,18 +218,12 @@ func (p Params) changed() string {
 
 // Summary writes one line per scenario result, followed by the number of expectations checked.
 func Summary(out io.Writer, results []Result) {
-	w := writer{out}
-	w.line("%-16s %-4s %-7s %-9s %-8s %-7s %-7s %s", "branch", "ok", "charges", "charged", "m1",
-		"shown", "alerts", "scenario")
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	w := writer{table}
+	w.line("branch\tok\tviolation\tresult\tfixed\tscenario")
 	given, met, all := 0, 0, 0
 	for _, r := range results {
-		m1 := amount(r.Balances[merchant])
-		if len(r.Payments) == 0 && r.Balances[merchant] == 0 {
-			m1 = "–" // the branch has no merchant
-		}
-
-		w.line("%-16s %-4s %-7d %-9s %-8s %-7d %-7d %s", r.ID, choose(r.OK, "✓", "✗"), len(r.Charges),
-			dollars(r.ChargedTotal), m1, r.Notifications.Shown, r.Notifications.Alerts, r.Title)
+		w.line("%s\t%s\t%s\t%s\t%s\t%s", r.ID, choose(r.OK, "✓", "✗"), r.Violation, r.Figure, r.fix(), r.Title)
 		for _, c := range r.Checks {
 			all++
 			if c.Given {
@@ -232,6 +235,8 @@ func Summary(out io.Writer, results []Result) {
 		}
 	}
 
-	w.line("\n%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
+	_ = table.Flush() // as with every line, a failed write cannot be reported
+
+	writer{out}.line("\n%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
 		given, all)
 }

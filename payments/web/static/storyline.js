@@ -188,6 +188,7 @@ export function snapshotRows(s) {
     ['charges', `${s.charges}, ${grouped(s.charged_total)}`], ['requests at the PSP', grouped(s.psp_requests)],
     ['outbox rows', grouped(s.outbox_rows)], ['sends, messages', `${s.queue?.sends}, ${s.queue?.stored}`],
     ...Object.entries(s.balances ?? {}).sort(([a], [b]) => (a < b ? -1 : 1)).map(([who, n]) => [`balance of ${who}`, grouped(n)]),
+    ...Object.entries(s.sink ?? {}).map(([who, n]) => [`sink total of ${who}`, grouped(n)]),
     ['notification', s.intent], ['shown, alerts', `${s.notifications?.shown}, ${s.notifications?.alerts}`], ['client state', s.phone_knows],
   ].map(([name, value]) => [name, value || '–']);
 }

@@ -11,14 +11,14 @@ const body = (id) => at(id).querySelector('tbody');
 
 export function finalCount(r) {
   const several = (r.ways ?? []).length > 0;
-  const balances = Object.entries(r.balances ?? {}).map(([who, n]) => [`Balance of ${who}`, grouped(n)]);
+  const balances = Object.entries(r.sink ?? r.balances ?? {}).map(([who, n]) => [`${r.sink ? 'Sink total' : 'Balance'} of ${who}`, grouped(n)]);
   const odd = (is) => (is && !r.ok ? 'bad' : ''); // highlight only unexpected results
   const facts = several ? [['Designs', grouped(r.ways.length)], ['Charged once', grouped(r.ways.filter((w) => w.charges.length === 1).length)]] : [
     ['Charges', count(r.charges.length, 'charge'), odd(r.charges.length > 1)],
     ['Charged', grouped(r.charged_total), '', dollars(r.charged_total)],
     ['Credits', count(r.credits.length, 'credit')], ...balances,
     ['Notifications', grouped(r.notifications.shown), '', count(r.notifications.alerts, 'alert')],
-    ...(r.payments.length === 0 ? [] : [['Audit', r.harm === 'none' ? 'no violations' : r.harm, odd(r.harm !== 'none')]]), // other designs have no ledger to audit
+    ['Audit', r.harm === 'none' ? 'no violations' : r.harm, odd(r.harm !== 'none')],
   ];
   at('count').replaceChildren(...facts.map(([name, value, kind, beside]) => element('div', {},
     element('dt', {}, name), element('dd', { class: kind || undefined }, value, ...(beside ? [' ', element('small', {}, beside)] : [])))));

@@ -1,0 +1,132 @@
+package story
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// figure is the quantity that a scenario is about, as observed in one run.
+type figure struct {
+	value     string
+	fixed     string // the value with the safeguard, if the scenario runs both designs
+	violation string // empty if value is correct
+}
+
+// A measure reads a figure from a result. An unsafe scenario and its fix share one.
+type measure func(Params, *Result) figure
+
+// summarize stores the scenario's figures in r. The simulator's auditor sees only the payment service,
+// so the figures also supply the violations of other designs.
+func (s scenario) summarize(p Params, r *Result) {
+	measures := s.measures
+	if measures == nil {
+		measures = []measure{charged}
+	}
+
+	var values []string
+	for _, read := range measures {
+		f := read(p, r)
+		values = append(values, f.value)
+		r.FixedFigure = cmp.Or(r.FixedFigure, f.fixed)
+		r.Violation = cmp.Or(f.violation, r.Violation)
+	}
+	r.Figure, r.FixedBy = strings.Join(values, "; "), s.fixedBy
+}
+
+// fix returns the corrected figure, or the branch that shows it.
+func (r *Result) fix() string {
+	if r.FixedBy != "" {
+		return "see " + r.FixedBy
+	}
+	return r.FixedFigure
+}
+
+func charged(p Params, r *Result) figure {
+	return figure{
+		value:     "charged " + dollars(r.ChargedTotal),
+		violation: choose(r.ChargedTotal > p.Amount, "double-charge", ""),
+	}
+}
+
+// chargedByDesign compares the worst of several designs with the best.
+func chargedByDesign(p Params, r *Result) figure {
+	sums := mapSlice(r.Variants, func(v Variant) int64 { return v.ChargedTotal })
+	worst := charged(p, &Result{ChargedTotal: slices.Max(sums)})
+	worst.fixed = "charged " + dollars(slices.Min(sums))
+	return worst
+}
+
+// credited sums the postings, because a balance in which the last writer wins can hide one of them.
+func credited(p Params, r *Result) figure {
+	var sum int64
+	for _, c := range r.Credits {
+		sum += c.Amount
+	}
+	return figure{value: "credited " + dollars(sum), violation: choose(sum > p.Amount, "double-credit", "")}
+}
+
+func refunded(_ Params, r *Result) figure {
+	var sum int64
+	for _, f := range r.Refunds {
+		sum += f.Amount
+	}
+	return figure{value: "refunded " + dollars(sum)}
+}
+
+func notified(p Params, r *Result) figure {
+	n := r.Notifications
+	f := figure{value: fmt.Sprintf("%d shown, %s", n.Shown, plural(n.Alerts, "alert"))}
+
+	// No design can avoid a second alert if the worker crashes just after its push.
+	unavoidable := int64(len(predict(p, byID).alerts))
+	switch {
+	case n.Shown > 1:
+		f.violation = "stacked-notification"
+	case n.Shown == 0 && len(r.Credits) > 0:
+		f.violation = "missing-notification"
+	case n.Alerts > unavoidable:
+		f.violation = "repeated-alert"
+	}
+	return f
+}
+
+func sinkTotals(p Params, r *Result) figure {
+	f := figure{value: "sink " + sinkList(r.Sink)}
+	if r.correctSink != nil {
+		f.fixed = "sink " + sinkList(r.correctSink)
+	}
+	if sinkList(r.Sink) != sinkWith(p, 1) {
+		f.violation = "sink-wrong"
+	}
+	return f
+}
+
+// sinkList formats totals as "m1 15,000, m2 500".
+func sinkList(sink map[string]int64) string {
+	merchants := slices.Sorted(maps.Keys(sink))
+	return listOf(merchants, func(m string) string { return m + " " + amount(sink[m]) })
+}
+
+func booked(_ Params, r *Result) figure { return figure{value: r.final("the saga")} }
+
+func mailPlace(_ Params, r *Result) figure {
+	f := figure{value: mail + " deleted", fixed: mail + " " + r.final("condition on the locator")}
+	if folder := r.final("condition on the folder's item"); folder != "nowhere" {
+		f.value, f.violation = mail+" in "+folder, "recreated-item"
+	}
+	return f
+}
+
+// contrast measures two entries of Result.Finals. It reports violation if they differ.
+func contrast(label, unguarded, guarded, violation string) measure {
+	return func(_ Params, r *Result) figure {
+		f := figure{value: label + " " + r.final(unguarded), fixed: label + " " + r.final(guarded)}
+		if f.value != f.fixed {
+			f.violation = violation
+		}
+		return f
+	}
+}
