@@ -5,7 +5,7 @@
 #
 # The image supports --read-only: it writes only to /data.
 FROM scratch
-COPY retryproof retryproof-payments /
+COPY retryproof retryproof-payments LICENSES.txt /
 COPY --chown=65532:65532 root /
 USER 65532:65532
 WORKDIR /data

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds release binaries and their checksums into dist/. With --image, it also builds a
+# Builds release binaries, their licenses and checksums into dist/. With --image, it also builds a
 # container image for this machine's architecture, using Docker or Podman.
 #
 #   scripts/build.sh [--image NAME[:TAG]] [OS/ARCH]...
@@ -29,7 +29,8 @@ for platform in "${platforms[@]}"; do
     CGO_ENABLED=0 GOOS=${platform%/*} GOARCH=${platform#*/} go build -trimpath -ldflags='-s -w' -o "dist/$file" "./cmd/$name"
   done
 done
-(cd dist && rm -f SHA256SUMS && sha256sum retryproof-* >SHA256SUMS)
+scripts/licenses.sh "${platforms[@]}" >dist/LICENSES.txt
+(cd dist && rm -f SHA256SUMS && sha256sum retryproof-* LICENSES.txt >SHA256SUMS)
 
 [[ -n $image ]] || exit 0
 if docker info >/dev/null 2>&1; then
@@ -45,6 +46,7 @@ fi
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 for name in "${binaries[@]}"; do install -m 0555 "dist/$name-${here/\//-}" "$context/$name"; done
+install -m 0444 dist/LICENSES.txt "$context"
 install -d -m 0700 "$context/root/data"
 cp deploy/Dockerfile "$context"
 "${build[@]}" --quiet --tag "$image" "$context"
