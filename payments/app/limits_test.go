@@ -54,6 +54,17 @@ func TestDeclines_OneCustomerDoesNotBlockItsShop(t *testing.T) {
 	want(t, w.send(saleTo("ann", 100, "pm_1")), 201, "")
 }
 
+func TestDeclines_InvalidCardsCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for i := range 10 {
+		want(t, w.send(saleTo("mallory", i, "pm_invented")), 424, "processor-rejected")
+	}
+	want(t, w.send(saleTo("mallory", 10, "pm_invented")), 429, retrytype.CodeRateLimited)
+	w.wantCalls(10)
+	want(t, w.send(saleTo("ann", 11, "pm_1")), 201, "")
+}
+
 func TestDeclines_OfManyBuyersAlertButDoNotBlockTheShop(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
