@@ -75,8 +75,8 @@ func (s *Server) readWebhook(r *http.Request) ([]byte, error) {
 		}
 	}
 
+	// The buffer grows with the bytes that arrive, because Content-Length costs the sender nothing.
 	body, rest := new(bytes.Buffer), http.MaxBytesReader(nil, r.Body, maxWebhookBytes)
-	body.Grow(int(min(max(r.ContentLength, 0), smallWebhookBytes)) + bytes.MinRead)
 	_, err := io.CopyN(body, rest, smallWebhookBytes)
 	if err == nil {
 		defer s.largeWebhooks.Add(-1)
