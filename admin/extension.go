@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"html/template"
 	"net/http"
@@ -80,19 +79,40 @@ func (h *handler) run(r *http.Request, e Extension, actor string, api bool) (res
 	reason := input.Get("reason")
 	input.Del("reason")
 
-	row := &control.Action{Kind: e.Name, Target: input.Encode(), Actor: actor, Reason: reason}
-	if len(row.Target) > maxTarget {
-		err = invalid("the request's fields exceed %d bytes", maxTarget)
-	}
-	if err := cmp.Or(err, control.CheckAudit(actor, reason)); err != nil {
-		return nil, err
-	}
-
-	err = h.admin.service.Audit(r.Context(), row, func() (err error) {
+	entry := AuditEntry{Kind: e.Name, Target: input.Encode(), Actor: actor, Reason: reason}
+	err = h.admin.Audit(r.Context(), entry, func() (err error) {
 		result, err = e.Run(r.Context(), actor, input)
 		return err
 	})
 	return result, err
+}
+
+// AuditEntry describes a change for [Admin.Audit].
+type AuditEntry struct {
+	Kind   string // lowercase letters and hyphens, such as "refund"
+	Target string // what is changed, such as the ID of a request
+	Actor  string // the operator's name; required
+	Reason string // required
+}
+
+// Audit stores entry in the audit log, then calls run and returns its error. Use it for a change that
+// an operator makes outside the console. If the entry cannot be stored, run is not called.
+//
+// The [Action] is [Unconfirmed] until run returns. It stays so after an error, which may follow partial
+// work, unless the error has retrytype.CodeInvalid.
+func (a *Admin) Audit(ctx context.Context, entry AuditEntry, run func() error) error {
+	if !extensionName.MatchString(entry.Kind) {
+		return invalid("admin: AuditEntry.Kind %q must be lowercase letters and hyphens", entry.Kind)
+	}
+	if len(entry.Target) > maxTarget {
+		return invalid("the request's fields exceed %d bytes", maxTarget)
+	}
+	if err := control.CheckAudit(entry.Actor, entry.Reason); err != nil {
+		return err
+	}
+
+	row := &control.Action{Kind: entry.Kind, Target: entry.Target, Actor: entry.Actor, Reason: entry.Reason}
+	return a.service.Audit(ctx, row, run)
 }
 
 func readInput(r *http.Request, api bool) (url.Values, error) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof/admin"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -58,6 +59,41 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 
 	w.deliver()
 	w.wantBalance(12_000 + 3000 - 4*100)
+}
+
+func TestAuth_OperatorsChangesAreAudited(t *testing.T) {
+	t.Parallel()
+	broken := true
+	failAudit := whileBroken(func(op string) error {
+		if op == "action.save" {
+			return retrytype.Reject(retrytype.CodeUnavailable, "down", nil)
+		}
+		return nil
+	}, nil)
+	w := newWorld(t, withOperators, func(w *world) { failAudit(w, &broken) })
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+
+	refund := request{path: pathK1 + "/refunds", token: "t-m1", key: keyRa, body: `{"amount":100}`}
+	want(t, w.send(refund), http.StatusCreated, "")
+	want(t, w.asOperator(refund), http.StatusServiceUnavailable, retrytype.CodeUnavailable)
+	w.deliver()
+	w.wantBalance(12_000 + 3000 - 100)
+
+	broken = false
+	refunded := w.asOperator(refund)
+	want(t, refunded, http.StatusCreated, "")
+	w.clock.Advance(time.Second)
+	w.asOperator(request{path: pathK1 + "/cancel"})
+
+	log := listed[admin.Action](w, "actions")
+	if len(log) != 2 || log[0].Kind != "cancel-payment" || log[0].Status != admin.Failed {
+		t.Fatalf("got %+v, want a failed cancel and a refund", log)
+	}
+	entry := log[1]
+	_, id, named := strings.Cut(entry.Reason, "ref_")
+	if entry.Actor != "operator alice" || entry.Status != admin.Done || !named || !strings.Contains(refunded.body, id) {
+		t.Errorf("got %+v for the refund %s", entry, refunded.body)
+	}
 }
 
 func TestAuth_BuyersCannotRefundByDefault(t *testing.T) {
