@@ -126,6 +126,7 @@ caller: {api_key: Authorization}
 routes:
   - match: POST /orders
     anonymous: true
+    outcomes: [{status: 201, outcome: succeeded}]
     lookup: {path: "/orders?key={key}", select: "$.orders[0]"}
 `, upstream, deadline))
 	return path

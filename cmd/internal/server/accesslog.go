@@ -11,10 +11,18 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 )
 
-// logRequests writes one line per request. It omits the query, which may contain credentials.
-func logRequests(log *slog.Logger, next http.Handler) http.Handler {
+// logRequests writes one line per request. It omits the query and the idempotency key, which may
+// hold personal data, or be all that is needed to get a stored response. tokens may be nil.
+func logRequests(log *slog.Logger, tokens *Tokens, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		began, response := time.Now(), &statusWriter{ResponseWriter: w}
+
+		var operator slog.Attr // omitted while it is empty
+		if tokens != nil {
+			if who, ok := tokens.operator(r); ok {
+				operator = slog.String("operator", who.Name)
+			}
+		}
 
 		defer func() { // an aborted response ends in a panic
 			log.LogAttrs(r.Context(), slog.LevelInfo, "request",
@@ -24,7 +32,8 @@ func logRequests(log *slog.Logger, next http.Handler) http.Handler {
 				slog.Int64("bytes", response.bytes),
 				slog.Duration("duration", time.Since(began)),
 				slog.String("remote", r.RemoteAddr),
-				slog.String("key", shorten(r.Header.Get(idempotency.HeaderKey))),
+				operator,
+				slog.Bool("has_key", r.Header.Get(idempotency.HeaderKey) != ""),
 				slog.Bool("replayed", w.Header().Get(idempotency.HeaderReplayed) != ""),
 			)
 		}()

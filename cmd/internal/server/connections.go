@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // Limits for connections that have not presented a valid bearer token. They apply only if
@@ -25,11 +28,16 @@ const (
 type connLimiter struct {
 	maxConns, maxAnonymous int
 
+	log      *slog.Logger
+	warnings rate.Sometimes
+
 	mu   sync.Mutex
 	open map[net.Conn]*connInfo
 	// anonymousCount is the number of open unauthenticated connections. seen is the number of
 	// connections accepted so far, including closed ones.
 	anonymousCount, seen int
+	// held is the sum of connInfo.held.
+	held int
 }
 
 // holder is the caller whose connection count includes a given connection: the remote address or,
@@ -40,6 +48,9 @@ type holder struct {
 }
 
 type connInfo struct {
+	conn net.Conn
+	host string // the remote address
+
 	holder holder
 	order  int
 	// idle is true between the requests of an authenticated connection.
@@ -66,8 +77,24 @@ func (c *connInfo) evictsBefore(other *connInfo) int {
 
 type connKey struct{}
 
-func newConnLimiter(maxConns int) *connLimiter {
-	return &connLimiter{maxConns: maxConns, maxAnonymous: maxConns / anonymousShare, open: map[net.Conn]*connInfo{}}
+func connOf(r *http.Request) *connInfo { return r.Context().Value(connKey{}).(*connInfo) }
+
+func newConnLimiter(maxConns int, log *slog.Logger) *connLimiter {
+	return &connLimiter{
+		maxConns:     maxConns,
+		maxAnonymous: maxConns / anonymousShare,
+		log:          log,
+		warnings:     rate.Sometimes{Interval: 10 * time.Second},
+		open:         map[net.Conn]*connInfo{},
+	}
+}
+
+// warn logs, at a limited rate, that a request was aborted.
+func (l *connLimiter) warn() {
+	l.warnings.Do(func() {
+		l.log.Warn("too many requests are open, so some are aborted; "+
+			"unless this is an attack, raise the connection limit", "limit", l.maxConns)
+	})
 }
 
 // accept starts tracking a new connection, and closes a connection if that exceeds a limit. It is
@@ -78,7 +105,7 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	defer l.mu.Unlock()
 	l.seen++
 	l.anonymousCount++
-	info := &connInfo{holder: holder{host: host}, order: l.seen, anonymous: true}
+	info := &connInfo{conn: c, host: host, holder: holder{host: host}, order: l.seen, anonymous: true}
 	l.open[c] = info
 	if l.anonymousCount > l.maxAnonymous || len(l.open) > l.maxConns {
 		l.evict()
@@ -108,10 +135,14 @@ func (l *connLimiter) evict() {
 	}
 
 	l.remove(out)
-	if secure, ok := out.(*tls.Conn); ok {
-		out = secure.NetConn() // closing TLS writes an alert, which can block
+	closeNow(out)
+}
+
+func closeNow(c net.Conn) {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn() // closing TLS writes an alert, which can block
 	}
-	_ = out.Close()
+	_ = c.Close()
 }
 
 func (l *connLimiter) remove(c net.Conn) {
@@ -148,29 +179,48 @@ func (l *connLimiter) markAuthenticated(info *connInfo, who Identity) {
 // hold adds n (1 or -1) to the count of requests being handled on r's connection. While the count
 // is positive, the limiter does not close that connection to make room for another.
 func (l *connLimiter) hold(r *http.Request, n int) {
-	if info, ok := r.Context().Value(connKey{}).(*connInfo); ok {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		info.held += n
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	connOf(r).held += n
+	l.held += n
+}
+
+// admits reports whether there is room for another request on a connection. HTTP/2 must not multiply
+// the limit, so once that many requests are being handled, each connection gets only one.
+func (l *connLimiter) admits(info *connInfo) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return info.held == 0 || l.held < l.maxConns
+}
+
+// inUse reports whether a connection has authenticated, or has a fully received request.
+func (l *connLimiter) inUse(info *connInfo) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !info.anonymous || info.held > 0
 }
 
 // authenticate wraps next so that a request with a valid bearer token marks its connection as
 // authenticated. Such a request also gets new read and write deadlines: the timeout is buyers if it
-// comes from a buyer, and others if it comes from a merchant or an operator.
+// comes from a buyer, and others otherwise. Any other request is limited by [pendingRequests].
 func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
+	anonymous := newPendingRequests(l, 0).limit(next)
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, known := tokens.Bearer(r)
+		if !known {
+			anonymous.ServeHTTP(w, r)
+			return
+		}
+		l.markAuthenticated(connOf(r), who)
+
 		timeout := others
 		if who.Role == Buyer {
 			timeout = buyers
 		}
-		if info, ok := r.Context().Value(connKey{}).(*connInfo); ok && known {
-			l.markAuthenticated(info, who)
-			until, controller := time.Now().Add(timeout), http.NewResponseController(w)
-			_ = controller.SetReadDeadline(until) // fails only on a closed connection
-			_ = controller.SetWriteDeadline(until)
-		}
+		until, controller := time.Now().Add(timeout), http.NewResponseController(w)
+		_ = controller.SetReadDeadline(until) // fails only on a closed connection
+		_ = controller.SetWriteDeadline(until)
 
 		next.ServeHTTP(w, r)
 	})

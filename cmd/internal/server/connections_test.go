@@ -1,6 +1,7 @@
 package server
 
 import (
+	"log/slog"
 	"net"
 	"net/http"
 	"testing"
@@ -19,7 +20,7 @@ func (c *fakeConn) Close() error         { c.closed = true; return nil }
 // Authenticated connections and quiet addresses survive a connection flood.
 func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 	t.Parallel()
-	g := newConnLimiter(16) // allows 4 unauthenticated connections
+	g := newConnLimiter(16, slog.Default()) // allows 4 unauthenticated connections
 	connect := func(from string) (*fakeConn, *connInfo) {
 		c := &fakeConn{from: from}
 		one, _ := g.accept(t.Context(), c).Value(connKey{}).(*connInfo)
@@ -58,7 +59,7 @@ func TestConnLimiter_EvictsBusiestAddress(t *testing.T) {
 // A connection evicted while its token is being checked must free one slot, not two.
 func TestConnLimiter_EvictedConnectionCountedOnce(t *testing.T) {
 	t.Parallel()
-	g := newConnLimiter(8) // allows 2 unauthenticated connections
+	g := newConnLimiter(8, slog.Default()) // allows 2 unauthenticated connections
 	first, _ := g.accept(t.Context(), &fakeConn{from: "10.0.0.1"}).Value(connKey{}).(*connInfo)
 	for range 2 {
 		g.accept(t.Context(), &fakeConn{from: "10.0.0.1"})
@@ -73,7 +74,7 @@ func TestConnLimiter_EvictedConnectionCountedOnce(t *testing.T) {
 func TestConnLimiter_OneTokenCannotLockOutOthers(t *testing.T) {
 	t.Parallel()
 	for _, state := range []http.ConnState{http.StateIdle, http.StateActive} {
-		g := newConnLimiter(16)
+		g := newConnLimiter(16, slog.Default())
 		connect := func(name string, state http.ConnState) *fakeConn {
 			c := &fakeConn{from: "10.0.0.1"} // all behind one load balancer
 			info, _ := g.accept(t.Context(), c).Value(connKey{}).(*connInfo)

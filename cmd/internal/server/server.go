@@ -3,6 +3,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -26,10 +27,11 @@ type Config struct {
 	// CertFile and KeyFile are PEM files that enable TLS. They are reloaded when they change.
 	CertFile, KeyFile string
 
-	// MaxConnections limits open connections. It is lowered to fit the open file limit.
+	// MaxConnections limits open connections. It is lowered to fit the open file limit. A quarter
+	// as many requests may be open without a valid token or, without Tokens, with an unfinished body.
 	MaxConnections int
 
-	// AccessLog enables a log line for every request that [Server.Serve] handles.
+	// AccessLog enables a log line for every request, on every listener.
 	AccessLog bool
 
 	// Tokens holds the valid bearer tokens, for a server that authenticates its clients. Clients
@@ -41,6 +43,9 @@ type Config struct {
 	// StallTimeout limits each read of a request body and each write of a response, rather than the
 	// whole request. It is for a server that forwards uploads and streams of any length.
 	StallTimeout time.Duration
+
+	// MaxBuffered is the most that a handler reads from [CountedBody].
+	MaxBuffered int64
 
 	// Log receives the access log and connection errors. Required.
 	Log *slog.Logger
@@ -76,6 +81,14 @@ func (s *Server) newHTTPServer() *http.Server {
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    32 << 10,
 		ErrorLog:          slog.NewLogLogger(s.config.Log.Handler(), slog.LevelWarn),
+		HTTP2: &http.HTTP2Config{
+			// net/http allocates the length that a frame's header claims, by default up to 1 MiB.
+			MaxReadFrameSize:              16 << 10,
+			MaxReceiveBufferPerConnection: 64 << 10,
+
+			// A request's own deadline cannot end it while the whole connection is blocked.
+			WriteByteTimeout: cmp.Or(s.config.StallTimeout, anonymousWriteTimeout),
+		},
 	}
 }
 
@@ -92,7 +105,7 @@ func (s *Server) URL(listener net.Listener) string {
 // timeouts. After [Server.Shutdown] it returns http.ErrServerClosed.
 func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 	c := s.config
-	limiter := newConnLimiter(connectionLimit(c.MaxConnections, c.Log))
+	limiter := newConnLimiter(connectionLimit(c.MaxConnections, c.Log), c.Log)
 	s.public.ConnContext = limiter.accept
 	s.public.ConnState = limiter.changed
 
@@ -103,10 +116,14 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 	} else {
 		limiter.maxAnonymous = limiter.maxConns
 		s.public.MaxHeaderBytes = 64 << 10 // as much as common application servers accept
-		handler = limitStalls(limiter, c.StallTimeout, handler)
+
+		// An upload advances by one buffer per round trip.
+		s.public.HTTP2.MaxReceiveBufferPerConnection = 1 << 20
+		pending := newPendingRequests(limiter, c.MaxBuffered)
+		handler = limitStalls(pending, c.StallTimeout, handler)
 	}
 	if c.AccessLog {
-		handler = logRequests(c.Log, handler)
+		handler = logRequests(c.Log, c.Tokens, handler)
 	}
 
 	s.public.Handler = handler
@@ -120,11 +137,24 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 // ends.
 func (s *Server) Shutdown(ctx context.Context) error { return s.public.Shutdown(ctx) }
 
+// privateConnections limits the connections, and the open requests, of a private listener.
+const privateConnections = 500
+
 // ServePrivate serves handler (such as health checks, metrics and the console) on a separate
 // listener until stop is called, so it stays up while [Server.Shutdown] waits for public requests.
-// It uses TLS, if configured, unless the address is loopback.
-func (s *Server) ServePrivate(listener net.Listener, handler http.Handler) (stop func() error) {
+// It uses TLS, if configured, unless the address is loopback. The access log names the operators
+// whose token is in tokens, which may be nil.
+func (s *Server) ServePrivate(listener net.Listener, tokens *Tokens, handler http.Handler) (stop func() error) {
+	log := s.config.Log.With("listener", listener.Addr().String())
+	limiter := newConnLimiter(anonymousShare*privateConnections, log) // all count as anonymous
+	handler = newPendingRequests(limiter, 0).limit(handler)
+	if s.config.AccessLog {
+		handler = logRequests(log, tokens, handler)
+	}
+
 	private := s.newHTTPServer()
+	private.ConnContext = limiter.accept
+	private.ConnState = limiter.changed
 	private.Handler = handler
 	private.ReadTimeout = 30 * time.Second
 

@@ -10,11 +10,18 @@ import (
 
 // limitStalls ends a request whose client stops sending or receiving for longer than timeout.
 //
-// Once a request has arrived in full, limiter does not evict its connection in favor of a new one
+// Once a request has arrived in full, the limiter does not evict its connection in favor of a new one
 // until the response is complete. A flood of idle connections or unfinished uploads can thus
 // displace only other such connections.
-func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler) http.Handler {
+func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Handler) http.Handler {
+	limiter := pending.limiter
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !limiter.admits(connOf(r)) {
+			limiter.warn()
+			panic(http.ErrAbortHandler) // a response could block, and keep the request open
+		}
+
 		g := &stallGuard{
 			ResponseWriter: w,
 			controller:     *http.NewResponseController(w),
@@ -27,13 +34,16 @@ func limitStalls(limiter *connLimiter, timeout time.Duration, next http.Handler)
 		if r.ContentLength == 0 {
 			g.afterRead(io.EOF)
 		} else {
+			g.upload = pending.add(w, r)
+			defer g.upload.release()
 			g.beforeRead() // also covers the body that net/http discards if next does not read it
 
 			// net/http inspects the type of the original request's body, so it must not change.
-			r = r.WithContext(r.Context())
+			r = withPending(r, g.upload)
 			r.Body = guardedBody{ReadCloser: r.Body, guard: g}
 		}
 		next.ServeHTTP(g, r)
+		flushStream(g, r)
 	})
 }
 
@@ -45,6 +55,7 @@ type stallGuard struct {
 	controller http.ResponseController
 	request    *http.Request
 	limiter    *connLimiter
+	upload     *pendingRequest // nil without a body
 	timeout    time.Duration
 
 	// mu guards received and finished, because an http.Transport may read the request body from
@@ -72,6 +83,9 @@ func (g *stallGuard) afterRead(err error) {
 	case errors.Is(err, io.EOF):
 		g.received = true
 		g.limiter.hold(g.request, 1)
+		if g.upload != nil {
+			g.upload.release()
+		}
 	case g.request.ProtoMajor > 1: // an HTTP/2 deadline also expires between reads
 		_ = g.controller.SetReadDeadline(time.Time{})
 	}

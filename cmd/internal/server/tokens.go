@@ -22,12 +22,13 @@ import (
 // Role is the access level that a bearer token grants.
 type Role int
 
-// The roles that a bearer token can grant. The payment service uses all three, and the proxy only
-// Operator.
+// The roles that a bearer token can grant. The payment service uses all of them, and the proxy only
+// Operator and Viewer.
 const (
 	Buyer Role = iota
 	Merchant
 	Operator
+	Viewer // an operator who can only read the console
 )
 
 // Identity is the role and name of a bearer token's owner.
@@ -228,9 +229,14 @@ func parseTokens(text []byte, role Role, name string) (tokenList, error) {
 // reports false unless the token has role r.
 func (t *Tokens) As(r Role) func(token string) (string, bool) {
 	return func(token string) (string, bool) {
-		who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
+		who, known := t.owner(token)
 		return who.Name, known && who.Role == r
 	}
+}
+
+func (t *Tokens) owner(token string) (Identity, bool) {
+	who, known := (*t.now.Load())[sha256.Sum256([]byte(token))]
+	return who, known
 }
 
 func (t *Tokens) replace(list tokenList) {
@@ -251,6 +257,6 @@ func (t *Tokens) Knows(r Role) func(name string) bool {
 // Bearer authenticates the request's bearer token.
 func (t *Tokens) Bearer(r *http.Request) (Identity, bool) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	who, known := (*t.now.Load())[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	who, known := t.owner(strings.TrimSpace(token))
 	return who, known && strings.EqualFold(scheme, "Bearer")
 }

@@ -25,7 +25,8 @@ func (s *service) routes() (_ http.Handler, err error) {
 		if err != nil {
 			return nil, err
 		}
-		s.closers = append(s.closers, s.server.ServePrivate(listener, s.guarded(s.admin(api))))
+		stop := s.server.ServePrivate(listener, s.tokens.Tokens, s.guarded(s.admin(api)))
+		s.closers = append(s.closers, stop)
 		public = s.withoutOperators(public)
 	}
 	return s.shed(public)

@@ -42,6 +42,7 @@ type Command struct {
 	Merchants    string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to merchant IDs. Reloaded on change. Without it or --tokens, serve runs the loopback-only demo with the tokens demo-m1, demo-m2, demo-u1 and demo-u2."`
 	Webhooks     string            `group:"Providers:" placeholder:"FILE" help:"JSON file that maps merchant IDs to webhook endpoints. Each has a url and a list of secrets. Reloaded on change."`
 	Operators    string            `group:"Access:" placeholder:"FILE" help:"JSON file that maps bearer tokens to operator names. Reloaded on change. Requires --merchants or --tokens; the demo's token is demo-operator."`
+	Viewers      string            `group:"Access:" advanced:"" placeholder:"FILE" help:"Like --operators, for those who may only read the console."`
 	BuyerRefunds time.Duration     `group:"Access:" advanced:"" name:"buyer-refunds" placeholder:"TIME" help:"How long after a payment the buyer may refund it. Default: disabled (24h in the demo)."`
 	MaxDeclines  int               `group:"Limits:" advanced:"" name:"max-declines" default:"10" help:"Declines per buyer and server in 10 minutes, after which its payments get 429. 0 means no limit."`
 	MaxVoids     int               `group:"Limits:" advanced:"" name:"max-voids" default:"100" help:"Unused idempotency keys that a client may void per server in 10 minutes. 0 means no limit."`
@@ -56,7 +57,7 @@ type Command struct {
 	MaxBacklog     int           `group:"Limits:" advanced:"" name:"max-backlog" default:"100000" help:"Unsent and unprocessed events at which new payments get 503."`
 	MaxLag         time.Duration `group:"Limits:" advanced:"" name:"max-lag" default:"30s" help:"Queue wait above which a merchant's new payments get 429, or all get 503 if every message waits that long."`
 	MaxConnections int           `group:"Limits:" advanced:"" name:"max-connections" default:"2000" help:"Open connections on --listen. Unauthenticated clients may use 25%. At the limit, the caller with the most connections loses one."`
-	AccessLog      bool          `name:"access-log" help:"Log every request on --listen. Includes its idempotency key, but not its query or body."`
+	AccessLog      bool          `name:"access-log" help:"Log every request, without its idempotency key, query or body."`
 	LogLevel       string        `name:"log-level" help:"Log level: debug, info, warn or error." enum:"debug,info,warn,error" default:"info"`
 }
 
@@ -75,7 +76,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 }
 
 func (c *Command) serve(ctx context.Context, out cli.Output) error {
-	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators)
+	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators, c.Viewers)
 	if err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (s *service) serve(ctx context.Context, listener net.Listener, out cli.Outp
 	if webhooks != listener {
 		mux := http.NewServeMux()
 		mux.Handle("/webhooks/psp", handler)
-		s.closers = append(s.closers, s.server.ServePrivate(webhooks, mux))
+		s.closers = append(s.closers, s.server.ServePrivate(webhooks, nil, mux))
 	}
 
 	fmt.Fprintf(out.Stdout, "retryproof is ready: %s  (data in %s; Ctrl-C stops it)\n",

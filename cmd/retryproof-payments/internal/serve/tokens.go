@@ -27,12 +27,12 @@ func demoTokens() *tokens {
 	})}
 }
 
-// openTokens loads the bearer tokens of buyers, merchants and operators from the given files. A
+// openTokens loads the bearer tokens of each role from the given files. A
 // role without a file has no tokens. With no files at all it returns the demo's fixed tokens.
-func openTokens(buyers, merchants, operators string) (*tokens, error) {
+func openTokens(buyers, merchants, operators, viewers string) (*tokens, error) {
 	if buyers == "" && merchants == "" {
-		if operators != "" {
-			return nil, cli.Misusef("--operators requires --merchants or --tokens; " +
+		if operators != "" || viewers != "" {
+			return nil, cli.Misusef("--viewers or --operators requires --merchants or --tokens; " +
 				"without them the demo's public bearer tokens are accepted")
 		}
 		return demoTokens(), nil
@@ -43,6 +43,7 @@ func openTokens(buyers, merchants, operators string) (*tokens, error) {
 		server.TokenFile{Setting: "--tokens", Path: buyers, Role: server.Buyer, Names: "caller", Live: live},
 		server.TokenFile{Setting: "--merchants", Path: merchants, Role: server.Merchant, Names: "merchant", Live: live},
 		server.TokenFile{Setting: "--operators", Path: operators, Role: server.Operator, Names: "name", Live: live},
+		server.TokenFile{Setting: "--viewers", Path: viewers, Role: server.Viewer, Names: "name", Live: live},
 	)
 	return &tokens{Tokens: loaded}, err
 }

@@ -78,6 +78,7 @@ func TestPocketBase_FailingHookCreatesOneRecord(t *testing.T) {
 
 	const records = "/api/collections/orders/records"
 	p := start(t, app, "routes:\n- match: POST "+records+"\n  anonymous: true\n"+
+		"  outcomes: [{status: 200, outcome: succeeded}]\n"+
 		"  lookup: {path: '"+records+"?filter=key%3D%27{key}%27', select: '$.items[0]'}")
 	create := func(base string) reply {
 		return p.do("POST", base+records, "{}", "Idempotency-Key", long("k"), "Content-Type", "application/json")

@@ -249,7 +249,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 		if a.identity != nil {
 			resp.Header.Del("Set-Cookie")
 		}
-	case a.lookup != nil && result == succeeded:
+	case a.lookup != nil && result == succeeded && promisesRecord(a.rules, received):
 		a.search.verifyLater(a.busyUntil)
 	}
 
@@ -377,7 +377,6 @@ func (a *attempt) await(ctx context.Context) *idempotency.Response {
 func (a *attempt) writeFound(w http.ResponseWriter, found *idempotency.Response) {
 	a.proxy.count(metricRecoveries, "route", a.text, "result", "found")
 	a.report(succeeded)
-	a.search.verifyLater(a.busyUntil)
 
 	maps.Copy(w.Header(), found.Header)
 	w.WriteHeader(found.Status)

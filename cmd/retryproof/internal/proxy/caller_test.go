@@ -21,6 +21,8 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/clitest"
 )
 
+const jwtSecret = "a-secret-of-exactly-32-bytes-abc"
+
 // wantCallers checks that ann and annAgain are one caller and bob is another, and that a request
 // without credentials or with invalid ones gets nothing.
 func wantCallers(t *testing.T, s *shop, p *running, header, ann, annAgain, bob string, invalid ...string) {
@@ -113,24 +115,24 @@ func TestCaller_JWTWithSecretInCookie(t *testing.T) {
 	}
 
 	s := newShop(t)
-	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, cookie: token, claims: [tenant, sub]}}")
-	wantCallers(t, s, p, "Cookie", cookie("right", "a"), cookie("right", "a"), cookie("right", "b"), cookie("wrong", "a"))
+	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: "+jwtSecret+", cookie: token, claims: [tenant, sub]}}")
+	wantCallers(t, s, p, "Cookie", cookie(jwtSecret, "a"), cookie(jwtSecret, "a"), cookie(jwtSecret, "b"), cookie("wrong", "a"))
 }
 
 func TestCaller_JWTSubjectIsPerIssuer(t *testing.T) {
 	t.Parallel()
 	from := func(issuer string) string {
-		return bearer(t, jwt.SigningMethodHS256, []byte("right"), "", jwt.MapClaims{"iss": issuer})
+		return bearer(t, jwt.SigningMethodHS256, []byte(jwtSecret), "", jwt.MapClaims{"iss": issuer})
 	}
 
 	s := newShop(t)
-	wantCallers(t, s, start(t, s.URL, plainRoute+"caller: {jwt: {secret: right}}"), "Authorization", from("a"), from("a"), from("b"))
+	wantCallers(t, s, start(t, s.URL, plainRoute+"caller: {jwt: {secret: "+jwtSecret+"}}"), "Authorization", from("a"), from("a"), from("b"))
 
 	s = newShop(t)
-	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, issuer: '*', claims: [iss, sub]}}")
+	p := start(t, s.URL, plainRoute+"caller: {jwt: {secret: "+jwtSecret+", issuer: '*', claims: [iss, sub]}}")
 	wantCallers(t, s, p, "Authorization", from("a"), from("a"), from("b"))
 
-	p = start(t, s.URL, plainRoute+"caller: {jwt: {secret: right, issuer: '*', claims: [sub]}}")
+	p = start(t, s.URL, plainRoute+"caller: {jwt: {secret: "+jwtSecret+", issuer: '*', claims: [sub]}}")
 	if first, again := p.order("k1", "Authorization", from("login")), p.order("k1", "Authorization", from("refresh")); !again.replayed() {
 		t.Errorf("one issuer with two names: got %v, then %v, want a replay", first, again)
 	}
@@ -187,9 +189,9 @@ func TestCaller_APIKeyRejectsJWT(t *testing.T) {
 func TestCaller_AnonymousRoute(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	p := start(t, s.URL, "caller: {jwt: {secret: right}}\nroutes: [{match: POST /orders, anonymous: true}]")
+	p := start(t, s.URL, "caller: {jwt: {secret: "+jwtSecret+"}}\nroutes: [{match: POST /orders, anonymous: true}]")
 	as := func(changes jwt.MapClaims) string {
-		return bearer(t, jwt.SigningMethodHS256, []byte("right"), "", changes)
+		return bearer(t, jwt.SigningMethodHS256, []byte(jwtSecret), "", changes)
 	}
 
 	p.want(p.order("user", "Authorization", as(jwt.MapClaims{"exp": 1})), 401)

@@ -53,6 +53,11 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 		Path:    config.Admin.OperatorsFile,
 		Role:    server.Operator,
 		Names:   "name",
+	}, server.TokenFile{
+		Setting: config.source.Locate("admin.viewers_file"),
+		Path:    config.Admin.ViewersFile,
+		Role:    server.Viewer,
+		Names:   "name",
 	})
 	if err != nil {
 		return err
@@ -174,6 +179,7 @@ func (c *Config) NewServer(log *slog.Logger) (*server.Server, error) {
 		MaxConnections: c.Limits.Connections,
 		AccessLog:      c.Log.Access,
 		StallTimeout:   c.Limits.ClientStall,
+		MaxBuffered:    int64(c.Limits.RequestBytes),
 		Log:            log,
 	})
 	if err != nil {
@@ -279,10 +285,11 @@ func (s *service) serveAdmin(p *Proxy) (address string, stop func() error, err e
 	}
 
 	host, _, _ := net.SplitHostPort(s.config.Admin.Listen)
-	plainTextTokens := s.config.Admin.OperatorsFile != "" && s.config.TLS.CertFile == ""
+	hasTokens := s.config.Admin.OperatorsFile != "" || s.config.Admin.ViewersFile != ""
+	plainTextTokens := hasTokens && s.config.TLS.CertFile == ""
 	if plainTextTokens && !cli.Loopback(host) {
 		s.log.Warn("operators' bearer tokens cross the network in plain text: " +
 			"configure tls, or set admin.listen to a loopback address")
 	}
-	return listener.Addr().String(), s.front.ServePrivate(listener, mux), nil
+	return listener.Addr().String(), s.front.ServePrivate(listener, s.operators, mux), nil
 }

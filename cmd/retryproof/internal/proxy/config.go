@@ -53,6 +53,7 @@ type settings struct {
 	Admin struct {
 		Listen        string `yaml:"listen"`
 		OperatorsFile string `yaml:"operators_file"`
+		ViewersFile   string `yaml:"viewers_file"`
 	} `yaml:"admin"`
 
 	Log struct {
@@ -250,6 +251,8 @@ func (c *Config) validateServer() {
 	c.source.Check("admin.listen", server.CheckAddress(cmp.Or(c.Admin.Listen, c.Listen)))
 	require(c.Admin.OperatorsFile == "" || c.Admin.Listen != "", "admin.operators_file",
 		"requires admin.listen")
+	require(c.Admin.ViewersFile == "" || c.Admin.Listen != "", "admin.viewers_file",
+		"requires admin.listen")
 	require((c.TLS.CertFile == "") == (c.TLS.KeyFile == ""), "tls", "requires both cert_file and key_file")
 
 	require(slices.Contains([]string{"debug", "info", "warn", "error"}, c.Log.Level), "log.level",
@@ -323,6 +326,12 @@ func (c *Config) callerMethods() int {
 	return n
 }
 
+// unverified reports whether the proxy accepts any value as a credential.
+func (s callerSettings) unverified() bool { return s.Cookie != "" || s.APIKey != "" }
+
+// minJWTSecret is the shortest key that RFC 7518, section 3.2, allows for HS256.
+const minJWTSecret = 32
+
 func (c *Config) validateCaller() {
 	caller := c.Caller
 	require := c.source.Require
@@ -357,6 +366,9 @@ func (c *Config) validateCaller() {
 		}
 		require(j.Issuer != "*" || len(j.Claims) > 0, "caller.jwt.issuer",
 			`"*" requires claims: [iss, sub] if each issuer has its own users, or [sub] if one issuer has several names`)
+		require(j.Secret == "" || len(j.Secret) >= minJWTSecret, "caller.jwt.secret",
+			"must have at least %d bytes, or it can be guessed from any token; "+
+				"create one with openssl rand -hex 32", minJWTSecret)
 		if j.JWKSURL != "" {
 			require(parseWebURL(j.JWKSURL) != nil, "caller.jwt.jwks_url", "expected an http or https URL")
 			require(j.Issuer != "" && j.Audience != "", "caller.jwt",

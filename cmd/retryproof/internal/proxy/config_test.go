@@ -20,6 +20,8 @@ routes:
     lookup:
       path: /carts/{id}/orders?key={key}
       select: $.orders[0]
+      status: 201
+    anonymous: true
 `
 
 func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
@@ -34,7 +36,10 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"shop", "shop\n  deadline: 30", `p.yaml:3:3: upstream.deadline: expected a duration`},
 		{"http://", "http://u:hunter2@", "p.yaml:3:3: upstream.url: "},
 		{":3000", ":3000/api", "p.yaml:3:3: upstream.url: must have no path"},
-		{"caller:\n  cookie: sid\n", "", "p.yaml:5:5: routes[0]: no caller is configured"},
+		{validConfig, "upstream: {name: a, url: 'http://a'}\n" + plainRoute, "p.yaml:2:10: routes[0]: no caller is configured"},
+		{"    anonymous: true\n", "", "p.yaml:8:5: routes[0].lookup: requires caller.forward_auth"},
+		{"      status: 201\n", "", "p.yaml:8:5: routes[0].lookup: cannot be verified"},
+		{"cookie: sid", "jwt: {secret: hunter2}", "p.yaml:5:9: caller.jwt.secret: must have at least 32"},
 		{"cookie: sid", "cookie:", "p.yaml:5:3: caller.cookie: has no value"},
 		{"sid", "sid\n  api_key: X-Key", "p.yaml:4:1: caller: set only one"},
 		{"cookie: sid", "header: X-User", "p.yaml:5:3: caller.header: requires trusted_proxies"},
@@ -59,13 +64,13 @@ func TestParseConfig_ReportsOneLineWithItsPosition(t *testing.T) {
 		{"?key={key}", "", "p.yaml:9:7: routes[0].lookup.path: must contain {key}"},
 		{"path: ", "path: GET ", "p.yaml:9:7: routes[0].lookup.path: expected a path"},
 		{"$.orders[0]", "orders[", "p.yaml:10:7: routes[0].lookup.select: "},
-		{"[0]\n", "[0]\n    rerun: true", "p.yaml:11:5: routes[0].rerun: cannot be combined"},
-		{"[0]\n", "[0]\n    outcomes: [{status: 200}]", "p.yaml:11:16: routes[0].outcomes[0].outcome: expected"},
-		{"[0]\n", "[0]\n  - match: POST /Carts/1/pay/", "p.yaml:11:5: routes[1].match: POST /Carts/1/pay/ is never used"},
-		{"[0]\n", "[0]\ntrusted_proxies: [nginx]", "p.yaml:11:19: trusted_proxies[0]: "},
-		{"[0]\n", "[0]\nretention: 5s", "p.yaml:11:1: retention: must be at least"},
-		{"[0]\n", "[0]\ntls: {cert_file: a}", "p.yaml:11:1: tls: requires both"},
-		{"[0]\n", "[0]\n---\nlisten: x", "p.yaml: the file must have one document"},
+		{"true\n", "true\n    rerun: true", "p.yaml:13:5: routes[0].rerun: cannot be combined"},
+		{"true\n", "true\n    outcomes: [{status: 200}]", "p.yaml:13:16: routes[0].outcomes[0].outcome: expected"},
+		{"true\n", "true\n  - match: POST /Carts/1/pay/", "p.yaml:13:5: routes[1].match: POST /Carts/1/pay/ is never used"},
+		{"true\n", "true\ntrusted_proxies: [nginx]", "p.yaml:13:19: trusted_proxies[0]: "},
+		{"true\n", "true\nretention: 5s", "p.yaml:13:1: retention: must be at least"},
+		{"true\n", "true\ntls: {cert_file: a}", "p.yaml:13:1: tls: requires both"},
+		{"true\n", "true\n---\nlisten: x", "p.yaml: the file must have one document"},
 	} {
 		_, err := ParseConfig("p.yaml", []byte(strings.Replace(validConfig, c.old, c.new, 1)))
 		if !errors.As(err, new(cli.MisuseError)) || !strings.Contains(err.Error(), c.want) || matches(`\n|hunter2`, err.Error()) {
@@ -94,7 +99,7 @@ func TestParseConfig_AgreesWithDocumentation(t *testing.T) {
 		text := variable.ReplaceAllString(example[1], "value")
 		for name, rest := range map[string]string{
 			"upstream:": "upstream: {name: a, url: 'http://a'}\n",
-			"caller:":   byAPIKey,
+			"caller:":   byForwardAuth,
 			"routes:":   plainRoute,
 		} {
 			if !matches("(?m)^"+name, text) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -48,6 +49,7 @@ func (x *exchange) serve() {
 	}
 
 	r := x.request.WithContext(context.WithValue(x.request.Context(), exchangeKey{}, x))
+	r.Body = server.CountedBody(r) // the middleware buffers it
 	if wait := x.proxy.config.Duplicates.Wait; wait > 0 && !strings.Contains(r.Header.Get("Prefer"), "wait") {
 		r.Header = r.Header.Clone()
 		r.Header.Add("Prefer", fmt.Sprintf("wait=%d", wait/time.Second))
@@ -81,7 +83,7 @@ func (x *exchange) authenticate() (err error) {
 	// Unlike a secret, a user ID may belong to different users on two hosts. The hosts may also be
 	// aliases, so it is safe neither to replay the request on the second one nor to run it again.
 	config := x.proxy.config
-	isUserID := x.caller != "" && config.Caller.Cookie == "" && config.Caller.APIKey == ""
+	isUserID := x.caller != "" && !config.Caller.unverified()
 	if isUserID && !config.Upstream.KeysPerHost {
 		x.userHost = x.host()
 	}

@@ -127,6 +127,14 @@ func classify(rules []rule, result upstreamResult) outcome {
 	return byStatus
 }
 
+// promisesRecord reports whether a successful response means that the route's lookup must find a
+// record. Any user can provoke other successes without one, such as a form that is shown again, so
+// those must not count against the lookup.
+func promisesRecord(rules []rule, result upstreamResult) bool {
+	declared := slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
+	return declared || result.status == http.StatusCreated
+}
+
 // isFinalRejection reports whether the middleware would store a response as the failure of a first
 // attempt.
 func isFinalRejection(resp *http.Response, body []byte) bool {
@@ -235,13 +243,15 @@ func isGraphQL(body []byte) bool {
 	}
 
 	var request struct {
-		Query      string         `json:"query"`
-		Extensions map[string]any `json:"extensions"`
+		Query      string `json:"query"`
+		Extensions struct {
+			PersistedQuery *struct{} `json:"persistedQuery"`
+		} `json:"extensions"`
 	}
 	if err := json.Unmarshal(body, &request); err != nil {
 		return false
 	}
-	return strings.Contains(request.Query, "{") || present(request.Extensions["persistedQuery"])
+	return strings.Contains(request.Query, "{") || request.Extensions.PersistedQuery != nil
 }
 
 // uncompressed returns body, decompressed if it is gzipped. It reports false if the encoding is

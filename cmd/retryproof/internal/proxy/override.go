@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/retryproof/retryproof/cmd/internal/server"
 )
 
 // methodField is the parameter with which an HTML form, which can only POST, names another method.
@@ -55,10 +57,11 @@ func methodInBody(r *http.Request, limit int64) string {
 		form, _ := url.ParseQuery(string(peekBody(r, limit))) // keeps the valid fields
 		return form.Get(methodField)
 	case strings.HasSuffix(mediaType, "json"):
-		var object map[string]any
+		var object struct { // a map would take many times the size of the body
+			Method string `json:"_method"`
+		}
 		_ = json.Unmarshal(peekBody(r, limit), &object) // anything else names no method
-		method, _ := object[methodField].(string)
-		return method
+		return object.Method
 	case mediaType == "multipart/form-data":
 		return methodInParts(peekBody(r, limit), params["boundary"])
 	}
@@ -79,10 +82,11 @@ func methodInParts(body []byte, boundary string) string {
 	}
 }
 
-// peekBody returns up to limit bytes of the body, and leaves all of it to be read again.
+// peekBody returns up to limit bytes of the body, and leaves all of it to be read again. The route,
+// and so whether the request needs credentials, is not known until then.
 func peekBody(r *http.Request, limit int64) []byte {
 	var rest io.Reader = r.Body
-	start, err := io.ReadAll(io.LimitReader(rest, limit))
+	start, err := io.ReadAll(io.LimitReader(server.CountedBody(r), limit))
 	if err != nil {
 		rest = failedReader{err} // a truncated body must not look complete
 	}

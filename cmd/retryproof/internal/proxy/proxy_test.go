@@ -99,7 +99,7 @@ func TestProxy_TLSAndUntrustedForwardedHeaders(t *testing.T) {
 	p.want(p.do("GET", p.admin+"/healthz", ""), 200)
 	p.want(p.do("GET", p.admin+"/readyz", ""), 200)
 	p.stop()
-	if log := p.log.String(); !matches(`"path":"/orders","status":200,.*"key":"k1-\w+"`, log) || strings.Contains(log, "hunter2") {
+	if log := p.log.String(); !matches(`"path":"/orders","status":200,.*"has_key":true`, log) || matches("hunter2|k1-", log) {
 		t.Errorf("got the log:\n%s", log)
 	}
 }

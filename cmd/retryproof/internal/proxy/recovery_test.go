@@ -122,6 +122,7 @@ func TestRecovery_LookupResolvesTheFirstRequest(t *testing.T) {
 	p := start(t, s.URL, byAPIKey+`
 routes:
   - match: POST /carts/{id}/pay
+    anonymous: true
     lookup:
       path: /carts/{id}/orders?key={key}
       select: $.orders[0]
@@ -178,7 +179,7 @@ func TestRecovery_BrokenLookupIsNeverEvidence(t *testing.T) {
 			if c.get != nil {
 				s.on("GET", c.get(s))
 			}
-			p := start(t, s.URL+", deadline: 2s", byAPIKey+noWait+"routes: [{match: POST /orders, lookup: "+c.lookup+"}]")
+			p := start(t, s.URL+", deadline: 2s", byAPIKey+noWait+"routes: [{match: POST /orders, "+forLookup+"lookup: "+c.lookup+"}]")
 			p.want(p.retry("first"), 201)
 
 			deadline := make(chan time.Time, 10)
@@ -242,7 +243,7 @@ func TestRecovery_LookupErrorIsNotARecord(t *testing.T) {
 		fmt.Fprint(w, `{"error": "timeout"}`)
 	})
 
-	p := start(t, s.URL, byAPIKey+noWait+"routes: [{match: POST /orders, lookup: {path: '/orders/{key}'}}]")
+	p := start(t, s.URL, byAPIKey+noWait+"routes: [{match: POST /orders, "+forLookup+"lookup: {path: '/orders/{key}'}}]")
 	eventually(t, "the lookups", func() bool {
 		p.want(p.order("k1"), 503)
 		return lookups.Load() > 1
@@ -292,7 +293,7 @@ func TestRecovery_BackgroundLookupUsesItsOwnCredentials(t *testing.T) {
 		s.list(w, r)
 	})
 	p := start(t, s.URL, byAPIKey+noWait+
-		"routes: [{match: POST /orders, lookup: {path: '/orders?key={key}', select: '$.orders[0]', headers: {X-Service: proxy}}}]")
+		"routes: [{match: POST /orders, "+forLookup+"lookup: {path: '/orders?key={key}', select: '$.orders[0]', headers: {X-Service: proxy}}}]")
 
 	p.want(p.order("k1"), 503)
 	eventually(t, "recovery", func() bool { return p.counted(`"recovered"`) })

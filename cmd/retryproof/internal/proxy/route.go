@@ -50,7 +50,23 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	for i, rule := range s.Outcomes {
 		r.rules = append(r.rules, c.newRule(yamlfile.Index(at+".outcomes", i), rule))
 	}
+	if r.lookup != nil {
+		c.checkLookupUse(at+".lookup", r)
+	}
 	c.routes = append(c.routes, r)
+}
+
+// checkLookupUse rejects a route whose lookup a client could turn against the operator or other users.
+func (c *Config) checkLookupUse(at string, r *route) {
+	// The upstream would reject both the request and its lookup, which proves nothing.
+	c.source.Require(r.anonymous || !c.Caller.unverified(), at,
+		"requires caller.forward_auth, jwt or header; the proxy cannot verify a cookie or an API key, "+
+			"so each invented one would leave an unknown outcome")
+
+	declared := slices.ContainsFunc(r.rules, func(r rule) bool { return r.outcome == succeeded })
+	c.source.Require(declared || r.lookup.Status == http.StatusCreated, at,
+		"cannot be verified without knowing which responses create a record; set status: 201 if the "+
+			"upstream returns that, or add outcomes: [{status: 200, select: $.id, outcome: succeeded}]")
 }
 
 // pattern is a route's parsed method and path, such as "POST /orders/{id}/pay".

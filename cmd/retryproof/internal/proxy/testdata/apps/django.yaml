@@ -7,9 +7,12 @@ upstream:
   url: http://127.0.0.1:${PORT}
   deadline: 2s
 caller:
-  cookie: sessionid
+  forward_auth:
+    url: /me
+    select: $.id
 routes:
   - match: POST /orders/
     lookup:
       path: /orders/?key={key}
       select: $.orders[0]
+      status: 201

@@ -41,6 +41,10 @@ def login(request):
     return JsonResponse({"headers": {"X-CSRFToken": token, "Cookie": cookie, "Origin": origin}})
 
 
+def me(request):
+    return JsonResponse({"id": request.session.get("user")})
+
+
 def orders(request):
     user = request.session.get("user")
     if not user:
@@ -60,5 +64,5 @@ def order(request, id):
     return JsonResponse(ledger.find(user=request.session["user"], id=id)[0])
 
 
-urlpatterns = [path("login", login), path("orders/", orders), path("orders/<id>/", order)]
+urlpatterns = [path("login", login), path("me", me), path("orders/", orders), path("orders/<id>/", order)]
 application = get_wsgi_application()
