@@ -94,9 +94,6 @@ func (d *database) entries(t *store.Schema, row store.Row) (out []itemKey) {
 	if row == nil || d.singleItem {
 		return nil
 	}
-	if ttlOf(t, row) != nil {
-		return nil
-	}
 
 	n := d.partitionFor(encode(row[:t.Key]))
 	for _, ix := range t.Indexes {
@@ -107,8 +104,22 @@ func (d *database) entries(t *store.Schema, row store.Row) (out []itemKey) {
 	return out
 }
 
-// indexed returns a row's sort key in an index and whether the index includes the row.
+// entryOf returns the attributes of an index entry. It has the TTL of its row, or DynamoDB would leave
+// it behind.
+func entryOf(t *store.Schema, row store.Row) item {
+	entry := item{rowKey: binaryValue(encode(row[:t.Key]))}
+	if ttl := ttlOf(t, row); ttl != nil {
+		entry[ttlAttribute] = ttl
+	}
+	return entry
+}
+
+// indexed returns a row's sort key in an index and whether the index includes the row. A row
+// with a TTL is not pruned, so the index of expiry times omits it.
 func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
+	if t.Expiry != nil && index == t.Expiry.Index && ttlOf(t, row) != nil {
+		return "", false
+	}
 	at := row.Pick(t.Order(index))
 	return encode(at), at[0].Kind != store.Null
 }

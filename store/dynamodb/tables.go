@@ -259,9 +259,9 @@ func (d *database) fillIndex(ctx context.Context, t *store.Schema, ix store.Inde
 		tx := &transaction{d: d, seen: map[itemKey]item{}, tables: s.tables}
 		for _, row := range rows {
 			at := d.itemKeys(t.Of(row))[0]
-			if entry, present := indexed(t, ix.Name, row); present && ttlOf(t, row) == nil {
+			if entry, present := indexed(t, ix.Name, row); present {
 				tx.seen[at], tx.tables[at] = columns(t, row), t
-				tx.put(itemKey{partition(t, ix.Name, d.partitionFor(at.sort)), entry}, item{rowKey: binaryValue(at.sort)}, nil, expression{})
+				tx.put(itemKey{partition(t, ix.Name, d.partitionFor(at.sort)), entry}, entryOf(t, row), nil, expression{})
 			}
 		}
 		tx.check()

@@ -26,19 +26,22 @@ const (
 )
 
 // ttlOf returns the value of a row's TTL attribute, or nil if DynamoDB must not delete the row.
-// A row with a TTL has no index entries, since DynamoDB would leave them behind.
 func ttlOf(t *store.Schema, row store.Row) types.AttributeValue {
 	at, disposable := t.DisposableAt(row)
 	if !disposable {
 		return nil
 	}
-
-	for _, ix := range t.Indexes {
-		if _, listed := indexed(t, ix.Name, row); listed && ix.Name != t.Expiry.Index {
-			return nil
-		}
-	}
 	return number(at.Add(ttlMargin).Unix())
+}
+
+// ttlChanges reports whether w changes when DynamoDB may delete its row.
+func ttlChanges(w store.Write) bool {
+	if w.Old == nil || w.Row == nil {
+		return false
+	}
+	before, _ := w.Key.Table.DisposableAt(w.Old)
+	after, _ := w.Key.Table.DisposableAt(w.Row)
+	return !before.Equal(after)
 }
 
 // hasTTL reports whether TTL is enabled. It fails if the table expires items by another attribute.

@@ -218,8 +218,8 @@ func (tx *transaction) write(w store.Write) {
 		}
 	}
 	for _, p := range after {
-		if !slices.Contains(before, p) {
-			tx.put(p, item{rowKey: binaryValue(at[0].sort)}, nil, expression{})
+		if !slices.Contains(before, p) || ttlChanges(w) {
+			tx.put(p, entryOf(t, w.Row), nil, expression{})
 		}
 	}
 }
