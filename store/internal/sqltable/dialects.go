@@ -18,6 +18,8 @@ func Postgres(schema string) Dialect {
 
 		// Free space on each page allows HOT updates, which do not touch the indexes.
 		MutableOptions: " WITH (fillfactor = 60)",
+
+		PrefersPrimaryKey: true,
 	}
 }
 

@@ -40,6 +40,10 @@ type Dialect struct {
 	// bytea_output setting.
 	HexBlobs bool
 
+	// PrefersPrimaryKey is set if the planner may scan the primary key for "a = ? ORDER BY a, id", as
+	// PostgreSQL's does when most rows share one value. With a range, only the index has that order.
+	PrefersPrimaryKey bool
+
 	// Uninterruptible ignores cancellation inside transactions. SQLite needs this because
 	// interrupting a statement can roll back the whole transaction.
 	Uninterruptible bool
@@ -209,8 +213,13 @@ func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store
 		where = append(where, order[0]+" IS NOT NULL")
 	}
 	for i, v := range l.Prefix {
+		condition := "%s = %s%d"
+		endsPrefix := l.Index != "" && i == len(l.Prefix)-1
+		if d.PrefersPrimaryKey && endsPrefix && slices.Equal(order[i+1:], Order(l.Table, "")) {
+			condition = "%s BETWEEN %s%d AND %[2]s%[3]d"
+		}
 		args = append(args, v)
-		where = append(where, fmt.Sprintf("%s = %s%d", order[i], d.Mark, len(args)))
+		where = append(where, fmt.Sprintf(condition, order[i], d.Mark, len(args)))
 	}
 
 	if n := len(l.Prefix); len(l.After) > n { // The first n columns are fixed by the prefix.
