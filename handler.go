@@ -105,6 +105,7 @@ func (b *batchCall[Tx]) enter(ctx context.Context, i int) error {
 	called := false
 
 	traced, end := b.client.startProcessing(ctx, b.consumer, m)
+	traced = core.WithCallers(traced, core.CallersIn(m.Headers))
 	err := b.wrap(traced, m, 0, func(own context.Context) error {
 		b.contexts[i], called = own, true
 

@@ -1,9 +1,11 @@
 package retryproof
 
 // This file names and dates the transactions that may run again after lost commits; see core.Origin.
+// It also names who has caused them.
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
 
@@ -11,6 +13,15 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 )
+
+// OnBehalfOf returns a copy of ctx whose events, jobs, operations and sagas count as caused by caller,
+// so that a search for that caller or an erasure finds them. It changes no ID and no scheduling.
+//
+// A request with a Scope.Caller passes that on by itself. Use OnBehalfOf where there is none, as in
+// [Client.Transact] and [Client.Every], or to replace it, as when staff act for a customer.
+func OnBehalfOf(ctx context.Context, caller string) context.Context {
+	return core.WithCallers(ctx, core.Callers{}.Then(caller))
+}
 
 // generation names the period of length retention that contains t. A key can be used again only after
 // retention, so two uses never share a generation, and their events get different IDs. A counter

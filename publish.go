@@ -75,6 +75,7 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 			e.At = now
 		}
 		e.Headers = c.headersOf(ctx, e)
+		core.CallersOf(ctx).AddTo(e.Headers)
 
 		// Work that a subscriber starts takes turns by tenant, for which the event's group stands in.
 		// Without a group, each event would count as a new tenant, so pass on the publisher's.

@@ -298,6 +298,7 @@ func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engi
 	trace := map[string]string{}
 	r.client.injectTrace(ctx, trace)
 	request.Trace = trace[core.TraceParent]
+	request.CausedBy = core.CallersOf(ctx)
 	request.Prepare = r.prepareHook()
 	return nil
 }

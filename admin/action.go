@@ -82,10 +82,10 @@ const (
 	// Discard is the action that permanently deletes a dead letter.
 	Discard Kind = control.Discard
 
-	// Erase is the action that deletes a caller's stored inputs, results and last errors, by
-	// scanning all stored requests. The idempotency keys remain, so a retry still does not run.
-	// Operations that are unresolved, owed or have KeepForever are counted and skipped. Events, dead
-	// letters and audit records are not changed. The action fails if no request has that caller.
+	// Erase is the action that deletes the stored inputs and results of a caller's requests, and of the
+	// work that they have caused. The idempotency keys remain, so a retry still does not run. Work that
+	// is unfinished or owed is kept, and listed in Action.Detail; see docs/library/erasure.md. The action
+	// fails if nothing is stored for that caller.
 	Erase Kind = control.Erase
 )
 
@@ -209,7 +209,7 @@ type Action struct {
 	At      time.Time       `json:"at"`
 	Status  ActionStatus    `json:"status"`
 
-	// Detail is the action's last error or, for Erase, the numbers of erased and skipped requests.
+	// Detail is the action's last error or, for Erase, the report of what it has erased and kept.
 	// An error is cleared after 90 days.
 	Detail string `json:"detail,omitempty"`
 }

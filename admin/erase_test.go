@@ -1,12 +1,14 @@
 package admin_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
@@ -54,8 +56,37 @@ func TestErase_ContinuesInBackground(t *testing.T) {
 
 	erase := s.submit(s.Admin, command(admin.Erase, "ann"), admin.Queued)
 	s.step("admin")
-	equal(t, "counts", s.wantStatus(erase, admin.Done).Detail[:19], "2000 erased, 1 kept")
+	equal(t, "counts", s.wantStatus(erase, admin.Done).Detail[:19], "2000 erased, 2 kept")
 	equal(t, "copies in the unresolved operation and the other service", s.copies(s.db, "card of ann"), 2)
+}
+
+func TestErase_ReportsWhatItMayHaveMissed(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.callErr = nil
+	reports := func(text string) bool {
+		done := s.submit(s.Admin, command(admin.Erase, "ann"), admin.Done)
+		return strings.Contains(s.wantStatus(done, admin.Done).Detail, text)
+	}
+	for i := range 100 { // a full page
+		must(s.once("ann", strconv.Itoa(i)))
+	}
+	equal(t, "without other work", reports("erase again") || reports("outbox_events"), false)
+
+	s.db.update = func(name string, call func() error) error {
+		if name == "admin.erase" {
+			s.db.update = nil
+			s.clock.Advance(time.Second)
+			must(s.pay.Do(retryproof.OnBehalfOf(t.Context(), "ann"), scope("bob", "gift"), "from ann"))
+		}
+		return call()
+	}
+	equal(t, "work that ends meanwhile", reports("erase again"), true)
+
+	equal(t, "Publish", s.client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		return s.client.Publish(ctx, tx, make([]retryproof.Event, 2001)...)
+	}), nil)
+	equal(t, "a backlog", reports("outbox_events"), true)
 }
 
 func TestErase_KeepsHTTPStatus(t *testing.T) {

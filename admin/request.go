@@ -206,7 +206,8 @@ type Search struct {
 }
 
 // Find returns the stored requests that match q. It first tries a direct read by ID, or by key
-// together with caller and endpoint. If that finds nothing, it scans up to 5,000 rows per page. The
+// together with caller and endpoint. If that finds nothing, it reads up to 5,000 rows per page: with
+// q.Caller, that caller's requests and the work that they have caused, and otherwise the whole table. The
 // first page also has the matches among the work that [Admin.Work] lists.
 //
 // [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
@@ -257,7 +258,7 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 	page := Page[Request]{Items: []Request{}, Next: q.After}
 	add := func(r Request) {
 		key := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
-		if key && optional(q.Caller, r.Caller) && optional(q.Endpoint, r.Endpoint) {
+		if key && optional(q.Endpoint, r.Endpoint) {
 			page.Items = append(page.Items, r)
 		}
 	}
@@ -275,12 +276,14 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 	}
 
 	for range maxExamined / engine.ScanPage {
-		batch, err := engine.Scan(ctx, a.service.DB, a.service.Name, page.Next)
+		batch, err := engine.Scan(ctx, a.service.DB, q.Caller, page.Next)
 		if err != nil {
 			return page, err
 		}
 		for _, g := range batch.Guards {
-			add(a.requestOfGuard(g))
+			if g.OfService(a.service.Name) {
+				add(a.requestOfGuard(g))
+			}
 		}
 
 		page.Next = batch.Next

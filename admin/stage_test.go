@@ -201,5 +201,7 @@ func TestRedact_WaitsWhileFailureIsListed(t *testing.T) {
 
 	s.submit(s.Admin, command(admin.Erase, s.request(erased).Caller), admin.Done)
 	s.submit(s.Admin, command(admin.DismissFailure, erased), admin.Done)
+	equal(t, "kept while it was listed", trimmed(erased), true)
+	s.submit(s.Admin, command(admin.Erase, s.request(erased).Caller), admin.Done)
 	equal(t, "copies after erasure", s.copies(s.db, "no-token"), 0)
 }

@@ -6,7 +6,9 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -23,7 +25,8 @@ const (
 type barrier struct {
 	key       string // the key that the step has sent
 	state     string
-	result    []byte // replayed to retries; nil if it exceeded maxResultBytes
+	result    []byte       // replayed to retries; nil if it exceeded maxResultBytes, or was erased
+	causedBy  core.Callers // set while there is a result
 	createdAt time.Time
 	updatedAt time.Time
 }
@@ -36,7 +39,11 @@ var barriers = store.NewTable("saga_barriers", func(b *barrier, c *store.Columns
 	store.Text(c, "state", &b.state)
 	c.Bytes("result", &b.result)
 	c.Time("updated_at", &b.updatedAt)
-})
+	c.Optional()
+	engine.CallerColumns(c, &b.causedBy)
+}, engine.CallerIndex, engine.OriginIndex)
+
+func (b *barrier) dropResult() { b.result, b.causedBy = nil, core.Callers{} }
 
 // Tables returns the table that a [Participant] needs. A service that only runs sagas needs none.
 func Tables() []*store.Schema { return []*store.Schema{barriers.Schema} }
@@ -65,9 +72,39 @@ type Participant struct {
 }
 
 // NewParticipant returns a Participant that records the state of each action in the client's
-// database, which must have [Tables].
+// database, which must have [Tables]. Call it at start-up in every replica, so that erasing a caller
+// also deletes the results of that caller's actions.
 func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
+	service := client.Control()
+	service.AddEraser(barriers.Schema, resultEraser(service))
 	return &Participant{db: client.DB(), clock: client.Config().Clock}
+}
+
+// resultEraser deletes the results of a caller's actions. The barriers remain, and still stop a retry.
+func resultEraser(service *control.Service) control.Eraser {
+	return func(ctx context.Context, caller, cursor string, report *control.Erasure) (string, error) {
+		page, next, err := engine.RowsOfCaller(ctx, service.DB, barriers, caller, cursor)
+		if err != nil {
+			return "", err
+		}
+
+		for _, b := range page {
+			step, err := service.IDs.Find(ctx, service.DB, retrytype.ID(b.key))
+			if err != nil {
+				return "", err
+			}
+			if step != nil && !step.State.Final() { // its next call needs the result
+				report.Keep(engine.KeptUnfinished, b.key)
+				continue
+			}
+
+			if err := engine.EraseRow(ctx, service.DB, barriers, (*barrier).dropResult, store.S(b.key)); err != nil {
+				return "", err
+			}
+			report.Erased++
+		}
+		return next, nil
+	}
 }
 
 // In returns a Participant whose barriers commit with your own transaction. tx is the result of
@@ -79,6 +116,9 @@ func (p *Participant) In(tx store.DB) *Participant {
 // Do calls run to execute the action with the given key, and stores its result. If the
 // action is already DONE, Do returns the stored result instead. If it was already compensated
 // (CANCELLED), run is not called and the error is a [*retryproof.Failure] with the code "void".
+//
+// The stored result is nil if it exceeded 8 KiB, or if the caller of ctx has been erased; see
+// [retryproof.OnBehalfOf].
 func (p *Participant) Do(
 	ctx context.Context,
 	key string,
@@ -152,7 +192,7 @@ func (p *Participant) Cancel(
 			if _, err := p.move(ctx, m.key, barrierStarted, barrierDone, result); err != nil {
 				return unknownOutcome(err)
 			}
-			from, m.result = barrierDone, result
+			from = barrierDone
 		case !core.IsStated[*retryproof.Failure](err):
 			return err
 		}
@@ -164,7 +204,7 @@ func (p *Participant) Cancel(
 		}
 	}
 
-	moved, err := p.move(ctx, m.key, from, barrierCancelled, m.result)
+	moved, err := p.move(ctx, m.key, from, barrierCancelled, nil)
 	if err != nil {
 		return unknownOutcome(err)
 	}
@@ -210,7 +250,11 @@ func (p *Participant) move(ctx context.Context, key, from, to string, result []b
 		if b == nil || b.state != from {
 			return false, nil
 		}
-		b.state, b.result, b.updatedAt = to, result, now
+		b.state, b.updatedAt = to, now
+		b.dropResult()
+		if result != nil {
+			b.result, b.causedBy = result, core.CallersOf(ctx)
+		}
 		barriers.Put(tx, b)
 		return true, nil
 	}, barriers.At(store.S(key)))

@@ -69,10 +69,10 @@ type Action struct {
 	// unsure is set after an execution with an unknown outcome.
 	unsure bool
 
-	// cursor is where Erase, NothingLost or Moved resumes its scan. erased and kept count the matching records
-	// that it has erased and left unchanged so far.
-	cursor       string
-	erased, kept int
+	// cursor is where Erase, NothingLost or Moved resumes its scan.
+	cursor string
+	kept   int    // the records that stay held after NothingLost or Moved
+	report []byte // the encoded [Erasure] so far
 
 	// erredAt is CreatedAt if the action has ended with an error, until that is cleared from Detail.
 	erredAt time.Time
@@ -100,7 +100,7 @@ var Actions = store.NewTable("operator_actions", func(a *Action, c *store.Column
 	c.Bytes("reply", &a.Reply)
 	c.Bool("unconfirmed", &a.unsure)
 	store.Text(c, "scan_cursor", &a.cursor)
-	store.Int(c, "erased", &a.erased)
+	c.Bytes("report", &a.report)
 	store.Int(c, "kept", &a.kept)
 	c.Time("error_at", &a.erredAt)
 	a.item.Columns(c)
@@ -140,6 +140,7 @@ func (a *Action) end(status, detail string) {
 		a.erredAt = a.CreatedAt
 	}
 	a.Reply = nil
+	a.report = nil
 	a.item.Finish()
 }
 

@@ -223,10 +223,6 @@ func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 func (a *Action) settle(err error) {
 	if err == nil {
 		a.item = scheduler.Item{}
-		if a.Kind == Erase {
-			a.Detail = fmt.Sprintf("%d erased, %d kept (operations that are unresolved, owed or use KeepForever)",
-				a.erased, a.kept)
-		}
 		if a.cursor == "" {
 			a.end(Done, a.Detail)
 		}
@@ -354,47 +350,4 @@ func (s *Service) steer(ctx context.Context, a *Action) error {
 		}
 	}
 	return source.Cancel(ctx, id, a.Actor, a.Reason)
-}
-
-// erase continues an operator's request to erase one caller's stored data. It scans up to
-// erasePages pages of records from a.cursor, which is empty afterwards if the scan is complete.
-func (s *Service) erase(ctx context.Context, a *Action) error {
-	for range erasePages {
-		page := *a // a page that fails is repeated, and must not be counted twice
-		if err := s.erasePage(ctx, &page); err != nil {
-			return err
-		}
-		*a = page
-		if a.cursor == "" {
-			break
-		}
-	}
-
-	if a.cursor == "" && a.erased+a.kept == 0 {
-		return errors.New("no stored request has this caller; look up one of their keys to see the caller as it is stored")
-	}
-	return nil
-}
-
-func (s *Service) erasePage(ctx context.Context, a *Action) error {
-	batch, err := engine.Scan(ctx, s.DB, s.Name, a.cursor)
-	if err != nil {
-		return err
-	}
-	a.cursor = batch.Next
-
-	for _, g := range batch.Guards {
-		if g.Scope.Caller != a.Target {
-			continue
-		}
-		if !g.Erasable() {
-			a.kept++
-			continue
-		}
-		if err := g.Erase(ctx, s.DB, s.KeyStore); err != nil {
-			return err
-		}
-		a.erased++
-	}
-	return nil
 }

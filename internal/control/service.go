@@ -72,6 +72,7 @@ type Service struct {
 	mu         sync.Mutex
 	operations map[string]*Operation
 	inline     []string
+	erasers    map[string]Eraser // by table
 }
 
 // Recorder receives each Start and Publish, for package retrytest. Their transactions may still roll back.

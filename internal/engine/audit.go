@@ -27,8 +27,10 @@ type Evidence struct {
 // may contain personal data.
 const QuoteRetention = 90 * 24 * time.Hour
 
+func (e *Evidence) dropQuote() { e.Detail, e.quotedAt = "", time.Time{} }
+
 func clearQuote(tx *store.Tx, t *store.Table[Evidence], e *Evidence, _ time.Time) bool {
-	e.Detail, e.quotedAt = "", time.Time{}
+	e.dropQuote()
 	t.Put(tx, e)
 	return true
 }

@@ -45,6 +45,7 @@ type Request struct {
 	Input       []byte
 	Trace       string
 	Destination string
+	CausedBy    core.Callers // of the code that makes the request
 
 	// Prepare, if set, runs in the transaction that inserts the operation's [Guard].
 	Prepare Hook
@@ -257,6 +258,7 @@ func (e *Engine) beginParams(a *attempt) BeginParams {
 		Input:       a.request.Input,
 		Trace:       a.request.Trace,
 		Destination: a.request.Destination,
+		CausedBy:    a.request.CausedBy,
 		Prepare:     a.request.Prepare,
 		Owner:       a.owner,
 		Now:         e.config.Clock.Now(),

@@ -97,6 +97,7 @@ func (r Records) newGuard(b BeginParams) Guard {
 		Service:      r.Service,
 		Name:         r.Name,
 		Scope:        b.Scope,
+		CausedBy:     b.CausedBy.Then(b.Scope.Caller),
 		API:          b.API,
 		KeyFormat:    r.KeyFormat,
 		CreatedAt:    micro(b.Now),

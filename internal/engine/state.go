@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -106,6 +107,9 @@ type Guard struct {
 	Repeat       Repeat        // as configured for the first attempt
 	SearchLag    time.Duration // as declared for the first attempt, or zero
 	KeyFormat    retrytype.KeyFormat
+
+	// CausedBy is whose searches and erasures find the record.
+	CausedBy core.Callers
 
 	// API is what has written the record. Version and Prepared describe the release that did: its
 	// Operation.Version, and whether it ran Operation.Prepare.

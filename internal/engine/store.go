@@ -76,6 +76,7 @@ type BeginParams struct {
 	Trace       string
 	Destination string
 	Tenant      string
+	CausedBy    core.Callers
 	Prepare     Hook // optional; runs in the transaction that inserts the [Guard]
 
 	Owner string

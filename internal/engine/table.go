@@ -36,6 +36,8 @@ const maxSmallResult = 8 << 10
 var guards = store.NewTable("operations", guardColumns,
 	scheduler.Index,
 	store.Index{Name: "prune", By: []string{"prune_at"}},
+	CallerIndex,
+	OriginIndex,
 ).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneGuard).Disposable(leavesNothing)
 
 // leavesNothing reports whether the row is simply deleted when it expires. An operation leaves a tombstone.
@@ -126,17 +128,32 @@ func guardColumns(r *guardRow, c *store.Columns) {
 	store.Int(c, "calls", &g.Calls)
 	store.Int(c, "granted_calls", &g.Granted)
 	store.Int(c, "operation_version", &g.Version)
+	CallerColumns(c, &g.CausedBy)
 	c.Bool("prepared", &g.Prepared)
-	c.Bool("listed", &g.Listed)
 	c.Bool("job", &g.Job)
 	c.Bool("held", &g.Held)
-	c.Bool("call_again_if_held", &g.CallAgainIfHeld)
 	c.Bool("needs_review", &g.NeedsReview)
 	c.Bool("cancel_requested", &g.CancelRequested)
 	g.closedByColumn(c)
-	c.Bool("halted", &g.Halted)
+	g.flagsColumn(c)
 	c.Bool("contested", &g.Contested)
 	g.Columns(c)
+}
+
+// flagsColumn maps rarely set fields to the bits of one column. Their order is stored.
+func (g *Guard) flagsColumn(c *store.Columns) {
+	fields := [...]*bool{&g.Listed, &g.CallAgainIfHeld, &g.Halted}
+	flags := 0
+	for bit, field := range fields {
+		if *field {
+			flags |= 1 << bit
+		}
+	}
+
+	store.Int(c, "flags", &flags)
+	for bit, field := range fields {
+		*field = flags&(1<<bit) != 0
+	}
 }
 
 // closedByColumn maps which of the application's functions keeps a failure from being called again.
@@ -215,6 +232,7 @@ func pruneGuard(tx *store.Tx, t *store.Table[guardRow], r *guardRow, now time.Ti
 	case g.KeepsKey:
 		g.Result = g.RedactedResult
 		g.Scope = retrytype.Scope{}
+		g.CausedBy = core.Callers{}
 		g.Fingerprint = core.Shorten(g.Fingerprint)
 		r.prune = time.Time{}
 	case passed(g.ExpiresAt):

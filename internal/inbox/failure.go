@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -19,6 +20,7 @@ type failure struct {
 	consumer, id string
 	group        string
 	body         []byte // at most maxShown bytes
+	headers      []byte // only core.CallerHeader, for the report of an erasure
 
 	scheduler.Item // Owner is set while an attempt runs
 
@@ -43,6 +45,7 @@ var failures = store.NewTable("inbox_failures", func(f *failure, c *store.Column
 	c.Key()
 	store.Text(c, "group_key", &f.group)
 	c.Bytes("body", &f.body)
+	c.Bytes("headers", &f.headers)
 	c.Changes()
 	store.Raw(c, "position", &f.position)
 	store.Int(c, "crashes", &f.crashes)
@@ -84,6 +87,10 @@ func (c *Consumer) record(
 			// A first delivery writes no row before it runs, so a new row starts at one attempt.
 			f = &failure{consumer: c.records.Name(), id: id, body: d.Body[:min(len(d.Body), maxShown)]}
 			f.group, f.Tries = retrytype.EscapeID(withoutInstallation(d.Group)), 1
+
+			headers := map[string]string{}
+			core.CallersIn(d.Headers).AddTo(headers)
+			f.headers = core.EncodeHeaders(headers)
 		}
 		f.position, f.updatedAt = d.Position, now
 		change(f, now)

@@ -36,6 +36,7 @@ func check(e core.Event) error {
 	// The headers that the library adds do not count toward the application's limit.
 	own := maps.Clone(e.Headers)
 	delete(own, core.OriginHeader)
+	delete(own, core.CallerHeader)
 	delete(own, core.ShardKeyHeader)
 	if len(core.EncodeHeaders(own)) > maxHeaderBytes {
 		return store.Invalid("outbox: Event.Headers exceeds 8 KiB; move the data to the body")

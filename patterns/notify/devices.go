@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -96,6 +97,25 @@ func (n *Notifier[Tx]) Unregister(ctx context.Context, recipient, device string)
 		devices.Delete(tx, store.S(recipient), store.S(device))
 		return nil
 	}})
+}
+
+// eraseDevices is the control.Eraser that unregisters a recipient's devices.
+func (n *Notifier[Tx]) eraseDevices(ctx context.Context, recipient, _ string, report *control.Erasure) (string, error) {
+	own, err := devicesOf(ctx, n.db, recipient)
+	if err != nil {
+		return "", err
+	}
+	for _, d := range own {
+		if err := n.Unregister(ctx, recipient, d.ID); err != nil {
+			return "", err
+		}
+		report.Erased++
+	}
+
+	if len(own) == maxDevices { // concurrent registrations can exceed the limit
+		return "more", nil
+	}
+	return "", nil
 }
 
 // register stores a device and removes earlier registrations of its address, so that a previous

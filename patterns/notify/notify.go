@@ -127,7 +127,7 @@ type Notifier[Tx any] struct {
 // has up to 56 letters, digits, '.', '_' or '-'.
 //
 // Unless all channels are direct, the client's database must have [Tables], and the task "expire:<name>"
-// deletes stale devices.
+// deletes stale devices. Erasing a caller deletes the devices of the recipient with that ID.
 func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*Notifier[Tx], error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -153,6 +153,7 @@ func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*No
 		return n, nil
 	}
 
+	client.Control().AddEraser(devices.Schema, n.eraseDevices)
 	expire := func(ctx context.Context) (int, error) { return store.Prune(ctx, n.db, n.now(), Tables(), nil) }
 	return n, client.AddTask(retryproof.Task{Name: "expire:" + name, RunOnce: expire, Drain: true, Interval: time.Hour})
 }

@@ -51,21 +51,21 @@ type job struct {
 }
 
 var jobs = []job{
-	{name: "keys.Tx", writes: 2, reads: 1, setUp: func(a *app) func() {
+	{name: "keys.Tx", writes: 4, reads: 1, setUp: func(a *app) func() {
 		return func() { equal(a.t, "response", a.respond("K1", payload), payload) }
 	}},
 	{name: "replay", writes: 0, reads: 1, setUp: func(a *app) func() {
 		a.respond("K1", payload)
 		return func() { equal(a.t, "response", a.respond("K1", "again"), payload) }
 	}},
-	{name: "Do", writes: 14, reads: 2, itemsLeft: 1, setUp: func(a *app) func() {
+	{name: "Do", writes: 18, reads: 2, itemsLeft: 1, setUp: func(a *app) func() {
 		r := a.define(operation{})
 		return func() {
 			_, err := r.Do(a.t.Context(), scope("K1"), payload)
 			check(a.t, err)
 		}
 	}},
-	{name: "Start", writes: 20, reads: 14, itemsLeft: 1, setUp: func(a *app) func() {
+	{name: "Start", writes: 24, reads: 14, itemsLeft: 1, setUp: func(a *app) func() {
 		r := a.define(operation{})
 		return func() {
 			a.start(r, "K1", payload)

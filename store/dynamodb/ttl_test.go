@@ -56,11 +56,11 @@ func TestTTL_FollowsTheRetentionOfEachWriter(t *testing.T) {
 		other.respond("K1", "first")
 
 		a.advance(2 * day)
-		equal(t, "deleted after 2 days", a.runTTL(time.Now()), 1)
+		equal(t, "a key and its index entry after 2 days", a.runTTL(time.Now()), 2)
 		equal(t, "the key of 30 days", lengthened.respond("K1", "second"), "first")
 
 		a.advance(57 * day)
-		equal(t, "deleted after 59 days", a.runTTL(time.Now()), 1)
+		equal(t, "a key and its index entry after 59 days", a.runTTL(time.Now()), 2)
 		equal(t, "the key of 60 days", a.respond("K2", "second"), "first")
 	})
 }

@@ -126,7 +126,7 @@ func TestHTTP_BytesPerKey(t *testing.T) {
 	}
 
 	t.Logf("%d bytes per key, including indexes", total/keys)
-	if total/keys > 400 {
-		t.Error("want at most 400")
+	if total/keys > 495 {
+		t.Error("want at most 495")
 	}
 }

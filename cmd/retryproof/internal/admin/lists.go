@@ -136,7 +136,7 @@ type sagasCommand struct {
 
 type findCommand struct {
 	Key      string `arg:"" optional:"" help:"Idempotency key, request ID or provider key; a key without an operation also needs --caller and --endpoint."`
-	Caller   string `help:"Find requests made by this authenticated user or tenant."`
+	Caller   string `help:"Find requests made by this authenticated user or tenant, and the work that they have caused."`
 	Endpoint string `help:"Narrow a search by key or --caller to this endpoint, such as 'POST /orders'. Without a key, only requests that made an external call match."`
 	After    string `help:"Fetch the next page: pass the cursor that was printed after the previous page."`
 }

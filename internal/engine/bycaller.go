@@ -1,0 +1,87 @@
+package engine
+
+// This file finds records for operators: those of one caller through an index, and all others by a scan.
+
+import (
+	"context"
+	"strings"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/store"
+)
+
+// ScanPage is the number of rows per page of [Scan] and [EachUnresolved]. It is small because the
+// rows include inputs and results.
+const ScanPage = 100
+
+// The indexes that [RowsOfCaller] needs. They omit rows without a caller, such as tombstones.
+var (
+	CallerIndex = store.Index{Name: "caller", By: []string{"caller_hash"}}
+	OriginIndex = store.Index{Name: "origin", By: []string{"origin_hash"}}
+)
+
+// CallerColumns declares the columns of those indexes. Call store.Columns.Optional first.
+func CallerColumns(c *store.Columns, callers *core.Callers) {
+	store.Int(c, "caller_hash", &callers.Latest)
+	store.Int(c, "origin_hash", &callers.First)
+}
+
+// RowsOfCaller returns a page of the rows that a caller has caused, and the cursor of the next page.
+// A cursor is empty at the start and at the end. The primary key of t must be one string.
+func RowsOfCaller[T any](
+	ctx context.Context, db store.DB, t *store.Table[T], caller, cursor string,
+) (page []*T, next string, _ error) {
+	hash := store.N(core.HashCaller(caller))
+	indexes := []string{CallerIndex.Name, OriginIndex.Name}
+	current, after, _ := strings.Cut(cursor, ":")
+	if current == OriginIndex.Name {
+		indexes = indexes[1:]
+	}
+
+	for _, index := range indexes {
+		rows, err := t.Rows(ctx, db, store.List{
+			Index:  index,
+			Prefix: []store.Value{hash},
+			After:  []store.Value{hash, store.S(after)},
+			Limit:  ScanPage - len(page),
+		})
+		if err != nil {
+			return nil, "", err
+		}
+
+		page = append(page, rows...)
+		if len(page) == ScanPage {
+			last := t.Encode(page[ScanPage-1])
+			return page, index + ":" + last[0].Text, nil
+		}
+		after = ""
+	}
+	return page, "", nil
+}
+
+// Batch is one page of the records that [Scan] lists.
+type Batch struct {
+	Guards []*Guard
+	Next   string // the cursor for the next page; empty after the last page
+}
+
+// Scan returns one page of the records of all services, without tombstones. Unless caller is empty, it
+// reads only the records that this caller has caused.
+func Scan(ctx context.Context, db store.DB, caller, cursor string) (b Batch, err error) {
+	var rows []*guardRow
+	if caller != "" {
+		rows, b.Next, err = RowsOfCaller(ctx, db, guards, caller, cursor)
+	} else {
+		rows, err = guards.Rows(ctx, db, store.List{After: []store.Value{store.S(cursor)}, Limit: ScanPage})
+		if len(rows) == ScanPage {
+			b.Next = string(rows[ScanPage-1].guard.ID)
+		}
+	}
+
+	for _, row := range rows {
+		if !row.guard.Tombstone() {
+			b.Guards = append(b.Guards, &row.guard)
+		}
+	}
+	return b, err
+}
