@@ -87,6 +87,10 @@ type List struct {
 	// MaxBlob bytes, for callers that do not need them. A driver may ignore it.
 	MaxBlob int
 
+	// Omit names a binary column that the caller does not need, whatever its size. A driver may
+	// return NULL in its place.
+	Omit string
+
 	// Summary, if set, asks for the number of matching rows and their smallest value in
 	// Summary.Column instead of the rows themselves, regardless of Limit. A driver either fills it in
 	// and returns no rows, or ignores it and returns rows as usual. [Table.Count] sets it.

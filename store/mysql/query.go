@@ -167,7 +167,9 @@ func (d *database) selectList(l store.List) string {
 	columns := make([]string, len(l.Table.Columns))
 	for i, c := range l.Table.Columns {
 		columns[i] = d.dialect.Quote(c.Name)
-		if l.MaxBlob > 0 && c.Kind == store.Blob && i >= l.Table.Key {
+		if c.Name == l.Omit {
+			columns[i] = "NULL"
+		} else if l.MaxBlob > 0 && c.Kind == store.Blob && i >= l.Table.Key {
 			columns[i] = fmt.Sprintf("IF(length(%s) <= %d, %[1]s, NULL)", columns[i], l.MaxBlob)
 		}
 	}
@@ -253,14 +255,22 @@ func (t *table) write(batch []store.Write) string {
 		}
 		return q.String()
 
-	case t.Fixed < len(t.Columns):
-		q := newQuery("UPDATE ", t.byKey, " SET ")
-		for i, c := range t.Columns[t.Fixed:] {
-			q.separate(i, ", ").add("`", c.Name, "` = ").value(w.Row[t.Fixed+i])
-		}
-		return q.add(" WHERE ").match(w.Key).String()
+	default:
+		return t.update(w)
 	}
-	return ""
+}
+
+func (t *table) update(w store.Write) string {
+	changed := sqltable.Changed(w)
+	if len(changed) == 0 {
+		return ""
+	}
+
+	q := newQuery("UPDATE ", t.byKey, " SET ")
+	for i, column := range changed {
+		q.separate(i, ", ").add("`", t.Columns[column].Name, "` = ").value(w.Row[column])
+	}
+	return q.add(" WHERE ").match(w.Key).String()
 }
 
 func (t *table) insert(batch []store.Write) *query {

@@ -181,4 +181,7 @@ func TestRead_UnexpectedColumnTypeFails(t *testing.T) {
 	if err != nil && !strings.Contains(err.Error(), "test_events.id") {
 		t.Errorf("error %q does not name the column", err)
 	}
+
+	_, err = txtest.Events.Find(t.Context(), s, store.N(1))
+	wantNotDone(t, err, retrytype.CodePermanent)
 }

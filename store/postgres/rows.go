@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -17,6 +18,9 @@ var types = map[store.Kind]string{store.Integer: "bigint", store.String: "text",
 // statements holds the SQL for one table.
 type statements struct {
 	read, lock, lockOrSkip, insert, update, remove, add *statement
+
+	// tryInsert is an INSERT that skips an existing row, where insert would abort the transaction.
+	tryInsert *statement
 
 	// number is an INSERT that omits the table's auto-numbered column (Schema.Sequence), so that the
 	// database assigns its value.
@@ -42,43 +46,75 @@ func (d *database) statements(t *store.Schema) *statements {
 		return s.(*statements)
 	}
 
-	name, keys, mutable := d.Name(t), t.Columns[:t.Key], t.Columns[t.Fixed:]
-	var same, set, sum []string
+	name, keys := d.Name(t), t.Columns[:t.Key]
+	var same, sum []string
 	for _, c := range sqltable.Names(keys) {
 		same = append(same, "t."+c+" = u."+c)
 	}
-	for _, c := range sqltable.Names(mutable) {
-		set = append(set, c+" = u."+c)
+	for _, c := range sqltable.Names(t.Columns[t.Fixed:]) {
 		sum = append(sum, fmt.Sprintf("%s = t.%[1]s + excluded.%[1]s", c))
 	}
-
 	match := strings.Join(same, " AND ")
-	read, join := "SELECT t."+columnList(t.Columns, ", t.")+" FROM "+name+" t JOIN ", " ON "+match
-	insert := fmt.Sprintf("INSERT INTO %s AS t (%s) SELECT * FROM ", name, columnList(t.Columns, ", "))
-	update := fmt.Sprintf("UPDATE %s t SET %s FROM ", name, strings.Join(set, ", "))
-	given := sqltable.WithoutSequence(t, t.Columns)
-	checked := slices.Concat(keys, mutable, []store.Column{{Name: "old_version", Kind: store.Integer}})
 
 	precondition := d.precondition(t, generation)
-	newStatement := func(head string, columns []store.Column, tail string) *statement {
-		return &statement{head: head, tail: tail, precondition: precondition, columns: columns, texts: map[shape]string{}}
+	newStatement := func(columns []store.Column, build func(source) string) *statement {
+		return &statement{columns: columns, precondition: precondition, build: build, texts: map[shape]string{}}
 	}
+	read := func(tail string) *statement {
+		return newStatement(keys, func(u source) string {
+			return "SELECT " + packRow(t) + " FROM " + name + " t JOIN " + u.from + " ON " + match + tail
+		})
+	}
+	insert := func(columns []store.Column, tail string) *statement {
+		return newStatement(columns, func(u source) string {
+			return "INSERT INTO " + name + " AS t (" + columnList(u.columns, ", ") + ") SELECT * FROM " + u.from + tail
+		})
+	}
+	remove := func(u source) string {
+		return "DELETE FROM " + name + " t USING " + u.from + " WHERE " + match
+	}
+	update := func(u source) string {
+		return "UPDATE " + name + " t SET " + assignments(t, u) + " FROM " + u.from + " WHERE " + match
+	}
+	check := func(u source) string {
+		return fmt.Sprintf("WITH w AS (%s AND t.%s = u.old_version RETURNING 1) SELECT 1 / (count(*) = %s)::int FROM w",
+			update(u), t.Columns[len(t.Columns)-1].Name, u.count)
+	}
+	oldVersion := []store.Column{{Name: "old_version", Kind: store.Integer}}
 
 	s := &statements{
 		generation: generation,
-		read:       newStatement(read, keys, join),
-		lock:       newStatement(read, keys, join+" ORDER BY t."+columnList(keys, ", t.")+" FOR UPDATE OF t"),
-		lockOrSkip: newStatement(read, keys, join+" FOR UPDATE OF t SKIP LOCKED"),
-		insert:     newStatement(insert, t.Columns, ""),
-		number:     newStatement("INSERT INTO "+name+" ("+columnList(given, ", ")+") SELECT * FROM ", given, ""),
-		add:        newStatement(insert, t.Columns, " ON CONFLICT ("+columnList(keys, ", ")+") DO UPDATE SET "+strings.Join(sum, ", ")),
-		update:     newStatement(update, slices.Concat(keys, mutable), " WHERE "+match),
-		remove:     newStatement("DELETE FROM "+name+" t USING ", keys, " WHERE "+match),
-		check: newStatement("WITH w AS ("+update, checked, fmt.Sprintf(` WHERE %s AND t.%s = u.old_version RETURNING 1)
-		SELECT 1 / (count(*) = %s)::int FROM w`, match, t.Columns[len(t.Columns)-1].Name, rowCount)),
+		read:       read(""),
+		lock:       read(" ORDER BY t." + columnList(keys, ", t.") + " FOR UPDATE OF t"),
+		lockOrSkip: read(" FOR UPDATE OF t SKIP LOCKED"),
+		insert:     insert(t.Columns, ""),
+		tryInsert:  insert(t.Columns, " ON CONFLICT DO NOTHING"),
+		number:     insert(sqltable.WithoutSequence(t, t.Columns), ""),
+		add:        insert(t.Columns, " ON CONFLICT ("+columnList(keys, ", ")+") DO UPDATE SET "+strings.Join(sum, ", ")),
+		remove:     newStatement(keys, remove),
+		update:     newStatement(t.Columns, update),
+		check:      newStatement(slices.Concat(t.Columns, oldVersion), check),
 	}
 	d.tables.Store(t, s)
 	return s
+}
+
+// assignments returns the SET list that copies the mutable columns of u to t.
+func assignments(t *store.Schema, u source) string {
+	var set []string
+	for _, c := range t.Columns[t.Fixed:] {
+		if !slices.Contains(u.columns, c) {
+			continue
+		}
+
+		// PostgreSQL stores a large value again even if it is equal, unless it comes from the old row.
+		value := "u." + c.Name
+		if c.Kind == store.Blob && !u.exact {
+			value = fmt.Sprintf("CASE WHEN t.%s = u.%[1]s THEN t.%[1]s ELSE u.%[1]s END", c.Name)
+		}
+		set = append(set, c.Name+" = "+value)
+	}
+	return strings.Join(set, ", ")
 }
 
 // queue adds the SQL for writes, which must be sorted by key, to b: one statement per table and
@@ -86,7 +122,8 @@ func (d *database) statements(t *store.Schema) *statements {
 func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
-		var removed, inserted, numbered, updated, added []store.Row
+		var removed, inserted, numbered, added []store.Row
+		var updated []store.Write
 		for end = i; end < len(writes) && writes[end].Key.Table == t; end++ {
 			switch w := writes[end]; {
 			case w.Row == nil:
@@ -98,24 +135,49 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 			case w.Insert:
 				inserted = append(inserted, w.Row)
 			default:
-				row := slices.Concat(w.Row[:t.Key], w.Row[t.Fixed:])
-				if speculative {
-					row = append(row, store.N(w.OldVersion()))
-				}
-				updated = append(updated, row)
+				updated = append(updated, w)
 			}
 		}
+
 		s := d.statements(t)
-		s.remove.queue(b, removed)
-		s.insert.queue(b, inserted)
-		s.number.queue(b, numbered)
-		s.add.queue(b, added)
-		if speculative {
-			s.check.queue(b, updated)
-		} else {
-			s.update.queue(b, updated)
+		s.remove.queue(b, removed, nil)
+		s.insert.queue(b, inserted, filled(inserted))
+		s.number.queue(b, numbered, filled(numbered))
+		s.add.queue(b, added, nil)
+		s.queueUpdate(b, updated, speculative)
+	}
+}
+
+// queueUpdate adds one UPDATE to b, of the columns that any of the writes changes.
+func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative bool) {
+	if len(writes) == 0 {
+		return
+	}
+
+	t := writes[0].Key.Table
+	needed := make(columnSet, len(t.Columns))
+	rows := make([]store.Row, len(writes))
+	for i, w := range writes {
+		rows[i] = w.Row
+		for _, column := range sqltable.Changed(w) {
+			needed[column] = 1
 		}
 	}
+	if !slices.Contains(needed, 1) { // only in a table without versions
+		return
+	}
+	for column := range t.Key {
+		needed[column] = 1
+	}
+
+	if !speculative {
+		s.update.queue(b, rows, needed)
+		return
+	}
+	for i, w := range writes {
+		rows[i] = slices.Concat(w.Row, store.Row{store.N(w.OldVersion())})
+	}
+	s.check.queue(b, rows, append(needed, 1))
 }
 
 // send executes a batch that does not commit any writes, so its errors never have an unknown
@@ -124,41 +186,56 @@ func (d *database) send(ctx context.Context, to querier, b *pgx.Batch) error {
 	return d.Error(to.SendBatch(ctx, b).Close())
 }
 
+// A readMode chooses one of a table's SELECT statements.
+type readMode func(*statements) *statement
+
+func lockIf(lock bool) readMode {
+	if lock {
+		return func(t *statements) *statement { return t.lock }
+	}
+	return func(t *statements) *statement { return t.read }
+}
+
 // queueRead adds one SELECT per table of the sorted keys to b. The returned rows are filled in when
 // b is sent.
 func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.Row {
-	return d.queueSelect(b, keys, func(t *statements) *statement {
-		if lock {
-			return t.lock
-		}
-		return t.read
-	})
+	return d.queueSelect(b, keys, lockIf(lock))
 }
 
-// queueSelect is like queueRead, with the statement that choose returns for each table.
-func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, choose func(*statements) *statement) []store.Row {
-	out := make([]store.Row, len(keys))
-	for i, end := 0, 0; i < len(keys); i = end { //nolint:wastedassign // it declares end
-		t := keys[i].Table
-		var list []store.Row
-		for end = i; end < len(keys) && keys[end].Table == t; end++ {
-			list = append(list, keys[end].Values())
-		}
-		choose(d.statements(t)).queue(b, list)
+// queueSelect is like queueRead, with the statement that mode returns for each table.
+func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, mode readMode) []store.Row {
+	found := newFoundRows(keys)
+	for t, list := range byTable(keys) {
+		mode(d.statements(t)).queue(b, list, nil)
 		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
 			for got.Next() {
-				row, err := decodeRow(t, got)
-				if err != nil {
+				isText := got.FieldDescriptions()[0].Format == pgx.TextFormatCode
+				if err := found.add(t, got.RawValues()[0], isText); err != nil {
 					return err
-				}
-				if i, found := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); found {
-					out[i] = row
 				}
 			}
 			return got.Err()
 		})
 	}
-	return out
+	return found.rows
+}
+
+// byTable yields each table of the sorted keys, with the values of its keys.
+func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
+	return func(yield func(*store.Schema, []store.Row) bool) {
+		var list []store.Row
+		for i := range keys {
+			t := keys[i].Table
+			list = append(list, keys[i].At[:t.Key])
+			if i+1 < len(keys) && keys[i+1].Table == t {
+				continue
+			}
+			if !yield(t, list) {
+				return
+			}
+			list = nil
+		}
+	}
 }
 
 // list sends b, followed by the range query l with suffix appended, and returns that query's rows.

@@ -56,7 +56,7 @@ func NewSQL(ctx context.Context, db *sql.DB, config Config) (*SQL, error) {
 
 	s := &SQL{DB: base.DB, base: base, db: base.db, handle: db}
 	s.pool = apptx.NewSQLPool(s, &s.db.Instance, apptx.From(db), func(tx *sql.Tx) apptx.Rows {
-		return sqltable.Tx{DB: &s.db.DB, Query: tx}
+		return sqlRows{db: s.db, tx: tx, foreign: true}
 	})
 	s.db.startMonitor(ctx, func(ctx context.Context) { sweep.Idle(ctx, db, s.db.pingStatement()) })
 
@@ -182,7 +182,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 		_ = raw.Close()
 	}()
 
-	conn := &sqlConn{Tx: sqltable.Tx{DB: &s.db.DB, Query: raw}, db: s.db, conn: raw}
+	conn := &sqlConn{sqlRows: sqlRows{db: s.db, tx: raw}, conn: raw}
 	config := s.db.txConfig(conn, opts)
 	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
 		_, _ = conn.Rollback(ctx, nil)
@@ -194,8 +194,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 // sqlConn implements apptx.Conn on a database/sql connection. It sends BEGIN and COMMIT as
 // statements, because sql.Tx cannot put a deadline on a rollback.
 type sqlConn struct {
-	sqltable.Tx
-	db   *database
+	sqlRows
 	conn *sql.Conn
 }
 
@@ -214,7 +213,7 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		return nil, notDone(err)
 	}
 	if !config.Stale {
-		if rows, err = c.DB.Read(ctx, c.conn, config.Keys, config.Locked); err != nil {
+		if rows, err = c.read(ctx, &pgx.Batch{}, config.Keys, config.Locked); err != nil {
 			return nil, err
 		}
 	}
@@ -238,16 +237,16 @@ func (c *sqlConn) enter(ctx context.Context, isolation store.Isolation, lock str
 }
 
 func (c *sqlConn) Commit(ctx context.Context, writes []store.Write) error {
-	if err := c.Write(ctx, writes); err != nil {
-		return err
-	}
+	b := &pgx.Batch{}
+	c.db.queue(b, writes, false)
 
 	// In an aborted transaction, COMMIT would roll back without reporting an error. Any other
 	// statement fails there, so at least one must come first.
-	if len(writes) == 0 {
-		if err := c.Exec(ctx, "SELECT 1"); err != nil {
-			return notDone(err)
-		}
+	if b.Len() == 0 {
+		b.Queue("SELECT 1")
+	}
+	if _, err := c.write(ctx, b); err != nil {
+		return err
 	}
 
 	err := c.Exec(ctx, "COMMIT")

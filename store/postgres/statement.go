@@ -11,108 +11,116 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// A statement is SQL that takes a list of rows, as the FROM item u between head and tail.
+// A statement is SQL that takes a list of rows.
 //
-// Most columns of a wide table are NULL in most writes, and each argument costs CPU time on both
-// sides. So a column that is NULL in all rows is a constant in the SQL.
+// Most writes need few columns of a wide table, and each argument costs CPU time on both sides. So a
+// statement has a separate text for each set of columns.
 type statement struct {
-	head, tail   string
-	precondition string
 	columns      []store.Column
+	precondition string
+	build        func(source) string
 
 	mu    sync.Mutex
 	texts map[shape]string
 }
 
-// A shape is what determines the text of a statement.
-type shape struct {
-	many  bool   // the arguments are arrays; scalars are cheaper for a single row
-	nulls uint64 // bit i is set if column i is a constant NULL
+// A source is the rows of a statement.
+type source struct {
+	from    string // a FROM item named u
+	count   string // an expression for the number of rows
+	columns []store.Column
+	exact   bool // every row needs all of the columns
 }
 
-func (s shape) isNull(column int) bool { return s.nulls>>column&1 == 1 }
+// A columnSet has a byte for each column of a statement, which is 1 if the column is included.
+type columnSet []byte
+
+// A shape is what determines the text of a statement.
+type shape struct {
+	many    bool   // the arguments are arrays; scalars are cheaper for a single row
+	columns string // a columnSet, or empty for all columns
+}
+
+func (s shape) has(column int) bool { return s.columns == "" || s.columns[column] == 1 }
 
 // maxShapes limits the texts of one statement, since every connection prepares each that it uses.
 const maxShapes = 32
 
-// rowCount stands for the number of rows in a statement's tail.
-const rowCount = "$rows"
-
-// queue adds the statement for rows to b, unless there are none.
-func (s *statement) queue(b *pgx.Batch, rows []store.Row) {
+// queue adds the statement for rows to b, unless there are none. It sends at least the needed
+// columns, or all if that is nil.
+func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet) {
 	if len(rows) == 0 {
 		return
 	}
-	text, form := s.prepare(shapeOf(rows))
+	text, form := s.prepare(shape{many: len(rows) > 1, columns: string(needed)})
 
-	var args []any
-	if form.many {
-		for i, column := range s.columns {
-			if !form.isNull(i) {
-				args = append(args, arrayOf(column.Kind, rows, i))
-			}
+	args := make([]any, 0, min(len(s.columns), 32))
+	for i, column := range s.columns {
+		if !form.has(i) {
+			continue
 		}
-	} else {
-		all := sqltable.Args(rows[0])
-		args = all[:0]
-		for i, arg := range all {
-			if !form.isNull(i) {
-				args = append(args, arg)
-			}
+		if form.many {
+			args = append(args, arrayOf(column.Kind, rows, i))
+		} else {
+			args = append(args, sqltable.Arg(rows[0][i]))
 		}
-	}
-
-	if strings.Contains(s.tail, rowCount) {
-		args = append(args, len(rows))
 	}
 	b.Queue(text, args...)
 }
 
-func shapeOf(rows []store.Row) shape {
-	form := shape{many: len(rows) > 1, nulls: ^uint64(1)} // the first column always determines the rows
+// filled returns the columns that have a value in any of the rows.
+func filled(rows []store.Row) columnSet {
+	if len(rows) == 0 {
+		return nil
+	}
+
+	set := make(columnSet, len(rows[0]))
+	set[0] = 1 // the first column determines the number of rows
 	for _, row := range rows {
-		for i, value := range row {
-			if value.Kind != store.Null {
-				form.nulls &^= 1 << i
+		for i := range row {
+			if row[i].Kind != store.Null {
+				set[i] = 1
 			}
 		}
 	}
-	return form
+	return set
 }
 
-// prepare returns the text for a shape or, if there are too many, for one without constants.
+// prepare returns the text for a shape or, if there are too many, for the one with all columns.
 func (s *statement) prepare(form shape) (string, shape) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.texts[form] == "" && len(s.texts) >= maxShapes {
-		form.nulls = 0
+	if text, ok := s.texts[form]; ok {
+		return text, form
+	}
+	if len(s.texts) >= maxShapes {
+		form.columns = ""
 	}
 	if s.texts[form] == "" {
-		s.texts[form] = s.text(form)
+		s.texts[form] = s.build(s.source(form))
 	}
 	return s.texts[form], form
 }
 
-func (s *statement) text(form shape) string {
-	values := make([]string, len(s.columns))
-	args := 0
-	for i, column := range s.columns {
-		switch {
-		case form.isNull(i):
-			values[i] = "NULL::" + types[column.Kind]
-			continue
-		case form.many:
-			values[i] = fmt.Sprintf("unnest($%d::%s[])", args+1, types[column.Kind])
-		default:
-			values[i] = fmt.Sprintf("$%d::%s", args+1, types[column.Kind])
-		}
-		args++
+func (s *statement) source(form shape) source {
+	u := source{count: "1", exact: !form.many && form.columns != ""}
+	parameter := "$%d::%s"
+	if form.many {
+		parameter = "unnest($%d::%s[])"
+		u.count = "cardinality($1::" + types[s.columns[0].Kind] + "[])"
 	}
 
-	tail := strings.ReplaceAll(s.tail, rowCount, fmt.Sprint("$", args+1))
-	rows := "SELECT " + strings.Join(values, ", ") + " WHERE " + s.precondition
-	return s.head + "(" + rows + ") u (" + columnList(s.columns, ", ") + ")" + tail
+	var values []string
+	for i, column := range s.columns {
+		if form.has(i) {
+			u.columns = append(u.columns, column)
+			values = append(values, fmt.Sprintf(parameter, len(values)+1, types[column.Kind]))
+		}
+	}
+	u.from = fmt.Sprintf("(SELECT %s WHERE %s) u (%s)",
+		strings.Join(values, ", "), s.precondition, columnList(u.columns, ", "))
+	return u
 }
 
 // arrayOf returns one column of rows as an array argument.

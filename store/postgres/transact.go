@@ -24,7 +24,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	if err != nil {
 		return err
 	}
-	conn := &pgxConn{txRows: txRows{s.db, pooled.Conn()}, conn: pooled.Conn()}
+	conn := &pgxConn{txRows: txRows{db: s.db, tx: pooled.Conn()}, conn: pooled.Conn()}
 
 	// f can use the connection without a lock, through a batch or Tx.Conn, so only its socket is safe
 	// to touch here. Closing that makes the server roll back, and the pool replaces the connection.
@@ -52,9 +52,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx
 // may come from Transact or be a transaction that you began yourself on the same database, whose
-// current role must then have access to the store's tables. Each update runs under a savepoint, so
-// a duplicate key does not abort tx. The exception is an update that [store.Op.Deferred] or
-// [store.TxOptions.ForUpdate] postpones until COMMIT.
+// current role must then have access to the store's tables. A duplicate key does not abort tx, except
+// in an update that [store.Op.Deferred] or [store.TxOptions.ForUpdate] postpones until COMMIT. Other
+// database errors, such as a serialization failure, may abort it.
 func (s *Store) Within(tx pgx.Tx) store.DB {
 	switch tx := tx.(type) {
 	case nil:
@@ -64,7 +64,7 @@ func (s *Store) Within(tx pgx.Tx) store.DB {
 			return tx.scope
 		}
 	}
-	return apptx.Unmanaged(&s.db.Instance, txRows{s.db, tx}, foreignTx{tx}.exec)
+	return apptx.Unmanaged(&s.db.Instance, txRows{db: s.db, tx: tx, foreign: true}, foreignTx{tx}.exec)
 }
 
 func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config {
@@ -172,11 +172,6 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		return nil, err
 	}
 	return rows, checkLock(acquired, rows)
-}
-
-func (c *pgxConn) Exec(ctx context.Context, statement string) error {
-	_, err := c.conn.Exec(ctx, statement)
-	return err
 }
 
 func (c *pgxConn) Write(ctx context.Context, writes []store.Write) error {

@@ -19,7 +19,7 @@ type Rows interface {
 
 	List(ctx context.Context, l store.List) ([]store.Row, error)
 
-	// Session begins an update under a savepoint, so that a failure leaves the transaction usable.
+	// Session begins an atomic update. A duplicate key must leave the transaction usable.
 	Session(ctx context.Context) (store.Session, error)
 }
 

@@ -7,20 +7,30 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// limitBlobs rewrites a select list so that binary values longer than l.MaxBlob are returned as
-// NULL. The SQL function length checks the size without reading the value itself.
+// limitBlobs rewrites a select list so that the column l.Omit, and binary values longer than l.MaxBlob,
+// are returned as NULL. The SQL function length checks the size without reading the value itself.
 func limitBlobs(l store.List, columns []string) []string {
-	if l.MaxBlob <= 0 {
-		return columns
-	}
-
 	columns = slices.Clone(columns)
 	for i, c := range l.Table.Columns {
-		if c.Kind == store.Blob && i >= l.Table.Key {
+		switch {
+		case c.Name == l.Omit:
+			columns[i] = "NULL"
+		case l.MaxBlob > 0 && c.Kind == store.Blob && i >= l.Table.Key:
 			columns[i] = fmt.Sprintf("CASE WHEN length(%s) <= %d THEN %s END", c.Name, l.MaxBlob, columns[i])
 		}
 	}
 	return columns
+}
+
+// Changed returns the positions of the columns that w, the update of an existing row, must write.
+func Changed(w store.Write) []int {
+	changed := make([]int, 0, 16)
+	for i := w.Key.Table.Fixed; i < len(w.Row); i++ {
+		if w.Old == nil || w.Old[i] != w.Row[i] {
+			changed = append(changed, i)
+		}
+	}
+	return changed
 }
 
 var summarySchema = &store.Schema{

@@ -27,8 +27,8 @@ type DB struct {
 	// Error converts the driver's error for a statement other than COMMIT to a store error.
 	Error func(error) error
 
-	// Precondition, if set, returns an SQL condition that every statement on t includes. The condition
-	// either is true or raises an error. Statements are generated again when Generation changes.
+	// Precondition, if set, returns an SQL condition that [DB.ListQuery] includes for the current
+	// Generation. The condition either is true or raises an error.
 	Precondition func(t *store.Schema, generation int64) string
 	Generation   atomic.Int64
 
@@ -41,7 +41,7 @@ func CleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 }
 
-// Tx reads and writes the store's tables inside an open SQL transaction.
+// Tx reads and writes the store's tables inside an open SQLite transaction.
 type Tx struct {
 	DB    *DB
 	Query Query
@@ -66,7 +66,7 @@ func (t Tx) Exec(ctx context.Context, statement string) error {
 
 // Read reads rows by key without locking.
 func (t Tx) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	return t.DB.Read(t.statementContext(ctx), t.Query, keys, false)
+	return t.DB.Read(t.statementContext(ctx), t.Query, keys)
 }
 
 // List runs the range query l inside the transaction and returns the matching rows.
@@ -123,9 +123,9 @@ type Session struct {
 	CommitError func(error) error
 }
 
-// Read implements store.Session: it reads the rows and, if the dialect has row locks, locks them.
+// Read implements store.Session: it reads the rows. The transaction has locked the whole database.
 func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys, true)
+	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys)
 }
 
 // Write implements store.Session: it applies the writes and then runs the SQL statement in
@@ -152,16 +152,11 @@ func (s Session) Abort(ctx context.Context) {
 	}
 }
 
-// Read reads rows by key and optionally locks them.
-func (d *DB) Read(ctx context.Context, q Query, keys []store.Key, lock bool) ([]store.Row, error) {
+// Read reads rows by key.
+func (d *DB) Read(ctx context.Context, q Query, keys []store.Key) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
 	for i, k := range keys {
-		statement := d.table(k.Table).read
-		if lock {
-			statement += d.Lock
-		}
-
-		rows, err := d.scan(ctx, q, k.Table, statement, k.Values())
+		rows, err := d.scan(ctx, q, k.Table, d.table(k.Table).read, k.Values())
 		if err != nil {
 			return nil, err
 		}
@@ -194,18 +189,10 @@ type statements struct {
 
 	// check is an UPDATE statement that changes the row only if it still has the expected version.
 	check string
-
-	// number is an INSERT statement that omits the auto-numbered column, so that the database assigns
-	// it.
-	number string
-
-	generation   int64
-	precondition string
 }
 
 func (d *DB) table(t *store.Schema) *statements {
-	generation := d.Generation.Load()
-	if s, ok := d.cache.Load(t); ok && s.(*statements).generation == generation {
+	if s, ok := d.cache.Load(t); ok {
 		return s.(*statements)
 	}
 	names, name := Names(t.Columns), d.Name(t)
@@ -229,10 +216,6 @@ func (d *DB) table(t *store.Schema) *statements {
 			strings.Join(d.selectList(t), ", "), name, equal(0)),
 	}
 
-	given := WithoutSequence(t, names)
-	s.number = fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)",
-		name, strings.Join(given, ", "), strings.Join(marks[:len(given)], ", "))
-
 	var set, sums []string
 	for i, n := range names[t.Fixed:] {
 		set = append(set, n+" = "+marks[i])
@@ -243,23 +226,8 @@ func (d *DB) table(t *store.Schema) *statements {
 	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s",
 		s.insert, strings.Join(names[:t.Key], ", "), strings.Join(sums, ", "))
 
-	s.generation = generation
-	if d.Precondition != nil {
-		s.require(d.Precondition(t, generation))
-	}
 	d.cache.Store(t, s)
 	return s
-}
-
-// require adds a precondition to all statements.
-func (s *statements) require(precondition string) {
-	s.precondition = precondition
-	for _, filtered := range []*string{&s.read, &s.update, &s.remove, &s.check} {
-		*filtered += " AND " + precondition
-	}
-	for _, insert := range []*string{&s.insert, &s.add, &s.number} {
-		*insert += " RETURNING " + precondition
-	}
 }
 
 // statementFor returns the INSERT, UPDATE or DELETE statement that applies w, and its arguments.
@@ -270,8 +238,6 @@ func (d *DB) statementFor(w store.Write) (string, []any) {
 		return s.remove, Args(key)
 	case w.Add:
 		return s.add, Args(w.Row)
-	case d.Numbers(w):
-		return s.number, Args(WithoutSequence(w.Key.Table, w.Row))
 	case w.Insert:
 		return s.insert, Args(w.Row)
 	default:
@@ -283,16 +249,22 @@ func (d *DB) statementFor(w store.Write) (string, []any) {
 func Args(values []store.Value) []any {
 	out := make([]any, len(values))
 	for i, v := range values {
-		switch v.Kind {
-		case store.Integer:
-			out[i] = v.Int
-		case store.String:
-			out[i] = v.Text
-		case store.Blob:
-			out[i] = []byte(v.Text)
-		}
+		out[i] = Arg(v)
 	}
 	return out
+}
+
+// Arg converts a value to a statement argument.
+func Arg(v store.Value) any {
+	switch v.Kind {
+	case store.Integer:
+		return v.Int
+	case store.String:
+		return v.Text
+	case store.Blob:
+		return []byte(v.Text)
+	}
+	return nil
 }
 
 func (d *DB) scan(ctx context.Context, q Query, t *store.Schema, statement string, args []store.Value) ([]store.Row, error) {

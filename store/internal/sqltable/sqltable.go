@@ -28,9 +28,6 @@ type Dialect struct {
 	// tables whose rows are updated often.
 	Options, MutableOptions string
 
-	// Lock is appended to a SELECT to lock its rows.
-	Lock string
-
 	// Sequence is the SQL clause that makes the database auto-number a store.Columns.Sequence column
 	// when an INSERT omits it. If it is empty, the database stores the values that the caller
 	// supplies.
@@ -231,8 +228,8 @@ func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store
 		cursor := strings.Join(order[n:len(l.After)], ", ")
 		where = append(where, fmt.Sprintf("(%s) > (%s)", cursor, strings.Join(marks, ", ")))
 	}
-	if precondition := d.table(l.Table).precondition; precondition != "" {
-		where = append(where, precondition)
+	if d.Precondition != nil {
+		where = append(where, d.Precondition(l.Table, d.Generation.Load()))
 	}
 	if where == nil {
 		where = []string{"true"}
