@@ -32,7 +32,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 
 	for _, failed := range []bool{false, true} {
 		survey := engine.Survey{Service: a.service.Name, Failed: failed}
-		truncated, err := survey.Run(ctx, a.service.DB, count)
+		truncated, err := survey.Run(ctx, engine.WithoutInputs(a.service.DB), count)
 		if err != nil {
 			return nil, err
 		}

@@ -10,21 +10,28 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Backlog returns how many of a service's events wait for delivery, up to 1,000, and the earliest
-// Event.At among them, which is zero if there are none.
+// Backlog returns how many of a service's events wait for delivery, up to 1,000, and the Event.At of
+// the one that was published first, which is zero if there are none.
 func Backlog(ctx context.Context, db store.DB, service string) (events int64, oldest time.Time, err error) {
+	var first *engine.Guard
 	count := func(g *engine.Guard, _ scheduler.Cursor) bool {
-		at := g.CreatedAt
-		if d, err := codec.Decode[delivery](g.Input); err == nil {
-			at = d.At
-		}
-		if events == 0 || at.Before(oldest) {
-			oldest = at
+		if first == nil || g.CreatedAt.Before(first.CreatedAt) {
+			first = g
 		}
 		events++
 		return events < scheduler.MaxListed
 	}
+	err = engine.EachUnresolved(ctx, engine.WithoutInputs(db), service, Operation, scheduler.Cursor{}, count)
+	if err != nil || first == nil {
+		return 0, time.Time{}, err
+	}
 
-	err = engine.EachUnresolved(ctx, db, service, Operation, scheduler.Cursor{}, count)
-	return events, oldest, err
+	whole, err := engine.ReadRecord(ctx, db, first.ID)
+	if err != nil || whole == nil {
+		return events, first.CreatedAt, err
+	}
+	if d, err := codec.Decode[delivery](whole.Input); err == nil {
+		return events, d.At, nil
+	}
+	return events, first.CreatedAt, nil
 }

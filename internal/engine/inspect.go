@@ -107,9 +107,20 @@ func EachUnresolved(
 	})
 }
 
+// WithoutInputs returns a view of db whose lists may leave Guard.Input empty, for code that only counts.
+// List.MaxBlob would also drop the history of attempts, on which [Guard.Stage] depends.
+func WithoutInputs(db store.DB) store.DB { return withoutInputs{db} }
+
+type withoutInputs struct{ store.DB }
+
+func (w withoutInputs) List(ctx context.Context, l store.List) ([]store.Row, error) {
+	l.Omit = "input"
+	return w.DB.List(ctx, l)
+}
+
 // HasUnresolved reports whether an operation has an unfinished request.
 func HasUnresolved(ctx context.Context, db store.DB, service, name string) (found bool, err error) {
-	err = EachUnresolved(ctx, db, service, name, scheduler.Cursor{}, func(*Guard, scheduler.Cursor) bool {
+	err = EachUnresolved(ctx, WithoutInputs(db), service, name, scheduler.Cursor{}, func(*Guard, scheduler.Cursor) bool {
 		found = true
 		return false
 	})
