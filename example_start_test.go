@@ -37,6 +37,29 @@ func Example_callLater() {
 	// to ann@example.com: Thank you
 }
 
+// A newsletter is stored in one transaction. A reader who is listed twice gets it once.
+func ExampleJob_StartMany() {
+	ctx, client := context.Background(), newShop()
+	readers := []string{"ann@example.com", "bob@example.com", "ann@example.com"}
+	email, err := retryproof.DefineJob(client, "email", sendEmail)
+	check(err)
+
+	items := make([]retryproof.StartItem[Email], len(readers))
+	for i, address := range readers {
+		items[i].Scope = retrytype.Scope{Caller: "newsletter", Key: retrytype.Key("may:" + address)}
+		items[i].Input = Email{To: address, Text: "What is new in May"}
+	}
+	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+		return email.StartMany(ctx, tx, items)
+	})
+	check(err)
+
+	runFor(client, time.Minute)
+	// Unordered output:
+	// to ann@example.com: What is new in May
+	// to bob@example.com: What is new in May
+}
+
 // Every attempt fails. After the third, the job gives up and the application is notified.
 func ExampleDefineJob() {
 	client := newShop()

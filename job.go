@@ -142,6 +142,11 @@ func (j *Job[Tx, In]) Start(ctx context.Context, tx Tx, scope retrytype.Scope, i
 	return j.runner.Start(ctx, tx, scope, in, opts...)
 }
 
+// StartMany stores many jobs in tx, all or none, as [Runner.StartMany] does.
+func (j *Job[Tx, In]) StartMany(ctx context.Context, tx Tx, items []StartItem[In]) error {
+	return j.runner.StartMany(ctx, tx, items)
+}
+
 // Reschedule moves a job that has not run yet, as [Runner.Reschedule] does.
 func (j *Job[Tx, In]) Reschedule(ctx context.Context, tx Tx, scope retrytype.Scope, opts ...StartOption) error {
 	return j.runner.Reschedule(ctx, tx, scope, opts...)

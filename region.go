@@ -24,6 +24,7 @@ type fence interface {
 	HomesID() string
 	Home(ctx context.Context, caller string) (string, error)
 	Admit(tx *store.Tx, caller string) error
+	HomeKey(caller string) store.Key
 }
 
 // initRegion rejects a configuration in which two Regions could write the same row.
@@ -74,7 +75,7 @@ func (c *Client[Tx]) checkFinished(ctx context.Context) error {
 		finished = false
 		return false
 	}
-	if err := engine.EachUnresolved(ctx, c.db, name, "", scheduler.Cursor{}, unfinished); err != nil {
+	if err := engine.EachUnresolved(ctx, engine.WithoutInputs(c.db), name, "", scheduler.Cursor{}, unfinished); err != nil {
 		return err
 	}
 	if !finished {
@@ -100,6 +101,14 @@ func (c *Client[Tx]) admit(tx *store.Tx, scope retrytype.Scope) error {
 		return nil
 	}
 	return c.fence.Admit(tx, scope.Caller)
+}
+
+// admitReads returns the rows that admit reads.
+func (c *Client[Tx]) admitReads(scope retrytype.Scope) []store.Key {
+	if c.fence == nil || !c.shared(scope) {
+		return nil
+	}
+	return []store.Key{c.fence.HomeKey(scope.Caller)}
 }
 
 // followCaller returns an error if the scope's caller has left this Region. Once the caller has a new

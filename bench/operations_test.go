@@ -293,6 +293,62 @@ func BenchmarkStart(b *testing.B) {
 	compare(b, throughputUnits, entry{"river", startAll(riverStart)}, entry{"retryproof", startAll(retryproofStart)})
 }
 
+// startBatches returns a workload that times transactions which each start 10,000 calls. Nothing runs them.
+func startBatches(setUp func(*trial) (func(pgx.Tx, []callJob) error, error)) workload {
+	const size, batches = 10_000, 5
+	return func(t *trial) ([]float64, error) {
+		start, err := setUp(t)
+		if err != nil {
+			return nil, err
+		}
+
+		return t.timed(func() (id int64, _ error) {
+			for range batches {
+				jobs := make([]callJob, size)
+				for i := range jobs {
+					id++
+					jobs[i] = callJob{fmt.Sprint(id), chargeOf(id)}
+				}
+				if err := pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return start(tx, jobs) }); err != nil {
+					return 0, err
+				}
+			}
+			return id, nil
+		})
+	}
+}
+
+func retryproofStartMany(t *trial) (func(pgx.Tx, []callJob) error, error) {
+	r, err := t.newReplica(callProvider, 0)
+	return func(tx pgx.Tx, jobs []callJob) error {
+		items := make([]retryproof.StartItem[charge], len(jobs))
+		for i, job := range jobs {
+			items[i] = retryproof.StartItem[charge]{Scope: scope(job.Key), Input: job.Input}
+		}
+		return r.op.StartMany(t.ctx, tx, items)
+	}, err
+}
+
+// riverInsertMany inserts jobs that are unique by their key, into a queue that has no workers.
+func riverInsertMany(t *trial) (func(pgx.Tx, []callJob) error, error) {
+	client, err := riverReplica(t, riverCaller(callProvider))
+	unique := &river.InsertOpts{Queue: "idle", UniqueOpts: river.UniqueOpts{ByArgs: true}}
+	return func(tx pgx.Tx, jobs []callJob) error {
+		items := make([]river.InsertManyParams, len(jobs))
+		for i, job := range jobs {
+			items[i] = river.InsertManyParams{Args: job, InsertOpts: unique}
+		}
+		_, err := client.InsertManyTx(t.ctx, tx, items)
+		return err
+	}, err
+}
+
+// BenchmarkStartMany measures how fast large batches are stored.
+func BenchmarkStartMany(b *testing.B) {
+	compare(b, throughputUnits,
+		entry{"river", startBatches(riverInsertMany)}, entry{"retryproof", startBatches(retryproofStartMany)})
+}
+
 // riverWork does what precedes a job's transaction, and returns that transaction's statement.
 type riverWork[T any] func(context.Context, T) (sql string, args []any, err error)
 

@@ -140,8 +140,10 @@ type session struct{ t *transaction }
 
 func (p session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	var unread []store.Key
+	listed := map[store.Key]bool{}
 	for _, k := range keys {
-		if _, known := p.t.read[k]; !known && !slices.Contains(unread, k) {
+		if _, known := p.t.read[k]; !known && !listed[k] {
+			listed[k] = true
 			unread = append(unread, k)
 		}
 	}

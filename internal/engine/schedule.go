@@ -13,50 +13,133 @@ import (
 // The updates in this file run in the application's transaction, which may commit even after an
 // error. So the application's hook runs first, and the record changes only if that has succeeded.
 
-// Schedule inserts a SCHEDULED [Guard]. If one exists, it returns nil only if that will do, or has
-// done, what b asks for. b.Owner is empty.
-func (r Records) Schedule(ctx context.Context, b BeginParams) error {
-	prepared, err := r.prepare(ctx, b)
-	if err != nil {
-		return err
+// NoItem is the position of an error that is not about one item of a batch.
+const NoItem = -1
+
+// Schedule inserts a SCHEDULED [Guard] for every item of a batch, or for none. An item whose guard
+// exists is accepted only if that will do, or has done, what the item asks for. With an error,
+// Schedule returns the position of the item that caused it, or [NoItem].
+//
+// The batch is not empty. Its items have the same Now and no Owner, and all or none have a Prepare.
+func (r Records) Schedule(ctx context.Context, batch []BeginParams) (int, error) {
+	schedule := func(c *change, i int) error { return c.schedule(batch[i]) }
+	if batch[0].Prepare == nil {
+		return r.updateBatch(ctx, batch, schedule, nil)
 	}
 
-	op := store.Op{Name: "operation.start", Now: b.Now}
-	_, err = update(ctx, r, op, b.GuardID, nil, func(c *change) (bool, error) {
-		absent := c.row == nil || c.row.guard.State == Released
-		switch {
-		case r.takenByOtherOperation(c.row):
-			return false, usedByOther(c.row.guard.State, nil)
-		case b.Prepare != nil && prepared != absent:
-			// The record has appeared or was freed since r.prepare read it. Prepare's writes must commit
-			// together with the insert, or not at all.
-			return false, store.Conflict(errors.New("another transaction has used the operation's key"))
-		case absent:
-			c.insert(b)
-			if b.Failure != nil {
-				c.move(TransitionParams{To: Failed, Now: b.Now, Result: b.Failure})
-				c.put()
-			}
-			return true, nil
+	// Not every transaction can undo a Prepare, so look for bad items before the first one runs.
+	if len(batch) > 1 {
+		position, err := r.updateBatch(ctx, batch, schedule, errDryRun)
+		if !errors.Is(err, errDryRun) {
+			return position, err
 		}
-		return false, c.startAgain(b)
-	})
-	return err
+	}
+	return r.prepareAndSchedule(ctx, batch)
 }
 
-// prepare runs b.Prepare unless the operation exists, and reports whether it did.
-func (r Records) prepare(ctx context.Context, b BeginParams) (bool, error) {
-	if b.Prepare == nil {
-		return false, nil
-	}
-	row, err := guards.Find(ctx, r.DB, store.S(b.GuardID))
-	if err != nil || row.out().unlessReleased() != nil {
-		return false, err
+var errDryRun = errors.New("the batch was only checked")
+
+// prepareAndSchedule runs Prepare for each item whose operation does not exist, and stores the batch.
+func (r Records) prepareAndSchedule(ctx context.Context, batch []BeginParams) (int, error) {
+	rows, err := r.DB.Read(ctx, keysOf(batch)...)
+	if err != nil {
+		return NoItem, err
 	}
 
-	return true, r.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ store.DB) error {
-		return hookFailed(b.Prepare(ctx, r.successor(row, b)))
+	prepared := make([]bool, len(batch))
+	schedule := func(c *change, i int) error {
+		// Prepare's writes must commit together with the insert, or not at all. The record may have
+		// appeared or been freed since it was read.
+		if prepared[i] != c.vacant() {
+			return store.Conflict(errors.New("another transaction has used the operation's key"))
+		}
+		return c.schedule(batch[i])
+	}
+
+	position := NoItem
+	err = r.Transact(ctx, store.TxOptions{}, func(ctx context.Context, _ store.DB) (err error) {
+		seen := map[retrytype.ID]bool{}
+		for i, b := range batch {
+			row := guards.Decode(r.DB.ID(), rows[i])
+			if seen[b.GuardID] || row.out().unlessReleased() != nil {
+				continue
+			}
+			seen[b.GuardID], prepared[i] = true, true
+			if err := b.Prepare(ctx, r.successor(row, b)); err != nil {
+				position = i
+				return hookFailed(err)
+			}
+		}
+
+		position, err = r.updateBatch(ctx, batch, schedule, nil)
+		return err
 	})
+	return position, err
+}
+
+// updateBatch runs decide on the row of each item, in one update. If it accepts them all, the update
+// ends with result, and so writes nothing unless that is nil.
+func (r Records) updateBatch(
+	ctx context.Context, batch []BeginParams, decide func(c *change, i int) error, result error,
+) (int, error) {
+	op := store.Op{Name: "operation.start", Now: batch[0].Now}
+
+	// One row is assumed to be absent. In a batch, a single duplicate would waste all the inserts.
+	if len(batch) > 1 {
+		op.Reads = keysOf(batch)
+		for _, b := range batch {
+			op.Reads = append(op.Reads, r.AdmitReads(b.Scope)...)
+		}
+	}
+
+	var position int
+	var rejection error
+	op.Decide = func(tx *store.Tx) error {
+		for position = range batch {
+			c := r.change(tx, batch[position].GuardID, op.Now)
+			if rejection = decide(c, position); rejection != nil {
+				return rejection
+			}
+			if rejection = c.admit(); rejection != nil {
+				return rejection
+			}
+		}
+		return result
+	}
+
+	err := r.DB.Update(ctx, op)
+	if rejection != nil && errors.Is(err, rejection) {
+		return position, err
+	}
+	return NoItem, err
+}
+
+func keysOf(batch []BeginParams) []store.Key {
+	keys := make([]store.Key, len(batch))
+	for i := range batch {
+		keys[i] = RecordKey(batch[i].GuardID)
+	}
+	return keys
+}
+
+// vacant reports whether no operation holds the key.
+func (c *change) vacant() bool { return c.row == nil || c.released() }
+
+// schedule handles one Start.
+func (c *change) schedule(b BeginParams) error {
+	if c.takenByOtherOperation(c.row) {
+		return usedByOther(c.row.guard.State, nil)
+	}
+	if !c.vacant() {
+		return c.startAgain(b)
+	}
+
+	c.insert(b)
+	if b.Failure != nil {
+		c.move(TransitionParams{To: Failed, Now: b.Now, Result: b.Failure})
+		c.put()
+	}
+	return nil
 }
 
 // startAgain handles a Start whose key has a record.

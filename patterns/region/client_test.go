@@ -2,6 +2,8 @@ package region_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -159,4 +161,30 @@ func TestFenced_RejectsHomesThatDifferFromAnotherRegions(t *testing.T) {
 	wantCode(t, "other Regions", place("R2", region.Homes{Regions: []string{"R2"}, Table: table}), retrytype.CodeUnavailable)
 	wantCode(t, "a later change", place("R1", region.Homes{Regions: []string{"R1"}}), retrytype.CodeUnavailable)
 	wantCode(t, "another order", place("R2", region.Homes{Regions: []string{"R2", "R1"}, Table: table}), "")
+}
+
+func TestStartMany_AdmitsEachCaller(t *testing.T) {
+	t.Parallel()
+	fence := region.NewFenced(memory.New(), region.Fence{Here: "R1", Homes: atR1})
+	client, err := retryproof.New(fence, retryproof.Config{Service: "orders@R1"})
+	wantCode(t, "New", err, "")
+	job, err := retryproof.DefineJob(client, "mail", func(context.Context, int) error { return nil })
+	wantCode(t, "DefineJob", err, "")
+
+	start := func(key retrytype.Key) error {
+		items := make([]retryproof.StartItem[int], 300)
+		for i := range items {
+			items[i].Scope = retrytype.Scope{Caller: fmt.Sprint(i), Key: key}
+		}
+		return client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return job.StartMany(ctx, tx, items)
+		})
+	}
+	wantCode(t, "StartMany", start("may"), "")
+
+	wantCode(t, "Leave", fence.Leave(t.Context(), "250", "R2"), "")
+	err = start("june")
+	if item, ok := errors.AsType[*retryproof.ItemError](err); !ok || item.Index != 250 {
+		t.Errorf("got %v, want an error about item 250", err)
+	}
 }

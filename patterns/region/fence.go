@@ -119,6 +119,10 @@ func (f Fence) Admit(tx *store.Tx, caller string) error {
 	return err
 }
 
+// HomeKey returns the key of the row that [Fence.Admit] reads, so that an update can fetch those of
+// many callers together.
+func (Fence) HomeKey(caller string) store.Key { return callerHomes.At(store.S(caller)) }
+
 // Region returns f.Here, for retryproof.New.
 func (f Fence) Region() string { return f.Here }
 

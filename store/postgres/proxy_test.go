@@ -13,6 +13,7 @@ import (
 type proxy struct {
 	listener   net.Listener
 	roundTrips atomic.Int64
+	received   atomic.Int64 // bytes from the server
 
 	// dropAt is the number of the round trip whose response is lost along with its connection.
 	dropAt atomic.Int64
@@ -106,7 +107,8 @@ func (p *proxy) serve(client net.Conn) {
 		awaiting.Store(!probe && !strings.Contains(data, "-- ping"))
 		return true
 	})
-	go forward(server, client, silent, func(string) bool {
+	go forward(server, client, silent, func(data string) bool {
+		p.received.Add(int64(len(data)))
 		return !awaiting.Swap(false) || p.roundTrips.Add(1) != p.dropAt.Load()
 	})
 }

@@ -94,31 +94,50 @@ func (w *world) scheduleEmails() {
 		}
 
 		for range 3 {
-			w.within(w.faultsLast, func() { w.changeEmail(j, started, start) })
+			w.within(w.faultsLast, func() { w.changeEmails(started, start, j) })
 		}
 		if w.sometimes(cancellations, 50) {
-			w.within(w.faultsLast, func() { w.changeEmail(j, canceled, cancel) })
+			w.within(w.faultsLast, func() { w.changeEmails(canceled, cancel, j) })
+		}
+
+		// Items of one caller have the same shard and Region. other may be j itself.
+		if other := oneOf(w, w.mailing.jobs...); other.scope.Caller == j.scope.Caller {
+			startBoth := func(ctx context.Context, r *replica, tx store.DB) error {
+				return r.email.StartMany(ctx, tx, []retryproof.StartItem[order]{j.item(), other.item()})
+			}
+			w.within(w.faultsLast, func() { w.changeEmails(started, startBoth, j, other) })
 		}
 	}
 }
 
-// changeEmail runs change in a transaction, together with a row that shows whether it has committed.
-func (w *world) changeEmail(j *job, kind string, change func(context.Context, *replica, store.DB) error) {
-	w.onReplicaAt(w.homeOf(j.scope.Caller), func(r *replica) {
-		id := r.email.ID(j.scope)
-		j.note(func(f *facts) { f.id = id })
-		w.owners.Store(string(id), r.site())
+func (j *job) item() retryproof.StartItem[order] {
+	options := []retryproof.StartOption{retryproof.At(j.at), retryproof.GiveUpAt(j.giveUpAt)}
+	return retryproof.StartItem[order]{Scope: j.scope, Input: j.order, Options: options}
+}
+
+// changeEmails runs change in a transaction, together with rows that show whether it has committed.
+func (w *world) changeEmails(kind string, change func(context.Context, *replica, store.DB) error, jobs ...*job) {
+	w.onReplicaAt(w.homeOf(jobs[0].scope.Caller), func(r *replica) {
+		for _, j := range jobs {
+			id := r.email.ID(j.scope)
+			j.note(func(f *facts) { f.id = id })
+			w.owners.Store(string(id), r.site())
+		}
 
 		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
 			if err := change(ctx, r, tx); err != nil {
 				return err
 			}
-			if err := r.write(ctx, tx, j, kind, ""); err != nil {
-				return err
+			for _, j := range jobs {
+				if err := r.write(ctx, tx, j, kind, ""); err != nil {
+					return err
+				}
 			}
-			return r.maybeBreak(ctx, tx, j, noteNothing)
+			return r.maybeBreak(ctx, tx, jobs[0], noteNothing)
 		})
-		w.log(j.Job, "%s has %s it: %v", r, kind, err)
+		for _, j := range jobs {
+			w.log(j.Job, "%s has %s it: %v", r, kind, err)
+		}
 	})
 }
 

@@ -59,6 +59,7 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("Do_UnrelatedKeysAllSucceed", s.unrelatedOperations)
 	t.Run("Do_KeepsReplyIfTransactionFails", s.keepsReply)
 	t.Run("Start_InOwnTransactionIsAllOrNothing", s.startsInOwnTransaction)
+	t.Run("StartMany_InOwnTransactionIsAllOrNothing", s.startsManyInOwnTransaction)
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
@@ -222,6 +223,47 @@ func (s service[T]) startsInOwnTransaction(t *testing.T) {
 	s.wantRows(t, accepted, 3)
 	_, err = op.Get(ctx, op.ID(scopeOf(accepted)))
 	Must(t, err)
+}
+
+func (s service[T]) startsManyInOwnTransaction(t *testing.T) {
+	const first, rejected = 1000, 1099
+	op, err := retryproof.Define(s.Client, "payroll", operation[T]{
+		Repeat: retryproof.Never(),
+		Call:   charge,
+		Prepare: func(ctx context.Context, _ T, id int) error {
+			if id == rejected {
+				return errHandler
+			}
+			return s.insert(ctx, id)
+		},
+	})
+	Must(t, err)
+
+	ctx := t.Context()
+	own, err := s.Begin(ctx, false)
+	Must(t, err)
+	defer func() { _ = own.Rollback(ctx) }()
+	start := func(ids ...int) error {
+		var items []retryproof.StartItem[int]
+		for _, id := range ids {
+			items = append(items, retryproof.StartItem[int]{Scope: scopeOf(id), Input: id})
+		}
+		return op.StartMany(ctx, own.Native.(T), items)
+	}
+
+	Must(t, start(first, first+1, first))
+	wantError(t, start(first+2, rejected), errHandler)
+	Must(t, start(first+1, first+3), own.Commit(ctx))
+
+	s.wantRows(t, first, 3)
+	_, err = op.Get(ctx, op.ID(scopeOf(first+2)))
+	WantNotDone(t, err, retrytype.CodeNotFound)
+
+	record, err := op.Get(ctx, op.ID(scopeOf(first)))
+	Must(t, err)
+	if record.Input != first || record.Scope.Caller != scopeOf(first).Caller {
+		t.Errorf("got %+v, want the first item", record)
+	}
 }
 
 func (s service[T]) racingReports(t *testing.T) {
