@@ -14,9 +14,11 @@ type Provider interface {
 	// Send submits a notification for the address n.To, without retries of its own.
 	//
 	// If nothing was sent, return an error from retrytype.Reject or retryproof.Throttled. It is retried,
-	// unless its code is CodePermanent or CodeInvalid. Use those only for problems with this message or
-	// address, never for outages or account problems. Any other error is an unknown outcome.
-	// After an error that wraps push.ErrGone, the device is unregistered.
+	// unless its code is CodePermanent or CodeInvalid. The message is then listed as failed, and an
+	// operator can send it again. Any other error is an unknown outcome.
+	//
+	// An error that wraps push.ErrGone ends the message without an operator, and unregisters the
+	// device. Never use it for a response that the sender's own settings could cause.
 	Send(ctx context.Context, n push.Notification) (push.Receipt, error)
 }
 

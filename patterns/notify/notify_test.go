@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
@@ -195,14 +196,32 @@ func TestRun_HangingProviderDelaysNoOther(t *testing.T) {
 	})
 }
 
-func TestRun_DoesNotRetryPermanentError(t *testing.T) {
+func TestRun_PermanentErrorWaitsForAnOperator(t *testing.T) {
 	simulate(t, func(w *world) {
 		p := failing(1, retrytype.Reject(retrytype.CodePermanent, "550", nil))
-		w.start(through(notify.Channel{Provider: p, Direct: true}))
+		config := through(notify.Channel{Provider: p, Direct: true})
+		config.GiveUpAfter = time.Minute
+		w.start(config)
 		k := w.add(message("ann", "e1"))
-		w.pass(time.Minute)
+		w.pass(2 * time.Minute)
 		w.wantState(k, notify.Rejected)
 		w.wantAccepted(p)
+
+		console := admin.New(w.client)
+		failed, err := console.Work(w.Context(), "failed", admin.Filter{})
+		w.must(err)
+		if len(failed.Items) != 1 {
+			w.Fatalf("got %d failures, want 1", len(failed.Items))
+		}
+		again := admin.Command{Kind: admin.CallAgain, Targets: []string{string(failed.Items[0].ID)}, Actor: "olga", Reason: "fixed"}
+		_, err = console.Submit(w.Context(), again)
+		w.must(err)
+
+		w.pass(time.Minute)
+		w.wantState(k, notify.Sent)
+		if got := p.messages(); len(got) != 1 || got[0].Title != "Paid" {
+			w.Errorf("got %+v, want the message with its text", got)
+		}
 	})
 }
 

@@ -43,8 +43,8 @@ func (in input) withoutText() input {
 	return in
 }
 
-// outcome is the result of an operation. A rejection is a result and not a retryproof.Failure, because an
-// operator can do nothing about a recipient who has removed the app.
+// outcome is the result of an operation. A recipient who is gone is a result and not a
+// retryproof.Failure, because an operator can do nothing about an app that was removed.
 type outcome struct {
 	Sent      bool    `json:"sent,omitempty"`
 	MessageID string  `json:"message_id,omitempty"`
@@ -58,6 +58,9 @@ func sent(r push.Receipt) outcome {
 }
 
 const (
+	// codeRejected is the code of the failure of a message that its provider has rejected.
+	codeRejected = "rejected"
+
 	// maxCopies sends span three minutes, so the last one outlasts a shorter outage.
 	maxCopies = 3
 
@@ -195,7 +198,10 @@ func (n *Notifier[Tx]) send(ctx context.Context, _ string, in input) (outcome, e
 	case retrytype.OutcomeOf(err) != retrytype.NotDone:
 		return outcome{}, err
 	case code == retrytype.CodePermanent, code == retrytype.CodeInvalid:
-		return n.reject(in, err.Error()), nil
+		// Nothing shows that the recipient is gone. The cause may be our account or our message, so an
+		// operator must see it, and can send it again.
+		reason := n.reject(in, err.Error()).Rejected
+		return outcome{}, &retryproof.Failure{Code: codeRejected, Message: reason}
 	}
 	return outcome{}, retryproof.NoEffect(err)
 }

@@ -86,7 +86,7 @@ func (r Reader) KeyOf(scope retrytype.Scope) (Key, bool) {
 }
 
 // Get returns the status of a notification, or nil if it does not exist. Once its results have expired
-// or been erased, one that was dropped, or that a provider has rejected, counts as sent.
+// or been erased, one that was dropped, or whose recipient was gone, counts as sent.
 func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 	status, found, err := r.read(ctx, r.scope(k))
 	if err != nil || len(found.Routes) == 0 {
@@ -128,6 +128,8 @@ func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outco
 		return nil, outcome{}, err
 	case !record.State.Final():
 		return &Status{State: Pending, Reason: record.Reason}, outcome{}, nil
+	case record.Failure != nil && record.Failure.Code == codeRejected:
+		return &Status{State: Rejected, Reason: record.Failure.Message}, outcome{}, nil
 	case record.State != retrytype.StateSucceeded:
 		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it"}, outcome{}, nil
 	case record.Result == "":

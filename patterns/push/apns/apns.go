@@ -121,7 +121,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 func (c *Client) classify(resp *apns2.Response) error {
 	out := push.StatusError(resp.StatusCode, nil, resp.Reason)
 	switch resp.Reason {
-	case apns2.ReasonBadDeviceToken, apns2.ReasonUnregistered:
+	case apns2.ReasonUnregistered: // not BadDeviceToken, which every device gets in the wrong environment
 		return push.GoneError(resp.StatusCode, resp.Reason)
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout,
 		apns2.ReasonDeviceTokenNotForTopic: // with a wrong topic, every valid device gets this

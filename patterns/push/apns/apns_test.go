@@ -50,7 +50,7 @@ func provider() pushtest.Provider {
 		},
 		Rejections: []pushtest.Rejection{
 			rejection(410, "Unregistered", retrytype.NotDone, retrytype.CodePermanent),
-			rejection(400, "BadDeviceToken", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(400, "BadDeviceToken", retrytype.NotDone, retrytype.CodeInvalid),
 			rejection(400, "PayloadEmpty", retrytype.NotDone, retrytype.CodeInvalid),
 			rejection(400, "DeviceTokenNotForTopic", retrytype.NotDone, retrytype.CodeUnavailable),
 			rejection(400, "TopicDisallowed", retrytype.NotDone, retrytype.CodeUnavailable),

@@ -141,7 +141,8 @@ func (c *Client) classify(err error, service *fcmapi.Service) error {
 	code := errorCode(e)
 	out := push.StatusError(e.Code, e.Header, code)
 	switch {
-	case code == "UNREGISTERED", code == "SENDER_ID_MISMATCH":
+	case code == "UNREGISTERED", hasMalformedToken(e):
+		// Not SENDER_ID_MISMATCH, which every device gets with another project's credentials.
 		return push.GoneError(e.Code, code)
 	case e.Code == http.StatusUnauthorized: // the token expired early; refresh it for the next attempt
 		if fresh, err := c.connect(); err == nil {
@@ -160,4 +161,18 @@ func errorCode(e *googleapi.Error) string {
 		}
 	}
 	return ""
+}
+
+// hasMalformedToken reports whether FCM has named the token as the invalid part of a request.
+func hasMalformedToken(e *googleapi.Error) bool {
+	for _, d := range e.Details {
+		detail, _ := d.(map[string]any)
+		violations, _ := detail["fieldViolations"].([]any)
+		for _, v := range violations {
+			if violation, _ := v.(map[string]any); violation["field"] == "message.token" {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -37,6 +37,12 @@ func rejection(status int, reason string, outcome retrytype.Outcome, code retryt
 	}
 }
 
+func malformedToken() pushtest.Rejection {
+	r := rejection(400, "", retrytype.NotDone, retrytype.CodePermanent)
+	r.Body = `{"error":{"code":400,"details":[{"errorCode":"INVALID_ARGUMENT"},{"fieldViolations":[{"field":"message.token"}]}]}}`
+	return r
+}
+
 func provider(from *pushtest.Google) pushtest.Provider {
 	busy := rejection(429, "QUOTA_EXCEEDED", retrytype.NotDone, retrytype.CodeRateLimited)
 	busy.Header["Retry-After"], busy.RetryAfter = "60", time.Minute
@@ -48,7 +54,8 @@ func provider(from *pushtest.Google) pushtest.Provider {
 		Accepted: pushtest.Response{Status: 200, Body: `{"name":"projects/shop/messages/0:150"}`},
 		Rejections: []pushtest.Rejection{
 			rejection(404, "UNREGISTERED", retrytype.NotDone, retrytype.CodePermanent),
-			rejection(403, "SENDER_ID_MISMATCH", retrytype.NotDone, retrytype.CodePermanent),
+			rejection(403, "SENDER_ID_MISMATCH", retrytype.NotDone, retrytype.CodeUnavailable),
+			malformedToken(),
 			rejection(400, "INVALID_ARGUMENT", retrytype.NotDone, retrytype.CodeInvalid),
 			rejection(401, "THIRD_PARTY_AUTH_ERROR", retrytype.NotDone, retrytype.CodeUnauthorized),
 			busy,

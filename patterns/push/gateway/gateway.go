@@ -4,6 +4,8 @@
 //	POST URL        {"id","to","title","body"}, Idempotency-Key: ID → 2xx {"id":"MESSAGE_ID"}
 //	GET  URL/{id}   200 {"id":"MESSAGE_ID"}, or 404 if the message was definitely not accepted
 //
+// Status 410 to a POST must mean that the recipient does not exist. That message is not listed as failed.
+//
 // Most provider APIs are similar. To support one, copy this file and adjust the field names.
 package gateway
 

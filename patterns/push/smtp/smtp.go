@@ -78,11 +78,11 @@ func New(c Config) (*Client, error) {
 }
 
 // Check verifies that address is a bare email address. Its errors have CodePermanent and the
-// outcome NotDone (not sent).
+// outcome NotDone (not sent), and wrap push.ErrGone.
 func (*Client) Check(address string) error {
 	if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
 		return retrytype.Reject(retrytype.CodePermanent,
-			"smtp: the recipient is not a valid email address", nil)
+			"smtp: the recipient is not a valid email address", push.ErrGone)
 	}
 	return nil
 }
@@ -136,6 +136,10 @@ func messageID(id, from string) string {
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 
+// badRecipient has the status codes for a destination that does not exist (RFC 3463, RFC 7505). Other
+// 5.1 codes can concern the sender, whom many servers reject only in response to RCPT.
+var badRecipient = []string{"5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.10"}
+
 // classify converts an SMTP error to an error with an outcome. An explicit rejection is NotDone
 // (not sent). A missing response is NotDone before the content is sent and Unknown afterwards,
 // because the server may have accepted the message at the end of DATA.
@@ -163,7 +167,7 @@ func classify(err error) error {
 		if rejected {
 			out.Code = retrytype.CodePermanent
 		}
-		if rejected && strings.HasPrefix(e.EnhancedStatusCode(), "5.1.") { // RFC 3463: the address is bad
+		if rejected && slices.Contains(badRecipient, e.EnhancedStatusCode()) {
 			out.Err = push.ErrGone
 		}
 

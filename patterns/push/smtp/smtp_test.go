@@ -137,6 +137,12 @@ func TestSend_ClassifiesResponses(t *testing.T) {
 			retrytype.CodePermanent,
 			true,
 		},
+		"unknown sender": {
+			func(s *server) { s.onRcpt = reject(553, smtpserver.EnhancedCode{5, 1, 8}) },
+			retrytype.NotDone,
+			retrytype.CodePermanent,
+			false,
+		},
 		"policy rejection": {
 			func(s *server) { s.onRcpt = reject(550, smtpserver.EnhancedCode{5, 7, 1}) },
 			retrytype.NotDone,

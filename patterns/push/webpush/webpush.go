@@ -107,7 +107,7 @@ func isBase64URL(text string) bool {
 }
 
 // Check verifies that a subscription is well formed and uses an allowed host. Its errors have
-// CodePermanent and the outcome NotDone (not sent), and wrap push.ErrGone.
+// CodePermanent and the outcome NotDone (not sent). That of a malformed one wraps push.ErrGone.
 func (c *Client) Check(subscription string) error {
 	_, err := c.read(subscription)
 	return err
@@ -134,7 +134,10 @@ func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 			return s, nil
 		}
 	}
-	return nil, rejected("webpush: the subscription endpoint is not an allowed push service")
+
+	// The device is kept, because Config.Hosts may be what is wrong.
+	return nil, retrytype.Reject(retrytype.CodePermanent,
+		"webpush: the subscription endpoint is not an allowed push service", nil)
 }
 
 // Send sends a notification to the browser whose subscription, as JSON, is n.To.

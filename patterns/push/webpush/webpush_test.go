@@ -90,6 +90,9 @@ func TestCheck_EnforcesHostAllowlist(t *testing.T) {
 			t.Errorf("%s: got %v, want allowed = %v", endpoint, got, want)
 		}
 	}
+	if err := c.Check(b.Subscription("https://push.example/x")); errors.Is(err, push.ErrGone) {
+		t.Errorf("got %v, want an error that keeps the device", err)
+	}
 
 	for _, text := range []string{"", "{}", "null", `{"endpoint":"https://fcm.googleapis.com/x"}`} {
 		if _, err := c.Send(t.Context(), push.Notification{To: text, Title: "x"}); !errors.Is(err, push.ErrGone) {
