@@ -78,6 +78,9 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	v := g.view
 	check := g.check
 	longestCall := g.longestCall
+	if v.trusted && !v.state.closed() { // another replica may have passed the check
+		g.checkFailure = ""
+	}
 	g.mu.Unlock()
 
 	if g.passed(v) || v.failed { // no check is needed, or the database is down
@@ -91,11 +94,15 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	}
 
 	if err := check(PastGate(ctx), v.state.closed()); err != nil {
+		g.mu.Lock()
+		g.checkFailure = err.Error()
+		g.mu.Unlock()
 		return err
 	}
 
 	g.mu.Lock()
 	g.view.trusted = true
+	g.checkFailure = ""
 	g.mu.Unlock()
 
 	now := g.Clock.Now()

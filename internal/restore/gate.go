@@ -39,6 +39,7 @@ type Gate struct {
 	mu            sync.Mutex
 	view          view
 	check         func(ctx context.Context, lost bool) error
+	checkFailure  string // the error of the latest check, if that has failed
 	longestCall   time.Duration
 	reservedUntil time.Time // until then, requests leave the check to its task
 }
@@ -48,8 +49,8 @@ func (g *Gate) Open(ctx context.Context) error {
 	if !g.RequiresCheck() {
 		return nil
 	}
-	if !g.admits(g.look(ctx)) {
-		return unchecked(nil)
+	if v := g.look(ctx); !g.admits(v) {
+		return g.unchecked(v, nil)
 	}
 	return nil
 }
@@ -62,7 +63,7 @@ func (g *Gate) Checked(ctx context.Context) error {
 	}
 	if !g.checkReserved() {
 		if err := g.runCheck(ctx); err != nil {
-			return unchecked(err)
+			return g.unchecked(g.lastView(), err)
 		}
 	}
 
@@ -74,7 +75,7 @@ func (g *Gate) Checked(ctx context.Context) error {
 		v = g.look(ctx)
 	}
 	if !g.admits(v) {
-		return unchecked(nil)
+		return g.unchecked(v, nil)
 	}
 	return nil
 }
@@ -108,7 +109,7 @@ func (g *Gate) Admit(ctx context.Context, tx store.DB) error {
 		return err
 	}
 	if !g.admits(v) {
-		return unchecked(ErrUnchecked)
+		return g.unchecked(v, ErrUnchecked)
 	}
 	return nil
 }
@@ -125,11 +126,32 @@ func (g *Gate) passed(v view) bool { return v.trusted && !v.state.closed() && g.
 
 func (g *Gate) sharded() bool { return core.Shards(g.DB) != nil }
 
-// unchecked returns an error with an unknown outcome, because an earlier request may have run.
-func unchecked(cause error) error {
+// unchecked returns the reason that v is not admitted. The outcome is unknown, because an earlier
+// request may have run. Clients see the message, so the check's own error is only its cause.
+func (g *Gate) unchecked(v view, cause error) error {
+	g.mu.Lock()
+	failure := g.checkFailure
+	g.mu.Unlock()
+
+	message := "the database has not been checked against the provider yet"
+	switch {
+	case v.failed:
+		message = "the database cannot be read"
+	case g.passed(v): // only the veto remains
+		message = "the database is out of date"
+	case v.state.closedByLoss(), !g.Current(v.state):
+		message = "the database may have lost recent requests and has not been checked yet"
+	}
+
+	if failure != "" && !g.passed(v) {
+		message += "; the check is failing, and the server's log has its error"
+		if cause == nil {
+			cause = errors.New(failure)
+		}
+	}
 	return &retrytype.Error{
 		Code:       retrytype.CodeUnavailable,
-		Message:    "the database may have lost recent requests and has not been checked yet",
+		Message:    message,
 		Hint:       "retry with the same key",
 		RetryAfter: 2 * time.Second,
 		Err:        cause,

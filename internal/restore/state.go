@@ -67,13 +67,17 @@ func (s *State) reopen(closedAt, now time.Time) {
 	if !s.closed() || !s.closedAt.Equal(closedAt) {
 		return
 	}
-	s.closedAt = time.Time{}
 
 	// A check also follows a clean shutdown. That one must not make earlier work count as lost.
-	followsLoss := s.status != lossRuledOut && !s.recordedAt.Before(closedAt)
-	if followsLoss {
+	if s.closedByLoss() {
 		s.checkedAt = now
 	}
+	s.closedAt = time.Time{}
+}
+
+// closedByLoss reports whether the database needs a check because it may have lost commits.
+func (s *State) closedByLoss() bool {
+	return s.closed() && s.status != lossRuledOut && !s.recordedAt.Before(s.closedAt)
 }
 
 // Row stores a [State]. A missing row is the zero State.

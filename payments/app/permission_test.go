@@ -117,3 +117,26 @@ func TestGate_PaymentsDoNotWaitForDisputes(t *testing.T) {
 	w.catchUp()
 	w.wantProcessorBalance(5000)
 }
+
+func TestGate_NewDatabaseNamesTheProcessorsError(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, func(w *world) { w.deps.Lister = denying(t, "refunds", 400) })
+	for range 30 {
+		for _, task := range w.system.Client().Tasks() {
+			if task.Name == "check" {
+				_, _ = task.RunOnce(t.Context())
+			}
+		}
+		w.clock.Advance(10 * time.Second)
+	}
+
+	got := w.send(request{key: keyK1})
+	wantUnchecked(t, got)
+	if strings.Contains(got.body, "lost") || strings.Contains(got.body, "lacks") {
+		t.Errorf("got %s, want neither a loss nor the processor's message", got.body)
+	}
+	cause := fmt.Sprint(w.system.Client().Checked(t.Context()))
+	if !strings.Contains(cause, "lacks") || strings.Contains(cause, "rk_test_1") {
+		t.Errorf("got %s, want the processor's message without the API key", cause)
+	}
+}

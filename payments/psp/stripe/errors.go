@@ -152,7 +152,7 @@ func replayedRejection(err error) (code, requestID string) {
 }
 
 // permission matches the name of a permission in Stripe's message to a restricted key. The rest of
-// the message is not logged, because it quotes part of the key.
+// the message quotes part of the key.
 var permission = regexp.MustCompile(`\brak_[a-z_]+`)
 
 // describe summarizes an error response, omitting fields that may contain secrets.
@@ -184,11 +184,25 @@ func retryAfter(e *stripesdk.Error) time.Duration {
 
 // lookupError classifies the error from reading a charge or refund. Its outcome is Unknown, because a
 // failed read does not show whether the charge or refund happened.
-func lookupError(ctx context.Context, err error) error {
+func lookupError(ctx context.Context, err error) *retrytype.Error {
 	e := classify(ctx, err)
 	e.Outcome = retrytype.Unknown
-	if e.Code == CodeNoResponse || e.Code == retrytype.CodeUnavailable {
+	switch e.Code {
+	case CodeNoResponse, retrytype.CodeUnavailable, retrytype.CodeUnknown:
 		e.Hint = "retry the lookup of the charge or refund; it has no side effects"
 	}
 	return e
+}
+
+// credential matches an API key, also a partly masked one, or a client secret.
+var credential = regexp.MustCompile(`\b[a-z]k_\S+|\S*(\*\*|_secret_)\S*`)
+
+// listError is like lookupError, but adds Stripe's message. Payments wait while a list fails, and
+// its request has no data about a buyer that the message could quote.
+func listError(ctx context.Context, err error) error {
+	out := lookupError(ctx, err)
+	if e, ok := errors.AsType[*stripesdk.Error](err); ok && e.Msg != "" {
+		out.Message += fmt.Sprintf(": %.500q", credential.ReplaceAllString(e.Msg, "[redacted]"))
+	}
+	return out
 }

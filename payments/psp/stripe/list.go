@@ -66,7 +66,7 @@ func listParams(ctx context.Context, from, to time.Time, after string, limit int
 // page, which is the last item's ID, or "" if there are no more pages.
 func page[From, To any](ctx context.Context, l *stripesdk.V1List[From], read func(From) To, id func(To) string) ([]To, string, error) {
 	if err := l.Err(); err != nil {
-		return nil, "", lookupError(ctx, err)
+		return nil, "", listError(ctx, err)
 	}
 	out := conv.Each(l.Data(), read)
 	if !l.Meta().HasMore || len(out) == 0 {
