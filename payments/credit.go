@@ -25,6 +25,10 @@ const (
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
 
+	// creditAttempts limits the attempts at a message, except in an outage. By default, one about an
+	// invented payment could block its merchant's messages for a day.
+	creditAttempts = 20
+
 	// lateSuccess is the age from which a request is posted in its own commit. Package repair looks
 	// for lost events by creation time and only once, so it may already have passed an older request.
 	lateSuccess = 5 * time.Minute
@@ -38,7 +42,8 @@ var errOtherInstallation = retrytype.Reject(retrytype.CodeUnavailable,
 	"payments: the message belongs to another installation (a separate database) that shares this queue", nil)
 
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
-// cannot run in the message's transaction: opening conflicts, as for an order that was paid twice.
+// cannot run in the message's transaction: verifying it, and opening conflicts, as for an order that
+// was paid twice.
 func (s *System) aroundCredit(
 	ctx context.Context,
 	m retryproof.Message,
@@ -53,6 +58,7 @@ func (s *System) aroundCredit(
 	if informational(m.Type) && ours {
 		var event eventBody
 		if json.Unmarshal(m.Body, &event) == nil { // a failed refund can leave an order paid twice
+			event.DuplicateOf = "" // it is unverified, and only a success has one
 			if err := s.reviewEvent(ctx, event); err != nil {
 				return err
 			}
@@ -61,6 +67,9 @@ func (s *System) aroundCredit(
 	}
 	event, err := s.decodeMessage(m)
 	if err != nil {
+		return err
+	}
+	if err := s.verifyEvent(ctx, event); err != nil {
 		return err
 	}
 	s.recordLag(m, event.MerchantID)

@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/open"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/memory"
@@ -191,6 +192,13 @@ func seedDeadLetters(t *testing.T, dir string) {
 		return retrytype.Reject(retrytype.CodePermanent, "a fault\nof an old version", nil)
 	}))
 
+	must(client.Transact(t.Context(), func(_ context.Context, tx *store.Tx) error {
+		payments.PaymentsTable.Put(tx, &payments.Payment{
+			ID: "pay_old", Caller: "u1", OrderID: "41", MerchantID: "m2",
+			Amount: 700, Currency: "USD", State: retrytype.StateSucceeded,
+		})
+		return nil
+	}))
 	for id, body := range map[string]string{ // order: independent
 		"pay_old:SUCCEEDED": `{"payment_id":"pay_old","caller":"u1","order_id":"41","merchant_id":"m2","amount":700,"currency":"USD"}`,
 		"pay_bad:SUCCEEDED": `{"payment_id":`,

@@ -1,0 +1,106 @@
+package payments
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// eventSkew is how far an event's date may lie outside the lifetime of its row. It allows for the
+// processor's clock, and still keeps a message from choosing any day's total.
+const eventSkew = 24 * time.Hour
+
+// verifyEvent returns nil if the database confirms the success that a queue message reports. Access
+// to the broker must not be enough to move money.
+//
+// It runs before the message's transaction, so that a batch of credits locks no payment. That is safe
+// because the compared fields never change, and a reversal posts the credit before taking it back.
+func (s *System) verifyEvent(ctx context.Context, e eventBody) error {
+	p, err := namedRow(ctx, s, PaymentsTable, e.PaymentID)
+	if err != nil {
+		return err
+	}
+	state, amount := p.State, p.Amount
+	createdAt, updatedAt := p.CreatedAt, p.UpdatedAt
+
+	if e.RefundID != "" {
+		r, err := namedRow(ctx, s, RefundsTable, e.RefundID)
+		if err != nil {
+			return err
+		}
+		if r.PaymentID != p.ID {
+			return e.contradicts("payment")
+		}
+		state, amount = r.State, r.Amount
+		createdAt, updatedAt = r.CreatedAt, r.UpdatedAt
+	}
+
+	misdated := e.At.Before(createdAt.Add(-eventSkew)) || e.At.After(updatedAt.Add(eventSkew))
+	switch {
+	case e.Amount != amount, e.Currency != p.Currency:
+		return e.contradicts("amount or currency")
+	case !e.isForOrderOf(p):
+		return e.contradicts("merchant, caller or order")
+	case !state.Final() && s.lost(createdAt):
+		return errs.Unavailable("payments: recovery has yet to finish "+string(e.subject()), nil)
+	case !state.Final():
+		return s.unconfirmed(ctx, e.subject(), "has not finished")
+	case state != retrytype.StateSucceeded:
+		return e.contradicts("outcome")
+	case misdated && !e.At.IsZero():
+		return e.contradicts("date")
+	}
+	return s.verifyDuplicate(ctx, e)
+}
+
+// verifyDuplicate checks e.DuplicateOf, which makes an operator refund a payment.
+func (s *System) verifyDuplicate(ctx context.Context, e eventBody) error {
+	if e.DuplicateOf == "" {
+		return nil
+	}
+	first, err := namedRow(ctx, s, PaymentsTable, e.DuplicateOf)
+	if err != nil {
+		return err
+	}
+	if first.ID == e.PaymentID || !e.isForOrderOf(first) {
+		return e.contradicts("order")
+	}
+	return nil
+}
+
+func (e eventBody) isForOrderOf(p *Payment) bool {
+	return e.MerchantID == p.MerchantID && e.Caller == p.Caller && e.OrderID == p.OrderID
+}
+
+func (e eventBody) contradicts(field string) error {
+	return malformed(fmt.Sprintf("the message contradicts the %s of %s; check who can write to the broker",
+		field, e.subject()), nil)
+}
+
+// namedRow returns the payment or refund that a message names, or the error for that message.
+func namedRow[T any](ctx context.Context, s *System, table *store.Table[T], id retrytype.ID) (*T, error) {
+	if err := retrytype.CheckIDs("payment or refund ID", string(id)); err != nil || id == "" {
+		return nil, malformed("the event body has an invalid ID", err)
+	}
+	row, err := table.Find(ctx, s.deps.DB, store.S(id))
+	if err != nil {
+		return nil, errs.Unavailable("payments: cannot read "+string(id), err)
+	}
+	if row == nil {
+		return nil, s.unconfirmed(ctx, id, "is not in the database")
+	}
+	return row, nil
+}
+
+// unconfirmed returns the error for a message that is ahead of the database, as after a restore. It
+// counts as an outage until the check has rebuilt what was lost. Otherwise creditAttempts applies.
+func (s *System) unconfirmed(ctx context.Context, id retrytype.ID, problem string) error {
+	if err := s.client.Checked(ctx); err != nil {
+		return err
+	}
+	return fmt.Errorf("payments: the message reports a success of %s, which %s", id, problem)
+}
