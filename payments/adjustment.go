@@ -25,6 +25,7 @@ type Adjustment struct {
 	ID        retrytype.ID `json:"id"`
 	PaymentID retrytype.ID `json:"payment_id"`
 	// Type is EventDisputed, EventDisputeReversed, EventRefundedExternally or EventRefundReversed.
+	// It is EventReversed if [Operation.Correct] has taken back a credit; Ref is then the failed charge.
 	Type string `json:"type"`
 	// Ref is the processor's ID of the dispute or refund.
 	Ref string `json:"processor_id"`

@@ -17,8 +17,9 @@ const (
 )
 
 // The types of the events for an [Adjustment]: a dispute, a refund made directly at the processor,
-// or the reversal of a dispute or refund.
+// or the reversal of a dispute, a refund or a payment that was wrongly recorded as successful.
 const (
+	EventReversed           = "payment.reversed"
 	EventDisputed           = "payment.disputed"
 	EventDisputeReversed    = "payment.dispute_reversed"
 	EventRefundedExternally = "refund.external"
@@ -31,6 +32,7 @@ var eventSigns = map[string]int64{
 	EventRefunded:           -1,
 	EventFailed:             0,
 	EventRefundFailed:       0,
+	EventReversed:           -1,
 	EventDisputed:           -1,
 	EventDisputeReversed:    1,
 	EventRefundedExternally: -1,

@@ -15,6 +15,10 @@ import (
 // refund was made through this service or directly at the processor.
 const webhookRefunded = "payment.refunded"
 
+// webhookCorrected is the type of the webhook for a payment that was charged although the merchant was
+// told that it had failed. Unlike with payment.succeeded, the order may have been canceled since.
+const webhookCorrected = "payment.corrected"
+
 // webhookData is the "data" member of a webhook to a merchant. Merchants depend on this format,
 // unlike that of the internal queue events (eventBody).
 type webhookData struct {
@@ -57,6 +61,9 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 
 	if eventType == EventRefunded || eventType == EventRefundedExternally {
 		eventType = webhookRefunded
+	}
+	if eventType == EventSucceeded && e.Reason == reasonCorrected {
+		eventType = webhookCorrected
 	}
 	data := webhookData{
 		PaymentID:    e.PaymentID,

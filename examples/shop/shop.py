@@ -40,6 +40,8 @@ STRIPE_JS = "https://js.stripe.com/dahlia/stripe.js" if PUBLISHABLE_KEY else "/e
 # How each webhook changes the balance. The other types move no money.
 SIGNS = {
     "payment.succeeded": 1,
+    "payment.corrected": 1,
+    "payment.reversed": -1,
     "payment.refunded": -1,
     "payment.disputed": -1,
     "payment.dispute_reversed": 1,

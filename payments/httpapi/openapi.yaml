@@ -271,7 +271,7 @@ components:
       properties:
         type:
           type: string
-          enum: [payment.succeeded, payment.failed, payment.refunded, payment.disputed, payment.dispute_reversed, refund.failed, refund.reversed]
+          enum: [payment.succeeded, payment.failed, payment.corrected, payment.reversed, payment.refunded, payment.disputed, payment.dispute_reversed, refund.failed, refund.reversed]
         timestamp: {type: string, format: date-time}
         data:
           type: object
@@ -323,7 +323,7 @@ components:
       additionalProperties: false
       required: [id, payment_id, type, processor_id, amount, currency]
       properties: {id: {type: string}, payment_id: {type: string}, processor_id: {type: string}, refund_id: {type: string},
-        type: {type: string, enum: [payment.disputed, payment.dispute_reversed, refund.external, refund.reversed]},
+        type: {type: string, enum: [payment.reversed, payment.disputed, payment.dispute_reversed, refund.external, refund.reversed]},
         amount: {type: integer, format: int64, description: The signed change of the merchant's balance}, currency: {type: string},
         reason: {type: string}, source: {type: string}, created_at: {type: string, format: date-time}}
     Refunds:

@@ -62,6 +62,13 @@ func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (p
 			return payments.Movement{}, err
 		}
 	}
+
+	// A refund may fail long after its day was reconciled, and a wrong ID would hide the reversal.
+	if r.settle && refund.State == psp.Failed && r.owns(record) {
+		if _, err := r.refunds.Correct(ctx, record.LocalID(), record.Outcome, r.actor); err != nil {
+			return payments.Movement{}, err
+		}
+	}
 	return r.system.RefundMovement(ctx, refund)
 }
 

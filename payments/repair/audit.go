@@ -27,7 +27,8 @@ type AuditReport struct {
 	CreditSum int64 `json:"credit_sum"`
 	Debits    int64 `json:"debits"`
 	DebitSum  int64 `json:"debit_sum"`
-	// SucceededSum is the sum of the SUCCEEDED payments.
+	// SucceededSum is the sum of the SUCCEEDED payments. Here and in ByState, a reversed payment
+	// still counts, because its credit remains beside the adjustment that offsets it.
 	SucceededSum int64 `json:"succeeded_sum"`
 	// RefundsByState counts refunds by state, and RefundedSum is the sum of the SUCCEEDED ones.
 	RefundsByState map[retrytype.State]int64 `json:"-"`
@@ -88,15 +89,28 @@ func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
 // request, because the payments and refunds tables show neither UNKNOWN outcomes nor idempotency
 // keys that were voided before use.
 func (r auditor) auditStates(ctx context.Context, report *AuditReport) error {
-	return r.admin.EachOperation(ctx, func(op admin.Request) bool {
-		switch op.Operation {
-		case payments.OperationCharge:
-			report.ByState[op.State]++
-		case payments.OperationRefund:
-			report.RefundsByState[op.State]++
+	counts := map[string]map[retrytype.State]int64{
+		payments.OperationCharge: report.ByState,
+		payments.OperationRefund: report.RefundsByState,
+	}
+
+	var readErr error
+	err := r.admin.EachOperation(ctx, func(op admin.Request) bool {
+		byState, ok := counts[op.Operation]
+		if !ok {
+			return true
 		}
-		return true
+		if op.State == retrytype.StateFailed || op.State == retrytype.StateVoid {
+			var row payments.Outcome
+			row, readErr = rowOutcome(ctx, r.db, op.Operation, op.ID)
+			if row.State == retrytype.StateSucceeded { // it was corrected
+				op.State = row.State
+			}
+		}
+		byState[op.State]++
+		return readErr == nil
 	})
+	return errors.Join(err, readErr)
 }
 
 // auditAmounts sums the payments, refunds and adjustments (such as disputes), and checks each
@@ -117,9 +131,12 @@ func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 	external, disputed := map[retrytype.ID]int64{}, map[retrytype.ID]int64{}
 	err = payments.AdjustmentsTable.Each(ctx, r.db, store.List{}, func(adjustment *payments.Adjustment) bool {
 		report.AdjustmentSum += adjustment.Amount
-		if adjustment.IsDispute() {
+		switch {
+		case adjustment.Type == payments.EventReversed:
+			report.SucceededSum -= adjustment.Amount
+		case adjustment.IsDispute():
 			disputed[adjustment.PaymentID] -= adjustment.Amount
-		} else if adjustment.RefundID == "" {
+		case adjustment.RefundID == "":
 			external[adjustment.PaymentID] -= adjustment.Amount
 		}
 		return true

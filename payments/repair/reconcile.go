@@ -7,10 +7,12 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/reconcile"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // Reconciliation is the result of [Service.Reconcile].
@@ -27,8 +29,8 @@ type Reconciliation struct {
 
 // Reconcile compares the processor's charges, refunds and disputes created in [from, to) with the
 // database. If c.Settle is set, it also repairs differences: it rebuilds lost payments and refunds,
-// records any missing [payments.Adjustment] such as a dispute, and resolves unknown outcomes, naming actor
-// in their audit trail. It requires Deps.Lister.
+// records any missing [payments.Adjustment] such as a dispute, resolves unknown outcomes and corrects
+// wrong ones, naming actor in their audit trail. It requires Deps.Lister.
 func (s *Service) Reconcile(
 	ctx context.Context,
 	actor string,
@@ -52,6 +54,7 @@ func (s *Service) Reconcile(
 		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
 		if c.Settle {
 			report.Settled += int(op.rebuilt.Load() - rebuiltBefore)
+			op.correct(ctx, &report, actor)
 		}
 		out.OtherInstallations += remote.skipped
 		return report, err
@@ -67,6 +70,45 @@ func (s *Service) Reconcile(
 	}
 	out.Unposted, err = s.reconcileLedger(ctx, from, to, c.Settle)
 	return out, err
+}
+
+// correct settles the differences in which the processor contradicts a final outcome. An error is
+// noted in its difference, so that it does not block the others.
+func (o *operation) correct(ctx context.Context, report *reconcile.Report, actor string) {
+	for i := range report.Differences {
+		d := &report.Differences[i]
+		if d.Kind != reconcile.OutcomeMismatch && d.Kind != reconcile.RefMismatch {
+			continue
+		}
+
+		listed := payments.Outcome{State: d.Remote.State, Ref: d.Remote.Ref}
+		corrected, err := o.Correct(ctx, retrytype.ID(d.Local.Reference), listed, actor)
+		if err != nil {
+			d.Error = err.Error()
+			report.Failed++
+		} else if corrected {
+			d.Settled = true
+			report.Settled++
+		}
+	}
+}
+
+// rowOutcome returns the outcome in the row of a charge or refund, or the zero value if it has none.
+// Unlike the library's record, the row shows a correction.
+func rowOutcome(ctx context.Context, db store.DB, operation string, id retrytype.ID) (payments.Outcome, error) {
+	if operation == payments.OperationRefund {
+		r, err := payments.RefundsTable.Find(ctx, db, store.S(id))
+		if r == nil {
+			return payments.Outcome{}, err
+		}
+		return payments.Outcome{State: r.State, Ref: r.RefundID}, nil
+	}
+
+	p, err := payments.PaymentsTable.Find(ctx, db, store.S(id))
+	if p == nil {
+		return payments.Outcome{}, err
+	}
+	return payments.Outcome{State: p.State, Ref: p.ChargeID}, nil
 }
 
 // reconcileLedger counts the successful payments and refunds created in [from, to) that their merchant's
@@ -194,16 +236,25 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 	if errs.IsNotFound(err) {
 		return reconcile.Entry{}, false, nil
 	}
+	if err != nil {
+		return reconcile.Entry{}, false, err
+	}
 
-	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
+	outcome, err := rowOutcome(ctx, b.s.deps.DB, stored.Name, stored.ID)
+	if err != nil {
+		return reconcile.Entry{}, false, err
+	}
+	if !outcome.State.Final() {
+		outcome = payments.Outcome{State: stored.State}
+	}
 	return b.s.entry(reconcile.Entry{
-		State:     stored.State,
-		Ref:       ref,
+		State:     outcome.State,
+		Ref:       outcome.Ref,
 		Reference: reference,
 		Amount:    stored.Input.Amount,
 		Currency:  stored.Input.Currency,
 		At:        stored.CreatedAt,
-	}), err == nil, err
+	}), true, nil
 }
 
 // Settle implements [reconcile.Ledger]: it resolves an unknown outcome to the state that the

@@ -30,7 +30,7 @@ class EventReader implements KafkaRecordDeserializationSchema<Event> {
     int sign(String type) {
         return switch (type) {
             case "payment.succeeded", "payment.dispute_reversed", "refund.reversed" -> 1;
-            case "refund.succeeded", "payment.disputed", "refund.external" -> -1;
+            case "refund.succeeded", "payment.disputed", "refund.external", "payment.reversed" -> -1;
             default -> 0;
         };
     }

@@ -1,0 +1,241 @@
+package payments
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/psp"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// A final outcome can be wrong, as when an operator has forced it while the processor's search was
+// down. A correction changes the payment's or refund's row, and adds postings and an event. Earlier
+// postings stay, and so does the library's record, which shows what the client was told.
+
+// reasonCorrected is the reason in the event of a success that was first recorded as a failure.
+const reasonCorrected = "corrected"
+
+// Correct makes the finished payment or refund id agree with listed, its outcome in one of the
+// processor's lists, and reports whether it changed anything. It first confirms that outcome with a
+// search, and leaves ambiguous records alone. Each correction opens a conflict in the name of actor,
+// because an order may have been shipped or refunded on the wrong outcome.
+//
+// For a refund that has failed, it corrects only the processor's ID. [System.RefundMovement] then
+// returns the reversal.
+func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome, actor string) (bool, error) {
+	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, RecoveryTimeout)
+	defer cancel()
+
+	db := store.Named(o.s.deps.DB, "payments.recorded")
+	was, err := store.UpdateResult(ctx, db, o.s.deps.Clock.Now(), func(tx *store.Tx) (recorded, error) {
+		return o.recorded(tx, id), nil
+	})
+	if err != nil {
+		return false, err
+	}
+	if !was.refutedBy(listed) {
+		return false, nil
+	}
+	actual, err := o.actualOutcome(ctx, was)
+	if err != nil {
+		return false, err
+	}
+	if actual.Ref != listed.Ref || !was.refutedBy(actual) {
+		return false, nil
+	}
+
+	// The conflict comes first, so that a crash cannot leave a correction unreported.
+	detail := fmt.Sprintf("the %s was recorded as %s (%s), and is being corrected from the processor's %s; "+
+		"check the order with the merchant", o.Kind, was.State, cmp.Or(was.Ref, "no reference"), actual.Ref)
+	if _, err := admin.New(o.s.client).RecordConflict(ctx, id, actor, detail); err != nil {
+		return false, err
+	}
+
+	var applies bool
+	err = o.s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
+		applies = o.recorded(tx, id).Outcome == was.Outcome
+		if !applies {
+			return nil
+		}
+		if o == o.s.Refunds {
+			return o.correctRefund(ctx, tx, was, actual)
+		}
+		return o.correctPayment(ctx, tx, was, actual, actor)
+	})
+	if err != nil {
+		return false, err
+	}
+	return applies, nil
+}
+
+// recorded is a payment or refund as its row shows it.
+type recorded struct {
+	Outcome
+	transfer Transfer
+}
+
+// recorded returns the zero value if there is no row that can be corrected.
+func (o *Operation) recorded(tx *store.Tx, id retrytype.ID) recorded {
+	if o == o.s.Charges {
+		p := PaymentsTable.Get(tx, store.S(id))
+		reversal := AdjustmentsTable.Get(tx, store.S(id), store.S(reversalID(id)))
+		if p == nil || reversal != nil { // a payment can be credited only once
+			return recorded{}
+		}
+		return recorded{Outcome{State: p.State, Ref: p.ChargeID}, p.refundOf("", p.Amount)}
+	}
+
+	r := RefundsTable.Get(tx, store.S(id))
+	if r == nil || r.Reversed() {
+		return recorded{}
+	}
+	p := PaymentsTable.Get(tx, store.S(r.PaymentID))
+	if p == nil || p.State != retrytype.StateSucceeded {
+		return recorded{}
+	}
+	return recorded{Outcome{State: r.State, Ref: r.RefundID}, p.refundOf(id, r.Amount)}
+}
+
+// refutedBy reports whether the processor's outcome calls for a correction.
+func (r recorded) refutedBy(actual Outcome) bool {
+	succeeded := actual.State == retrytype.StateSucceeded
+	switch {
+	case !r.State.Final(), !actual.State.Final():
+		return false
+	case r.State != retrytype.StateSucceeded:
+		returned := r.transfer.RefundID != "" && actual.Code != ""
+		return succeeded && !returned
+	case r.Ref != actual.Ref:
+		return true
+	}
+	return r.transfer.RefundID == "" && !succeeded
+}
+
+// actualOutcome returns the outcome that the processor's records prove, or the zero value.
+func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, error) {
+	found, err := o.Find(ctx, was.transfer)
+	if err != nil && !errs.IsNotFound(err) {
+		return Outcome{}, err
+	}
+	if len(found) > 1 {
+		found = slices.DeleteFunc(found, func(r Record) bool { return r.State == retrytype.StateFailed })
+	}
+	conclusive := len(found) == 1 && o.mismatch(was.transfer, found[0]) == nil
+	if !conclusive {
+		return Outcome{}, nil
+	}
+
+	actual := found[0].Outcome
+	if o == o.s.Refunds || was.State != retrytype.StateSucceeded {
+		return actual, nil
+	}
+
+	// The operator may have named a charge that was made by hand, which no search finds.
+	named, err := o.s.deps.PSP.Retrieve(ctx, was.Ref)
+	if err != nil && !errs.IsNotFound(err) {
+		return Outcome{}, err
+	}
+	if named.State == psp.Succeeded && named.Reference == "" {
+		return Outcome{}, nil
+	}
+
+	if actual.State == retrytype.StateFailed {
+		if closed, err := o.s.CloseCharge(ctx, was.transfer.PaymentID, actual.Ref); !closed {
+			return Outcome{}, err
+		}
+	}
+	return actual, nil
+}
+
+func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorded, actual Outcome) error {
+	t := was.transfer
+	r := RefundsTable.Get(tx, store.S(t.RefundID))
+	r.State, r.RefundID, r.FailureCode = retrytype.StateSucceeded, actual.Ref, ""
+	r.UpdatedAt = o.s.deps.Clock.Now()
+	RefundsTable.Put(tx, r)
+	if was.State == retrytype.StateSucceeded {
+		return nil
+	}
+
+	// The money has moved, so the payment's remaining amount is no limit.
+	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
+	p.Refunded += t.Amount
+	PaymentsTable.Put(tx, p)
+	if err := refundOrder(tx, t); err != nil {
+		return err
+	}
+	return o.bookMissedSuccess(ctx, tx, t)
+}
+
+func (o *Operation) correctPayment(
+	ctx context.Context,
+	tx *store.Tx,
+	was recorded,
+	actual Outcome,
+	actor string,
+) error {
+	t := was.transfer
+	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
+	p.State, p.ChargeID, p.DeclineCode = actual.State, actual.Ref, actual.Code
+	p.UpdatedAt = o.s.deps.Clock.Now()
+	PaymentsTable.Put(tx, p)
+
+	switch actual.State {
+	case was.State:
+		return nil
+	case retrytype.StateFailed:
+		return o.s.reversePayment(ctx, tx, t, actual, actor)
+	}
+	if err := holdOrder(tx, t, retrytype.StateSucceeded); err != nil {
+		return err
+	}
+	return o.bookMissedSuccess(ctx, tx, t)
+}
+
+func (o *Operation) bookMissedSuccess(ctx context.Context, tx *store.Tx, t Transfer) error {
+	event := t.succeededAt(o.s.deps.Clock.Now())
+	event.Reason = reasonCorrected
+	return o.bookSuccess(ctx, tx, t, event, true)
+}
+
+func reversalID(payment retrytype.ID) retrytype.ID {
+	return retrytype.Derive(RefAdjustment, string(payment), EventReversed)
+}
+
+// reversePayment takes back the credit of a payment that was never charged, and frees its order.
+func (s *System) reversePayment(ctx context.Context, tx *store.Tx, t Transfer, actual Outcome, actor string) error {
+	now := s.deps.Clock.Now()
+	a := Adjustment{
+		ID:        reversalID(t.PaymentID),
+		PaymentID: t.PaymentID,
+		Type:      EventReversed,
+		Ref:       actual.Ref,
+		Amount:    -t.Amount,
+		Currency:  t.Currency,
+		Reason:    actual.Code,
+		Source:    retrytype.EscapeID(actor),
+		CreatedAt: now,
+	}
+	AdjustmentsTable.Put(tx, &a)
+	if err := refundOrder(tx, t); err != nil {
+		return err
+	}
+
+	event := t.succeededAt(now)
+	event.AdjustmentID, event.Reason = a.ID, a.Reason
+
+	// The credit may still be in the queue. If it is not, posting it again changes nothing.
+	merchant := MerchantAccount(t.MerchantID)
+	if err := post(tx, event.id(), accountTransit, merchant, t.Amount, t.Currency, now); err != nil {
+		return err
+	}
+	if err := post(tx, string(a.ID), accountPSP, merchant, a.Amount, t.Currency, now); err != nil {
+		return err
+	}
+	return s.publish(ctx, tx, a.Type, event)
+}
