@@ -35,7 +35,7 @@ func (p *periodFlags) post(ctx context.Context, page string, fields map[string]s
 // ReconcileCommand compares the payments and refunds of a period with the provider's records.
 type ReconcileCommand struct {
 	periodFlags
-	Settle bool `help:"Also resolve unknown outcomes, rebuild lost payments and refunds, and book missing adjustments."`
+	Settle bool `help:"Also resolve unknown outcomes, correct wrong ones, rebuild lost payments and refunds, and book missing adjustments."`
 }
 
 // Run prints the differences. It fails if any remains unresolved.
