@@ -248,6 +248,10 @@ func (w *world) finishEmails() {
 
 	w.mailing.repaired.Store(true)
 	for _, v := range failures {
+		if v.rewound && v.count(started) == 0 {
+			continue // the database has lost its Start, so the shop does not want it sent
+		}
+
 		listed := must(w.console().Work(background, "failed", admin.Filter{Limit: 500})).Items
 		if !slices.ContainsFunc(listed, func(r admin.Request) bool { return r.ID == v.id }) {
 			w.violate(lost, v.job, "it has failed, but the console does not list it")

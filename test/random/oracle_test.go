@@ -194,7 +194,9 @@ func (v view) checkEffect() *problem {
 			return broken(unfounded, "it succeeded without an effect")
 		}
 	case retrytype.StateFailed:
-		notReceived := v.searchDecides() && v.count(started) == 0 && v.hasReasonToBeUnknown()
+		_, stalled := v.world.stalled.Load(v.record.ID) // for longer than the search lag, before its call
+		wasInDoubt := stalled || v.hasReasonToBeUnknown()
+		notReceived := v.searchDecides() && v.count(started) == 0 && wasInDoubt
 		if len(v.effects) == 0 && !expired && !denied && !notReceived {
 			return broken(unfounded, "it failed without a decline")
 		}
