@@ -207,6 +207,7 @@ func (c *Client[Tx]) withKeyStore(guards engine.Records) engine.Store {
 // result, which is the same whether this call, an earlier one or background recovery produced it.
 // scope.Key is required, and scope.Endpoint defaults to the operation's name. Do must not be called
 // inside a transaction. Once the input is stored, canceling ctx no longer stops the external call.
+// Nor does ctx interrupt a write, so Do can outlast it while the database is stalled; see Config.Timeout.
 //
 // The error is nil only if the result is committed. Otherwise it is an argument or encoding error,
 // the error of Operation.Prepare, the [NoEffect] error of Operation.Call, or has one of these codes:

@@ -81,7 +81,11 @@ func (g *Gate) look(ctx context.Context) view {
 
 			// A loss is certain even if it could not be recorded. And a driver rejects the heartbeat as
 			// misconfigured while a dump is loaded.
-			if last.rewound(found) || retrytype.CodeOf(err) == retrytype.CodeMisconfigured {
+			lost := last.rewound(found) || retrytype.CodeOf(err) == retrytype.CodeMisconfigured
+
+			// The write may fail until an operator acts. If each failure renewed the doubt, requests would
+			// wait for a heartbeat all that time.
+			if lost && v.trusted {
 				v.doubt(now)
 			}
 		})

@@ -2,14 +2,17 @@ package mysql_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"log/slog"
 	"net/url"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
@@ -186,6 +189,74 @@ func TestSeal_NothingCommitsWhileADumpIsLoaded(t *testing.T) {
 	if s.payouts.Load() != 1 || !record.Held {
 		t.Errorf("got %d payouts and a record that is %s, want one payout and a held record", s.payouts.Load(), record.State)
 	}
+}
+
+func TestSeal_RequestsEndDuringAndAfterALoad(t *testing.T) {
+	t.Parallel()
+	s := newDumpedShop(t)
+	must(t, s.signUp(s.client, "ann"))
+
+	running, stop := context.WithCancel(t.Context())
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer stop()
+	s.client.RequireCheck(func(context.Context, bool) error { return nil })
+	must(t, s.client.Checked(t.Context()))
+	dump := s.dump() // it lacks the heartbeats that Run writes while the table below is locked
+	all.Go(func() { _ = s.client.Run(running) })
+
+	requests := map[string]func(context.Context, retrytype.Scope) error{
+		"Once": func(ctx context.Context, scope retrytype.Scope) error {
+			_, err := retryproof.Once(ctx, s.client, scope, 0, func(context.Context, *sql.Tx) (int, error) { return 0, nil })
+			return err
+		},
+		"Do": func(ctx context.Context, scope retrytype.Scope) error {
+			_, err := s.payout.Do(ctx, scope, 700)
+			return err
+		},
+		"Start": func(ctx context.Context, scope retrytype.Scope) error {
+			return s.client.Transact(ctx, func(ctx context.Context, tx *sql.Tx) error {
+				return s.payout.Start(ctx, tx, scope, 700)
+			})
+		},
+	}
+	send := func(timeout time.Duration, check func(name string, err error)) {
+		var sent sync.WaitGroup
+		for name, request := range requests {
+			for range 4 {
+				sent.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					defer cancel()
+					check(name, request(ctx, retrytype.Scope{Endpoint: name, Key: retrytype.Key(rand.Text())}))
+				})
+			}
+		}
+		sent.Wait()
+	}
+
+	// A load keeps each table locked while it fills it.
+	loader, err := connect(t, testservice.MySQLDSN(t, s.database.String())).Conn(t.Context())
+	must(t, err)
+	defer func() { _ = loader.Close() }()
+	_, err = loader.ExecContext(t.Context(), "LOCK TABLES retryproof_operations WRITE")
+	must(t, err)
+
+	began := time.Now()
+	send(200*time.Millisecond, func(name string, err error) {
+		if took := time.Since(began); err == nil || took > time.Minute {
+			t.Errorf("%s on a locked table: got %v after %v, want an error", name, err, took)
+		}
+	})
+	_, err = loader.ExecContext(t.Context(), "UNLOCK TABLES")
+	must(t, err)
+
+	s.load(dump, func() {})
+	began = time.Now()
+	send(time.Minute, func(name string, err error) {
+		if took := time.Since(began); err == nil || took >= time.Minute {
+			t.Errorf("%s after the load: got %v after %v, want an error before the deadline", name, err, took)
+		}
+	})
 }
 
 func TestSeal_ProtectsTheApplicationsOwnTransaction(t *testing.T) {
