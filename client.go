@@ -59,7 +59,8 @@ type Client[Tx any] struct {
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
 
 	wakeRelay *worker.Signal
-	local     *outbox.Queue // stores the subscriptions and, if Config.Queue is nil, their messages
+	unsent    worker.Shortlist[string] // the ordering groups that the relay should look at
+	local     *outbox.Queue            // stores the subscriptions and, if Config.Queue is nil, their messages
 
 	mu         sync.Mutex
 	operations map[string]bool
@@ -98,6 +99,7 @@ func New[Tx any](db store.Transactor[Tx], config Config) (*Client[Tx], error) {
 	c.initManifest()
 	c.initControl()
 	c.wakeRelay = c.control.Scheduler.Signal("outbox", config.Service)
+	c.unsent.Wake = c.wakeRelay
 	c.control.Scheduler.EachShard("prune", nil, func(shard *scheduler.Scheduler) {
 		step := func(ctx context.Context) (int, error) { return c.prune(ctx, shard.DB) }
 		shard.AddTask(worker.Loop{Name: "prune", Idle: pruneInterval(db), MinBatch: minPruned, Step: step})

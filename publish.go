@@ -99,6 +99,9 @@ func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error 
 	if recorder := c.control.Recorder; recorder != nil {
 		recorder.Published(complete)
 	}
+	for _, e := range complete {
+		c.unsent.Announce(e.Group, e.ID)
+	}
 	c.published.Store(true)
 	c.wakeAfterCommit(ctx, c.wakeRelay)
 	return nil
@@ -204,6 +207,9 @@ func (c *Client[Tx]) addRelays() {
 	c.control.Scheduler.EachShard("relay", c.wakeRelay, func(shard *scheduler.Scheduler) {
 		config, idle := shared, c.config.Outbox.pollInterval()
 		config.Wake, config.Backlog = shard.Signal("outbox", c.config.Service), new(worker.Signal)
+		if shard.Shard == "" { // a commit does not say which shard it was on
+			config.Shortlist = &c.unsent
+		}
 
 		for range cmp.Or(c.config.Outbox.Relays, 1) {
 			step := c.afterSubscribing(c.newRelay(shard, config).RunOnce)
@@ -211,6 +217,7 @@ func (c *Client[Tx]) addRelays() {
 
 			// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
 			config.Wake = config.Backlog
+			config.Shortlist = nil
 			idle = 30 * c.config.Outbox.pollInterval()
 		}
 	})

@@ -51,7 +51,8 @@ func (q *Queue) On(shard string, db store.DB) *Queue {
 
 // reader holds this process's scan position and wake-up signal for one subscription of a [Queue].
 type reader struct {
-	wake worker.Signal
+	wake      worker.Signal
+	shortlist worker.Shortlist[string] // of ordering groups
 
 	mu     sync.Mutex
 	cursor Cursor
@@ -67,7 +68,13 @@ func (r *reader) move(to Cursor) (from Cursor) {
 }
 
 func (q *Queue) reader(name string) *reader {
-	r, _ := q.readers.LoadOrStore(name, new(reader))
+	if r, ok := q.readers.Load(name); ok {
+		return r.(*reader)
+	}
+
+	fresh := new(reader)
+	fresh.shortlist.Wake = &fresh.wake
+	r, _ := q.readers.LoadOrStore(name, fresh)
 	return r.(*reader)
 }
 
@@ -130,6 +137,7 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 						row := newRow(tx, name, e)
 						row.shardKey = m.Headers[core.ShardKeyHeader]
 						queued.Insert(tx, row)
+						q.reader(name).shortlist.Announce(row.Group, row.ID)
 						wake.Add(q.Signal(name))
 					}
 				}
@@ -193,7 +201,7 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 	// Receivers that scan from the same position race for the same rows. A concurrent call therefore
 	// starts at a random slot, and so does the call after a lost race.
 	start := r.move(Cursor{Slot: int(q.Rand.Uint64() % slots)})
-	rows, end, err := s.from(ctx, start)
+	rows, end, err := s.first(ctx, start, &r.shortlist, q.Clock)
 	if end.More {
 		r.wake.Expect(rescanPause)
 	}

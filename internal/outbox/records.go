@@ -84,7 +84,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	s := &scan{db: r.db, table: events, owner: r.service, now: c.Now, limit: c.Limit, maxBlob: 1}
 
 	for range maxClaimRounds {
-		candidates, end, err := s.from(ctx, start)
+		candidates, end, err := s.first(ctx, start, c.shortlist, c.clock)
 		*cursor = end
 		if len(candidates) == 0 {
 			return nil, err
@@ -113,6 +113,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 		}
 
 		// Other relays hold every slot that this scan reached. Scan again without the leased slots.
+		// That scan passes over their rows, so it cannot tell which groups are empty.
+		c.shortlist = nil
 		if s.exclude, err = r.heldSlots(ctx, c.Now); err != nil {
 			return nil, err
 		}

@@ -48,6 +48,9 @@ type Config struct {
 	// relays.
 	Backlog *worker.Signal
 
+	// Shortlist, if set, has the ordering groups in which this process has published events.
+	Shortlist *worker.Shortlist[string]
+
 	// Observe is called with each result of sending the event e, such as [ObservedSent] or
 	// [ObservedFailed].
 	Observe func(event string, e core.Event)
@@ -127,7 +130,12 @@ func (r *Relay) RunOnce(ctx context.Context) (int, error) {
 	}
 
 	now := r.config.Clock.Now()
-	claim := ClaimParams{Now: now, Until: now.Add(r.config.Lease)}
+	claim := ClaimParams{
+		Now:       now,
+		Until:     now.Add(r.config.Lease),
+		shortlist: r.config.Shortlist,
+		clock:     r.config.Clock,
+	}
 	batch, err := r.claim(ctx, &claim)
 	if err != nil || len(batch) == 0 {
 		return 0, err

@@ -1,10 +1,13 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -32,6 +35,19 @@ type Cursor struct {
 
 func (c Cursor) before(r *Row) bool { return c.Slot < r.Slot || c.Slot == r.Slot && c.Group < r.Group }
 
+// order returns groups in the order in which a scan from c would reach them.
+func (c Cursor) order(groups []string) []string {
+	slices.SortFunc(groups, func(a, b string) int {
+		return cmp.Or(cmp.Compare(slotOf(a), slotOf(b)), cmp.Compare(a, b))
+	})
+	for i, group := range groups {
+		if cmp.Or(cmp.Compare(slotOf(group), c.Slot), cmp.Compare(group, c.Group)) > 0 {
+			return slices.Concat(groups[i:], groups[:i])
+		}
+	}
+	return groups
+}
+
 // scan finds the rows of one service or subscription that are ready to send. A row is ready if it
 // and all earlier rows of its ordering group are due.
 type scan struct {
@@ -43,6 +59,14 @@ type scan struct {
 	exclude slotSet
 	maxBlob int
 
+	// If narrow is set, only these ordering groups are read. Each is read from its start, because a
+	// cursor could pass an event that commits late, and the next one would then overtake it.
+	narrow bool
+	groups []string
+
+	seen           []worker.Item[string] // the rows that were read, whether or not they are ready
+	seenAll        bool                  // one small page had every row, even if the batch has no room for them
+	queries        int
 	rows           []Row
 	bytes, skipped int
 	end            Cursor
@@ -52,37 +76,90 @@ func (s *scan) full() bool {
 	return len(s.rows) >= s.limit || s.bytes >= maxBatchBytes || s.skipped >= maxSkipped
 }
 
+// first is like [scan.from], but begins by narrowing the scan to the groups in shortlist if that is
+// cheaper. shortlist may be nil.
+func (s *scan) first(
+	ctx context.Context, start Cursor, shortlist *worker.Shortlist[string], c clock.Clock,
+) ([]Row, Cursor, error) {
+	if shortlist == nil {
+		return s.from(ctx, start)
+	}
+
+	began := c.Now()
+	s.groups, s.narrow = shortlist.Places(ctx, began)
+	s.groups = start.order(s.groups)
+
+	rows, end, err := s.from(ctx, start)
+	if err != nil {
+		shortlist.Failed()
+		return nil, start, err
+	}
+
+	search := worker.Search[string]{Began: began, Ended: c.Now(), Seen: s.seen}
+	search.Partial = end.More && !s.seenAll
+	if s.narrow {
+		shortlist.LookedUp(search, s.queries)
+		return rows, end, nil
+	}
+
+	shortlist.Scanned(search)
+	if len(rows) > 0 { // their groups are now listed, so [scan.confirm] need not repeat a slow scan
+		s.groups, s.narrow = shortlist.Places(ctx, search.Ended)
+		s.groups = start.order(s.groups)
+	}
+	return rows, end, nil
+}
+
 // from returns the rows that are ready to send, beginning after start and wrapping around, and the
 // position at which the next scan continues.
 func (s *scan) from(ctx context.Context, start Cursor) ([]Row, Cursor, error) {
 	s.rows = nil
 	s.bytes = 0
 	s.skipped = 0
+	s.seen = s.seen[:0]
+	s.seenAll = false
+	s.queries = 0
+	never := func(*Row) bool { return false }
 
+	if s.narrow {
+		for _, group := range s.groups {
+			prefix := []store.Value{store.S(s.owner), store.N(slotOf(group)), store.S(group)}
+			if err := s.collect(ctx, prefix, nil, never); err != nil {
+				return nil, start, err
+			}
+		}
+		return s.rows, s.next(), nil
+	}
+
+	all := []store.Value{store.S(s.owner)}
 	var after []store.Value
 	if start.Slot > 0 || start.Group != "" {
 		after = []store.Value{store.S(s.owner), store.N(start.Slot), store.S(start.Group)}
 	}
-	if err := s.collect(ctx, after, func(*Row) bool { return false }); err != nil {
+	if err := s.collect(ctx, all, after, never); err != nil {
 		return nil, start, err
 	}
 	if after != nil { // wrap around, and read up to the starting position
-		if err := s.collect(ctx, nil, start.before); err != nil {
+		if err := s.collect(ctx, all, nil, start.before); err != nil {
 			return nil, start, err
 		}
 	}
-
-	if s.full() {
-		return s.rows, s.end, nil
-	}
-	return s.rows, Cursor{}, nil // starting at the beginning takes one query instead of two
+	return s.rows, s.next(), nil
 }
 
-// collect adds the ready rows that follow the key after to s.rows, until the scan is full or stop
-// returns true.
-func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row) bool) error {
+// next returns the position at which the next scan continues.
+func (s *scan) next() Cursor {
+	if s.full() {
+		return s.end
+	}
+	return Cursor{} // starting at the beginning takes one query instead of two
+}
+
+// collect adds the ready rows that have prefix and follow the key after to s.rows, until the scan is
+// full or stop returns true.
+func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop func(*Row) bool) error {
 	list := store.List{
-		Prefix:  []store.Value{store.S(s.owner)},
+		Prefix:  prefix,
 		After:   after,
 		Limit:   max(s.limit, minPage),
 		MaxBlob: s.maxBlob,
@@ -90,9 +167,17 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 
 	blocked := "" // the latest group with a row that is not due
 	for !s.full() {
+		s.queries++
 		page, err := s.table.Rows(ctx, s.db, list)
 		if err != nil {
 			return err
+		}
+
+		for _, row := range page {
+			s.seen = append(s.seen, worker.Item[string]{Place: row.Group, ID: row.ID})
+		}
+		if !s.narrow && list.After == nil && len(page) < minPage {
+			s.seenAll = true
 		}
 
 		for _, row := range page {
@@ -124,6 +209,9 @@ func (s *scan) collect(ctx context.Context, after []store.Value, stop func(*Row)
 			list.After, list.Limit = list.After[:slotPrefix], minPage
 		case last.Group == blocked:
 			list.After, list.Limit = list.After[:groupPrefix], minPage
+		}
+		if len(list.After) <= len(prefix) {
+			break // that skips everything with the prefix
 		}
 	}
 	return nil

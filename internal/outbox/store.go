@@ -3,9 +3,11 @@ package outbox
 import (
 	"time"
 
+	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -42,6 +44,9 @@ type ClaimParams struct {
 	Until  time.Time // when the lease on the claimed events ends
 	Limit  int
 	Cursor *Cursor // optional outbox position at which Claim resumes its scan; Claim updates it
+
+	shortlist *worker.Shortlist[string] // optional
+	clock     clock.Clock               // times the scans for shortlist
 }
 
 // FinishParams tell [Records.Finish] the outcome of sending a batch of events. An event that is in

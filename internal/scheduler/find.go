@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -68,15 +69,60 @@ type sample struct {
 // find returns a sample. If the bookmarks have led it past the only work that can start, it takes
 // another, because a caller without Client.Run stops at the first empty turn.
 func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
+	if keys, ok := q.shortlist.Places(ctx, now); ok {
+		return q.lookUp(ctx, keys, now)
+	}
+
 	found, err := q.scan(ctx, now)
 	if err != nil {
+		q.shortlist.Failed()
 		return sample{}, err
 	}
+	q.shortlist.Scanned(found.search(now, q.Clock.Now()))
+
 	missedOnlyEarlierLanes := found.resumed && !found.partial
 	if missedOnlyEarlierLanes && !q.admitsAny(found.candidates, now) {
 		return q.scan(ctx, now)
 	}
 	return found, nil
+}
+
+// lookUp returns the due rows among those with the given keys.
+func (q *Queue[T]) lookUp(ctx context.Context, keys []store.Key, now time.Time) (sample, error) {
+	if len(keys) == 0 {
+		return sample{}, nil
+	}
+	stored, err := q.DB.Read(ctx, keys...)
+	if err != nil {
+		q.shortlist.Failed()
+		return sample{}, err
+	}
+
+	var rows []listed[T]
+	for i, row := range stored {
+		if row != nil {
+			rows = append(rows, listed[T]{keys[i], q.Table.Decode(q.DB.ID(), row)})
+		}
+	}
+
+	var found sample
+	q.collect(&found, rows, now)
+	q.shortlist.LookedUp(found.search(now, q.Clock.Now()), 1)
+	return found, nil
+}
+
+// search describes the sample to the queue's shortlist.
+func (s sample) search(began, ended time.Time) worker.Search[store.Key] {
+	// Unlike a scan, a lookup would fetch the large inputs that are waiting, in every turn.
+	large := slices.ContainsFunc(s.candidates, func(c candidate) bool { return c.bytes > 0 })
+
+	search := worker.Search[store.Key]{Began: began, Ended: ended, Partial: s.backlog || large}
+	if !s.backlog {
+		for _, key := range s.keys {
+			search.Seen = append(search.Seen, worker.Item[store.Key]{Place: key})
+		}
+	}
+	return search
 }
 
 // scan returns the first due rows of as many lanes as a few queries allow. Without a backlog, one query

@@ -79,7 +79,8 @@ type Queue[T any] struct {
 
 // queueState is the state of a queue in one process, and on one shard.
 type queueState struct {
-	wake *worker.Signal
+	wake      *worker.Signal
+	shortlist *worker.Shortlist[store.Key] // nil on a shard, to which no row is announced
 
 	// Only the turn that has set inTurn uses these fields.
 	inTurn    atomic.Bool
@@ -125,6 +126,9 @@ func (q *Queue[T]) init(s *Scheduler) {
 		contended: map[store.Key]time.Time{},
 		load:      newLoad(l),
 	}
+	if s.Shard == "" {
+		q.shortlist = &worker.Shortlist[store.Key]{Wake: q.wake}
+	}
 }
 
 func (q *Queue[T]) start(task string, interval time.Duration) {
@@ -144,3 +148,7 @@ func (q *Queue[T]) id() queueID { return queueID{q.Table.Kind, q.Name} }
 
 // Wake returns the signal to notify after committing due work.
 func (q *Queue[T]) Wake() *worker.Signal { return q.wake }
+
+// Announce names a due row that is about to be committed, so that it is found even while scans are
+// spaced out.
+func (q *Queue[T]) Announce(key store.Key) { q.shortlist.Announce(key, "") }

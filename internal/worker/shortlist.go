@@ -1,0 +1,189 @@
+package worker
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	slowScan     = time.Millisecond // a faster scan is not worth avoiding
+	maxShortlist = 64
+
+	// The limits of the pause between two slow scans.
+	minScanPause = 2 * time.Second
+	maxScanPause = 10 * time.Second
+)
+
+// A Shortlist lets a loop find work without a scan while scans are slow. Behind an old snapshot, such as
+// a backup's, a scan visits every row that has been deleted since, and each commit would cause one.
+//
+// It lists the places, such as rows or ordering groups, where this process has stored or last seen work.
+// A turn looks up only those, and slow scans are spaced out like polls. Nothing depends on the list being
+// complete: a scan follows every lookup, and finds late commits and the work of other processes.
+//
+// Set Wake before use. A nil Shortlist makes every turn scan.
+type Shortlist[Place comparable] struct {
+	Wake *Signal // of the loop
+
+	mu       sync.Mutex
+	entries  []shortlisted[Place]
+	scans    timings
+	lookups  timings // per query
+	nextScan time.Time
+}
+
+type shortlisted[Place comparable] struct {
+	Item[Place]
+	awaited bool // the item has not been seen, so its transaction may still be open
+	overdue bool // a scan has missed it
+}
+
+// An Item is a piece of work. Its ID distinguishes it from the others in its place, if there can be any.
+type Item[Place comparable] struct {
+	Place Place
+	ID    string
+}
+
+// timings holds the latest durations of a query.
+type timings [8]time.Duration
+
+func (t *timings) add(d time.Duration) {
+	copy(t[1:], t[:])
+	t[0] = d
+}
+
+// cost ignores the queries that something else has delayed. It is zero until there are enough.
+func (t *timings) cost() time.Duration { return slices.Min(t[:]) }
+
+// Announce adds an item whose transaction is about to commit.
+func (s *Shortlist[Place]) Announce(place Place, id string) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.scans.cost() < slowScan {
+		return
+	}
+	if e := s.entry(place); e != nil {
+		e.ID, e.awaited, e.overdue = id, true, false
+	}
+}
+
+// entry finds or adds a place. It returns nil if there is no room.
+func (s *Shortlist[Place]) entry(place Place) *shortlisted[Place] {
+	for i := range s.entries {
+		if s.entries[i].Place == place {
+			return &s.entries[i]
+		}
+	}
+	if len(s.entries) == maxShortlist {
+		return nil
+	}
+	s.entries = append(s.entries, shortlisted[Place]{Item: Item[Place]{Place: place}})
+	return &s.entries[len(s.entries)-1]
+}
+
+// Places returns the places that a turn should look up, which may be none, or false if it must scan.
+func (s *Shortlist[Place]) Places(ctx context.Context, now time.Time) ([]Place, bool) {
+	r, _ := ctx.Value(runnerKey{}).(*runner)
+	if s == nil || r == nil || r.Wake == nil { // as in Once, no later turn could make up for the scan
+		return nil, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.nextScan.IsZero() {
+		return nil, false
+	}
+	wait := s.nextScan.Sub(now)
+	if wait <= 0 || wait > 2*maxScanPause { // the clock may have been set back
+		s.nextScan = now.Add(minScanPause) // concurrent turns leave this scan to the caller
+		return nil, false
+	}
+
+	// A scan is also slow if the database is distant or busy, or if it returns many rows. Lookups help
+	// only if it takes longer than that explains.
+	const margin, rowsPerLookup = 3, 4
+	explained := time.Duration(margin+len(s.entries)/rowsPerLookup) * s.lookups.cost()
+	if len(s.entries) == maxShortlist || s.scans.cost() <= explained {
+		return nil, false
+	}
+
+	s.Wake.Expect(wait)
+	places := make([]Place, len(s.entries))
+	for i, e := range s.entries {
+		places[i] = e.Place
+	}
+	return places, true
+}
+
+// A Search is the result of a scan, or of the lookups of one turn.
+type Search[Place comparable] struct {
+	Began, Ended time.Time
+	Seen         []Item[Place]
+	Partial      bool // it has stopped early, because there is a backlog
+}
+
+// LookedUp records a search of [Shortlist.Places] that took the given number of queries.
+func (s *Shortlist[Place]) LookedUp(search Search[Place], queries int) {
+	if queries == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.lookups.add(search.Ended.Sub(search.Began) / time.Duration(queries))
+	s.update(search)
+}
+
+// Failed records that a search has failed. The next turn scans.
+func (s *Shortlist[Place]) Failed() { s.Scanned(Search[Place]{Partial: true}) }
+
+// Scanned records a scan.
+func (s *Shortlist[Place]) Scanned(search Search[Place]) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.nextScan = time.Time{}
+	if search.Partial { // only another scan can find the rest
+		s.entries = slices.DeleteFunc(s.entries, func(e shortlisted[Place]) bool {
+			return !e.awaited || slices.Contains(search.Seen, e.Item)
+		})
+		return
+	}
+
+	s.scans.add(search.Ended.Sub(search.Began))
+	cost := s.scans.cost()
+	if cost < slowScan {
+		s.entries = nil
+		return
+	}
+	s.nextScan = search.Ended.Add(min(max(pausePerPoll*cost, minScanPause), maxScanPause))
+
+	// An item that two scans have missed was probably rolled back, or taken by another process.
+	for i := range s.entries {
+		e := &s.entries[i]
+		e.awaited = e.awaited && !e.overdue
+		e.overdue = true
+	}
+	s.update(search)
+}
+
+// update keeps a place until a search finds it empty, because the turn may not finish its work.
+func (s *Shortlist[Place]) update(search Search[Place]) {
+	if !search.Partial {
+		s.entries = slices.DeleteFunc(s.entries, func(e shortlisted[Place]) bool { return !e.awaited })
+	}
+	for _, item := range search.Seen {
+		if e := s.entry(item.Place); e != nil && e.ID == item.ID {
+			e.awaited = false
+		}
+	}
+}
