@@ -117,7 +117,7 @@ func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Dur
 		r := tx.get(k)
 		expired := r != nil && r[at].Kind != Null && r[at].Int < before
 		if !expired {
-			return false // Deleted or renewed since it was listed.
+			return false // Deleted, renewed or locked since it was listed.
 		}
 		if s.Expiry.end != nil {
 			return s.Expiry.end(tx, k, now)

@@ -28,8 +28,9 @@ func InParts[T any](list []T, do func(part []T) error) error {
 }
 
 // Sweep calls change for each key, commits the writes, and returns the keys for which change
-// returned true. It is meant for background work and sets [Op.Wait] to [ShortWait]. It tries one
-// transaction first, and after a conflict it uses one per row and skips the rows that are locked.
+// returned true. It is meant for background work and sets [Op.Wait] to [ShortWait]. A row that is locked,
+// as by another replica's sweep, may look absent to change; see [Op.SkipLocked]. Sweep tries one
+// transaction first, and after a conflict one per row.
 // Like [Op.Decide], change may run several times.
 func Sweep(
 	ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool,
@@ -51,10 +52,12 @@ func sweep(
 
 	// decided is separate from changed, because Decide may still be running after ctx is canceled.
 	var decided []Key
-	err := db.Update(ctx, Op{Now: now, Reads: keys, Wait: ShortWait, Decide: func(tx *Tx) error {
+	op := Op{Now: now, Reads: keys, Wait: ShortWait, SkipLocked: true}
+	op.Decide = func(tx *Tx) error {
 		decided = slices.DeleteFunc(slices.Clone(keys), func(k Key) bool { return !change(tx, k) })
 		return nil
-	}})
+	}
+	err := db.Update(ctx, op)
 	switch {
 	case err == nil:
 		return decided, nil

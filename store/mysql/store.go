@@ -63,6 +63,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	handle := sql.OpenDB(boundedConnector{connector, config.withDefaults().Timeout})
 	handle.SetMaxOpenConns(maxConns)
 	handle.SetMaxIdleConns(maxConns)
+	handle.SetConnMaxIdleTime(sweep.MaxIdle)
 	handle.SetConnMaxLifetime(5 * time.Minute)
 
 	s, err := New(ctx, handle, config)

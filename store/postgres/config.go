@@ -40,7 +40,7 @@ type Config struct {
 	SkipSchemaCheck bool
 
 	// MaxConns limits the connections that the store opens for itself, in addition to the
-	// application's pool. It must be at least 3. Defaults to 8.
+	// application's pool. Idle ones are closed within half a minute. It must be at least 3. Defaults to 8.
 	MaxConns int
 
 	// MaxGroup is the maximum number of concurrent updates that share one transaction (a group

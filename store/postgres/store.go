@@ -239,6 +239,11 @@ func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err err
 	}
 	parsed.MaxConns, parsed.MinConns, parsed.MinIdleConns = int32(d.config.MaxConns), 0, 0
 
+	// The pool reuses the latest connection, but each check reorders them. Checks that were more frequent
+	// than MaxIdle would make several take turns, and none of those would expire.
+	parsed.MaxConnIdleTime = min(parsed.MaxConnIdleTime, sweep.MaxIdle)
+	parsed.HealthCheckPeriod = min(parsed.HealthCheckPeriod, sweep.MaxIdle*3/2)
+
 	d.pool, err = pgxpool.NewWithConfig(ctx, parsed)
 	d.connected.Store(err == nil)
 	return err

@@ -17,6 +17,10 @@ import (
 // Interval is the minimum time between two checks of a pool's idle connections.
 const Interval = time.Second
 
+// MaxIdle is how long a store keeps a connection that it has opened and does not need. Otherwise each
+// replica would keep all those of its busiest moment, such as its start.
+const MaxIdle = 10 * time.Second
+
 // Trigger holds at most one pending request for background work.
 type Trigger chan struct{}
 
