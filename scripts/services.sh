@@ -3,7 +3,7 @@
 #
 #   scripts/services.sh run [--only LIST] -- CMD [ARG]...
 #
-# LIST is comma-separated: postgres, replica, postgres16, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
+# LIST is comma-separated: postgres, replica, postgres16, repack, pgbouncer, nats, kafka, rabbitmq, dynamodb, sqs,
 # mysql, mysql84, valkey, stripe, etcd, chromium, interop. The default is all. The script exports the variables below and
 # exits with CMD's status. If a variable is already set, its service is not started.
 #
@@ -11,6 +11,7 @@
 #   RETRYPROOF_TEST_POSTGRES_REPLICA  a read-only hot standby
 #   RETRYPROOF_TEST_POSTGRES_PAIR     command that starts a primary and standby and prints their URLs
 #   RETRYPROOF_TEST_POSTGRES_16       binaries of conda-forge's newest PostgreSQL, or else of a local 16 or later
+#   RETRYPROOF_TEST_PG_REPACK         path of pg_repack, for the server of RETRYPROOF_TEST_POSTGRES
 #   RETRYPROOF_TEST_PGBOUNCER         PgBouncer with pool_mode=transaction
 #   RETRYPROOF_TEST_MYSQL             MariaDB, or the MySQL server binary that $MYSQLD names
 #   RETRYPROOF_TEST_MYSQL_SPARE       a second server, whose global settings a test may change
@@ -288,6 +289,20 @@ find_or_install_postgres16() {
     export RETRYPROOF_TEST_POSTGRES_16=$pg_bin
   else
     missing "PostgreSQL 16" "install it or a later version, or install micromamba"
+  fi
+}
+
+# Its package may upgrade PostgreSQL's, so this runs before any server starts.
+find_or_install_repack() {
+  local major
+  if find_postgres || { install postgresql && find_postgres; }; then
+    major=$("$pg_bin/postgres" -V | grep -oE '[0-9]+' | head -n 1)
+    [[ -x $pg_bin/pg_repack ]] || install "postgresql-$major-repack" || true
+  fi
+  if [[ -x $pg_bin/pg_repack ]]; then
+    export RETRYPROOF_TEST_PG_REPACK=$pg_bin/pg_repack
+  else
+    missing pg_repack "install it (Debian: apt-get install postgresql-VERSION-repack)"
   fi
 }
 
@@ -775,7 +790,7 @@ run_command() {
 }
 
 main() {
-  local all=postgres,replica,postgres16,pgbouncer,mysql,mysql84,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
+  local all=postgres,replica,postgres16,repack,pgbouncer,mysql,mysql84,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
   local service
   only=$all
   [[ ${1:-} == run ]] || usage
@@ -801,6 +816,7 @@ main() {
   ! is_root || chown -R "$(server_user)" "$dir"
 
   install_tools
+  if wanted repack RETRYPROOF_TEST_PG_REPACK; then find_or_install_repack; fi
   if wanted postgres RETRYPROOF_TEST_POSTGRES; then start_postgres; fi
   if wanted replica RETRYPROOF_TEST_POSTGRES_REPLICA; then start_replica; fi
   if wanted postgres16 RETRYPROOF_TEST_POSTGRES_16; then find_or_install_postgres16; fi

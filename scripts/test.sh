@@ -30,7 +30,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly ALL_GROUPS=go,long,services,versions,browser,interop,race,js,flink,lint
-readonly SERVERS=postgres,replica,postgres16,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
+readonly SERVERS=postgres,replica,postgres16,repack,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
 # with few of them. These packages run once, with the detector, instead of twice.

@@ -88,14 +88,17 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 // selectRegions returns NULL unless logical replication writes to the schema $1. Otherwise it lists the
 // publications of the whole schema, provided that every subscription also covers all of it.
 //
-// An upgrade by logical replication leaves a disabled subscription behind. That counts only if the
-// schema is also published, as in a Region whose replication is paused.
+// An upgrade by logical replication leaves a disabled subscription behind, and often a publication for
+// a rollback. So a disabled one counts only in a Region whose replication is paused: the schema is
+// published, and the subscription has origin = none, which replication in both directions needs.
+// Before version 16, pg_subscription lacks suborigin, and that name refers to the column of fallback.
 const selectRegions = `WITH tables AS (
 		SELECT oid FROM pg_class WHERE relkind = 'r' AND relnamespace = to_regnamespace($1::text)),
 	subscribed AS (
 		SELECT count(*) FILTER (WHERE srsubstate = 'r') FROM pg_subscription_rel JOIN tables ON oid = srrelid
-		WHERE srsubid IN (SELECT s.oid FROM pg_subscription s WHERE subenabled)
-			OR EXISTS (SELECT FROM pg_publication_tables WHERE schemaname = $1::text)
+			CROSS JOIN (SELECT 'any' AS suborigin) fallback
+		WHERE srsubid IN (SELECT s.oid FROM pg_subscription s WHERE subenabled
+			OR (suborigin = 'none' AND EXISTS (SELECT FROM pg_publication_tables WHERE schemaname = $1::text)))
 		GROUP BY srsubid)
 	SELECT CASE WHEN EXISTS (TABLE subscribed) THEN ARRAY(
 		SELECT pubname::text FROM pg_publication_tables WHERE schemaname = $1::text GROUP BY pubname
@@ -109,7 +112,7 @@ func (s *Store) CheckRegion(region string) error {
 	}
 	return store.Invalid(fmt.Sprintf("postgres: another server replicates to this database, so Config.Service must end "+
 		"in @ and the name of a publication here (found %q), and every table must be replicated; "+
-		"see docs/library/scaling-out.md", s.db.regions))
+		"see docs/library/scaling-out.md; after a cutover, drop the subscription instead", s.db.regions))
 }
 
 // Linearizable reports whether no other server replicated to the store's tables when it was opened.

@@ -22,6 +22,7 @@ const (
 	EnvPostgresReplica = "RETRYPROOF_TEST_POSTGRES_REPLICA"
 	EnvPostgresPair    = "RETRYPROOF_TEST_POSTGRES_PAIR"
 	EnvPostgres16      = "RETRYPROOF_TEST_POSTGRES_16"
+	EnvPgRepack        = "RETRYPROOF_TEST_PG_REPACK"
 	EnvPgBouncer       = "RETRYPROOF_TEST_PGBOUNCER"
 	EnvMySQL           = "RETRYPROOF_TEST_MYSQL"
 	EnvMySQLSpare      = "RETRYPROOF_TEST_MYSQL_SPARE"
@@ -42,6 +43,12 @@ const (
 func Postgres16(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvPostgres16, "PostgreSQL 16")
+}
+
+// PgRepack returns the path of pg_repack, whose extension the server of [Postgres] has.
+func PgRepack(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvPgRepack, "pg_repack")
 }
 
 // StripeMock returns the http:// URL of stripe-mock.
