@@ -46,10 +46,11 @@ var (
 	requestCounters = map[string]struct{ hop, counter string }{
 		"replay":      {hops.API, "retries served"},
 		"pending":     {hops.API, "retries served"},
-		"in_progress": {hops.API, "retries served"},
+		"in_progress": {hops.API, "found in progress"}, // a waiting retry checks many times
 		"mismatch":    {hops.API, "mismatches rejected"},
 		"takeover":    {hops.API, "takeovers"},
 		"fenced":      {hops.Ledger, "late writes fenced"},
+		"lost_commit": {hops.Ledger, "commits retried"},
 		"unknown":     {hops.PSP, "unknown outcomes"},
 	}
 	sendCounters = map[string]string{

@@ -93,7 +93,7 @@ type reply struct {
 	body     string
 }
 
-func (s *served) do(method, path, token, key, body string) reply {
+func (s *served) do(method, path, token, key, body string, faults ...string) reply {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))
 	if err != nil {
@@ -104,6 +104,7 @@ func (s *served) do(method, path, token, key, body string) reply {
 	if strings.HasPrefix(path, "/admin/") {
 		r.Header.Set("Content-Type", "application/json")
 	}
+	r.Header["Demo-Faults"] = faults
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
@@ -340,6 +341,7 @@ func TestServe_TokenFileDisablesDemo(t *testing.T) {
 		t.Errorf("got %+v, want 201", got)
 	}
 
+	wantNoDemoPayments(s, "0123456789abcdef")
 	for _, path := range []string{
 		"/", "/phone/faults", "/phone/screen?to=ann", "/outside/psp/_emulator/charges",
 		"/outside/push/totals",

@@ -77,8 +77,8 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	}
 
 	hops := w.send(request{method: http.MethodGet, path: "/payments/" + string(idOf("u1", keyK1)) + "/hops", token: "t-m1"})
-	if hops.status != http.StatusOK || strings.Contains(hops.body, `"device"`) {
-		t.Errorf("the merchant got %d %s, want the hops without the buyer's devices", hops.status, hops.body)
+	if hops.status != http.StatusOK || strings.Contains(hops.body, `"device"`) || strings.Contains(hops.body, keyK1) {
+		t.Errorf("the merchant got %d %s, want the hops without the buyer's devices and key", hops.status, hops.body)
 	}
 
 	want(t, w.address("DELETE", "D1", ""), http.StatusNoContent, "")

@@ -24,7 +24,7 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 	if !byMerchant {
 		merchant = ""
 	}
-	order, err := ParseOrder(body, merchant, s.config.Merchants, s.deps.Currencies)
+	order, err := s.config.parseOrder(body, merchant, s.deps.Currencies)
 	if err != nil {
 		return payments.Transfer{}, err
 	}

@@ -83,7 +83,7 @@ func (s *Server) merchantOfOrder(r *http.Request) (string, error) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 
-	order, err := ParseOrder(body, "", s.config.Merchants, s.deps.Currencies)
+	order, err := s.config.parseOrder(body, "", s.deps.Currencies)
 	if err != nil || int64(len(body)) > s.config.MaxBody {
 		return "", nil //nolint:nilerr // the handler reports it, after the errors that take precedence
 	}

@@ -19,7 +19,7 @@ import (
 type Hop struct {
 	// Hop is the name of the component that the payment passes through, such as "card processor".
 	Hop string `json:"hop"`
-	// ID is the identifier that the component uses for the payment.
+	// ID is the identifier that the component uses for the payment, or empty if it is not known.
 	ID string `json:"id"`
 	// Guard describes how the component stops duplicates, and Retention for how long.
 	Guard     string `json:"guard"`
@@ -69,6 +69,7 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 		done    bool
 	}{
 		hops.API:    {"first requests", p.Amount > 0},
+		hops.Ledger: {"payments", p.Amount > 0},
 		hops.PSP:    {"calls", p.Amount > 0},
 		hops.Relay:  {"sends", credited},
 		hops.Queue:  {"deliveries", credited},
@@ -108,7 +109,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 
 	return []Hop{{
 		Hop:       hops.Phone,
-		ID:        "the idempotency key saved on the phone",
+		ID:        string(p.IdempotencyKey),
 		Guard:     "one idempotency key per payment, reused until the outcome is final",
 		Retention: "until the phone deletes the idempotency key",
 	}, {
@@ -135,7 +136,6 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Retention: permanent,
 	}, {
 		Hop:       hops.Webhook,
-		ID:        "the processor's event ID",
 		Guard:     "the inbox drops events already handled; invalid payment state changes are not applied",
 		Retention: formatDuration(config.InboxRetention),
 	}, {
@@ -238,10 +238,17 @@ func (s *Server) showHops(r *http.Request) (any, error) {
 	}
 
 	table, err := s.hops(r.Context(), p)
-	if who.merchant != "" {
+	if err != nil {
+		return nil, err
+	}
+	if who.merchant != "" && payments.IsBuyer(p.Caller) {
+		table[0].ID = "" // the buyer's idempotency key
 		for i := range table {
 			table[i].Messages = nil // they name the buyer's devices
 		}
 	}
-	return map[string]any{"payment_id": p.ID, "state": payments.PublicState(p.State), "hops": table}, err
+	if s.config.AmendHops != nil {
+		table = s.config.AmendHops(p.ID, table)
+	}
+	return map[string]any{"payment_id": p.ID, "state": payments.PublicState(p.State), "hops": table}, nil
 }

@@ -261,7 +261,7 @@ components:
         payment_method: {type: string, nullable: true, minLength: 1, maxLength: 200}
         confirmation_token: {type: string, nullable: true, pattern: "^ctoken_", maxLength: 200, description: "From Stripe's Payment Element. Responses show it as payment_method"}
         buyer: {type: string, nullable: true, maxLength: 200, description: "The merchant's ID for its customer. Required with a merchant's token, and rejected with a buyer's"}
-        merchant_id: {type: string, minLength: 1, maxLength: 200, description: "Required with a buyer's token. A merchant's token implies it"}
+        merchant_id: {type: string, minLength: 1, maxLength: 200, description: "Required with a buyer's token, except in the demo. A merchant's token implies it"}
         customer: {type: string, nullable: true, maxLength: 200, description: "The processor's customer that owns payment_method. Only for the merchant in its metadata[merchant_id]"}
         description: {type: string, nullable: true, maxLength: 1000, description: Passed on to the processor}
         receipt_email: {type: string, nullable: true, maxLength: 200, description: Where the processor sends a receipt}

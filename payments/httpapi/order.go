@@ -148,6 +148,10 @@ func isSegment(name string) bool {
 // The amount must consist of digits only. 3000.0, 3e3, "3000" and -0 are rejected, so that the
 // fingerprinted amount is exactly the amount sent to the processor.
 func ParseOrder(body []byte, merchant string, merchants []string, currencies psp.Currencies) (payments.Order, error) {
+	return Config{Merchants: merchants}.parseOrder(body, merchant, currencies)
+}
+
+func (c Config) parseOrder(body []byte, merchant string, currencies psp.Currencies) (payments.Order, error) {
 	members, err := idempotency.ObjectMembers(body) // strict: UTF-8, surrogates, repeated members
 	if err != nil {
 		return payments.Order{}, err
@@ -161,7 +165,7 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 		return payments.Order{}, err
 	}
 
-	o := payments.Order{MerchantID: merchant}
+	o := payments.Order{MerchantID: cmp.Or(merchant, c.DefaultMerchant)}
 	required := []orderField{
 		{"order_id", &o.OrderID},
 		{"merchant_id", &o.MerchantID},
@@ -185,7 +189,7 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 	if o.Amount, err = readAmount(members); err != nil {
 		return payments.Order{}, err
 	}
-	return o, cmp.Or(checkSender(o, merchant), checkOrder(o, merchants, currencies), checkMethod(method, o.Method))
+	return o, cmp.Or(checkSender(o, merchant), checkOrder(o, c.Merchants, currencies), checkMethod(method, o.Method))
 }
 
 // The two members that can name an order's card.

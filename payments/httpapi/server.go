@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/seal"
 	"github.com/retryproof/retryproof/payments/repair"
 	"github.com/retryproof/retryproof/payments/totals"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -36,12 +37,17 @@ type Config struct {
 	MaxBody int64
 	// Merchants lists the merchants that can be paid. Defaults to any merchant.
 	Merchants []string
+	// DefaultMerchant is paid if a buyer's request has no merchant_id. By default it is rejected.
+	DefaultMerchant string
 	// BuyerRefunds is how long after a payment its buyer can refund it, fully or in part.
 	// Defaults to 0: only the merchant and operators can.
 	BuyerRefunds time.Duration
 	// HopsQueryPSP makes GET /payments/{id}/hops count a payment's charges at the processor rather
 	// than in the database. Each request then costs one search at the processor.
 	HopsQueryPSP bool
+	// AmendHops adds what only the program around the service can observe to the response of
+	// GET /payments/{id}/hops. The phone's row comes first. Optional.
+	AmendHops func(id retrytype.ID, table []Hop) []Hop
 
 	// Arrived returns a request's arrival time as recorded by a trusted proxy; see
 	// deadline.Arrivals. Defaults to the time at which the handler starts.

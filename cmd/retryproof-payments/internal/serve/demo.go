@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/server"
+	"github.com/retryproof/retryproof/payments"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/payments/web"
 	"github.com/retryproof/retryproof/retrytype"
@@ -86,6 +87,15 @@ func (t *tokens) ownScreen(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// payer returns the caller whose idempotency keys a request to pay uses.
+func (t *tokens) payer(r *http.Request) (string, bool) {
+	who, known := t.Bearer(r)
+	if who.Role == server.Merchant {
+		return payments.MerchantPrefix + who.Name, known
+	}
+	return who.Name, known
 }
 
 // phoneFaults are the payment provider faults that the demo page can toggle.

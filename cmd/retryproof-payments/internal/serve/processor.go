@@ -47,6 +47,9 @@ func (s *service) openProcessor(ctx context.Context) error {
 	}
 
 	s.deps.PSP, s.deps.Lister = client, client
+	if s.faults != nil {
+		s.deps.PSP = s.faults.Processor(client)
+	}
 	if s.emulators.core != nil {
 		return s.bindEmulator(ctx, s.emulators.core)
 	}
@@ -66,6 +69,11 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 	s.closers = append(s.closers, journal.Close)
 
 	o := &s.emulators
+	var webhooks pspemulator.Deliverer = pspemulator.HTTPDeliverer{URL: o.webhooks}
+	if s.faults != nil {
+		webhooks = s.faults.Webhooks(ctx, webhooks, s.log)
+	}
+
 	// Secrets can change on each start because pending webhooks are signed at delivery. Setting
 	// them in the environment lets other processes share this emulator.
 	o.sharedKey = client.APIKey != ""
@@ -75,7 +83,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 		Clock:         clock.System(),
 		Journal:       journal,
 		WebhookSecret: client.WebhookSecret,
-		Deliverer:     pspemulator.HTTPDeliverer{URL: o.webhooks},
+		Deliverer:     webhooks,
 	})
 	if err != nil {
 		return fmt.Errorf("load the payment emulator's state from psp.db: %w", err)

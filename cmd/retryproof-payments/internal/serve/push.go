@@ -183,6 +183,9 @@ func (s *service) openPush(ctx context.Context) error {
 				return err
 			}
 		}
+		if s.faults != nil {
+			s.deps.Push = s.faults.Push(s.deps.Push)
+		}
 
 		direct++
 		if name != emulated { // a URL may hold a secret, and the name is stored with each message

@@ -77,6 +77,7 @@ func (s *service) public(api http.Handler) http.Handler {
 	if s.tokens.demo {
 		pages = web.Handler()
 		s.mountDemo(rest)
+		mux.Handle("POST /payments", s.faults.Balancer(api, s.tokens.payer))
 	} else if s.emulators.sharedKey {
 		rest.Handle("/v1/", s.emulators.pspAPI)
 		rest.Handle("/outside/psp/v1/", http.StripPrefix("/outside/psp", s.emulators.pspAPI))

@@ -20,6 +20,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/open"
 	"github.com/retryproof/retryproof/cmd/internal/server"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/broker"
+	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/demo"
 	"github.com/retryproof/retryproof/cmd/retryproof-payments/internal/regions"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/payments"
@@ -46,6 +47,7 @@ type service struct {
 	arrivals  *deadline.Arrivals
 	store     open.OpenedStore
 	emulators emulators
+	faults    *demo.Injector // nil outside the demo
 	// deps and config are the arguments of app.New. openStore, openQueue and the other open
 	// methods fill them in.
 	deps    payments.Deps
@@ -100,6 +102,9 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 	if s.tokens.demo {
 		s.config.API.Merchants = slices.Sorted(maps.Keys(demoOpening))
 		s.config.API.BuyerRefunds = cmp.Or(c.BuyerRefunds, 24*time.Hour)
+		s.config.API.DefaultMerchant = "m1"
+		s.faults = &demo.Injector{}
+		s.config.API.AmendHops = s.faults.AmendHops
 	}
 
 	for _, part := range []func(context.Context) error{
@@ -111,6 +116,10 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		}
 	}
 
+	if s.faults != nil {
+		s.deps.DB = s.faults.Ledger(s.deps.DB)
+		s.deps.Queue = s.faults.Queue(s.deps.Queue)
+	}
 	if s.region != nil {
 		s.deps.Superseded = s.region.Superseded
 	}

@@ -1,0 +1,118 @@
+package demo
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/queue"
+)
+
+const (
+	// creditSubscription is the subscription of the worker that credits merchants.
+	creditSubscription = "merchant-credit"
+
+	// copyReceipt marks a delivery that the broker does not know of.
+	copyReceipt = "demo copy"
+
+	// redeliverAfter replaces the visibility timeout of a dead worker, which is too long to watch.
+	redeliverAfter = time.Second
+)
+
+// Queue wraps the broker, with the faults of three hops. The relay loses the acknowledgement of its
+// send, the queue delivers a message twice, and the worker dies between its commit and its
+// acknowledgement.
+func (in *Injector) Queue(q queue.Queue) queue.Queue { return broker{q, in} }
+
+type broker struct {
+	queue.Queue
+	in *Injector
+}
+
+// announced returns the payment whose success m announces, or nil.
+func (b broker) announced(m queue.Message) *payment {
+	return b.in.find(strings.TrimSuffix(m.ID, ":SUCCEEDED"))
+}
+
+// credited returns the payment that d has the worker credit, or nil.
+func (b broker) credited(d queue.Delivery) *payment {
+	if !strings.HasSuffix(d.Subscription, creditSubscription) {
+		return nil
+	}
+	return b.announced(d.Message)
+}
+
+func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
+	for _, m := range messages {
+		b.announced(m).count(hopRelay, "sends")
+	}
+	if err := b.Queue.Send(ctx, messages...); err != nil {
+		return err
+	}
+
+	results := make(queue.SendErrors, len(messages))
+	for i, m := range messages {
+		if b.announced(m).inject(hopRelay) {
+			results[i] = errLost
+		}
+	}
+	return results.Err()
+}
+
+func (b broker) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	received, err := b.Queue.Receive(ctx, subscription, limit, wait)
+
+	var deliveries []queue.Delivery
+	room := limit - len(received)
+	for _, d := range received {
+		p := b.credited(d)
+		p.count(hopQueue, "deliveries")
+		deliveries = append(deliveries, d)
+
+		if room > 0 && p.inject(hopQueue) {
+			room--
+			d.Receipt = copyReceipt
+			p.count(hopQueue, "deliveries")
+			deliveries = append(deliveries, d)
+		}
+	}
+	return deliveries, err
+}
+
+func (b broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+	deliveries = withoutCopies(deliveries)
+	if len(deliveries) == 0 {
+		return true, nil
+	}
+	dies := slices.IndexFunc(deliveries, func(d queue.Delivery) bool { return b.credited(d).inject(hopWorker) })
+	if dies < 0 {
+		return b.Queue.Ack(ctx, deliveries...)
+	}
+
+	// A dead worker acknowledges nothing of its batch.
+	b.credited(deliveries[dies]).count(hopWorker, "crashes")
+	for _, d := range deliveries {
+		if err := b.Queue.Nack(ctx, d, redeliverAfter); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func (b broker) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
+	if isCopy(d) {
+		return nil
+	}
+	return b.Queue.Nack(ctx, d, delay)
+}
+
+func (b broker) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+	return b.Queue.Extend(ctx, withoutCopies(deliveries)...)
+}
+
+func isCopy(d queue.Delivery) bool { return d.Receipt == copyReceipt }
+
+func withoutCopies(deliveries []queue.Delivery) []queue.Delivery {
+	return slices.DeleteFunc(slices.Clone(deliveries), isCopy)
+}
