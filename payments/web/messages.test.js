@@ -3,7 +3,7 @@ import { test } from 'node:test';
 
 import { cents, dollars } from './static/money.js';
 import { plain } from './static/plain.js';
-import { isRefund, formatTimes, paymentOf, proof, formatActivity, describe, describeLate, describeResolved, shortKey } from './static/messages.js';
+import { isRefund, formatTimes, paymentOf, proof, formatActivity, describe, describeLate, describeResolved, shortKey, summarize } from './static/messages.js';
 
 test('cents parses dollars without rounding', () => {
   for (const [text, want] of [['30.00', 3000], ['30', 3000], ['30.5', 3050], ['0.50', 50], ['1.15', 115], [' $8,07 ', 807], ['999999.99', 99_999_999]]) {
@@ -91,4 +91,15 @@ test('a rejection shows the most specific reason available', () => {
   assert.match(describe({ outcome: 'rejected', entry, status: 400, code: 'invalid', body: { detail: 'merchant_id is unknown' } }), /\(merchant_id is unknown\)/);
   assert.match(describe({ outcome: 'rejected', entry, status: 400, code: 'invalid', body: {} }), /\(invalid\)/);
   assert.match(describe({ outcome: 'rejected', entry, status: 400 }), /\(400\)/);
+});
+
+test('summarize marks only the hops that saw a repeat', () => {
+  for (const [hop, counts, words, repeated] of [
+    ['queue', undefined, '', false],
+    ['queue', { deliveries: 1 }, '1 delivery', false],
+    ['card processor', { calls: 2, charges: 1 }, '2 calls, 1 charge', true],
+    ['load balancer', { received: 2, forwarded: 2 }, '2 forwarded, 2 received', false],
+    ['load balancer', { received: 2, forwarded: 3 }, '3 forwarded, 2 received', true],
+    ['worker', { credits: 1 }, '1 credit', false],
+  ]) assert.deepEqual(summarize(hop, counts), { words, repeated });
 });

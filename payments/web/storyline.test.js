@@ -95,11 +95,13 @@ test('placeSnapshots places a snapshot after the request in progress', () => {
 test('layout keeps rows ordered and within bounds', () => {
   for (const room of [0, 300, 1400]) {
     const plan = layout(ACTORS, route(ACTORS, lines(LOST)), room);
-    assert.ok(plan.width > room - ACTORS.length || room < 900, `${plan.width} of ${room}`);
+    assert.ok(plan.width === room || room < 900, `${plan.width} of ${room}`);
     for (const [i, r] of plan.rows.entries()) {
       assert.ok(r.x1 >= 0 && r.x1 <= plan.width && r.x2 >= 0 && r.x2 <= plan.width && r.y < plan.height, r.what);
-      assert.ok(r.text.x >= 4 && r.text.x + r.text.text.length * SIZE.letter <= plan.width, r.what);
-      assert.ok(i === 0 || r.top >= plan.rows[i - 1].top + SIZE.row);
+      const space = r.text.anchor === 'start' ? plan.width - r.text.x : r.text.x;
+      assert.ok(r.text.lines.every((line) => line.length * SIZE.letter <= space), r.what);
+      assert.equal(r.text.lines.join(' '), label(r.what));
+      assert.ok(i === 0 || r.top >= plan.rows[i - 1].bottom);
     }
   }
   assert.equal(layout(['phone'], route(['phone'], lines('1|0|phone|A1|ask|asks')), 500).rows.length, 1);
@@ -120,8 +122,7 @@ test('numbers, times and labels are formatted', () => {
   for (const [s, want] of [[30, '30 s'], [356, '5 min 56 s'], [7200, '2 h'], [90_000, '1 d 1 h']]) assert.equal(span(s), want);
   assert.deepEqual([count(1, 'charge'), count(2, 'charge'), count(0, 'alert')], ['1 charge', '2 charges', '0 alerts']);
   assert.equal(label('responds to A2: 201'), 'A2: 201');
-  assert.equal(label('payments:u1:K1 was absent: IN_PROGRESS, H1, owner A1'), 'K1 was absent: IN_PROGRESS, H1…');
-  for (const long of ['x'.repeat(99), 'one two three four five six seven eight', '→'.repeat(40)]) assert.ok(label(long).length <= 33, long);
+  assert.equal(label('payments:u1:K1 was absent: IN_PROGRESS, H1, owner A1'), 'K1 was absent: IN_PROGRESS, H1, owner A1');
 });
 
 test('readQuery reverses queryOf', () => {

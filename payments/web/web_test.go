@@ -111,7 +111,7 @@ var pages = map[string]struct {
 	maxBytes int
 	loads    []string
 }{
-	"/":      {95_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
+	"/":      {103_000, []string{"/page.css", "/phone.css", "/phone.js", "/view.js", "/messages.js", "/money.js", "/plain.js", "/currencies.js", "/faults.js", "/push.js", "/icon.svg", "/js/retryproof.js"}},
 	"/story": {46_000, []string{"/page.css", "/story.css", "/story.js", "/storyline.js", "/diagram.js", "/tables.js", "/money.js", "/plain.js", "/currencies.js", "/icon.svg"}},
 }
 

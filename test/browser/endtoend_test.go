@@ -26,7 +26,7 @@ func TestEndToEnd_LostResponseChargesOnce(t *testing.T) {
 	p := openTab(t, s.URL)
 	p.click("lose", "tap")
 	p.awaitStatus("Tap again")
-	p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'once')`) // already
+	p.await(allOnce) // already
 	p.click("tap")
 	p.awaitStatus("paid already")
 	p.awaitJournal("done")
@@ -47,8 +47,6 @@ func TestEndToEnd_LostResponseChargesOnce(t *testing.T) {
 
 	p.await(`[...document.querySelectorAll('#hops tbody tr')].at(-1).textContent.includes('sends 1')`)
 	p.await(`document.querySelector('#hops tbody tr').textContent.endsWith('sends 2')`) // from the client's journal
-	p.docsScreenshot("phone-lost-reply", 1280, 900, chromedp.FullScreenshot(100))
-	p.docsScreenshot("phone-narrow", 390, 844, chromedp.CaptureScreenshot())
 	if s.kill(); s.errors.Len() > 0 {
 		t.Errorf("the server has logged an error: %s", &s.errors)
 	}

@@ -60,7 +60,7 @@ func TestPhone_DoubleTapSendsSameKey(t *testing.T) {
 	sameKey(t, api.awaitSends(p.ctx, t, 2), 2)
 	api.release()
 	p.awaitJournal("done")
-	p.awaitStatus("Two requests, one key, one payment")
+	p.awaitStatus("Two taps, one key, one payment")
 	if got := api.charges(); got != 1 {
 		t.Errorf("%d charges, want 1", got)
 	}
@@ -230,15 +230,15 @@ func TestPhone_NoHorizontalScroll(t *testing.T) {
 func TestPhone_MainControlsFitViewport(t *testing.T) {
 	t.Parallel()
 	api := newAPI(t)
-	for _, size := range [][2]int64{{390, 844}, {1280, 900}} {
+	for _, size := range [][2]int64{{390, 844}, {1280, 900}, {1366, 768}} {
 		p := openTab(t, api.URL, chromedp.EmulateViewport(size[0], size[1]))
 		p.order(fmt.Sprint("width-", size[0]))
 		p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'not yet')`)
 		p.click("lose", "tap")
 		p.awaitStatus("No response")
-		p.await(`['charged', 'credited', 'notified'].every((id) => document.getElementById(id).textContent === 'once')`) // although the client is still pending
+		p.await(allOnce) // although the client is still pending
 		got, err := evaluate[[]string](p,
-			`[...document.querySelectorAll('#proof dd, #tap, #status, #check, .switch')].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
+			`[...document.querySelectorAll('#proof dd, #tap, #status, #check, #break, #lose' + (innerWidth > 480 ? ', .switch' : ''))].filter((e) => { const r = e.getBoundingClientRect(); return r.top < 0 || r.bottom > innerHeight || r.height === 0 }).map((e) => e.id + e.textContent)`)
 		if err != nil || len(got) > 0 {
 			t.Errorf("%v: out of view: %v, %v", size, got, err)
 		}

@@ -107,6 +107,28 @@ func TestStory_StepsThroughBranches(t *testing.T) {
 	p.screenshot("story-six-ways")
 }
 
+func TestStory_ShowsEveryColumnAndWholeLabels(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	p := openTab(t, s.URL+"/story", chromedp.EmulateViewport(1366, 768))
+	p.awaitStory("main")
+	for _, branch := range []string{"F", "windows", "main"} {
+		p.choose(branch)
+		got, err := evaluate[[]string](p, `(() => {
+		  const all = (selector, from = document) => [...from.querySelectorAll(selector)];
+		  const box = (e) => e.getBoundingClientRect();
+		  const [left, right] = [box(all('.times')[0]).right, box(all('#diagram')[0]).right];
+		  const clipped = all('.actor, .label').filter((e) => box(e).left < left || box(e).right > right);
+		  const overlapping = all('.actor').filter((e) => e.nextSibling && box(e).right > box(e.nextSibling).left);
+		  const cut = all('.row').filter((r) => !r.firstChild.textContent.endsWith(all('.label', r).map((e) => e.textContent).join(' ')));
+		  return [...clipped, ...overlapping, ...cut].map((e) => e.textContent);
+		})()`)
+		if err != nil || len(got) > 0 {
+			t.Errorf("%s: not fully visible: %q, %v", branch, got, err)
+		}
+	}
+}
+
 func TestStory_AppliesAndValidatesParameters(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

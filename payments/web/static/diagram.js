@@ -1,6 +1,6 @@
 // Renders the sequence diagram as four SVGs, so that the headers stay fixed while arrows scroll.
 
-import { clock, layout, SIZE } from '/storyline.js';
+import { clock, heading, layout, SIZE } from '/storyline.js';
 import { plain } from '/plain.js';
 
 const SVG = 'http://www.w3.org/2000/svg';
@@ -37,10 +37,12 @@ function mark({ x1, y, kind, op }) {
 
 function drawRow(r, pick) {
   const moves = r.x1 !== r.x2;
+  const { lines, x, anchor } = r.text;
+  const first = (moves ? r.y - 7 : r.y + 4) - (lines.length - 1) * SIZE.line;
   const group = shape('g', { class: `row ${r.kind}`, 'data-n': r.n },
     shape('title', {}, `${r.n}, at ${clock(r.at)} s. ${r.where}: ${r.what}`),
     ...(moves ? arrow(r) : mark(r)),
-    text('label', r.text.x, moves ? r.y - 6 : r.y + 4, r.text.text));
+    ...lines.map((words, i) => text('label', x, first + i * SIZE.line, words, anchor)));
   group.addEventListener('click', () => pick(r.n));
   return group;
 }
@@ -59,7 +61,7 @@ function lifeline(actor, x, plan) {
 }
 
 // Background bands that highlight the current step.
-const bands = (plan, width) => plan.rows.map((r) => shape('rect', { class: 'band', 'data-n': r.n, x: 0, y: r.top, width, height: SIZE.row }));
+const bands = (plan, width) => plan.rows.map((r) => shape('rect', { class: 'band', 'data-n': r.n, x: 0, y: r.top, width, height: r.bottom - r.top }));
 
 /**
  * Renders the diagram into box and returns show(n), which highlights step n.
@@ -67,13 +69,14 @@ const bands = (plan, width) => plan.rows.map((r) => shape('rect', { class: 'band
  */
 export function draw(box, actors, rows, snapshots, pick) {
   const plan = layout(actors, rows, box.clientWidth - GUTTER);
-  const heads = actors.map((a) => text('actor', plan.x.get(a), 22, a, 'middle'));
+  const heads = actors.map((a) => shape('g', { class: 'actor' },
+    ...heading(a).map((words, i, all) => text(undefined, plan.x.get(a), 29 - 7 * all.length + i * SIZE.line, words, 'middle'))));
   const times = plan.rows.flatMap((r, i) => [
     ...(plan.rows[i - 1]?.n === r.n ? [] : [text('n', 26, r.y, String(r.n), 'end')]),
     ...(r.timed ? [text('time', GUTTER - 8, r.y, clock(r.at), 'end')] : []),
   ]);
   const taken = snapshots.filter((s) => s.row >= 0).flatMap(({ name, row }) => {
-    const y = plan.rows[row].top + SIZE.row;
+    const y = plan.rows[row].bottom;
     return [line('taken', 0, y, plan.width, y), text('pause', 4, y - 3, name)];
   });
   const pauses = plan.rows.filter((r) => r.pause).map((r) => text('pause', 8, r.pause.y + 4, `⋯ ${r.pause.text}`));
@@ -90,16 +93,16 @@ export function draw(box, actors, rows, snapshots, pick) {
       e.classList.toggle('current', of === n);
       e.classList.toggle('later', of > n);
     }
-    follow(box, plan.rows.filter((r) => r.n === n));
+    follow(box, plan.rows.filter((r) => r.n === n), groups.filter((g) => g.matches('.current')));
   };
 }
 
 // Scrolls rows into view within box, without scrolling the page.
-function follow(box, rows) {
+function follow(box, rows, groups) {
   if (rows.length === 0) return;
-  const [top, bottom] = [rows[0].top, rows.at(-1).top + SIZE.row];
-  const xs = rows.flatMap((r) => [r.x1, r.x2]);
-  const [left, right] = [Math.min(...xs) - 24, Math.max(...xs) + 24];
+  const [top, bottom] = [rows[0].top, rows.at(-1).bottom];
+  const xs = groups.map((g) => g.getBBox()).flatMap((b) => [b.x, b.x + b.width]);
+  const [left, right] = [Math.min(...xs) - 4, Math.max(...xs) + 4];
   const [high, wide] = [box.clientHeight - HEAD, box.clientWidth - GUTTER];
   const to = {};
   if (top < box.scrollTop || bottom > box.scrollTop + high) to.top = bottom - top > high ? top : (top + bottom - high) / 2;

@@ -1,4 +1,4 @@
-// Fault injection for the phone demo: a fetch wrapper and two server-side switches.
+// Fault injection for the phone demo: a fetch wrapper, a header for the later hops, and two server-side switches.
 
 import { NotSentError } from '/js/retryproof.js';
 
@@ -10,6 +10,17 @@ export function take(id) {
   const was = on(id);
   box(id).checked = false;
   return was;
+}
+
+/** Turns on the fault of every hop. */
+export function breakEveryHop() {
+  for (const input of document.querySelectorAll('#path input:enabled')) input.checked = true;
+}
+
+/** Resets the switches of the server's hops, and returns the headers that request their faults. */
+export function takeHeaders() {
+  const names = [...document.querySelectorAll('[data-server]')].map((input) => input.id).filter(take);
+  return names.length > 0 ? { 'demo-faults': names.join() } : {};
 }
 
 const LATE_MS = 1500; // time to read the previous result
@@ -110,7 +121,7 @@ export function bindServerFaults(report) {
     } catch (error) {
       if (error.status !== 404) return; // keep the last known state during an outage
       absent = true;
-      for (const id of ids) { box(id).checked = false; box(id).disabled = true; }
+      for (const id of [...ids, 'webhook']) { box(id).checked = false; box(id).disabled = true; }
       report('Processor faults are not available on this server.');
     }
   };

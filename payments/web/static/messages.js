@@ -108,6 +108,31 @@ export function formatActivity(counts, messages = []) {
   return [...Object.entries(counts ?? {}).map(([name, n]) => `${name.replaceAll('_', ' ')} ${n}`), ...lines].join(' · ') || '–';
 }
 
+// For each hop, the counter that shows a repeat and its value without one, then the effect's counter.
+const SUMMARIES = {
+  phone: ['sends', 1],
+  'load balancer': ['forwarded', 'received', 'received'],
+  'payment API': ['requests', 1, 'first requests'],
+  'card processor': ['calls', 1, 'charges'],
+  ledger: ['commits retried', 0, 'payments'],
+  webhook: ['deliveries', 1, 'duplicate'],
+  'outbox relay': ['sends', 1],
+  queue: ['deliveries', 1],
+  worker: ['duplicates dropped', 0, 'credits'],
+  'push provider': ['sends', 1, 'shown'],
+};
+const SHORT = { 'first requests': 'runs', 'commits retried': 'retries', duplicate: 'dropped', 'duplicates dropped': 'dropped' };
+
+/** Sums up a hop's counters, as in "2 calls, 1 charge", and reports whether it saw a repeat. */
+export function summarize(hop, counts = {}) {
+  const [repeats, usual, effect] = SUMMARIES[hop];
+  const parts = [repeats, effect].filter((name) => counts[name] > 0).map((name) => {
+    const noun = SHORT[name] ?? name;
+    return `${counts[name]} ${counts[name] === 1 ? noun.replace(/ies$/, 'y').replace(/s$/, '') : noun}`;
+  });
+  return { words: parts.join(', '), repeated: counts[repeats] > (counts[usual] ?? usual) };
+}
+
 /** Counts a payment's charges, credits and notifications. */
 export function proof(id, hops, notes) {
   const of = (hop) => hops.find((h) => h.hop === hop)?.counts ?? {};

@@ -4,7 +4,7 @@ import { Client, IndexedDBJournal } from '/js/retryproof.js';
 import { offer } from '/push.js';
 import { cents, dollars, MIN, MAX } from '/money.js';
 import { bodyOf, isRefund, paymentOf, proof, describe, describeLate, describeResolved } from '/messages.js';
-import { on, bindServerFaults, take, faultyFetch, whenLate, whenLost } from '/faults.js';
+import { on, bindServerFaults, breakEveryHop, take, takeHeaders, faultyFetch, whenLate, whenLost } from '/faults.js';
 import * as view from '/view.js';
 
 const FINAL = new Set(['SUCCEEDED', 'FAILED', 'VOID']);
@@ -105,11 +105,14 @@ function draw() {
   const paid = of?.state === 'done';
   field('tap').disabled = paid;
   field('next').hidden = !paid;
+  field('break').disabled = of?.state === 'pending';
   const challenged = of?.state === 'pending' && last?.key === of.key && Boolean(last.secret);
   field('approve').hidden = field('deny').hidden = !challenged;
   field('check').hidden = of?.state !== 'pending' || busy('tap') || challenged;
   const back = paid ? refundOf(paymentOf(of)) : undefined;
-  view.proof(field('order').value, of && last?.key === of.key ? last.proof : undefined);
+  const shown = of && last?.key === of.key ? last : {};
+  view.proof(field('order').value, shown.proof);
+  view.path(shown.hops);
   reportSettled([of, back]);
   field('refund').hidden = !paid || !paymentOf(of);
   field('refund').disabled = back?.state === 'done' || back?.state === 'declined';
@@ -151,14 +154,16 @@ function request() {
     caller: field('buyer').value,
     intent: intent(),
     url: '/payments',
+    headers: isRetry() ? {} : takeHeaders(), // a retry sends those in the journal
     body: { order_id: order, amount, currency: 'USD', payment_method: card(), merchant_id: field('payee').value },
   };
 }
 
+const isRetry = () => ['pending', 'done'].includes(currentEntry()?.state);
+
 // A retry must use the card of the first attempt.
 function card() {
-  const of = currentEntry();
-  if (of?.state === 'pending' || of?.state === 'done') return bodyOf(of).payment_method;
+  if (isRetry()) return bodyOf(currentEntry()).payment_method;
   return take('challenge') ? CHALLENGE_CARD : 'pm_1';
 }
 
@@ -175,7 +180,7 @@ async function endChallenge(button, result) {
 }
 
 // Taps during a request are ignored unless "Double tap" is on.
-async function tap() {
+async function tap(limits = attempts()) {
   if (busy('tap') && !on('double')) return;
   const wanted = request();
   if (wanted.problem) {
@@ -184,12 +189,20 @@ async function tap() {
     return;
   }
   const twice = take('double');
-  const options = { ...attempts(), exclusive: !twice };
+  const options = { ...limits, exclusive: !twice };
   setStatus(currentEntry()?.state === 'pending' ? 'Sending again, with the same key…' : 'The key is in the journal. Sending…');
   await whileBusy('tap', async () => describeBest(await Promise.all((twice ? [1, 2] : [1]).map(() => client.send(wanted, options)))));
 }
 
-const attempts = () => ({ maxAttempts: on('auto') ? 8 : 1 });
+const attempts = (auto = on('auto')) => ({ maxAttempts: auto ? 8 : 1 });
+
+// Pays a new order with a fault at every hop.
+async function payWithEveryFault() {
+  if (busy('tap')) return;
+  skipPaid();
+  breakEveryHop();
+  await tap(attempts(true));
+}
 
 // Runs work, then calls onDone and updates the status and form synchronously, so that no tap
 // sees a partial update.
@@ -249,7 +262,7 @@ async function refund() {
 function describeBest(results) {
   const best = results.find((r) => r.outcome !== 'pending') ?? results[0];
   return results.length > 1 && best.outcome === 'done'
-    ? `Two requests, one key, one payment. ${describe({ ...best, replayed: false })}` : describe(best);
+    ? `Two taps, one key, one payment. ${describe({ ...best, replayed: false })}` : describe(best);
 }
 
 function describeError(error) {
@@ -301,8 +314,10 @@ async function refreshPayment() {
   const { refunds } = payment.refunded || back ? await get(`${path}/refunds`, watched.caller) : { refunds: [] };
   if (watched !== last) return;
   const entry = entries.find((e) => e.key === watched.key);
-  view.payment(payment.state, hops.hops ?? [], entry?.attempts);
   last.proof = proof(watched.id, hops.hops ?? [], notes);
+  const onPhone = { phone: entry && { sends: entry.attempts }, 'push provider': { shown: last.proof.notified } };
+  last.hops = (hops.hops ?? []).map((h) => ({ ...h, counts: { ...h.counts, ...onPhone[h.hop] } }));
+  view.payment(payment.state, last.hops);
   draw();
   view.refunds(refunds);
 
@@ -366,6 +381,7 @@ function nextOrder() {
 
 field('pay').addEventListener('submit', (e) => { e.preventDefault(); tap(); });
 for (const type of ['input', 'change']) field('pay').addEventListener(type, onChange);
+field('break').addEventListener('click', payWithEveryFault);
 field('check').addEventListener('click', checkStatus);
 field('approve').addEventListener('click', () => endChallenge('approve', 'pass'));
 field('deny').addEventListener('click', () => endChallenge('deny', 'fail'));

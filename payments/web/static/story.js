@@ -13,7 +13,7 @@ const FIRST = ['amount', 'copy_at', 'client_timeout', 'deadline', 'psp_latency',
 let branches = [];
 let parameters = [];
 let { id, changed } = readQuery(location.search);
-let played; // {rows, steps, snapshots, show} of the run that is shown
+let played; // {rows, steps, snapshots, draw, show} of the run that is shown
 let step = 1;
 let inFlight;
 let next; // playback timer
@@ -113,13 +113,23 @@ function show(r) {
   played = { rows, steps: steps(rows), snapshots };
   at('picture').hidden = rows.length === 0;
   at('holds').hidden = snapshots.length === 0;
-  at('story').classList.toggle('alone', snapshots.length === 0);
   tables.events(rows, stepTo);
   tables.snapshotButtons(snapshots, rows, stepTo);
-  played.show = draw(at('diagram'), r.actors, rows, snapshots, stepTo);
+  played.draw = () => drawDiagram(r.actors, rows, snapshots);
+  played.show = played.draw();
   at('slider').max = Math.max(1, played.steps.length);
   step = 0;
   stepTo(1);
+}
+
+// Draws the diagram beside the snapshots or, if its columns do not fit there, above them.
+function drawDiagram(actors, rows, snapshots) {
+  const box = at('diagram');
+  at('story').classList.toggle('alone', snapshots.length === 0);
+  const mark = draw(box, actors, rows, snapshots, stepTo);
+  if (box.scrollWidth <= box.clientWidth) return mark;
+  at('story').classList.add('alone');
+  return draw(box, actors, rows, snapshots, stepTo);
 }
 
 function stepTo(n) {
@@ -156,6 +166,13 @@ function pause() {
 const KEYS = { ArrowLeft: () => step - 1, ArrowRight: () => step + 1, Home: () => 1, End: () => Infinity };
 
 function listen() {
+  let width = innerWidth; // a phone's height changes as it scrolls
+  addEventListener('resize', () => {
+    if (!played || width === innerWidth) return;
+    width = innerWidth;
+    played.show = played.draw();
+    played.show(played.steps[step - 1]?.n);
+  });
   for (const box of document.querySelectorAll('.wide')) { // allow keyboard scrolling
     box.tabIndex = 0;
     box.role = 'group'; // the section around it is the landmark

@@ -117,42 +117,50 @@ export function placeSnapshots(snapshots, rows) {
   }).sort((a, b) => a.snapshot.at - b.snapshot.at || a.row - b.row);
 }
 
-/** Shortens a description to fit on an arrow. */
-export function label(what, most = 32) {
-  const text = what.replace(/^(payments:u1:|responds to |one transaction: )/, '');
-  if (text.length <= most) return text;
-  const cut = text.slice(0, most);
-  const at = cut.lastIndexOf(' ');
-  return `${cut.slice(0, at > most / 2 ? at : most).replace(/[,;:]$/, '')}…`;
-}
+/** Drops the start of a description if its arrow shows the same. */
+export const label = (what) => what.replace(/^(payments:u1:|responds to )/, '');
 
-/** Sizes of the drawing in pixels. */
-export const SIZE = { lane: 62, row: 34, pause: 22, margin: 44, letter: 6.7, longPause: 30 };
+/** Splits a column's name into at most two lines. */
+export const heading = (actor) => actor.split(/ (?=\S+$)/);
 
-/** Computes coordinates, spreading lanes across the available width. */
+/** Sizes of the drawing in pixels. letter and bold are the widths allowed for a character. */
+export const SIZE = { gap: 8, row: 34, line: 14, pause: 22, letter: 7.2, bold: 7.6, longPause: 30 };
+
+/** Computes coordinates. Each lane is as wide as its name, plus an equal share of the remaining room. */
 export function layout(actors, rows, room = 0, size = SIZE) {
-  const lane = Math.max(size.lane, Math.min(6 * size.lane, Math.floor((room - 2 * size.margin) / Math.max(1, actors.length - 1))));
-  const width = (actors.length - 1) * lane + 2 * size.margin;
-  const x = new Map(actors.map((a, i) => [a, size.margin + i * lane]));
+  const needs = actors.map((a) => Math.max(...heading(a).map((line) => line.length)) * size.bold + size.gap);
+  const needed = Math.ceil(needs.reduce((sum, n) => sum + n, 0));
+  const width = Math.max(room, needed);
+  let edge = 0;
+  const x = new Map(actors.map((a, i) => {
+    const lane = needs[i] + (width - needed) / actors.length;
+    edge += lane;
+    return [a, Math.round(edge - lane / 2)];
+  }));
   let y = 0;
   const drawn = rows.map((r, i) => {
     const since = i > 0 ? r.at - rows[i - 1].at : 0;
     const pause = since >= size.longPause ? { y: y + size.pause / 2, text: `${span(since)} later` } : undefined;
     if (pause) y += size.pause;
-    const top = y;
-    y += size.row;
     const [x1, x2] = [x.get(r.from), x.get(r.to)];
-    return { ...r, x1, x2, top, y: top + size.row * 0.7, pause, text: write(label(r.what, Math.round(lane / 1.9)), x1, x2, width, size), timed: since > 0 || i === 0 };
+    const text = write(label(r.what), x1, x2, width, room || width, size);
+    const top = y;
+    y += size.row + (text.lines.length - 1) * size.line;
+    return { ...r, x1, x2, top, bottom: y, y: y - size.row * 0.3, pause, text, timed: since > 0 || i === 0 };
   });
-  return { width, height: y + size.margin / 4, x, rows: drawn, dead: downtimes(actors, drawn) };
+  return { width, height: y + size.gap, x, rows: drawn, dead: downtimes(actors, drawn) };
 }
 
-// Left-aligns a label within the diagram. A note's label moves left of its dot if needed.
-function write(text, x1, x2, width, size) {
-  const long = text.length * size.letter;
-  const start = Math.min(x1, x2) + 8;
-  const end = width - long - 4;
-  return { text, x: Math.max(4, start <= end ? start : Math.min(end, x1 === x2 ? x1 - 8 - long : end)) };
+// Starts a label at its arrow's left end or, if that leaves too little room, ends it at the right end.
+// It wraps to stay within the diagram and within the visible width.
+function write(text, x1, x2, width, visible, size) {
+  const start = Math.min(x1, x2) + size.gap;
+  const end = Math.max(x1, x2) - size.gap;
+  const forward = width - start >= Math.min(end, text.length * size.letter);
+  const room = Math.min(forward ? width - start : end, visible - 2 * size.gap);
+  const most = Math.max(2, Math.floor(room / size.letter));
+  const lines = text.match(new RegExp(`\\S.{0,${most - 1}}(?= |$)|\\S{${most}}`, 'g')) ?? [''];
+  return forward ? { lines, x: start, anchor: 'start' } : { lines, x: end, anchor: 'end' };
 }
 
 // Returns the intervals between each crash and restart.

@@ -3,7 +3,7 @@
 
 import { dollars } from '/money.js';
 import { element, plain } from '/plain.js';
-import { bodyOf, isRefund, formatTimes, formatActivity, shortKey } from '/messages.js';
+import { bodyOf, isRefund, formatTimes, formatActivity, shortKey, summarize } from '/messages.js';
 
 const at = (id) => document.getElementById(id);
 const drawn = new Map();
@@ -40,7 +40,7 @@ export function journal(entries) {
   }));
 }
 
-const NOTES = 3; // notifications that fit on the screen
+const NOTES = 3; // notifications that are listed
 
 /** Renders notifications. Switching buyers does not announce existing ones to screen readers. */
 export function screen({ to, notifications = [], alerts = 0, shown = notifications.length }) {
@@ -72,9 +72,9 @@ function breakable(id) {
 
 const FINAL = { SUCCEEDED: 'done', FAILED: 'declined', VOID: 'void' };
 
-/** Renders the payment's state and hops. sends is the attempt count from the journal. */
-export function payment(state, rows, sends) {
-  if (!changed('payment', { state, rows, sends })) return;
+/** Renders the payment's state and hops. */
+export function payment(state, rows) {
+  if (!changed('payment', { state, rows })) return;
   at('state').hidden = !state;
   text('state', state ?? '');
   at('state').className = `badge ${FINAL[state] ?? 'pending'}`;
@@ -82,12 +82,21 @@ export function payment(state, rows, sends) {
   at('hops-none').hidden = rows.length > 0;
   const labels = ['Hop', 'ID', 'Guard', 'Retention', 'Activity'];
   at('hops').tBodies[0].replaceChildren(...rows.map((r) => {
-    const counts = r.hop === 'phone' && sends > 0 ? { sends, ...r.counts } : r.counts;
-    const cells = [r.hop, r.id, r.guard, r.retention, formatActivity(counts, r.messages)].map((v) => String(v || '–'));
+    const cells = [r.hop, r.id, r.guard, r.retention, formatActivity(r.counts, r.messages)].map((v) => String(v || '–'));
     return element('tr', { role: 'row' }, ...cells.map((v, i) => (i === 0
       ? element('th', { scope: 'row', role: 'rowheader' }, v)
       : element('td', { role: 'cell', 'data-label': labels[i] }, i === 1 ? breakable(v) : v))));
   }));
+}
+
+/** Renders each hop's counts beside its switch. */
+export function path(rows = []) {
+  for (const item of at('path').children) {
+    const { hop } = item.dataset;
+    const { words, repeated } = summarize(hop, rows.find((r) => r.hop === hop)?.counts);
+    write(item.lastChild, words);
+    item.classList.toggle('repeated', repeated);
+  }
 }
 
 /** Renders how often an order was charged, credited and notified. Keys are element IDs. */
