@@ -181,7 +181,7 @@ func TestHops_CountsEachHop(t *testing.T) {
 					t.Errorf("%s, %s: got %d, want %d", c.hop, c.what, got, c.want)
 				}
 			}
-			for hop, want := range map[string]string{"card processor": w.core.Charges()[0].Key, "outbox relay": id.Sub("SUCCEEDED"), "queue": idOne.Name(id.Sub("SUCCEEDED")), "push provider": idOne.Name(string(id))} {
+			for hop, want := range map[string]string{"phone": keyK1, "card processor": w.core.Charges()[0].Key, "outbox relay": id.Sub("SUCCEEDED"), "queue": idOne.Name(id.Sub("SUCCEEDED")), "push provider": idOne.Name(string(id))} {
 				if got := hops[hop].ID; got != want {
 					t.Errorf("%s: id %q, want %q", hop, got, want)
 				}

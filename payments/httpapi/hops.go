@@ -19,7 +19,7 @@ import (
 type Hop struct {
 	// Hop is the name of the component that the payment passes through, such as "card processor".
 	Hop string `json:"hop"`
-	// ID is the identifier that the component uses for the payment, or empty if it is not known.
+	// ID is the identifier that the component uses for the payment, or a description of it.
 	ID string `json:"id"`
 	// Guard describes how the component stops duplicates, and Retention for how long.
 	Guard     string `json:"guard"`
@@ -109,7 +109,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 
 	return []Hop{{
 		Hop:       hops.Phone,
-		ID:        string(p.IdempotencyKey),
+		ID:        "the idempotency key saved on the phone",
 		Guard:     "one idempotency key per payment, reused until the outcome is final",
 		Retention: "until the phone deletes the idempotency key",
 	}, {
@@ -136,6 +136,7 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 		Retention: permanent,
 	}, {
 		Hop:       hops.Webhook,
+		ID:        "the processor's event ID",
 		Guard:     "the inbox drops events already handled; invalid payment state changes are not applied",
 		Retention: formatDuration(config.InboxRetention),
 	}, {
@@ -241,8 +242,10 @@ func (s *Server) showHops(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if who.merchant != "" && payments.IsBuyer(p.Caller) {
-		table[0].ID = "" // the buyer's idempotency key
+	if who.buyer == p.Caller && p.IdempotencyKey != "" { // merchants and operators must not see it
+		table[0].ID = string(p.IdempotencyKey)
+	}
+	if who.merchant != "" {
 		for i := range table {
 			table[i].Messages = nil // they name the buyer's devices
 		}
