@@ -137,3 +137,29 @@ func TestStartMany_RepeatsLargeBatchInPortableTransaction(t *testing.T) {
 		apptest.Equal(t, "error of Transact", err, nil)
 	}
 }
+
+// A caller that drops each rejected item would otherwise drop the whole batch, and see no error.
+func TestStartMany_BlamesNoItemForTheBatch(t *testing.T) {
+	t.Parallel()
+	wantNoItem := func(t *testing.T, m *apptest.Mailer, code retrytype.Code) {
+		started, _ := startAndCommit(m, mailTo("a", "ann"), mailTo("b", "bob"))
+		apptest.Equal(t, "code", retrytype.CodeOf(started), code)
+		if item, ok := errors.AsType[*retryproof.ItemError](started); ok {
+			t.Errorf("got %v, want an error about no item", item)
+		}
+	}
+
+	t.Run("key store is down", func(t *testing.T) {
+		keys := &apptest.FaultyDB{Store: memory.New(), T: t}
+		m := apptest.NewMailer(apptest.NewApp(t, inRegion("east", keys)))
+		m.Must(errors.Join(startAndCommit(m)))
+		keys.Fail()
+		wantNoItem(t, m, retrytype.CodeUnavailable)
+	})
+	t.Run("operation cannot be started", func(t *testing.T) {
+		m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+			op.Timeout, op.Recovery.Timeout = time.Minute, time.Second
+		})
+		wantNoItem(t, m, retrytype.CodeInvalid)
+	})
+}

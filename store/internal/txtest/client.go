@@ -60,6 +60,7 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("Do_KeepsReplyIfTransactionFails", s.keepsReply)
 	t.Run("Start_InOwnTransactionIsAllOrNothing", s.startsInOwnTransaction)
 	t.Run("StartMany_InOwnTransactionIsAllOrNothing", s.startsManyInOwnTransaction)
+	t.Run("StartMany_OverlappingBatchesPrepareOnce", s.overlappingBatches)
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
@@ -264,6 +265,41 @@ func (s service[T]) startsManyInOwnTransaction(t *testing.T) {
 	if record.Input != first || record.Scope.Caller != scopeOf(first).Caller {
 		t.Errorf("got %+v, want the first item", record)
 	}
+}
+
+func (s service[T]) overlappingBatches(t *testing.T) {
+	const first, batches, size = 1100, 3, 2
+	var prepares atomic.Int64
+	op, err := retryproof.Define(s.Client, "invoices", operation[T]{
+		Repeat: retryproof.Never(),
+		Call:   charge,
+		Prepare: func(ctx context.Context, _ T, _ int) error {
+			return s.insert(ctx, first+int(prepares.Add(1))) // unique, so that only the records collide
+		},
+	})
+	Must(t, err)
+
+	var starts sync.WaitGroup
+	errs := make([]error, batches)
+	for i := range batches {
+		var items []retryproof.StartItem[int]
+		for id := i; id < i+size; id++ {
+			items = append(items, retryproof.StartItem[int]{Scope: scopeOf(id), Input: id})
+		}
+		starts.Go(func() {
+			errs[i] = s.Client.Transact(t.Context(), func(ctx context.Context, tx T) error {
+				err := op.StartMany(ctx, tx, items)
+				_, blamesItem := errors.AsType[*retryproof.ItemError](err)
+				if blamesItem && retrytype.CodeOf(err) == retrytype.CodeConflict {
+					t.Errorf("a valid item was rejected: %v", err)
+				}
+				return err
+			})
+		})
+	}
+	starts.Wait()
+	Must(t, errs...)
+	s.wantRows(t, first, batches+size-1)
 }
 
 func (s service[T]) racingReports(t *testing.T) {
