@@ -43,6 +43,7 @@ func (d *backedUpDB) List(ctx context.Context, l store.List) ([]store.Row, error
 type backedUpShop struct {
 	*apptest.App
 	db   *backedUpDB
+	job  *retryproof.Job[store.DB, int]
 	jobs atomic.Int64
 
 	mu      sync.Mutex
@@ -57,14 +58,14 @@ func newBackedUpShop(t *testing.T) *backedUpShop {
 	var err error
 	s.Client, err = retryproof.New(s.db, retryproof.Config{Service: "shop", Logger: s.Config().Logger})
 	s.Must(err)
-	job := s.defineJob(s.Client)
+	s.job = s.defineJob(s.Client)
 	s.Must(s.Subscribe("billing", func(ctx context.Context, tx store.DB, m retryproof.Message) error {
 		s.mu.Lock()
 		if len(m.Body) > 0 {
 			s.handled = append(s.handled, string(m.Body))
 		}
 		s.mu.Unlock()
-		return job.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(m.ID)}, 0)
+		return s.job.Start(ctx, tx, retrytype.Scope{Key: retrytype.Key(m.ID)}, 0)
 	}))
 	s.Background()
 
@@ -104,6 +105,25 @@ func TestOldSnapshot_CommitsCauseNoScansAndDoNotWait(t *testing.T) {
 		}
 		s.AtMost("events whose job had not run", waiting, 2)
 		s.AtMost("scans for 240 events and jobs in 10 s", s.db.scans.Load(), 70)
+	})
+}
+
+func TestOldSnapshot_RescheduledJobDoesNotWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newBackedUpShop(t)
+		tomorrow := retryproof.At(s.Config().Clock.Now().Add(24 * time.Hour))
+		for i := range int64(3) {
+			scope := retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}
+			s.Must(s.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+				return s.job.Start(ctx, tx, scope, 0, tomorrow)
+			}))
+			s.Must(s.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+				return s.job.Reschedule(ctx, tx, scope)
+			}))
+			s.Pass(100 * time.Millisecond)
+			apptest.Equal(t, "jobs", s.jobs.Load(), i+1)
+		}
 	})
 }
 
