@@ -40,14 +40,19 @@ func Example_callLater() {
 // A newsletter is stored in one transaction. A reader who is listed twice gets it once.
 func ExampleJob_StartMany() {
 	ctx, client := context.Background(), newShop()
-	readers := []string{"ann@example.com", "bob@example.com", "ann@example.com"}
+	readers := []struct{ ID, Address string }{
+		{"u1", "ann@example.com"},
+		{"u2", "bob@example.com"},
+		{"u1", "ann@example.com"},
+	}
 	email, err := retryproof.DefineJob(client, "email", sendEmail)
 	check(err)
 
 	items := make([]retryproof.StartItem[Email], len(readers))
-	for i, address := range readers {
-		items[i].Scope = retrytype.Scope{Caller: "newsletter", Key: retrytype.Key("may:" + address)}
-		items[i].Input = Email{To: address, Text: "What is new in May"}
+	for i, reader := range readers {
+		items[i].Scope = retrytype.Scope{Caller: "newsletter", Key: retrytype.Key("may:" + reader.ID)}
+		items[i].Input = Email{To: reader.Address, Text: "What is new in May"}
+		items[i].OnBehalfOf = reader.ID
 	}
 	err = client.Transact(ctx, func(ctx context.Context, tx Tx) error {
 		return email.StartMany(ctx, tx, items)

@@ -45,6 +45,30 @@ func TestErase_RemovesEveryCopyAndStillDeduplicates(t *testing.T) {
 	}
 }
 
+func TestErase_ReachesOneReaderOfABatch(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	items := []retryproof.StartItem[string]{
+		{Scope: scope("newsletter", "1"), Input: "dear ann", OnBehalfOf: "ann"},
+		{Scope: scope("newsletter", "2"), Input: "dear editor"},
+		{Scope: scope("newsletter", "3"), Input: "dear bob", OnBehalfOf: "bob"},
+	}
+	news := must(retryproof.DefineJob(s.client, "news", func(context.Context, string) error { return nil }))
+	byEditor := retryproof.OnBehalfOf(t.Context(), "editor")
+	equal(t, "StartMany", s.client.Transact(byEditor, func(ctx context.Context, tx store.DB) error {
+		return news.StartMany(ctx, tx, items)
+	}), nil)
+	for _, task := range s.client.Tasks() {
+		must(task.RunOnce(t.Context()))
+	}
+
+	for _, caller := range []string{"ann", "editor", "bob"} {
+		equal(t, "copies before erasing "+caller, s.copies(s.db, "dear "+caller), 1)
+		s.submit(s.Admin, command(admin.Erase, caller), admin.Done)
+		equal(t, "copies after erasing "+caller, s.copies(s.db, "dear "+caller), 0)
+	}
+}
+
 func TestErase_ContinuesInBackground(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
