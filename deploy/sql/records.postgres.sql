@@ -89,6 +89,6 @@ SELECT * FROM retryproof_views.read_records() AS records (
   origin_hash bigint
 );
 
--- A reader still needs SELECT on the table.
+-- A reader still needs SELECT on the table, and USAGE on its schema.
 GRANT USAGE ON SCHEMA retryproof_views TO PUBLIC;
 GRANT SELECT ON retryproof_views.records TO PUBLIC;

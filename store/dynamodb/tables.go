@@ -74,7 +74,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 		return missingTTL(s.db.config.Table)
 	}
 	url := "dynamodb://" + s.db.client.Options().Region + "/" + s.db.config.Table
-	return sqltable.Missing(steps, `set Config.Migrate or run "retryproof migrate --store `+url+` up"`)
+	return sqltable.Missing(steps, sqltable.MigrateHint(url))
 }
 
 // Migrate creates the table, enables TTL and backfills new indexes. Stop older application versions first: they

@@ -86,7 +86,8 @@ func (s *Store) checkTables(ctx context.Context) error {
 	}
 
 	// The catalog hides a table from a user without rights on it.
-	const hint = `set Config.Migrate or apply the output of "retryproof migrate generate"; ` +
+	const hint = `set Config.Migrate or apply the output of "retryproof migrate generate" ` +
+		"(of migration.Generate, with Config.Tables); " +
 		"if the table exists, GRANT the user SELECT, INSERT, UPDATE and DELETE on it"
 
 	errs := []error{sqltable.Missing(steps, hint), s.db.checkGrants(ctx)}

@@ -182,6 +182,12 @@ func Missing(steps []store.MigrationStep, hint string) error {
 	return nil
 }
 
+// MigrateHint says how to create what is missing in the store at url. The command cannot know the
+// tables that an application adds.
+func MigrateHint(url string) string {
+	return `set Config.Migrate or, unless it is from Config.Tables, run "retryproof migrate --store ` + url + ` up"`
+}
+
 // Migrator is a store that can list and apply its migration steps.
 type Migrator interface {
 	Tables(context.Context) ([]store.MigrationStep, error)
@@ -199,7 +205,7 @@ func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string
 	}
 
 	steps, err := s.Tables(ctx)
-	return cmp.Or(err, Missing(steps, `set Config.Migrate or run "retryproof migrate --store `+url+` up"`))
+	return cmp.Or(err, Missing(steps, MigrateHint(url)))
 }
 
 // ListQuery returns the SELECT statement and its arguments for the range query l, with columns as the
