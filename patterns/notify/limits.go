@@ -91,6 +91,8 @@ func (n *Notifier[Tx]) admit(ctx context.Context, in input, routes []route) outc
 	return outcome{Routes: routes}
 }
 
+func (n *Notifier[Tx]) isClientDB(db store.DB) bool { return db != nil && db.ID() == n.db.ID() }
+
 // windowKey is a hash, because a cache may be shared with other installations.
 func (n *Notifier[Tx]) windowKey(recipient, dedupKey string) string {
 	service, _, _ := strings.Cut(n.service, "@")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/patterns/notify"
+	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -85,6 +86,24 @@ func TestDedup_DropsOtherEventsWithinWindow(t *testing.T) {
 		w.offer(reminder("ann", "e2", "42"), notify.Rejected) // a redelivery revives nothing
 		w.offer(reminder("ann", "e3", "42"), notify.Sent)
 		w.wantAccepted(p, "ann", "ann", "bob")
+	})
+}
+
+func TestDedup_PrunesTheClientsDatabase(t *testing.T) {
+	simulate(t, func(w *world) {
+		wantRows := func(want int) {
+			w.Helper()
+			rows, err := w.db.List(w.Context(), store.List{Table: window.Tables()[0], Limit: 10})
+			if len(rows) != want || err != nil {
+				w.Errorf("got %d rows and error %v, want %d rows", len(rows), err, want)
+			}
+		}
+		w.start(limited(&provider{}, w.db))
+		w.offer(reminder("ann", "e1", "42"), notify.Sent)
+		wantRows(2)
+
+		w.pass(2 * time.Hour)
+		wantRows(0)
 	})
 }
 

@@ -29,6 +29,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -128,6 +129,8 @@ type Notifier[Tx any] struct {
 //
 // Unless all channels are direct, the client's database must have [Tables], and the task "expire:<name>"
 // deletes stale devices. Erasing a caller deletes the devices of the recipient with that ID.
+//
+// If [Dedup] or [Cap] uses the client's database, that must have [window.Tables], which the same task prunes.
 func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*Notifier[Tx], error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -149,12 +152,20 @@ func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*No
 	if scope := n.scope(Key{}); n.fanOut.ID(scope) != n.idOf(scope) {
 		return nil, fmt.Errorf("notify: the client's IDPrefixes must not match the endpoint %q", scope.Endpoint)
 	}
-	if !n.HasDevices() {
+
+	var expiring []*store.Schema
+	if n.HasDevices() {
+		client.Control().AddEraser(devices.Schema, n.eraseDevices)
+		expiring = Tables()
+	}
+	if n.isClientDB(config.Dedup.DB) || n.isClientDB(config.Cap.DB) {
+		expiring = append(expiring, window.Tables()...)
+	}
+	if len(expiring) == 0 {
 		return n, nil
 	}
 
-	client.Control().AddEraser(devices.Schema, n.eraseDevices)
-	expire := func(ctx context.Context) (int, error) { return store.Prune(ctx, n.db, n.now(), Tables(), nil) }
+	expire := func(ctx context.Context) (int, error) { return store.Prune(ctx, n.db, n.now(), expiring, nil) }
 	return n, client.AddTask(retryproof.Task{Name: "expire:" + name, RunOnce: expire, Drain: true, Interval: time.Hour})
 }
 
