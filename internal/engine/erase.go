@@ -28,7 +28,7 @@ func (g *Guard) whyKept(service string, now time.Time) string {
 		return KeptUnfinished
 	case g.Owed():
 		return "Owed"
-	case g.NeedsReview && !g.Job: // it may be a refund that an operator has yet to call again
+	case g.NeedsReview: // it may be a refund that an operator has yet to call again
 		return "Failed, and not dismissed"
 	case g.ExpiresAt.IsZero() && g.Input != nil:
 		return "KeepForever"
@@ -53,6 +53,14 @@ func (e Eraser) Erase(ctx context.Context, g *Guard, now time.Time) (kept string
 		return reason, nil
 	}
 
+	needed, err := e.parentMayReplay(ctx, g)
+	if err != nil {
+		return "", err
+	}
+	if needed {
+		return "Needed by unfinished work", nil
+	}
+
 	// The record comes first, because a retry copies its result to the claim.
 	kept, err = store.UpdateResult(ctx, store.Named(e.DB, opErase), now, func(tx *store.Tx) (string, error) {
 		return e.eraseRecord(tx, store.S(g.ID), now), nil
@@ -70,6 +78,22 @@ func (e Eraser) Erase(ctx context.Context, g *Guard, now time.Time) (kept string
 	claim := Claims{Service: g.Service, Name: g.Name}.id(g.Scope)
 	dropResult := func(row *claimRow) { row.response.Body = nil }
 	return "", EraseRow(ctx, e.KeyStore, claims, dropResult, store.S(claim))
+}
+
+// parentMayReplay reports whether g has run inside work that may have another attempt. Without the
+// result of g, that attempt could never get past it.
+func (e Eraser) parentMayReplay(ctx context.Context, g *Guard) (bool, error) {
+	if g.Scope.Parent == "" || g.API == APIStart {
+		return false, nil
+	}
+	parent, err := ReadRecord(ctx, e.DB, g.Scope.Parent)
+	if err != nil || parent == nil {
+		return false, err
+	}
+	if parent.State == Released {
+		return false, nil
+	}
+	return !parent.State.Final() || parent.SagaIsOpen() || parent.NeedsReview, nil
 }
 
 func (e Eraser) eraseRecord(tx *store.Tx, id store.Value, now time.Time) (kept string) {

@@ -92,6 +92,8 @@ func (s *personalShop[Tx, V]) finish() {
 	for _, r := range found.Items {
 		if r.Stage == "failed" && r.Caller == "ann" {
 			submit(s.T, s.admin, admin.Command{Kind: admin.CallAgain}, string(r.ID))
+		} else if r.Stage == "failed" { // the merchant's webhook
+			submit(s.T, s.admin, admin.Command{Kind: admin.DismissFailure}, string(r.ID))
 		}
 	}
 	letters, err := s.admin.DeadLetters(s.Context(), admin.Filter{})
@@ -138,7 +140,7 @@ func eraseAnn[Tx any](t *testing.T, db store.Transactor[Tx]) {
 	s.serve("ann", "bob")
 	s.wantStored("ann", everyFeature)
 
-	s.erase("ann", "conflict contested dead failing forever owed start-declined unknown unsent")
+	s.erase("ann", "conflict contested dead failing forever owed start-declined unknown unsent webhook")
 	s.wantStored("bob", everyFeature)
 
 	s.wantEffects(2, s.finish) // the owed refund and the failed operation still have their inputs
