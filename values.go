@@ -66,7 +66,7 @@ func checkType[T any](what string) error {
 }
 
 // maxValueBytes is the maximum size of an encoded request input, provider reply or result.
-const maxValueBytes = 16 << 20
+const maxValueBytes = codec.MaxBytes
 
 func encode[T any](what string, v T) ([]byte, error) {
 	data, err := codec.Encode(v)

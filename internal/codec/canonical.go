@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/retryproof/retryproof/internal/strictjson"
 )
@@ -79,6 +80,9 @@ func (c *canonicalizer) value(v reflect.Value) any {
 	if random {
 		return c.plaintext(v)
 	}
+	if c.depth > 0 && !isUnmarshaler(v.Type()) { // such as a mask for logs, which is not what is encrypted
+		return c.plaintext(v)
+	}
 	return c.leaf(inUTC(data))
 }
 
@@ -134,6 +138,12 @@ func (c *canonicalizer) contents(v reflect.Value) any {
 			elements[i] = c.value(v.Index(i))
 		}
 		return elements
+
+	case reflect.String:
+		// JSON replaces invalid bytes, but a ciphertext keeps them.
+		if c.depth > 0 && !utf8.ValidString(v.String()) {
+			return []any{[]byte(v.String())}
+		}
 	}
 	return c.leaf(withoutMarshaler(v))
 }

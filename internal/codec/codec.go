@@ -12,6 +12,9 @@ import (
 	"reflect"
 )
 
+// MaxBytes is the size of the largest value that may be stored. Callers must reject a longer encoding.
+const MaxBytes = 16 << 20
+
 type binary interface {
 	encoding.BinaryMarshaler
 	encoding.BinaryUnmarshaler
@@ -76,6 +79,10 @@ func encodeJSON(pointer any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(data) > MaxBytes { // the checks below would take several times as much memory
+		return data, nil
+	}
+
 	t := reflect.TypeOf(pointer).Elem()
 	s := shapeOf(t)
 	if !s.optional && !isMarked(data) {

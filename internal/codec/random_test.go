@@ -152,3 +152,16 @@ func TestEquivalent_IgnoresNonce(t *testing.T) {
 		}
 	}
 }
+
+// masked keeps its text out of logs.
+type masked string
+
+func (masked) MarshalText() ([]byte, error) { return []byte("***"), nil }
+
+func TestCanonical_SeesPlaintextThatJSONWouldHide(t *testing.T) {
+	t.Parallel()
+	wantSameCanonical(t, Sealed[masked]{"a"}, Sealed[masked]{"a"}, true)
+	wantSameCanonical(t, Sealed[masked]{"a"}, Sealed[masked]{"b"}, false)
+	wantSameCanonical(t, onPointer("M\xfcller"), onPointer("M\xfcller"), true)
+	wantSameCanonical(t, onPointer("M\xfcller"), onPointer("M\xf6ller"), false)
+}
