@@ -32,7 +32,8 @@ type Config struct {
 	// starts once the body has been read.
 	Arrived func(r *http.Request) time.Time
 
-	// MaxBody is the largest request body in bytes. Defaults to 1 MiB.
+	// MaxBody is the largest request body in bytes. Defaults to 1 MiB. [Serve] decodes up to 65,536
+	// JSON objects, or that many per MiB of a higher limit.
 	MaxBody int64
 
 	// MaxResponse is the largest response body, in bytes, that is stored for a handler or decompressed

@@ -3,6 +3,7 @@ package idempotency
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"reflect"
@@ -88,12 +89,46 @@ func Serve[Tx, Body, In, Reply, Out any](
 		var body Body
 		if raw, ok := any(&body).(*[]byte); ok {
 			*raw = x.body
-		} else if err := json.Unmarshal(x.body, &body); err != nil {
+		} else if err := unmarshalBody(x.body, x.config.MaxBody, &body); err != nil {
 			return in, err
 		}
 		return decode(x.request(x.r.Context()), scope, body)
 	}
 	return route
+}
+
+// bytesPerObject is how much of Config.MaxBody allows one JSON object. An object takes three bytes to
+// send, but hundreds as a map or a struct, in each copy of the input.
+const bytesPerObject = 16
+
+func unmarshalBody(body []byte, maxBody int64, into any) error {
+	limit := max(maxBody, defaultMaxBytes) / bytesPerObject
+	if int64(len(body)) > limit && countObjects(body) > limit {
+		message := fmt.Sprintf("the body has more than %d JSON objects", limit)
+		return retrytype.Reject(retrytype.CodeTooLarge, message, nil)
+	}
+	return json.Unmarshal(body, into)
+}
+
+// countObjects counts the objects in JSON text, and the null elements, which can become structs too.
+func countObjects(text []byte) (n int64) {
+	var previous byte // the last one outside strings and white space
+	inString := false
+	for i := 0; i < len(text); i++ {
+		switch b := text[i]; {
+		case b == '\\':
+			i++
+		case b == '"':
+			inString = !inString
+		case !inString && b > ' ':
+			nullElement := b == 'n' && previous != ':'
+			if b == '{' || nullElement {
+				n++
+			}
+			previous = b
+		}
+	}
+	return n
 }
 
 // ServeHTTP runs the operation for the request, or replays its result.

@@ -85,6 +85,31 @@ func serveCost(t *testing.T, body string) (allocated, stored float64) {
 	return float64(after.TotalAlloc-before.TotalAlloc) / size, float64(len(record.Input)) / size
 }
 
+func TestServe_RejectsTooManyObjects(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	op := a.Define("save", retryproof.Operation[store.DB, int, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 1, nil },
+	})
+	keys := idempotency.New(a.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
+	route := idempotency.Serve(keys, op, func(*http.Request, retrytype.Scope, json.RawMessage) (int, error) {
+		return 1, nil
+	}, idempotency.OptionalKey())
+
+	objects := "[" + strings.Repeat("{},", 65_535)
+	for rest, want := range map[string]int{
+		`{"a": null}]`: http.StatusOK,
+		`{},"\"{n"]`:   http.StatusOK,
+		`{},"\\",{}]`:  http.StatusRequestEntityTooLarge,
+		`{},null]`:     http.StatusRequestEntityTooLarge,
+	} {
+		w := httptest.NewRecorder()
+		route.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader(objects+rest)))
+		apptest.Equal(t, rest, w.Code, want)
+	}
+}
+
 // It is not parallel, because it measures the whole process.
 func TestServe_CostIsProportionalToBody(t *testing.T) {
 	const size = 32 << 10
