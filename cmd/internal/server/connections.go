@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -49,7 +50,7 @@ type holder struct {
 
 type connInfo struct {
 	conn net.Conn
-	host string // the remote address
+	host string // see remoteHost
 
 	holder holder
 	order  int
@@ -100,7 +101,7 @@ func (l *connLimiter) warn() {
 // accept starts tracking a new connection, and closes a connection if that exceeds a limit. It is
 // an http.Server.ConnContext hook.
 func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
-	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+	host := remoteHost(c)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.seen++
@@ -111,6 +112,16 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 		l.evict()
 	}
 	return context.WithValue(ctx, connKey{}, info)
+}
+
+// remoteHost returns the address of a client or, for IPv6, its network, in which it can use any address.
+func remoteHost(c net.Conn) string {
+	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+	address, err := netip.ParseAddr(host)
+	if err != nil || address.Is4() {
+		return host
+	}
+	return netip.PrefixFrom(address, 64).Masked().String()
 }
 
 // evict makes room by closing one connection of the caller that has the most, preferring an idle

@@ -106,16 +106,21 @@ func (all *pendingRequests) charge(p *pendingRequest, n int64) (evicted []*pendi
 	all.total += n
 
 	for all.total > all.budget {
-		worst := all.worst()
+		worst := cmp.Or(all.worst(p), p)
 		all.remove(worst)
 		evicted = append(evicted, worst)
 	}
 	return evicted
 }
 
-func (all *pendingRequests) worst() (worst *pendingRequest) {
+// worst returns the request to abort in favor of active. That one is spared, or its first bytes would
+// make it cost more than any number of stalled requests from different addresses.
+func (all *pendingRequests) worst(active *pendingRequest) (worst *pendingRequest) {
 	var most int64
 	for p := range all.costs {
+		if p == active {
+			continue
+		}
 		used := all.byHost[p.conn.host]
 		if worst == nil || cmp.Or(cmp.Compare(used, most), worst.order-p.order) > 0 {
 			worst, most = p, used

@@ -2,6 +2,7 @@ package server
 
 import (
 	"crypto/tls"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -145,5 +146,52 @@ func TestServer_StreamsDoNotMultiplyTheConnectionLimit(t *testing.T) {
 	}
 	if _, err := s.send("/", "", nil); err == nil {
 		t.Error("got a response beyond the limit")
+	}
+}
+
+func TestPending_StalledAddressesDoNotBlockUploads(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		strangers string
+		uploads   int
+	}{
+		"many networks":    {"10.0.0.%d", 1},
+		"one IPv6 network": {"2001:db8::%d", 3},
+	} {
+		limiter := newConnLimiter(64, slog.New(slog.DiscardHandler))
+		limiter.maxAnonymous = limiter.maxConns
+		pending := newPendingRequests(limiter, 0)
+		open := func(conn *fakeConn) *pendingRequest {
+			return pending.add(&statusWriter{}, new(http.Request).WithContext(limiter.accept(t.Context(), conn)))
+		}
+		for i := range 20 {
+			open(&fakeConn{from: fmt.Sprintf(c.strangers, i)})
+		}
+
+		user := &fakeConn{from: "2001:db8:0:1::1"}
+		for range c.uploads {
+			open(user).grow(512)
+		}
+		if user.closed {
+			t.Errorf("%s: the user's upload was aborted", name)
+		}
+	}
+}
+
+func TestServer_UnreadResponsesDoNotUseUpTheLimit(t *testing.T) {
+	t.Parallel()
+	s := newStreams(t, nil, &http.HTTP2Config{MaxReceiveBufferPerStream: 1})
+
+	var unread []*http.Response
+	for i := range 3 * MinConnections {
+		response, err := s.send("/", "", nil)
+		if err != nil {
+			t.Fatalf("request %d: %v", i, err)
+		}
+		unread = append(unread, response)
+	}
+
+	if _, err := io.ReadAll(unread[0].Body); err == nil {
+		t.Error("the oldest response is still open")
 	}
 }

@@ -16,6 +16,10 @@ import (
 func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Handler) http.Handler {
 	limiter := pending.limiter
 
+	// An HTTP/2 client can block even the shortest response, and would so fill the limit on requests.
+	writes := newPendingRequests(limiter, 0)
+	writes.budget = int64(limiter.maxConns/2) * requestCost
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !limiter.admits(connOf(r)) {
 			limiter.warn()
@@ -27,6 +31,7 @@ func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Hand
 			controller:     *http.NewResponseController(w),
 			request:        r,
 			limiter:        limiter,
+			writes:         writes,
 			timeout:        timeout,
 		}
 		defer g.finish()
@@ -55,7 +60,8 @@ type stallGuard struct {
 	controller http.ResponseController
 	request    *http.Request
 	limiter    *connLimiter
-	upload     *pendingRequest // nil without a body
+	upload     *pendingRequest  // nil without a body
+	writes     *pendingRequests // HTTP/2 responses that wait for their client
 	timeout    time.Duration
 
 	// mu guards received and finished, because an http.Transport may read the request body from
@@ -104,24 +110,32 @@ func (g *stallGuard) finish() {
 
 func (g *stallGuard) beforeWrite() { _ = g.controller.SetWriteDeadline(time.Now().Add(g.timeout)) }
 
-func (g *stallGuard) afterWrite() {
-	if g.request.ProtoMajor > 1 { // an HTTP/2 deadline also expires between writes
-		_ = g.controller.SetWriteDeadline(time.Time{})
+// startWrite limits one write. Call end when that has returned.
+func (g *stallGuard) startWrite() (end func()) {
+	g.beforeWrite()
+	if g.request.ProtoMajor == 1 {
+		return func() {}
+	}
+
+	write := g.writes.add(g.ResponseWriter, g.request)
+	return func() {
+		write.release()
+		_ = g.controller.SetWriteDeadline(time.Time{}) // on HTTP/2, it also expires between writes
 	}
 }
 
 // Write implements http.ResponseWriter: it renews the write deadline, then writes p.
 func (g *stallGuard) Write(p []byte) (int, error) {
-	g.beforeWrite()
-	defer g.afterWrite()
+	end := g.startWrite()
+	defer end()
 	return g.ResponseWriter.Write(p)
 }
 
 // FlushError renews the write deadline, then flushes the response. http.ResponseController calls
 // it.
 func (g *stallGuard) FlushError() error {
-	g.beforeWrite()
-	defer g.afterWrite()
+	end := g.startWrite()
+	defer end()
 	return g.controller.Flush()
 }
 
