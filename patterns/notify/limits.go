@@ -61,6 +61,11 @@ func (n *Notifier[Tx]) isLimited(m Message) bool { return m.DedupKey != "" || n.
 // It runs after the transaction of Add has committed, so a rollback occupies no window. Each entry
 // carries the event's ID, so after a crash the same event passes again and is not counted twice.
 func (n *Notifier[Tx]) admit(ctx context.Context, in input, routes []route) outcome {
+	// An outdated message will not be sent, so it must not take the place of its successor.
+	if n.isLimited(in.Message) && n.isOutdated(ctx, in.Message) {
+		return n.reject(in, reasonOutdated)
+	}
+
 	var recent window.Window // admits everything
 	if in.DedupKey != "" {
 		recent = n.window(n.config.Dedup.DB, in)

@@ -239,3 +239,17 @@ func TestDedup_RejectsIncompleteSettings(t *testing.T) {
 		}
 	})
 }
+
+func TestDedup_OutdatedMessageSuppressesNoOther(t *testing.T) {
+	simulate(t, func(w *world) {
+		p := &provider{}
+		config := limited(p, memory.New())
+		config.Cap.Limit = 1
+		config.Outdated = func(_ context.Context, m notify.Message) bool { return m.EventID == "e1" }
+		w.start(config)
+
+		w.offer(reminder("ann", "e1", "42"), notify.Rejected)
+		w.offer(reminder("ann", "e2", "42"), notify.Sent)
+		w.wantAccepted(p, "ann")
+	})
+}

@@ -59,7 +59,8 @@ type Config struct {
 	// Cap limits the messages to each recipient. Optional.
 	Cap Cap
 
-	// Outdated is called before each send. If it returns true, the message is rejected instead. Optional.
+	// Outdated is called before Dedup and Cap apply, and before each send. If it returns true, the
+	// message is rejected. Optional.
 	Outdated func(ctx context.Context, m Message) bool
 }
 

@@ -61,6 +61,8 @@ const (
 	// codeRejected is the code of the failure of a message that its provider has rejected.
 	codeRejected = "rejected"
 
+	reasonOutdated = "the message is outdated"
+
 	// maxCopies sends span three minutes, so the last one outlasts a shorter outage.
 	maxCopies = 3
 
@@ -169,8 +171,8 @@ func (n *Notifier[Tx]) send(ctx context.Context, _ string, in input) (outcome, e
 	if !configured { // in a rolling deploy, another replica may have it
 		return outcome{}, retryproof.NoEffect(fmt.Errorf("notify: channel %q is not configured", in.Route.Provider))
 	}
-	if n.config.Outdated != nil && n.config.Outdated(ctx, in.Message) {
-		return n.reject(in, "the message is outdated"), nil
+	if n.isOutdated(ctx, in.Message) {
+		return n.reject(in, reasonOutdated), nil
 	}
 
 	device, err := n.deviceOf(ctx, in)
@@ -204,6 +206,10 @@ func (n *Notifier[Tx]) send(ctx context.Context, _ string, in input) (outcome, e
 		return outcome{}, &retryproof.Failure{Code: codeRejected, Message: reason}
 	}
 	return outcome{}, retryproof.NoEffect(err)
+}
+
+func (n *Notifier[Tx]) isOutdated(ctx context.Context, m Message) bool {
+	return n.config.Outdated != nil && n.config.Outdated(ctx, m)
 }
 
 // messageID returns the ID that providers receive.
