@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/psp"
@@ -71,6 +72,41 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 		return false, err
 	}
 	return applies, nil
+}
+
+// CurrentOutcome returns the outcome in the row of a charge or refund, or the zero value if it has none.
+// Unlike the library's record, the row shows a correction.
+func CurrentOutcome(ctx context.Context, db store.DB, operation string, id retrytype.ID) (Outcome, error) {
+	if operation == OperationRefund {
+		r, err := RefundsTable.Find(ctx, db, store.S(id))
+		if r == nil {
+			return Outcome{}, err
+		}
+		return Outcome{State: r.State, Ref: r.RefundID}, nil
+	}
+
+	p, err := PaymentsTable.Find(ctx, db, store.S(id))
+	if p == nil {
+		return Outcome{}, err
+	}
+	return Outcome{State: p.State, Ref: p.ChargeID}, nil
+}
+
+// isCorrectedTo reports whether a correction has already replaced the stored outcome with that of r.
+func (o *Operation) isCorrectedTo(ctx context.Context, stored retryproof.Record[Transfer], r Record) (bool, error) {
+	if !stored.State.Final() || !r.State.Final() {
+		return false, nil
+	}
+	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
+	if stored.State == r.State && ref == r.Ref {
+		return false, nil
+	}
+
+	current, err := CurrentOutcome(ctx, o.s.deps.DB, stored.Name, stored.ID)
+	if err != nil {
+		return false, err
+	}
+	return current.State == r.State && current.Ref == r.Ref && o.mismatch(stored.Input, r) == nil, nil
 }
 
 // recorded is a payment or refund as its row shows it.

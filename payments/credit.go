@@ -185,8 +185,8 @@ func (r Reader) Notification(ctx context.Context, buyer, eventID string) (*notif
 func (s *System) Notifier() *notify.Notifier[*store.Tx] { return s.notifier }
 
 // outdated reports whether n announces a refund that has since been returned, or a payment that has
-// been fully refunded, in which case it is not sent. If that cannot be read it reports false,
-// because an extra notification is better than none.
+// been reversed or fully refunded, in which case it is not sent. If that cannot be read it reports
+// false, because an extra notification is better than none.
 func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 	if n.Type == EventRefunded {
 		refund, err := s.reader.Refund(ctx, retrytype.ID(n.ReplaceID))
@@ -198,7 +198,13 @@ func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 		return false
 	}
 	p, err := s.reader.Payment(ctx, id, AnyCaller)
-	if err != nil || p.Refunded < p.Amount {
+	if err != nil {
+		return false
+	}
+	if p.isUnpaid() {
+		return true
+	}
+	if p.Refunded < p.Amount {
 		return false
 	}
 

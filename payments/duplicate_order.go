@@ -62,16 +62,28 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 }
 
 // isLive reports whether the payment has succeeded or still may, and is not fully refunded.
-func (p Payment) isLive() bool {
-	unpaid := p.State == retrytype.StateFailed || p.State == retrytype.StateVoid
-	return !unpaid && p.Refunded < p.Amount
+func (p Payment) isLive() bool { return !p.isUnpaid() && p.Refunded < p.Amount }
+
+// isUnpaid reports whether the payment has ended without a charge.
+func (p Payment) isUnpaid() bool {
+	return p.State == retrytype.StateFailed || p.State == retrytype.StateVoid
 }
 
 // flagDuplicateOrder flags the payment id for an operator to review, because the payment first had
-// already paid its order. It does nothing if first is empty.
+// already paid its order. It does nothing if first is empty, or if either has ended without a charge:
+// the operator would then refund the order's only one.
 func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID) error {
 	if first == "" {
 		return nil
+	}
+	for _, payment := range []retrytype.ID{first, id} {
+		p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(payment))
+		if err != nil {
+			return err
+		}
+		if p != nil && p.isUnpaid() {
+			return nil
+		}
 	}
 
 	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", first)

@@ -50,9 +50,23 @@ func (s *System) verifyEvent(ctx context.Context, e eventBody) error {
 	case !state.Final():
 		return s.unconfirmed(ctx, e.subject(), "has not finished")
 	case state != retrytype.StateSucceeded:
-		return e.contradicts("outcome")
+		return s.verifyReversed(ctx, e)
 	case misdated && !e.At.IsZero():
 		return e.contradicts("date")
+	}
+	return s.verifyDuplicate(ctx, e)
+}
+
+// verifyReversed accepts the success of a failed payment if a reversal has overtaken that message. The
+// credit is then already posted, so the message moves no money.
+func (s *System) verifyReversed(ctx context.Context, e eventBody) error {
+	id := e.subject()
+	reversal, err := AdjustmentsTable.Find(ctx, s.deps.DB, store.S(id), store.S(reversalID(id)))
+	if err != nil {
+		return errs.Unavailable("payments: cannot read the adjustments of "+string(id), err)
+	}
+	if reversal == nil {
+		return e.contradicts("outcome")
 	}
 	return s.verifyDuplicate(ctx, e)
 }

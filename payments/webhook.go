@@ -170,8 +170,14 @@ func (o *Operation) Report(
 	if err != nil {
 		return "", err
 	}
+	corrected, err := o.isCorrectedTo(ctx, stored, reported)
+	if err != nil {
+		return "", err
+	}
 
 	switch {
+	case corrected:
+		return webhookLate, nil
 	case stored.State == retrytype.StateVoid: // it may have no input, and any success is a conflict
 		report.Reply, report.Err = reported.reply()
 	case !stored.State.Final():

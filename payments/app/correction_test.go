@@ -4,10 +4,12 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
@@ -104,17 +106,23 @@ func (b *blindWorld) unknownPayment(card string) string {
 	return string(idOf("u1", keyK1))
 }
 
-// decide forces an outcome, delivers its events, and turns the searches on.
-func (b *blindWorld) decide(id, state, reference string) {
+// guess forces an outcome, and turns the searches on.
+func (b *blindWorld) guess(id, state, reference string) {
 	b.t.Helper()
 	b.clock.Advance(searchWait)
 	b.awaitCheck()
 	b.clock.Advance(searchWait)
 	wantAction(b.t, b.force(id, state, reference, "a guess"), admin.Done)
+	b.searchDown = false
+}
+
+// decide is like guess, and delivers the outcome's events.
+func (b *blindWorld) decide(id, state, reference string) {
+	b.t.Helper()
+	b.guess(id, state, reference)
 	b.deliver()
 	b.sendShopWebhooks()
 	b.shop.got = nil
-	b.searchDown = false
 }
 
 func TestResolve_RejectsTheChargeAsARefund(t *testing.T) {
@@ -157,6 +165,8 @@ func TestReconcile_CorrectsAWrongResolution(t *testing.T) {
 			}
 			b.postWebhooks()
 			b.wantProcessorBalance(c.balance)
+			b.count()
+			b.wantTotalSum(c.balance)
 
 			b.sendShopWebhooks()
 			if got := strings.Join(b.shop.got, ", "); got != c.webhook {
@@ -193,6 +203,58 @@ func TestReconcile_CorrectsNothingFromAmbiguousRecords(t *testing.T) {
 			b.reconcileAll(true)
 			b.wantState(keyK1, retrytype.StateFailed)
 			b.wantBalance(12_000)
+		})
+	}
+}
+
+func TestReconcile_ConcurrentRunsCorrectOnce(t *testing.T) {
+	t.Parallel()
+	b := newBlindWorld(t)
+	b.decide(b.unknownRefund("pm_1"), "FAILED", "")
+	b.clock.Advance(time.Hour)
+
+	var runs sync.WaitGroup
+	for range 8 {
+		runs.Go(func() {
+			_, err := b.system.Repair.Reconcile(t.Context(), "olga", start, b.clock.Now(), reconcile.Config{Settle: true})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	runs.Wait()
+
+	b.wantProcessorBalance(2000)
+	b.sendShopWebhooks()
+	if len(b.shop.got) != 1 {
+		t.Errorf("webhooks: got %q, want one", b.shop.got)
+	}
+}
+
+func TestReconcile_ReversalOvertakesTheCredit(t *testing.T) {
+	t.Parallel()
+	b := newBlindWorld(t)
+	b.guess(b.unknownPayment("pm_declined"), "SUCCEEDED", "pi_typo")
+	b.reconcileAll(true)
+
+	b.wantProcessorBalance(0)
+	b.wantScreen(0, 0)
+}
+
+func TestReconcile_CorrectedOutcomeRaisesNoFurtherConflict(t *testing.T) {
+	t.Parallel()
+	for state, reference := range map[string]string{"FAILED": "", "VOID": "", "SUCCEEDED": "pi_typo"} {
+		t.Run(state, func(t *testing.T) {
+			t.Parallel()
+			b := newBlindWorld(t)
+			b.decide(b.unknownPayment("pm_1"), state, reference)
+			b.reconcileAll(true)
+			b.wantConflicts(1)
+
+			b.dashboardRefund(500)
+			b.postWebhooks()
+			b.wantProcessorBalance(2500)
+			b.wantConflicts(1)
 		})
 	}
 }

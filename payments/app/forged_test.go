@@ -127,3 +127,17 @@ func TestMessage_OutlastsTheCheckAfterARestore(t *testing.T) {
 		w.consumeFor(3*time.Minute, 1, 0)
 	})
 }
+
+// An operator who followed that conflict would refund the order's only charge.
+func TestMessage_DeclinedPaymentMakesNoDuplicate(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withOperators)
+	declined := payWith("pm_declined")
+	declined.key = keyK2
+	want(t, w.send(declined), http.StatusPaymentRequired, "")
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+
+	w.forge(map[string]any{"duplicate_of": idOf("u1", keyK2)})
+	w.consumeFor(time.Minute, 1, 0)
+	w.wantConflicts(0)
+}

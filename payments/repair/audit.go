@@ -102,7 +102,7 @@ func (r auditor) auditStates(ctx context.Context, report *AuditReport) error {
 		}
 		if op.State == retrytype.StateFailed || op.State == retrytype.StateVoid {
 			var row payments.Outcome
-			row, readErr = rowOutcome(ctx, r.db, op.Operation, op.ID)
+			row, readErr = payments.CurrentOutcome(ctx, r.db, op.Operation, op.ID)
 			if row.State == retrytype.StateSucceeded { // it was corrected
 				op.State = row.State
 			}

@@ -12,7 +12,6 @@ import (
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/payments/ledger"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
 )
 
 // Reconciliation is the result of [Service.Reconcile].
@@ -91,24 +90,6 @@ func (o *operation) correct(ctx context.Context, report *reconcile.Report, actor
 			report.Settled++
 		}
 	}
-}
-
-// rowOutcome returns the outcome in the row of a charge or refund, or the zero value if it has none.
-// Unlike the library's record, the row shows a correction.
-func rowOutcome(ctx context.Context, db store.DB, operation string, id retrytype.ID) (payments.Outcome, error) {
-	if operation == payments.OperationRefund {
-		r, err := payments.RefundsTable.Find(ctx, db, store.S(id))
-		if r == nil {
-			return payments.Outcome{}, err
-		}
-		return payments.Outcome{State: r.State, Ref: r.RefundID}, nil
-	}
-
-	p, err := payments.PaymentsTable.Find(ctx, db, store.S(id))
-	if p == nil {
-		return payments.Outcome{}, err
-	}
-	return payments.Outcome{State: p.State, Ref: p.ChargeID}, nil
 }
 
 // reconcileLedger counts the successful payments and refunds created in [from, to) that their merchant's
@@ -240,7 +221,7 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 		return reconcile.Entry{}, false, err
 	}
 
-	outcome, err := rowOutcome(ctx, b.s.deps.DB, stored.Name, stored.ID)
+	outcome, err := payments.CurrentOutcome(ctx, b.s.deps.DB, stored.Name, stored.ID)
 	if err != nil {
 		return reconcile.Entry{}, false, err
 	}
