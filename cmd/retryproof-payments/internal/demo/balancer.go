@@ -15,7 +15,7 @@ import (
 )
 
 // faultsHeader is the header of POST /payments that lists the payment's faults. Unlike a switch in
-// the server, it cannot affect another visitor's payment.
+// the server, it is never applied to another visitor's payment.
 const faultsHeader = "Demo-Faults"
 
 var hopsByFault = map[string]string{

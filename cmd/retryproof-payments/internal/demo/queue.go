@@ -81,23 +81,28 @@ func (b broker) Receive(ctx context.Context, subscription string, limit int, wai
 }
 
 func (b broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
-	deliveries = withoutCopies(deliveries)
-	if len(deliveries) == 0 {
-		return true, nil
-	}
-	dies := slices.IndexFunc(deliveries, func(d queue.Delivery) bool { return b.credited(d).inject(hopWorker) })
-	if dies < 0 {
-		return b.Queue.Ack(ctx, deliveries...)
+	// A real crash would lose the whole batch, but that may include other visitors' payments.
+	var kept, lost []queue.Delivery
+	for _, d := range withoutCopies(deliveries) {
+		if p := b.credited(d); p.inject(hopWorker) {
+			p.count(hopWorker, "crashes")
+			lost = append(lost, d)
+		} else {
+			kept = append(kept, d)
+		}
 	}
 
-	// A dead worker acknowledges nothing of its batch.
-	b.credited(deliveries[dies]).count(hopWorker, "crashes")
-	for _, d := range deliveries {
+	// These go first, because Nack also takes back the later deliveries of a group.
+	acknowledged, err := b.Queue.Ack(ctx, kept...)
+	if err != nil {
+		return false, err
+	}
+	for _, d := range lost {
 		if err := b.Queue.Nack(ctx, d, redeliverAfter); err != nil {
 			return false, err
 		}
 	}
-	return true, nil
+	return acknowledged, nil
 }
 
 func (b broker) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
