@@ -248,7 +248,7 @@ func (w *world) finishEmails() {
 
 	w.mailing.repaired.Store(true)
 	for _, v := range failures {
-		if v.rewound && v.count(started) == 0 {
+		if w.has(failover, restore) && v.count(started) == 0 {
 			continue // the database has lost its Start, so the shop does not want it sent
 		}
 
