@@ -117,7 +117,7 @@ func assignments(t *store.Schema, u source) string {
 	return strings.Join(set, ", ")
 }
 
-// queue adds the SQL for writes, which must be sorted by key, to b: one statement per table and
+// queue adds the SQL for writes, which must be sorted by key, to b: usually one statement per table and
 // kind of write. If speculative is set, an UPDATE fails if a row's version has changed.
 func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
@@ -140,20 +140,33 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 		}
 
 		s := d.statements(t)
-		s.remove.queue(b, removed, nil)
+		for rows := range slices.Chunk(removed, rowsPerJoin(t, len(removed))) {
+			s.remove.queue(b, rows, nil)
+		}
 		s.insert.queue(b, inserted, filled(inserted))
 		s.number.queue(b, numbered, filled(numbered))
 		s.add.queue(b, added, nil)
-		s.queueUpdate(b, updated, speculative)
+		for rows := range slices.Chunk(updated, rowsPerJoin(t, len(updated))) {
+			s.queueUpdate(b, rows, speculative)
+		}
 	}
+}
+
+// rowsPerJoin returns how many of n existing rows of t one statement should read or change.
+//
+// A table with a sequence is a queue, and is usually analyzed as empty. PostgreSQL then joins it to an
+// array by scanning it, with all the dead rows that an old snapshot keeps. It always looks a single
+// key up, so a few rows get a statement each.
+func rowsPerJoin(t *store.Schema, n int) int {
+	const few = 8
+	if t.Sequence != "" && n <= few {
+		return 1
+	}
+	return max(n, 1)
 }
 
 // queueUpdate adds one UPDATE to b, of the columns that any of the writes changes.
 func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative bool) {
-	if len(writes) == 0 {
-		return
-	}
-
 	t := writes[0].Key.Table
 	needed := make(columnSet, len(t.Columns))
 	rows := make([]store.Row, len(writes))
@@ -196,7 +209,7 @@ func lockIf(lock bool) readMode {
 	return func(t *statements) *statement { return t.read }
 }
 
-// queueRead adds one SELECT per table of the sorted keys to b. The returned rows are filled in when
+// queueRead adds the SELECTs for the sorted keys to b. The returned rows are filled in when
 // b is sent.
 func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.Row {
 	return d.queueSelect(b, keys, lockIf(lock))
@@ -220,7 +233,7 @@ func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, mode readMode) []
 	return found.rows
 }
 
-// byTable yields each table of the sorted keys, with the values of its keys.
+// byTable yields each table of the sorted keys, with the values of the keys for one statement.
 func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
 	return func(yield func(*store.Schema, []store.Row) bool) {
 		var list []store.Row
@@ -230,8 +243,10 @@ func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
 			if i+1 < len(keys) && keys[i+1].Table == t {
 				continue
 			}
-			if !yield(t, list) {
-				return
+			for rows := range slices.Chunk(list, rowsPerJoin(t, len(list))) {
+				if !yield(t, rows) {
+					return
+				}
 			}
 			list = nil
 		}
