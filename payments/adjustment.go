@@ -330,8 +330,10 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, payment *Pay
 		refund.UpdatedAt = a.CreatedAt
 		RefundsTable.Put(tx, refund)
 
-		// On the buyer's device, this replaces the refund's own notification.
-		n := s.notification(string(a.ID), a.Type, "Refund returned by your bank", event)
+		// On the buyer's device, this replaces the refund's own notification. A refund has one such
+		// message, whatever reference the processor gives its reversal.
+		id := retrytype.Derive(RefAdjustment, string(a.RefundID), a.Type)
+		n := s.notification(string(id), a.Type, "Refund returned by your bank", event)
 		n.Since = a.CreatedAt
 		if s.notifies(payment.Caller) && n.Check() == nil { // an invalid recipient must not block the booking
 			if err := s.notifier.Add(ctx, tx, n); err != nil {
