@@ -18,6 +18,7 @@ import (
 var notGenerated = map[string]string{
 	"retryproof.Attempt":     "the library fills it in",
 	"retryproof.Info":        "the library fills it in",
+	"retryproof.ItemError":   "the library fills it in",
 	"retryproof.Message":     "the library fills it in",
 	"retryproof.Observation": "the library fills it in",
 	"retryproof.Record":      "the library fills it in",
@@ -27,6 +28,7 @@ var notGenerated = map[string]string{
 	"retryproof.Config.Propagator":         "it only affects traces",
 	"retryproof.RecoveryConfig.Unchecked":  "the check looks for every call",
 	"retryproof.TopologyConfig.Superseded": "no seed keeps a former primary running",
+	"retryproof.StartItem.OnBehalfOf":      "it only affects whose erasure finds the work",
 	"retryproof.Event.Trace":               "it only affects traces",
 	"retryproof.Config.Unrelated":          "it only affects whether a release may start; see test/drivers",
 	"retryproof.Failure.Data":              "keys.Middleware sets it for each decline",

@@ -68,12 +68,14 @@ func TestContract_HoldsOnSQLite(t *testing.T) {
 			db := must(sqlite.Open(background, config))
 			return driver[*sql.Tx]{db}, db.Close
 		}
-	})
+	}, clockSkew) // SQLite's processes share a host, whose clock orders their events
 }
 
-func runInRealTime(t *testing.T, create func(*testing.T) poolOpener) {
+func runInRealTime(t *testing.T, create func(*testing.T) poolOpener, without ...feature) {
 	runSeeds(t, 4, 8, func(t *testing.T, seed uint64) *world {
-		w := newWorld(seed, create(t))
+		p := newPlan(seed, true)
+		p.remove(without...)
+		w := newWorldOf(p, seed, create(t))
 		w.run()
 		return w
 	})
