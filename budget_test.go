@@ -23,6 +23,7 @@ type slowPool struct {
 	*memory.Store
 	connections chan struct{}
 	takes       time.Duration
+	rolledBack  atomic.Int64 // after their function had run, as when a lease was renewed meanwhile
 }
 
 type requestKey struct{}
@@ -36,7 +37,17 @@ func (p *slowPool) Transact(ctx context.Context, opts store.TxOptions, f func(co
 	if ctx.Value(requestKey{}) == nil {
 		apptest.Elapse(p.takes)
 	}
-	return p.Store.Transact(ctx, opts, f)
+
+	var ran bool
+	err := p.Store.Transact(ctx, opts, func(ctx context.Context, tx store.DB) error {
+		err := f(ctx, tx)
+		ran = err == nil
+		return err
+	})
+	if ran && err != nil {
+		p.rolledBack.Add(1)
+	}
+	return err
 }
 
 // busyService runs three subscriptions, an operation and a task. Each call of request adds one
@@ -79,7 +90,7 @@ func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
 	t.Parallel()
 	for _, takes := range []time.Duration{500 * time.Millisecond, 4 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			pool := &slowPool{memory.New(), make(chan struct{}, 4), takes}
+			pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 4), takes: takes}
 			config := retryproof.Config{Unrelated: []string{"service *"}, Logger: slog.New(slog.DiscardHandler)}
 
 			var done atomic.Int64
@@ -95,7 +106,7 @@ func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
 				apptest.Elapse(130 * time.Millisecond)
 			}
 			apptest.Elapse(120 * takes)
-			apptest.Equal(t, "transactions", done.Load(), 4*30)
+			apptest.Equal(t, "transactions", done.Load()-pool.rolledBack.Load(), 4*30)
 		})
 	}
 }
@@ -103,7 +114,7 @@ func TestBudget_RequestsNeverWaitForBackgroundWork(t *testing.T) {
 func TestBudget_QuickSubscriberKeepsUpBesideSlowOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		pool := &slowPool{memory.New(), make(chan struct{}, 4), time.Millisecond}
+		pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 4), takes: time.Millisecond}
 		client, err := retryproof.New[store.DB](pool, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
 		apptest.Equal(t, "error", err, nil)
 
@@ -141,7 +152,7 @@ func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
 		var log strings.Builder
 		var done atomic.Int64
 		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		pool := &slowPool{memory.New(), make(chan struct{}, 1), 200 * time.Millisecond}
+		pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 1), takes: 200 * time.Millisecond}
 
 		busyService(t, pool, retryproof.Config{Service: "shop", Logger: logger}, &done)(1)
 		apptest.Elapse(time.Minute)
@@ -155,7 +166,7 @@ func TestBudget_ShutdownStoresAReplyThatWaitsForAConnection(t *testing.T) {
 	t.Parallel()
 	for _, commitTakes := range []time.Duration{0, 7 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			pool := &slowPool{memory.New(), make(chan struct{}, 4), commitTakes}
+			pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 4), takes: commitTakes}
 			client, err := retryproof.New[store.DB](pool, retryproof.Config{
 				Service:               "shop",
 				BackgroundConnections: 1,

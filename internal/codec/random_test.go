@@ -61,7 +61,7 @@ func TestCheck_RejectsTypesThatCannotBeStoredAsTheyAsk(t *testing.T) {
 		Amount int
 	}
 	type ambiguous struct {
-		discount
+		discount //nolint:unused // it only adds a second MarshalJSON
 		Sealed[string]
 	}
 

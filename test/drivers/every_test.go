@@ -34,8 +34,11 @@ func TestEvery_CommitsEachTimeOnceWithTwoReplicas(t *testing.T) {
 
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		// On a pool of four, scheduled jobs take turns.
-		db := openPostgres(t, postgres.Config{Tables: tables, Features: features, MaxConns: 6})
+		config := installPostgres(t, postgres.Config{Tables: tables, Features: features})
+		config.URL += "&pool_max_conns=6" // on a pool of four, scheduled jobs take turns
+		db, err := postgres.Open(t.Context(), config)
+		must(t, err)
+		t.Cleanup(func() { must(t, db.Close()) })
 		runEvery(t, db, long)
 	})
 	t.Run("mysql", func(t *testing.T) {

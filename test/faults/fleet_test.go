@@ -105,10 +105,13 @@ func (f *fleet) retryUntilAccepted(order int) {
 	for try := order / 2; f.t.Context().Err() == nil; try++ {
 		replica := f.replicas[try%len(f.replicas)]
 		r, err := request{url: fmt.Sprint(replica.url(), "/orders/", order), body: "{}"}.send(ctx)
+
+		// A call that began after the provider had stopped is rightly refused.
+		wronglyRefused := r.status == http.StatusPaymentRequired && len(f.provider.effectsOf(order)) > 0
 		switch {
 		case r.status == http.StatusOK:
 			return
-		case r.status == http.StatusPaymentRequired, errors.Is(ctx.Err(), context.DeadlineExceeded):
+		case wronglyRefused, errors.Is(ctx.Err(), context.DeadlineExceeded):
 			f.t.Errorf("order %d has %d effects, and its client gives up: %s %v", order, len(f.provider.effectsOf(order)), r.body, err)
 			return
 		}
