@@ -92,14 +92,14 @@ func TestJob_GivesUpWithoutPaging(t *testing.T) {
 
 func TestJob_AlwaysEndsAndExpires(t *testing.T) {
 	t.Parallel()
-	refusal := retryproof.Throttled(time.Hour)
+	throttled := retryproof.Throttled(time.Hour)
 	tests := []struct {
 		first, later error
 		code         string
 	}{
 		{apptest.ErrBoom, &retryproof.Failure{Code: "gone"}, "gone"},
-		{apptest.ErrBoom, refusal, "gave-up"},
-		{refusal, refusal, "expired"},
+		{apptest.ErrBoom, throttled, "gave-up"},
+		{throttled, throttled, "expired"},
 		{&retryproof.WaitError{}, &retryproof.MismatchError{}, "gave-up"},
 	}
 	for _, test := range tests {

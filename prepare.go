@@ -13,9 +13,9 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// refusedByPrepare returns the error of a request whose Operation.Prepare has returned err. Prepare
+// rejectedByPrepare returns the error of a request whose Operation.Prepare has returned err. Prepare
 // runs only for an unused key, and its transaction has rolled back, so the outcome is certain.
-func refusedByPrepare(db store.DB, err error) error {
+func rejectedByPrepare(db store.DB, err error) error {
 	if errors.Is(err, store.ErrEnded) { // some of its writes may have committed
 		return err
 	}

@@ -138,7 +138,7 @@ func (r *Runner[Tx, In, Reply, Out]) MayHaveLost(began time.Time) bool {
 }
 
 // hasLostCall reports whether g lacks a call that the provider received at the given time. A provider
-// may list refused calls too, by its own clock, so a later time alone does not prove a loss.
+// may list rejected calls too, by its own clock, so a later time alone does not prove a loss.
 func (r *Runner[Tx, In, Reply, Out]) hasLostCall(g *engine.Guard, at time.Time) bool {
 	return g.NeverAttempted() || g.LacksCall(at) && r.MayHaveLost(g.UpdatedAt)
 }

@@ -265,7 +265,7 @@ func (r *Runner[Tx, In, Reply, Out]) Do(ctx context.Context, scope retrytype.Sco
 	hook, fromHook := errors.AsType[*engine.HookError](err)
 	beforeCall := !d.Ran && retrytype.OutcomeOf(err) == retrytype.NotDone
 	if fromHook && beforeCall {
-		return zero, asInner(refusedByPrepare(r.client.db, hook.Err))
+		return zero, asInner(rejectedByPrepare(r.client.db, hook.Err))
 	}
 	if err != nil {
 		return zero, asInner(orCollision(err, info))
@@ -304,7 +304,7 @@ func (r *Runner[Tx, In, Reply, Out]) setInput(ctx context.Context, request *engi
 	return nil
 }
 
-// replayOrReject answers an HTTP request that has no valid input. What was valid at first may no
+// replayOrReject handles an HTTP request that has no valid input. What was valid at first may no
 // longer be, often because of the operation itself, and rejecting a retry would invite a new key.
 func (r *Runner[Tx, In, Reply, Out]) replayOrReject(ctx context.Context, info *Info, options core.Options) (zero Out, _ error) {
 	ctx, cancel := r.client.bound(ctx)

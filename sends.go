@@ -18,10 +18,10 @@ import (
 // sends describes the HTTP tries of one call. An SDK may drop the context or use another protocol,
 // so a try that was seen is evidence, but seeing none is not.
 type sends struct {
-	tries    int // includes failed connections
-	written  int // requests that have left the process
-	answered int // those that got a response
-	earlier  int // those that were written before the latest try
+	tries     int // includes failed connections
+	written   int // requests that have left the process
+	responses int // responses to those requests
+	earlier   int // requests that were written before the latest try
 
 	// overtaken reports that a request was written while an earlier one had no response.
 	overtaken bool
@@ -46,14 +46,14 @@ func watchSends(ctx context.Context) (context.Context, func() sends) {
 		WroteHeaders: func() {
 			mu.Lock()
 			defer mu.Unlock()
-			s.overtaken = s.overtaken || s.hasUnanswered()
+			s.overtaken = s.overtaken || s.lacksResponse()
 			s.earlier = s.written
 			s.written++
 		},
 		GotFirstResponseByte: func() {
 			mu.Lock()
 			defer mu.Unlock()
-			s.answered++
+			s.responses++
 		},
 	}
 	return httptrace.WithClientTrace(ctx, trace), func() sends {
@@ -63,12 +63,12 @@ func watchSends(ctx context.Context) (context.Context, func() sends) {
 	}
 }
 
-func (s sends) hasUnanswered() bool { return s.answered < s.written }
+func (s sends) lacksResponse() bool { return s.responses < s.written }
 
 // seenInDoubt reports whether a request was seen that the call's last response does not account for.
 // A try that could not connect has sent nothing, and so leaves no doubt.
 func (s sends) seenInDoubt() bool {
-	if s.hasUnanswered() { // whatever the operation declares: net/http itself resends some requests
+	if s.lacksResponse() { // whatever the operation declares: net/http itself resends some requests
 		return true
 	}
 	return s.earlier > 0 && !s.once
@@ -82,8 +82,8 @@ func (s sends) mayHideResend() bool {
 
 // callError returns the error of a call as a whole, given that of its last send.
 func (s sends) callError(err error) error {
-	refusal, refused := core.Stated[*core.NoEffect](err)
-	if !refused {
+	noEffect, ok := core.Stated[*core.NoEffect](err)
+	if !ok {
 		neverConnected := s.tries > 0 && s.written == 0 && isDialError(err)
 		if neverConnected && s.once {
 			return NoEffect(err)
@@ -97,16 +97,16 @@ func (s sends) callError(err error) error {
 
 	// The scheduler still needs the code and the delay of a rate limit.
 	return &retrytype.Error{
-		Code:    retrytype.CodeOf(refusal),
-		Message: "the last send was refused",
-		Err:     fmt.Errorf("%w: %w", engine.ErrResent, refusal.Err),
+		Code:    retrytype.CodeOf(noEffect),
+		Message: "the last send was rejected",
+		Err:     fmt.Errorf("%w: %w", engine.ErrResent, noEffect.Err),
 	}
 }
 
 // qualify adds what the sends show to the outcome of a call that has returned err.
 func (s sends) qualify(f *engine.Finding, err error) {
 	if err == nil {
-		f.MayBeDoubled = s.repeat == Never() && s.overtaken && s.hasUnanswered()
+		f.MayBeDoubled = s.repeat == Never() && s.overtaken && s.lacksResponse()
 		return
 	}
 

@@ -23,7 +23,7 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		w.WriteHeader(http.StatusTooManyRequests)
 	}))
 	t.Cleanup(server.Close)
-	answers, drops, refuses := server.URL, server.URL+"/drop", "http://127.0.0.1:1"
+	responds, drops, unreachable := server.URL, server.URL+"/drop", "http://127.0.0.1:1"
 	never, within := retryproof.Never(), retryproof.Within(time.Hour)
 
 	tests := map[string]struct {
@@ -35,23 +35,23 @@ func TestNoEffect_FreesKeyOnlyIfNoEarlierSendMayHaveUsedIt(t *testing.T) {
 		conclusive bool
 		want       retrytype.Outcome
 	}{
-		"one 429":                       {repeat: never, sends: []string{answers}, want: retrytype.NotDone},
-		"one 429, within":               {repeat: within, sends: []string{answers}, want: retrytype.NotDone},
-		"one 409":                       {repeat: never, sends: []string{answers}, failure: true, want: retrytype.NotDone},
-		"refused, then 429":             {repeat: within, sends: []string{refuses, answers}, want: retrytype.NotDone},
-		"answered, then 409":            {repeat: never, sends: []string{answers, answers}, failure: true, want: retrytype.Unknown},
-		"a login, then a decline":       {repeat: never, sendsOnce: true, sends: []string{answers, answers}, failure: true, want: retrytype.NotDone},
-		"an unseen refusal":             {repeat: never, want: retrytype.NotDone},
-		"only refused connections":      {repeat: never, sends: []string{refuses, refuses}, want: retrytype.NotDone},
-		"dropped, then refused":         {repeat: never, sends: []string{drops, refuses}, want: retrytype.Unknown},
-		"dropped, then 409":             {repeat: within, sends: []string{drops, answers}, failure: true, want: retrytype.Unknown},
-		"dropped, then conclusive":      {repeat: within, sends: []string{drops, answers}, failure: true, conclusive: true, want: retrytype.NotDone},
-		"answered, then 429":            {repeat: never, sends: []string{answers, answers}, want: retrytype.Unknown},
+		"one 429":                       {repeat: never, sends: []string{responds}, want: retrytype.NotDone},
+		"one 429, within":               {repeat: within, sends: []string{responds}, want: retrytype.NotDone},
+		"one 409":                       {repeat: never, sends: []string{responds}, failure: true, want: retrytype.NotDone},
+		"unreachable, then 429":         {repeat: within, sends: []string{unreachable, responds}, want: retrytype.NotDone},
+		"429, then 409":                 {repeat: never, sends: []string{responds, responds}, failure: true, want: retrytype.Unknown},
+		"a login, then a decline":       {repeat: never, sendsOnce: true, sends: []string{responds, responds}, failure: true, want: retrytype.NotDone},
+		"an unseen rejection":           {repeat: never, want: retrytype.NotDone},
+		"only refused connections":      {repeat: never, sends: []string{unreachable, unreachable}, want: retrytype.NotDone},
+		"dropped, then unreachable":     {repeat: never, sends: []string{drops, unreachable}, want: retrytype.Unknown},
+		"dropped, then 409":             {repeat: within, sends: []string{drops, responds}, failure: true, want: retrytype.Unknown},
+		"dropped, then conclusive":      {repeat: within, sends: []string{drops, responds}, failure: true, conclusive: true, want: retrytype.NotDone},
+		"two 429s":                      {repeat: never, sends: []string{responds, responds}, want: retrytype.Unknown},
 		"an SDK without the context":    {repeat: within, want: retrytype.Unknown},
-		"sends once, after a login":     {repeat: within, sendsOnce: true, sends: []string{answers, answers}, want: retrytype.NotDone},
-		"sends once, but was seen not":  {repeat: within, sendsOnce: true, sends: []string{drops, answers}, want: retrytype.Unknown},
-		"sends once, plain dial error":  {repeat: never, sendsOnce: true, sends: []string{refuses}, plainError: true, want: retrytype.NotDone},
-		"a dial error after a redirect": {repeat: never, sendsOnce: true, sends: []string{answers, refuses}, plainError: true, want: retrytype.Unknown},
+		"sends once, after a login":     {repeat: within, sendsOnce: true, sends: []string{responds, responds}, want: retrytype.NotDone},
+		"sends once, but was seen not":  {repeat: within, sendsOnce: true, sends: []string{drops, responds}, want: retrytype.Unknown},
+		"sends once, plain dial error":  {repeat: never, sendsOnce: true, sends: []string{unreachable}, plainError: true, want: retrytype.NotDone},
+		"a dial error after a redirect": {repeat: never, sendsOnce: true, sends: []string{responds, unreachable}, plainError: true, want: retrytype.Unknown},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -174,9 +174,9 @@ func TestNever_ResendByNetHTTPOpensConflict(t *testing.T) {
 		statuses  []int
 		conflicts int
 	}{
-		"resent":       {retryproof.Never(), []int{ok, hangUp, ok}, 1},
-		"all answered": {retryproof.Never(), []int{ok, ok}, 0},
-		"deduplicated": {retryproof.Within(time.Hour), []int{ok, hangUp, ok}, 0},
+		"resent":        {retryproof.Never(), []int{ok, hangUp, ok}, 1},
+		"two responses": {retryproof.Never(), []int{ok, ok}, 0},
+		"deduplicated":  {retryproof.Within(time.Hour), []int{ok, hangUp, ok}, 0},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -186,8 +186,8 @@ func (r *Runner[Tx, In, Reply, Out]) mayHaveTurned(g *engine.Guard) bool {
 	// If g undoes the saga because a provider rejected a step, the lost run cannot have passed that
 	// step either. It may have passed a Tx step, a canceled one, or one with a barrier, which can be
 	// abandoned.
-	refused := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed) && !at.Canceled
-	if refused {
+	rejected := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed) && !at.Canceled
+	if rejected {
 		return false
 	}
 	for _, name := range at.Opposite() {

@@ -124,7 +124,7 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	s.submit(s.Admin, admin.Command{Kind: admin.Retry, Targets: []string{markup}, Actor: markup, Reason: markup}, admin.Failed)
 
 	s.callErr = retryproof.NoEffect(s.callErr)
-	s.start("refused", 0)
+	s.start("rejected", 0)
 	s.step("recover:pay")
 
 	query := "?" + url.Values{"id": {id}, "key": {markup}}.Encode()

@@ -21,10 +21,10 @@ func TestServe_ErrorOfPrepareIsCertain(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var refusal error
+	var prepareErr error
 	op, err := retryproof.Define(client, "buy", retryproof.Operation[store.DB, int, int, int]{
 		Repeat:  retryproof.Never(),
-		Prepare: func(context.Context, store.DB, int) error { return refusal },
+		Prepare: func(context.Context, store.DB, int) error { return prepareErr },
 		Call:    func(context.Context, string, int) (int, error) { return 1, nil },
 	})
 	if err != nil {
@@ -40,7 +40,7 @@ func TestServe_ErrorOfPrepareIsCertain(t *testing.T) {
 		&retrytype.Error{Code: retrytype.CodeUnknown}:       retrytype.CodeUnavailable,
 		context.DeadlineExceeded:                            retrytype.CodeUnavailable,
 	} {
-		refusal = cause
+		prepareErr = cause
 		_, err := op.Do(t.Context(), retrytype.Scope{Key: "k1"}, 1)
 		if !errors.Is(err, cause) || retrytype.OutcomeOf(err) != retrytype.NotDone {
 			t.Errorf("Do: got %v (%v), want %v and NotDone", err, retrytype.OutcomeOf(err), cause)

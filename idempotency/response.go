@@ -37,7 +37,7 @@ func jsonResponse(status int, value any) Response {
 	}
 }
 
-// summary is a JSON body with a request's ID and state. It answers a status check, and replaces
+// summary is a JSON body with a request's ID and state. A status check returns it, and it replaces
 // a response body that is not available.
 type summary struct {
 	ID    retrytype.ID    `json:"id"`

@@ -128,7 +128,7 @@ func isA[E error](err error) bool {
 	return ok
 }
 
-func refused(err error) bool {
+func cannotConnect(err error) bool {
 	e, ok := errors.AsType[*net.OpError](err)
 	return ok && e.Op == "dial"
 }
@@ -214,7 +214,7 @@ func TestRun_AmbiguousResponses(t *testing.T) {
 		"correct":                  {call: charge},
 		"correct without HTTP":     {call: direct},
 		"provider out of reach":    {call: bypass, want: []string{"Process.Call"}},
-		"refusal as no effect":     {call: mapping(charge, refused, noEffect)},
+		"dial error as no effect":  {call: mapping(charge, cannotConnect, noEffect)},
 		"no token as no effect":    {call: chargeWithToken},
 		"any status as a decline":  {call: mapping(charge, isA[statusError], declined), want: acted("Failure", "500")},
 		"any status as no effect":  {call: mapping(charge, isA[statusError], noEffect), want: acted("NoEffect", "500")},
@@ -267,7 +267,7 @@ func TestRun_ResendsAndLateRejections(t *testing.T) {
 		status, _ := errors.AsType[statusError](err)
 		return status/100 == 4
 	}
-	trustDial := func(f providerFunc) providerFunc { return mapping(f, refused, retryproof.NoEffect(nil)) }
+	trustDial := func(f providerFunc) providerFunc { return mapping(f, cannotConnect, retryproof.NoEffect(nil)) }
 	trust429 := func(f providerFunc) providerFunc { return mapping(f, is(statusError(429)), retryproof.Throttled(0)) }
 
 	withContext := func(ctx context.Context, s sdk, key string) (string, error) {
@@ -285,7 +285,7 @@ func TestRun_ResendsAndLateRejections(t *testing.T) {
 	testCharges(t, map[string]chargeCase{
 		"any 4xx as a decline":    {call: mapping(charge, clientError, declined), want: []string{"had acted", "408"}},
 		"409 as a decline":        {call: mapping(charge, is(statusError(409)), declined), want: []string{"had acted", "gets 409"}},
-		"unseen resend, refused":  {call: trustDial(charge), lookup: find, want: []string{"had acted", "cannot connect"}},
+		"unseen resend, failed":   {call: trustDial(charge), lookup: find, want: []string{"had acted", "cannot connect"}},
 		"unseen resend, 429":      {call: trust429(charge), lookup: find, want: []string{"had acted", "gets 429"}},
 		"resend without HTTP":     {call: trustDial(direct), lookup: find, want: []string{"had acted", "cannot connect"}},
 		"library sees the resend": {call: trust429(trustDial(withContext)), lookup: find},

@@ -26,7 +26,7 @@ type world struct {
 	// commit or external call.
 	race func(fault)
 
-	// totals returns the current Case.Count, or nil if two replicas may be changing it at once.
+	// totals returns the current Case.Count, or nil if two replicas may be changing it concurrently.
 	totals  func() Counts
 	ignored []string // Case.IgnoreFields
 

@@ -83,9 +83,9 @@ func TestCancel_StopsASleepInItsTransaction(t *testing.T) {
 
 		err := r.client.Transact(s.Context(), func(ctx context.Context, tx store.DB) error {
 			s.must(r.checkout.Cancel(ctx, tx, scope))
-			return refused
+			return declined
 		})
-		check(s.T, "rolled back", errors.Is(err, refused), true)
+		check(s.T, "rolled back", errors.Is(err, declined), true)
 		check(s.T, "requested", r.wantAfter(0, saga.Running, "charge", 1).CancelRequested, false)
 
 		s.must(r.cancel())
@@ -237,7 +237,7 @@ func TestCancel_SearchesForLaterCallsAfterARestore(t *testing.T) {
 	})
 }
 
-func TestCancel_IsNoRefusalIfALossIsNoticedLater(t *testing.T) {
+func TestCancel_IsNoRejectionIfALossIsNoticedLater(t *testing.T) {
 	t.Parallel()
 	for _, configure := range []func(*operation){withLag, withoutLookup} {
 		inShop(t, func(s *shop) {
@@ -262,7 +262,7 @@ func TestOnEnd_IsRetriedAndCannotFailTheSaga(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		r := s.deploy(s.call("ship"), s.write("confirm", 10))
-		s.reject("hook", refused)
+		s.reject("hook", declined)
 		s.must(r.start(tea))
 		r.wantAfter(5*time.Second, saga.Running, "charge ship", 1)
 

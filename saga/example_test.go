@@ -13,7 +13,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// The carrier refuses an order, so its charge is refunded.
+// The carrier rejects an order, so its charge is refunded.
 func Example() {
 	type Order struct{ Item string }
 

@@ -32,9 +32,9 @@ type (
 )
 
 var (
-	scope   = retrytype.Scope{Caller: "ann", Key: "k1"}
-	tea     = order{Item: "tea", Discount: new(0)}
-	refused = &retryproof.Failure{Code: "refused", Conclusive: true}
+	scope    = retrytype.Scope{Caller: "ann", Key: "k1"}
+	tea      = order{Item: "tea", Discount: new(0)}
+	declined = &retryproof.Failure{Code: "declined", Conclusive: true}
 )
 
 type reservation struct {

@@ -16,7 +16,7 @@ import (
 
 // debts holds the ways in which a saga ends with the buyer charged.
 var debts = map[string]func(*shop) *replica{
-	"rejected": func(s *shop) *replica { return s.failToRefund(refused) },
+	"rejected": func(s *shop) *replica { return s.failToRefund(declined) },
 	"canceled": func(s *shop) *replica {
 		r := s.failToRefund(retryproof.NoEffect(nil))
 		r.act(admin.Cancel, "refund")
@@ -37,7 +37,7 @@ var debts = map[string]func(*shop) *replica{
 
 func (s *shop) failToRefund(err error) *replica {
 	r := s.deploy(s.call("ship"))
-	s.reject("ship", refused)
+	s.reject("ship", declined)
 	s.reject("refund", err)
 	s.must(r.start(tea))
 	s.pass(5 * time.Minute)
@@ -155,7 +155,7 @@ func TestOwedUndo_ShowsTheUncommittedReply(t *testing.T) {
 func TestOwedUndo_IsNotDismissedInBulk(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
-		r := s.failToRefund(refused)
+		r := s.failToRefund(declined)
 		_, err := admin.New(r.client).Submit(s.Context(), admin.Command{
 			Kind:    admin.DismissFailure,
 			Targets: []string{"other", string(r.request("refund").ID)},
@@ -172,7 +172,7 @@ func TestOwedUndo_IsNotCalledIfOnlyItsCommitFailed(t *testing.T) {
 	inShop(t, func(s *shop) {
 		refund := s.call("refund", brokenCommit, withoutLookup)
 		r := s.deploySteps(s.reserve(), s.call("charge").Undo(refund), s.call("ship"))
-		s.reject("ship", refused)
+		s.reject("ship", declined)
 		s.must(r.start(tea))
 		s.pass(2 * time.Minute)
 

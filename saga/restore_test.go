@@ -91,7 +91,7 @@ func TestCallAfterRestore_IsUsedIfItSharesAWrapperWithCall(t *testing.T) {
 		s.check = func(context.Context, bool) error { return nil }
 		charge := s.call("charge", repeated, func(op *operation) {
 			op.Call = s.logged(op.Call)
-			op.CallAfterRestore = s.logged(func(context.Context, string, order) (string, error) { return "", refused })
+			op.CallAfterRestore = s.logged(func(context.Context, string, order) (string, error) { return "", declined })
 		})
 		r := s.deploySteps(s.reserve(), charge)
 		s.pass(time.Second)
@@ -110,7 +110,7 @@ func TestRestore_DoesNotRefundAShippedOrder(t *testing.T) {
 		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
 
 		r.restore(backup)
-		s.reject("pack", refused)
+		s.reject("pack", declined)
 		r = s.deploy(s.write("pack", 0), s.call("ship"))
 		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
 		r.wantConflicts(1)
@@ -157,7 +157,7 @@ func TestRestore_RebuildsALostSaga(t *testing.T) {
 		r.wantAfter(time.Minute, saga.Completed, "charge ship", 1)
 		r.stop()
 
-		s.db = backup // nobody reports this restore
+		s.db = backup // this restore is never recorded
 		r = s.deploy(s.call("ship"))
 		for _, want := range []bool{true, false} {
 			rebuilt, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
@@ -181,7 +181,7 @@ func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
 
 		r.restore(backup)
 		r = s.deploy()
-		s.reject("reserve", refused)
+		s.reject("reserve", declined)
 		_, err := r.checkout.Restore(s.Context(), scope, tea, s.keyOf("charge"), chargedAt)
 		s.must(err)
 		r.wantConflicts(1)
@@ -191,16 +191,16 @@ func TestRestore_OpensAConflictIfItCannotRebuild(t *testing.T) {
 	})
 }
 
-func TestCallAgain_EndsAHeldStepThatIsRefused(t *testing.T) {
+func TestCallAgain_EndsAHeldStepThatIsRejected(t *testing.T) {
 	t.Parallel()
-	plain := &retryproof.Failure{Code: "refused"}
+	plain := &retryproof.Failure{Code: "declined"}
 
 	for name, c := range map[string]struct {
 		failure   error
 		configure func(*operation)
 		ends      bool
 	}{
-		"conclusively":            {refused, withoutLookup, true},
+		"conclusively":            {declined, withoutLookup, true},
 		"after a complete search": {plain, func(*operation) {}, true},
 		"without a search":        {plain, withoutLookup, false},
 	} {
@@ -234,7 +234,7 @@ func TestRestore_HoldsAnUndoIfALaterCallHasNoLookup(t *testing.T) {
 		s.pass(3 * time.Minute)
 
 		r.restore(backup)
-		s.reject("pack", refused)
+		s.reject("pack", declined)
 		s.deploySteps(steps...).wantAfter(6*time.Minute, saga.Compensating, "charge ship", 1)
 	})
 }
@@ -243,7 +243,7 @@ func TestRestore_DoesNotShipAfterAFailedRefund(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		failed := func(op *operation) {
-			op.Lookup = func(context.Context, string, order) (string, error) { return "", refused }
+			op.Lookup = func(context.Context, string, order) (string, error) { return "", declined }
 		}
 		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", failed)), s.call("ship", repeated)}
 		r := s.deploySteps(steps...)
@@ -312,7 +312,7 @@ func TestCallAgain_DoesNotRefundWhileTheShipmentCannotBeSearched(t *testing.T) {
 		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
 
 		r.restore(backup)
-		s.reject("pack", refused)
+		s.reject("pack", declined)
 		r = s.deploy(s.write("pack", 0), ship)
 		r.wantAfter(5*time.Minute, saga.Compensating, "charge ship", 1)
 
@@ -326,7 +326,7 @@ func TestRestore_PassesASleepThatAnUndoneSagaHadPassed(t *testing.T) {
 	inShop(t, func(s *shop) {
 		rest := []step{sleepFor(10 * time.Second), s.call("insure").Undo(s.call("uninsure")), s.call("ship")}
 		r := s.deploy(rest...)
-		s.reject("ship", refused)
+		s.reject("ship", declined)
 		s.must(r.start(tea))
 		backup := r.backup()
 		r.wantAfter(time.Minute, saga.Compensated, "charge insure uninsure refund", 0)

@@ -81,7 +81,7 @@ func (c *trial) start(p *retrytest.Process[store.DB]) (http.Handler, error) {
 		call("charge").Undo(call("refund")),
 		call("ship"),
 		call("insure"),
-		saga.Tx("confirm", func(context.Context, store.DB, *order) error { return refused }),
+		saga.Tx("confirm", func(context.Context, store.DB, *order) error { return declined }),
 	)
 
 	keys := idempotency.New(p.Client, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})

@@ -33,8 +33,8 @@ func TestStart_ReturnsTheErrorOfAFirstStep(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		r := s.deploy()
-		s.reject("reserve", refused)
-		check(s.T, "rejected", errors.Is(r.start(tea), refused), true)
+		s.reject("reserve", declined)
+		check(s.T, "rejected", errors.Is(r.start(tea), declined), true)
 
 		s.reject("reserve", nil)
 		s.must(r.start(tea))
@@ -46,12 +46,12 @@ func TestSaga_UndoesInReverseOrder(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		r := s.deploy(s.call("ship").Undo(s.call("recall")))
-		s.reject("ship", refused)
+		s.reject("ship", declined)
 		s.must(r.start(tea))
 
 		record := r.wantAfter(time.Second, saga.Compensated, "charge refund", 0)
 		check(s.T, "state", strings.Join(record.State.Done, " "), "reserve charge refund release")
-		check(s.T, "failure", record.Failure.Code, "refused")
+		check(s.T, "failure", record.Failure.Code, "declined")
 	})
 }
 
@@ -71,8 +71,8 @@ func TestSaga_ListsAFailedUndo(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		r := s.deploy(s.call("ship"))
-		s.reject("ship", refused)
-		s.reject("refund", refused)
+		s.reject("ship", declined)
+		s.reject("refund", declined)
 		s.must(r.start(tea))
 		r.wantAfter(time.Second, saga.UndoFailed, "charge", 0)
 		check(s.T, "stage", r.request("refund").Stage, "failed")

@@ -132,7 +132,7 @@ func (s Step[T, S]) Undo(undo Step[T, S]) Step[T, S] {
 // AbandonAfter returns s with a limit on how long its outcome may stay unknown. The first
 // inconclusive call that ends more than d after the step's first call fails it, with the code
 // "abandoned". The step's own undo then runs too, as it does after any other failure of s. While
-// every call is refused without an effect, the outcome is not unknown, and the step is retried.
+// every call is rejected without an effect, the outcome is not unknown, and the step is retried.
 //
 // Use it only if the called service has a barrier, as [Participant] provides: the undo must succeed if
 // the step never arrived, and the step must be rejected if it arrives later. The undo names the

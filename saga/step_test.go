@@ -14,7 +14,7 @@ func TestTx_FailureRollsBackAndUndoes(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
 		r := s.deploy(s.write("pack", 10), s.call("ship"))
-		s.reject("pack", refused)
+		s.reject("pack", declined)
 		s.must(r.start(tea))
 		r.wantAfter(time.Second, saga.Compensated, "charge refund", 0)
 		r.wantConflicts(0)

@@ -310,7 +310,7 @@ func TestPublisher_OperatorSendsAgainWithSameID(t *testing.T) {
 	}
 }
 
-func TestPublisher_OnlyRefusalCountsAsNoEffect(t *testing.T) {
+func TestPublisher_OnlyRejectionCountsAsNoEffect(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[int]retrytype.State{
 		http.StatusBadGateway:      retrytype.StateUnknown,

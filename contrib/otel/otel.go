@@ -60,7 +60,7 @@ type Config struct {
 	Attributes []attribute.KeyValue
 
 	// Urgent names the operations that the gauges of unknown outcomes and waiting calls cover. Set it so
-	// that a customer's broken webhook endpoint, for example, pages nobody. Defaults to all operations.
+	// that a customer's broken webhook endpoint, for example, does not page. Defaults to all operations.
 	Urgent []string
 }
 

@@ -121,7 +121,7 @@ func TestCheckout_ShipsOnce(t *testing.T) {
 	})
 }
 
-func TestCheckout_RefundsARefusedShipmentOnce(t *testing.T) {
+func TestCheckout_RefundsARejectedShipmentOnce(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it tries every fault at every step; set -short=false")

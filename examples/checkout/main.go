@@ -7,7 +7,7 @@
 //	curl -i http://127.0.0.1:8091/checkouts -H 'Idempotency-Key: k1' --json \
 //		'{"item":"tea","cents":1200,"card":"pm_card_visa","address":"1 Main St","email":"ann@example.com"}'
 //
-// The card "pm_card_chargeDeclined" is declined, the address "Atlantis" is refused, and mail to
+// The card "pm_card_chargeDeclined" is declined, the address "Atlantis" is rejected, and mail to
 // "ann@example.invalid" is rejected. The console is at /admin/.
 //
 // With a future "ship_at", the order waits until then. POST /checkouts/ID/cancel cancels it.

@@ -141,7 +141,7 @@ func (b *Budget) IsWaiting(user string) (waiting bool) {
 	return waiting
 }
 
-// Cap returns how many of n workers can have a connection at once.
+// Cap returns how many of n workers can have a connection at a time.
 func (b *Budget) Cap(n int) int {
 	if b == nil {
 		return n

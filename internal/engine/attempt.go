@@ -394,8 +394,8 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) r
 	}
 
 	r := e.send(ctx, a, g, call)
-	refused := r.contacted && !r.sent
-	if now := e.config.Clock.Now(); g.Job && refused && now.Sub(g.DoubtUntil) > jobRefusedFor {
+	noEffect := r.contacted && !r.sent
+	if now := e.config.Clock.Now(); g.Job && noEffect && now.Sub(g.DoubtUntil) > jobNoEffectLimit {
 		return e.giveUpJob(&g, now)
 	}
 	if r.State != Failed || r.CoversEarlierCalls {

@@ -10,8 +10,8 @@ import (
 )
 
 // A record counts the calls that may have reached the provider. An attempt is counted in the
-// transaction that claims the record, before it calls. If it then makes no call, or the provider
-// refuses it, the attempt withdraws itself. A record whose count returns to zero was never in doubt,
+// transaction that claims the record, before it calls. If it then makes no call, or its call has
+// no effect, the attempt withdraws itself. A record whose count returns to zero was never in doubt,
 // whatever happened to its lease in the meantime.
 
 // lostCommits stands for the attempts that a restore or failover may have erased.

@@ -1,6 +1,6 @@
 package engine
 
-// This file answers one question: may a record's calls have taken effect? Recovery, Cancel, sagas and
+// This file decides whether a record's calls may have taken effect. Recovery, Cancel, sagas and
 // operator actions all use [Guard.Effect], so none of them trusts a search sooner than another.
 
 import (
@@ -18,7 +18,7 @@ type Effect string
 
 // The values of [Effect].
 const (
-	EffectNone         Effect = "none"         // no call was made, or each was refused
+	EffectNone         Effect = "none"         // no call was made, or each ended in NoEffect
 	EffectPossible     Effect = "possible"     // a call may have taken effect, or still may
 	EffectUnseen       Effect = "unseen"       // searches have been empty for a whole lag: they are settled
 	EffectAcknowledged Effect = "acknowledged" // the provider has a call, whatever its search shows

@@ -28,7 +28,7 @@ func TestEffect_FollowsEvidence(t *testing.T) {
 	calling := func(second int) event { return func(g *Guard, _ *Facts) { g.CallingUntil = at(second) } }
 	lost := func(second int) event { return func(_ *Guard, facts *Facts) { facts.LostUntil = at(second) } }
 	claimed := func(g *Guard, facts *Facts) { g.addLostDoubt(facts.LostUntil) }
-	refused := func(g *Guard, _ *Facts) { g.withdraw("first") }
+	noEffect := func(g *Guard, _ *Facts) { g.withdraw("first") }
 	noSearchNow := func(_ *Guard, facts *Facts) { facts.EmptyAt = time.Time{} }
 	hung := func(_ *Guard, facts *Facts) { facts.Running = true }
 	pending := func(g *Guard, _ *Facts) { g.addWait(at(20)) }
@@ -41,8 +41,8 @@ func TestEffect_FollowsEvidence(t *testing.T) {
 		history []event
 		want    Effect
 	}{
-		{"the only call was refused", []event{refused}, EffectNone},
-		{"no call, but lost commits", []event{refused, lost(20)}, EffectPossible},
+		{"the only call had no effect", []event{noEffect}, EffectNone},
+		{"no call, but lost commits", []event{noEffect, lost(20)}, EffectPossible},
 		{"no search", nil, EffectPossible},
 		{"one search, however late", []event{empty(9000)}, EffectPossible},
 		{"empty for less than the lag", []event{empty(20), empty(79)}, EffectPossible},
@@ -63,7 +63,7 @@ func TestEffect_FollowsEvidence(t *testing.T) {
 		{"the provider said pending", []event{pending, empty(20), empty(200)}, EffectAcknowledged},
 		{"the provider has replied", []event{replied, empty(20), empty(200)}, EffectAcknowledged},
 		{"there was a conflict", []event{conflict, empty(20), empty(200)}, EffectAcknowledged},
-		{"a check has found the call", []event{refused, listed, empty(20), empty(200)}, EffectAcknowledged},
+		{"a check has found the call", []event{noEffect, listed, empty(20), empty(200)}, EffectAcknowledged},
 	}
 	for _, test := range tests {
 		g := Guard{CreatedAt: at(0)}

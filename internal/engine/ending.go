@@ -90,10 +90,10 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		guard.unclaim()
 	}
 
-	// Only a refusal starts this deadline. After a shutdown or a bad release, the job has not run yet.
-	refused := uncalled && core.IsStated[*core.NoEffect](end.Cause)
-	if guard.Job && refused && guard.FirstCallBy.IsZero() {
-		guard.FirstCallBy = guard.UpdatedAt.Add(jobRefusedFor)
+	// Only NoEffect starts this deadline. After a shutdown or a bad release, the job has not run yet.
+	noEffect := uncalled && core.IsStated[*core.NoEffect](end.Cause)
+	if guard.Job && noEffect && guard.FirstCallBy.IsZero() {
+		guard.FirstCallBy = guard.UpdatedAt.Add(jobNoEffectLimit)
 	}
 
 	if end.Service != "" {

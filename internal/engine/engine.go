@@ -58,7 +58,7 @@ type Request struct {
 // Do runs a request. If the request becomes the operation's owner, Do takes an attempt and waits for
 // it. Otherwise it returns a [Decision] on how to respond to the duplicate.
 //
-// If the provider refuses the first call, the idempotency key is freed and that error is returned.
+// If the first call ends in NoEffect, the idempotency key is freed and that error is returned.
 // The error of a call with an unknown outcome is Decision.Cause.
 func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error) {
 	e.unstored.requests.Add(1)

@@ -57,5 +57,5 @@ var ErrUnreadable = errors.New("this release cannot read the stored operation")
 // ErrNotAtProvider is the error of a lookup that has worked and found nothing.
 var ErrNotAtProvider = errors.New("the provider has no record of the call")
 
-// ErrResent is wrapped by the error of a call that was refused, but may have been sent before that.
+// ErrResent is wrapped by the error of a rejected call that its SDK may have sent before.
 var ErrResent = errors.New("an earlier send may have taken effect")

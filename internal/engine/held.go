@@ -128,7 +128,7 @@ func heldAdvice(loss restore.Loss, g Guard) string {
 // NeverAttempted reports whether g was started, and shows no attempt since.
 func (g *Guard) NeverAttempted() bool { return g.State == Scheduled && g.ChangedBy == "" }
 
-// LacksCall reports whether g waits for its first call, and none of its refused attempts explains a
+// LacksCall reports whether g waits for its first call, and none of its rejected attempts explains a
 // call that the provider received at the given time.
 func (g *Guard) LacksCall(at time.Time) bool {
 	return g.NeverAttempted() || g.State == Scheduled && at.After(g.UpdatedAt)

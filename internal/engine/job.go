@@ -11,8 +11,8 @@ import (
 // jobPause is the time between two calls of a job. Twenty calls take about three days.
 var jobPause = backoff.Doubling{Min: 5 * time.Second, Max: 10 * time.Hour}
 
-// jobRefusedFor is how long a job is retried while its calls are refused, which uses up none of them.
-const jobRefusedFor = 72 * time.Hour
+// jobNoEffectLimit is how long a job is retried while it returns NoEffect, which uses up no attempt.
+const jobNoEffectLimit = 72 * time.Hour
 
 // jobIsOver reports whether g is a job in doubt that gets no further call.
 func (e *Engine) jobIsOver(g *Guard, now time.Time) bool {

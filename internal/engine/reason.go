@@ -19,7 +19,7 @@ var reasonTexts = map[Reason]string{
 	ReasonInterrupted:  "The process stopped during this call.",
 	ReasonTimeout:      "The call timed out before the provider replied.",
 	ReasonError:        "The call ended with an error that does not show whether it took effect.",
-	ReasonResent:       "The provider refused the call, but an earlier send of its SDK may have taken effect.",
+	ReasonResent:       "The provider rejected the call, but an earlier send of its SDK may have taken effect.",
 	ReasonRepeatFailed: "The provider rejected a repeated call, which does not show the outcome of the first.",
 	ReasonWaiting:      "The provider has accepted the call and has not decided yet.",
 	ReasonMismatch:     "The provider's record differs from the input.",
@@ -43,7 +43,7 @@ func (g *Guard) Explain() string {
 	return reasonTexts[g.Reason]
 }
 
-// LastError returns the error of the latest attempt. It omits the refusal of an earlier call, which
+// LastError returns the error of the latest attempt. It omits the rejection of an earlier call, which
 // would suggest that a later, unrecorded one had no effect either.
 func (g *Guard) LastError() string {
 	unrecorded := g.Reason == ReasonInterrupted || g.Reason == ReasonLostCommits

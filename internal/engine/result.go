@@ -323,7 +323,7 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	}
 
 	if g.State == Scheduled && g.CancelRequested && r.contacted {
-		return now // its call was refused, and the next attempt ends it
+		return now // its call had no effect, and the next attempt ends it
 	}
 
 	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
@@ -343,7 +343,7 @@ func (e *Engine) nextAttempt(g *Guard, a *attempt, r *result, jitter float64) ti
 	switch {
 	case a.request != nil: // a client wants the outcome, so recovery starts immediately
 		pause = 0
-	case r.sent && g.Calls == 1: // the backoff from earlier refusals could outlast the window
+	case r.sent && g.Calls == 1: // the backoff from earlier rejections could outlast the window
 		pause = retryPause.Min
 	case needsOtherProcess:
 		pause = min(pause, recheckPause)
@@ -401,8 +401,8 @@ func (e *Engine) canAdvance(g *Guard, repeat Repeat, now time.Time) bool {
 	return !e.config.Inline && g.repeatable(repeat, now)
 }
 
-// alertRefused is the number of first calls that the provider has refused before an alert.
-const alertRefused = 10
+// alertAfterRejections is how often a first call can end in NoEffect before that raises an alert.
+const alertAfterRejections = 10
 
 // alertFor returns the alert that g needs after an attempt, or nil. The audit trail keeps one alert
 // of each name, for ever, so the text must not quote an error.
@@ -417,11 +417,11 @@ func (e *Engine) alertFor(g *Guard, a *attempt, r *result, next time.Time) *Evid
 		return alert("unreadable", ErrUnreadable.Error()+"; deploy one that can")
 	case g.Job && !isHookError(r.err): // it ends by itself
 		return nil
-	case g.State == Scheduled && g.Tries >= alertRefused:
+	case g.State == Scheduled && g.Tries >= alertAfterRejections:
 		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", g.Tries))
 	case g.State == Scheduled, g.Waiting(r.at), r.unstarted:
 		return nil
-	case g.Held && !e.searchDecides(g), g.Halted, r.Mismatch != "": // these have alerts of their own
+	case g.Held && !e.searchDecides(g), g.Halted, r.Mismatch != "": // these have separate alerts
 		return nil
 	case r.search.empty && !r.sent && e.awaitsSettledSearch(g, r.at): // it needs only time
 		return nil

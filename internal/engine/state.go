@@ -194,7 +194,7 @@ type Guard struct {
 	StartAt  time.Time // the time that the application has asked for, if any
 	GiveUpAt time.Time // if set, no call starts after this time
 
-	// FirstCallBy, if set, is when a job or a request of Do expires whose calls have all been refused.
+	// FirstCallBy, if set, is when a job or a request of Do expires if every call has ended in NoEffect.
 	FirstCallBy time.Time
 
 	// Age is how long before its Start a lost run of the same hook or subscriber may have started the

@@ -14,7 +14,7 @@
 // Order. The tenant with the fewest running attempts goes first, and then the one that has waited
 // longest. New work goes before retries, but every fourth start is offered to a retry.
 //
-// Concurrency. Each destination has a window of attempts that may run at once. It shrinks after
+// Concurrency. Each destination has a window of attempts that may run concurrently. It shrinks after
 // timeouts and rate limits, and grows while calls succeed without slowing down. Beyond the window,
 // a few workers are reserved for tenants that have nothing running. Large inputs also share a budget
 // of bytes with the other queues of the process.

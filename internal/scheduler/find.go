@@ -327,13 +327,13 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.load.copyFor([]candidate{c})
-	if c.retry { // calls that were refused and now wait for a probe must not hide the lookups behind them
+	if c.retry { // rejected calls that now wait for a probe must not hide the lookups behind them
 		return c.stake == FirstCall && l.stakeAt(c, now).After(now)
 	}
 	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)
 }
 
-// spread moves due rows from [laterLane] to the lanes of their flows. When many become due at once,
+// spread moves due rows from [laterLane] to the lanes of their flows. When many become due together,
 // they would hide the other tenants' rows behind them.
 func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
 	rows, err := q.list(ctx, laterLane-1, moveBatch)

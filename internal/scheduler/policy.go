@@ -47,7 +47,7 @@ const (
 	// recent is how long work counts as newly arrived.
 	recent = 10 * time.Second
 
-	// byteBudget limits the large inputs that a process works on at once. An attempt holds about ten
+	// byteBudget limits the large inputs that a process works on at a time. An attempt holds about ten
 	// copies of its input while it decodes and stores it.
 	byteBudget = 8 << 20
 	largeInput = 16 << 10

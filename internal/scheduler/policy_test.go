@@ -37,7 +37,7 @@ func parseWork(list string) (due []candidate) {
 }
 
 var (
-	refused   = Result{Cause: errors.New("refused")}
+	rejected  = Result{Cause: errors.New("rejected")}
 	inDoubt   = Result{Cause: errors.New("500"), Unrepeatable: true}
 	timedOut  = Result{Cause: context.DeadlineExceeded}
 	panicked  = Result{Cause: errors.New("panic"), Panicked: true}
@@ -74,8 +74,8 @@ var policyTests = []struct {
 	{name: "bytes are limited", running: "a++ b++", due: "c1+ d1", want: "d1", wait: sharedPause},
 	{name: "a huge input runs alone", due: "a1++++++++ b1+", want: "a1++++++++", wait: sharedPause},
 
-	{name: "four failures", ended: "a a a a", result: refused, due: "a1 a2", want: "a1 a2"},
-	{name: "failed retries", ended: "A A A A A A", result: refused, due: "A1 A2", want: "A1 A2"},
+	{name: "four failures", ended: "a a a a", result: rejected, due: "a1 a2", want: "a1 a2"},
+	{name: "failed retries", ended: "A A A A A A", result: rejected, due: "A1 A2", want: "A1 A2"},
 	{name: "not found", ended: "a a a a a a", due: "a1 a2", want: "a1 a2"},
 	{
 		name: "a failing tenant waits alone", ended: "a a a a a", result: inDoubt,
@@ -96,11 +96,11 @@ var policyTests = []struct {
 	},
 	{name: "one final call probes later", ended: "a", result: inDoubt, after: finalPause.Min, due: "F1$ G1$", want: "F1$ G1"},
 	{
-		name: "the newest work and one retry probe", ended: "a a a a a", result: refused, after: time.Second,
+		name: "the newest work and one retry probe", ended: "a a a a a", result: rejected, after: time.Second,
 		due: "A1 A2 a3 a4", want: "a4 A1",
 	},
 	{
-		name: "a breaker without probes lapses", ended: "a a a a a", result: refused, after: time.Minute,
+		name: "a breaker without probes lapses", ended: "a a a a a", result: rejected, after: time.Minute,
 		due: "A1 A2", want: "A1 A2",
 	},
 	{
@@ -111,7 +111,7 @@ var policyTests = []struct {
 		name: "a tenant that has not failed probes", ended: "a b c d e", result: inDoubt, after: stakePause.Min,
 		due: "f1! g1! a1!", want: "g1!", wait: stakePause.Min,
 	},
-	{name: "five refused tenants do not", ended: "a b c d e", result: refused, due: "f1 g1", want: "g1 f1"},
+	{name: "five tenants with rejected calls do not", ended: "a b c d e", result: rejected, due: "f1 g1", want: "g1 f1"},
 	{name: "timeouts lower the window", ended: "A A A A A", result: timedOut, due: "a1 a2 a3 a4", want: "a1 a2 a3"},
 
 	{name: "a throttled tenant", ended: "a", result: throttled, due: "a1 b1", want: "b1", wait: 30 * time.Second},

@@ -48,7 +48,7 @@ type window struct {
 
 func (w *window) isPaced(now time.Time) bool { return now.Sub(w.throttledAt) < pacedFor }
 
-// workers returns how many attempts may run at once.
+// workers returns how many attempts may run concurrently.
 func (w *window) workers(l limits, now time.Time) int {
 	n := int(math.Ceil(w.size))
 	if w.isPaced(now) {

@@ -1,5 +1,5 @@
 // Package worker calls steps in background loops. A step does a bounded amount of work and returns,
-// and must be safe to run at any time and in several processes at once.
+// and must be safe to run at any time and in several processes concurrently.
 //
 // [Group.Run] repeats the steps of its loops, and [Once] takes a single turn. Either way, a step may
 // start calls that outlive it with [Go].

@@ -31,7 +31,7 @@ func TestPolicy_DecidesAfterTimeoutAndCrash(t *testing.T) {
 		"at least once, lost request": {notify.AtLeastOnce, errLostRequest, 1, notify.Sent},
 		"at most once, lost reply":    {notify.AtMostOnce, errLostReply, 1, notify.Pending},
 		"at most once, lost request":  {notify.AtMostOnce, errLostRequest, 0, notify.Pending},
-		"at most once, refused":       {notify.AtMostOnce, errBusy, 1, notify.Sent},
+		"at most once, busy":          {notify.AtMostOnce, errBusy, 1, notify.Sent},
 		"lookup, lost reply":          {notify.Lookup, errLostReply, 1, notify.Sent},
 		"lookup, lost request":        {notify.Lookup, errLostRequest, 1, notify.Sent},
 	} {
@@ -107,10 +107,10 @@ func TestRun_SurvivesOutage(t *testing.T) {
 		fault  error
 		outage time.Duration
 	}{
-		"errors":                  {notify.AtLeastOnce, errors.New("502"), 2 * time.Minute},
-		"timeouts":                {notify.AtLeastOnce, errLostRequest, 2 * time.Minute},
-		"errors with a search":    {notify.Lookup, errors.New("502"), 2 * time.Minute},
-		"refusals use up no copy": {notify.AtLeastOnce, errBusy, 10 * time.Minute},
+		"errors":                          {notify.AtLeastOnce, errors.New("502"), 2 * time.Minute},
+		"timeouts":                        {notify.AtLeastOnce, errLostRequest, 2 * time.Minute},
+		"errors with a search":            {notify.Lookup, errors.New("502"), 2 * time.Minute},
+		"a busy provider uses up no copy": {notify.AtLeastOnce, errBusy, 10 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(w *world) {

@@ -318,10 +318,10 @@ func TestAdjustments_RefundThatBouncesAfterARestoreIsReversed(t *testing.T) {
 
 		// The reversal starts a notification, which needs a checked database. The processor retries a 503.
 		accepted := func(payload []byte) bool { return w.post(payload).status/100 == 2 }
-		refused := slices.DeleteFunc(w.webhooks(), accepted)
+		rejected := slices.DeleteFunc(w.webhooks(), accepted)
 		w.catchUp()
-		if left := slices.DeleteFunc(refused, accepted); len(left) > 0 {
-			t.Errorf("in the backup %v: %d webhooks are refused after the check", inBackup, len(left))
+		if left := slices.DeleteFunc(rejected, accepted); len(left) > 0 {
+			t.Errorf("in the backup %v: %d webhooks are rejected after the check", inBackup, len(left))
 		}
 
 		w.wantProcessorBalance(3000)

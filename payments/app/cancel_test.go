@@ -46,15 +46,15 @@ func TestCancel_BeforeAnUnsentChargePreventsIt(t *testing.T) {
 }
 
 // The key cannot be freed, so the first call that the processor accepts is made in the background.
-func TestCancel_DuringARefusedChargePreventsIt(t *testing.T) {
+func TestCancel_DuringAThrottledChargePreventsIt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	refused := false
+	throttled := false
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		if refused {
+		if throttled {
 			return next(ctx, r)
 		}
-		refused = true
+		throttled = true
 		want(t, w.send(cancelK1), http.StatusAccepted, "")
 		return psp.Charge{}, retrytype.Reject(retrytype.CodeRateLimited, "too many requests", nil)
 	})

@@ -63,7 +63,7 @@ func TestCharge_ClassifiesProcessorResults(t *testing.T) {
 		{"invalid: it cannot ever be charged", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeInvalid, "no", nil)), 424, retrytype.StateFailed},
 		{"permanent rejection", responses(psp.Charge{}, retrytype.Reject(retrytype.CodePermanent, "no", nil)), 424, retrytype.StateFailed},
 		{"invalid but unknown", responses(psp.Charge{}, &retrytype.Error{Code: retrytype.CodeInvalid, Message: "?"}), 202, retrytype.StateUnknown},
-		{"connection refused", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "refused", nil)), 503, ""},
+		{"connection refused", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)), 503, ""},
 		{"unauthorized: invalid API key", responses(psp.Charge{}, retrytype.Reject(retrytype.CodeUnauthorized, "no", nil)), 503, ""},
 		{"an error without a class", responses(psp.Charge{}, errors.New("reset by peer")), 202, retrytype.StateUnknown},
 		{"a charge of another amount", responses(psp.Charge{ID: "x", Reference: refOf("u1", keyK1), Amount: 1, Currency: "USD", State: psp.Succeeded}, nil), 202, retrytype.StateUnknown},

@@ -160,7 +160,7 @@ func TestLiveOrder_IsReleasedOnlyByAFinalOutcome(t *testing.T) {
 		}},
 		"never sent": {want: 201, first: func(t *testing.T, w *world) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
-				return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "refused", nil)
+				return psp.Charge{}, retrytype.Reject(retrytype.CodeUnavailable, "connection refused", nil)
 			})
 			want(t, w.send(sale(keyK1, "42", "pm_1")), 503, retrytype.CodeUnavailable)
 			w.psp.set(nil)

@@ -79,7 +79,7 @@ func (d *database) checkApplicationVindexes(ctx context.Context, function string
 		if found.function != "" && found.function != function {
 			problem := fmt.Sprintf("table %s has the primary vindex %s and the store's tables have %s, "+
 				"so a tenant's rows can be on different shards", name, found.function, function)
-			problems = append(problems, unsafeSetup(problem, "give the store's tables the vindex of yours, or "+waiverHint))
+			problems = append(problems, unsafeSetup(problem, "use your tables' vindex for the store's tables too, or "+waiverHint))
 		}
 	}
 	return errors.Join(problems...)

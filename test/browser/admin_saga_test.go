@@ -15,16 +15,16 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// startCheckout starts a saga whose shipment is refused. So is its refund, while the shop is broken.
+// startCheckout starts a saga whose shipment is rejected. So is its refund, while the shop is broken.
 func (s *shop) startCheckout(beforeShipping ...saga.Step[store.DB, map[string]string]) retrytype.ID {
 	type order = map[string]string
 	write := func(context.Context, store.DB, *order) error { return nil }
-	call := func(name, refusal string) saga.Step[store.DB, order] {
+	call := func(name, rejection string) saga.Step[store.DB, order] {
 		return saga.Call(name, retryproof.Operation[store.DB, order, string, order]{
 			Repeat: retryproof.Never(),
 			Call: func(context.Context, string, order) (string, error) {
-				if refusal != "" && s.broken.Load() {
-					return "", &retryproof.Failure{Message: refusal}
+				if rejection != "" && s.broken.Load() {
+					return "", &retryproof.Failure{Message: rejection}
 				}
 				return name, nil
 			},

@@ -46,7 +46,7 @@ type personalShop[Tx any, V ~string] struct {
 	routes   *http.ServeMux
 
 	effects chan string
-	mended  bool // the refund and the subscriber work
+	fixed   bool // the refund and the subscriber work
 }
 
 func newPersonalShop[V ~string, Tx any](t *testing.T, db store.Transactor[Tx]) *personalShop[Tx, V] {
@@ -127,7 +127,7 @@ func (s *personalShop[Tx, V]) provider(rejects string) retryproof.Operation[Tx, 
 	return retryproof.Operation[Tx, V, V, V]{
 		Repeat: retryproof.Never(),
 		Call: func(ctx context.Context, key string, in V) (V, error) {
-			if strings.HasSuffix(string(in), rejects) && !s.mended {
+			if strings.HasSuffix(string(in), rejects) && !s.fixed {
 				return "", &retryproof.Failure{Code: "rejected", Message: string(s.encode(in))}
 			}
 			_, err := s.barriers.Do(ctx, key, func(context.Context) ([]byte, error) { return s.encode(in), nil })
@@ -160,7 +160,7 @@ func (s *personalShop[Tx, V]) handle(ctx context.Context, tx Tx, m retryproof.Me
 			s.webhooks.Publish(ctx, tx, retryproof.Event{Type: m.Type, Group: "merchant", Body: s.body(person, "webhook")}),
 			s.notifier.Add(ctx, tx, toFriend),
 		)
-	case s.mended:
+	case s.fixed:
 		return nil
 	case m.Type == "dead":
 		return retrytype.Reject(retrytype.CodePermanent, string(m.Body), nil)

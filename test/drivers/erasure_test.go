@@ -82,7 +82,7 @@ func (s *personalShop[Tx, V]) erase(person, wantKept string) {
 
 // finish ends the work that ann's erasure has kept, as an operator would.
 func (s *personalShop[Tx, V]) finish() {
-	s.mended = true
+	s.fixed = true
 	s.clock.Advance(time.Hour)
 	submit(s.T, s.admin, admin.Command{Kind: admin.Dismiss}, string(s.idOf("ann", "contested")))
 	submit(s.T, s.admin, admin.Command{Kind: admin.Resolve, Outcome: retrytype.StateFailed}, string(s.idOf("ann", "unknown")))

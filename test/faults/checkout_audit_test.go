@@ -105,7 +105,7 @@ func (s *checkoutShop) auditCheckout(ctx context.Context, n int, got checkoutEff
 	switch {
 	case isDeclined(n):
 		end, status, want = "declined", "COMPENSATED", checkoutEffects{}
-	case isRefused(n):
+	case isUndeliverable(n):
 		end, status, want = "refunded", "COMPENSATED", checkoutEffects{Charges: 1, Refunds: 1}
 	}
 	tally[end]++

@@ -107,8 +107,8 @@ const (
 	basePrice    = 1000
 )
 
-func isDeclined(n int) bool { return n%7 == 3 }
-func isRefused(n int) bool  { return n%5 == 2 }
+func isDeclined(n int) bool      { return n%7 == 3 }
+func isUndeliverable(n int) bool { return n%5 == 2 }
 
 var checkoutBinary = builder("examples/checkout")
 
@@ -221,7 +221,7 @@ func (s *checkoutShop) submit(n int, shipAt time.Time) error {
 	if isDeclined(n) {
 		card = "pm_card_chargeDeclined"
 	}
-	if isRefused(n) {
+	if isUndeliverable(n) {
 		address = "Atlantis"
 	}
 	cart := fmt.Sprintf(`{"item":"%d","cents":%d,"card":%q,"address":%q,"ship_at":%q,"email":"%[1]d@example.com"}`,

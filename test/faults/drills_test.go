@@ -171,7 +171,7 @@ func TestDrill_ChargeResentBySDKIsBookedOnce(t *testing.T) {
 	f := startFleet(t, senderConfig{Kind: charges, Store: newDatabase(t)})
 	charged := f.duringCalls(f.warmUp(), func(*process) { f.provider.stop() })
 
-	// The provider stays down until the SDK has used up its retries, which are all refused.
+	// The provider stays down until the SDK has used up its retries, none of which can connect.
 	unknown := 0
 	for _, order := range charged {
 		await(t, "end the call", 100*time.Millisecond, func(ctx context.Context) error {

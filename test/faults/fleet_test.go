@@ -106,12 +106,12 @@ func (f *fleet) retryUntilAccepted(order int) {
 		replica := f.replicas[try%len(f.replicas)]
 		r, err := request{url: fmt.Sprint(replica.url(), "/orders/", order), body: "{}"}.send(ctx)
 
-		// A call that began after the provider had stopped is rightly refused.
-		wronglyRefused := r.status == http.StatusPaymentRequired && len(f.provider.effectsOf(order)) > 0
+		// A call that began after the provider had stopped is rightly rejected.
+		wronglyRejected := r.status == http.StatusPaymentRequired && len(f.provider.effectsOf(order)) > 0
 		switch {
 		case r.status == http.StatusOK:
 			return
-		case wronglyRefused, errors.Is(ctx.Err(), context.DeadlineExceeded):
+		case wronglyRejected, errors.Is(ctx.Err(), context.DeadlineExceeded):
 			f.t.Errorf("order %d has %d effects, and its client gives up: %s %v", order, len(f.provider.effectsOf(order)), r.body, err)
 			return
 		}

@@ -48,9 +48,9 @@ type provider struct {
 	}
 	stripe http.Handler
 
-	refusing atomic.Bool  // HTTP calls get a 503
-	refused  atomic.Int64 // the number of those
-	hangsOn  atomic.Int64 // the order whose effect gets no reply in time
+	rejecting atomic.Bool  // HTTP calls get a 503
+	rejected  atomic.Int64 // the number of those
+	hangsOn   atomic.Int64 // the order whose effect gets no reply in time
 
 	mu      sync.Mutex
 	keys    map[string]bool
@@ -152,8 +152,8 @@ func (p *provider) effectsOf(order int) []int {
 }
 
 func (p *provider) servePost(w http.ResponseWriter, r *http.Request) {
-	if p.refusing.Load() {
-		p.refused.Add(1)
+	if p.rejecting.Load() {
+		p.rejected.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}

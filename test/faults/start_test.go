@@ -63,12 +63,12 @@ func TestOperation_TakesEffectOnceUnderFaults(t *testing.T) {
 			frozen.thaw()
 			f.clients.Wait()
 
-			f.provider.refusing.Store(true)
+			f.provider.rejecting.Store(true)
 			f.place(2 * quarter)
 			pause(t.Context(), *providerOutage/2)
 			f.kill(f.replicas[0])
 			pause(t.Context(), *providerOutage/2)
-			f.provider.refusing.Store(false)
+			f.provider.rejecting.Store(false)
 
 			recovered := time.Now()
 			unknown := f.settle(func(r orderRecord) bool { return kind == payouts && f.mustBeUnknown(r.Input) })
@@ -77,7 +77,7 @@ func TestOperation_TakesEffectOnceUnderFaults(t *testing.T) {
 				t.Error("no order is unknown, although calls were interrupted")
 			}
 			t.Logf("%d operations; %d calls during an outage of %v; settled %.0fs after it; %d unknown",
-				f.orders, f.provider.refused.Load(), *providerOutage, time.Since(recovered).Seconds(), len(unknown))
+				f.orders, f.provider.rejected.Load(), *providerOutage, time.Since(recovered).Seconds(), len(unknown))
 		})
 	}
 }

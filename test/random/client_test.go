@@ -209,7 +209,7 @@ func (r *replica) startAlone(ctx context.Context, j *job, in order) error {
 		})
 	}
 
-	// The shop takes "sold out" for an answer, and commits the rest of its transaction.
+	// The shop treats "sold out" as a normal result, and commits the rest of its transaction.
 	var rejection error
 	bounded, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -244,7 +244,7 @@ func interpret(value string, err error) response {
 		return response{status: pending}
 	}
 	if retrytype.OutcomeOf(err) == retrytype.NotDone || errors.Is(err, errSoldOut) {
-		return response{status: refused}
+		return response{status: notDone}
 	}
 	return response{status: pending}
 }
@@ -363,7 +363,7 @@ func (w *world) retryLate(v view) {
 		} else {
 			last = w.send(v.job, v.api)
 		}
-		if v.soldOut && last == refused {
+		if v.soldOut && last == notDone {
 			return
 		}
 	}

@@ -175,10 +175,10 @@ func (r *replica) talkToMailServer(ctx context.Context, j *job) (callResult, err
 
 	switch {
 	case w.mailing.repaired.Load():
-	case w.fault(refusedCalls, 25):
-		return callRefused, retryproof.NoEffect(errRefused)
+	case w.fault(rejectedCalls, 25):
+		return callRejected, retryproof.NoEffect(errRefused)
 	case w.fault(throttledCalls, 15):
-		return callRefused, retryproof.Throttled(w.upTo(5 * time.Second))
+		return callRejected, retryproof.Throttled(w.upTo(5 * time.Second))
 	case w.fault(foreignErrors, 10):
 		return callInDoubt, r.errorOfAnotherStep(ctx)
 	case w.fault(hangingCalls, 12):
@@ -192,10 +192,10 @@ func (r *replica) talkToMailServer(ctx context.Context, j *job) (callResult, err
 	return callReplied, nil
 }
 
-// usedAttempts returns the number of calls that have ended, other than in a refusal.
+// usedAttempts returns the number of calls that have ended, other than in NoEffect.
 func (v view) usedAttempts() (n int) {
 	for _, c := range v.calls {
-		if c.result != callRefused && c.result != callRunning {
+		if c.result != callRejected && c.result != callRunning {
 			n++
 		}
 	}

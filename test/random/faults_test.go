@@ -180,7 +180,7 @@ func (w *world) rewind(takenAt time.Time) {
 			f.calledBeforeLoss = len(f.calls) > 0
 			notDue := v.record.NextAttemptAt.After(time.Now()) || v.record.ID == "" && v.at.After(time.Now())
 			for _, c := range f.calls {
-				if c.began.After(takenAt) && c.result != callRefused {
+				if c.began.After(takenAt) && c.result != callRejected {
 					f.lostCalls++
 				}
 			}

@@ -115,8 +115,8 @@ func (r *replica) middleware(keys *idempotency.Keys[store.DB], p *provider) http
 		ctx := request.Context()
 		reply, err := p.call(ctx, r, idempotency.DerivedKey(ctx), orderOf(request))
 
-		wasRefused := isRefusal(err)
-		if s.reportsOutcome || wasRefused && !external.TrustRejections {
+		noEffect := isNoEffect(err)
+		if s.reportsOutcome || noEffect && !external.TrustRejections {
 			idempotency.Report(ctx, err)
 		}
 
@@ -124,7 +124,7 @@ func (r *replica) middleware(keys *idempotency.Keys[store.DB], p *provider) http
 		case response != nil:
 			out.WriteHeader(response.Status)
 			_, _ = out.Write(response.Body)
-		case wasRefused:
+		case noEffect:
 			out.WriteHeader(http.StatusTooManyRequests)
 		case ctx.Err() != nil: // many handlers take this for a disconnect, and write nothing
 		case external.TrustRejections:
@@ -190,11 +190,11 @@ func interpretHTTP(recorder *httptest.ResponseRecorder) response {
 		return response{status: succeeded, value: strings.Trim(recorder.Body.String(), "\"\n")}
 	case http.StatusPaymentRequired, http.StatusGone, http.StatusFailedDependency:
 		if recorder.Header().Get(idempotency.HeaderExpires) == "" {
-			return response{status: refused} // it was not stored, so a retry runs again
+			return response{status: notDone} // it was not stored, so a retry runs again
 		}
 		return response{status: failed}
 	case http.StatusTooManyRequests, http.StatusLocked, http.StatusBadRequest, http.StatusInternalServerError:
-		return response{status: refused}
+		return response{status: notDone}
 	}
 	return response{status: pending, promised: recorder.Code == http.StatusAccepted}
 }

@@ -19,7 +19,7 @@ type job struct {
 
 	at, giveUpAt time.Time // for Start
 
-	refusedUntil time.Time // the provider refuses this one job for a long time
+	rejectedUntil time.Time // the provider rejects this one job for a long time
 
 	declined bool // the provider or handler rejects it for good
 	soldOut  bool // Prepare rejects it
@@ -91,9 +91,9 @@ type callResult string
 const (
 	callRunning    callResult = ""
 	callReplied    callResult = "replied"
-	callRefused    callResult = "refused"
+	callRejected   callResult = "rejected"
 	callInDoubt    callResult = "in doubt"   // because of an injected fault
-	callMisled     callResult = "misled"     // refused, but an earlier send of the SDK is in doubt
+	callMisled     callResult = "misled"     // rejected, but an earlier send of the SDK is in doubt
 	callOverloaded callResult = "overloaded" // timed out behind our background calls
 	callCutShort   callResult = "cut short"  // canceled before it had used its time
 )
@@ -119,11 +119,11 @@ const (
 	accepted  status = "accepted" // Start has committed
 	tooLate   status = "too late" // for Start, because the job was canceled, has failed or was moved
 	keyReused status = "key reused"
-	refused   status = "refused" // this request had no effect
-	pending   status = "pending" // anything else, including no response
+	notDone   status = "not done" // this request had no effect
+	pending   status = "pending"  // anything else, including no response
 )
 
-func (s status) final() bool { return s != refused && s != pending }
+func (s status) final() bool { return s != notDone && s != pending }
 
 func (j *job) note(change func(*facts)) {
 	j.mu.Lock()
@@ -194,8 +194,8 @@ func (w *world) randomJob(api feature, parent *job) *job {
 	if api == viaStart && w.sometimes(schedules, 40) {
 		j.giveUpAt = time.Now().Add(w.upTo(oneOf(w, 2*w.faultsLast, 3*time.Minute)))
 	}
-	if api == viaStart && !w.realTime && w.sometimes(refusedCalls, 10) {
-		j.refusedUntil = time.Now().Add(w.upTo(5 * time.Minute))
+	if api == viaStart && !w.realTime && w.sometimes(rejectedCalls, 10) {
+		j.rejectedUntil = time.Now().Add(w.upTo(5 * time.Minute))
 	}
 	if parent != nil || api == viaMiddleware {
 		return j

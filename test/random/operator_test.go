@@ -218,7 +218,7 @@ func (w *world) finishUnknown(views []view, round int) {
 			continue
 		}
 
-		// Nobody but the operator can have a started job done after all.
+		// A started job has no client to retry it, so the operator calls again.
 		if v.api == viaStart && len(v.effects) == 0 && len(v.decisions) == 0 {
 			w.callAgain(v)
 		} else {

@@ -249,16 +249,16 @@ func (v view) checkResponses() *problem {
 			if !v.moved && !incomparable {
 				return broken(wrongResponse, "%s was taken for another request", r.request)
 			}
-		case refused:
+		case notDone:
 			if r.request == value {
-				return broken(wrongResponse, "%s was refused, but has committed", r.request)
+				return broken(wrongResponse, "%s was rejected, but has committed", r.request)
 			}
 		}
 	}
 
-	onlyRefused := v.hasResponse(refused) && !v.hasResponse(pending, succeeded, failed, accepted)
-	if onlyRefused && len(v.effects) > 0 {
-		return broken(wrongResponse, "every request was refused, but it has an effect")
+	onlyRejected := v.hasResponse(notDone) && !v.hasResponse(pending, succeeded, failed, accepted)
+	if onlyRejected && len(v.effects) > 0 {
+		return broken(wrongResponse, "every request was rejected, but it has an effect")
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ var (
 	failingSearch   = newFeature("failing-search")
 	brokerFaults    = newFeature("broker-faults")
 	providerOutages = newFeature("provider-outages")
-	refusedCalls    = newFeature("refused-calls")
+	rejectedCalls   = newFeature("rejected-calls")
 	throttledCalls  = newFeature("throttled-calls")
 	serverErrors    = newFeature("server-errors")
 	hangingCalls    = newFeature("hanging-calls")

@@ -92,7 +92,7 @@ func (p *provider) repeat(r *replica) retryproof.Repeat {
 	return retryproof.Never()
 }
 
-// sendsOnce reports whether the shop declares that a refusal is about the call's only send.
+// sendsOnce reports whether the shop declares that a rejection is about the call's only send.
 func (p *provider) sendsOnce() bool { return p.settings.sendsOnce && !p.resends }
 
 // An effect is a request that a provider has carried out or declined.
@@ -125,7 +125,7 @@ func (e *effect) reply() (*receipt, error) {
 
 var errRefused = errors.New("connection refused")
 
-func isRefusal(err error) bool {
+func isNoEffect(err error) bool {
 	return errors.Is(err, errRefused) || retrytype.CodeOf(err) == retrytype.CodeRateLimited
 }
 
@@ -213,7 +213,7 @@ func (p *provider) sendWithRetries(ctx context.Context, r *replica, request effe
 	}
 	reply, result, err = p.sendOverHTTP(ctx, r, request)
 	switch result {
-	case callRefused:
+	case callRejected:
 		result = callMisled
 	case callCutShort, callOverloaded:
 		result = callInDoubt
@@ -250,12 +250,12 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 	time.Sleep(w.upTo(20 * time.Millisecond))
 
 	switch {
-	case p.down.active(), time.Now().Before(j.refusedUntil), j.trouble == alwaysRefused, w.fault(refusedCalls, 25):
-		return nil, callRefused, retryproof.NoEffect(errRefused)
+	case p.down.active(), time.Now().Before(j.rejectedUntil), j.trouble == alwaysRejected, w.fault(rejectedCalls, 25):
+		return nil, callRejected, retryproof.NoEffect(errRefused)
 	case j.trouble == alwaysThrottled:
-		return nil, callRefused, retryproof.Throttled(30 * time.Second)
+		return nil, callRejected, retryproof.Throttled(30 * time.Second)
 	case w.fault(throttledCalls, 15):
-		return nil, callRefused, fmt.Errorf("429: %w", retryproof.Throttled(w.upTo(5*time.Second)))
+		return nil, callRejected, fmt.Errorf("429: %w", retryproof.Throttled(w.upTo(5*time.Second)))
 	case j.trouble == alwaysFailing, w.fault(serverErrors, 12):
 		return nil, callInDoubt, errors.New("500 Internal Server Error")
 	case j.trouble == alwaysHanging, w.fault(hangingCalls, 12):
@@ -280,7 +280,7 @@ func (p *provider) send(ctx context.Context, r *replica, request effect) (*recei
 	if result != callReplied {
 		return nil, result, ctx.Err()
 	}
-	unlucky := !j.refusedUntil.IsZero() || !j.healthy && w.sometimes(lostFirstReplies, 30)
+	unlucky := !j.rejectedUntil.IsZero() || !j.healthy && w.sometimes(lostFirstReplies, 30)
 	if first && unlucky || w.fault(lostReplies, 20) {
 		return nil, callInDoubt, errConnection
 	}
@@ -399,7 +399,7 @@ func (p *provider) sendWebhook(e *effect) {
 		})
 		w.log(e.job.Job, "webhook: %s (%v)", result, err)
 
-		alwaysRecorded := !w.has(failover, restore) && !e.job.seen().hasCall(callRefused, callMisled)
+		alwaysRecorded := !w.has(failover, restore) && !e.job.seen().hasCall(callRejected, callMisled)
 		if responded && alwaysRecorded && retrytype.CodeOf(err) == retrytype.CodeNotFound {
 			w.violate(wrongResponse, e.job, "Report does not find the call %s", ref)
 		}

@@ -120,13 +120,13 @@ type trouble string
 const (
 	alwaysHanging   trouble = "calls that hang"
 	alwaysFailing   trouble = "calls that fail"
-	alwaysRefused   trouble = "calls that are refused"
+	alwaysRejected  trouble = "calls that are rejected"
 	alwaysThrottled trouble = "calls that are throttled"
 	alreadyExpired  trouble = "jobs that have expired"
 	justNumerous    trouble = "a backlog"
 )
 
-var troubles = []trouble{alwaysHanging, alwaysFailing, alwaysRefused, alwaysThrottled, alreadyExpired, justNumerous}
+var troubles = []trouble{alwaysHanging, alwaysFailing, alwaysRejected, alwaysThrottled, alreadyExpired, justNumerous}
 
 // A neighbour is one or many tenants whose jobs all have the same trouble.
 type neighbour struct {

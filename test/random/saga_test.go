@@ -179,7 +179,7 @@ func (r *replica) callStep(name string) checkoutStep {
 // callPartner is one call to the provider of a step.
 func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect) (err error) {
 	w := r.world
-	if sleep(ctx, w.upTo(300*time.Millisecond)) != nil || r.dead.Load() || w.fault(refusedCalls, 30) {
+	if sleep(ctx, w.upTo(300*time.Millisecond)) != nil || r.dead.Load() || w.fault(rejectedCalls, 30) {
 		return retryproof.NoEffect(errConnection)
 	}
 	defer r.maybeFail()

@@ -68,7 +68,7 @@ func (w *world) exchange(j *job, what string, request func(context.Context, *rep
 		if got.final() {
 			return got
 		}
-		if got == refused {
+		if got == notDone {
 			result = got
 		}
 	}

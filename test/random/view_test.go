@@ -134,7 +134,7 @@ func (v view) ranUnnoticed() bool {
 
 // endedUnaware reports whether such a job was then canceled, expired or never started again.
 func (v view) endedUnaware() bool {
-	accepted := slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused })
+	accepted := slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected })
 	return v.ranUnnoticed() && len(accepted) == v.lostCalls && v.record.State != retrytype.StateSucceeded
 }
 
@@ -179,7 +179,7 @@ func (v view) hasReasonToBeUnknown() bool {
 	if v.record.Held && v.world.lookedRestored() && v.world.has(failover, restore) {
 		return true
 	}
-	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.refusalInDoubt() || v.lostSharedClaim()
+	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.rejectionInDoubt() || v.lostSharedClaim()
 }
 
 // lostSharedClaim reports whether a database fault kept a handler's attempt from freeing its key before
@@ -192,16 +192,16 @@ func (v view) lostSharedClaim() bool {
 	return i >= 0 && i < len(v.responses)-1
 }
 
-// refusalInDoubt reports whether a call was refused through an SDK that may resend unseen.
-func (v view) refusalInDoubt() bool {
-	return v.hasCall(callRefused) && v.provider.window > 0 && !v.provider.sendsOnce() && v.provider.hidesSends()
+// rejectionInDoubt reports whether a call was rejected through an SDK that may resend unseen.
+func (v view) rejectionInDoubt() bool {
+	return v.hasCall(callRejected) && v.provider.window > 0 && !v.provider.sendsOnce() && v.provider.hidesSends()
 }
 
-// awaitsAbort reports whether only Abort can be keeping the key of a refused call from being freed.
+// awaitsAbort reports whether only Abort can be keeping the key of a rejected call from being freed.
 // With strong claims, the scheduler may not make the call instead.
 func (v view) awaitsAbort() bool {
 	mustFree := v.world.has(strongClaims) && v.world.has(reservations)
-	return mustFree && v.hasCall(callRefused) && !v.hasReasonToBeUnknown()
+	return mustFree && v.hasCall(callRejected) && !v.hasReasonToBeUnknown()
 }
 
 // recoverable reports whether the library has a way to learn an unknown outcome by itself.
@@ -220,7 +220,7 @@ func (v view) recoverable() bool {
 		return false
 	}
 	if p.maxCalls > 0 {
-		used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused }))
+		used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected }))
 		return used < p.maxCalls && !w.has(kills, gracefulStops, poisonEvents, downtime, challenges)
 	}
 	if p.window == 0 || w.has(addedKeys) || w.wasDown() {
@@ -232,9 +232,9 @@ func (v view) recoverable() bool {
 
 	// A short window is enough if nothing stood in the way of the repetition.
 	_, interrupted := w.interrupted.Load(v.record.ID)
-	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRefused })
+	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRejected })
 	crowded := w.has(backlog, limits, pauses, poisonEvents)
-	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded && !v.refusalInDoubt()
+	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded && !v.rejectionInDoubt()
 }
 
 // mayShowOldDecline reports whether a search cannot tell the job's latest call from one that had failed
@@ -256,7 +256,7 @@ func (v view) needsNoOperator() bool {
 		return true
 	}
 
-	used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRefused }))
+	used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected }))
 	return used+v.world.unmadeCalls(v.record.ID) < callsByDeclaredLag
 }
 

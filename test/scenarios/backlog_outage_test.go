@@ -59,7 +59,7 @@ func TestSearchLag_OutageDoesNotUseUpTheCallsOfABacklog(t *testing.T) {
 	}
 }
 
-// A bank has no idempotency keys, and answers with a 500 until upAt.
+// A bank has no idempotency keys, and responds with a 500 until upAt.
 type bank struct {
 	upAt          time.Time
 	inDoubt, paid atomic.Int64

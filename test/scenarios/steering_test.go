@@ -84,7 +84,7 @@ func TestRetryNow_HurriesACopy(t *testing.T) {
 	m.After(0, 2, retrytype.StateUnknown)
 }
 
-func TestRestore_CountsACallThatFollowedARefusal(t *testing.T) {
+func TestRestore_CountsACallThatFollowedARejection(t *testing.T) {
 	t.Parallel()
 	for _, hurried := range []bool{true, false} {
 		m := apptest.WatchedMailer(apptest.NewApp(t))

@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// Carrier is a parcel service that does not deduplicate: every request makes a parcel. It refuses the
+// Carrier is a parcel service that does not deduplicate: every request makes a parcel. It rejects the
 // address "Atlantis", and keeps no record of that.
 type Carrier struct {
 	mu      sync.Mutex

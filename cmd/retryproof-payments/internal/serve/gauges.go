@@ -51,7 +51,7 @@ func watchStore(m *promMetrics, client *retryproof.Client[*store.Tx], db store.D
 	gauge(m, "retryproof_reconciliation_age_seconds", checked,
 		func(c repair.Checked) float64 { return age(c.Reconciled) })
 
-	// Notifications and webhooks have their own alerts, which page nobody.
+	// Notifications and webhooks have their own alerts, which do not page.
 	return server.Instrument(m, client, payments.OperationCharge, payments.OperationRefund)
 }
 
