@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -84,4 +85,20 @@ func TestKeptReply_IsNamedByShutdownThatDropsIt(t *testing.T) {
 		u.Must(<-stopped)
 		wantReplyNamed(u)
 	})
+}
+
+func TestKeptReply_TooManyStopNewCalls(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Database.Intercept = func(name string, call func() error) error {
+		if name == "operation.transition" {
+			return store.Unavailable(apptest.ErrBoom)
+		}
+		return call()
+	}
+
+	for i := range 1010 {
+		_, _ = m.Op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(fmt.Sprint(i))}, "ann")
+	}
+	apptest.Equal(t, "calls", m.Calls, 1000)
 }
