@@ -2,6 +2,7 @@ package tidy
 
 import (
 	"fmt"
+	"go/ast"
 	"io/fs"
 	"net/url"
 	"path"
@@ -106,6 +107,32 @@ func findDeadPaths(r *Repo) {
 			for _, m := range codePath.FindAllStringSubmatch(line, -1) {
 				if !r.exists(m[1]) && !r.exists(path.Join(f.Dir, m[1])) {
 					r.report(f, i+1, "the text mentions the path %s, but there is no such file", m[1])
+				}
+			}
+		}
+	}
+}
+
+// testList matches the comment in which a page names the tests that prove its promises.
+var testList = regexp.MustCompile(`(?ms)^<!-- tests:(.*?)-->`)
+
+// findMissingTests reports the names in such comments that no test file declares.
+func findMissingTests(r *Repo) {
+	declared := map[string]bool{}
+	for _, f := range r.goFiles(func(f *File) bool { return f.Test }) {
+		for _, decl := range f.Go.Decls {
+			if fn, ok := decl.(*ast.FuncDecl); ok {
+				declared[fn.Name.Name] = true
+			}
+		}
+	}
+
+	for _, f := range r.files(markdown) {
+		for _, match := range testList.FindAllStringSubmatchIndex(f.Text, -1) {
+			line := 1 + strings.Count(f.Text[:match[0]], "\n")
+			for name := range strings.FieldsSeq(f.Text[match[2]:match[3]]) {
+				if !declared[name] {
+					r.report(f, line, "there is no test %s; name the one that now proves this section, or correct the text", name)
 				}
 			}
 		}

@@ -14,6 +14,7 @@ var Rules = []Rule{
 	{"machine-path", findMachinePaths},
 	{"markdown-link", findDeadLinks},
 	{"markdown-path", findDeadPaths},
+	{"markdown-test", findMissingTests},
 	{"markdown-code", findUncompiledCode},
 	{"sim-concurrency", findConcurrency},
 	{"sim-map-order", findMapOrder},
