@@ -57,11 +57,15 @@ const FAILED = new Set(['FAILED', 'DECLINED']);
 export function classify({ status, code = '', state = '', readable = true, stored = false }) {
   const keep = (inDoubt, then = 'retry') => ({ disposition: 'keep', inDoubt, then });
   const settle = (disposition) => ({ disposition, inDoubt: false, then: 'stop' });
-  if (status >= 200 && status < 300 && status !== 202) {
+  const unfinished = NOT_FINAL.has(state) || !readable;
+  // A stored 202 would only be replayed. But some servers also mark a progress report as replayed.
+  const final = stored && !unfinished;
+  if (status === 202 && !final) return keep(true);
+  if (status >= 200 && status < 300) {
     if (FAILED.has(state)) return settle('declined');
     if (state === 'VOID') return settle('void');
     if (stored) return settle('done');
-    return NOT_FINAL.has(state) || !readable ? keep(true) : settle('done');
+    return unfinished ? keep(true) : settle('done');
   }
   if (status === 409 && code === 'void') return settle('void');
   if (status === 410 && code === 'result-expired') return settle('done'); // succeeded long ago

@@ -61,7 +61,9 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 		return dispositionDone // it succeeded, so a new key would run it again
 	case status == http.StatusNetworkAuthenticationRequired:
 		return dispositionKeep
-	case status == http.StatusAccepted, status >= 500, status < 200:
+	case status == http.StatusAccepted:
+		return acceptedDisposition(resp)
+	case status >= 500, status < 200:
 		return dispositionRetry
 	case status < 300:
 		return successDisposition(resp, strict)
@@ -96,6 +98,22 @@ func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition
 	return dispositionKeep
 }
 
+// acceptedDisposition decides whether a 202 is final. A stored one is, because a retry would only
+// replay it. But some servers also mark a progress report as replayed, so the body can overrule that.
+func acceptedDisposition(resp *http.Response) disposition {
+	if !markedStored(resp.Header) {
+		return dispositionRetry
+	}
+	if state, readable := bodyState(resp); !readable || unfinished(state) {
+		return dispositionRetry
+	}
+	return successDisposition(resp, false)
+}
+
+func unfinished(state string) bool {
+	return state == "PROCESSING" || state == "IN_PROGRESS" || state == "PENDING" || state == "UNKNOWN"
+}
+
 // successDisposition decides whether a 2xx response is a success, a failure or not final yet. The
 // status alone does not prove success, because it may come from an intermediary, such as a captive
 // portal or a gateway that has only queued the request.
@@ -116,10 +134,10 @@ func successDisposition(resp *http.Response, strict bool) disposition {
 		return dispositionRetry
 	}
 
-	switch state {
-	case "PROCESSING", "IN_PROGRESS", "PENDING", "UNKNOWN":
+	switch {
+	case unfinished(state):
 		return dispositionRetry
-	case "SUCCEEDED":
+	case state == "SUCCEEDED":
 		return dispositionDone
 	}
 	if strict {

@@ -12,7 +12,9 @@
 // is "in doubt" if an earlier send has an unknown outcome.
 //
 //	                                       stored     not stored   not stored, in doubt
-//	202, 5xx, 409 "in-progress"            kept       kept         kept
+//	202, non-final state or malformed JSON kept       kept         kept
+//	other 202                              as 2xx     kept         kept
+//	5xx, 409 "in-progress"                 kept       kept         kept
 //	410 "result-expired"                   done       done         done
 //	409 "void", or 422 "key-reused"
 //	  with first_state FAILED              released   released     released
@@ -31,7 +33,7 @@
 // unknown outcome, because even "unavailable" or "too-late" may leave the key claimed on the
 // server. The JavaScript client follows the same table.
 //
-// Within one call, the transport retries after network errors, 202, a non-final state, malformed
-// JSON, 408, 425, 429, 5xx except 511, 409 "in-progress", and a 409 that has Retry-After but no
-// error code.
+// Within one call, the transport retries after network errors, a 202 that is not stored, a
+// non-final state, malformed JSON, 408, 425, 429, 5xx except 511, 409 "in-progress", and a 409 that
+// has Retry-After but no error code.
 package client

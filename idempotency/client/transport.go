@@ -61,7 +61,8 @@ type Config struct {
 	MaxBody int64
 
 	// ReturnAccepted makes the transport return a 202 response instead of retrying, for callers
-	// that poll later. The idempotency key is kept for the next attempt.
+	// that poll later. The idempotency key is kept for the next attempt. A 202 that is final, as
+	// the package documentation defines, is always returned.
 	ReturnAccepted bool
 
 	// Strict makes the transport count a 2xx response as a success only if a header such as

@@ -72,7 +72,7 @@ func TestDisposition_DependsOnStatusAndCode(t *testing.T) {
 		{
 			"stored 202",
 			status(202, idempotency.HeaderExpires, "Wed, 04 Mar 2026 05:06:07 GMT"),
-			dispositionRetry,
+			dispositionDone,
 		},
 		{"202", status(202), dispositionRetry},
 		{"201", status(201), dispositionDone},
