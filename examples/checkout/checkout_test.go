@@ -169,7 +169,10 @@ func TestCancel_RefundsAnOrderThatWaits(t *testing.T) {
 	location := f.send(s, post(cart)("k1"), http.StatusAccepted).Header().Get("Location")
 
 	cancel := httptest.NewRequest(http.MethodPost, location+"/cancel", nil)
-	f.send(s, cancel, http.StatusAccepted)
+	withKey := cancel.Clone(t.Context())
+	withKey.Header.Set("Idempotency-Key", "k2")
+	f.send(s, withKey, http.StatusAccepted)
+	f.send(s, withKey, http.StatusAccepted) // a retry, after the saga has ended
 	want := retrytest.Counts{"reserved": 1, "released": 1, "charges": 1, "refunds": 1, "parcels": 0, "receipts": 0}
 	if got := f.count(); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

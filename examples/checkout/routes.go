@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -21,7 +20,9 @@ func (s *shop) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("POST /checkouts", keys.Tx(s.startCheckout))
 	mux.HandleFunc("GET /checkouts/{id}", s.showCheckout)
-	mux.HandleFunc("POST /checkouts/{id}/cancel", s.cancelCheckout)
+	mux.HandleFunc("POST /checkouts/{id}/cancel", func(w http.ResponseWriter, r *http.Request) {
+		s.cancelCheckout(w, r, keys)
+	})
 	mux.HandleFunc("POST /webhooks/carrier", s.receivePickup)
 	return mux
 }
@@ -85,26 +86,27 @@ func (s *shop) showCheckout(w http.ResponseWriter, r *http.Request) {
 	_ = respond(w, http.StatusOK, progress{record.Status, record.State, record.Failure})
 }
 
-// cancelCheckout needs no idempotency key, because a second cancel changes nothing.
-func (s *shop) cancelCheckout(w http.ResponseWriter, r *http.Request) {
+// cancelCheckout needs no idempotency key, because a second cancel changes nothing. It accepts one,
+// so that a retrying client gets a final response.
+func (s *shop) cancelCheckout(w http.ResponseWriter, r *http.Request, keys *idempotency.Keys[*sql.Tx]) {
 	record, err := s.findCheckout(r)
 	if err != nil {
 		idempotency.ProblemOf(err).Write(w)
 		return
 	}
 
-	err = s.client.Transact(r.Context(), func(ctx context.Context, tx *sql.Tx) error {
-		return s.checkout.Cancel(ctx, tx, record.Scope)
-	})
-	if late, ok := errors.AsType[*saga.TooLateError](err); ok {
-		_ = respond(w, http.StatusConflict, map[string]saga.Status{"status": late.Status})
-		return
+	cancel := func(w http.ResponseWriter, r *http.Request, tx *sql.Tx) error {
+		err := s.checkout.Cancel(r.Context(), tx, record.Scope)
+		if late, ok := errors.AsType[*saga.TooLateError](err); ok {
+			return respond(w, http.StatusConflict, map[string]saga.Status{"status": late.Status})
+		}
+		if err != nil {
+			return err
+		}
+		w.WriteHeader(http.StatusAccepted)
+		return nil
 	}
-	if err != nil {
-		idempotency.ProblemOf(err).Write(w)
-		return
-	}
-	w.WriteHeader(http.StatusAccepted)
+	keys.Tx(cancel, idempotency.OptionalKey()).ServeHTTP(w, r)
 }
 
 // findCheckout returns the checkout in the request's path, if it is the customer's own.
