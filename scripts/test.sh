@@ -15,9 +15,13 @@
 #   flink     Flink job tests (need JDK 17 and Maven)
 #   lint      golangci-lint, actionlint and go.mod checks
 #
-# These groups are not part of --all. Each takes several minutes, and needs micromamba:
+# These groups run weekly, and are not part of --all. Each takes several minutes:
+#   seeds     the randomized test in virtual time and the simulator's explorer, with 5000 seeds each
 #   vitess    the MySQL driver and the randomized test on sharded Vitess (built once, in 8 CPU minutes)
 #   regions   the randomized test on two PostgreSQL servers that replicate to each other
+#
+# They start at a random seed and print it. --seed N sets the first seed, and --seeds N their number.
+# vitess and regions need micromamba. A weekly group fails if it cannot run or skips a test.
 #
 # services, browser and interop imply long; long and race imply go. scripts/services.sh installs
 # missing servers with apt-get when run as root. A missing server or tool is listed at the end;
@@ -30,6 +34,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly ALL_GROUPS=go,long,services,versions,browser,interop,race,js,flink,lint
+readonly WEEKLY_GROUPS=seeds,vitess,regions
 readonly SERVERS=postgres,replica,postgres16,repack,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -42,6 +47,7 @@ readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 readonly SCENARIOS=github.com/retryproof/retryproof/test/scenarios
 
 groups=go patterns=() go_flags=() wrapper=()
+filter='' seed=$((RANDOM * 32768 + RANDOM + 1)) seeds=''
 passed=0 failed=0 skipped=0 failed_groups='' left_out=''
 
 usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
@@ -58,7 +64,9 @@ parse_arguments() {
     case $1 in
     --all) groups=$ALL_GROUPS ;;
     --only) groups=${2:?--only needs a list of groups} && shift ;;
-    --run) go_flags+=("-run=${2:?--run needs a regular expression}") && shift ;;
+    --run) filter=${2:?--run needs a regular expression} && go_flags+=("-run=$filter") && shift ;;
+    --seed) seed=${2:?--seed needs a number} && shift ;;
+    --seeds) seeds=${2:?--seeds needs a number} && shift ;;
     --) shift && go_flags+=("$@") && break ;;
     -h | --help) usage && exit ;;
     -*) die "unknown flag $1" ;;
@@ -70,8 +78,10 @@ parse_arguments() {
 
   local group
   for group in ${groups//,/ }; do
-    [[ ,$ALL_GROUPS,vitess,regions, == *,$group,* ]] || die "unknown group $group"
+    [[ ,$ALL_GROUPS,$WEEKLY_GROUPS, == *,$group,* ]] || die "unknown group $group"
   done
+  [[ $seed =~ ^[1-9][0-9]*$ ]] || die "--seed must be a positive number"
+  [[ ${seeds:-1} =~ ^[1-9][0-9]*$ ]] || die "--seeds must be a positive number"
 
   # Tests fail instead of skipping when CI is set, which is only right for a complete run.
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
@@ -212,17 +222,61 @@ test_flink() {
   return "$status"
 }
 
+# must_test NAME PACKAGE REGEX [TEST-FLAG]... is like go_test, but fails if a test is skipped or
+# none matches. Subtests may skip, because some conformance cases do not apply to every store.
+must_test() {
+  local name=$1 test='","Package":"[^"]*","Test":"[^"/]*"'
+  local go_flags=("-run=$3" ${go_flags[@]+"${go_flags[@]}"} "${@:4}")
+  go list "$2" >"$tmp/$name" || return 1
+  go_test "$name" -count=1 || return 1
+
+  if grep -E "\"skip$test" "$tmp/$name.json" >&2; then
+    echo "test.sh: a test of $2 was skipped" >&2
+    return 1
+  fi
+  if [[ -z $filter ]] && ! grep -qE "\"pass$test" "$tmp/$name.json"; then
+    echo "test.sh: no test of $2 matches $3" >&2
+    return 1
+  fi
+}
+
+# random_test GROUP REGEX SEEDS runs a variant of the randomized test. --seeds overrides SEEDS.
+random_test() {
+  local count=${seeds:-$3}
+  echo "to repeat these seeds: scripts/test.sh --only $1 --seed $seed --seeds $count"
+  must_test "random-$1" ./test/random "$2" "-seed=$seed" "-seeds=$count"
+}
+
+test_seeds() {
+  local status=0 count=${seeds:-5000}
+  local go_flags=(-timeout=70m ${go_flags[@]+"${go_flags[@]}"})
+  GOGC=1600 random_test seeds HoldsInVirtualTime "$count" || status=1
+  go run ./cmd/retryproof-payments explore --from "$seed" --seeds "$count" || status=1
+  return "$status"
+}
+
 test_vitess() {
+  local status=0
   [[ -n ${RETRYPROOF_TEST_VITESS:-} ]] || { echo "test.sh: Vitess did not start" >&2 && return 1; }
   # One package at a time, because the driver's tests kill the gateway.
-  go list ./store/mysql ./test/random >"$tmp/vitess" && go_test vitess -p=1 -count=1 '-run=^TestVitess|HoldsOnVitess'
+  must_test vitess ./store/mysql ^TestVitess || status=1
+  random_test vitess HoldsOnVitess 8 || status=1
+  return "$status"
 }
 
-test_regions() {
-  go list ./test/random >"$tmp/regions" && go_test regions -count=1 -run=HoldsOnRegions
-}
+test_regions() { random_test regions HoldsOnRegions 16; }
 
 test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
+
+# run_group GROUP also fails a weekly group in which --run has matched nothing.
+run_group() {
+  local passed_before=$passed
+  "test_$1" || return 1
+  if [[ ,$WEEKLY_GROUPS, == *,$1,* ]] && ((passed == passed_before)); then
+    echo "test.sh: no Go test ran" >&2
+    return 1
+  fi
+}
 
 summary() {
   local group
@@ -245,11 +299,11 @@ tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap 'rm -rf "$tmp"' EXIT
 trap 'exit 130' INT
 
-for group in go versions js flink vitess regions lint; do
+for group in go versions js flink seeds vitess regions lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed
-  if ! "test_$group"; then
+  if ! run_group "$group"; then
     failed_groups+=" $group"
     # A build or lint error counts as one failure.
     ((failed > failed_before)) || failed=$((failed + 1))

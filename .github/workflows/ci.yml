@@ -5,13 +5,15 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 5 * * 1" # finds vulnerabilities that were published since the last commit
+    - cron: "17 5 * * 1" # runs the weekly job, and finds newly published vulnerabilities
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  # Without the event's name, a push would replace a weekly run that is still queued.
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -76,3 +78,42 @@ jobs:
           curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
             tar -xj -C /usr/local bin/micromamba
       - run: scripts/test.sh --all
+
+  weekly:
+    name: Weekly (${{ matrix.group }})
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        group: [seeds, vitess, regions]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    container:
+      image: golang:1.26-bookworm
+      options: --init --shm-size=1g
+    env:
+      GOFLAGS: -buildvcs=false # the checkout belongs to another user
+    defaults:
+      run:
+        shell: bash # sets pipefail, so that tee cannot hide a failure
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - name: Install micromamba, for MySQL 8.4 and the newest PostgreSQL
+        if: matrix.group != 'seeds'
+        run: |
+          apt-get update && apt-get install -y --no-install-recommends bzip2
+          curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
+            tar -xj -C /usr/local bin/micromamba
+      - name: Test with fresh seeds
+        timeout-minutes: 90 # ends before the job does, so that the output is still uploaded
+        run: |
+          mkdir -p /tmp/retryproof-random
+          scripts/test.sh --only ${{ matrix.group }} 2>&1 | tee /tmp/retryproof-random/output.txt
+      - name: Keep the output and the histories of failed seeds
+        if: failure()
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with:
+          name: weekly-${{ matrix.group }}-${{ github.run_attempt }}
+          path: /tmp/retryproof-random
