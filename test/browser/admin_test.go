@@ -121,7 +121,7 @@ func (s *shop) order(keys ...int) {
 
 	lag := time.Duration(len(keys)/3) * time.Second
 	s.clock.Advance(lag)
-	s.run("admin:", "relay", "consume:")
+	s.run("manifest", "admin:", "relay", "consume:")
 	s.clock.Advance(time.Minute - lag)
 }
 
@@ -185,6 +185,7 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	t.Cleanup(server.Close)
 	p := openTab(t, server.URL+"/staff/retries/overview")
 	p.inspect("overview")
+	p.await(`!document.querySelector('#live .notice')`)
 	p.docsScreenshot("admin", 1280, 920, chromedp.CaptureScreenshot())
 	p.await(`(document.getElementById('unknown')?.click(), true)`) // in one step, because the page refreshes itself
 	p.inspect("unknown")

@@ -236,6 +236,7 @@ func (p checkoutPage) bankApproval() (approve func() (accepted bool)) {
 func secondCardAfterChallenge(p checkoutPage) {
 	p.abandonChallenge()
 	p.screenshot("shop-abandoned")
+	p.docsScreenshot("shop-abandoned", 560, 600, chromedp.CaptureScreenshot())
 	approve := p.bankApproval()
 
 	p.pay(goodCard)
