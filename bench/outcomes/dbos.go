@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"strconv"
 	"time"
 
@@ -11,10 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-type dbosLibrary struct {
-	oneAttempt bool          // retry only a call that was never sent; recovery still reruns a step
-	lag        time.Duration // if set, the pause before a retry
-}
+type dbosLibrary struct{ care }
 
 const dbosQueue, dbosWorkflow = "calls", "call"
 
@@ -30,23 +28,48 @@ func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api provide
 		return nil, err
 	}
 
-	workflow := func(ctx dbos.Context, number int) (string, error) {
-		key, err := dbos.GetWorkflowID(ctx)
+	workflow := func(ctx dbos.Context, number int) (string, error) { return l.call(ctx, api, number) }
+	dbos.RegisterWorkflow(app, workflow, dbos.WithWorkflowName(dbosWorkflow))
+	return app, dbos.Launch(app)
+}
+
+// call is the workflow.
+func (l dbosLibrary) call(ctx dbos.Context, api providerClient, number int) (string, error) {
+	key, err := dbos.GetWorkflowID(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	// Recovery reruns a step immediately, whatever its retry options. A careful workflow notices that
+	// by checkpointing the process in which it began.
+	recovered := false
+	if l.care != (care{}) {
+		first, err := dbos.RunAsStep(ctx, func(context.Context) (int, error) { return os.Getpid(), nil })
 		if err != nil {
 			return "", err
 		}
-		options := []dbos.StepOption{dbos.WithStepMaxRetries(maxAttempts - 1)}
-		if l.oneAttempt {
-			options = append(options, dbos.WithStepRetryPredicate(neverSent))
-		}
-		if l.lag > 0 {
-			options = append(options, dbos.WithStepBaseInterval(l.lag), dbos.WithStepMaxInterval(l.lag))
-		}
-		step := func(ctx context.Context) (string, error) { return key, api.callUnlessFound(ctx, key, number) }
-		return dbos.RunAsStep(ctx, step, options...)
+		recovered = first != os.Getpid()
 	}
-	dbos.RegisterWorkflow(app, workflow, dbos.WithWorkflowName(dbosWorkflow))
-	return app, dbos.Launch(app)
+
+	options := []dbos.StepOption{dbos.WithStepMaxRetries(maxAttempts - 1)}
+	if l.neverRepeat {
+		options = append(options, dbos.WithStepRetryPredicate(neverSent))
+	}
+	if l.lag > 0 {
+		options = append(options, dbos.WithStepBaseInterval(l.lag), dbos.WithStepMaxInterval(l.lag))
+	}
+
+	step := func(ctx context.Context) (string, error) {
+		if recovered && l.neverRepeat {
+			return "", errors.New("the call may have been made before a crash")
+		}
+		if recovered {
+			time.Sleep(l.lag)
+			recovered = false
+		}
+		return key, api.callUnlessFound(ctx, key, number)
+	}
+	return dbos.RunAsStep(ctx, step, options...)
 }
 
 func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (_ listFunc, err error) {

@@ -11,9 +11,8 @@ import (
 
 // A drill is a set of faults. It does not depend on the library that is put through it.
 type drill struct {
-	name     string
-	calls    int
-	patience time.Duration // for the next fault to be due, and for the end after the last
+	name  string
+	calls int
 
 	searchLag   time.Duration // from an effect until the search shows it
 	keyLifetime time.Duration // of a provider that deduplicates; zero is forever
@@ -39,15 +38,14 @@ const (
 
 var (
 	crashes = drill{
-		name:     "Crashes",
-		calls:    1000,
-		patience: 2 * time.Minute,
-		inject:   (*trial).crashEverything,
+		name:      "Crashes",
+		calls:     1000,
+		searchLag: 5 * time.Second,
+		inject:    (*trial).crashEverything,
 	}
 	laggingSearch = drill{
 		name:         "Lagging search",
 		calls:        200,
-		patience:     5 * time.Minute,
 		searchLag:    30 * time.Second,
 		firstRequest: amongDropped(replyLost),
 		inject:       midway((*trial).replaceWorker),
@@ -55,13 +53,11 @@ var (
 	lateRequests = drill{
 		name:         "Late requests",
 		calls:        200,
-		patience:     5 * time.Minute,
 		firstRequest: amongDropped(landsLate),
 	}
 	outageOfCalls = drill{
 		name:        "Long outage, search up",
 		calls:       200,
-		patience:    5 * time.Minute,
 		searchLag:   5 * time.Second,
 		keyLifetime: 30 * time.Second,
 		inject:      midway(outlastKeys(callsFail)),
@@ -69,7 +65,6 @@ var (
 	outageOfAll = drill{
 		name:        "Long outage, search down",
 		calls:       200,
-		patience:    5 * time.Minute,
 		searchLag:   5 * time.Second,
 		keyLifetime: 30 * time.Second,
 		inject:      midway(outlastKeys(allFails)),
@@ -77,7 +72,6 @@ var (
 	lossyFailover = drill{
 		name:      "Lossy failover",
 		calls:     200,
-		patience:  5 * time.Minute,
 		searchLag: 5 * time.Second,
 		standby:   true,
 		inject:    midway((*trial).failOver),

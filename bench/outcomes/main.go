@@ -1,6 +1,6 @@
 // Command outcomes makes the same calls with retryproof, River and DBOS while it injects faults into
-// their workers, PostgreSQL and the provider. It prints the outcomes as a Markdown table, and fails if
-// retryproof with a SearchLag has not finished every call exactly once. bench/README.md describes the
+// their workers, PostgreSQL and the provider. It prints the outcomes as Markdown tables, and fails if
+// retryproof with a SearchLag has not finished every call exactly once. README.md describes the
 // method.
 package main
 
@@ -13,14 +13,17 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"runtime"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/clock"
 )
 
 const (
@@ -29,13 +32,11 @@ const (
 	callTimeout = 10 * time.Second
 
 	// The peers' retries outlast the outage, and their polls keep every worker busy.
-	maxAttempts  = 25
+	maxAttempts  = 100
 	pollInterval = 50 * time.Millisecond
 
-	// What the libraries are told about the provider. Each has a margin over the drill's true figure.
-	longLag  = 35 * time.Second
-	shortLag = 10 * time.Second
-	window   = 20 * time.Second
+	// Creating many databases at the same moment would slow the trials that are running.
+	stagger = 2 * time.Second
 )
 
 // A library makes the calls, which are numbered from 0.
@@ -50,70 +51,10 @@ type library interface {
 // A listFunc returns the calls that a library shows as failed or unfinished.
 type listFunc func(context.Context) ([]openCall, error)
 
-// A cell is one row of the table.
-type cell struct {
-	drill   drill
-	kind    providerKind
-	name    string
-	library library
-}
-
-func (c cell) title() string { return fmt.Sprintf("%s: %s: %s", c.drill.name, c.kind, c.name) }
-
-// check returns an error if t breaks the promise of Operation.SearchLag.
-func (c cell) check(t tally) error {
-	l, ok := c.library.(retryproofLibrary)
-	if !ok || l.lag == 0 {
-		return nil
-	}
-	if t.doubled+t.lost+t.operator > 0 {
-		return fmt.Errorf("%s: calls were doubled, lost or left to an operator", c.title())
-	}
-	return nil
-}
-
-var cells = []cell{
-	{crashes, deduplicates, "retryproof, `Within`", retryproofLibrary{repeat: retryproof.Within(23 * time.Hour)}},
-	{crashes, deduplicates, "River", riverLibrary{}},
-	{crashes, deduplicates, "DBOS", dbosLibrary{}},
-
-	{crashes, searchable, "retryproof, `Never`", retryproofLibrary{repeat: retryproof.Never()}},
-	{crashes, searchable, "retryproof, `Never`, `SearchLag`", retryproofLibrary{retryproof.Never(), shortLag}},
-	{crashes, searchable, "retryproof, `UpTo(2)`", retryproofLibrary{repeat: retryproof.UpTo(2)}},
-	{crashes, searchable, "River", riverLibrary{}},
-	{crashes, searchable, "DBOS", dbosLibrary{}},
-
-	{crashes, neither, "retryproof, `UpTo(2)`", retryproofLibrary{repeat: retryproof.UpTo(2)}},
-	{crashes, neither, "River", riverLibrary{}},
-	{crashes, neither, "DBOS", dbosLibrary{}},
-	{crashes, neither, "retryproof, `Never`", retryproofLibrary{repeat: retryproof.Never()}},
-	{crashes, neither, "River, one attempt", riverLibrary{oneAttempt: true}},
-	{crashes, neither, "DBOS, one attempt", dbosLibrary{oneAttempt: true}},
-
-	{laggingSearch, searchable, "retryproof, `Never`, `SearchLag`", retryproofLibrary{retryproof.Never(), longLag}},
-	{laggingSearch, searchable, "retryproof, `UpTo(2)`, `SearchLag`", retryproofLibrary{retryproof.UpTo(2), longLag}},
-	{laggingSearch, searchable, "River", riverLibrary{lag: longLag}},
-	{laggingSearch, searchable, "DBOS", dbosLibrary{lag: longLag}},
-
-	{lateRequests, searchable, "retryproof, `Never`, `SearchLag`", retryproofLibrary{retryproof.Never(), longLag}},
-	{lateRequests, searchable, "River", riverLibrary{lag: longLag}},
-	{lateRequests, searchable, "DBOS", dbosLibrary{lag: longLag}},
-
-	{outageOfCalls, both, "retryproof, `Within`, `SearchLag`", retryproofLibrary{retryproof.Within(window), shortLag}},
-	{outageOfCalls, both, "River", riverLibrary{lag: shortLag}},
-	{outageOfCalls, both, "DBOS", dbosLibrary{lag: shortLag}},
-
-	{outageOfAll, both, "retryproof, `Within`, `SearchLag`", retryproofLibrary{retryproof.Within(window), shortLag}},
-	{outageOfAll, both, "River", riverLibrary{lag: shortLag}},
-	{outageOfAll, both, "DBOS", dbosLibrary{lag: shortLag}},
-
-	{lossyFailover, searchable, "retryproof, `Never`, `SearchLag`", retryproofLibrary{retryproof.Never(), shortLag}},
-	{lossyFailover, searchable, "River", riverLibrary{lag: shortLag}},
-	{lossyFailover, searchable, "DBOS", dbosLibrary{lag: shortLag}},
-}
-
 func main() {
 	only := flag.String("only", "", `run the rows whose "drill: provider: library" matches this regular expression`)
+	runs := flag.Int("runs", 3, "number of trials of each row")
+	parallel := flag.Int("parallel", 10*runtime.NumCPU(), "number of trials that run at a time")
 	name := flag.String("worker", "", "internal: run as the worker with this name")
 	index := flag.Int("cell", 0, "internal: the worker's row of the table")
 	dir := flag.String("dir", "", "internal: the directory of the worker's sockets")
@@ -122,7 +63,7 @@ func main() {
 	if *name != "" {
 		log.Fatal(work(context.Background(), cells[*index], *dir, *name))
 	}
-	if err := compare(*only); err != nil {
+	if err := compare(*only, *runs, *parallel); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -136,8 +77,11 @@ func work(ctx context.Context, c cell, dir, name string) error {
 	return c.library.work(ctx, pool, newProviderClient(c.kind, dir), name)
 }
 
-// compare runs the cells concurrently, because they mostly wait. One that fails does not stop the others.
-func compare(only string) error {
+// compare runs several trials at a time, because they mostly wait. One that fails does not stop the others.
+func compare(only string, runs, parallel int) error {
+	if runs < 1 || parallel < 1 {
+		return errors.New("-runs and -parallel must be positive")
+	}
 	pattern, err := regexp.Compile(only)
 	if err != nil {
 		return fmt.Errorf("-only: %w", err)
@@ -150,52 +94,83 @@ func compare(only string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	outcomes := make([]*outcome, len(cells))
-	errs := make([]error, len(cells))
+	var (
+		mu       sync.Mutex
+		outcomes = make([][]outcome, len(cells))
+		errs     []error
+	)
+	record := func(index int, o outcome, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", cells[index].title(), err))
+			return
+		}
+		outcomes[index] = append(outcomes[index], o)
+		errs = append(errs, cells[index].check(o.tally))
+	}
+
 	var group sync.WaitGroup
-	for i, c := range cells {
-		if !selected(c) {
+	slots := make(chan struct{}, parallel)
+	for n := range runs * len(cells) {
+		index := n % len(cells)
+		if !selected(cells[index]) {
 			continue
 		}
+		slots <- struct{}{}
+		if clock.System().Sleep(ctx, stagger) != nil {
+			break
+		}
 		group.Go(func() {
-			o, err := measure(ctx, i)
-			if err != nil {
-				errs[i] = fmt.Errorf("%s: %w", c.title(), err)
-				return
-			}
-			outcomes[i] = &o
-			errs[i] = c.check(o.tally)
+			o, err := measure(ctx, index)
+			record(index, o, err)
+			<-slots
 		})
 	}
 	group.Wait()
 
-	printTable(outcomes)
-	return errors.Join(errs...)
+	printTables(outcomes)
+	return errors.Join(errors.Join(errs...), ctx.Err())
 }
 
-// printTable prints the cells that have an outcome.
-func printTable(outcomes []*outcome) {
-	fmt.Println("| Drill | Provider | Library | Replies cut off | Doubled | Lost | Left to an operator | Time to finish |")
-	fmt.Println("|---|---|---|--:|--:|--:|--:|--:|")
-
+// printTables prints a table for each drill and provider, with the figure of every run in each column.
+func printTables(outcomes [][]outcome) {
 	var previous string
-	for i, o := range outcomes {
-		if o == nil {
+	for i, runs := range outcomes {
+		if len(runs) == 0 {
 			continue
 		}
 		c := cells[i]
 
-		heading := fmt.Sprintf("%s | %s", c.drill.name, c.kind)
-		if heading == previous {
-			heading = "|"
-		} else {
+		heading := fmt.Sprintf("%s, with a provider that %s", c.drill.name, c.kind)
+		if heading != previous {
 			previous = heading
+			fmt.Printf("\n### %s\n\n", heading)
+			fmt.Println("| Library | Replies cut off | Doubled | Lost | Left to an operator | Seconds to finish |")
+			fmt.Println("|---|--:|--:|--:|--:|--:|")
 		}
-		took := "unfinished"
-		if o.took > 0 {
-			took = fmt.Sprintf("%.0f s", o.took.Seconds())
+
+		var columns [5][]string
+		for _, o := range runs {
+			for column, figure := range o.figures() {
+				columns[column] = append(columns[column], figure)
+			}
 		}
-		fmt.Printf("| %s | %s | %d | %d | %d | %d | %s |\n",
-			heading, c.name, o.cutOff, o.doubled, o.lost, o.operator, took)
+		fmt.Printf("| %s |", c.name)
+		for _, figures := range columns {
+			fmt.Printf(" %s |", strings.Join(figures, ", "))
+		}
+		fmt.Println()
+	}
+}
+
+func (o outcome) figures() [5]string {
+	took := "unfinished"
+	if o.took > 0 {
+		took = fmt.Sprintf("%.0f", o.took.Seconds())
+	}
+	return [5]string{
+		strconv.Itoa(o.cutOff), strconv.Itoa(o.doubled), strconv.Itoa(o.lost), strconv.Itoa(o.operator), took,
 	}
 }

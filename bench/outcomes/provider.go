@@ -16,10 +16,10 @@ import (
 type providerKind string
 
 const (
-	deduplicates providerKind = "Deduplicates"
-	searchable   providerKind = "Can only be searched"
-	neither      providerKind = "Does neither"
-	both         providerKind = "Does both"
+	deduplicates providerKind = "has keys"
+	searchable   providerKind = "has a search"
+	neither      providerKind = "has neither"
+	both         providerKind = "has both"
 )
 
 func (k providerKind) hasKeys() bool   { return k == deduplicates || k == both }

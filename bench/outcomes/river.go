@@ -13,10 +13,7 @@ import (
 	"github.com/riverqueue/river/rivermigrate"
 )
 
-type riverLibrary struct {
-	oneAttempt bool          // retry only a call that was never sent
-	lag        time.Duration // if set, the pause before a retry
-}
+type riverLibrary struct{ care }
 
 type callArgs struct {
 	Number int `json:"number"`
@@ -53,7 +50,8 @@ func (w *riverWorker) Work(ctx context.Context, job *river.Job[callArgs]) error 
 	return nil
 }
 
-// NextRetry replaces the default backoff, which can outlast the run.
+// NextRetry replaces the default backoff, which can outlast the run. River also uses it for a job
+// that it rescues after a crash.
 func (w *riverWorker) NextRetry(*river.Job[callArgs]) time.Time { return time.Now().Add(w.pause) }
 
 func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (listFunc, error) {
@@ -67,7 +65,7 @@ func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int
 	}
 
 	config := &river.Config{MaxAttempts: maxAttempts}
-	if l.oneAttempt {
+	if l.neverRepeat {
 		config.MaxAttempts = 1
 	}
 	client, err := river.NewClient(driver, config)

@@ -11,6 +11,9 @@ import (
 	"time"
 )
 
+// patience bounds the wait for the next fault to be due, and for the end after the last.
+const patience = 5 * time.Minute
+
 // A trial is the run of one cell.
 type trial struct {
 	cell
@@ -139,7 +142,7 @@ func (t *trial) replaceWorker(context.Context) error {
 func (t *trial) made() int { return count(t.provider.snapshot(), nil).made }
 
 func (t *trial) await(ctx context.Context, condition func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, t.drill.patience)
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 
 	for ctx.Err() == nil {
@@ -153,7 +156,7 @@ func (t *trial) await(ctx context.Context, condition func() (bool, error)) error
 
 // settle counts the calls once the library has nothing left to do, or has had its time.
 func (t *trial) settle(ctx context.Context, list listFunc, began time.Time) (outcome, error) {
-	deadline := time.Now().Add(t.drill.patience)
+	deadline := time.Now().Add(patience)
 	var previous outcome
 	for {
 		time.Sleep(2 * time.Second)
