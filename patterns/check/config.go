@@ -75,7 +75,7 @@ type Server struct {
 	// BalancerTimeout is the load balancer's request timeout. Defaults to none.
 	BalancerTimeout time.Duration `json:"balancer_timeout"`
 	// ResponseTTL is how long responses are stored for replay. Defaults to 24 h.
-	ResponseTTL time.Duration `json:"answer_ttl"`
+	ResponseTTL time.Duration `json:"response_ttl"`
 	// Guard selects what keeps a late retry from executing as a new request: "durable" (a database
 	// row kept as long as the business record, such as the payment), "window" (an idempotency key
 	// that expires) or "none" (only the external provider's own deduplication). Defaults to

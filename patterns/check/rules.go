@@ -28,7 +28,7 @@ func (b *builder) retention() {
 
 	case s.GuardMemory > 0:
 	case s.Guard == "window":
-		guard = setting("server.answer_ttl (the only deduplication)", s.ResponseTTL)
+		guard = setting("server.response_ttl (the only deduplication)", s.ResponseTTL)
 
 	default:
 		guard = setting("server.guard_memory (durable)", deadline.Forever)
@@ -103,8 +103,8 @@ func (b *builder) server() {
 
 	b.require(CodeClockMargin, Error, b.margin, "≥", b.offset(),
 		"a server with a fast clock can take over a lease that has not expired")
-	b.require(CodeResponseTTL, Error, setting("server.answer_ttl", s.ResponseTTL), "≥", held,
-		"a stored response can expire before its request's lease and the clock skew margin have passed; raise server.answer_ttl")
+	b.require(CodeResponseTTL, Error, setting("server.response_ttl", s.ResponseTTL), "≥", held,
+		"a stored response can expire before its request's lease and the clock skew margin have passed; raise server.response_ttl")
 
 	if s.BalancerTimeout > 0 {
 		running := b.deadline
