@@ -121,7 +121,7 @@ func heldAdvice(loss restore.Loss, g Guard) string {
 			"check each with its provider, then record its outcome or call again"
 	}
 	return "operations are held because the database may have lost commits; " +
-		"run 'retryproof admin nothing-lost' only if it has every commit: " +
+		"run 'retryproof admin nothing-lost' only if neither this failover nor an earlier one lost any: " +
 		"after a restore or a failover to a standby that was behind, that would repeat calls"
 }
 

@@ -48,7 +48,7 @@ type Command struct {
 	Discard        bulkCommand      `group:"Repair:" cmd:"" help:"Delete dead letters permanently."`
 	Erase          actionCommand    `group:"Repair:" cmd:"" help:"Delete the stored inputs and responses of callers. That includes the work that they have caused. The result lists what is kept. Retries are still deduplicated."`
 	Restored       actionCommand    `group:"Repair:" cmd:"" help:"Record a restore from backup. Run it before the service starts, so that no started operation is called twice."`
-	NothingLost    actionCommand    `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind: calls would be repeated."`
+	NothingLost    actionCommand    `group:"Repair:" cmd:"" help:"Release the work that a lossless failover holds. Wrong after a restore, or if the standby was behind in this or an earlier failover: calls would be repeated."`
 	Moved          actionCommand    `group:"Repair:" cmd:"" help:"Record a move without loss. It releases held work. Wrong for an older backup: calls would be repeated."`
 	Copied         copiedCommand    `group:"Repair:" cmd:"" help:"Declare a copy of production. It loses its unfinished work, and gets a new installation ID."`
 	Console        consoleCommand   `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
