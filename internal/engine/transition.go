@@ -36,7 +36,10 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 	}
 	failedByItself := out.Moved && s.To == Failed && !s.Manual
 	if failedByItself && out.Guard.API == APIStart {
-		e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
+		canceled := out.Guard.CancelRequested && !out.Guard.NeedsReview // the application asked for this end
+		if !canceled {
+			e.config.Logger.Warn("a started operation has failed", "id", s.ID, "needs_review", out.Guard.NeedsReview)
+		}
 	}
 	mayBeNew := out.Noted || unconfirmed // an unacknowledged try may have added the note
 	if out.Note != nil && mayBeNew {
