@@ -100,6 +100,39 @@ func ExampleOperation_lookup() {
 	// order-17 is paid
 }
 
+// The charge succeeds, but its reply is lost. Recovery finds it, and makes no second call.
+func Example_lostReply() {
+	ctx, client := context.Background(), newShop()
+	order := Order{ID: "order-17", Cents: 3000}
+	chargeCard := chargeAndTimeOut
+	findCharge := func(context.Context, string, Order) (Charge, error) {
+		return Charge{ID: "ch_1", Cents: 3000}, nil
+	}
+
+	pay, err := retryproof.Define(client, "pay", retryproof.Operation[Tx, Order, Charge, string]{
+		Call:      chargeCard,         // runs outside any transaction
+		Repeat:    retryproof.Never(), // this provider has no idempotency keys,
+		Lookup:    findCharge,         // but it can be searched,
+		SearchLag: time.Minute,        // and shows every charge within a minute
+		Commit:    markPaid,           // your writes commit with the result
+	})
+	check(err)
+
+	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
+	_, err = pay.Do(ctx, scope, order)
+	fmt.Println(retrytype.CodeOf(err))
+
+	runFor(client, time.Minute) // a service calls client.Run instead
+
+	receipt, err := pay.Do(ctx, scope, order) // a retry with this caller and key gets the same receipt
+	fmt.Println(receipt, err)
+	// Output:
+	// charging 3000
+	// unknown
+	// order-17 is paid
+	// receipt for ch_1 <nil>
+}
+
 // A decline is final. The retry gets it without another call.
 func ExampleFailure() {
 	ctx, client := context.Background(), newShop()
