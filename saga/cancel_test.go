@@ -100,6 +100,17 @@ func TestCancel_StopsASleepInItsTransaction(t *testing.T) {
 	})
 }
 
+func TestCancel_LogsNoWarning(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		r := s.deploy(sleepFor(time.Minute), s.call("ship"))
+		before := s.warnings.Load()
+		r.startAndCancel()
+		r.wantAfter(2*time.Minute, saga.Compensated, "charge refund", 0)
+		check(s.T, "warnings", s.warnings.Load(), before)
+	})
+}
+
 func TestCancel_SettlesARunningCallFirst(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -2,11 +2,13 @@ package saga_test
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"math"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -56,6 +58,7 @@ type shop struct {
 	db       *memory.Store
 	check    func(ctx context.Context, lost bool) error // for RequireCheck, if set
 	timeline int                                        // the number of switchovers
+	warnings logCounter
 
 	mu       sync.Mutex
 	ended    saga.Record[order] // what the hook has last received
@@ -63,6 +66,14 @@ type shop struct {
 	keys     map[string]string  // by step
 	rejects  map[string]error   // what a step returns instead of taking effect
 	responds map[string]error   // what a step returns after taking effect
+}
+
+// logCounter counts the records of a log.
+type logCounter struct{ atomic.Int64 }
+
+func (c *logCounter) Write(record []byte) (int, error) {
+	c.Add(1)
+	return len(record), nil
 }
 
 func inShop(t *testing.T, test func(*shop)) {
@@ -152,7 +163,7 @@ func (s *shop) reserve() step { return s.write("reserve", 1).Undo(s.write("relea
 
 func (s *shop) deploySteps(steps ...step) *replica {
 	s.Helper()
-	client := newClient(s.T, primary{s.db, s.timeline})
+	client := newLoggingClient(s.T, primary{s.db, s.timeline}, &s.warnings)
 	if s.check != nil {
 		client.RequireCheck(s.check)
 	}
@@ -206,7 +217,13 @@ func (s *shop) wantEnds(status saga.Status) {
 
 func newClient(t *testing.T, db store.Transactor[store.DB]) *retryproof.Client[store.DB] {
 	t.Helper()
-	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	return newLoggingClient(t, db, io.Discard)
+}
+
+func newLoggingClient(t *testing.T, db store.Transactor[store.DB], warnings io.Writer) *retryproof.Client[store.DB] {
+	t.Helper()
+	logger := slog.New(slog.NewTextHandler(warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: logger})
 	if err != nil {
 		t.Fatal(err)
 	}
