@@ -359,7 +359,7 @@ func (p *provider) accept(request effect) *effect {
 	defer p.mu.Unlock()
 
 	earlier := p.byKey[request.key]
-	remembered := earlier != nil && earlier.keyed && time.Since(earlier.sentAt) < p.window+keyMargin
+	remembered := earlier != nil && time.Since(earlier.sentAt) < p.window+keyMargin
 	if remembered && request.keyed {
 		return earlier
 	}
@@ -371,7 +371,9 @@ func (p *provider) accept(request effect) *effect {
 		e.readyAt = time.Now().Add(w.faultDuration(time.Minute))
 		w.actors.Go(func() { time.Sleep(time.Until(e.readyAt)) })
 	}
-	p.byKey[e.key] = e
+	if e.keyed {
+		p.byKey[e.key] = e
+	}
 	e.job.note(func(f *facts) { f.effects = append(f.effects, e) })
 	w.log(e.job.Job, "EFFECT %s at %s (declined: %v)", e.receipt.Reference, p.name, e.job.declined)
 

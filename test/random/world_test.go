@@ -201,6 +201,7 @@ func (w *world) neglect() {
 func (w *world) skipTo(age time.Duration) {
 	time.Sleep(2 * time.Minute) // duplicates that are still queued would become too old to judge
 	w.checkEndedCheckouts()
+	w.observe() // learns the IDs of records before they become tombstones, which are not listed
 	w.killAll()
 	time.Sleep(time.Until(w.began.Add(age)))
 	w.startAll()
