@@ -17,7 +17,7 @@ export function finalCount(r) {
     ['Charges', count(r.charges.length, 'charge'), odd(r.charges.length > 1)],
     ['Charged', grouped(r.charged_total), '', dollars(r.charged_total)],
     ['Credits', count(r.credits.length, 'credit')], ...balances,
-    ['Notifications', grouped(r.notifications.shown), '', count(r.notifications.alerts, 'alert')],
+    ['Notifications', `${grouped(r.notifications.shown)} shown`, '', count(r.notifications.alerts, 'alert')],
     ['Audit', r.harm === 'none' ? 'no violations' : r.harm, odd(r.harm !== 'none')],
   ];
   at('count').replaceChildren(...facts.map(([name, value, kind, beside]) => element('div', {},
