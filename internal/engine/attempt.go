@@ -375,7 +375,8 @@ func unconfirmedFailure(failure result) result {
 // sendCopy makes a call that may take effect in addition to an earlier one, unless a lookup finds
 // that one. Repeat.Calls must allow the call, or it must have a [Grant].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, g Guard, call Call) result {
-	granted := g.Calls <= g.Granted && !g.grantLapsed(e.config.Clock.Now())
+	repeat := g.Repeat.and(e.config.Repeat)
+	granted := g.Calls <= g.Granted && !g.grantLapsed(repeat, e.config.Clock.Now())
 	if !granted && g.Calls > g.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}

@@ -91,13 +91,13 @@ const (
 	GrantSearch Grant = "search" // by a settled search, if the operation declares its lag
 )
 
-// grantLapsed reports whether the terms of an unused grant no longer hold.
-func (g *Guard) grantLapsed(now time.Time) bool {
+// grantLapsed reports whether the terms of an unused grant do not hold under r.
+func (g *Guard) grantLapsed(r Repeat, now time.Time) bool {
 	if g.Grant == GrantSearch && g.CancelRequested {
 		return true
 	}
 	if g.Grant == GrantRepeat {
-		return !g.deduplicated(g.Repeat, now)
+		return !g.deduplicated(r, now)
 	}
 	return g.providerHasIt()
 }
@@ -117,7 +117,7 @@ func (g *Guard) repeatable(r Repeat, now time.Time) bool {
 		return false
 	case g.GivesUp(now):
 		return false
-	case g.Calls < g.Granted && !g.grantLapsed(now):
+	case g.Calls < g.Granted && !g.grantLapsed(r, now):
 		return true
 	case g.Held:
 		return false
@@ -171,7 +171,7 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 		return
 	}
 
-	if g.Calls < g.Granted && g.grantLapsed(now) {
+	if g.Calls < g.Granted && g.grantLapsed(g.Repeat, now) {
 		g.revokeGrant()
 	}
 	if g.Grant == GrantSearch && !e.searchDecides(g) {
@@ -206,6 +206,9 @@ func (e *Engine) claim(g *Guard, now time.Time, byRequest, lost bool) {
 	if e.callsNow(g, now, byRequest, interrupted) {
 		g.count(g.Owner)
 		g.CallingUntil = callEnds
+
+		// If this release sends no key, the provider cannot recognize a repetition of this call.
+		g.Repeat.Window = min(g.Repeat.Window, e.config.Repeat.Window)
 	}
 }
 
