@@ -103,10 +103,10 @@ func TestCancel_StopsASleepInItsTransaction(t *testing.T) {
 func TestCancel_LogsNoWarning(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
-		r := s.deploy(sleepFor(time.Minute), s.call("ship"))
+		r := s.deploy(s.call("ship", slow).Undo(s.call("recall")), s.call("mail"))
 		before := s.warnings.Load()
 		r.startAndCancel()
-		r.wantAfter(2*time.Minute, saga.Compensated, "charge refund", 0)
+		r.wantAfter(2*time.Minute, saga.Compensated, "charge ship recall refund", 0)
 		check(s.T, "warnings", s.warnings.Load(), before)
 	})
 }
