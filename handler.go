@@ -85,6 +85,10 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 		}
 		b.messages[i] = m
 	}
+
+	if b.preload != nil {
+		ctx = b.preload(ctx, b.messages)
+	}
 	return b.enter(ctx, 0)
 }
 

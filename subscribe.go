@@ -102,6 +102,7 @@ type subscription struct {
 	maxAttempts int
 	timeout     time.Duration
 	middleware  []func(context.Context, Message, func(context.Context) error) error
+	preload     func(context.Context, []Message) context.Context
 }
 
 // Subscribe makes [Client.Run] pass each message to handle. The message's identity commits in the

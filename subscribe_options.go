@@ -41,6 +41,16 @@ func WithConcurrency(n int) SubscribeOption { return func(s *subscription) { s.c
 // the later messages. next may also return the error of another message.
 func WithBatchSize(n int) SubscribeOption { return func(s *subscription) { s.batchSize = n } }
 
+// WithPreload calls load once for each batch, before any middleware and outside the transaction. Use it
+// with [WithBatchSize] to read what the messages need in one query, instead of one query for each.
+//
+// load must return ctx or a context derived from it, which the middleware and the handler receive. The batch
+// may include duplicates and malformed messages, and must not be modified. load has no error result,
+// because a failure must belong to one message: leave the data out, and let the handler read it.
+func WithPreload(load func(ctx context.Context, batch []Message) context.Context) SubscribeOption {
+	return func(s *subscription) { s.preload = load }
+}
+
 // WithMessageID takes each message's ID from extract, for producers that put it in the body or a
 // custom header. The ID must be the same when a message is resent. An error or an empty ID
 // dead-letters the message.

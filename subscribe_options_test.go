@@ -104,3 +104,30 @@ func TestMessage_ScopeIdentifiesMessageAndSubscription(t *testing.T) {
 		}
 	})
 }
+
+func TestWithPreload_PassesItsContextToEachHandler(t *testing.T) {
+	type amountKey struct{ messageID string }
+	load := func(ctx context.Context, batch []retryproof.Message) context.Context {
+		for _, m := range batch {
+			if m.Type == "bad" {
+				panic("cannot load")
+			}
+			ctx = context.WithValue(ctx, amountKey{m.ID}, 10)
+		}
+		return ctx
+	}
+	handle := func(ctx context.Context, tx store.DB, m retryproof.Message) error {
+		amount, _ := ctx.Value(amountKey{m.ID}).(int)
+		return apptest.Credit(ctx, tx, m.Type, amount)
+	}
+
+	apptest.EachQueue(t, func(a *apptest.App) {
+		a.Must(a.Subscribe("billing", handle,
+			retryproof.WithPreload(load), retryproof.WithBatchSize(8), retryproof.WithMaxAttempts(1)))
+		a.Must(a.PublishInTx(nil, ofTypes("paid", "paid", "paid", "paid", "bad", "paid", "paid")...))
+
+		a.DrainFor(time.Minute)
+		a.WantBalance("paid", 60)
+		a.WantBalance("bad", 0)
+	})
+}

@@ -125,6 +125,7 @@ func (s *System) subscribe() error {
 	return s.client.Subscribe(subscriptionCredit, s.handleCredit,
 		retryproof.WithConcurrency(s.config.Workers),
 		retryproof.WithBatchSize(creditBatch),
+		retryproof.WithPreload(s.preloadNamedRows),
 		retryproof.WithMaxAttempts(creditAttempts),
 		retryproof.WithMiddleware(s.aroundCredit),
 	)

@@ -3,8 +3,10 @@ package payments
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -95,11 +97,62 @@ func (e eventBody) contradicts(field string) error {
 		field, e.subject()), nil)
 }
 
+// namedRowsKey is the context key of the rows that preloadNamedRows has read.
+type namedRowsKey struct{}
+
+// preloadNamedRows reads the payments and refunds that a batch of messages names. A merchant's messages
+// are handled in order, so a read for each would limit them to one per round trip to the database.
+// Errors are left to [namedRow], which reads whatever is missing.
+func (s *System) preloadNamedRows(ctx context.Context, batch []retryproof.Message) context.Context {
+	var keys []store.Key
+	add := func(table *store.Schema, id retrytype.ID) {
+		key := table.At(store.S(id))
+		if checkNamedID(id) == nil && !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	for _, m := range batch {
+		e, err := s.decodeMessage(m)
+		if err != nil {
+			continue
+		}
+		add(PaymentsTable.Schema, e.PaymentID)
+		if e.RefundID != "" {
+			add(RefundsTable.Schema, e.RefundID)
+		}
+	}
+	if len(keys) < 2 {
+		return ctx
+	}
+
+	rows, err := s.deps.DB.Read(ctx, keys...)
+	if err != nil {
+		return ctx
+	}
+	byKey := make(map[store.Key]store.Row, len(keys))
+	for i, key := range keys {
+		byKey[key] = rows[i]
+	}
+	return context.WithValue(ctx, namedRowsKey{}, byKey)
+}
+
+func checkNamedID(id retrytype.ID) error {
+	if err := retrytype.CheckIDs("payment or refund ID", string(id)); err != nil || id == "" {
+		return malformed("the event body has an invalid ID", err)
+	}
+	return nil
+}
+
 // namedRow returns the payment or refund that a message names, or the error for that message.
 func namedRow[T any](ctx context.Context, s *System, table *store.Table[T], id retrytype.ID) (*T, error) {
-	if err := retrytype.CheckIDs("payment or refund ID", string(id)); err != nil || id == "" {
-		return nil, malformed("the event body has an invalid ID", err)
+	if err := checkNamedID(id); err != nil {
+		return nil, err
 	}
+	preloaded, _ := ctx.Value(namedRowsKey{}).(map[store.Key]store.Row)
+	if row := preloaded[table.At(store.S(id))]; row != nil {
+		return table.Decode(s.deps.DB.ID(), row), nil
+	}
+
 	row, err := table.Find(ctx, s.deps.DB, store.S(id))
 	if err != nil {
 		return nil, errs.Unavailable("payments: cannot read "+string(id), err)

@@ -1,10 +1,13 @@
 package app_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -69,6 +72,50 @@ func TestMessage_ContradictionMovesNoMoney(t *testing.T) {
 			w.deliver()
 			w.wantBalance(15_500)
 		})
+	}
+}
+
+// A merchant's messages are handled in order, so a read for each would limit them to one per round trip.
+func TestMessage_BatchIsVerifiedWithOneRead(t *testing.T) {
+	t.Parallel()
+	var reads atomic.Int64
+	w := newWorld(t, func(w *world) {
+		w.deps.DB = faultyDB{DB: w.store, before: func(op string) error {
+			if op == "read "+payments.PaymentsTable.Name {
+				reads.Add(1)
+			}
+			return nil
+		}}
+	})
+	const count = 60
+	w.payOrders(count)
+
+	reads.Store(0)
+	w.credit()
+	if got := reads.Load(); got > count/4 {
+		t.Errorf("got %d reads for %d messages, want one for each batch", got, count)
+	}
+	w.wantBalance(12_000 + count*100)
+}
+
+func TestMessage_ContradictionIsFoundInABatch(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	want(t, w.send(payWith("pm_declined")), http.StatusPaymentRequired, "")
+	w.payOrders(20)
+	w.drain(func(ctx context.Context) (int, error) { return w.system.RelayOnce(ctx, 0) })
+
+	w.forge(nil)
+	w.consumeFor(5*time.Minute, 20, 1)
+}
+
+// payOrders pays n different orders, of 100 each.
+func (w *world) payOrders(n int) {
+	w.t.Helper()
+	for i := range n {
+		key := fmt.Sprintf("0192f0c4-5b7e-7c1a-9d3e-%012d", i)
+		body := strings.Replace(order(100), "42", key, 1)
+		want(w.t, w.send(request{key: key, body: body}), http.StatusCreated, "")
 	}
 }
 
