@@ -109,6 +109,13 @@ func (w *world) chooseSettings() settings {
 		retryproof.WithBatchSize(setting(w, batches, 4, 32)),
 		retryproof.WithMaxAttempts(s.maxAttempts),
 	)
+	if w.has(batches) {
+		type sizeKey struct{}
+		preload := func(ctx context.Context, batch []retryproof.Message) context.Context {
+			return context.WithValue(ctx, sizeKey{}, len(batch))
+		}
+		s.subscribe = append(s.subscribe, retryproof.WithPreload(preload))
+	}
 	return s
 }
 
