@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -191,6 +192,7 @@ func largeBacklog(t *trial) ([]float64, error) {
 		return nil, fmt.Errorf("admin.Admin.Stats reports %d outbox events, want %d", stats.OutboxEvents, t.backlog)
 	}
 
+	debug.FreeOSMemory() // otherwise the peak includes the heap of earlier scenarios
 	t.background(client.Run)
 	var peak uint64
 	for end := time.Now().Add(t.duration); err == nil && time.Now().Before(end); err = t.sleep(50 * time.Millisecond) {
