@@ -87,6 +87,9 @@ func (b *batchCall[Tx]) run(ctx context.Context) error {
 	}
 
 	if b.preload != nil {
+		if len(b.messages) > 1 {
+			b.batch.Current.Store(nil) // any of them may cause a failure, which then splits the batch
+		}
 		ctx = b.preload(ctx, b.messages)
 	}
 	return b.enter(ctx, 0)

@@ -156,6 +156,32 @@ func TestRun_HungHandlerIsAbandoned(t *testing.T) {
 	})
 }
 
+func TestWithPreload_HungBatchBlamesNoMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var hung atomic.Bool
+		load := func(ctx context.Context, batch []retryproof.Message) context.Context {
+			if len(batch) > 1 && !hung.Swap(true) {
+				<-t.Context().Done()
+			}
+			return ctx
+		}
+		credit := func(ctx context.Context, tx store.DB, _ retryproof.Message) error {
+			return apptest.Credit(ctx, tx, "ann", 1)
+		}
+
+		a := apptest.NewApp(t, apptest.SystemClock)
+		a.Must(a.Subscribe("billing", credit,
+			retryproof.WithPreload(load), retryproof.WithBatchSize(8), retryproof.WithConcurrency(1)))
+		a.Background()
+		a.Must(a.PublishInTx(nil, numbered(10, "g")...))
+
+		a.Pass(5 * time.Minute)
+		apptest.Equal(t, "a batch has hung", hung.Load(), true)
+		a.WantBalance("ann", 10)
+	})
+}
+
 func TestPublish_ScanIsBoundedDuringBackoff(t *testing.T) {
 	t.Parallel()
 	broker := &apptest.Sender{Err: apptest.ErrDown}
