@@ -255,7 +255,7 @@ type Resolution[Reply any] struct {
 // It returns [retrytype.CodeNotFound] if there is no such operation. It returns [retrytype.CodeStateChanged] if the
 // operation has otherwise finished, its request is still running, or the evidence is against the decision.
 // If it is merely too early, the error's RetryAfter is the time to wait. A PENDING operation whose process
-// has crashed counts as UNKNOWN.
+// has crashed counts as UNKNOWN, and so does a SCHEDULED one that was due before the database lost commits.
 func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id retrytype.ID, resolution Resolution[Reply]) error {
 	return r.resolveAsOf(ctx, id, resolution, r.client.config.Clock.Now())
 }

@@ -23,10 +23,14 @@ type Resolution struct {
 }
 
 // Resolve checks an operator's decision against the evidence, and records it. The operation must be
-// UNKNOWN, or PENDING with an expired lease. Repeating the decision is not an error.
+// UNKNOWN, PENDING with an expired lease, or due since before a loss of commits. Repeating the decision
+// is not an error.
 func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Resolution) error {
 	e := r.Engine
 	g, err := r.Records.Find(ctx, id)
+	if err == nil && g != nil && g.State == Scheduled {
+		g, err = r.allowForLostCall(ctx, id)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -71,6 +75,47 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	e.observe(ObservedResolved, id)
 	_ = e.cacheResult(ctx, *out.Guard) // on failure, retries read the guard
 	return nil
+}
+
+// allowForLostCall returns the record id, after making it UNKNOWN if it still shows no call but was due
+// before a loss of commits. Recovery does the same, but may then call at once. An operator who has paused
+// the queue to prevent that call must still be able to end the work.
+func (r *Resolver) allowForLostCall(ctx context.Context, id retrytype.ID) (*Guard, error) {
+	loss, err := r.Queue.Restore.ReadLoss(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	now := r.Queue.Clock.Now()
+	op := opOn("operation.doubt", id, now)
+	return update(ctx, r.Records, op, id, nil, func(c *change) (*Guard, error) {
+		if !c.isThisOperation(c.row) || c.row.guard.State == Released {
+			return nil, ErrNotFound
+		}
+		g := &c.row.guard
+		waiting := g.State == Scheduled && g.SagaStatus == "" && !g.Due().After(now)
+		if !waiting || !loss.MayHaveRun(g.firstDue()) || c.row.inOtherRegion(c.Service) {
+			return c.row.out(), nil
+		}
+		if err := c.checkRules(); err != nil {
+			return nil, err
+		}
+
+		// Claim a copy as recovery would, and give back the call that the claim may allow.
+		const owner = "operator"
+		claimed := *c.row
+		claimed.guard.Owner = owner
+		r.claimed(&claimed, now, true)
+		claimed.guard.withdraw(owner)
+		claimed.guard.Owner = g.Owner
+		claimed.guard.CallingUntil = time.Time{}
+
+		if claimed.guard.State == Unknown { // a loss does not put a job in doubt
+			*g = claimed.guard
+			c.put()
+		}
+		return c.row.out(), nil
+	})
 }
 
 // storeFound records the outcome, if any, that has refuted a resolution. If the search broke before

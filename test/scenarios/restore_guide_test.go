@@ -137,6 +137,67 @@ func TestCancel_ThatWasLostMustBeRepeated(t *testing.T) {
 	}
 }
 
+func TestResolve_StopsDueWorkWhoseCancelWasLost(t *testing.T) {
+	t.Parallel()
+	for _, stopped := range []bool{false, true} {
+		m := apptest.WatchedMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+			op.Repeat = retryproof.Within(23 * time.Hour)
+		})
+		m.Must(m.Start("ann", retryproof.At(apptest.Epoch.Add(time.Hour))))
+		rewind := m.Snapshot()
+		m.Submit(admin.Cancel, admin.Done)
+
+		m.Clock.Advance(2 * time.Hour)
+		rewind()
+		m.Submit(admin.Restored, admin.Done)
+		submitToQueue(m, admin.Pause)
+		m.After(10*time.Second, 0, retrytype.StateScheduled)
+		m.Submit(admin.Cancel, admin.Failed)
+		apptest.Equal(t, "code before the lag", retrytype.CodeOf(voidMail(m)), retrytype.CodeStateChanged)
+
+		m.Clock.Advance(2 * time.Minute)
+		if stopped {
+			m.Must(voidMail(m))
+		}
+		submitToQueue(m, admin.Resume)
+		if stopped {
+			m.After(time.Hour, 0, retrytype.StateVoid)
+		} else {
+			m.After(time.Hour, 1, retrytype.StateSucceeded)
+		}
+	}
+}
+
+func TestResolve_RejectedInAPausedQueueAllowsNoCopy(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann"))
+	rewind := m.Snapshot()
+	m.After(0, 1, retrytype.StateSucceeded)
+
+	m.Clock.Advance(time.Minute)
+	rewind()
+	m.Submit(admin.Restored, admin.Done)
+	submitToQueue(m, admin.Pause)
+	apptest.Equal(t, "code", retrytype.CodeOf(voidMail(m)), retrytype.CodeStateChanged)
+
+	submitToQueue(m, admin.Resume)
+	m.After(time.Hour, 1, retrytype.StateUnknown)
+}
+
+func submitToQueue(m *apptest.Mailer, kind admin.Kind) {
+	m.Helper()
+	command := admin.Command{Kind: kind, Targets: []string{"operation/mail"}, Actor: "olga", Reason: "restore"}
+	actions, err := admin.New(m.Client).Submit(m.Context(), command)
+	m.Must(err)
+	apptest.Equal(m, "status", actions[0].Status, admin.Done)
+}
+
+func voidMail(m *apptest.Mailer) error {
+	resolution := retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "olga", Reason: "was canceled"}
+	return m.Op.Resolve(m.Context(), m.Op.ID(apptest.Scope), resolution)
+}
+
 func TestWithin_RepeatsALostCallOnlyInsideItsWindow(t *testing.T) {
 	t.Parallel()
 	for _, age := range []time.Duration{time.Hour, 24 * time.Hour} {
