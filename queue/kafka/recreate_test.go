@@ -68,3 +68,26 @@ func TestQueue_ReadsTopicThatWasRecreatedWhileStopped(t *testing.T) {
 		}
 	})
 }
+
+// After a restore, an operator rewinds a subscription with Kafka's own tool.
+func TestQueue_RedeliversAfterOffsetReset(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		cfg := fresh(1)
+		old := open(t, url, cfg)
+		send(t, old, message("ev_7", "g"), message("last", "g"))
+		var applied applyCounter
+		consume(t, old, nil, &applied)
+		check(t, old.Close())
+
+		admin := kadm.NewClient(client(t, url))
+		start, err := admin.ListStartOffsets(t.Context(), cfg.Topic)
+		check(t, err)
+		check(t, admin.CommitAllOffsets(t.Context(), cfg.Topic+".test__credit", start.Offsets()))
+
+		consume(t, open(t, url, cfg), nil, &applied) // with an empty database
+		if got := applied.Load(); got != 2 {
+			t.Errorf("ev_7 was applied %d times, want once in each database", got)
+		}
+	})
+}
