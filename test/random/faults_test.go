@@ -124,6 +124,9 @@ func (w *world) loseCommits() {
 
 	if w.has(restore) {
 		must(w.console().Submit(background, command(admin.Restored, "backup")))
+		if w.has(pauses) {
+			w.reviewDueWork()
+		}
 		w.startAll()
 	}
 	w.awaitDiscovery()

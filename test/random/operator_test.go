@@ -120,6 +120,46 @@ func (w *world) steer() {
 	}
 }
 
+// reviewDueWork pauses the operations before a restored service starts. The operator then resolves
+// some of the work that was due, as they must if its cancellation may be lost.
+func (w *world) reviewDueWork() {
+	queues := slices.DeleteFunc(w.queues(), func(q queueStatus) bool { return !strings.HasPrefix(q.ID, "operation/") })
+	for _, queue := range queues {
+		must(w.console().Submit(background, command(admin.Pause, queue.ID)))
+	}
+
+	var due []view
+	for _, v := range w.observe() {
+		scheduled := v.provider != nil && v.record.State == retrytype.StateScheduled
+		if scheduled && !v.broken && time.Since(v.record.NextAttemptAt) > time.Minute {
+			due = append(due, v)
+		}
+	}
+
+	w.actors.Go(func() {
+		time.Sleep(time.Second + w.upTo(2*time.Minute))
+		for _, v := range due[:min(len(due), 5)] {
+			if w.sometimes(blunders, 50) {
+				w.blunder(v)
+				continue
+			}
+			status := w.resolve(v)
+			if status == admin.Failed && w.view(v.job).isUntouchedSince(v) {
+				w.violate(uselessAction, v.job, "it was due before the restore, but cannot be resolved")
+			}
+		}
+		for _, queue := range queues {
+			w.insist(command(admin.Resume, queue.ID))
+		}
+	})
+}
+
+// isUntouchedSince reports whether the job still waits for the same attempt, with no later loss in between.
+func (v view) isUntouchedSince(earlier view) bool {
+	sameAttempt := v.record.NextAttemptAt.Equal(earlier.record.NextAttemptAt)
+	return sameAttempt && v.record.State == earlier.record.State && !v.world.has(secondLoss)
+}
+
 func (w *world) deadLetters() []admin.DeadLetter {
 	return must(w.console().DeadLetters(background, admin.Filter{Limit: 500})).Items
 }

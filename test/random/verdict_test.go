@@ -235,7 +235,7 @@ func (v view) requestedCopies() (n int) {
 
 // resolve looks a job up at its provider, and records what it finds there. This operator is hasty,
 // and does not check first whether a call is running.
-func (w *world) resolve(v view) {
+func (w *world) resolve(v view) admin.ActionStatus {
 	c := command(admin.Resolve, string(v.record.ID))
 	switch effects := v.seen().effects; {
 	case len(effects) == 0:
@@ -246,7 +246,7 @@ func (w *world) resolve(v view) {
 	default:
 		c.Outcome, c.Reply = retrytype.StateSucceeded, v.typedReply()
 	}
-	w.decide(v.job, c)
+	return w.decide(v.job, c)
 }
 
 // typedReply returns what an operator enters for a success. Without one, it is another job's receipt.
