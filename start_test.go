@@ -258,6 +258,7 @@ func TestStart_CrashingWorkBacksOffAlertsAndCanBeResolved(t *testing.T) {
 		t.Errorf("got %d crashes in an hour, want a backoff", m.Calls)
 	}
 	m.WantEvent("operation stuck")
+	m.WantLog("retries continue")
 
 	m.Clock.Advance(time.Minute)
 	m.Must(m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "crashes"}))

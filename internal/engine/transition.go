@@ -60,8 +60,14 @@ func (e *Engine) announce(g *Guard, note *Evidence) {
 			"id", id, "detail", note.Detail)
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
-		e.config.Logger.Error("operation is stuck; manual resolution required",
-			"id", id, "detail", note.Detail, "last_error", g.LastError())
+
+		// An alert with its own name reports an obstacle. The work goes on when that is gone, so
+		// an operator who did it by hand would double it.
+		message := "operation is stuck; manual resolution required"
+		if note.Name != EvidenceAlert {
+			message = "operation is delayed, and retries continue; fix the cause, and do not do its work by hand"
+		}
+		e.config.Logger.Error(message, "id", id, "detail", note.Detail, "last_error", g.LastError())
 	}
 }
 
