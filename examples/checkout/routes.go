@@ -36,7 +36,7 @@ func (s *shop) startCheckout(w http.ResponseWriter, r *http.Request, tx *sql.Tx)
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return err
 	}
-	key, err := retrytype.ParseKey(r.Header.Get("Idempotency-Key"))
+	key, err := retrytype.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
 	if err != nil {
 		return err
 	}
