@@ -23,12 +23,16 @@ type hookJob struct {
 	err      error
 	runs     int
 	failures []string
+
+	mu sync.Mutex // the jobs of one step run concurrently
 }
 
 func startHook(t *testing.T, result error, opts ...retryproof.StartOption) *hookJob {
 	t.Helper()
 	h := &hookJob{App: apptest.NewApp(t), err: result}
 	work := func(context.Context, string) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
 		h.runs++
 		return h.err
 	}

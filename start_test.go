@@ -260,7 +260,7 @@ func TestStart_CrashingWorkBacksOffAlertsAndCanBeResolved(t *testing.T) {
 	m.WantEvent("operation stuck")
 	m.WantLog("retries continue")
 
-	m.Clock.Advance(time.Minute)
+	m.Clock.Advance(2 * time.Minute) // the last call may have just begun: its lease, then the lag
 	m.Must(m.Op.Resolve(t.Context(), m.Op.ID(apptest.Scope), retryproof.Resolution[string]{State: retrytype.StateFailed, Actor: "olga", Reason: "crashes"}))
 }
 
