@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 )
@@ -11,6 +12,13 @@ type newerFields map[string]json.RawMessage
 
 // decode decodes data into known, and keeps the members that known has no field for.
 func (n *newerFields) decode(data []byte, known any) error {
+	// Except during a deploy there are no such members, and one pass is enough.
+	strict := json.NewDecoder(bytes.NewReader(data))
+	strict.DisallowUnknownFields()
+	if strict.Decode(known) == nil {
+		return nil
+	}
+
 	if err := json.Unmarshal(data, known); err != nil {
 		return err
 	}
