@@ -24,6 +24,13 @@ func oppositeOf(step string) []string {
 	return []string{"refund"}
 }
 
+// wentPast reports whether a partner has a call that comes after the step, which must then have succeeded.
+func (c *checkout) wentPast(step string) bool {
+	order := []string{"reserve", "charge", "cooling-off", "insure", "pack", "ship"}
+	later := order[slices.Index(order, step)+1:]
+	return !isUndo(step) && slices.ContainsFunc(later, func(name string) bool { return len(c.effectsOf(name)) > 0 })
+}
+
 func (w *world) recordOf(c *checkout) (saga.Record[basket], error) {
 	if w.regional() {
 		w.observe() // finds the Region of each step
@@ -85,7 +92,7 @@ func (w *world) blunderInCheckout() {
 }
 
 // decideStep submits an action on a step, and shows it to the oracle.
-func (w *world) decideStep(c *checkout, name string, action admin.Command) {
+func (w *world) decideStep(c *checkout, name string, action admin.Command) admin.Action {
 	p, calls := w.partners[name]
 	happened := len(c.effectsOf(name)) > 0
 
@@ -114,14 +121,16 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) {
 	case wrong, happened, isUndo(name), !w.has(failover, restores):
 	case denies && len(c.effectsOf("ship")) > 0:
 		p, calls, wrong = w.partners["ship"], true, true
-	case advances && len(c.effectsOf("refund")) > 0:
+	case denies && action.Force && c.wentPast(name):
+		p, calls, wrong = w.partners["insure"], true, true
+	case advances && len(c.effectsOf("refund")) > 0 && !c.wentPast(name):
 		p, calls, wrong = w.partners["refund"], true, true
 	}
 
 	w.log(c.job.Job, "the operator turns to %s", name)
-	status := w.act(action)
-	if status == admin.Failed {
-		return
+	result := w.submit(action)
+	if result.Status == admin.Failed {
+		return result
 	}
 	if action.Kind == admin.Resolve && happened != (action.Outcome == retrytype.StateSucceeded) {
 		w.overruled.Store(retrytype.ID(action.Targets[0]), true)
@@ -134,6 +143,7 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) {
 	case action.Force && !happened, action.Force && searchMayFail:
 		c.misjudged.Store(new(forcedDecision))
 	}
+	return result
 }
 
 // checkEndedCheckouts judges the checkouts that need no operator, before their state expires.
@@ -176,6 +186,12 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 			return false
 		}
 
+		// A partner that replays its rejection never makes the refund.
+		if c.rejects(step.Name) && w.chance(50) {
+			c.refundDismissed.Store(w.act(command(admin.DismissFailure, string(step.ID))) == admin.Done)
+			return false
+		}
+
 		// The operator checks the provider first, because the database may have lost an earlier "call again".
 		unpaid := step.Name == "refund" && len(c.effectsOf("refund")) == 0
 		if unpaid && !slices.Contains(record.State.Path, "charge") {
@@ -192,9 +208,11 @@ func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool)
 func (w *world) finishCheckouts() {
 	unfinished := slices.Clone(w.checkouts)
 	for began := time.Now(); len(unfinished) > 0; {
-		if time.Since(began) > w.recoveryBound() {
-			w.violate(stuck, unfinished[0].job, "the checkout does not end")
-			return
+		for _, c := range unfinished {
+			if time.Since(began) > w.recoveryBound()+time.Duration(len(c.paused))*lastCallPause {
+				w.violate(stuck, c.job, "the checkout does not end")
+				return
+			}
 		}
 		unfinished = slices.DeleteFunc(unfinished, w.finishCheckout)
 		time.Sleep(min(max(time.Since(began)/4, time.Second), 20*time.Second))
@@ -221,19 +239,44 @@ func (w *world) finishCheckout(c *checkout) (ended bool) {
 			continue
 		}
 		if reason := c.misjudged.Load(); reason != nil && isUndo(step.Name) && w.hasConflict(step.ID) {
-			c.checked, c.excuse = true, *reason // the library has stopped the undo of a shipped order
-			return true
+			w.allow(*reason, c.job) // the library has stopped the undo of a shipped order
+			w.settleByHand(c, step)
+			continue
 		}
 		w.finishStep(c, step.Name, must(w.console().Request(background, step.ID)))
 	}
 	if record.Status == saga.Running || record.Status == saga.Undoing {
 		return false
 	}
+	if c.settled {
+		c.checked = true
+		return true
+	}
 	if record.Status == saga.UndoFailed && !w.payDebts(c, record) {
 		return false
 	}
 	w.checkCheckout(c, record)
 	return true
+}
+
+// settleByHand records the outcome of an undo that a conflict has stopped, as the guide says.
+func (w *world) settleByHand(c *checkout, undo saga.StepRecord) {
+	c.settled = true
+	action := command(admin.Resolve, string(undo.ID))
+	action.Outcome = retrytype.StateVoid
+	if len(c.effectsOf(undo.Name)) > 0 {
+		action.Outcome = retrytype.StateSucceeded
+	}
+	w.decideCarefully(c, undo.Name, action)
+}
+
+// decideCarefully is decideStep by an operator who has checked every partner, and so follows the
+// advice to force an action.
+func (w *world) decideCarefully(c *checkout, name string, action admin.Command) {
+	if result := w.decideStep(c, name, action); advisesForce(result) {
+		action.Force = true
+		w.decideStep(c, name, action)
+	}
 }
 
 // finishStep is a careful operator, who acts only on a step that the library cannot finish.
@@ -268,8 +311,15 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	mayHaveTurned := w.has(failover, restores) && slices.ContainsFunc(oppositeOf(name), func(other string) bool {
 		return !w.partners[other].searchable
 	})
-	if p.declaresLag && !mayHaveTurned && inDoubt+w.unmadeCalls(step.ID) < callsByDeclaredLag {
-		return
+	if p.declaresLag && !mayHaveTurned {
+		used := inDoubt + w.unmadeCalls(step.ID)
+		if used == callsByDeclaredLag-1 {
+			c.paused[name] = true
+		}
+		if used < callsByDeclaredLag {
+			return
+		}
+		w.allow(spentSearches, c.job)
 	}
 
 	// A refund that the library can look up is left to the library.
@@ -279,6 +329,8 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	case happened:
 		c.unbookable.Store(false) // a success cannot be recorded without its Commit
 		action.Outcome = retrytype.StateSucceeded
+	case !calls && c.wentPast(name):
+		action.Kind = admin.CallAgain // the saga must reach the later call, to record it
 	case refunded && !isUndo(name), c.rejects(name):
 		action.Outcome = retrytype.StateFailed
 	case w.chance(30) && len(c.effectsOf("ship")) == 0, w.sometimes(blunders, 30):
@@ -286,15 +338,12 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	default:
 		action.Kind = admin.CallAgain
 	}
-	w.decideStep(c, name, action)
+	w.decideCarefully(c, name, action)
 }
 
 // checkCheckout verifies that a checkout is paid and shipped once, or unpaid with its stock back.
 func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	c.checked = true
-	c.mu.Lock()
-	startedAnew := c.vanished && !w.has(restoreCheck) // nothing could show that it ran before
-	c.mu.Unlock()
 
 	written := map[string]int{}
 	for _, r := range w.readRowsOf(c.job) {
@@ -320,18 +369,26 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 
 	for _, step := range []string{"charge", "refund", "insure", "ship"} {
 		effects := len(c.effectsOf(step))
+
+		// Without a check, nothing shows the effects of a saga that was lost and has started anew.
+		if effects > written[step] && !w.has(restoreCheck) {
+			if unknowable := len(c.lostWith(c.effectsOf(step))); unknowable > 0 {
+				w.allow(whollyLost, c.job)
+				effects = max(effects-unknowable, written[step])
+			}
+		}
+
 		switch {
 		case effects == written[step]:
-		case startedAnew:
-			c.excuse = whollyLost
 		case c.misjudged.Load() != nil:
-			c.excuse = *c.misjudged.Load()
+			w.allow(*c.misjudged.Load(), c.job)
 		case effects > 1:
 			w.violate(doubled, c.job, "%s has %d effects", step, effects)
 		case step == "refund" && effects == 1 && c.refundDismissed.Load():
-			c.excuse = overruledReply
+			w.allow(overruledReply, c.job)
 		case step == "insure" && w.has(failover, restores) && written[step] == 0:
 			// The old release may have rebuilt the saga, or a refund has shown that it is over.
+			w.allow(lostStep, c.job)
 		case step == "charge" && effects > written[step]:
 			if record.Status != saga.UndoFailed && written["refund"] == 0 {
 				w.violate(forgottenDebt, c.job, "it is %s, with a charge that is neither booked nor owed", record.Status)

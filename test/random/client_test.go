@@ -12,7 +12,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-func (w *world) scheduleClients() {
+func (w *world) planClients() {
 	available := w.only(apis)
 	span := oneOf(w, w.faultsLast, w.faultsLast, w.faultsLast/4)
 	for i := range 6 + w.rand.IntN(35) {
@@ -20,18 +20,30 @@ func (w *world) scheduleClients() {
 		if i < 2 {
 			j.poison = setting(w, poisonEvents, poisons...)
 		}
-		w.within(span, func() { w.runClient(j) })
+		u := w.newUser(j)
+		w.planWithin(span, func() { w.runClient(j, u) })
 	}
 
-	w.schedule(backlog, 1, func() {
-		p, tenants := oneOf(w, w.providers...), oneOf(w, 1, 40)
-		at := time.Now().Add(oneOf(w, 0, 5*time.Second))
-		var jobs []*job
-		for i := range oneOf(w, 20, 40, 120) {
-			j := w.newJob(viaStart, fmt.Sprint("bulk", i%tenants), p)
-			j.at = at
+	if w.has(backlog) {
+		w.planBacklog()
+	}
+}
+
+// planBacklog plans a transaction that starts many jobs.
+func (w *world) planBacklog() {
+	p := oneOf(w, w.providers...)
+	tenants := oneOf(w, 1, 40)
+	delay := oneOf(w, 0, 5*time.Second)
+
+	var jobs []*job
+	for i := range oneOf(w, 20, 40, 120) {
+		jobs = append(jobs, w.newJob(viaStart, fmt.Sprint("bulk", i%tenants), p))
+	}
+
+	w.planWithin(w.faultsLast, func() {
+		for _, j := range jobs {
+			j.at = time.Now().Add(delay)
 			w.track(j)
-			jobs = append(jobs, j)
 		}
 		w.startTogether(jobs)
 	})
@@ -51,46 +63,91 @@ func (w *world) startAt(at int, jobs []*job) {
 	})
 }
 
-// runClient is a user who wants a job done.
-func (w *world) runClient(j *job) {
-	w.track(j)
-	var others sync.WaitGroup
-	defer others.Wait()
+// A user is how the client of one job behaves. A zero delay means that they never do that thing.
+type user struct {
+	tries        []time.Duration // the pause before each request, until one gets a final response
+	doubleTaps   []time.Duration // the delays of requests that are sent beside those
+	checksStatus time.Duration
+	startsBeside time.Duration // they also call Start for a request of Do
+	reusesKey    bool
 
-	meanwhile := func(f func()) {
-		others.Go(func() {
-			time.Sleep(w.faultDuration(oneOf(w, 10*time.Millisecond, 50*time.Millisecond, time.Second, 20*time.Second)))
-			f()
-		})
+	changesMind time.Duration // after Start has accepted the job
+	movesBy     time.Duration // they reschedule the job instead of canceling it
+	cancels     bool
+	startsAgain bool // for another time
+}
+
+func (w *world) newUser(j *job) user {
+	soon := func() time.Duration {
+		return w.faultDuration(oneOf(w, 10*time.Millisecond, 50*time.Millisecond, time.Second, 20*time.Second))
 	}
-	for w.sometimes(doubleTaps, 45) {
-		meanwhile(func() { w.send(j, j.api) })
-	}
-	if w.sometimes(statusChecks, 20) && j.api != viaOnce && j.api != viaStart {
-		meanwhile(func() { w.checkStatus(j) })
-	}
-	if j.api == viaDo && !j.moved && w.sometimes(startBesideDo, 50) {
-		others.Go(func() {
-			time.Sleep(w.upTo(40 * time.Millisecond))
-			w.send(j, viaStart)
-		})
-	}
+	u := user{reusesKey: w.sometimes(keyReuse, 30)}
 
 	tries := 8
 	if w.sometimes(givingUp, 50) {
 		tries = 1 + w.rand.IntN(2)
 	}
-	last := pending
-	for try := 0; try < tries && !last.final(); try++ {
-		time.Sleep(w.faultDuration(10*time.Millisecond + time.Duration(try)*2*time.Second))
-		last = w.send(j, j.api)
+	for try := range time.Duration(tries) {
+		u.tries = append(u.tries, w.faultDuration(10*time.Millisecond+try*2*time.Second))
 	}
 
-	if last.final() && w.sometimes(keyReuse, 30) {
+	for w.sometimes(doubleTaps, 45) {
+		u.doubleTaps = append(u.doubleTaps, soon())
+	}
+	if w.sometimes(statusChecks, 20) && j.api != viaOnce && j.api != viaStart {
+		u.checksStatus = soon()
+	}
+	if j.api == viaDo && !j.moved && w.sometimes(startBesideDo, 50) {
+		u.startsBeside = w.upTo(40 * time.Millisecond)
+	}
+
+	if w.sometimes(cancellations, 40) {
+		keepsCommits := !w.has(failover, restores)
+		u.changesMind = soon()
+		u.cancels = w.chance(80)
+		u.startsAgain = keepsCommits && w.chance(30)
+		if keepsCommits && w.chance(30) {
+			u.movesBy = w.upTo(w.faultsLast)
+		}
+	}
+	return u
+}
+
+// runClient is a user who wants a job done.
+func (w *world) runClient(j *job, u user) {
+	w.track(j)
+	var others sync.WaitGroup
+	defer others.Wait()
+
+	meanwhile := func(delay time.Duration, f func()) {
+		if delay == 0 {
+			return
+		}
+		others.Go(func() {
+			time.Sleep(delay)
+			f()
+		})
+	}
+	for _, delay := range u.doubleTaps {
+		meanwhile(delay, func() { w.send(j, j.api) })
+	}
+	meanwhile(u.checksStatus, func() { w.checkStatus(j) })
+	meanwhile(u.startsBeside, func() { w.send(j, viaStart) })
+
+	last := pending
+	for _, pause := range u.tries {
+		time.Sleep(pause)
+		last = w.send(j, j.api)
+		if last.final() {
+			break
+		}
+	}
+
+	if last.final() && u.reusesKey {
 		w.reuseKey(j)
 	}
-	if last == accepted && w.sometimes(cancellations, 40) {
-		meanwhile(func() { w.changeMind(j) })
+	if last == accepted {
+		meanwhile(u.changesMind, func() { w.changeMind(j, u) })
 	}
 }
 
@@ -136,6 +193,7 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 		// A cache speaks for the former primary until its replica has reached the new one.
 		unaware := r.connection.last.Load().database != sentTo.database
 		if unaware && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
+			w.allow(cachedOutcome, j)
 			got = response{status: pending}
 		}
 	})
@@ -266,13 +324,13 @@ func (w *world) reuseKey(j *job) {
 }
 
 // changeMind reschedules a started job, or cancels it and tries to start it for another time.
-func (w *world) changeMind(j *job) {
-	if w.chance(30) && !w.has(failover, restores) {
-		w.reschedule(j)
+func (w *world) changeMind(j *job, u user) {
+	if u.movesBy > 0 {
+		w.reschedule(j, time.Now().Add(u.movesBy))
 		return
 	}
 
-	if w.chance(80) {
+	if u.cancels {
 		w.onReplica(func(r *replica) {
 			err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
 				if err := r.runners[j.provider].Cancel(ctx, tx, j.scope); err != nil {
@@ -283,7 +341,7 @@ func (w *world) changeMind(j *job) {
 			w.log(j.Job, "%s cancels it (%v)", r, err)
 		})
 	}
-	if w.chance(70) || w.has(failover, restores) {
+	if !u.startsAgain {
 		return
 	}
 
@@ -299,8 +357,7 @@ func (w *world) changeMind(j *job) {
 }
 
 // reschedule moves a started job to another time.
-func (w *world) reschedule(j *job) {
-	at := time.Now().Add(w.upTo(w.faultsLast))
+func (w *world) reschedule(j *job, at time.Time) {
 	j.note(func(f *facts) { f.notBefore = time.Time{} }) // until the result is known
 
 	w.onReplica(func(r *replica) {
@@ -390,6 +447,7 @@ func (w *world) retryLate(v view) {
 func (w *world) useExpiredKey(earlier *job) {
 	j := w.newJob(earlier.api, earlier.scope.Caller, w.providers[0])
 	j.scope = earlier.scope
+	j.probe = true
 	w.track(j)
 
 	unsent := w.view(j)

@@ -54,6 +54,7 @@ func (w *world) planEmails() {
 		}
 		m.jobs = append(m.jobs, j)
 	}
+	w.planEmailChanges()
 }
 
 func (r *replica) defineEmail() {
@@ -87,7 +88,8 @@ func (r *replica) defineEmail() {
 	r.email = must(retryproof.DefineJobWithHooks(r.client, name, r.sendEmail, config, hooks))
 }
 
-func (w *world) scheduleEmails() {
+// planEmailChanges plans the transactions that start and cancel emails.
+func (w *world) planEmailChanges() {
 	for _, j := range w.mailing.jobs {
 		start := func(ctx context.Context, r *replica, tx store.DB) error {
 			options := j.item().Options
@@ -107,13 +109,13 @@ func (w *world) scheduleEmails() {
 		}
 
 		for range 3 {
-			w.within(w.faultsLast, func() { w.changeEmails(started, start, j) })
+			w.planWithin(w.faultsLast, func() { w.changeEmails(started, start, j) })
 			if j.keyless {
 				break // another Start would be another email
 			}
 		}
 		if w.sometimes(cancellations, 50) {
-			w.within(w.faultsLast, func() { w.changeEmails(canceled, cancel, j) })
+			w.planWithin(w.faultsLast, func() { w.changeEmails(canceled, cancel, j) })
 		}
 
 		// Items of one caller have the same shard and Region. other may be j itself.
@@ -122,7 +124,7 @@ func (w *world) scheduleEmails() {
 				_, err := r.email.StartMany(ctx, tx, []retryproof.StartItem[order]{j.item(), other.item()})
 				return err
 			}
-			w.within(w.faultsLast, func() { w.changeEmails(started, startBoth, j, other) })
+			w.planWithin(w.faultsLast, func() { w.changeEmails(started, startBoth, j, other) })
 		}
 	}
 }
@@ -228,6 +230,15 @@ func (v view) usedAttempts() (n int) {
 	return n
 }
 
+func (v view) repliedCalls() (n int) {
+	for _, c := range v.calls {
+		if c.result == callReplied {
+			n++
+		}
+	}
+	return n
+}
+
 // checkEmailAttempt judges an attempt as it begins.
 func (v view) checkEmailAttempt(ctx context.Context, r *replica, in order) *problem {
 	w := v.world
@@ -265,6 +276,9 @@ func (w *world) finishEmails() {
 	var failures []view
 	for _, j := range w.mailing.jobs {
 		v := w.awaitEmail(j)
+		if v.repliedCalls() > 1 {
+			w.allow(repeatedJob, j) // checkEmailAttempt has judged each attempt
+		}
 		if p := v.checkEmail(); p != nil {
 			w.violate(p.rule, j, "%s", p.text)
 		} else if v.record.State == retrytype.StateFailed {

@@ -1,6 +1,7 @@
 package random
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -10,48 +11,64 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/restore"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// scheduleFaults schedules the faults that strike at any time. The others are injected where they
-// occur: in connection, brokerConnection, provider and the shop's callbacks.
-func (w *world) scheduleFaults() {
-	w.schedule(kills, 3, func() { oneOf(w, w.replicas()...).kill() })
-	w.schedule(gracefulStops, 4, func() { oneOf(w, w.replicas()...).stop() })
-	w.schedule(databaseOutages, 2, func() { w.outage("the database", &w.database.down, time.Minute) })
-	w.schedule(brokerFaults, 1, func() { w.outage("the broker", &w.broker.down, 2*w.faultsLast) })
-	w.schedule(providerOutages, 2, func() {
-		p := oneOf(w, w.providers...)
-		w.outage(p.name, &p.down, 2*w.faultsLast)
-	})
+// planFaults plans the faults that strike at any time. The others are injected where they occur: in
+// connection, brokerConnection, provider and the shop's callbacks.
+func (w *world) planFaults() {
+	for range w.times(kills, 3) {
+		slot := &w.slots[w.rand.IntN(len(w.slots))]
+		w.planWithin(w.faultsLast, func() { slot.Load().kill() })
+	}
+	for range w.times(gracefulStops, 4) {
+		slot := &w.slots[w.rand.IntN(len(w.slots))]
+		w.planWithin(w.faultsLast, func() { slot.Load().stop() })
+	}
 
-	w.schedule(failingSearch, 2, func() {
+	for range w.times(databaseOutages, 2) {
+		w.planOutage("the database", &w.database.down, time.Minute)
+	}
+	if w.has(brokerFaults) {
+		w.planOutage("the broker", &w.broker.down, 2*w.faultsLast)
+	}
+	for range w.times(providerOutages, 2) {
 		p := oneOf(w, w.providers...)
-		w.outage("the search of "+p.name, &p.searchDown, 3*time.Minute)
-	})
+		w.planOutage(p.name, &p.down, 2*w.faultsLast)
+	}
+	for range w.times(failingSearch, 2) {
+		p := oneOf(w, w.providers...)
+		w.planOutage("the search of "+p.name, &p.searchDown, 3*time.Minute)
+	}
 
-	w.schedule(keyStore, 2, func() {
+	for range w.times(keyStore, 2) {
 		if w.has(strongClaims) || w.chance(50) {
-			w.outage("the key store", &w.keyStore.down, 20*time.Second)
-			return
+			w.planOutage("the key store", &w.keyStore.down, 20*time.Second)
+		} else {
+			w.planWithin(w.faultsLast, w.emptyKeyStore)
 		}
-		w.log("", "the key store loses its data")
-		check(store.Empty(background, w.keyStore.primary.Load(), retryproof.Tables()))
-	})
+	}
 
 	switch {
 	case w.has(restores, failover):
-		w.within(w.faultsLast/2, func() {
+		pause := w.upTo(oneOf(w, time.Second, 2*time.Minute))
+		w.planWithin(w.faultsLast/2, func() {
 			w.loseCommits()
 			if w.has(secondLoss) {
-				time.Sleep(w.upTo(oneOf(w, time.Second, 2*time.Minute)))
+				time.Sleep(pause)
 				w.loseCommits()
 			}
 		})
 	case w.has(switchover):
-		w.within(w.faultsLast, w.switchOver)
+		w.planWithin(w.faultsLast, w.switchOver)
 	}
+}
+
+func (w *world) emptyKeyStore() {
+	w.log("", "the key store loses its data")
+	check(store.Empty(background, w.keyStore.primary.Load(), retryproof.Tables()))
 }
 
 // switchOver promotes a standby that has every commit. An operator then says so, unless the shop has
@@ -78,11 +95,13 @@ func (w *world) switchOver() {
 	}
 }
 
-func (w *world) outage(name string, down *spell, longest time.Duration) {
+func (w *world) planOutage(name string, down *spell, longest time.Duration) {
 	d := w.faultDuration(longest)
-	w.log("", "%s is down for %v", name, d)
-	down.last(d)
-	down.wait()
+	w.planWithin(w.faultsLast, func() {
+		w.log("", "%s is down for %v", name, d)
+		down.last(d)
+		down.wait()
+	})
 }
 
 func (w *world) promote(db database) {
@@ -117,6 +136,7 @@ func (w *world) loseCommits() {
 		v.note(func(f *facts) {
 			f.lostOutcome = statusOf[v.record.State]
 			f.recordedBeforeLoss = f.recordedBeforeLoss || v.record.ID != "" || len(f.calls) > 0
+			f.claimedBeforeLoss = f.claimedBeforeLoss || v.record.State == retrytype.StatePending
 		})
 	}
 	w.promote(backup)
@@ -198,12 +218,16 @@ func (w *world) rewind(takenAt time.Time) {
 			if v.record.State.Final() {
 				f.lostOutcome = ""
 			}
+			if v.record.State == retrytype.StateFailed && f.calledAgain() > 0 && f.lostCalls > 0 {
+				f.reopened = true
+			}
 			if v.parent == nil && v.record.ID == "" && v.count(booked) == 0 {
 				f.vanished = true
 			}
 			for i, r := range f.responses {
 				if !r.at.Before(takenAt) {
 					f.responses[i].status = pending
+					f.responses[i].lost = cmp.Or(r.lost, r.status)
 				}
 			}
 		})

@@ -25,6 +25,7 @@ type job struct {
 	keyless  bool // it is an email that is started once, without its scope
 	soldOut  bool // Prepare rejects it
 	moved    bool // the old release runs it in a transaction, and the new one as an operation
+	probe    bool // it is not planned; the test adds it in response to how the run has gone
 	healthy  bool // it is submitted after the faults, and nothing may delay it
 
 	poison  poison  // what is wrong with its event
@@ -66,6 +67,7 @@ type facts struct {
 	hurried      bool // an operator may have made it due early
 
 	recordedBeforeLoss bool // it had a record when the database lost commits
+	claimedBeforeLoss  bool // a process was about to call by then
 
 	doubted          bool // it was submitted before a failover or restore was discovered
 	rewound          bool // the database has lost commits, and went back to before the job ended
@@ -75,6 +77,7 @@ type facts struct {
 	lostOutcome status // how it had ended in the lost commits, if it had
 	lostCalls   int    // how many calls that may have had an effect began after the backup
 	calledEarly bool   // an operator brought those forward, and the database has lost that too
+	reopened    bool   // the backup shows a failure, which an operator has since called again
 
 	broken bool // it has violated a rule
 }
@@ -104,6 +107,7 @@ const (
 // A response is what one request has told the client.
 type response struct {
 	status   status
+	lost     status // what the status was before the database lost the commits behind it
 	value    string // of a success; empty if the result is no longer stored
 	promised bool   // it is a 202, so the request must be on record
 	summary  bool   // it comes from a status check, which has no value

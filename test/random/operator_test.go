@@ -17,9 +17,12 @@ func command(kind admin.Kind, target string) admin.Command {
 	return admin.Command{Kind: kind, Targets: []string{target}, Actor: "olga", Reason: "checked"}
 }
 
-// act submits a command through any replica, or like the CLI through the database alone. It
-// returns the status that the operator sees.
-func (w *world) act(c admin.Command) admin.ActionStatus {
+// act is like submit, but returns only the status.
+func (w *world) act(c admin.Command) admin.ActionStatus { return w.submit(c).Status }
+
+// submit submits a command through any replica, or like the CLI through the database alone. It
+// returns what the operator sees.
+func (w *world) submit(c admin.Command) admin.Action {
 	var actions []admin.Action
 	var err error
 	at := w.ownerOf(c.Targets[0])
@@ -45,13 +48,18 @@ func (w *world) act(c admin.Command) admin.ActionStatus {
 	}
 	if err != nil {
 		w.log(about, "the operator's %s %s of %s is not confirmed: %v", name, c.Outcome, c.Targets[0], err)
-		return admin.Unconfirmed
+		return admin.Action{Status: admin.Unconfirmed}
 	}
 	w.log(about, "the operator's %s %s of %s is %s %s", name, c.Outcome, c.Targets[0], actions[0].Status, actions[0].Detail)
 	if tooLate && actions[0].Status == admin.Done {
 		w.violate(unfounded, nil, "the step %s was canceled after a call without an undo", c.Targets[0])
 	}
-	return actions[0].Status
+	return actions[0]
+}
+
+// advisesForce reports whether a rejection tells the operator to check the providers and force the action.
+func advisesForce(a admin.Action) bool {
+	return a.Status == admin.Failed && strings.Contains(a.Detail, "force the action")
 }
 
 // insist repeats a command until it is done, and reports false if it never is.
@@ -65,19 +73,19 @@ func (w *world) insist(c admin.Command) bool {
 	return false
 }
 
-func (w *world) scheduleOperators() {
-	w.schedule(resolutions, 30, func() {
+func (w *world) planOperators() {
+	w.planRepeatedly(resolutions, 30, func() {
 		views := slices.DeleteFunc(w.observe(), func(v view) bool { return v.provider == nil || v.record.ID == "" || v.record.State.Final() })
 		if len(views) > 0 {
 			w.resolve(oneOf(w, views...))
 		}
 	})
-	w.schedule(blunders, 20, w.blunderAnywhere)
-	w.schedule(blunders, 10, w.blunderInCheckout)
-	w.schedule(steering, 30, w.steer)
-	w.schedule(steering, 10, w.redriveAll)
+	w.planRepeatedly(blunders, 20, w.blunderAnywhere)
+	w.planRepeatedly(blunders, 10, w.blunderInCheckout)
+	w.planRepeatedly(steering, 30, w.steer)
+	w.planRepeatedly(steering, 10, w.redriveAll)
 
-	w.schedule(pauses, 1, func() {
+	w.planRepeatedly(pauses, 1, func() {
 		queues := w.queues()
 		if len(queues) == 0 {
 			return // no replica has registered them yet
@@ -88,7 +96,7 @@ func (w *world) scheduleOperators() {
 		w.insist(command(admin.Resume, queue))
 	})
 
-	w.schedule(erasures, 2, func() { w.act(command(admin.Erase, erasedTenant)) })
+	w.planRepeatedly(erasures, 2, func() { w.act(command(admin.Erase, erasedTenant)) })
 }
 
 const erasedTenant = "eve"
@@ -262,6 +270,12 @@ func (w *world) finishUnknown(views []view, round int) {
 
 		if v.needsNoOperator() {
 			continue // awaitRecovery waits for it
+		}
+		if v.searchDecides() && !v.mayShowOldDecline() && !v.recoverable() {
+			w.allow(spentSearches, v.job)
+		}
+		if v.lostSharedClaim() && len(v.calls) == 0 {
+			w.allow(sharedClaim, v.job)
 		}
 		if round < 8 && w.sometimes(blunders, 20) {
 			w.actors.Go(func() { w.blunder(v) })

@@ -171,7 +171,7 @@ func (v view) checkCounts() *problem {
 
 // checkEffect verifies that the provider, the shop's rows and the library's record agree.
 func (v view) checkEffect() *problem {
-	if v.provider == nil || v.moved || v.misjudged() || v.endedUnaware() {
+	if v.provider == nil || v.moved || v.misjudged() || v.endedUnaware() || v.reopenedUnnoticed() {
 		return nil
 	}
 	state := v.record.State
@@ -223,7 +223,8 @@ func (v view) checkResponses() *problem {
 	}
 
 	outcome, value := statusOf[v.record.State], ""
-	if i := slices.IndexFunc(v.responses, func(r response) bool { return v.isBooking(r.value) }); i >= 0 {
+	stored := func(r response) bool { return v.isBooking(r.value) && !v.mayBeUnstoredCopy(r) }
+	if i := slices.IndexFunc(v.responses, stored); i >= 0 {
 		value = v.responses[i].value // keys.Middleware books nothing, so the first response stands for that
 	}
 	if v.count(booked) > 0 {
@@ -248,8 +249,9 @@ func (v view) checkResponses() *problem {
 			}
 		case keyReused:
 			// A rebuilt record has only the input, so there is nothing to compare an invalid request with.
-			incomparable := r.invalid && v.vanished
-			if !v.moved && !incomparable {
+			if r.invalid && v.vanished {
+				v.world.allow(rebuiltInvalid, v.job)
+			} else if !v.moved {
 				return broken(wrongResponse, "%s was taken for another request", r.request)
 			}
 		case notDone:
@@ -263,6 +265,11 @@ func (v view) checkResponses() *problem {
 	if onlyRejected && len(v.effects) > 0 {
 		return broken(wrongResponse, "every request was rejected, but it has an effect")
 	}
+
+	wasNotRejected := func(r response) bool { return cmp.Or(r.lost, r.status) != notDone }
+	if len(v.responses) > 0 && !slices.ContainsFunc(v.responses, wasNotRejected) && len(v.effects) > 0 {
+		v.world.allow(lostRejection, v.job)
+	}
 	return nil
 }
 
@@ -273,7 +280,22 @@ func (v view) hasValue(r response, value string) bool {
 
 	// If the booking of one accepted copy was lost, nothing says which of them to book again.
 	otherCopy := v.rewound && len(v.effects) > 1 && v.isBooking(r.value)
-	return r.value == value || otherCopy
+	if r.value == value || otherCopy {
+		return true
+	}
+
+	if v.mayBeUnstoredCopy(r) {
+		v.world.allow(copyResponse, v.job)
+		return true
+	}
+	return false
+}
+
+// mayBeUnstoredCopy reports whether r is the true response of an accepted copy, which keys.Middleware
+// has passed on because it could not reach the database. Another copy's response may be stored.
+func (v view) mayBeUnstoredCopy(r response) bool {
+	copied := v.api == viaMiddleware && v.acceptsCopies() && len(v.effects) > 1
+	return copied && r.troubled && v.isBooking(r.value)
 }
 
 // resultKeptAt reports whether the library still had to return the job's result with r.
@@ -293,6 +315,9 @@ func (w *world) checkOrder(views []view) {
 
 	position := func(v view, kind string) int { return must(strconv.Atoi(v.values(kind)[0])) }
 	views = slices.DeleteFunc(slices.Clone(views), func(v view) bool {
+		if v.deadLettered {
+			w.allow(skippedEvent, v.job)
+		}
 		return v.count(published) != 1 || v.count(shipping) != 1 || v.deadLettered || v.eventDoomed
 	})
 	slices.SortFunc(views, func(a, b view) int { return position(a, published) - position(b, published) })
@@ -320,7 +345,7 @@ func (w *world) checkConflicts(views []view) {
 			continue
 		}
 		v := views[i]
-		revealsLostCall := v.endedUnaware() || v.ranUnnoticed() && len(v.effects) > 1
+		revealsLostCall := v.endedUnaware() || v.reopenedUnnoticed() || v.ranUnnoticed() && len(v.effects) > 1
 		if !v.misjudged() && !v.excused() && !revealsLostCall {
 			w.violate(needlessOperator, v.job, "it has a conflict: %s", conflict.Detail)
 		}

@@ -1,6 +1,7 @@
 package random
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -175,14 +176,62 @@ var (
 	wrongStatement = newFeature("wrong-statement") // nothing-lost after a lossy failover; every provider has a lag
 )
 
-// common features are in half of all seeds, because many others have no effect without them.
+// needs maps a feature to those of which it needs at least one. Without them it would have no effect.
+var needs = map[feature][]feature{
+	eventIDs:       {events},
+	eventOptions:   {events},
+	batches:        {events},
+	slowHandlers:   {events},
+	poisonEvents:   {events},
+	broker:         {events},
+	addedBroker:    {events},
+	rejectedEvents: {events, periodicJobs},
+	brokerFaults:   {broker, addedBroker},
+
+	soldOut:        {reservations},
+	addedHooks:     {reservations},
+	ownTransaction: {viaStart},
+	schedules:      {viaStart, emails},
+	cancellations:  {viaStart, emails},
+	startBesideDo:  {viaDo},
+	movedRoutes:    {viaDo, viaServe},
+	httpOptions:    {viaTx, viaServe, viaMiddleware},
+	statusChecks:   {viaTx, viaServe, viaMiddleware, viaDo},
+
+	shortWindow:   {deduplication},
+	resendingSDK:  {deduplication},
+	addedKeys:     {deduplication},
+	laggingSearch: {lookups},
+	declaredLag:   {lookups},
+	failingSearch: {lookups},
+	emptyLookups:  {failingSearch},
+	longLags:      {declaredLag},
+	stalledCalls:  {replicas},
+
+	coolingOff:    {sagas},
+	sagaCancels:   {sagas},
+	rejectedUndos: {sagas},
+	brokenCommit:  {sagas},
+
+	forcing:        {blunders},
+	secondLoss:     {failover, restores},
+	wrongStatement: {failover},
+}
+
+// common features are drawn for half of all seeds, because most applications have them.
 var common = []feature{
 	viaDo, viaStart, events, followUps, reservations, replicas, deduplication, lookups,
-	laggingSearch, declaredLag, blunders,
+	laggingSearch, declaredLag, blunders, coolingOff,
 }
 
 // rare features are expensive, or excuse so much that they hide other bugs.
-var rare = []feature{switchover, failover, restores, downtime, poisonEvents, movedRoutes, addedHooks, addedBroker, oneShard}
+var rare = []feature{
+	switchover, failover, restores, secondLoss, wrongStatement, downtime, poisonEvents, movedRoutes,
+	addedHooks, addedBroker, oneShard,
+}
+
+// widelyNeeded features would be in nearly every seed, so a quarter of the seeds exclude each of them.
+var widelyNeeded = []feature{events, lookups, deduplication, sagas}
 
 // virtualOnly features need hours, exact timing, or a copy of the database.
 var virtualOnly = []feature{
@@ -193,12 +242,56 @@ var virtualOnly = []feature{
 // A plan is the set of features of one seed.
 type plan map[feature]bool
 
+// newPlan returns the plan of a seed, as the flags -with and -without have changed it.
 func newPlan(seed uint64, realTime bool) plan {
+	excluded := featuresIn(*withoutFlag)
+	if realTime {
+		excluded = append(excluded, virtualOnly...)
+	}
+	return drawPlan(seed, featuresIn(*withFlag), excluded)
+}
+
+func drawPlan(seed uint64, requested, excluded []feature) plan {
 	r := rand.New(rand.NewPCG(seed, 1))
-	density := []float64{0.1, 0.2, 0.3, 0.5}[r.IntN(4)]
 
 	p := plan{}
-	for _, f := range allFeatures {
+	for _, f := range requested {
+		p = p.with(f, excluded, r)
+	}
+	for _, f := range widelyNeeded {
+		if r.IntN(4) == 0 && !p[f] {
+			excluded = append(excluded, f)
+		}
+	}
+
+	p = p.with(apis[r.IntN(len(apis))], excluded, r)
+	for _, f := range drawFeatures(r) {
+		p = p.with(f, excluded, r)
+	}
+	if !p.has(apis...) {
+		p[viaOnce] = true
+	}
+	return p
+}
+
+func featuresIn(list string) []feature {
+	var features []feature
+	for name := range strings.SplitSeq(list, ",") {
+		if name != "" {
+			features = append(features, feature(name))
+		}
+	}
+	return features
+}
+
+// drawFeatures returns some features. Their order is random, because the first of two conflicting
+// features wins.
+func drawFeatures(r *rand.Rand) []feature {
+	density := []float64{0.1, 0.2, 0.3, 0.5}[r.IntN(4)]
+
+	var drawn []feature
+	for _, i := range r.Perm(len(allFeatures)) {
+		f := allFeatures[i]
 		chance := density
 		if slices.Contains(common, f) {
 			chance = 0.5
@@ -206,60 +299,54 @@ func newPlan(seed uint64, realTime bool) plan {
 		if slices.Contains(rare, f) {
 			chance = density / 3
 		}
-		p[f] = r.Float64() < chance
+		if r.Float64() < chance {
+			drawn = append(drawn, f)
+		}
 	}
-	p[apis[r.IntN(len(apis))]] = true
+	return drawn
+}
 
-	for name := range strings.SplitSeq(*withFlag, ",") {
-		p[feature(name)] = true
-	}
-	for name := range strings.SplitSeq(*withoutFlag, ",") {
-		p.remove(feature(name))
-	}
-	if !p.has(apis...) {
-		p[viaOnce] = true
-	}
-	if realTime {
-		p.remove(virtualOnly...)
+// with returns p with f and the features that f needs. It returns p unchanged if one of them is
+// excluded, or conflicts with the rest.
+func (p plan) with(f feature, excluded []feature, r *rand.Rand) plan {
+	extended := maps.Clone(p)
+	extended[f] = true
+	for len(needs[f]) > 0 && !extended.has(needs[f]...) {
+		f = needs[f][r.IntN(len(needs[f]))]
+		extended[f] = true
 	}
 
-	// A broker does not deliver again what it saw acknowledged before the database lost commits,
-	// and nothing remains to tell which release made a call.
-	if p.has(failover, restores) {
-		p.remove(broker, addedBroker, freezes, strongClaims, movedRoutes, addedKeys)
+	if extended.has(excluded...) || extended.hasConflict() {
+		return p
 	}
-	// Only a declared lag protects work from a wrong statement, and these have calls without one.
-	if !p.has(failover) || p.has(restores, restoreCheck, viaMiddleware, sagas) {
-		p.remove(wrongStatement)
+	return extended
+}
+
+// hasConflict reports whether the plan combines features that the library does not support together.
+func (p plan) hasConflict() bool {
+	losesCommits := p.has(failover, restores)
+	switch {
+	case losesCommits && p.has(broker, addedBroker, freezes, strongClaims, movedRoutes, addedKeys):
+		// A broker does not deliver again what it saw acknowledged before the database lost commits,
+		// and nothing remains to tell which release made a call.
+	case losesCommits && p.has(restoreCheck) && p.has(delayedCalls):
+		// No check can find a call that reaches the provider after it.
+	case p.has(wrongStatement) && p.has(restores, restoreCheck, viaMiddleware, sagas):
+		// Only a declared lag protects work from a wrong statement, and these have calls without one.
+	case p.has(stalledCalls) && p.has(freezes, databaseOutages, disconnects, slowDatabase, failover, restores):
+		// A stalled call is known only while its process can write to the call's record.
+	case p.has(stalledCalls) && p.has(shortWindow):
+		// The call would outlast the provider's memory of its key.
+	case p.has(oneShard) && p.has(periodicJobs):
+		// Every rejects a sharded database.
+	case p.has(strongClaims) && p.has(viaStart, followUps, sagas, emails, startBesideDo, backlog, badNeighbour):
+		// With strong claims, Start needs a Region.
+	case p.has(addedKeys) && p.has(resendingSDK):
+		// An SDK that resends without a key doubles the call by itself.
+	default:
+		return false
 	}
-	// A stalled call is known only while its process can write to the call's record. It also must not
-	// outlast the provider's memory of its key.
-	if p.has(freezes, databaseOutages, disconnects, slowDatabase, failover, restores, shortWindow) {
-		p.remove(stalledCalls)
-	}
-	if p.has(stalledCalls) {
-		p[replicas] = true
-	}
-	// No check can find a call that reaches the provider after it.
-	if p.has(failover, restores) && p.has(restoreCheck) {
-		p.remove(delayedCalls)
-	}
-	// Every rejects a sharded database.
-	if p.has(oneShard) {
-		p.remove(periodicJobs)
-	}
-	// Start needs a Region with strong claims.
-	if p.has(viaStart, followUps) {
-		p.remove(strongClaims)
-	}
-	if p.has(strongClaims) {
-		p.remove(sagas, emails, startBesideDo, backlog, badNeighbour)
-	}
-	// An SDK that resends without a key doubles the call by itself.
-	if p.has(addedKeys) {
-		p.remove(resendingSDK)
-	}
-	return p
+	return true
 }
 
 // has reports whether the plan has any of the features.

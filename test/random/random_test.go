@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -54,8 +53,8 @@ func TestContract_HoldsInVirtualTime(t *testing.T) {
 
 // runSeeds runs seeds on several goroutines, and reports their violations.
 func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64) *world) {
-	for name := range strings.FieldsFuncSeq(*withFlag+","+*withoutFlag, func(r rune) bool { return r == ',' }) {
-		if !slices.Contains(allFeatures, feature(name)) {
+	for _, name := range featuresIn(*withFlag + "," + *withoutFlag) {
+		if !slices.Contains(allFeatures, name) {
 			t.Fatalf("no feature is named %q; use any of %v", name, allFeatures)
 		}
 	}
@@ -82,9 +81,9 @@ func runSeeds(t *testing.T, seeds, concurrency int, run func(*testing.T, uint64)
 
 			mu.Lock()
 			defer mu.Unlock()
-			jobs += len(w.jobs()) + len(w.checkouts)
-			for reason, n := range w.excuses {
-				excused[reason] += n
+			jobs += len(w.workload())
+			for used := range w.excused {
+				excused[used.reason]++
 			}
 			for _, v := range w.violations {
 				if v.expected == nil || *strictFlag {

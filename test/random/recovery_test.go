@@ -10,17 +10,23 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// recoveryBound is how long work may take after the last fault. Backoff grows with the duration of
-// the faults, up to 15 minutes.
+// recoveryBound is how long work may wait after the last fault, or after its latest effect. Backoff
+// grows to 15 minutes, and a search may lag by several more.
 func (w *world) recoveryBound() time.Duration {
 	if w.realTime {
 		return 10 * time.Minute
 	}
-	if w.has(declaredLag, wrongStatement) {
-		return 80 * time.Minute // the last call that a search allows may wait for an hour
+	bound := 25 * time.Minute
+
+	// By default a poison event blocks its group for 15 minutes, and a seed's two may share a group.
+	if w.has(poisonEvents) && w.settings.maxAttempts == 0 && !w.cured.Load() {
+		bound += 30 * time.Minute
 	}
-	return 50 * time.Minute
+	return bound
 }
+
+// lastCallPause is the longest pause before the last call that empty searches allow.
+const lastCallPause = time.Hour
 
 // awaitCheck waits until the shop has compared its database with the providers, if it has to.
 func (w *world) awaitCheck() {
@@ -42,6 +48,7 @@ func (w *world) awaitCheck() {
 // awaitRecovery waits until every job has ended or needs an operator, but no longer than it may take.
 func (w *world) awaitRecovery() {
 	began := time.Now()
+	paused := map[*job]bool{} // the jobs that have waited for a last call, and with them their follow-ups
 	for {
 		elapsed := time.Since(began)
 		time.Sleep(min(max(elapsed/4, time.Second), 30*time.Second))
@@ -53,19 +60,50 @@ func (w *world) awaitRecovery() {
 			return
 		}
 
-		if elapsed > w.recoveryBound() {
-			for _, v := range views {
-				w.violate(stuck, v.job, "after %v, %s", w.recoveryBound(), v.waitsFor(letters, elapsed))
+		for _, v := range views {
+			if v.awaitsLastCall() {
+				paused[v.root()] = true
 			}
+		}
+		overdue := slices.DeleteFunc(views, func(v view) bool {
+			if elapsed <= w.recoveryBound() {
+				return true
+			}
+			waited := min(elapsed, w.sinceLatestEffect(v.root()))
+			if paused[v.root()] {
+				waited -= lastCallPause
+			}
+			return waited <= w.recoveryBound()
+		})
+		for _, v := range overdue {
+			w.violate(stuck, v.job, "after %v, %s", elapsed, v.waitsFor(letters, elapsed))
+		}
+		if len(overdue) > 0 {
 			return
 		}
 
 		if w.needsOtherEvents() {
 			j := w.newJob(viaOnce, "passer-by", w.providers[0])
+			j.probe = true
 			w.track(j)
 			w.send(j, j.api)
 		}
 	}
+}
+
+// sinceLatestEffect returns how long ago root or one of its follow-ups has had an effect, or else the
+// age of the world. A call whose reply is lost starts another wait.
+func (w *world) sinceLatestEffect(root *job) time.Duration {
+	since := time.Since(w.began)
+	for _, j := range w.jobs() {
+		if j.root() != root {
+			continue
+		}
+		for _, e := range j.seen().effects {
+			since = min(since, time.Since(e.sentAt))
+		}
+	}
+	return since
 }
 
 // needsOtherEvents reports whether the library can tell a poison event from an outage only by the
@@ -133,62 +171,87 @@ var troubles = []trouble{alwaysHanging, alwaysFailing, alwaysRejected, alwaysThr
 type neighbour struct {
 	trouble trouble
 	tenants int
+	jobs    []*job
 }
 
-// checkHealthyWork verifies that new jobs finish promptly, even beside a bad neighbour.
-func (w *world) checkHealthyWork() {
+func (n neighbour) String() string { return fmt.Sprintf("%d tenants with %s", n.tenants, n.trouble) }
+
+// planHealthyWork plans the jobs that arrive after the faults, and their bad neighbour.
+func (w *world) planHealthyWork() {
 	if w.has(strongClaims) {
 		return
 	}
 	p := oneOf(w, w.providers...)
+	if w.has(badNeighbour) {
+		w.neighbour = w.newNeighbour(p)
+	}
+
+	// Several batches, because the neighbour may gain on the others over time.
+	for range setting(w, badNeighbour, 5) + 1 {
+		var batch []*job
+		for range oneOf(w, 1, 8) {
+			j := w.newJob(viaStart, "healthy", p)
+			j.healthy = true
+			batch = append(batch, j)
+		}
+		w.healthy = append(w.healthy, batch)
+	}
+}
+
+func (w *world) newNeighbour(p *provider) neighbour {
+	n := neighbour{trouble: oneOf(w, troubles...), tenants: oneOf(w, 1, 1, 100)}
+	if n.trouble == justNumerous {
+		n.tenants = 1 // many healthy tenants would each be due their turn
+	}
+
+	// If a destination hangs or throttles for a hundred tenants, the others there are not healthy either.
+	saturating := n.trouble == alwaysHanging || n.trouble == alwaysThrottled
+	if saturating && !p.hasAccounts() {
+		n.tenants = 1
+	}
+
+	for i := range 100 {
+		j := w.newJob(viaStart, fmt.Sprint("neighbour", i%n.tenants), p)
+		j.trouble = n.trouble
+		n.jobs = append(n.jobs, j)
+	}
+	return n
+}
+
+// checkHealthyWork verifies that new jobs finish promptly, even beside a bad neighbour.
+func (w *world) checkHealthyWork() {
+	if len(w.healthy) == 0 {
+		return
+	}
 	if !w.realTime {
 		time.Sleep(70 * time.Second) // the library may slow down for a minute after a rate limit
 	}
 	if w.has(badNeighbour) {
-		w.moveIn(p)
+		w.moveIn()
 	}
 
-	// Several rounds, because the neighbour may gain on the others over time.
-	for range setting(w, badNeighbour, 5) + 1 {
-		var jobs []*job
-		for range oneOf(w, 1, 8) {
-			j := w.newJob(viaStart, "healthy", p)
-			j.healthy = true
+	for _, batch := range w.healthy {
+		for _, j := range batch {
 			w.track(j)
-			jobs = append(jobs, j)
 		}
-		w.startTogether(jobs)
+		w.startTogether(batch)
 
-		if !w.awaitPromptly(jobs, w.promptBound(p, len(jobs))) {
+		if !w.awaitPromptly(batch, w.promptBound(batch[0].provider, len(batch))) {
 			return
 		}
 	}
 }
 
-func (w *world) moveIn(p *provider) {
-	w.neighbour = neighbour{trouble: oneOf(w, troubles...), tenants: oneOf(w, 1, 1, 100)}
-	if w.neighbour.trouble == justNumerous {
-		w.neighbour.tenants = 1 // many healthy tenants would each be due their turn
-	}
-
-	// If a destination hangs or throttles for a hundred tenants, the others there are not healthy either.
-	saturating := w.neighbour.trouble == alwaysHanging || w.neighbour.trouble == alwaysThrottled
-	if saturating && !p.hasAccounts() {
-		w.neighbour.tenants = 1
-	}
-	w.log("", "%d tenants arrive with %s", w.neighbour.tenants, w.neighbour.trouble)
-
-	var jobs []*job
-	for i := range 100 {
-		j := w.newJob(viaStart, fmt.Sprint("neighbour", i%w.neighbour.tenants), p)
-		j.trouble = w.neighbour.trouble
+// moveIn starts the neighbour's jobs.
+func (w *world) moveIn() {
+	w.log("", "%s arrive", w.neighbour)
+	for _, j := range w.neighbour.jobs {
 		if j.trouble == alreadyExpired {
 			j.giveUpAt = time.Now().Add(-time.Minute)
 			w.track(j)
 		}
-		jobs = append(jobs, j)
 	}
-	w.startTogether(jobs)
+	w.startTogether(w.neighbour.jobs)
 	time.Sleep(15*time.Second + w.upTo(15*time.Second))
 
 	// Giving up needs no call, so no limit on calls may delay it.
@@ -237,7 +300,7 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 
 	took := time.Since(began)
 	if took > bound {
-		w.violate(slow, last, "%d healthy jobs took %v or more, beside %+v", len(jobs), took, w.neighbour)
+		w.violate(slow, last, "%d healthy jobs took %v or more, beside %s", len(jobs), took, w.neighbour)
 	}
 	return took <= bound
 }

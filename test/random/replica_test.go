@@ -47,6 +47,7 @@ type replica struct {
 
 	mu           sync.Mutex
 	claims       map[retrytype.ID]bool // the attempts whose end it has not stored
+	claimedAt    sync.Map              // by ID, when its latest claim has committed
 	ownRecovered sync.Map              // see noteRecovery
 	hookFailed   sync.Map              // the IDs whose latest hook has failed, so that a result may still be in memory
 	troubles     [][2]time.Time        // when its database was failing or slow, or it was frozen

@@ -36,22 +36,39 @@ type checkout struct {
 
 	unbookable      atomic.Bool            // the Commit of its charge fails until it is fixed
 	reordered       atomic.Bool            // an operator may have had an undo called after the later ones
-	refundDismissed atomic.Bool            // it was paid, but an operator has overruled that
+	refundDismissed atomic.Bool            // an operator has settled its refund by hand
 	rejectsRefund   atomic.Bool            // until an operator fixes the cause
 	denied          atomic.Bool            // an operator may have ended a step
 	misjudged       atomic.Pointer[excuse] // why the library had to accept a wrong decision
-	excuse          excuse                 // why its effects differ from its rows, if they do
+	declined        sync.Map               // the steps whose partner has stored a rejection under their key
+	paused          map[string]bool        // the steps that may have waited for their last call
+	settled         bool                   // an operator has ended its undos, after a wrong decision
 	checked         bool                   // it has ended, and the oracle has judged it
 
-	mu       sync.Mutex
-	effects  []stepEffect
-	inDoubt  map[string]int // by step, the calls that a fault has left without an outcome
-	vanished bool           // the database has lost every trace of it
+	mu         sync.Mutex
+	calls      []stepEffect // those that have reached a partner, with or without an effect
+	effects    []stepEffect
+	inDoubt    map[string]int // by step, the calls that a fault has left without an outcome
+	vanishedAt time.Time      // when the database last lost every trace of it
 }
 
 type stepEffect struct {
 	step, key string
 	at        time.Time
+	claimedAt time.Time // when the database allowed the call
+}
+
+// lostWith returns those of calls that the checkout had begun before the database lost every trace of it.
+func (c *checkout) lostWith(calls []stepEffect) []stepEffect {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(calls), func(e stepEffect) bool { return e.claimedAt.After(c.vanishedAt) })
+}
+
+func (c *checkout) allCalls() []stepEffect {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.calls)
 }
 
 // A partner is the provider of one step.
@@ -67,13 +84,14 @@ func (w *world) planCheckouts() {
 	for range setting(w, sagas, 2, 6) {
 		j := w.newJob(sagas, oneOf(w, "ann", "bob"), w.providers[0])
 		rejectsAt := oneOf(w, "", "", "", "charge", "pack", "ship")
-		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]int{}}
+		c := &checkout{job: j, rejectsAt: rejectsAt, inDoubt: map[string]int{}, paused: map[string]bool{}}
 		if w.sometimes(coolingOff, 70) {
 			c.shipAt = time.Now().Add(w.upTo(2 * time.Minute))
 		}
 		c.unbookable.Store(w.sometimes(brokenCommit, 30))
 		c.rejectsRefund.Store(w.sometimes(rejectedUndos, 60))
 		w.checkouts = append(w.checkouts, c)
+		w.planCustomer(c)
 	}
 }
 
@@ -82,6 +100,9 @@ func (w *world) checkoutOf(b basket) *checkout {
 }
 
 func (c *checkout) rejects(step string) bool {
+	if _, stored := c.declined.Load(step); stored {
+		return true
+	}
 	if step == "refund" {
 		return c.rejectsRefund.Load()
 	}
@@ -144,7 +165,8 @@ func (r *replica) callStep(name string) checkoutStep {
 		Repeat:    retryproof.Never(),
 		SendsOnce: true,
 		Call: func(ctx context.Context, key string, b basket) (string, error) {
-			return name, r.callPartner(ctx, w.checkoutOf(b), stepEffect{step: name, key: key})
+			call := stepEffect{step: name, key: key, claimedAt: r.claimTime(ctx)}
+			return name, r.callPartner(ctx, w.checkoutOf(b), call)
 		},
 		Commit: func(ctx context.Context, tx store.DB, b basket, _ string) (basket, error) {
 			if name == "charge" && w.checkoutOf(b).unbookable.Load() {
@@ -177,6 +199,15 @@ func (r *replica) callStep(name string) checkoutStep {
 	return saga.Call(name, op)
 }
 
+// claimTime returns when r claimed the attempt that ctx belongs to.
+func (r *replica) claimTime(ctx context.Context) time.Time {
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	if at, ok := r.claimedAt.Load(attempt.ID); ok {
+		return at.(time.Time)
+	}
+	return time.Now()
+}
+
 // callPartner is one call to the provider of a step.
 func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect) (err error) {
 	w := r.world
@@ -188,11 +219,16 @@ func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.calls = append(c.calls, call)
 	if w.fault(serverErrors, 10) {
 		c.inDoubt[call.step]++
 		return errConnection
 	}
 	if c.rejects(call.step) {
+		// A key has one outcome. A partner that deduplicates replays a rejection too, whatever has changed.
+		if w.partners[call.step].deduplicates {
+			c.declined.Store(call.step, true)
+		}
 		return &retryproof.Failure{Code: "rejected", Reference: "rejection"}
 	}
 
@@ -217,19 +253,21 @@ func (r *replica) callPartner(ctx context.Context, c *checkout, call stepEffect)
 	return nil
 }
 
-func (w *world) scheduleCheckouts() {
-	for _, c := range w.checkouts {
-		for range 3 {
-			w.within(w.faultsLast, func() { w.startCheckout(c) })
-		}
-		if w.sometimes(sagaCancels, 60) {
-			w.within(w.faultsLast, func() { w.cancelCheckout(c) })
-			w.within(w.faultsLast/4, func() { // often while its calls are running
-				w.startCheckout(c)
-				w.within(time.Second, func() { w.cancelCheckout(c) })
-			})
-		}
+// planCustomer plans the requests that start a checkout, and those that may cancel it.
+func (w *world) planCustomer(c *checkout) {
+	for range 3 {
+		w.planWithin(w.faultsLast, func() { w.startCheckout(c) })
 	}
+	if !w.sometimes(sagaCancels, 60) {
+		return
+	}
+	w.planWithin(w.faultsLast, func() { w.cancelCheckout(c) })
+
+	soon := w.upTo(time.Second) // often while its calls are running
+	w.planWithin(w.faultsLast/4, func() {
+		w.startCheckout(c)
+		w.after(soon, func() { w.cancelCheckout(c) })
+	})
 }
 
 func (w *world) startCheckout(c *checkout) {
@@ -248,10 +286,11 @@ func (w *world) rewindCheckouts() {
 		if w.chance(70) {
 			c.relented.Store(true)
 		}
-		vanished := len(w.readRowsOf(c.job)) == 0
-		c.mu.Lock()
-		c.vanished = c.vanished || vanished
-		c.mu.Unlock()
+		if len(w.readRowsOf(c.job)) == 0 {
+			c.mu.Lock()
+			c.vanishedAt = time.Now()
+			c.mu.Unlock()
+		}
 	}
 }
 
@@ -267,8 +306,7 @@ func (r *replica) restoreCheckouts(ctx context.Context) error {
 	return nil
 }
 
-// explainsConflict reports whether id is that of an overruled step, or of a lost saga that cannot be
-// rebuilt: the shop has no check, or the old release lacks one of its steps.
+// explainsConflict reports whether id is that of an overruled step, or of a lost saga that cannot be rebuilt.
 func (w *world) explainsConflict(id retrytype.ID) bool {
 	if id == "operation checkout.insure" { // it must be reported if only the old release runs for minutes
 		return w.has(deploys...) && w.calmAt.Sub(w.began) > 5*time.Minute
@@ -287,10 +325,22 @@ func (w *world) explainsConflict(id retrytype.ID) bool {
 	}
 
 	c := w.checkouts[i]
-	if w.has(restoreCheck) {
-		return w.has(deploys...) && len(c.effectsOf("insure")) > 0
+	if !w.cannotRebuild(c) {
+		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.vanished
+	w.allow(lostSaga, c.job)
+	return true
+}
+
+// cannotRebuild reports whether lost commits have left a call of the checkout that its saga cannot account for.
+func (w *world) cannotRebuild(c *checkout) bool {
+	if w.has(restoreCheck) && w.has(deploys...) && len(c.effectsOf("insure")) > 0 {
+		return true // the old release lacks that step
+	}
+
+	// The process that made the call knows of it, but not of the steps before it. A check can rebuild
+	// the saga only from an effect.
+	lostCall := len(c.lostWith(c.allCalls())) > 0
+	checkFindsIt := w.has(restoreCheck) && len(c.lostWith(c.effectsOf(""))) > 0
+	return lostCall && !checkFindsIt
 }

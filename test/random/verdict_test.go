@@ -104,25 +104,6 @@ func (w *world) hasConflict(id retrytype.ID) bool {
 	return slices.ContainsFunc(history, func(e admin.Evidence) bool { return e.Kind == "conflict" })
 }
 
-// An excuse is a reason why a wrong or repeated effect is not the library's fault.
-type excuse string
-
-const (
-	allowedCopy       excuse = "copies that Repeat allows"
-	uncountedCopy     excuse = "copies beyond UpTo, without a search, after the database lost their count"
-	whollyLost        excuse = "requests of which the database lost every trace"
-	lostEarlyCall     excuse = "calls that an operator brought forward in lost commits"
-	uncheckedDecision excuse = "wrong decisions that could not be checked"
-	forcedDecision    excuse = "wrong decisions that were forced"
-	lateRedrive       excuse = "events handled again by a redrive after Retention.Inbox"
-	overruledReply    excuse = "successes resolved as failed because Commit failed, with a conflict"
-)
-
-var excuses = []excuse{
-	allowedCopy, uncountedCopy, whollyLost, lostEarlyCall, uncheckedDecision, forcedDecision,
-	overruledReply, lateRedrive,
-}
-
 // excuseFor returns why the library could not prevent the harm of d, or "".
 func (v view) excuseFor(d *decision) excuse {
 	switch {
@@ -149,54 +130,6 @@ func (v view) searchRefutes(d *decision) bool {
 		return true // it has to wait until the search shows every call
 	}
 	return len(v.effects) > 0 && v.effects[0].shownAt.Before(d.at)
-}
-
-// countExcuses counts the jobs whose effect is doubled, lost or invented without a violation.
-func (w *world) countExcuses() {
-	w.excuses = map[excuse]int{}
-	for _, v := range w.observe() {
-		repeated := slices.ContainsFunc(v.handledKinds(), func(kind string) bool { return v.count(kind) > v.count(published) })
-		if repeated && v.redrivenLate {
-			w.excuses[lateRedrive]++
-		}
-		if reason := v.excuse(); reason != "" {
-			w.excuses[reason]++
-		}
-	}
-	for _, c := range w.checkouts {
-		if c.excuse != "" {
-			w.excuses[c.excuse]++
-		}
-	}
-}
-
-// excuse returns why the job's effects may differ from its record, or "" if they do not.
-func (v view) excuse() excuse {
-	if v.provider == nil || v.broken {
-		return ""
-	}
-	copied := v.charged() && len(v.effects) > 1
-	differs := !v.moved && v.charged() != (v.record.State == retrytype.StateSucceeded)
-	switch {
-	case !copied && !differs:
-		return ""
-	case v.excused():
-		return whollyLost
-	case v.ranUnnoticed():
-		return lostEarlyCall
-	case !differs && v.acceptsCopies() && len(v.effects) <= v.provider.maxCalls:
-		return allowedCopy
-	}
-
-	for _, d := range v.decisions {
-		if reason := v.excuseFor(d); reason != "" {
-			return reason
-		}
-	}
-	if v.calledAgain() > 0 || v.orphaned() {
-		return uncheckedDecision
-	}
-	return uncountedCopy
 }
 
 // misjudged reports whether an operator has recorded a wrong outcome that the library had to accept.

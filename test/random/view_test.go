@@ -138,6 +138,10 @@ func (v view) endedUnaware() bool {
 	return v.ranUnnoticed() && len(accepted) == v.lostCalls && v.record.State != retrytype.StateSucceeded
 }
 
+// reopenedUnnoticed reports whether the database has lost an operator's "call again" of a failure. The
+// failure is then listed again, and nothing shows that call.
+func (v view) reopenedUnnoticed() bool { return v.reopened && v.record.State == retrytype.StateFailed }
+
 // excused reports whether the database has lost every trace of the job, and no check can find one.
 // A retry of it is a new request.
 func (v view) excused() bool {
@@ -147,7 +151,15 @@ func (v view) excused() bool {
 	}
 
 	// If no provider has heard of it or of its follow-ups, nothing is left that a retry could repeat.
-	return slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.root() == root && j.seen().calledBeforeLoss })
+	return slices.ContainsFunc(v.world.jobs(), func(j *job) bool { return j.root() == root && v.world.hasLostCall(j) })
+}
+
+// hasLostCall reports whether j had a call when the database lost commits. A call that came just
+// afterwards counts only if its process has died, because that process stores the record again.
+func (w *world) hasLostCall(j *job) bool {
+	seen := j.seen()
+	_, died := w.interrupted.Load(seen.id)
+	return seen.calledBeforeLoss || seen.claimedBeforeLoss && len(seen.calls) > 0 && died
 }
 
 // handledKinds returns the kinds of rows that the subscribers write for the job's events.
@@ -256,12 +268,24 @@ func (v view) needsNoOperator() bool {
 		return true
 	}
 
-	used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected }))
-	used += v.world.unmadeCalls(v.record.ID)
 	if v.world.realTime { // the last call may wait for an hour, so the operator brings it forward
-		return used < callsByDeclaredLag-1
+		return v.usedCalls() < callsByDeclaredLag-1
 	}
-	return used < callsByDeclaredLag
+	return v.usedCalls() < callsByDeclaredLag
+}
+
+// usedCalls returns how many calls the library may have counted for the job.
+func (v view) usedCalls() int {
+	made := slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected })
+	return len(made) + v.world.unmadeCalls(v.record.ID)
+}
+
+// awaitsLastCall reports whether the job may be in the pause before the last call that searches allow.
+func (v view) awaitsLastCall() bool {
+	if v.record.State != retrytype.StateUnknown || v.count(started) == 0 || !v.searchDecides() {
+		return false
+	}
+	return len(v.effects) == 0 && v.usedCalls() >= callsByDeclaredLag-1
 }
 
 // unmadeCalls returns how many calls the library may have to assume for a record, although they were not made.
@@ -288,6 +312,7 @@ func (w *world) noteAttempt(r *replica, id retrytype.ID, commit string) {
 			w.unreported[id] = map[*replica]int{}
 		}
 		w.unreported[id][r]++
+		r.claimedAt.Store(id, time.Now())
 	case strings.HasPrefix(commit, "operation.transition") && w.unreported[id][r] > 0:
 		w.unreported[id][r]--
 	}

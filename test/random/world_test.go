@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,6 +52,11 @@ type world struct {
 	partners  map[string]partner // by step
 	slots     []atomic.Pointer[replica]
 
+	agenda     []appointment // what clients, operators and faults do while the faults last
+	neglectFor time.Duration // the world's age when an operator ends the open work; zero if nobody waits
+	retryAfter time.Duration // its age when clients retry everything; zero if they do not wait
+	healthy    [][]*job      // the batches that are started after the faults
+
 	actors    group // clients, operators and faults
 	processes group // replicas and their unfinished I/O
 
@@ -67,7 +73,7 @@ type world struct {
 	tracked    []*job
 	keysUsed   map[retrytype.Scope]int
 	unreported map[retrytype.ID]map[*replica]int // see noteAttempt
-	excuses    map[excuse]int                    // at the end of the run
+	excused    map[excusedJob]bool
 	history    []entry
 	violations []violation
 }
@@ -88,6 +94,7 @@ func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 		byName:     map[string]*job{},
 		unreported: map[retrytype.ID]map[*replica]int{},
 		keysUsed:   map[retrytype.Scope]int{},
+		excused:    map[excusedJob]bool{},
 	}
 	w.plan = p
 	w.severity = oneOf(w, 1, 1, 2, 4)
@@ -108,10 +115,33 @@ func newWorldOf(p plan, seed uint64, databases ...poolOpener) *world {
 	w.keyStore = w.newServer(nil)
 	w.broker = w.newBroker()
 	w.providers = []*provider{w.newProvider("card"), w.newProvider("mail")}
+	w.slots = make([]atomic.Pointer[replica], len(w.sites)+setting(w, replicas, 1, 2))
+	w.planWorkload()
+	return w
+}
+
+// planWorkload draws every job and its client's behaviour, and the times of faults and operators. It runs
+// before any goroutine has started. Later, the order in which goroutines draw numbers varies from run to run.
+func (w *world) planWorkload() {
+	w.planClients()
 	w.planCheckouts()
 	w.planEmails()
-	w.slots = make([]atomic.Pointer[replica], len(w.sites)+setting(w, replicas, 1, 2))
-	return w
+	w.planOperators()
+	w.planFaults()
+	w.planHealthyWork()
+
+	almostExpired := w.settings.retention() - 15*time.Minute
+	w.retryAfter = setting(w, ageing, almostExpired, 10*day, 28*day, 40*day, 100*day)
+	w.neglectFor = setting(w, neglect, 10*day, 40*day)
+}
+
+// workload returns the planned jobs that the run has submitted.
+func (w *world) workload() []*job {
+	jobs := slices.DeleteFunc(w.jobs(), func(j *job) bool { return j.probe })
+	for _, c := range w.checkouts {
+		jobs = append(jobs, c.job)
+	}
+	return append(jobs, w.mailing.jobs...)
 }
 
 // run takes the world through its phases. Violations end up in w.violations.
@@ -119,11 +149,9 @@ func (w *world) run() {
 	w.startAll()
 	defer w.close()
 
-	w.scheduleClients()
-	w.scheduleCheckouts()
-	w.scheduleEmails()
-	w.scheduleOperators()
-	w.scheduleFaults()
+	for _, a := range w.agenda {
+		w.after(a.delay, a.do)
+	}
 	time.Sleep(w.faultsLast)
 	w.heal()
 
@@ -181,19 +209,17 @@ func (w *world) heal() {
 
 // age lets so much time pass that records may expire.
 func (w *world) age() {
-	if !w.has(ageing) {
-		return
+	if w.retryAfter > 0 {
+		w.skipTo(w.retryAfter)
 	}
-	almostExpired := w.settings.retention() - 15*time.Minute
-	w.skipTo(oneOf(w, almostExpired, 10*day, 28*day, 40*day, 100*day))
 }
 
 // neglect leaves the work that needs an operator open for weeks.
 func (w *world) neglect() {
-	if !w.has(neglect) {
+	if w.neglectFor == 0 {
 		return
 	}
-	w.skipTo(oneOf(w, 10*day, 40*day))
+	w.skipTo(w.neglectFor)
 	w.neglected.Store(true)
 }
 
@@ -225,21 +251,37 @@ func (w *world) close() {
 	}
 }
 
-// within runs f concurrently, after a random delay of at most d.
-func (w *world) within(d time.Duration, f func()) {
-	delay := w.upTo(d)
+// after runs f concurrently, after the delay.
+func (w *world) after(delay time.Duration, f func()) {
 	w.actors.Go(func() {
 		time.Sleep(delay)
 		f()
 	})
 }
 
-// schedule runs f between once and most times during the faults, if the seed has the feature.
-func (w *world) schedule(what feature, most int, f func()) {
-	for range setting(w, what, 1+w.rand.IntN(most)) {
-		w.within(w.faultsLast, f)
+// within runs f concurrently, after a random delay of at most d.
+func (w *world) within(d time.Duration, f func()) { w.after(w.upTo(d), f) }
+
+// An appointment is something that happens at a fixed time after the start of the run.
+type appointment struct {
+	delay time.Duration
+	do    func()
+}
+
+// planWithin adds f to the agenda, at most d after the start of the run.
+func (w *world) planWithin(d time.Duration, f func()) {
+	w.agenda = append(w.agenda, appointment{delay: w.upTo(d), do: f})
+}
+
+// planRepeatedly adds f to the agenda between once and most times, if the seed has the feature.
+func (w *world) planRepeatedly(what feature, most int, f func()) {
+	for range w.times(what, most) {
+		w.planWithin(w.faultsLast, f)
 	}
 }
+
+// times returns a number from 1 to most if the seed has the feature, and otherwise 0.
+func (w *world) times(what feature, most int) int { return setting(w, what, 1+w.rand.IntN(most)) }
 
 // A group is like a sync.WaitGroup, but allows Go at any time.
 type group struct{ running atomic.Int64 }

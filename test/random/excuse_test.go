@@ -1,0 +1,112 @@
+package random
+
+// This file has the library's documented limits. Where the oracle makes an exception for one,
+// it calls world.allow, so that a run can report how often it has relied on each.
+
+import (
+	"slices"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// An excuse is a reason why a broken rule is not the library's fault.
+type excuse string
+
+var excuses []excuse
+
+func newExcuse(reason excuse) excuse {
+	excuses = append(excuses, reason)
+	return reason
+}
+
+// Copies that the application has accepted.
+var (
+	allowedCopy  = newExcuse("copies that Repeat allows")
+	copyResponse = newExcuse("responses of such a copy from keys.Middleware, while the database was down")
+	repeatedJob  = newExcuse("emails that a job has sent twice")
+)
+
+// What the database has lost.
+var (
+	whollyLost     = newExcuse("requests and sagas with an effect, of which the database lost every trace")
+	lostSaga       = newExcuse("conflicts for a saga that was lost during a call, or cannot be rebuilt")
+	lostStep       = newExcuse("lost calls without an undo, in a saga that was undone or rebuilt without them")
+	uncountedCopy  = newExcuse("copies beyond UpTo, without a search, after the database lost their count")
+	lostEarlyCall  = newExcuse("calls that an operator brought forward in lost commits")
+	lostCallAgain  = newExcuse("failures that an operator called again in lost commits")
+	lostRejection  = newExcuse("rejected requests that were called after the database lost their end")
+	rebuiltInvalid = newExcuse("invalid retries of a rebuilt request, which get key-reused")
+	cachedOutcome  = newExcuse("lost outcomes that the key store replayed before the loss was noticed")
+)
+
+// What operators have decided.
+var (
+	uncheckedDecision = newExcuse("wrong decisions that could not be checked")
+	forcedDecision    = newExcuse("wrong decisions that were forced")
+	overruledReply    = newExcuse("successes resolved as failed because Commit failed, with a conflict")
+	lateRedrive       = newExcuse("events handled again by a redrive after Retention.Inbox")
+)
+
+// What is left to an operator, or out of order.
+var (
+	spentSearches = newExcuse("operations with a SearchLag that used both extra calls, and needed an operator")
+	sharedClaim   = newExcuse("requests left unknown without a call, by keys.Middleware with strong claims")
+	skippedEvent  = newExcuse("events that left their group's order as dead letters")
+)
+
+// An excusedJob is one use of an excuse.
+type excusedJob struct {
+	reason excuse
+	job    *job
+}
+
+// allow records that the oracle has made an exception for j. Each job counts once for each reason.
+func (w *world) allow(reason excuse, j *job) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.excused[excusedJob{reason: reason, job: j}] = true
+}
+
+// countExcuses counts the jobs whose effect is doubled, lost or invented without a violation.
+func (w *world) countExcuses() {
+	for _, v := range w.observe() {
+		repeated := slices.ContainsFunc(v.handledKinds(), func(kind string) bool { return v.count(kind) > v.count(published) })
+		if repeated && v.redrivenLate {
+			w.allow(lateRedrive, v.job)
+		}
+		if reason := v.excuse(); reason != "" {
+			w.allow(reason, v.job)
+		}
+	}
+}
+
+// excuse returns why the job's effects may differ from its record, or "" if they do not.
+func (v view) excuse() excuse {
+	if v.provider == nil || v.broken {
+		return ""
+	}
+	copied := v.charged() && len(v.effects) > 1
+	differs := !v.moved && v.charged() != (v.record.State == retrytype.StateSucceeded)
+	switch {
+	case !copied && !differs:
+		return ""
+	case v.excused():
+		return whollyLost
+	case v.ranUnnoticed():
+		return lostEarlyCall
+	case differs && v.reopenedUnnoticed():
+		return lostCallAgain
+	case !differs && v.acceptsCopies() && len(v.effects) <= v.provider.maxCalls:
+		return allowedCopy
+	}
+
+	for _, d := range v.decisions {
+		if reason := v.excuseFor(d); reason != "" {
+			return reason
+		}
+	}
+	if v.calledAgain() > 0 || v.orphaned() {
+		return uncheckedDecision
+	}
+	return uncountedCopy
+}
