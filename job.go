@@ -147,9 +147,6 @@ func (j *Job[Tx, In]) Cancel(ctx context.Context, tx Tx, id ID) error {
 	return orEnded(j.core.CancelJob(ctx, tx, id))
 }
 
-// Name returns the name that was passed to [DefineJob].
-func (j *Job[Tx, In]) Name() string { return j.core.Name() }
-
 // ID returns the ID of the job for [OncePer] with scope, whether or not it has been started. If the
 // job shares the scope of a request, the result differs from StartResult.ID; see [Runner.ID].
 func (j *Job[Tx, In]) ID(scope Scope) ID { return j.core.ID(scope) }

@@ -151,12 +151,6 @@ func (s *Scope) UnmarshalJSON([]byte) error {
 		"store the fields of the Scope separately")
 }
 
-// ID returns a deterministic identifier: a hash of the scope's endpoint, caller and idempotency
-// key.
-func (s Scope) ID() ID {
-	return DeriveScoped("scope", s)
-}
-
 // Valid returns an error for the first field that is missing, too long or not valid text. Caller
 // may be empty, but not a JWT. The code is [CodeInvalid] or, for the key, [CodeKeyMissing] or [CodeKeyMalformed].
 func (s Scope) Valid() error {

@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -40,10 +41,10 @@ func TestOnEnd_StartsSeveralJobsWithTheScopeOfTheSaga(t *testing.T) {
 		ended, err := checkout.Get(s.Context(), checkout.ID(scope))
 		s.must(err)
 		check(s.T, "status", ended.Status, saga.Completed)
-		for _, job := range jobs {
+		for i, job := range jobs {
 			record, err := job.Get(s.Context(), job.ID(ended.Scope))
 			s.must(err)
-			check(s.T, job.Name(), record.State, retrytype.StateSucceeded)
+			check(s.T, fmt.Sprint("job ", i), record.State, retrytype.StateSucceeded)
 		}
 	})
 }
