@@ -50,7 +50,7 @@ type Config struct {
 type Header struct {
 	// Name is the case-insensitive header name.
 	Name string
-	// Parse parses one header line. Defaults to [ParseTraceID] for X-Amzn-Trace-Id. For any other
+	// Parse parses one header line. The default understands [HeaderTraceID]. For any other
 	// header, the default splits the line at commas and applies [ParseRequestStart] to each value.
 	Parse func(value string) (time.Time, error)
 }
@@ -259,7 +259,7 @@ func (h Header) values(line string) ([]string, func(string) (time.Time, error)) 
 	case h.Parse != nil:
 		return []string{line}, h.Parse
 	case h.Name == HeaderTraceID: // splitting at commas would let a client's Root override Self
-		return []string{line}, ParseTraceID
+		return []string{line}, parseTraceID
 	}
 	return strings.Split(line, ","), ParseRequestStart
 }

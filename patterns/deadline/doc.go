@@ -46,7 +46,7 @@
 //
 // # Supported proxies
 //
-// AWS Application Load Balancers set X-Amzn-Trace-Id; see [ParseTraceID]. nginx, Apache, HAProxy,
+// AWS Application Load Balancers set X-Amzn-Trace-Id; see [HeaderTraceID]. nginx, Apache, HAProxy,
 // F5, Heroku, Render and Envoy (with %START_TIME%) can set X-Request-Start; see
 // [ParseRequestStart]. Envoy's x-envoy-expected-rq-timeout-ms is a duration and cannot serve as a
 // timestamp.

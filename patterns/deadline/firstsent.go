@@ -17,12 +17,12 @@ const headerRepeatable = "Repeatability-Result"
 var errFirstSent = errors.New("deadline: Repeatability-First-Sent must be one HTTP date, " +
 	"for example Tue, 15 Nov 1994 08:12:31 GMT")
 
-// ParseFirstSent parses a Repeatability-First-Sent header, which must be a single IMF-fixdate (RFC
+// parseFirstSent parses a Repeatability-First-Sent header, which must be a single IMF-fixdate (RFC
 // 9110 §5.6.7). It returns the zero time if lines is empty.
 //
 // Do not use the result as an arrival time: a deadline measured from the first send would reject
 // every retry. It shows whether the idempotency key may have expired; see [GateConfig.Retention].
-func ParseFirstSent(lines []string) (time.Time, error) {
+func parseFirstSent(lines []string) (time.Time, error) {
 	if len(lines) == 0 {
 		return time.Time{}, nil
 	}

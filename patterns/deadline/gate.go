@@ -120,7 +120,7 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 		return idempotency.Problem{}, false
 	}
 
-	first, err := ParseFirstSent(r.Header.Values(HeaderFirstSent))
+	first, err := parseFirstSent(r.Header.Values(HeaderFirstSent))
 	if err != nil {
 		g.config.Observe(Observation{What: ObservedMalformed, Header: HeaderFirstSent})
 		return idempotency.ProblemOf(retrytype.Reject(retrytype.CodeInvalid,

@@ -12,7 +12,7 @@ import (
 // Headers in which proxies record when they received a request.
 const (
 	// HeaderTraceID is set by AWS Application Load Balancers and embeds the time at which they
-	// received the request. [ParseTraceID] extracts it.
+	// received the request, rounded down to a second.
 	HeaderTraceID = "X-Amzn-Trace-Id"
 	// HeaderRequestStart holds the time at which a proxy such as nginx, HAProxy or Envoy received
 	// the request. [ParseRequestStart] parses it.
@@ -32,7 +32,7 @@ const (
 	endSecond   = 10_000_000_000 // proxy timestamps must be before this Unix time (2286-11-20)
 )
 
-// ParseTraceID returns the time in an X-Amzn-Trace-Id value set by an AWS Application Load
+// parseTraceID returns the time in an X-Amzn-Trace-Id value set by an AWS Application Load
 // Balancer, for example:
 //
 //	Self=1-67891233-12456789abcdef0123456780;Root=1-67891200-abcdef012345678912345678
@@ -45,7 +45,7 @@ const (
 //
 // Source: Elastic Load Balancing, "Request tracing for your Application Load
 // Balancer".
-func ParseTraceID(value string) (time.Time, error) {
+func parseTraceID(value string) (time.Time, error) {
 	var earliest time.Time
 	counts := "Root"
 	for field := range strings.SplitSeq(value, ";") {

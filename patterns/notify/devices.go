@@ -56,8 +56,8 @@ var devices = store.NewTable("devices", func(d *Device, c *store.Columns) {
 // Tables returns the schemas of the tables that this package needs.
 func Tables() []*store.Schema { return []*store.Schema{devices.Schema} }
 
-// Check validates d. Its errors have CodeInvalid and the outcome NotDone (no effect).
-func (d Device) Check() error {
+// check validates d. Its errors have CodeInvalid and the outcome NotDone (no effect).
+func (d Device) check() error {
 	if d.Recipient == "" || d.ID == "" || d.Provider == "" || d.Address == "" ||
 		len(d.Address) > maxAddress {
 		return store.Invalid("a device requires a recipient, an ID, a provider and an address of at most 4096 bytes")
@@ -81,7 +81,7 @@ func (n *Notifier[Tx]) Register(ctx context.Context, d Device) error {
 
 func (n *notifier) register(ctx context.Context, d Device) error {
 	d.SeenAt = n.now()
-	if err := d.Check(); err != nil {
+	if err := d.check(); err != nil {
 		return err
 	}
 

@@ -81,17 +81,12 @@ type Difference struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Compare matches local and remote entries by Reference and returns their differences, ordered by
-// reference and kind. remote must include every remote entry for each local one, because a failed
-// remote entry proves that the operation failed only if there was no other attempt. A remote
-// success created more than late after its local entry is reported as SettledLate. Compare has no
-// side effects.
-func Compare(local, remote []Entry, late time.Duration) []Difference {
-	return compare(local, remote, late, func(*Entry) bool { return true })
-}
-
-// compare is like [Compare], but allows an incomplete remote list: complete reports whether all
-// remote entries for a given local entry are included.
+// compare matches local and remote entries by Reference and returns their differences, ordered by
+// reference and kind. A remote success created more than late after its local entry is reported as
+// SettledLate.
+//
+// complete reports whether remote includes every remote entry for a given local one. That matters
+// because a failed remote entry proves that the operation failed only if there was no other attempt.
 func compare(local, remote []Entry, late time.Duration, complete func(*Entry) bool) []Difference {
 	ours := map[string]*Entry{}
 	for i := range local {

@@ -29,9 +29,9 @@ import (
 const (
 	// HeaderRegion names the Region that produced a response.
 	HeaderRegion = "Retryproof-Region"
-	// HeaderForwarded names the Region that forwarded a request. Such a request is never forwarded
+	// headerForwarded names the Region that forwarded a request. Such a request is never forwarded
 	// again: if the caller's home has changed meanwhile, it gets 503.
-	HeaderForwarded = "Retryproof-Forwarded"
+	headerForwarded = "Retryproof-Forwarded"
 )
 
 // Routing selects how to handle a request from a user or account whose home is another Region. This
@@ -232,7 +232,7 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 }
 
 func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
-	if in.Header.Get(HeaderForwarded) != "" {
+	if in.Header.Get(headerForwarded) != "" {
 		// Clients of a forwarding service know only one address and could not follow a redirect.
 		writeProblem(w, retrytype.CodeUnavailable,
 			"forwarded to a Region that is not, or no longer, the caller's home; this request did not run")
@@ -271,7 +271,7 @@ func (r *Router) rewrite(p *httputil.ProxyRequest) {
 		p.Out.Header.Del(name)
 	}
 
-	p.Out.Header.Set(HeaderForwarded, r.config.Here)
+	p.Out.Header.Set(headerForwarded, r.config.Here)
 
 	// Overwrite any client value, because the home Region trusts timestamps from this one.
 	arrived := r.config.Arrived(p.In)

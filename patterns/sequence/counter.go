@@ -31,7 +31,7 @@ type Counter struct {
 
 // NewCounter returns the counter with the given ID, stored in journal.
 func NewCounter(journal Journal, id CounterID) (*Counter, error) {
-	if err := id.Validate(); err != nil {
+	if err := id.validate(); err != nil {
 		return nil, err
 	}
 	return &Counter{journal: journal, id: id}, nil

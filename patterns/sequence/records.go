@@ -41,7 +41,7 @@ func In(db store.DB) Records { return Records{db} }
 // Apply stores w, in one transaction, unless w.Subject already has a write with the same or a
 // higher version.
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
-	w, err := Check(w)
+	w, err := checkWrite(w)
 	if err != nil {
 		return Result{}, err
 	}
@@ -49,7 +49,7 @@ func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
 	key := append(w.at(), store.S(w.Subject))
 	db := store.Named(r.db, "sequence.apply")
 	return store.UpdateResult(ctx, db, w.Now, func(tx *store.Tx) (Result, error) {
-		out := Next(marks.Get(tx, key...), w)
+		out := next(marks.Get(tx, key...), w)
 		if out.Status == Applied {
 			marks.Put(tx, &out.Mark)
 		}

@@ -117,9 +117,9 @@ type Result struct {
 	Mark Mark
 }
 
-// Next computes the result of applying w. current is the latest write to the same object
-// (w.Subject), or nil. Next stores nothing. w must have passed [Check].
-func Next(current *Mark, w Write) Result {
+// next computes the result of applying w. current is the latest write to the same object
+// (w.Subject), or nil. next stores nothing. w must have passed checkWrite.
+func next(current *Mark, w Write) Result {
 	switch {
 	case current == nil || current.Version < w.Version:
 		return Result{Applied, w.mark()}
@@ -146,10 +146,10 @@ func (w Write) mark() Mark {
 	return m
 }
 
-// Check validates w and applies defaults. Its errors have CodeInvalid and the outcome NotDone (no
+// checkWrite validates w and applies defaults. Its errors have CodeInvalid and the outcome NotDone (no
 // effect). [Records.Apply] calls it first.
-func Check(w Write) (Write, error) {
-	if err := w.CounterID.Validate(); err != nil {
+func checkWrite(w Write) (Write, error) {
+	if err := w.CounterID.validate(); err != nil {
 		return Write{}, err
 	}
 
@@ -179,8 +179,8 @@ func Check(w Write) (Write, error) {
 	return w, nil
 }
 
-// Validate returns an error if a field is empty or too long.
-func (id CounterID) Validate() error {
+// validate returns an error if a field is empty or too long.
+func (id CounterID) validate() error {
 	switch {
 	case id.Stream == "":
 		return store.Invalid("sequence: CounterID.Stream is required")

@@ -1,0 +1,7 @@
+package deadline
+
+// Exported for tests.
+var (
+	ParseFirstSent = parseFirstSent
+	ParseTraceID   = parseTraceID
+)

@@ -1,0 +1,7 @@
+package sequence
+
+// Exported for tests.
+var (
+	Next  = next
+	Check = checkWrite
+)
