@@ -90,10 +90,6 @@ type Refund struct {
 	UpdatedAt   time.Time
 }
 
-// Key returns a key that identifies the refund in external systems. Key() is the reference stored
-// with the refund at the card processor, and Key("refund") is hashed into its idempotency key.
-func (r Refund) Key(parts ...string) string { return r.Installation.Name(r.ID.Sub(parts...)) }
-
 // Reversed reports whether the bank returned the refund after it had succeeded. Its State stays
 // SUCCEEDED, and an [Adjustment] restores the merchant's balance.
 func (r Refund) Reversed() bool { return r.State == retrytype.StateSucceeded && r.FailureCode != "" }

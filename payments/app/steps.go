@@ -41,12 +41,6 @@ func (a *App) ResolveOnce(ctx context.Context) (int, error) {
 // the database did not take them. Every process that serves requests or resolves must call it.
 func (a *App) StoreResultsOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "results:") }
 
-// ReconcileOnce reconciles the next day that is due with the processor, and returns 1 if there was one.
-func (a *App) ReconcileOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "reconcile") }
-
-// PruneOnce deletes one batch of expired rows from each table.
-func (a *App) PruneOnce(ctx context.Context) (int, error) { return a.runTasks(ctx, "prune") }
-
 // runTasks runs one step of each background task whose name starts with prefix, and returns the
 // total number of items that they processed.
 func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error) {
@@ -62,9 +56,4 @@ func (a *App) runTasks(ctx context.Context, prefix string) (total int, err error
 // NotifyOnce sends one batch of due notifications, and returns how many attempts it made.
 func (a *App) NotifyOnce(ctx context.Context) (int, error) {
 	return a.runTasks(ctx, "recover:"+payments.ChannelPush)
-}
-
-// WebhooksOnce sends one batch of due merchant webhooks, and returns how many it attempted.
-func (a *App) WebhooksOnce(ctx context.Context) (int, error) {
-	return a.runTasks(ctx, "recover:webhooks")
 }

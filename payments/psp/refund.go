@@ -9,8 +9,8 @@ import (
 // Stripe's length limits for an idempotency key (in bytes) and for the Reference field of a charge
 // or refund request (in characters).
 const (
-	MaxKey       = 255
-	MaxReference = 500
+	maxKey       = 255
+	maxReference = 500
 )
 
 // RefundRequest is a request to refund all or part of a charge. Retries must use identical fields.
@@ -50,12 +50,12 @@ func (r RefundRequest) Validate() error {
 // CheckRequest is like [RefundRequest.Validate] for the idempotency key and the references of any request.
 func CheckRequest(key string, references ...string) error {
 	invisible := func(c rune) bool { return c < ' ' || c >= 0x7f }
-	if key == "" || len(key) > MaxKey || key != strings.TrimSpace(key) || strings.ContainsFunc(key, invisible) {
-		return invalidf("the idempotency key must have 1 to %d bytes of visible ASCII, without surrounding whitespace", MaxKey)
+	if key == "" || len(key) > maxKey || key != strings.TrimSpace(key) || strings.ContainsFunc(key, invisible) {
+		return invalidf("the idempotency key must have 1 to %d bytes of visible ASCII, without surrounding whitespace", maxKey)
 	}
 	for _, s := range references {
-		if s == "" || !utf8.ValidString(s) || utf8.RuneCountInString(s) > MaxReference {
-			return invalidf("a reference must have 1 to %d characters", MaxReference)
+		if s == "" || !utf8.ValidString(s) || utf8.RuneCountInString(s) > maxReference {
+			return invalidf("a reference must have 1 to %d characters", maxReference)
 		}
 	}
 	return nil

@@ -129,7 +129,7 @@ func newAuditor(w *World) *auditor {
 		responses: map[string]*keyHistory{},
 		requests:  map[string]*requestHistory{},
 		externalOnly: slices.ContainsFunc(w.options.Mutants, func(m Mutant) bool {
-			return slices.Contains(MutantNames(), m.Name)
+			return slices.Contains(mutantNames(), m.Name)
 		}),
 	}
 }

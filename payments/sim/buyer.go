@@ -100,7 +100,7 @@ func (i *Intent) request(key string, try int) Message {
 }
 
 // send makes one attempt at request m. If ok is false, the outcome is unknown.
-func (b *Buyer) send(m Message) (r Reply, ok bool) { return b.w.Exchange(b.p, m, b.Timeout) }
+func (b *Buyer) send(m Message) (r Reply, ok bool) { return b.w.exchange(b.p, m, b.Timeout) }
 
 // backOff waits before every attempt except the first.
 func (b *Buyer) backOff(try int) {

@@ -10,7 +10,7 @@ import (
 
 func TestContext_DeadlineCancelsStandardChildren(t *testing.T) {
 	t.Parallel()
-	s := NewScheduler(1)
+	s := newScheduler(1)
 	p := s.NewProcess("p")
 	type name struct{}
 	var woken time.Duration
@@ -40,7 +40,7 @@ func TestContext_DeadlineCancelsStandardChildren(t *testing.T) {
 
 func TestContext_EndsWithParentUnlessDetached(t *testing.T) {
 	t.Parallel()
-	s := NewScheduler(1)
+	s := newScheduler(1)
 	p := s.NewProcess("p")
 	standard, stopStandard := context.WithCancelCause(background)
 	reason := errors.New("reason")
@@ -78,7 +78,7 @@ func TestContext_EndsWithParentUnlessDetached(t *testing.T) {
 
 func TestClock_WaitEndsWhenAnotherTaskCancels(t *testing.T) {
 	t.Parallel()
-	s := NewScheduler(1)
+	s := newScheduler(1)
 	defer s.Close()
 	p := s.NewProcess("p")
 	clock := p.Clock()
@@ -102,7 +102,7 @@ func TestClock_WaitEndsWhenAnotherTaskCancels(t *testing.T) {
 
 func TestClock_KillEndsConcurrentTasks(t *testing.T) {
 	t.Parallel()
-	s := NewScheduler(1)
+	s := newScheduler(1)
 	p := s.NewProcess("p")
 	clock := p.Clock()
 	survive := func() { t.Error("a task ran after its process was killed") }

@@ -198,7 +198,7 @@ func (c *remoteCall) respond(err error) error {
 func (w *World) pause(p *Process, d time.Duration) {
 	w.counts.Pauses++
 	w.record(p.Name, OpPause, d.String(), "")
-	p.Pause(d)
+	p.pause(d)
 }
 
 // do simulates one call to an external system, with latency and faults. execute is the server's

@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -60,12 +59,8 @@ func (in *Incarnation) Process() *Process { return in.p }
 // filter applies f to the database calls of this process only.
 func (in *Incarnation) filter(f RowFilter) { in.DB = f.Wrap(in.DB) }
 
-// Mutants returns the built-in mutants, ordered by where their safeguards act along a payment's
-// path, from the client to the daily totals.
-func Mutants() []Mutant { return slices.Clone(mutants) }
-
-// MutantNames returns the names of [Mutants].
-func MutantNames() []string {
+// mutantNames returns the names of the built-in mutants.
+func mutantNames() []string {
 	var names []string
 	for _, m := range mutants {
 		names = append(names, m.Name)
@@ -80,9 +75,11 @@ func MutantOf(name string) (Mutant, error) {
 			return m, nil
 		}
 	}
-	return Mutant{}, fmt.Errorf("unknown safeguard %q; valid safeguards: %s", name, strings.Join(MutantNames(), ", "))
+	return Mutant{}, fmt.Errorf("unknown safeguard %q; valid safeguards: %s", name, strings.Join(mutantNames(), ", "))
 }
 
+// mutants is ordered by where each safeguard acts along a payment's path, from the client to the
+// daily totals.
 var mutants = []Mutant{
 	{
 		Name:        "key-before-send",

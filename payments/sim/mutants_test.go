@@ -12,7 +12,7 @@ var shortMutants = []string{"fingerprint", "derived-psp-key", "outbox-in-tx", "i
 
 func TestMutants_AreCaught(t *testing.T) {
 	t.Parallel()
-	for _, mutant := range Mutants() {
+	for _, mutant := range mutants {
 		t.Run(mutant.Name, func(t *testing.T) {
 			t.Parallel()
 			if testing.Short() && !slices.Contains(shortMutants, mutant.Name) {
@@ -79,7 +79,7 @@ func TestRowFilter_EmptyIsSafe(t *testing.T) {
 // A mutant that simply broke the service would be caught for the wrong reason.
 func TestMutants_PassWithoutFaults(t *testing.T) {
 	t.Parallel()
-	for _, m := range Mutants() {
+	for _, m := range mutants {
 		m.Plan = nil
 		p := paymentScenario(1, false)
 		p.Mutants, p.NoWebhooks = []Mutant{m}, true
@@ -118,7 +118,7 @@ func TestMutants_Combine(t *testing.T) {
 		t.Errorf("violations never found: %v", missing)
 	}
 
-	if runWith(t, 1, Mutants()...).Violation == nil {
+	if runWith(t, 1, mutants...).Violation == nil {
 		t.Error("no violation with every safeguard disabled")
 	}
 }
@@ -139,7 +139,7 @@ func TestLeaseMargin_NotNeededForSafety(t *testing.T) {
 func TestMutantOf_FindsEveryMutant(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
-	for _, mutant := range Mutants() {
+	for _, mutant := range mutants {
 		if seen[mutant.Name] || mutant.Description == "" || len(mutant.Violations) == 0 {
 			t.Errorf("mutant %q is duplicated or incomplete", mutant.Name)
 		}
@@ -149,7 +149,7 @@ func TestMutantOf_FindsEveryMutant(t *testing.T) {
 		}
 	}
 	_, err := MutantOf("no-such-rule")
-	for _, rule := range MutantNames() {
+	for _, rule := range mutantNames() {
 		if err == nil || !strings.Contains(err.Error(), rule) {
 			t.Errorf("got %v, want it to list %s", err, rule)
 		}

@@ -69,9 +69,9 @@ func (w *World) apiNode(region int) *Node {
 	return oneOf(w.rand, alive...)
 }
 
-// Exchange sends m from the client process p through the faulty network and waits for the response.
+// exchange sends m from the client process p through the faulty network and waits for the response.
 // If ok is false, there was no response within the timeout and the outcome is unknown.
-func (w *World) Exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
+func (w *World) exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
 	var response future
 	send := func(m Message, duplicated bool) {
 		n := w.apiNode(-1)

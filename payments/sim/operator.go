@@ -70,7 +70,7 @@ func withConsole(s *app.App) http.Handler {
 // askConsole sends the operator's request and returns the items of the response, if there is one.
 func askConsole[T any](w *World, p *Process, request Message) []T {
 	request.Token = operatorToken
-	r, ok := w.Exchange(p, request, 10*time.Second)
+	r, ok := w.exchange(p, request, 10*time.Second)
 
 	var page admin.Page[T]
 	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &page) != nil {

@@ -66,9 +66,9 @@ func (p *Process) unwindIfDead() {
 	}
 }
 
-// Pause suspends the process's tasks for d, like a long garbage collection or a VM migration. Its
+// pause suspends the process's tasks for d, like a long garbage collection or a VM migration. Its
 // clock keeps running.
-func (p *Process) Pause(d time.Duration) {
+func (p *Process) pause(d time.Duration) {
 	p.pausedUntil = max(p.pausedUntil, p.scheduler.now+d)
 }
 

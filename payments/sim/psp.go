@@ -163,7 +163,7 @@ func (d deliverer) Deliver(_ context.Context, payload []byte, signature string) 
 	if w.partitioned() && !w.options.Partition.DeliverWebhooks {
 		return errConnection
 	}
-	if r, ok := w.Exchange(w.processor, m, 10*time.Second); ok && r.Status/100 == 2 {
+	if r, ok := w.exchange(w.processor, m, 10*time.Second); ok && r.Status/100 == 2 {
 		return nil
 	}
 	return errors.New("sim: the API did not acknowledge the webhook with a 2xx response")

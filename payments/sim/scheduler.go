@@ -19,8 +19,8 @@ type Scheduler struct {
 	steps uint64
 }
 
-// NewScheduler returns a scheduler at time 0 whose choices come from the seed.
-func NewScheduler(seed uint64) *Scheduler {
+// newScheduler returns a scheduler at time 0 whose choices come from the seed.
+func newScheduler(seed uint64) *Scheduler {
 	return &Scheduler{rand: newDice(seed, 0x7265747279)}
 }
 

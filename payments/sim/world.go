@@ -178,7 +178,7 @@ func NewWorld(o Options) (*World, error) {
 	}
 
 	w := &World{
-		Scheduler: NewScheduler(o.Seed),
+		Scheduler: newScheduler(o.Seed),
 		options:   o,
 		chaos:     o.Chaos,
 		losing:    map[string]int{},

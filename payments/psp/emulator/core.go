@@ -11,11 +11,10 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// The defaults of [Config].WebhookSecret and [Config].KeyRetention.
-const (
-	DefaultWebhookSecret = "whsec_emulator"
-	DefaultKeyRetention  = 24 * time.Hour
-)
+// DefaultWebhookSecret is the default of [Config].WebhookSecret.
+const DefaultWebhookSecret = "whsec_emulator"
+
+const defaultKeyRetention = 24 * time.Hour
 
 // Webhook delivery settings.
 const (
@@ -69,7 +68,7 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 func (c Config) withDefaults() Config {
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.WebhookSecret = cmp.Or(c.WebhookSecret, DefaultWebhookSecret)
-	c.KeyRetention = cmp.Or(c.KeyRetention, DefaultKeyRetention)
+	c.KeyRetention = cmp.Or(c.KeyRetention, defaultKeyRetention)
 	return c
 }
 

@@ -195,7 +195,7 @@ type faultJSON struct {
 	DeclineCode string    `json:"decline_code,omitempty"`
 }
 
-// MarshalJSON encodes f in the format that [ParseFaults] reads. By is a string such as "1.5s".
+// MarshalJSON encodes f in the format that parseFaults reads. By is a string such as "1.5s".
 func (f Fault) MarshalJSON() ([]byte, error) {
 	j := faultJSON{
 		Operation:   f.Operation,
@@ -213,9 +213,9 @@ func (f Fault) MarshalJSON() ([]byte, error) {
 	return json.Marshal(j)
 }
 
-// ParseFaults parses a JSON array of faults. It rejects unknown fields, unknown values and
+// parseFaults parses a JSON array of faults. It rejects unknown fields, unknown values and
 // trailing data.
-func ParseFaults(b []byte) ([]Fault, error) {
+func parseFaults(b []byte) ([]Fault, error) {
 	var list []faultJSON
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()

@@ -74,7 +74,7 @@ func FuzzParseFaults(f *testing.F) {
 	f.Add([]byte(`[{"operation":"search","do":"delay","by":"1s","when":"after","always":true}]`))
 	f.Add([]byte(`[] x`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		faults, err := ParseFaults(b)
+		faults, err := parseFaults(b)
 		if err != nil {
 			return
 		}
@@ -82,7 +82,7 @@ func FuzzParseFaults(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := ParseFaults(out)
+		again, err := parseFaults(out)
 		if err != nil || (len(faults) > 0 && !reflect.DeepEqual(faults, again)) {
 			t.Errorf("got %v %v, want %v", again, err, faults)
 		}

@@ -185,7 +185,7 @@ func (h *Handler) addFaults(w http.ResponseWriter, r *http.Request) {
 		reject(w, errors.New("emulator: the body cannot be read, or is larger than 1 MiB"))
 		return
 	}
-	faults, err := ParseFaults(b)
+	faults, err := parseFaults(b)
 	if err == nil {
 		err = h.core.AddFaults(faults...)
 	}

@@ -17,7 +17,7 @@ func hardest() []lineartest.Case {
 		{Name: "metadata", Parse: form, Input: lineartest.Count("", "metadata[%d]=1&", "")},
 		{Name: "list", Parse: form, Input: lineartest.Repeat("", "payment_method_types[]=card&", "")},
 		{Name: "quoted", Parse: func(text string) { _, _, _ = parseQuery(text) }, Input: lineartest.Repeat("metadata['a']:'", `\'`, "'")},
-		{Name: "faults", Parse: func(text string) { _, _ = ParseFaults([]byte(text)) }, Input: lineartest.Repeat("[", `{"do":"lose_reply"},`, `{"do":"lose_reply"}]`)},
+		{Name: "faults", Parse: func(text string) { _, _ = parseFaults([]byte(text)) }, Input: lineartest.Repeat("[", `{"do":"lose_reply"},`, `{"do":"lose_reply"}]`)},
 	}
 }
 

@@ -20,8 +20,8 @@ var (
 	ErrReplyLost = errors.New("emulator: the reply was lost in transit (simulated fault)")
 )
 
-// MaxKeyBytes is Stripe's maximum length for an idempotency key.
-const MaxKeyBytes = 255
+// maxKeyBytes is Stripe's maximum length for an idempotency key.
+const maxKeyBytes = 255
 
 // Request is an authenticated API request.
 type Request struct {
@@ -132,7 +132,7 @@ func (c *Core) arrive(k *call) (*failure, error) {
 // response to replay, or marks the key as in use so that the request can execute. c.mu must be
 // held.
 func (c *Core) claim(k *call) *failure {
-	if len(k.Key) > MaxKeyBytes {
+	if len(k.Key) > maxKeyBytes {
 		return invalid("", "", "The Idempotency-Key is longer than 255 bytes.")
 	}
 	if k.Key != "" {

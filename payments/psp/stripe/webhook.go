@@ -27,7 +27,7 @@ const signatureHeader = "Stripe-Signature"
 // because it does not identify the refund. The charge.dispute.* events set Dispute.
 //
 // Other event types and PaymentIntents without a reference are returned with all three
-// empty; see [Ignored]. Acknowledge them with 2xx, or Stripe retries them for three days.
+// empty. Acknowledge them with 2xx, or Stripe retries them for three days.
 //
 // A signature authenticates the sender but not the account: one secret can cover a platform, its
 // connected accounts, and both test and live mode. Events for another account or mode are marked
@@ -112,11 +112,6 @@ func createdAt(raw json.RawMessage) time.Time {
 		return at.UTC()
 	}
 	return time.Time{}
-}
-
-// Ignored reports whether a verified event contains no charge, refund or dispute to process.
-func Ignored(e psp.WebhookEvent) bool {
-	return e.Charge.State == "" && e.Refund.State == "" && e.Dispute.ID == ""
 }
 
 // VerifyHeader lets a handler reject a webhook before reading its body. It returns the same error

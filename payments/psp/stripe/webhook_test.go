@@ -45,7 +45,7 @@ func TestWebhook_DeliveredAfterRestart(t *testing.T) {
 		if want.ID == "" {
 			want.ID = got.Charge.ID
 		}
-		if err != nil || got.Charge != want || got.ID == "" || !got.At.Equal(w.clock.Now()) || stripe.Ignored(got) {
+		if err != nil || got.Charge != want || got.ID == "" || !got.At.Equal(w.clock.Now()) || ignored(got) {
 			t.Errorf("%d: got %+v %v, want %+v", i, got, err, want)
 		}
 	}
@@ -113,7 +113,7 @@ func TestWebhook_IgnoresUnrelatedEvents(t *testing.T) {
 	} {
 		header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, []byte(body), now)}}
 		got, err := c.Webhook([]byte(body), header, now)
-		if err != nil || got.Charge.State != want || stripe.Ignored(got) != (want == "") || got.ID != "evt_1" {
+		if err != nil || got.Charge.State != want || ignored(got) != (want == "") || got.ID != "evt_1" {
 			t.Errorf("%s: got %+v %v, want %q", body, got, err, want)
 		}
 	}
@@ -149,7 +149,7 @@ func TestWebhook_ParsesRefundEvents(t *testing.T) {
 	} {
 		got, err := c.Webhook(w.hooks.payloads[i], w.hooks.headers[i], w.clock.Now())
 		want.ID, want.At = got.ID, got.At
-		if err != nil || !reflect.DeepEqual(got, want) || got.ID == "" || stripe.Ignored(got) != (want.Type == "charge.refunded") {
+		if err != nil || !reflect.DeepEqual(got, want) || got.ID == "" || ignored(got) != (want.Type == "charge.refunded") {
 			t.Errorf("%d: got %+v %v, want %+v", i, got, err, want)
 		}
 	}
@@ -166,7 +166,7 @@ func TestWebhook_ManualRefundHasNoReference(t *testing.T) {
 
 	for _, kind := range []string{"refund.created", "refund.updated", "refund.failed", "charge.refund.updated"} {
 		got, err := read(fmt.Sprintf(`{"id":"evt_1","type":%q,"created":1,"data":{"object":{"id":"re_1","amount":5,"currency":"usd","payment_intent":"pi_1","status":"succeeded","metadata":{}}}}`, kind))
-		if err != nil || got.Refund.ID != "re_1" || got.Refund.Reference != "" || got.Refund.ChargeID != "pi_1" || got.Charge != (psp.Charge{}) || stripe.Ignored(got) {
+		if err != nil || got.Refund.ID != "re_1" || got.Refund.Reference != "" || got.Refund.ChargeID != "pi_1" || got.Charge != (psp.Charge{}) || ignored(got) {
 			t.Errorf("%s: got %+v %v, want re_1 of pi_1 without a reference", kind, got, err)
 		}
 	}
@@ -244,7 +244,7 @@ func TestWebhook_OtherAccountOrModeIsForeign(t *testing.T) {
 			for _, client := range []*stripe.Client{test, live, connected} {
 				header := http.Header{"Stripe-Signature": {emulator.Sign(webhookSecret, body, now)}}
 				got, err := client.Webhook(body, header, now)
-				if ours := slices.Contains(c.ours, client); err != nil || got.Foreign == ours || stripe.Ignored(got) == ours || got.ID != "evt_1" {
+				if ours := slices.Contains(c.ours, client); err != nil || got.Foreign == ours || ignored(got) == ours || got.ID != "evt_1" {
 					t.Errorf("%s: %T got %+v, %v, want it ours: %v", body, client, got, err, ours)
 				}
 			}
@@ -274,4 +274,9 @@ func TestVerifyHeader_RejectsWithoutBody(t *testing.T) {
 			t.Errorf("%v at %v: got %q, want %q", w.header, w.at, got, w.want)
 		}
 	}
+}
+
+// ignored reports whether a verified event contains no charge, refund or dispute to process.
+func ignored(e psp.WebhookEvent) bool {
+	return e.Charge.State == "" && e.Refund.State == "" && e.Dispute.ID == ""
 }

@@ -193,8 +193,8 @@ func (p *Params) branchFields() []field {
 	}
 }
 
-// Defaults returns the default parameters, which are those of the scenario "main".
-func Defaults() Params {
+// defaultParams returns the default parameters, which are those of the scenario "main".
+func defaultParams() Params {
 	var p Params
 	for _, f := range p.fields() {
 		if err := f.set(f.initial); err != nil {
@@ -205,7 +205,7 @@ func Defaults() Params {
 }
 
 // Parameters lists every parameter with its default in the scenario "main".
-func Parameters() []Parameter { return Defaults().list() }
+func Parameters() []Parameter { return defaultParams().list() }
 
 // ParametersOf lists every parameter with its default in the scenario with the given ID. It returns
 // a [*MisuseError] if there is no such scenario.

@@ -12,7 +12,7 @@ import (
 // default, or a time within the first 50 seconds.
 func randomOverrides(r *rand.Rand) []string {
 	var set []string
-	d := Defaults()
+	d := defaultParams()
 	fields := d.fields()
 	for range 1 + r.IntN(3) {
 		f := fields[r.IntN(len(fields))]

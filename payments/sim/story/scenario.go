@@ -209,7 +209,7 @@ func find(id string) (scenario, error) {
 // params returns the scenario's default parameters with the "name=value" overrides in set applied.
 // It returns an error if they violate the scenario's constraints.
 func (s scenario) params(set []string) (Params, error) {
-	p := Defaults()
+	p := defaultParams()
 	if s.defaults != nil {
 		s.defaults(&p)
 	}

@@ -205,7 +205,7 @@ func (r *Result) variants(w writer) {
 	}
 }
 
-// changed lists the parameters whose values differ from [Defaults].
+// changed lists the parameters whose values differ from the defaults.
 func (p Params) changed() string {
 	var out []string
 	for _, f := range p.fields() {

@@ -1,0 +1,4 @@
+package emulator
+
+// Exported for tests.
+var ParseFaults = parseFaults

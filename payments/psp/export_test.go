@@ -1,0 +1,7 @@
+package psp
+
+// Exported for tests.
+const (
+	MaxKey       = maxKey
+	MaxReference = maxReference
+)
