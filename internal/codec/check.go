@@ -13,15 +13,12 @@ import (
 	"time"
 )
 
-// Check returns an error if encoding a value of type T would silently drop a field or ignore a marshal
-// method, or if the result could not be decoded again.
-func Check[T any]() error { return CheckType(reflect.TypeFor[T]()) }
-
-// CheckType is [Check] for the type t.
+// CheckType returns an error if encoding a value of type t would silently drop a field or ignore a
+// marshal method, or if the result could not be decoded again.
 func CheckType(t reflect.Type) error { return shapeOf(t).err }
 
 // CheckUntyped returns an error if a value that v holds in a field of type any could not be encoded
-// without loss. [Check] cannot detect this from the type alone. v must not be cyclic.
+// without loss. [CheckType] cannot detect this from the type alone. v must not be cyclic.
 // v is a pointer to the value.
 func CheckUntyped(v any) error {
 	value := reflect.ValueOf(v).Elem()

@@ -16,13 +16,13 @@ func (p Position) Next(succeeded bool) (Position, bool) {
 	switch {
 	case p.Uncommitted(): // the other undos have not waited for it
 	case p.Undoing(): // a failed undo does not stop the remaining ones
-		undos := p.UndosAfter(p.Failed)
+		undos := p.undosAfter(p.Failed)
 		remaining = undos[slices.Index(undos, p.Step)+1:]
 	case succeeded:
 		remaining = p.StepsAfter(p.Step)
 	default:
 		p.Failed = p.Step
-		remaining = p.UndosAfter(p.Failed)
+		remaining = p.undosAfter(p.Failed)
 	}
 
 	if len(remaining) == 0 {
@@ -43,8 +43,8 @@ func (p Position) StepsAfter(name string) []string {
 	return steps
 }
 
-// UndosAfter returns the undos that follow the failure of the named step, in their order.
-func (p Position) UndosAfter(failed string) []string {
+// undosAfter returns the undos that follow the failure of the named step, in their order.
+func (p Position) undosAfter(failed string) []string {
 	var undos []string
 	for _, entry := range slices.Backward(p.Plan[:p.index(failed)+1]) {
 		// The failed step itself is undone only if its undo is safe whether or not it took effect.
@@ -57,7 +57,7 @@ func (p Position) UndosAfter(failed string) []string {
 }
 
 // OwnUndo returns the undo that is owed if the named step fails although its call has succeeded, or "".
-// With a barrier, that undo is among [Position.UndosAfter] instead.
+// With a barrier, that undo is among [Position.undosAfter] instead.
 func (p Position) OwnUndo(name string) string {
 	i := p.index(name)
 	if i < 0 || !p.Plan[i].Calls || p.Plan[i].Barrier {
@@ -72,10 +72,10 @@ func (p Position) Uncommitted() bool { return p.Undoing() && p.Step == p.OwnUndo
 // Needed returns the steps and undos that may still follow p.
 func (p Position) Needed() []string {
 	if p.Undoing() {
-		return p.UndosAfter(p.Failed)
+		return p.undosAfter(p.Failed)
 	}
 	last := p.Plan[len(p.Plan)-1].Name
-	return append(p.StepsAfter(p.Step), p.UndosAfter(last)...)
+	return append(p.StepsAfter(p.Step), p.undosAfter(last)...)
 }
 
 // Opposite returns the steps to look for at their providers after lost commits. An effect of one
@@ -88,7 +88,7 @@ func (p Position) Opposite() []string {
 	if p.Undoing() {
 		return p.StepsAfter(p.Failed)
 	}
-	return p.UndosAfter(p.Step)
+	return p.undosAfter(p.Step)
 }
 
 // Turn returns the position that a step of [Position.Opposite] would have had.
@@ -220,7 +220,7 @@ func (p Position) Survey(read func(step string) (retrytype.State, error)) (strin
 		}
 	}
 
-	for _, undo := range p.UndosAfter(failed) {
+	for _, undo := range p.undosAfter(failed) {
 		progress := Progress{Name: undo, Undo: true}
 		if status != Undoing { // every earlier undo has ended
 			state, err := read(undo)

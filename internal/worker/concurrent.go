@@ -130,7 +130,7 @@ func Each[T any](c clock.Clock, items []T, limit int, f func(T)) {
 // The errors that [Supervise] returns for a function that does not return normally.
 var (
 	ErrHung   = errors.New("the callback ignored its deadline and is still running")
-	ErrGoexit = errors.New("the callback called runtime.Goexit instead of returning")
+	errGoexit = errors.New("the callback called runtime.Goexit instead of returning")
 )
 
 // hangGrace is how long [Supervise] waits for a function to return after its context has ended.
@@ -139,7 +139,7 @@ const hangGrace = 2 * time.Second
 // Supervise returns the result of f. If f does not return soon after ctx ends, Supervise leaves it
 // running and returns [ErrHung].
 func Supervise(ctx context.Context, c clock.Clock, f func() error) error {
-	err := ErrGoexit // unless f returns
+	err := errGoexit // unless f returns
 	call := waitGroup{clock: c}
 	call.start(func() { err = f() })
 

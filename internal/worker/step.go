@@ -22,7 +22,7 @@ func runnerOf(ctx context.Context) *runner { return ctx.Value(runnerKey{}).(*run
 func Go(ctx context.Context, f func(context.Context) error) {
 	r := runnerOf(ctx)
 	r.running.start(func() {
-		err := ErrGoexit // unless f returns
+		err := errGoexit // unless f returns
 		defer func() { r.callEnded(err) }()
 		err = f(r.attach(r.calls))
 	})

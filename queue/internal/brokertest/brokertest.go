@@ -52,7 +52,7 @@ func Driver(t testing.TB, connect func(*Network) Client) queuetest.Driver {
 
 	return queuetest.Driver{
 		Queue:   open(),
-		Silence: func() { network.Silence() },
+		Silence: func() { network.silence() },
 		Replica: func(t testing.TB) queue.Queue { return connect(NewNetwork(t)) },
 		Reopen: func(t testing.TB) queue.Queue {
 			Check(t, client.Close())

@@ -108,8 +108,8 @@ func forward(to, from net.Conn, drop *atomic.Bool) {
 	}
 }
 
-// Silence drops all traffic on the open connections.
-func (n *Network) Silence() {
+// silence drops all traffic on the open connections.
+func (n *Network) silence() {
 	n.DropResponses()
 	n.apply(false, func(p *pipe) { p.dropRequests.Store(true) })
 }
