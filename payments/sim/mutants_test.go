@@ -118,7 +118,7 @@ func TestMutants_Combine(t *testing.T) {
 		t.Errorf("violations never found: %v", missing)
 	}
 
-	if runWith(t, 1, mutants...).Violation == nil {
+	if runWith(t, 1, slices.Clone(mutants)...).Violation == nil {
 		t.Error("no violation with every safeguard disabled")
 	}
 }
