@@ -21,7 +21,7 @@ type Config struct {
 	// Idempotency keys are stored under this name, so it must never change; see [ErrUnsafeRelease].
 	//
 	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
-	// Keys are then shared, and each Region runs its own background work. See docs/library/scaling-out.md.
+	// Keys are then shared, and each Region runs its own background work. Writable Regions are experimental; see docs/library/scaling-out.md.
 	Service string
 
 	// Unrelated declares that a new name is not a rename. Leave it empty until [ErrUnsafeRelease] asks for
@@ -145,6 +145,8 @@ type TopologyConfig struct {
 	// idempotency key of an [Operation]. KeyStore must then be linearizable across Regions, as etcd
 	// is, and [Runner.Do] fails while it is down. If Service names a Region and callers have no homes,
 	// each key, including those of [Once] and [Runner.Start], stays with the first Region that uses it.
+	//
+	// Writable Regions are experimental: a minor release may redesign or remove them.
 	StrongClaims bool
 
 	// ShardKey declares the value by which a sharded database places the application's rows for a
@@ -154,6 +156,8 @@ type TopologyConfig struct {
 	//
 	// It is required on a sharded database. It cannot be added, changed or removed after the first
 	// release, because a duplicate would not find its record; see [ErrUnsafeRelease].
+	//
+	// Shards are experimental: a minor release may redesign or remove them.
 	ShardKey ShardRule
 }
 
@@ -202,13 +206,19 @@ func (c Config) internal() client.Config {
 
 // ShardRule declares which part of a request's scope is its shard key; see Config.Topology.ShardKey. With the
 // zero value, requests have no shard key.
+//
+// Shards are experimental: a minor release may redesign or remove them.
 type ShardRule struct{ rule client.ShardRule }
 
 // ShardByCaller makes Scope.Caller the shard key.
+//
+// Shards are experimental: a minor release may redesign or remove them.
 func ShardByCaller() ShardRule { return ShardByCallerUpTo("") }
 
 // ShardByCallerUpTo makes the part of Scope.Caller before the first separator the shard key. With "/",
 // the callers "acme/ann", "acme/bob" and "acme" all have the key "acme".
+//
+// Shards are experimental: a minor release may redesign or remove them.
 func ShardByCallerUpTo(separator string) ShardRule {
 	return ShardRule{client.ShardByCallerUpTo(separator)}
 }
@@ -219,6 +229,8 @@ func (r ShardRule) KeyOf(caller string) string { return r.rule.KeyOf(caller) }
 // WithShardKey returns a copy of ctx with a shard key, for calls that have no scope to derive one from.
 // If Config.Topology.ShardKey is set, [Client.Transact] needs it in order to publish. Calls that take
 // an ID, such as [Runner.Report], search every shard without it.
+//
+// Shards are experimental: a minor release may redesign or remove them.
 func WithShardKey(ctx context.Context, key string) context.Context {
 	return core.WithShardKey(ctx, key)
 }

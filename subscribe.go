@@ -161,10 +161,14 @@ type SubscriptionConfig struct {
 	// published the message.
 	//
 	// A message without a key is dead-lettered. A subscription cannot change its rule; see [ErrUnsafeRelease].
+	//
+	// Shards are experimental: a minor release may redesign or remove them.
 	ShardByHeader string
 
 	// ShardByJSONField replaces ShardByHeader with the path of a string or a non-negative integer in the
 	// message's body. The path "payee", "id" finds "42" in {"payee": {"id": 42}}.
+	//
+	// Shards are experimental: a minor release may redesign or remove them.
 	ShardByJSONField []string
 }
 

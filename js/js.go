@@ -1,4 +1,6 @@
 // Package js embeds the browser client so that a Go server can serve it.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package js
 
 import "embed"

@@ -25,6 +25,8 @@ import (
 //
 // If a [Tx] step now returns a [*retryproof.Failure], or key belongs to no step of that saga, Restore opens
 // a conflict for an operator and reports false. A saga that could not be rebuilt cannot be started again.
+//
+// Restore is experimental: a minor release may redesign or remove it.
 func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S, key string, at time.Time) (bool, error) {
 	return s.core.restore(ctx, scope, &state, key, at)
 }

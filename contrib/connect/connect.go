@@ -5,6 +5,8 @@
 // Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
 // service. Install panic recovery and authentication before the Tx interceptor. On a replay,
 // earlier interceptors receive a proto.Message that wraps the generated response type.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package retryconnect
 
 import (

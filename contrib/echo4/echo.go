@@ -6,6 +6,8 @@
 //
 // Package idempotency panics under echo.WrapMiddleware, which would hide a handler's error from the
 // transaction.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package retryecho
 
 import (

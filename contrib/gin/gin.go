@@ -13,6 +13,8 @@
 // The handlers after [Tx] or [Middleware] run on a copy of the gin.Context. Earlier middleware sees
 // the values and errors that they set once c.Next returns, and finds the chain aborted even after a
 // success.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package retrygin
 
 import (

@@ -3,6 +3,8 @@
 //
 // Use [Tx] for methods that only write to the database, and [Do] in methods that call an external
 // service. Install the interceptors for panic recovery and authentication before Tx.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package retrygrpc
 
 import (

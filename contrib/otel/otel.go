@@ -21,6 +21,8 @@
 //
 // Every replica reports the same gauges, so aggregate them with max. No label comes from a request or
 // message. Spans carry the request's ID and error code, but no key, caller, input or error text.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package retryotel
 
 import (

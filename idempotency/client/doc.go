@@ -5,7 +5,7 @@
 // as "order-42-pay"; see [WithIntent]. With [OpenFileJournal], an intent keeps its key across
 // crashes and restarts.
 //
-// The API is stable.
+// The API is stable, except that [Config].Regions and [ParseRegion] are experimental.
 //
 // # How responses affect the key
 //

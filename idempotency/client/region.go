@@ -14,6 +14,8 @@ import (
 // ParseRegion parses the base URL of one Region of a multi-Region service, for Config.Regions.
 // Because credentials are sent there, the scheme must be https, or http with a loopback host. A
 // trailing slash is removed.
+//
+// Writable Regions are experimental: a minor release may redesign or remove them.
 func ParseRegion(address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {

@@ -79,6 +79,8 @@ type Config struct {
 	// Regions lists the base URLs of a multi-region service, one per region; see [ParseRegion]. If a
 	// redirect (307 or 308) or a 409 with the code "other-region" points to one of them, the request
 	// is resent there immediately with its idempotency key and credentials.
+	//
+	// Writable Regions are experimental: a minor release may redesign or remove them.
 	Regions []string
 
 	// Clock provides the time. Defaults to clock.System().

@@ -6,6 +6,8 @@
 // [Config] and call [Config.Report]. The command "retryproof check config" does the same for a
 // YAML or JSON file.
 //
+// Like the API for driver authors, this package may change in a minor release.
+//
 // # Guarantees
 //
 //   - Report lists every failing rule with its formula and values. An [Error] can duplicate or

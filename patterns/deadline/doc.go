@@ -25,6 +25,8 @@
 // The package keeps no state, so a crash needs no recovery. Each retry gets a new timestamp; only
 // the idempotency key links it to the original.
 //
+// Like the API for driver authors, this package may change in a minor release.
+//
 // # Choosing the arrival time
 //
 //	Timestamp                       Arrival time    Observation

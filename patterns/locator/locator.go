@@ -15,6 +15,8 @@
 //
 // Crash points: before the commit nothing has changed. After it, a retry returns the current
 // record and changes nothing.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package locator
 
 import (

@@ -16,6 +16,8 @@
 // Messages are not ordered. For each call of a provider, the client's observers receive the Component
 // "notify", the notifier's name, the event's ID, and the Event "sent", "failed" or "rejected". They also
 // receive "duplicate" or "capped" for a dropped message, and "failed_open" for each check that was skipped.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package notify
 
 import (

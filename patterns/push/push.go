@@ -1,4 +1,6 @@
 // Package push defines the types and error classification shared by notification provider drivers.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package push
 
 import (

@@ -14,4 +14,6 @@
 //
 // Crash points: an interrupted run has resolved some unknown outcomes, each with its evidence, and
 // returned no report. Run it again.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package reconcile

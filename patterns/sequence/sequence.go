@@ -22,6 +22,8 @@
 // Crash points: before the commit nothing has changed, and the action is retried with the same
 // version. After it, a retry is a duplicate. A device that crashes after taking a number leaves a
 // harmless gap.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package sequence
 
 import (

@@ -20,4 +20,6 @@
 //
 // Crash points: the job resumes from the last committed checkpoint. If that checkpoint was not yet
 // confirmed to the source, some events are redelivered and deduplicated by ID.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package stream

@@ -14,6 +14,8 @@
 //
 // A request is counted once, however often it is retried. After a crash it still counts toward
 // the limit, and its retry is admitted.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package window
 
 import (

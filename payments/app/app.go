@@ -1,5 +1,7 @@
 // Package app assembles the payment service from its parts. The serve command, the simulator and
 // the tests all build it with [New].
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package app
 
 import (

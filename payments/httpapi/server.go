@@ -1,6 +1,8 @@
 // Package httpapi serves the payment service's HTTP API, which openapi.yaml describes, and its pages
 // of the operator console. It authenticates, authorizes and parses requests, and routes them to
 // their merchant's home Region. The rules that protect money are in package payments.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package httpapi
 
 import (

@@ -1,6 +1,8 @@
 // Package ledger is a double-entry journal. An entry moves an amount between two accounts and is
 // stored as one row, so it cannot be unbalanced. [Post] writes it in the transaction of the change
 // that it records.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package ledger
 
 // Posting is one side of a journal entry: Amount is added to Account.

@@ -1,6 +1,8 @@
 // Package psp defines the types exchanged with a payment service provider (PSP), the external
 // card processor. Package payments declares the client interface. Package psp/stripe implements
 // it, and works with both Stripe and psp/emulator.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package psp
 
 import (

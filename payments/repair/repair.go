@@ -9,6 +9,8 @@
 //
 // Every repair is a conditional write, so any of them can be repeated. [Audit] checks the
 // accounting and changes nothing.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package repair
 
 import (

@@ -3,6 +3,8 @@
 //
 // [Run] simulates the payment service.
 //
+// The Go API of the payment service has no stability promise, and may change in any release.
+//
 // # Scheduling
 //
 // Each request and background loop is a task that runs on a coroutine. Only one task runs at a

@@ -3,6 +3,8 @@
 // A [Job] reads new postings from the ledger and adds each to its day's total once. The totals are
 // derived data: the job recounts every day from the ledger after it has ended, and sooner after a
 // replay or a database restore, and corrects any difference.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package totals
 
 import (

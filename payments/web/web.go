@@ -4,6 +4,8 @@
 //
 // The pages contain no secrets: the demo uses sample accounts. The API must be on the same origin;
 // README.md lists the endpoints used.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package web
 
 import (

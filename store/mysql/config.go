@@ -53,6 +53,8 @@ type Config struct {
 
 	// GlobalKeyspace is required if the database is a sharded Vitess keyspace. It names an unsharded one
 	// for the tables without a shard key, which hold settings, operator actions and failing messages.
+	//
+	// Vitess support is experimental: a minor release may redesign or remove it.
 	GlobalKeyspace string
 
 	// LockTimeout limits how long Update waits for a lock before failing with CodeConflict. It is

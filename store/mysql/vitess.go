@@ -26,6 +26,8 @@ var (
 
 // Shards returns a view of each shard by name, for the client's background work. It is nil unless the
 // database is a sharded Vitess keyspace, and follows resharding within 5 seconds.
+//
+// Shards are experimental: a minor release may redesign or remove them.
 func (s *Store) Shards() map[string]store.DB { return *s.db.shards.Load() }
 
 func (d *database) sharded() bool { return d.config.GlobalKeyspace != "" }

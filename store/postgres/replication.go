@@ -106,6 +106,8 @@ const selectRegions = `WITH tables AS (
 
 // CheckRegion returns an error if logical replication wrote to the store's tables when it was opened,
 // unless they were all replicated, and published under the Region's name. retryproof.New calls it.
+//
+// Writable Regions are experimental: a minor release may redesign or remove them.
 func (s *Store) CheckRegion(region string) error {
 	if s.db.regions == nil || slices.Contains(s.db.regions, region) {
 		return nil

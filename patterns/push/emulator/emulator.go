@@ -8,6 +8,8 @@
 // Crash points: before the journal's Append returns, the notification may or may not be stored,
 // and the sender must treat it as unknown. Afterwards it is durable. A restart loses only the
 // scripted faults.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package emulator
 
 import (

@@ -1,5 +1,7 @@
 // Package pushtest is a conformance suite for push drivers, the clients of providers such as APNs
 // and FCM. It runs them against a local server that validates requests and injects faults.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package pushtest
 
 import (

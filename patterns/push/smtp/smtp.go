@@ -1,6 +1,8 @@
 // Package smtp sends notifications as email. SMTP can neither deduplicate nor replace a message, so
 // notify.Policy determines whether an email is sent again after an unknown outcome. All attempts
 // use the same Message-ID, which some mailboxes deduplicate.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package smtp
 
 import (

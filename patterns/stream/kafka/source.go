@@ -1,4 +1,6 @@
 // Package kafka reads a Kafka topic as a source for package stream.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package kafka
 
 import (

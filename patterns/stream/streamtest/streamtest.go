@@ -1,6 +1,8 @@
 // Package streamtest is a conformance suite for programs that write a stream job's results table.
 // Its crash scenarios are in results.json, so that programs in other languages, such as
 // payments/flink, can run them too.
+//
+// Like the API for driver authors, this package may change in a minor release.
 package streamtest
 
 import (

@@ -4,6 +4,8 @@
 // disputes, retrieving the account, and signed webhooks.
 // It follows Stripe's documentation and has not been compared with the live API.
 //
+// The Go API of the payment service has no stability promise, and may change in any release.
+//
 // # Guarantees
 //
 //   - A request runs at most once per idempotency key until the key expires. The first response

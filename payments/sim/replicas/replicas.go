@@ -8,6 +8,8 @@
 //
 // Source: docs.aws.amazon.com/amazondynamodb, "Global tables: how it works" (multi-Region eventual
 // consistency); postgresql.org/docs, "Log-Shipping Standby Servers" (asynchronous by default).
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package replicas
 
 import (

@@ -9,4 +9,6 @@
 //
 // Alternative designs are modelled by mutants, which disable one safeguard, and by small
 // programs that share only the payment provider and the network with the service.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package story

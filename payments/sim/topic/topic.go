@@ -7,6 +7,8 @@
 //
 // Sources: kafka.apache.org/documentation, "Message Delivery Semantics" and the producer
 // settings enable.idempotence, transactional.id and transaction.timeout.ms; KIP-98.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package topic
 
 import (
