@@ -21,7 +21,9 @@ type Config struct {
 	// Idempotency keys are stored under this name, so it must never change; see [ErrUnsafeRelease].
 	//
 	// If Regions write to their own replicas of the database, append the Region, as in "orders@eu".
-	// Keys are then shared, and each Region runs its own background work. Writable Regions are experimental; see docs/library/scaling-out.md.
+	// Keys are then shared, and each Region runs its own background work. Writable Regions are
+	// experimental; see
+	// https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md.
 	Service string
 
 	// Unrelated declares that a new name is not a rename. Leave it empty until [ErrUnsafeRelease] asks for
@@ -125,8 +127,10 @@ type RetentionConfig struct {
 	Inbox time.Duration
 }
 
-// TopologyConfig describes a database that is more than one server. See docs/library/lost-commits.md
-// for standbys, and docs/library/scaling-out.md for Regions and shards.
+// TopologyConfig describes a database that is more than one server. See
+// https://github.com/retryproof/retryproof/blob/main/docs/library/lost-commits.md for standbys, and
+// https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md for Regions and
+// shards.
 type TopologyConfig struct {
 	// LosslessFailovers declares that the database only promotes standbys that have every commit, as
 	// with synchronous replication. A failover then holds no work. Set it in every replica.
@@ -152,7 +156,7 @@ type TopologyConfig struct {
 	// ShardKey declares the value by which a sharded database places the application's rows for a
 	// request, usually its tenant: [ShardByCaller] or [ShardByCallerUpTo]. The library's rows get the
 	// same value. Every event and message then needs a shard key too, and its ID and group belong to
-	// that key. See docs/library/scaling-out.md.
+	// that key. See https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md.
 	//
 	// It is required on a sharded database. It cannot be added, changed or removed after the first
 	// release, because a duplicate would not find its record; see [ErrUnsafeRelease].

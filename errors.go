@@ -27,7 +27,7 @@ var ErrNotFound = retrytype.Reject(retrytype.CodeNotFound, "", nil)
 // ErrUnsafeRelease reports that the program differs from earlier releases in a way that could repeat or
 // strand work, such as a renamed service or operation. The error that wraps it contains the line to add.
 // [Client.Run] returns it, and so does every request, with [retrytype.CodeUnavailable]. See
-// docs/library/deploys.md.
+// https://github.com/retryproof/retryproof/blob/main/docs/library/deploys.md.
 var ErrUnsafeRelease = manifest.ErrUnsafe
 
 // Invalid returns an error that rejects a request with a message for the client, who never sees the text

@@ -20,7 +20,8 @@ import (
 // A [Failure] from fn also rolls back, but that time is then logged and skipped.
 //
 // Every returns an error on a sharded database, and in a service with a Region. See
-// docs/library/schedules.md for those, and for changing a schedule.
+// https://github.com/retryproof/retryproof/blob/main/docs/library/schedules.md for those, and for
+// changing a schedule.
 func (c *Client[Tx]) Every(
 	name string, schedule Schedule, fn func(ctx context.Context, tx Tx, due time.Time) error,
 	config ...ScheduleConfig,

@@ -34,7 +34,8 @@ type Event struct {
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
 // locks a common row, such as that of the purchase that the events are about. Jobs and operations that
-// their subscribers start are not ordered; see docs/library/events.md.
+// their subscribers start are not ordered; see
+// https://github.com/retryproof/retryproof/blob/main/docs/library/events.md.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
 	converted := make([]core.Event, len(events))
 	for i, e := range events {

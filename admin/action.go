@@ -86,8 +86,9 @@ const (
 
 	// Erase is the action that deletes the stored inputs and results of a caller's requests, and of the
 	// work that they have caused. The idempotency keys remain, so a retry still does not run. Work that
-	// is unfinished or owed is kept, and listed in Action.Detail; see docs/library/erasure.md. The action
-	// fails if nothing is stored for that caller.
+	// is unfinished or owed is kept, and listed in Action.Detail; see
+	// https://github.com/retryproof/retryproof/blob/main/docs/library/erasure.md. The action fails if
+	// nothing is stored for that caller.
 	Erase Kind = control.Erase
 )
 

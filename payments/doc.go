@@ -24,5 +24,6 @@
 // Delivery is at least once: charges, events and notifications may be sent again with the same ID,
 // and the receiver deduplicates them.
 //
-// docs/design/failure-modes.md lists the crash points and the state that each leaves.
+// https://github.com/retryproof/retryproof/blob/main/docs/design/failure-modes.md lists the crash
+// points and the state that each leaves.
 package payments

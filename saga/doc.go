@@ -21,7 +21,7 @@
 // provisional state, such as "reserved", which the last step or an undo resolves. Add and subtract
 // amounts instead of overwriting them, and let each step read again what it depends on.
 //
-// The guide is docs/library/sagas.md.
+// The guide is https://github.com/retryproof/retryproof/blob/main/docs/library/sagas.md.
 //
 // The API is stable, except that [Saga.Restore] is experimental.
 package saga

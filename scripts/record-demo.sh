@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Records both runs of the demo as docs/img/demo.gif. It needs Go and Chromium.
+# Records both runs of the demo as the README's animation. It needs Go and Chromium.
 #
 #   scripts/record-demo.sh [PORT]      # for the demo's server; 18080 by default
 set -euo pipefail

@@ -1,5 +1,6 @@
 // Command checkout is a shop whose checkout is a saga: reserve the stock, charge the card and ship,
-// or else undo. Begin reading at checkout.go; the guide is docs/library/sagas.md.
+// or else undo. Begin reading at checkout.go; the guide is
+// https://github.com/retryproof/retryproof/blob/main/docs/library/sagas.md.
 //
 // Without flags, it runs on a temporary SQLite database and emulates its providers:
 //

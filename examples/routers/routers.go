@@ -1,5 +1,6 @@
 // Package routers mounts a transactional route in chi, gin and echo. Each function takes the
-// application's existing authentication middleware and handler. The guide is docs/library/routers.md.
+// application's existing authentication middleware and handler. The guide is
+// https://github.com/retryproof/retryproof/blob/main/docs/library/routers.md.
 package routers
 
 import (

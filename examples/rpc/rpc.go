@@ -1,5 +1,6 @@
 // Package rpc shows idempotent methods on gRPC and Connect servers. Its tests exercise both adapters
-// over every protocol that they support. The guide is docs/library/grpc.md.
+// over every protocol that they support. The guide is
+// https://github.com/retryproof/retryproof/blob/main/docs/library/grpc.md.
 package rpc
 
 import (

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the example shop and its payment service until Ctrl-C. See docs/payments/first-payment.md.
+# Runs the example shop and its payment service until Ctrl-C. See
+# https://github.com/retryproof/retryproof/blob/main/docs/payments/first-payment.md.
 #
 #   STRIPE_API_KEY          a test-mode key; without one, the emulator stands in for Stripe
 #   STRIPE_PUBLISHABLE_KEY  required with STRIPE_API_KEY

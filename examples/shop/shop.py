@@ -1,4 +1,6 @@
-"""A shop that takes payments with `retryproof-payments serve`. See docs/payments/first-payment.md.
+"""A shop that takes payments with `retryproof-payments serve`.
+
+See https://github.com/retryproof/retryproof/blob/main/docs/payments/first-payment.md.
 
     GET  /          the checkout page of a new order
     POST /checkout  {"order": "1", "item": "tea", "buyer": "ann", "confirmation_token": "ctoken_…"}

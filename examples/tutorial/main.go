@@ -1,5 +1,5 @@
-// Command tutorial is the service that docs/tutorial.md builds. It reads DATABASE_URL, PROVIDER_URL and
-// CONSOLE_PASSWORD.
+// Command tutorial is the service that the tutorial builds. It reads DATABASE_URL, PROVIDER_URL and
+// CONSOLE_PASSWORD. See https://github.com/retryproof/retryproof/blob/main/docs/tutorial.md.
 package main
 
 import (

@@ -80,7 +80,7 @@ func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause
 const (
 	pauseWarning   = "clients' requests still call the provider, and deadlines and the window of Within keep running"
 	restoreWarning = "this covers one service, and not lost requests, cancels, erasures or events that a broker has delivered; " +
-		"see docs/library/lost-commits.md"
+		"see https://github.com/retryproof/retryproof/blob/main/docs/library/lost-commits.md"
 )
 
 // apply makes the change that a asks for, and returns the value for a.Detail.

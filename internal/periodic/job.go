@@ -122,7 +122,9 @@ func (j *Job) prepare(ctx context.Context) error {
 	}
 	if j.ranAhead(p) {
 		s.Logger.Error("a replica whose clock is ahead has run a scheduled job, which now waits for that time; "+
-			"correct the clocks, and see docs/library/schedules.md", Kind, j.Name, "next_run", p.NextAt)
+			"correct the clocks, and see "+
+			"https://github.com/retryproof/retryproof/blob/main/docs/library/schedules.md",
+			Kind, j.Name, "next_run", p.NextAt)
 	}
 	if p.failing() {
 		j.queue.Wake().Expect(recheck) // keeps FailingSince current if another process succeeds

@@ -9,7 +9,7 @@
 // [Homes] maps callers to Regions and [Router] routes requests accordingly. [Fence] moves a caller
 // so that two Regions never accept its requests at the same time. If the Regions share one database,
 // [Directory] stores their list there and moves callers atomically. If each writes to its own
-// replica, see docs/library/scaling-out.md.
+// replica, see https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md.
 //
 // This package is experimental: a minor release may redesign or remove it.
 package region

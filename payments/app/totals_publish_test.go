@@ -39,7 +39,7 @@ func (w *world) totalsDelays() (delays []time.Duration) {
 	return delays
 }
 
-// docs/payments/totals.md quotes these figures.
+// https://github.com/retryproof/retryproof/blob/main/docs/payments/totals.md quotes these figures.
 func TestTotals_Freshness(t *testing.T) {
 	t.Parallel()
 	for onCheckpoint, limit := range map[bool]time.Duration{false: time.Second, true: 2 * time.Second} {

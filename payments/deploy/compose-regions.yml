@@ -10,7 +10,9 @@
 #   docker compose -f payments/deploy/compose-regions.yml exec r2-postgres pg_ctl promote
 #
 # Both serve every merchant. They could forward to a home Region only if their URLs used https.
-# See docs/payments/regions.md, and failover.md for automatic failover. No real card is charged.
+# See https://github.com/retryproof/retryproof/blob/main/docs/payments/regions.md, and
+# https://github.com/retryproof/retryproof/blob/main/docs/payments/failover.md for automatic failover.
+# No real card is charged.
 name: retryproof-regions # keeps its volumes apart from those of the other files
 
 services:

@@ -5,7 +5,8 @@ info:
   license: {name: Apache-2.0, url: "https://www.apache.org/licenses/LICENSE-2.0"}
   description: >
     A payment API that is safe to retry. Send one Idempotency-Key per payment or refund, and the same key with every
-    retry. Amounts are integers in the card processor's minor units; see GET /currencies. docs/payments/http-api.md describes each response.
+    retry. Amounts are integers in the card processor's minor units; see GET /currencies.
+    https://github.com/retryproof/retryproof/blob/main/docs/payments/http-api.md describes each response.
 servers: [{url: /}]
 security: [{merchant: []}, {buyer: []}]
 
@@ -40,7 +41,9 @@ paths:
           https://shop.example/webhooks: # the merchant's URL in --webhooks
             post:
               summary: Receive an event of a payment, at least once and in any order
-              description: Signed as in the Standard Webhooks specification. docs/payments/shop.md explains the types.
+              description: >-
+                Signed as in the Standard Webhooks specification.
+                https://github.com/retryproof/retryproof/blob/main/docs/payments/shop.md explains the types.
               security: []
               parameters:
                 - {name: webhook-id, in: header, required: true, description: The same for every copy of an event, schema: {type: string}}

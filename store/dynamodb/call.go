@@ -180,7 +180,8 @@ var iamAction = regexp.MustCompile(`\b(dynamodb|kms):[A-Z]\w+`)
 // grantFor returns the IAM action that an AccessDeniedException names. The rest of its message
 // identifies the account, so it does not belong in a hint, which clients may see.
 func grantFor(err error) string {
-	return cmp.Or(iamAction.FindString(err.Error()), "the actions in docs/library/dynamodb.md")
+	const guide = "https://github.com/retryproof/retryproof/blob/main/docs/library/dynamodb.md"
+	return cmp.Or(iamAction.FindString(err.Error()), "the actions in "+guide)
 }
 
 // retryBusy calls do, and retries it with jittered backoff for at most wait while it returns

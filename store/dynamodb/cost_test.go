@@ -21,7 +21,8 @@ import (
 	"github.com/retryproof/retryproof/store/dynamodb"
 )
 
-// The limits in this file are the figures in docs/library/dynamodb.md.
+// The limits in this file are the figures in
+// https://github.com/retryproof/retryproof/blob/main/docs/library/dynamodb.md.
 
 var payload = strings.Repeat("x", 100)
 

@@ -21,7 +21,8 @@
 //   - The table needs TTL on the attribute retryproof_ttl, which deletes expired keys and inbox rows.
 //     [store.Prune] handles other rows, because it sometimes has to keep part of them.
 //
-// See docs/library/dynamodb.md for permissions and costs.
+// See https://github.com/retryproof/retryproof/blob/main/docs/library/dynamodb.md for permissions and
+// costs.
 package dynamodb
 
 import (

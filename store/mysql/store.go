@@ -15,7 +15,7 @@
 //
 // A transaction changes session variables and restores them before the connection returns to the
 // pool. A proxy in front of the server must preserve session state. Vitess is detected, and differs
-// as docs/library/scaling-out.md describes.
+// as https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md describes.
 //
 // Opening the store is stable, Vitess is experimental, and the rest of the API is for driver
 // authors, and may change in a minor release.

@@ -114,7 +114,8 @@ func (s *Store) CheckRegion(region string) error {
 	}
 	return store.Invalid(fmt.Sprintf("postgres: another server replicates to this database, so Config.Service must end "+
 		"in @ and the name of a publication here (found %q), and every table must be replicated; "+
-		"see docs/library/scaling-out.md; after a cutover, drop the subscription instead", s.db.regions))
+		"see https://github.com/retryproof/retryproof/blob/main/docs/library/scaling-out.md; "+
+		"after a cutover, drop the subscription instead", s.db.regions))
 }
 
 // Linearizable reports whether no other server replicated to the store's tables when it was opened.

@@ -1,5 +1,6 @@
 -- The read-only view retryproof_views.records of the current database, for MySQL and MariaDB.
--- See docs/library/sql-view.md. Run it again to upgrade.
+-- See https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md.
+-- Run it again to upgrade.
 --
 -- It is in a separate database, so that dumping or loading the application's needs no privileges for views.
 --

@@ -1,4 +1,6 @@
--- The read-only view retryproof_views.records; see docs/library/sql-view.md. Run it again to upgrade.
+-- The read-only view retryproof_views.records; see
+-- https://github.com/retryproof/retryproof/blob/main/docs/library/sql-view.md.
+-- Run it again to upgrade.
 --
 -- PostgreSQL does not let a table be dropped or a column be altered while a view depends on it. So the
 -- view reads through a function, whose body is only text, and both are in a separate schema.

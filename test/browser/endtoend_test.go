@@ -141,7 +141,7 @@ func (p *tab) serverWillDie() {
 	p.serverDies = true
 }
 
-// docsScreenshot updates a screenshot in docs/img if RETRYPROOF_UPDATE_SCREENSHOTS is 1.
+// docsScreenshot updates a screenshot of the guides if RETRYPROOF_UPDATE_SCREENSHOTS is 1.
 func (p *tab) docsScreenshot(name string, width, height int64, take chromedp.Action[[]byte]) {
 	p.t.Helper()
 	if os.Getenv("RETRYPROOF_UPDATE_SCREENSHOTS") != "1" {

@@ -28,7 +28,8 @@ import (
 // tokenHelper is Stripe's test-mode substitute for the Payment Element.
 const tokenHelper = "/v1/test_helpers/confirmation_tokens"
 
-// This sends the checkout page's requests without a browser; see docs/payments/first-payment.md.
+// This sends the checkout page's requests without a browser; see
+// https://github.com/retryproof/retryproof/blob/main/docs/payments/first-payment.md.
 func TestFirstPayment_StripeTestMode(t *testing.T) {
 	t.Parallel()
 	firstPayment(t, stripeAPI{t, "https://api.stripe.com", testservice.StripeTestKey(t)})

@@ -264,7 +264,8 @@ func (s *checkoutShop) postgresTool(name string, args ...string) {
 	}
 }
 
-// restore kills all replicas, and then follows docs/library/lost-commits.md.
+// restore kills all replicas, and then follows
+// https://github.com/retryproof/retryproof/blob/main/docs/library/lost-commits.md.
 func (s *checkoutShop) restore(dump string) time.Time {
 	for _, p := range s.replicas {
 		p.stop(syscall.SIGKILL)

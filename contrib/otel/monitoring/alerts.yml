@@ -1,4 +1,5 @@
-# Prometheus alert rules, each with a runbook in docs/runbooks. alerts_test.yml tests the
+# Prometheus alert rules, each with a runbook in
+# https://github.com/retryproof/retryproof/tree/main/docs/runbooks. alerts_test.yml tests the
 # expressions, and scripts/alerts.sh triggers most of them on a running service.
 #
 # The rules apply to every job that exports the metrics of contrib/otel. Clauses with other metrics
@@ -15,7 +16,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is unreachable or cannot read its database"
-          runbook_url: docs/runbooks/RetryproofDown.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofDown.md
 
       - alert: RetryproofHighErrorRate
         expr: |
@@ -26,14 +27,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of requests return 5xx"
-          runbook_url: docs/runbooks/RetryproofHighErrorRate.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofHighErrorRate.md
 
       - alert: RetryproofOutcomeUnknown
         expr: max by (job) (retryproof_unknown_oldest_age_seconds > 900 or increase(retryproof_unknown_alerts_total[1h]) > 0)
         labels: {severity: page}
         annotations:
           summary: "The outcome of an external call is still unknown"
-          runbook_url: docs/runbooks/RetryproofOutcomeUnknown.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofOutcomeUnknown.md
 
       - alert: RetryproofWorkHeld
         expr: max by (job) (retryproof_work_held) > 0
@@ -41,7 +42,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} calls are held after a failover or restore"
-          runbook_url: docs/runbooks/RetryproofWorkHeld.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkHeld.md
 
       - alert: RetryproofWorkFailed
         expr: max by (job) (retryproof_work_failed) > 0
@@ -49,7 +50,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} started operations have failed and need review"
-          runbook_url: docs/runbooks/RetryproofWorkFailed.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkFailed.md
 
       - alert: RetryproofWorkWaiting
         expr: max by (job) (retryproof_work_oldest_waiting_age_seconds) > 600
@@ -57,7 +58,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "A call has been due for {{ $value | humanizeDuration }}"
-          runbook_url: docs/runbooks/RetryproofWorkWaiting.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkWaiting.md
 
       - alert: RetryproofWorkRetrying
         expr: max by (job) (retryproof_work_oldest_retrying_age_seconds) > 600
@@ -65,7 +66,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A job keeps failing"
-          runbook_url: docs/runbooks/RetryproofWorkRetrying.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkRetrying.md
 
       - alert: RetryproofQueueFailing
         expr: max by (job) (retryproof_queues_failing) > 0
@@ -73,7 +74,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Every attempt at a kind of job, operation or message is failing"
-          runbook_url: docs/runbooks/RetryproofQueueFailing.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofQueueFailing.md
 
       - alert: RetryproofTaskFailing
         expr: retryproof_tasks_failing > 0
@@ -81,7 +82,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "A background task of {{ $labels.instance }} keeps failing"
-          runbook_url: docs/runbooks/RetryproofTaskFailing.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofTaskFailing.md
 
       - alert: RetryproofConflict
         expr: |
@@ -90,7 +91,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A provider and the database disagree, or an order was paid twice"
-          runbook_url: docs/runbooks/RetryproofConflict.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofConflict.md
 
       - alert: RetryproofProcessorErrors
         expr: | # the second clause covers a series that first appears at 1
@@ -99,7 +100,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The card processor returned errors ({{ $labels.code }}) that are not declines"
-          runbook_url: docs/runbooks/RetryproofProcessorErrors.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofProcessorErrors.md
 
       - alert: RetryproofProcessorWebhooksDropped
         expr: | # by instance, because one clock may be wrong; the first clause ignores a stray request
@@ -110,14 +111,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} drops every webhook of the card processor"
-          runbook_url: docs/runbooks/RetryproofProcessorWebhooksDropped.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofProcessorWebhooksDropped.md
 
       - alert: RetryproofCardTesting
         expr: sum by (job) (increase(retryproof_card_testing_alerts_total[1h])) > 0
         labels: {severity: page}
         annotations:
           summary: "Many of a merchant's payments are declined"
-          runbook_url: docs/runbooks/RetryproofCardTesting.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofCardTesting.md
 
       - alert: RetryproofAdjustment
         expr: |
@@ -126,7 +127,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A payment was disputed or a refund was returned ({{ $labels.type }})"
-          runbook_url: docs/runbooks/RetryproofAdjustment.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofAdjustment.md
 
       - alert: RetryproofDeadLetters
         expr: retryproof_outbox_dead_letters > 0 or retryproof_inbox_dead_letters > 0 or retryproof_conflicts > 0
@@ -134,7 +135,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} dead letters or conflicts need operator attention"
-          runbook_url: docs/runbooks/RetryproofDeadLetters.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofDeadLetters.md
 
       - alert: RetryproofOutboxBacklog
         expr: retryproof_outbox_oldest_event_age_seconds > 60
@@ -142,7 +143,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "The oldest unpublished outbox event is {{ $value | humanizeDuration }} old"
-          runbook_url: docs/runbooks/RetryproofOutboxBacklog.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofOutboxBacklog.md
 
       - alert: RetryproofConsumerStalled
         expr: |
@@ -154,7 +155,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Events are being published but none are being consumed"
-          runbook_url: docs/runbooks/RetryproofConsumerStalled.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofConsumerStalled.md
 
       - alert: RetryproofNotificationsFailing
         expr: sum by (job) (increase(retryproof_notifications_total{result=~"failed|rejected"}[15m])) > 10
@@ -162,7 +163,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value | humanize }} notification attempts failed in 15 minutes"
-          runbook_url: docs/runbooks/RetryproofNotificationsFailing.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofNotificationsFailing.md
 
       - alert: RetryproofWebhooksFailing
         expr: retryproof_shop_webhook_oldest_age_seconds > 900
@@ -170,7 +171,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A merchant's endpoint is not acknowledging webhooks"
-          runbook_url: docs/runbooks/RetryproofWebhooksFailing.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWebhooksFailing.md
 
       - alert: RetryproofConsumerLag
         expr: retryproof_consumer_lag_seconds > 15
@@ -178,7 +179,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Messages wait {{ $value | humanizeDuration }} in the queue"
-          runbook_url: docs/runbooks/RetryproofConsumerLag.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofConsumerLag.md
 
       - alert: RetryproofOverloaded
         expr: increase(retryproof_overload_checks_total[5m]) > 30
@@ -186,14 +187,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is rejecting new payments because of its backlog"
-          runbook_url: docs/runbooks/RetryproofOverloaded.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofOverloaded.md
 
       - alert: RetryproofDataLost
         expr: sum by (job) (increase(retryproof_rebuilt_total[1h])) > 0
         labels: {severity: page}
         annotations:
           summary: "The database has lost payments or refunds, which were rebuilt from the provider"
-          runbook_url: docs/runbooks/RetryproofDataLost.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofDataLost.md
 
       - alert: RetryproofReconciliationStalled
         expr: max by (job) (retryproof_comparison_age_seconds > 3600 or retryproof_reconciliation_age_seconds > 32 * 3600)
@@ -201,7 +202,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The database is not being checked against the provider"
-          runbook_url: docs/runbooks/RetryproofReconciliationStalled.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofReconciliationStalled.md
 
       - alert: RetryproofTotalsStalled
         expr: max by (job) (retryproof_totals_lag_seconds) > 300
@@ -209,7 +210,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Daily totals are {{ $value | humanizeDuration }} behind the ledger"
-          runbook_url: docs/runbooks/RetryproofTotalsStalled.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofTotalsStalled.md
 
       - alert: RetryproofRegionsDisagree
         expr: retryproof_region_disagreements > 0
@@ -217,7 +218,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} disagrees with another Region"
-          runbook_url: docs/runbooks/RetryproofRegionsDisagree.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofRegionsDisagree.md
 
       - alert: RetryproofMetricsMissing
         expr: | # ">= 0" filters out NaN, the value of a gauge whose query failed
@@ -227,4 +228,4 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Backlog metrics are missing, so other alerts cannot fire"
-          runbook_url: docs/runbooks/RetryproofMetricsMissing.md
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofMetricsMissing.md

@@ -14,7 +14,7 @@ tests:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: a disagrees with another Region
-              runbook_url: docs/runbooks/RetryproofRegionsDisagree.md
+              runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofRegionsDisagree.md
 
   - name: a wrong mail password pages once, and a short outage does not
     interval: 1m
@@ -29,7 +29,7 @@ tests:
           - exp_labels: {severity: page, job: shop}
             exp_annotations:
               summary: Every attempt at a kind of job, operation or message is failing
-              runbook_url: docs/runbooks/RetryproofQueueFailing.md
+              runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofQueueFailing.md
 
   - name: a single failing job opens a ticket, and one that recovers does not
     interval: 1m
@@ -43,7 +43,7 @@ tests:
           - exp_labels: {severity: ticket, job: shop}
             exp_annotations:
               summary: A job keeps failing
-              runbook_url: docs/runbooks/RetryproofWorkRetrying.md
+              runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkRetrying.md
 
   - name: healthy service
     interval: 1m

@@ -1,7 +1,7 @@
 // Package repository is an ordinary data layer in four versions: pgx, database/sql, sqlc and GORM.
 // It does not import retryproof, and each version begins its own transaction. When given the pool
 // wrapper of a retryproof store, each joins the transaction in the context instead. See
-// docs/library/existing-repositories.md.
+// https://github.com/retryproof/retryproof/blob/main/docs/library/existing-repositories.md.
 package repository
 
 import (

@@ -8,7 +8,8 @@ import (
 )
 
 // experiment is one idempotency test. Code is its name, which is also a section of
-// docs/tools/findings.md, and Sent describes the requests that it sends.
+// https://github.com/retryproof/retryproof/blob/main/docs/tools/findings.md, and Sent describes the
+// requests that it sends.
 type experiment struct {
 	Code string `json:"code"`
 	Sent string `json:"sent"`

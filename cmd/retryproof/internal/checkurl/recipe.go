@@ -28,7 +28,8 @@ const (
 	keyMark    = "{key}"
 )
 
-// settings can be given as flags or in a recipe file. docs/tools/recipes.md documents each.
+// settings can be given as flags or in a recipe file.
+// https://github.com/retryproof/retryproof/blob/main/docs/tools/recipes.md documents each.
 type settings struct {
 	URL     string   `yaml:"url" arg:"" optional:"" help:"Endpoint to test, or a whole curl command, unquoted."`
 	Method  string   `yaml:"method" name:"request" group:"Request:" short:"X" placeholder:"METHOD" help:"HTTP method (default: POST)."`

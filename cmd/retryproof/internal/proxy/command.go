@@ -27,7 +27,7 @@ import (
 // Command holds the flags of "retryproof proxy", which runs a reverse proxy that deduplicates
 // requests by idempotency key.
 type Command struct {
-	Config string `help:"YAML configuration file; see docs/tools/proxy-config.md." placeholder:"FILE"`
+	Config string `help:"YAML configuration file; see https://github.com/retryproof/retryproof/blob/main/docs/tools/proxy-config.md." placeholder:"FILE"`
 	Check  bool   `help:"Validate the configuration and exit. Neither connects nor listens."`
 	Listen string `placeholder:"HOST:PORT" help:"Address to listen on (default: 127.0.0.1:8088). Overrides --config."`
 	Store  string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database that all instances share: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides --config. Default without --config: sqlite:retryproof-proxy.db."`

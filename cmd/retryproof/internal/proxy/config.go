@@ -18,7 +18,9 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Config is the proxy's validated configuration. docs/tools/proxy-config.md describes each setting.
+// Config is the proxy's validated configuration.
+// https://github.com/retryproof/retryproof/blob/main/docs/tools/proxy-config.md describes each
+// setting.
 type Config struct {
 	settings
 
