@@ -26,4 +26,6 @@
 //
 // https://github.com/retryproof/retryproof/blob/main/docs/design/failure-modes.md lists the crash
 // points and the state that each leaves.
+//
+// The Go API of the payment service has no stability promise, and may change in any release.
 package payments
