@@ -11,6 +11,8 @@ type Rule struct {
 // Rules lists the lint rules of the repository.
 var Rules = []Rule{
 	{"config-field", findUndocumentedSettings},
+	{"doc-path", findBareDocPaths},
+	{"doc-url", findDeadURLs},
 	{"machine-path", findMachinePaths},
 	{"markdown-link", findDeadLinks},
 	{"markdown-path", findDeadPaths},
