@@ -27,8 +27,8 @@
 # need a server or a browser.
 #
 # services, browser and interop imply long; long and race imply go. scripts/services.sh installs
-# missing servers with apt-get when run as root. A missing server or tool is listed at the end;
-# with --all and CI set, it is a failure.
+# missing servers with apt-get when run as root. A missing server or tool is listed at the end.
+# With CI set, it is a failure if a selected group needs it.
 #
 #   scripts/test.sh ./idempotency/... -- -count=1
 #   scripts/test.sh --only long ./payments/sim/...
@@ -86,9 +86,7 @@ parse_arguments() {
   [[ $seed =~ ^[1-9][0-9]*$ ]] || die "--seed must be a positive number"
   [[ ${seeds:-1} =~ ^[1-9][0-9]*$ ]] || die "--seeds must be a positive number"
 
-  # Tests fail instead of skipping when CI is set, which is only right for a complete run.
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
-  [[ $groups == "$ALL_GROUPS" ]] || unset CI
   if [[ $groups =~ services|browser|interop ]]; then groups+=,long; fi
   if [[ $groups =~ long|race ]]; then groups+=,go; fi
   if [[ $groups =~ long|versions|${WEEKLY_GROUPS//,/|} ]]; then tags=integration; fi
@@ -161,6 +159,11 @@ note_tagged_tests() {
 test_go() {
   local status=0 short=true missing
   if selected long; then short=false; fi
+
+  # With CI set, a Go test fails if any of its dependencies is missing. That is only right if the
+  # selected groups provide them all. Otherwise services.sh has already failed for those they do provide.
+  local wrapper=(env -u CI)
+  if selected services && selected browser && selected interop; then wrapper=(); fi
 
   list_tests "$tags" >"$tmp/files" || return 1
   cut -d ' ' -f 1 "$tmp/files" >"$tmp/all"

@@ -48,10 +48,31 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - run: scripts/each-module.sh "$PWD/scripts/tool.sh" govulncheck ./...
 
-  test-all:
-    name: Real servers, browser, Flink and lint
+  # Together, these jobs run what scripts/test.sh --all runs. A test in internal/testing/tidy checks that.
+  groups:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          # These groups are one run of the Go tests, and some tests need a server and a browser at once.
+          - name: Real servers, browser and race detector
+            groups: go,long,services,browser,interop,race
+            minutes: 120
+          - name: MySQL 8.4 and the newest PostgreSQL
+            groups: versions
+            minutes: 60
+          - name: Flink
+            groups: flink
+            minutes: 45
+          - name: JavaScript
+            groups: js
+            minutes: 20
+          - name: Lint
+            groups: lint
+            minutes: 60
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: ${{ matrix.minutes }}
     # scripts/services.sh installs the servers from Debian's packages, which requires root.
     container:
       image: golang:1.26-bookworm
@@ -70,14 +91,15 @@ jobs:
           path: |
             /go/pkg/mod
             ~/.cache
-          key: all-${{ hashFiles('**/go.sum', 'scripts/tool.sh') }}
-          restore-keys: all-
+          # A key cannot contain the commas of matrix.groups.
+          key: groups-${{ strategy.job-index }}-${{ hashFiles('**/go.sum', 'scripts/tool.sh') }}
+          restore-keys: groups-${{ strategy.job-index }}-
       - run: apt-get update && apt-get install -y --no-install-recommends bzip2 python3-pip python3-venv
       - name: Install micromamba, for MySQL 8.4 and the newest PostgreSQL
         run: |
           curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
             tar -xj -C /usr/local bin/micromamba
-      - run: scripts/test.sh --all
+      - run: scripts/test.sh --only ${{ matrix.groups }}
 
   weekly:
     name: Weekly (${{ matrix.group }})
