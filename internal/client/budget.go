@@ -43,7 +43,8 @@ func (c *Client) newBudget() *budget.Budget {
 // taskKey holds the name of the application's [Task] that a context belongs to.
 type taskKey struct{}
 
-// acquireForTask waits for the budget if one of the application's tasks is about to begin a transaction.
+// acquireForTask waits for one of the connections that background work may use, if ctx is that of
+// an application's task and is not in a transaction yet. Otherwise it returns immediately.
 func (c *Client) acquireForTask(ctx context.Context) (release func(), _ error) {
 	name, inTask := ctx.Value(taskKey{}).(string)
 	if !inTask || core.InTransaction(ctx) {

@@ -172,8 +172,10 @@ func (t Task) step(ctx context.Context) (int, error) {
 	return n, err
 }
 
-// Tasks implements extend.Tasks.
+// Tasks implements extend.Tasks. It returns the background loops as tasks that the caller can run
+// one step at a time.
 func (c *Client) Tasks() []Task {
+	// A caller with a custom clock, such as a simulation, runs the tasks in place of Client.Run.
 	c.stepped.Store(c.config.Clock != clock.System())
 
 	var tasks []Task
@@ -223,6 +225,8 @@ func pruneInterval(db store.DB) time.Duration {
 	return time.Minute
 }
 
+// prune deletes a batch of expired rows from the library's tables in db, and returns their number.
+// Once no backlog is left, it also reports work that no process is running.
 func (c *Client) prune(ctx context.Context, db store.DB) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()

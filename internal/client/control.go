@@ -77,8 +77,8 @@ func (c *Client) initControl() {
 	}
 }
 
-// inspect returns a source for a queue that this process need not run, or nil if another module
-// defines its table.
+// inspect returns an operator's view of the queue with the given kind and name, which this process
+// need not run. It returns nil for a kind that another module defines.
 func (c *Client) inspect(kind, name string) scheduler.Source {
 	gate := &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: kind, Name: name}
 	switch kind {
@@ -95,6 +95,8 @@ func (c *Client) inspect(kind, name string) scheduler.Source {
 	return nil
 }
 
+// controls returns the functions and settings with which package control carries out operator
+// actions on this operation.
 func (r *Runner) controls() *control.Operation {
 	op := &control.Operation{
 		Runner:    r.op.Public,
@@ -124,6 +126,8 @@ func (r *Runner) controls() *control.Operation {
 // characters that were pasted with the ID, because a resolution cannot be corrected.
 var typedReference = regexp.MustCompile(`^[ -~]{0,200}$`)
 
+// resolveAction validates the outcome and the provider's reply that an operator has entered in a,
+// and records them as the manual resolution of the record a.Target.
 func (r *Runner) resolveAction(ctx context.Context, a *control.Action) error {
 	resolution := Resolution{State: a.Outcome, Actor: a.Actor, Reason: a.Reason, Force: a.Force}
 	resolution.Reply = newValue(r.op.Reply)

@@ -41,7 +41,9 @@ var (
 	errSkipped = errors.New("message not handled: subscriber middleware skipped another message in the same batch")
 )
 
-// run gives each delivery the identity by which it is deduplicated, and then handles the batch.
+// run converts each delivery to a message with the ID and shard key by which it is deduplicated,
+// and then passes the batch through the middleware to the handler. After an error, b.batch.Current
+// is the delivery that caused it, if that is known.
 func (b *batchCall) run(ctx context.Context) error {
 	deliveries := b.batch.Deliveries
 	b.messages = make([]core.Message, len(deliveries))
@@ -145,6 +147,9 @@ func (b *batchCall) enter(ctx context.Context, i int) error {
 }
 
 // commit records the messages in the inbox and handles the new ones, in one transaction.
+//
+// After a success, it notes in b.batch which messages were new and which inbox rows prove it. After
+// a failure, the error shows whether a handler, an outage or the transaction itself is the cause.
 func (b *batchCall) commit(ctx context.Context) error {
 	c := b.client
 	opts := store.TxOptions{Name: "inbox.apply", Now: c.config.Clock.Now()}
@@ -175,9 +180,9 @@ func (b *batchCall) commit(ctx context.Context) error {
 		transact = c.transactWithRetry
 	}
 
-	var first []bool
+	var first []bool // for each message, whether it is new rather than a duplicate
 	var handling time.Duration
-	b.batch.Current.Store(nil)
+	b.batch.Current.Store(nil) // no message is to blame until its handler runs
 	err := transact(ctx, opts, func(ctx context.Context, tx any) (err error) {
 		first, err = inbox.Record(ctx, c.transactor.Within(tx), keys, opts.Now)
 		if err != nil {
@@ -239,7 +244,8 @@ func (b *batchCall) handleNew(ctx context.Context, tx any, first []bool) error {
 	return nil
 }
 
-// tooOld reports whether the inbox may have deleted its record of m.
+// tooOld reports whether m may have been handled so long ago that its inbox row has expired, so
+// that a duplicate would go unnoticed. An operator can override this by forcing a redrive.
 func (b *batchCall) tooOld(m core.Message) bool {
 	if b.batch.Forced {
 		return false

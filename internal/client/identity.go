@@ -94,8 +94,9 @@ func (r *Runner) locate(ctx context.Context, ref retrytype.ID) (rec *engine.Reco
 	return rec, err
 }
 
-// orCollision returns err or, if that reports another operation's record of the key, the error for the
-// caller. It then sets info.State to the state of that record.
+// orCollision converts an error which reports that another operation has used the idempotency key
+// to the error for the caller, and sets info.State to the state of that operation's record. It
+// returns any other error unchanged.
 func orCollision(err error, info *core.Info) error {
 	state, taken := engine.TakenState(err)
 	if !taken {

@@ -15,7 +15,8 @@ import (
 
 var errMisplacedOncePer = invalid("OncePer is only for starting a job, and cannot be combined with another scope")
 
-// scopeOf returns the scope of an item, and whether its key is random.
+// scopeOf returns the scope under which an item is started: its own, or that of the option OncePer.
+// A job with neither gets a scope with a random key, and keyless is then true.
 func (r *Runner) scopeOf(ctx context.Context, item StartItem) (_ retrytype.Scope, keyless bool, _ error) {
 	hasScope := !r.records.Job || item.Scope != retrytype.Scope{}
 	oncePer := item.Options.OncePer
@@ -47,8 +48,11 @@ type jobKeys struct {
 	prefix string
 }
 
-// newJobKey returns a key that no record has. A portable transaction runs its function again for each
-// row that it fetches, so it would never finish reading a row by a job's ID if each run had new keys.
+// newJobKey returns an unused key for a job that was started without one.
+//
+// Inside a client's transaction, the key is a random prefix and a counter, so a rerun of the
+// transaction's function gets the same keys. A store.Portable transaction reruns its function for
+// each row that it fetches, and would never finish if each run asked for rows with new keys.
 func (c *Client) newJobKey(ctx context.Context) retrytype.Key {
 	state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState)
 	if !ok || state.ended.Load() {
@@ -76,8 +80,9 @@ func (r *Runner) CancelJob(ctx context.Context, tx any, id retrytype.ID) error {
 	return r.cancel(ctx, tx, id)
 }
 
-// changeRecord is like withRecord, but a job rejects the ID of another operation. Callers tend to
-// ignore a missing job, which would hide that mistake.
+// changeRecord calls change with each ID that ref can stand for, as [Runner.withRecord] does. If r
+// is a job and ref is the ID of another operation's record, it returns a validation error instead
+// of "not found", which callers tend to ignore.
 func (r *Runner) changeRecord(
 	ctx context.Context, records engine.Records, ref retrytype.ID, change func(retrytype.ID) error,
 ) error {

@@ -63,6 +63,8 @@ func (c *Client) startSpan(ctx context.Context, work Observation) (context.Conte
 
 func endNothing(error) {}
 
+// nestSpan starts o's span inside the spans of earlier observers, which endOuter ends. The returned
+// function ends the new span and then those.
 func nestSpan(ctx context.Context, o Observer, work Observation, endOuter func(error)) (context.Context, func(error)) {
 	ctx, end := o.Start(ctx, work)
 	return ctx, func(err error) {

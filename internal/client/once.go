@@ -69,8 +69,10 @@ func (c *Client) Once(
 	return decodeResult(row.Result, out)
 }
 
-// rolledBack returns err, with which the application's function rolled back a transaction. If err
-// reports a success or the state of a key, it is about another request, so it is wrapped in a rejection.
+// rolledBack returns the error for a transaction that the application's function has rolled back by
+// returning err. That is usually err itself. But if err reports a success or the state of an
+// idempotency key, it comes from a nested request. It is then wrapped in a rejection, so that the
+// caller does not take it for the outcome of its own request.
 func rolledBack(err error) error {
 	code := retrytype.CodeOf(err)
 	aboutOtherRequest := core.DescribesKey(code) || retrytype.OutcomeOf(err) == retrytype.Done
@@ -111,6 +113,9 @@ type encodingFunc func(context.Context, any) ([]byte, error)
 
 var errInProgress = engine.Decision{Action: engine.Busy, RetryAfter: time.Second}.Err()
 
+// runOrWait returns the row of the idempotency key, after running fn if the key is unused. While a
+// duplicate is in progress, it polls for up to the option Wait. With the option Void, it blocks an
+// unused key instead of running fn.
 func (o *onceCall) runOrWait(ctx context.Context, fn encodingFunc) (row *engine.Record, err error) {
 	// Another Region may own the key. Its result can still be replayed once it has replicated here.
 	if err := o.client.reserve(ctx, o.id, o.scope); err != nil {
@@ -164,6 +169,9 @@ func (o *onceCall) run(ctx context.Context, fn encodingFunc) (*engine.Record, er
 	return row, err
 }
 
+// transact runs fn and stores its result under the idempotency key, in one transaction, and returns
+// the new row. If the key already has a row, it returns that row without running fn, and sets
+// o.duplicate.
 func (o *onceCall) transact(ctx context.Context, fn encodingFunc) (*engine.Record, error) {
 	c, now := o.client, o.client.config.Clock.Now()
 	opts := store.TxOptions{
@@ -183,7 +191,7 @@ func (o *onceCall) transact(ctx context.Context, fn encodingFunc) (*engine.Recor
 			return err
 		}
 		if existing.HoldsKey(now) {
-			return &keyExists{existing}
+			return &keyExists{row: existing}
 		}
 
 		// The default IDs of fn's events derive from this name. It lets a rerun after lost commits
@@ -210,6 +218,9 @@ func (o *onceCall) transact(ctx context.Context, fn encodingFunc) (*engine.Recor
 }
 
 // putKey writes the record, or returns a write conflict if another one holds the key.
+//
+// replace reports that the key has an expired or released row, which the record overwrites. The
+// write also fails if this Region is not the caller's home.
 func (o *onceCall) putKey(ctx context.Context, db store.DB, row *engine.Record, replace bool, now time.Time) error {
 	return db.Update(ctx, store.Op{
 		Name:     "once.insert",

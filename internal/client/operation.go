@@ -96,6 +96,8 @@ func missingReference(reply reflect.Type) string {
 		"\tReference: func(reply %s) string { return %s }, // the provider's ID for the call", reply, id)
 }
 
+// applyDefaults fills in the timeouts and recovery settings that are zero. Recovery runs more calls
+// concurrently if the provider deduplicates, because an interrupted call can then be repeated.
 func (o *Operation) applyDefaults(config Config) {
 	o.Timeout = cmp.Or(o.Timeout, config.Timeout)
 
@@ -130,6 +132,9 @@ func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 	return a, ok
 }
 
+// withAttempt returns the context for the application's functions that work on rec. It carries the
+// [Attempt], and what nested requests inherit from rec. repeat reports that an earlier attempt may
+// have made the call.
 func withAttempt(ctx context.Context, rec engine.Record, state retrytype.State, repeat bool) context.Context {
 	ctx = withEnclosing(ctx, rec.Scope, rec.ID, rec.Name)
 	ctx = core.WithCallers(ctx, rec.CausedBy)

@@ -26,8 +26,12 @@ func generation(t time.Time, retention time.Duration) string {
 	return fmt.Sprint(retention, t.Truncate(retention).UnixMicro())
 }
 
-// originOf names and dates the hook that takes rec to state. That is Prepare for PENDING, Commit or
-// Abort for a final state, and the Abort that frees the key if state is empty.
+// originOf returns the [core.Origin] of the hook that takes rec to state. The events and work that
+// the hook creates derive their default IDs and their age from it, so that a rerun after a restore
+// creates the same ones.
+//
+// The hook is Prepare if state is PENDING, Commit or Abort if it is final, and the Abort that frees
+// the key if it is empty.
 func (r *Runner) originOf(rec *engine.Record, state retrytype.State) *core.Origin {
 	config := &r.client.config
 	origin := &core.Origin{Name: []string{string(rec.ID), string(state)}, Since: rec.CreatedAt.Add(-rec.Age)}

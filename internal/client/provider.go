@@ -88,7 +88,9 @@ func (r *Runner) predatesLoss(rec *engine.Record) bool {
 	return gate.RequiresCheck() && gate.PredatesLoss(rec.CreatedAt)
 }
 
-// ready returns an error if another Region or another release must work on a request.
+// ready returns an error if this process must not work on rec: its caller has moved to another
+// Region, or this release cannot decode or finish it. After a move, the finding names the service
+// that takes over.
 func (r *Runner) ready(ctx context.Context, rec engine.Record) (engine.Finding, error) {
 	if f, err := r.client.followCaller(ctx, rec.Scope); err != nil {
 		return f, err
@@ -120,7 +122,9 @@ func (r *Runner) checkRules(rec *engine.Record) error {
 	return nil
 }
 
-// call runs Operation.Call, and returns the outcome.
+// call runs Operation.Call with the stored input of rec, and returns the outcome. repeat reports
+// that an earlier attempt may have made the call. It counts the call's HTTP requests, because a
+// rejection of the last one does not show that an SDK's earlier ones had no effect.
 func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engine.Finding, error) {
 	in, err := r.decodeInput(rec.Input)
 	if err != nil {
@@ -211,6 +215,8 @@ func (r *Runner) finding(source string, reply any, err error) (engine.Finding, e
 	return f, nil
 }
 
+// failed returns the finding that ends an operation as FAILED and runs its Abort. source names
+// where the failure was reported, such as "lookup". It is empty if the library has inferred it.
 func (r *Runner) failed(source string, failure *Failure) engine.Finding {
 	result := mustJSON(failure)
 	return engine.Finding{
@@ -232,6 +238,7 @@ type commitFunc = func(context.Context, engine.Record) ([]byte, error)
 //
 // Commit may modify its reply and then run again, as after a deadlock, so each run gets a copy.
 func (r *Runner) commitStep(original any) (step commitFunc, save func() []byte) {
+	// A reply need not be encodable. Without data, it is neither copied nor saved.
 	data, _ := codec.EncodeFrom(original)
 
 	// intact returns the reply as the provider sent it. If an earlier Commit has modified a part that
@@ -289,6 +296,9 @@ func (r *Runner) prepareHook() engine.Hook {
 	return r.hook(engine.Pending, r.op.Prepare)
 }
 
+// abortHook returns the hook that runs Operation.Abort as a record ends in state, or nil if there
+// is no Abort. state is empty if the key is being freed, and failure is nil unless state is FAILED.
+// For a saga's step whose call has succeeded, the hook also records that its undo is still needed.
 func (r *Runner) abortHook(state retrytype.State, failure *Failure) engine.Hook {
 	if r.op.Abort == nil {
 		return nil

@@ -32,6 +32,7 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 	complete := make([]core.Event, len(events))
 	for i, e := range events {
 		if e.ID == "" {
+			// In a hook, a subscriber or Once, derive an ID that a rerun after a restore gets too.
 			e.ID = c.eventIDs.Next(ctx, c.config.Logger, "event "+e.Type)
 		}
 		if e.ID == "" {
@@ -43,8 +44,9 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 		e.Headers = c.headersOf(ctx, e)
 		core.CallersOf(ctx).AddTo(e.Headers)
 
-		// Work that a subscriber starts takes turns by tenant, for which the event's group stands in.
-		// Without a group, each event would count as a new tenant, so pass on the publisher's.
+		// The scheduler shares its workers fairly among tenants, and takes an event's group for the
+		// tenant of the work that a subscriber starts. Without a group, each event would count as a
+		// new tenant, so pass on the publisher's.
 		if tenant := core.OriginTenant(ctx); e.Group == "" && tenant != "" {
 			e.Headers[core.TenantHeader] = hashTenant(tenant)
 		}
@@ -128,6 +130,9 @@ func (c OutboxConfig) validate() error {
 func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterval, time.Second) }
 
 // addRelays adds the tasks that send events to Config.Queue or, without one, to the database's queue.
+//
+// Each shard gets Config.Outbox.Relays of them. Commits wake the first, and the others help with a
+// backlog.
 func (c *Client) addRelays() {
 	shared := outbox.Config{
 		Lease:   cmp.Or(c.config.Outbox.Lease, 15*time.Second),

@@ -95,7 +95,9 @@ func (c *Client) isInternal(scope retrytype.Scope) bool {
 	return c.ofMessage(scope) || strings.HasPrefix(scope.Endpoint, "service:"+c.config.Service+"/")
 }
 
-// admit makes tx conditional on this Region being the home of the scope's caller, if there are homes.
+// admit makes tx conditional on this Region being the home of the scope's caller, which is the only
+// Region that may write the caller's keys. It does nothing if callers have no home Regions, or if
+// no other Region can use the scope.
 func (c *Client) admit(tx *store.Tx, scope retrytype.Scope) error {
 	if c.fence == nil || !c.shared(scope) {
 		return nil
@@ -111,8 +113,9 @@ func (c *Client) admitReads(scope retrytype.Scope) []store.Key {
 	return []store.Key{c.fence.HomeKey(scope.Caller)}
 }
 
-// followCaller returns an error if the scope's caller has left this Region. Once the caller has a new
-// home, the finding hands the operation over to it.
+// followCaller returns an error if the scope's caller has a home Region other than this one, or if
+// that cannot be determined. In the first case, f.Service names the service that must continue the
+// caller's operation.
 func (c *Client) followCaller(ctx context.Context, scope retrytype.Scope) (f engine.Finding, _ error) {
 	if c.fence == nil || !c.shared(scope) {
 		return f, nil
@@ -126,8 +129,12 @@ func (c *Client) followCaller(ctx context.Context, scope retrytype.Scope) (f eng
 	return f, err
 }
 
-// reserve assigns a request to this Region, unless there are homes, and returns an error if another Region
-// was first. Unlike a lease, the assignment cannot be taken over, so it holds at any replication lag.
+// reserve assigns the request id to this Region in the key store that all Regions share, and
+// returns an error if another Region was first. Unlike a lease, the assignment cannot be taken
+// over, so it holds at any replication lag.
+//
+// It does nothing if each caller has a home Region (c.fence), or if no other Region can use the
+// scope.
 func (c *Client) reserve(ctx context.Context, id retrytype.ID, scope retrytype.Scope) error {
 	if c.fence != nil || !c.shared(scope) {
 		return nil
@@ -194,7 +201,8 @@ func ofOtherRegion(err error) bool {
 	return code == retrytype.CodeOtherRegion || code == retrytype.CodeInProgress
 }
 
-// pruneOwnKeys prunes the records of operations, and the keys of Once that belong to this Region.
+// pruneOwnKeys prunes expired records in a database that several Regions write to, and returns
+// their keys. It prunes a key of Once only if this Region is its caller's home or can reserve it.
 func (c *Client) pruneOwnKeys(ctx context.Context, db store.DB, now time.Time) ([]store.Key, error) {
 	return engine.PruneInRegion(ctx, db, c.config.Service, now, func(rec *engine.Record) bool {
 		if _, err := c.followCaller(ctx, rec.Scope); err != nil {

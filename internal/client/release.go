@@ -50,7 +50,9 @@ func (c *Client) initManifest() {
 	})
 }
 
-// hasRecords implements manifest.Keeper.HasRecords.
+// hasRecords implements manifest.Keeper.HasRecords: it reports whether renaming operation could
+// lose stored records. For a job, only unfinished work counts. An operation without a name stands
+// for the whole service, whose unsent events count too.
 func hasRecords(ctx context.Context, db store.DB, service string, operation manifest.Queue) (bool, error) {
 	if operation.Job {
 		return engine.HasUnresolved(ctx, db, service, operation.Name)
@@ -152,6 +154,8 @@ func (c *Client) describe() manifest.Release {
 	return release
 }
 
+// describeQueue returns the manifest's entry for a queue. For an operation or a subscription, that
+// includes its current name and the settings that later releases must not change.
 func (c *Client) describeQueue(kind, name string) manifest.Queue {
 	q := manifest.Queue{Kind: kind, Name: name}
 	if op := c.control.Operation(name); op != nil && kind == manifest.Operation {

@@ -68,6 +68,8 @@ const maxEmptyDepth = 8
 // isEmpty reports whether v is what Go code commonly returns when it finds nothing.
 func isEmpty(v reflect.Value) bool { return isEmptyTo(v, maxEmptyDepth) }
 
+// isEmptyTo is [isEmpty] for up to depth levels of nested structs. Below that, any field that is
+// not zero counts as content.
 func isEmptyTo(v reflect.Value, depth int) bool {
 	v = indirect(v)
 	switch v.Kind() {
@@ -88,8 +90,9 @@ func isEmptyTo(v reflect.Value, depth int) bool {
 	return v.IsZero()
 }
 
-// hasOnlyID reports whether v is a struct with numbers, such as an amount, of which only one text
-// field is set.
+// hasOnlyID reports whether v looks like a reply in which only the provider's ID was filled in: a
+// struct whose only non-zero field is a string, although it also has numeric fields, such as an
+// amount.
 func hasOnlyID(v reflect.Value) bool {
 	v = indirect(v)
 	if v.Kind() != reflect.Struct {

@@ -127,6 +127,9 @@ func (r *Runner) Report(ctx context.Context, id retrytype.ID, report Report) (st
 	return result, err
 }
 
+// report applies an outcome that the provider has reported, as in a webhook, to the record id. It
+// returns the text of a retryproof.ReportResult. A report with an EventID is recorded in the inbox,
+// so that its redelivery changes nothing.
 func (r *Runner) report(ctx context.Context, id retrytype.ID, report Report) (string, error) {
 	if report.Err == nil {
 		if err := r.checkReplyFor(ctx, id, report.Reply); err != nil {
@@ -202,6 +205,8 @@ func (r *Runner) resolveAsOf(
 	return r.withRecord(id, func(id retrytype.ID) error { return r.resolve(ctx, id, resolution, decidedAt) })
 }
 
+// resolve records an operator's resolution of the record id, and runs Commit or Abort with it.
+// decidedAt is when the operator submitted it.
 func (r *Runner) resolve(
 	ctx context.Context, id retrytype.ID, resolution Resolution, decidedAt time.Time,
 ) (err error) {

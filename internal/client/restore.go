@@ -16,8 +16,10 @@ func (c *Client) RequireCheck(check func(ctx context.Context, lost bool) error) 
 	c.control.Scheduler.Restore.RequireCheck(check)
 }
 
-// Checked implements restore.Checked.
+// Checked implements restore.Checked. It returns an error until the database has passed the check
+// for lost commits, or if this release must not run on it.
 func (c *Client) Checked(ctx context.Context) error {
+	// Any other error is from the database, and is left to the check below.
 	if err := c.checkRelease(ctx); errors.Is(err, manifest.ErrUnsafe) {
 		return err
 	}
@@ -30,7 +32,9 @@ func (c *Client) passGate(ctx context.Context) error {
 	return c.control.Scheduler.Restore.Admit(ctx, nil)
 }
 
-// Restore implements restore.Request.
+// Restore implements restore.Request. It rebuilds the record of a call that the provider received
+// at createdAt and that the database has lost, so that recovery can finish it. It reports false if
+// the database already knows of the call, or if the request belongs to another Region.
 func (r *Runner) Restore(ctx context.Context, scope retrytype.Scope, in any, createdAt time.Time) (bool, error) {
 	request, err := r.newRequest(ctx, scope)
 	if ofOtherRegion(err) {

@@ -10,8 +10,9 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// result converts the idempotency engine's decision about a request, such as to replay a stored
-// result, to the error that Do returns, and fills in out and info.
+// result turns the engine's decision about a request into the result of Do or Void. It fills in
+// info and, if the operation has succeeded, decodes its stored result into out. That result comes
+// from the key store's cache (d.Key) if possible, and otherwise from the record.
 func (r *Runner) result(ctx context.Context, d engine.Decision, out any, info *core.Info) error {
 	var stored []byte
 	if d.Key != nil {

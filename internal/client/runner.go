@@ -92,7 +92,8 @@ func (c *Client) runner(name string) *Runner {
 // Name returns the name under which the operation was defined.
 func (r *Runner) Name() string { return r.label }
 
-// redact applies Operation.Redact to a stored input, which it keeps if that would lose other data.
+// redact applies Operation.Redact to an encoded input, and returns the encoded result. If decoding
+// or encoding fails, it returns the input unchanged, so that nothing else is lost.
 func (r *Runner) redact(stored []byte) []byte {
 	in, err := r.decodeInput(stored)
 	if err != nil {
@@ -186,6 +187,8 @@ func (r *Runner) build() {
 // short Config.Timeout from discarding the result of a call that has completed.
 const minWriteTimeout = 5 * time.Second
 
+// records returns the store for the named operation's records. The application's hooks run in
+// transactions of this client, which they find in their context.
 func (c *Client) records(operation string) engine.Records {
 	return engine.Records{
 		DB:      c.db,
@@ -200,6 +203,8 @@ func (c *Client) records(operation string) engine.Records {
 	}
 }
 
+// withKeyStore combines records with Config.KeyStore. The key store is a cache of results, unless
+// Config.Topology.StrongClaims makes it the authority on who holds a key.
 func (c *Client) withKeyStore(records engine.Records) engine.Store {
 	keys := engine.Claims{DB: c.config.KeyStore, Service: records.Service, Name: records.Name}
 
@@ -277,6 +282,9 @@ func (r *Runner) Do(ctx context.Context, scope retrytype.Scope, in, out any, opt
 const maxDestination = 200
 
 // setInput completes a request with its input and the trace of ctx.
+//
+// ofRequest is the fingerprint of the HTTP request from which in was decoded, or empty if there is
+// none.
 func (r *Runner) setInput(ctx context.Context, request *engine.Request, in any, ofRequest retrytype.Fingerprint) (err error) {
 	request.Fingerprint, err = r.fingerprintOf(in, ofRequest)
 	if err != nil {
@@ -303,8 +311,10 @@ func (r *Runner) setInput(ctx context.Context, request *engine.Request, in any, 
 	return nil
 }
 
-// replayOrReject handles an HTTP request that has no valid input. What was valid at first may no
-// longer be, often because of the operation itself, and rejecting a retry would invite a new key.
+// replayOrReject handles an HTTP request whose input has failed validation. If its key is unused,
+// it returns options.Rejection. Otherwise it responds as to any duplicate: what was valid at first
+// may no longer be, often because of the operation itself, and rejecting a retry would invite a new
+// key.
 func (r *Runner) replayOrReject(ctx context.Context, out any, info *core.Info, options core.Options) error {
 	ctx, cancel := r.client.bound(ctx)
 	defer cancel()
@@ -347,7 +357,7 @@ func (r *Runner) readFirstInput(ctx context.Context, d engine.Decision, id retry
 	rec := d.Record
 	replayedFromKeyStore := rec == nil && d.Action == engine.Replay
 	if replayedFromKeyStore && options.Fingerprint != "" {
-		rec, _ = r.find(ctx, id)
+		rec, _ = r.find(ctx, id) // after an error, the input counts as unavailable
 	}
 	if rec == nil || rec.Input == nil {
 		return
@@ -398,8 +408,10 @@ func (r *Runner) identify(ctx context.Context, scope retrytype.Scope) (engine.Re
 	return engine.Request{Scope: scope, RecordID: id}, scope.Valid()
 }
 
+// newRequest derives the record ID for scope, and checks that the request may run now: outside a
+// transaction, in a safe release and in this Region. The request has its ID even with an error.
 func (r *Runner) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
-	request, err := r.identify(ctx, scope)
+	request, scopeErr := r.identify(ctx, scope)
 	if ctx.Err() != nil {
 		// Unknown, because an earlier request with this key may have run.
 		return request, &retrytype.Error{Code: retrytype.CodeUnavailable, Message: "the request was canceled", Err: context.Cause(ctx)}
@@ -407,11 +419,11 @@ func (r *Runner) newRequest(ctx context.Context, scope retrytype.Scope) (engine.
 	if err := CheckExternalCall(ctx); err != nil {
 		return request, err
 	}
-	if err != nil {
-		return request, err
+	if scopeErr != nil {
+		return request, scopeErr
 	}
 
-	err = r.client.checkRelease(ctx)
+	err := r.client.checkRelease(ctx)
 	if errors.Is(err, manifest.ErrUnsafe) {
 		return request, err
 	}

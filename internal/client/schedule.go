@@ -38,8 +38,12 @@ func (d daily) Next(t time.Time) time.Time {
 	}
 }
 
-// reaches returns the first moment at which local clocks show wall or a later time. time.Date does not
-// specify its choice near a change of the clocks, and may even return the day before.
+// reaches returns the first moment at which clocks in d.loc show the date and time of wall, or a
+// later one. wall is given in UTC. If daylight saving skips the rest of that day, it returns the
+// day's last second.
+//
+// time.Date cannot do this: it does not specify its choice near a change of the clocks, and may
+// even return the day before.
 func (d daily) reaches(wall time.Time) time.Time {
 	withOffsetAt := func(t time.Time) (moment time.Time, exists bool) {
 		_, assumed := t.In(d.loc).Zone()
@@ -48,6 +52,7 @@ func (d daily) reaches(wall time.Time) time.Time {
 		return moment, actual == assumed
 	}
 
+	// Try the UTC offsets of the day before and the day after, which differ if the clocks change.
 	before, exists := withOffsetAt(wall.AddDate(0, 0, -1))
 	if exists {
 		return before
@@ -56,6 +61,7 @@ func (d daily) reaches(wall time.Time) time.Time {
 	if exists {
 		return after
 	}
+	// Neither offset fits, so the clocks skip wall. Use the moment at which they change.
 	change, _ := before.ZoneBounds()
 	if change.Day() != wall.Day() { // the clocks skip the end of the day
 		return change.Add(-time.Second)

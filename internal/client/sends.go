@@ -65,8 +65,9 @@ func watchSends(ctx context.Context) (context.Context, func() sends) {
 
 func (s sends) lacksResponse() bool { return s.responses < s.written }
 
-// seenInDoubt reports whether a request was seen that the call's last response does not account for.
-// A try that could not connect has sent nothing, and so leaves no doubt.
+// seenInDoubt reports whether the call has written an HTTP request that may have taken effect,
+// whatever the last response says. That is a request without a response or, unless the operation
+// declares SendsOnce, any request before the last try.
 func (s sends) seenInDoubt() bool {
 	if s.lacksResponse() { // whatever the operation declares: net/http itself resends some requests
 		return true
@@ -80,7 +81,10 @@ func (s sends) mayHideResend() bool {
 	return s.tries == 0 && !s.once && s.repeat.Window() > 0
 }
 
-// callError returns the error of a call as a whole, given that of its last send.
+// callError returns the error of a call as a whole, given err from its last HTTP request. A
+// NoEffect becomes an unknown outcome if the SDK may have sent an earlier request that took effect.
+// Conversely, a failure to connect becomes a NoEffect if nothing was written and the operation
+// declares SendsOnce.
 func (s sends) callError(err error) error {
 	noEffect, ok := core.Stated[*core.NoEffect](err)
 	if !ok {
@@ -103,8 +107,9 @@ func (s sends) callError(err error) error {
 	}
 }
 
-// qualify adds what the sends show to the outcome of a call that has returned err. failure is
-// what err states, or nil.
+// qualify notes in f whether an SDK's own retries cast doubt on the outcome of a call: a success
+// may have taken effect twice, and a failure may describe only the last request. err is the call's
+// error, and failure is the Failure in err, or nil.
 func (s sends) qualify(f *engine.Finding, err error, failure *Failure) {
 	if err == nil {
 		f.MayBeDoubled = s.repeat == Never() && s.overtaken && s.lacksResponse()

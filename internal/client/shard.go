@@ -89,7 +89,9 @@ func (r *MessageRule) keyOf(m core.Message) (string, error) {
 	return key, nil
 }
 
-// jsonField returns the string or the digits at path, or "". Other numbers have several spellings.
+// jsonField returns the value at path in the JSON object value, if that is a string or a number
+// that consists only of digits. Otherwise it returns "". Other numbers, such as 1.0, have several
+// spellings, which would be different shard keys.
 func jsonField(value []byte, path []string) string {
 	for _, name := range path {
 		var object map[string]json.RawMessage
@@ -146,16 +148,27 @@ func checkSharding(db store.DB, config Config) error {
 	)
 }
 
-// route returns ctx with the shard key of a request.
+// route returns ctx with the shard key of the request that scope identifies, so that its database
+// calls reach the right shard. If the service has no shard keys, it returns ctx unchanged.
+//
+// The key is normally derived from scope.Caller by Config.Topology.ShardKey. Two kinds of scope
+// that the library creates already contain it: that of a job without an idempotency key, and that
+// of a message.
 func (c *Client) route(ctx context.Context, scope retrytype.Scope) context.Context {
 	rule := c.config.Topology.ShardKey
-	if rule.set {
-		if key, keyless := strings.CutPrefix(scope.Endpoint, c.keylessEndpoint()); keyless {
-			return core.WithShardKey(ctx, cmp.Or(key, core.DefaultShardKey))
-		}
+	if !rule.set {
+		return ctx
 	}
-	if rule.set && c.ofMessage(scope) {
-		rule = ShardByCallerUpTo("") // the caller is already a shard key
+
+	// A job without an idempotency key has no caller. Its endpoint is a fixed prefix followed by the
+	// shard key of the transaction that started it.
+	if shardKey, isKeylessJob := strings.CutPrefix(scope.Endpoint, c.keylessEndpoint()); isKeylessJob {
+		return core.WithShardKey(ctx, cmp.Or(shardKey, core.DefaultShardKey))
+	}
+
+	// In the scope of a message, the field Caller holds the shard key itself.
+	if c.ofMessage(scope) {
+		return core.WithShardKey(ctx, cmp.Or(scope.Caller, core.DefaultShardKey))
 	}
 	return core.WithShardKey(ctx, rule.KeyOf(scope.Caller))
 }
@@ -193,7 +206,9 @@ func (c *Client) addShardKey(ctx context.Context, e *core.Event) error {
 	return nil
 }
 
-// cutShardPrefix reverses addShardKey for any subscriber, whether or not that has shard keys itself.
+// cutShardPrefix removes the prefix that [Client.addShardKey] has given to the ID and group of m.
+// It appends the shard key to m.Source instead, so that equal IDs of different tenants stay
+// distinct.
 func cutShardPrefix(m *core.Message) {
 	key := m.Headers[core.ShardKeyHeader]
 	if key == "" {

@@ -136,7 +136,9 @@ func (r *Runner) startParams(ctx context.Context, item StartItem) (engine.BeginP
 	}, nil
 }
 
-// scheduleAll stores a valid batch in tx. Its results are those of startAll.
+// scheduleAll stores the validated items of batch in tx, and wakes the scheduler after the commit
+// if any is due. With an error, it returns the position of the item that caused it, or
+// engine.NoItem.
 func (r *Runner) scheduleAll(ctx context.Context, tx any, batch []engine.BeginParams) ([]StartResult, int, error) {
 	c := r.client
 	records, err := r.within(ctx, tx)

@@ -24,8 +24,9 @@ func (r *Runner) position(rec *engine.Record) (step.Position, bool) {
 	return at, ok && at.Step != ""
 }
 
-// withSaga makes the saga of a step count as an enclosing request. Each job that is started with the
-// saga's scope then gets its own record, whichever step starts it.
+// withSaga marks ctx as inside the request of the saga to which the step rec belongs. A job that is
+// started with the saga's scope then gets a separate record, the same whichever step starts it. For
+// a record that is not a step, it returns ctx.
 func (r *Runner) withSaga(ctx context.Context, rec *engine.Record) context.Context {
 	at, ok := r.position(rec)
 	if !ok {
@@ -56,8 +57,10 @@ func (r *Runner) isUndo(rec *engine.Record) bool {
 	return at.Undoing()
 }
 
-// oweUndo lists the undo of a step that is ending as FAILED although its call has succeeded. The undo
-// is stored as failed rather than called, because the saga's state lacks what Commit would have added.
+// oweUndo handles a saga's step that is ending as FAILED although its call has succeeded, as when
+// an operator gives up on its Commit. It stores the step's undo as already failed, which lists it
+// for an operator. The undo is not called, because the saga's state lacks what Commit would have
+// added. For any other record, oweUndo does nothing.
 func (r *Runner) oweUndo(ctx context.Context, rec engine.Record, cause *Failure) error {
 	at, _ := r.position(&rec)
 	name := at.OwnUndo(at.Step)
@@ -120,9 +123,12 @@ func (r *Runner) sagaInDoubtSince(rec *engine.Record) (time.Time, bool) {
 	return at.StartedAt, inDoubt
 }
 
-// lostStep implements engine.Resolver.LostStep. A step is not stored again by itself, because the steps
-// before it were lost too: it could release stock that is no longer reserved. Its saga will reach it
-// again, unless that is gone as well.
+// lostStep implements engine.Resolver.LostStep: it handles a record that the database has lost
+// during its call, and reports whether that is a saga's step.
+//
+// A step is not stored again by itself, because the steps before it were lost too: it could release
+// stock that is no longer reserved. Its saga will reach it again. If the saga's root record is gone
+// as well, lostStep opens a conflict for an operator.
 func (r *Runner) lostStep(ctx context.Context, rec *engine.Record) (bool, error) {
 	at, ok := r.position(rec)
 	if !ok || r.isLocal() {
@@ -162,9 +168,9 @@ func (c *Client) reportLostSaga(ctx context.Context, saga string, scope retrytyp
 	return err
 }
 
-// mayHaveTurned reports whether lost commits may hide that the saga of rec went in the opposite
-// direction, with a call that has no Lookup. For example, rec ships an order that may have been
-// refunded.
+// mayHaveTurned reports whether the database may have lost commits in which the saga of rec changed
+// direction, between running its steps and undoing them, and no Lookup could reveal that. For
+// example, rec ships an order that may have been refunded.
 func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
 	// No search can decide this, so an operator's statement that nothing was lost always counts.
 	at, ok := r.position(rec)
@@ -191,7 +197,10 @@ func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
 // recallSaga asks the providers which way a saga went before the database lost commits. Without
 // this, a restore could revive a checkout that was refunded, and ship it unpaid.
 //
-// It returns an empty finding if the attempt at rec may go on.
+// It looks up the calls of the opposite direction: the undos if rec is a step, and the skipped
+// steps if rec is an undo. If none was made, it returns an empty finding, and the attempt at rec
+// may go on. Otherwise it returns rec's own outcome if its provider has one. Failing that, a step
+// normally fails, and an undo gets a conflict.
 func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Finding, error) {
 	at, inDoubt := r.positionBeforeLoss(&rec)
 	if !inDoubt {
@@ -230,7 +239,8 @@ func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Find
 	return r.failed("lookup", &Failure{Code: "undone", Message: detail}), nil
 }
 
-// checkNotPassed implements engine.Provider.CheckNotPassed.
+// checkNotPassed implements engine.Provider.CheckNotPassed. If the saga of the step rec may have
+// lost commits, it returns an error unless lookups find no call of a later step.
 func (r *Runner) checkNotPassed(ctx context.Context, rec engine.Record) error {
 	at, inDoubt := r.positionBeforeLoss(&rec)
 	if !inDoubt || at.Undoing() {
@@ -253,7 +263,10 @@ func (r *Runner) findLaterCall(ctx context.Context, rec engine.Record, at step.P
 	return r.findOpposite(ctx, rec, at)
 }
 
-// findOpposite returns the first step of at.Opposite that its provider knows, or "".
+// findOpposite looks for evidence that a saga had changed direction before the database lost
+// commits. It looks up each call of the opposite direction (the undos of a step, or the steps that
+// an undo skips), and returns the name of the first that its provider knows, or "". It returns an
+// error if a lookup fails, or if it is too early for a lookup to show a lost call.
 func (r *Runner) findOpposite(ctx context.Context, rec engine.Record, at step.Position) (string, error) {
 	c := r.client
 	in, err := step.Raw(rec.Input)

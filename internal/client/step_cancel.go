@@ -74,7 +74,9 @@ func (r *Runner) cancelLateStep(ctx context.Context, rec *engine.Record, a *cont
 	return r.resolver.Cancel(ctx, r.records, rec.ID, a.Actor, a.Reason)
 }
 
-// requestCancel finds the current step of a saga, and stores the request there.
+// requestCancel cancels the saga whose root record is id. It marks the first unfinished step, which
+// then stops and starts the undos. It returns a step.TooLateError if the saga has ended, or if a
+// call without an undo has succeeded.
 func (r *Runner) requestCancel(ctx context.Context, tx any, id retrytype.ID, actor, reason string) error {
 	c := r.client
 	records, err := r.within(ctx, tx)
@@ -97,9 +99,9 @@ func (r *Runner) requestCancel(ctx context.Context, tx any, id retrytype.ID, act
 		return &step.TooLateError{Status: root.SagaStatus}
 	}
 
-	at, _ := step.PositionOf(root.Input)
+	at, _ := step.PositionOf(root.Input) // the root of an open saga always has a position
 	request := engine.NewAction(actor, "canceled the saga: "+reason, c.config.Clock.Now())
-	steps := at.StepsAfter("")
+	steps := at.StepsAfter("") // all of them
 	for i, name := range steps {
 		rec, err := records.RequestCancel(ctx, c.control.IDs.OfStep(root.Scope, step.Operation(at.Saga, name)), request)
 		switch {
@@ -127,6 +129,8 @@ func (c *Client) stopStep(ctx context.Context, tx any, rec *engine.Record, actor
 	return runner.voidIfUncalled(ctx, tx, rec, actor, reason)
 }
 
+// voidIfUncalled cancels the SCHEDULED step rec in tx. If this release cannot finish the step, or
+// the step may have been called, it returns nil and leaves the cancel to the step's next attempt.
 func (r *Runner) voidIfUncalled(ctx context.Context, tx any, rec *engine.Record, actor, reason string) error {
 	_, decodeErr := r.decodeInput(rec.Input)
 	needsOtherRelease := decodeErr != nil || r.checkRules(rec) != nil
@@ -148,7 +152,8 @@ func (r *Runner) voidIfUncalled(ctx context.Context, tx any, rec *engine.Record,
 	return r.client.failedHook(ctx, err)
 }
 
-// initStep implements engine.Records.Init for the records of a saga.
+// initStep implements engine.Records.Init for the records of a saga. It marks a root, which has no
+// step name, as running, and passes a request to cancel on to a new step.
 func initStep(rec *engine.Record) {
 	at, ok := step.PositionOf(rec.Input)
 	if ok && at.Step == "" {
@@ -163,8 +168,9 @@ func (r *Runner) isIrreversible(rec *engine.Record) bool {
 	return at.Irreversible(at.Step)
 }
 
-// addStepEnd adds to the input of a step that is ending in state what its record has gained since it
-// was started.
+// addStepEnd updates the position in the decoded input of a saga's step, before the hook that takes
+// rec to state receives it. It adds what has happened since the input was stored: a request to
+// cancel, and whether a failing step's call has taken effect. It ignores other records.
 func (r *Runner) addStepEnd(in any, rec *engine.Record, state retrytype.State) {
 	at, ok := r.position(rec)
 	if !ok || at.Undoing() {

@@ -26,6 +26,7 @@ func (c *Client) ofMessage(scope retrytype.Scope) bool {
 	return strings.HasPrefix(scope.Endpoint, core.MessageEndpoint+core.WithoutRegion(c.config.Service)+"/")
 }
 
+// newMessage converts a broker's message to the form that a handler receives.
 func newMessage(m queue.Message, attempt int) core.Message {
 	message := core.Message{
 		Source:  m.Source,
@@ -147,6 +148,8 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 	return nil
 }
 
+// addConsumer adds the task that receives and handles the messages of s: one for a broker, or else
+// one for each shard of the database's queue.
 func (c *Client) addConsumer(task string, s *subscription) {
 	loop := func(source inbox.Source) worker.Loop {
 		return worker.Loop{
@@ -203,8 +206,9 @@ func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled in
 	return handled, err
 }
 
-// ignored returns the deliveries of types that neither s nor a newer release of it wants. The
-// remaining ones of other types fail with ErrUnknownType.
+// ignored returns the deliveries that can be acknowledged without handling, because neither s nor a
+// newer release of it subscribes to their types. If the stored subscriptions cannot be read, it
+// returns none.
 func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) (others []queue.Delivery) {
 	for _, d := range all {
 		if !s.Types.Has(d.Type) {
@@ -236,6 +240,8 @@ func (c *Client) afterSubscribing(step func(context.Context) (int, error)) func(
 	}
 }
 
+// createSubscriptions registers the client's subscriptions in the database and creates them at the
+// broker, if there is one. After a success, it repeats that only if Subscribe has added another.
 func (c *Client) createSubscriptions(ctx context.Context) error {
 	all := c.subscriptions()
 	if err := c.manifest.Check(ctx); err != nil {
@@ -262,7 +268,8 @@ func (c *Client) createSubscriptions(ctx context.Context) error {
 	return nil
 }
 
-// register marks the subscriptions as live, in one write.
+// register stores the definitions of the subscriptions with the current time, in one write. That
+// shows other processes which subscriptions still have a consumer.
 func (c *Client) register(ctx context.Context, all map[string]*subscription) error {
 	if len(all) == 0 {
 		return nil

@@ -93,6 +93,9 @@ func (c *Client) onlyTx(ctx context.Context) (context.Context, any) {
 // serialization failure or deadlock.
 const maxTxAttempts = 16
 
+// transactWithRetry runs fn in the transaction that ctx carries, if any. Otherwise it runs fn in a
+// new transaction, which it repeats with backoff after a write conflict, for up to maxTxAttempts
+// attempts.
 func (c *Client) transactWithRetry(ctx context.Context, opts store.TxOptions, fn TxFunc) error {
 	if tx, ok := c.Tx(ctx); ok {
 		return c.join(ctx, tx, opts, fn)
@@ -141,6 +144,9 @@ type txState struct {
 type txStateKey struct{ installation retrytype.InstallationID }
 
 // transact runs fn in a new transaction that nested calls can join.
+//
+// It first waits for room in the connection pool. The transaction rolls back if a nested call has
+// failed, even if fn has ignored that error.
 func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) error {
 	release, err := c.acquireForTask(ctx)
 	if err != nil {

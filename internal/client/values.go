@@ -14,6 +14,9 @@ type Fingerprinter interface {
 	Fingerprint() retrytype.Fingerprint
 }
 
+// fingerprintOf returns the fingerprint by which retries of a request are compared. in points to
+// the request's input. The input's own Fingerprint method takes precedence; without one, the input
+// must be storable and is hashed as a whole.
 func fingerprintOf(in any) (retrytype.Fingerprint, error) {
 	custom, ok := reflect.ValueOf(in).Elem().Interface().(Fingerprinter)
 	if !ok {
