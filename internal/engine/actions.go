@@ -23,6 +23,8 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 		return stateChanged("an attempt now could neither repeat the call nor look it up",
 			"record the outcome, or call again")
 	}
+	// Take the lease exclusively, so that no attempt is running. The transition below releases it,
+	// and makes the record due.
 	if err := r.leaseFor(ctx, id, by, true); err != nil {
 		return err
 	}
@@ -60,7 +62,7 @@ func (r *Resolver) retryHelps(ctx context.Context, rec Record) bool {
 	}
 
 	// An attempt also helps if it would hand the operation to the caller's new home Region.
-	f, _ := e.provider.Ready(ctx, rec)
+	f, _ := e.provider.Ready(ctx, rec) // a hand-over comes with an error, so only f matters
 	return f.Service != ""
 }
 

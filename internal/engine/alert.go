@@ -11,8 +11,12 @@ import (
 // alertAfterRejections is how often a first call can end in NoEffect before that raises an alert.
 const alertAfterRejections = 10
 
-// alertFor returns the alert that rec needs after an attempt, or nil. The audit trail keeps one alert
-// of each name, for ever, so the text must not quote an error.
+// alertFor returns the alert for operators that the unfinished record rec needs after the attempt
+// a, or nil. r is what the attempt has learned, and next is when rec is due again.
+//
+// An alert without a name asks for a manual resolution. A named one reports a delay while retries
+// continue. The audit trail keeps one alert of each name for ever, so the text must not quote an
+// error.
 func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *Evidence {
 	alert := func(name, detail string) *Evidence { return NewEvidence(EvidenceAlert, name, a.owner, detail, r.at) }
 
@@ -54,8 +58,8 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 	return alert("", detail)
 }
 
-// mayEndByItself reports whether recovery may still call for rec or commit it. An operator who did the
-// work by hand would then double it.
+// mayEndByItself reports whether recovery may still finish rec without an operator, by repeating
+// its Commit or making another call. An operator who did the work by hand would then duplicate it.
 func (e *Engine) mayEndByItself(rec *Record, now time.Time) bool {
 	if rec.SavedReply != nil {
 		return true

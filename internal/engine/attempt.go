@@ -132,6 +132,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, rec Record, call Call)
 	returned := false
 	defer func() {
 		if !returned && a.request != nil {
+			// A result that cannot be stored now is kept for later.
 			_, _ = e.storeOrKeep(ctx, a, result{
 				sent:   true,
 				reason: ReasonError,
@@ -160,7 +161,9 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, rec Record, call Call)
 	return r, out, err
 }
 
-// consult gets the outcome from the best source that the record allows.
+// consult gets the outcome of the claimed record rec, without storing it. Depending on what the
+// claim has allowed, it uses a saved reply, looks the outcome up at the provider, makes the first
+// call or repeats the call.
 func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call) result {
 	// The claim may have been the first write after a failover.
 	if err := e.provider.Gate(ctx); err != nil {
@@ -222,7 +225,9 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 
 var errLostCallHidden = errors.New("the database may have lost a call; waiting until a lookup would show it")
 
-// sendFirst makes the call of a record that has none in doubt.
+// sendFirst makes the call of a record for which no earlier call can have taken effect. If an
+// operator has reopened the record (rec.Grant), it first looks the outcome up. If a failure may be
+// the response to an SDK's own retry, it checks that failure with a lookup.
 func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Call) result {
 	// An operator has reopened a failure. It may have been recorded by mistake, or been reversed since.
 	if rec.Grant != "" {
@@ -249,7 +254,8 @@ func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Cal
 	return r
 }
 
-// send makes the call, if there is still time for it.
+// send makes the call and returns its result. If the lease or a deadline has passed, too little
+// time is left or the process is stopping, it makes no call, and the result has unstarted set.
 func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) result {
 	c := e.config.Clock
 	began := c.Now()
@@ -342,8 +348,10 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) 
 	return e.lookUp(ctx, rec, r)
 }
 
-// confirmFailure checks the failure of a repeated call. It may be the replay of a decline, or only
-// mean that the provider objects to the repetition, as with a 409.
+// confirmFailure decides with a lookup whether the failure of a repeated call is the operation's
+// outcome. The failure may be the replay of a decline, or only mean that the provider objects to
+// the repetition, as with a 409. It returns failure if that is confirmed, and otherwise the result
+// of the lookup, which may leave the outcome unknown.
 func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result) result {
 	found := e.lookUp(ctx, rec, unconfirmedFailure(failure))
 	switch {
@@ -365,6 +373,9 @@ func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result)
 	return found
 }
 
+// unconfirmedFailure turns the failure of a repeated call into an unknown outcome, because the
+// first call may still have succeeded. It keeps the encoded failure, which becomes the outcome if
+// lookups stay empty for long enough.
 func unconfirmedFailure(failure result) result {
 	err := fmt.Errorf("the provider rejected the repeated call (%s), "+
 		"and no lookup or Failure.Reference ties that to the first", failure.Summary)
@@ -375,8 +386,10 @@ func unconfirmedFailure(failure result) result {
 	return r
 }
 
-// sendCopy makes a call that may take effect in addition to an earlier one, unless a lookup finds
-// that one. Repeat.Calls must allow the call, or it must have a [Grant].
+// sendCopy makes another call that the provider will not deduplicate, so it may take effect in
+// addition to an earlier one. It first looks that earlier call up, and returns what it finds
+// instead of calling. Repeat.Calls must allow the call, or an operator or a series of empty lookups
+// must have granted it; see [Grant].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call) result {
 	repeat := rec.Repeat.and(e.config.Repeat)
 	granted := rec.Calls <= rec.Granted && !rec.grantLapsed(repeat, e.config.Clock.Now())

@@ -30,6 +30,9 @@ const QuoteRetention = 90 * 24 * time.Hour
 
 func (e *Evidence) dropQuote() { e.Detail, e.quotedAt = "", time.Time{} }
 
+// clearQuote handles an audit trail entry whose [QuoteRetention] has passed. A conflict loses its
+// detail, which may quote personal data. Any other entry is deleted. It reports that it has changed
+// the row.
 func clearQuote(tx *store.Tx, t *store.Table[Evidence], e *Evidence, _ time.Time) bool {
 	if e.Kind != EvidenceConflict { // it has no quote, so it is due because it expires
 		t.Delete(tx, store.S(e.RecordID), store.S(e.Name))

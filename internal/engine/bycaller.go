@@ -28,6 +28,9 @@ func CallerColumns(c *store.Columns, callers *core.Callers) {
 
 // RowsOfCaller returns a page of the rows that a caller has caused, and the cursor of the next page.
 // A cursor is empty at the start and at the end. The primary key of t must be one string.
+//
+// It reads the index of each row's latest caller, and then that of its first caller. A cursor has
+// the form "index:key", where key is the primary key of the last row returned.
 func RowsOfCaller[T any](
 	ctx context.Context, db store.DB, t *store.Table[T], caller, cursor string,
 ) (page []*T, next string, _ error) {
@@ -52,7 +55,7 @@ func RowsOfCaller[T any](
 		page = append(page, rows...)
 		if len(page) == ScanPage {
 			last := t.Encode(page[ScanPage-1])
-			return page, index + ":" + last[0].Text, nil
+			return page, index + ":" + last[0].Text, nil // column 0 is the primary key
 		}
 		after = ""
 	}

@@ -39,7 +39,8 @@ func (rec *Record) count(owner string) {
 	rec.Calls++
 }
 
-// withdraw records that an attempt has had no effect.
+// withdraw stops counting the call of the attempt with the lease token owner, because it was not
+// made or had no effect. It does nothing if that attempt is not counted.
 func (rec *Record) withdraw(owner string) {
 	tokens := strings.Fields(rec.countedLeases)
 	i := slices.Index(tokens, shortToken(owner))
@@ -91,7 +92,9 @@ const (
 	GrantSearch Grant = "search" // by a settled search, if the operation declares its lag
 )
 
-// grantLapsed reports whether the terms of an unused grant do not hold under r.
+// grantLapsed reports whether the permission for one more call of rec (its [Grant]) no longer
+// applies. A grant that relies on deduplication lapses with the window of r. Any other lapses once
+// the provider is known to have a call, and one from empty lookups also when the saga is canceled.
 func (rec *Record) grantLapsed(r Repeat, now time.Time) bool {
 	if rec.Grant == GrantSearch && rec.CancelRequested {
 		return true
@@ -130,6 +133,9 @@ func (rec *Record) repeatable(r Repeat, now time.Time) bool {
 // claim decides whether the attempt that has just leased rec may call the provider, and counts it if
 // so. byRequest is true for a client's request and false in the background. lost reports that rec was
 // due before the database lost commits, so it may have had calls that it does not show.
+//
+// It also updates what rec knows about earlier calls that may have taken effect, such as that of an
+// interrupted attempt. It changes only rec, which the caller stores.
 func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	// An inline call is repeated whenever the client retries, not when the record is due. So any
 	// record from before the loss may lack a call.
@@ -216,7 +222,9 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	}
 }
 
-// callsNow reports whether this attempt repeats the call of rec.
+// callsNow reports whether the attempt that is claiming rec may repeat a call whose outcome is
+// unknown. If not, the attempt can at most look the outcome up. byRequest is true for a client's
+// retry, and interrupted reports that the previous attempt never stored a result.
 func (e *Engine) callsNow(rec *Record, now time.Time, byRequest, interrupted bool) bool {
 	// An earlier release may not have sent the key, so the record's own rule counts too.
 	repeat := rec.Repeat.and(e.config.Repeat)

@@ -75,7 +75,8 @@ type Claims struct {
 	MayLackRecord func(until time.Time) bool
 }
 
-// read returns the claim in row, without a response whose record may have been lost.
+// read returns the claim in row, or nil if it is absent or expired. It omits the cached response if
+// the main database may have lost the writes of that request, because those must not be replayed.
 func (k Claims) read(row *claimRow, now time.Time) *Claim {
 	c := row.live(now)
 	if c != nil && k.MayLackRecord != nil && k.MayLackRecord(c.Until) {

@@ -53,6 +53,9 @@ func EndInherited(ctx context.Context, db store.DB, keys []store.Key, action *Ev
 	return nil
 }
 
+// endInherited moves a record in a copy of a database one step toward its end, without running any
+// hook. PENDING becomes UNKNOWN, other unfinished records become VOID, and a failure that awaits
+// review is dismissed. action is added to the audit trail of the last two.
 func (c *change) endInherited(action *Evidence) {
 	if c.row == nil || !c.row.record.hasWork() {
 		return

@@ -37,7 +37,10 @@ type Facts struct {
 	LostUntil time.Time
 }
 
-// Effect returns what the evidence shows about the calls of rec. It has no side effects.
+// Effect returns what the evidence shows about whether a call of rec has reached the provider.
+// Empty lookups rule that out (EffectUnseen) only once they have been empty for a whole facts.Lag
+// after the last possible call, including calls that the database may have lost. It has no side
+// effects.
 func (rec *Record) Effect(facts Facts) Effect {
 	switch {
 	case rec.providerHasIt():
@@ -108,11 +111,12 @@ type search struct {
 	empty bool      // it has worked, and found nothing
 }
 
-// addSearch extends the series of empty searches, or ends it. A provider that is recovering from an
-// outage may have a stale index, so the lag starts again after a failure.
+// addSearch records the lookup s in rec.EmptySince, the start of the current series of lookups that
+// have found nothing. Any other result ends the series: a provider that is recovering from an
+// outage may have a stale index.
 //
-// Searches during a hung call do not count either. After a database outage, the call's process then
-// has a whole lag in which to mark the record again.
+// A lookup during a hung call ends the series too. After a database outage, the process that runs
+// the call then has a whole search lag in which to mark the record as hung again.
 func (rec *Record) addSearch(s search) {
 	switch {
 	case s.at.IsZero():

@@ -33,9 +33,13 @@ type Ending struct {
 	Plan func(*Record) (time.Time, *Evidence)
 }
 
-// end applies the end of the attempt by to an unfinished record. What the attempt knows counts even
-// if it has lost its lease, but it then leaves a running attempt alone. end reports whether it has
-// scheduled the record, and returns the alert that it has added, if any.
+// end records that the attempt with the lease token by has ended without a final outcome. It stores
+// what the attempt has learned, stops counting its call if that had no effect, and schedules the
+// next attempt.
+//
+// What the attempt has learned counts even if it has lost its lease, but end then leaves a running
+// attempt alone. It reports whether it has scheduled the record, and returns the alert that it has
+// added, if any.
 func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	record := &c.row.record
 	holdsLease := record.Owner == by
@@ -115,8 +119,11 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	return true, alert
 }
 
-// uncalled reports whether every attempt has withdrawn, so that the record can wait for its first
-// call again. If it cannot, one call stays counted.
+// uncalled reports whether no call of the record can have taken effect, so that it can go back to
+// waiting for its first call.
+//
+// If the count of calls is zero but the record must stay in doubt, as after a conflict, uncalled
+// sets the count to one and reports false.
 func (c *change) uncalled() bool {
 	rec := &c.row.record
 	switch {

@@ -96,7 +96,9 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		return d, err
 	}
 
-	// The request's own claim will never be used. It may still arrive, or recovery has overtaken it.
+	// The request will not call, so withdraw the call that its own write has counted. That write
+	// may still be on its way, or recovery has taken the record over. A result that cannot be
+	// stored now is kept for later.
 	mayStillClaim := d.Action == Busy && a.unconfirmed
 	overtaken := d.Action == NotFinal && d.Record.counts(a.owner)
 	if mayStillClaim || overtaken {
@@ -139,7 +141,8 @@ func (e *Engine) respondTo(ctx context.Context, a *attempt, out stored) (Decisio
 	return Decision{Action: NotFinal, State: out.Record.State, Record: out.Record, Cause: out.cause}, nil
 }
 
-// fromRecord returns the response to a request whose attempt has been overtaken.
+// fromRecord returns the response to a request whose attempt has lost its lease to another one. It
+// reads the stored records again, and never takes the operation back.
 func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
 	var snapshot Snapshot
 	if err := e.read(ctx, a, &snapshot); err != nil {
@@ -292,6 +295,8 @@ func (e *Engine) begin(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 
 // takeOver makes the attempt a the owner of an operation whose previous owner has released it or
 // let its lease expire. It has no effect if the owner has changed since the decision d was made.
+//
+// It sets *snapshot to the stored records, whose owner shows whether the takeover has succeeded.
 func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	params := TakeOverParams{Margin: e.config.Margin, Insert: d.Record == nil, RecordFrom: d.ReleasedBy}
 	params.Claim = func(rec *Record, now time.Time) { e.claim(rec, now, true, e.LossFor(rec).MayHaveRun(rec.Due())) }
@@ -383,10 +388,13 @@ func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 // retry must wait for the claim's lease to expire.
 func (e *Engine) undo(ctx context.Context, a *attempt) {
 	if !a.inherited { // after a takeover, the records also stand for an earlier attempt's call
+		// After an error, the lease expires.
 		_, _ = e.release(ctx, a)
 	}
 }
 
+// release frees the idempotency key of a request that had no effect, runs Operation.Abort with
+// that, and reports whether the key is free.
 func (e *Engine) release(ctx context.Context, a *attempt) (freed bool, err error) {
 	err = e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		now := e.config.Clock.Now()

@@ -96,6 +96,8 @@ func (e Eraser) parentMayReplay(ctx context.Context, rec *Record) (bool, error) 
 	return !parent.State.Final() || parent.SagaIsOpen() || parent.NeedsReview, nil
 }
 
+// eraseRecord removes the input, result and destination from the record id. If the record must keep
+// them, it changes nothing and returns the reason, in words for an operator.
 func (e Eraser) eraseRecord(tx *store.Tx, id store.Value, now time.Time) (kept string) {
 	row := recordTable.Get(tx, id)
 	if row == nil || row.record.Tombstone() {

@@ -20,7 +20,9 @@ func (e *Engine) limited(log *failing.Log) *slog.Logger {
 // Failing reports whether all of the operation's background work is failing in this process.
 func (e *Engine) Failing() bool { return e.streak.Failing(e.config.Clock.Now()) }
 
-// reportAttempt logs why a background attempt at rec has failed, and keeps [Engine.Failing] current.
+// reportAttempt logs why a background attempt at rec has failed, and adds its success or failure to
+// the series that [Engine.Failing] reports. learned is what the attempt got from the provider, out
+// is the result of storing that, and summary is its result for the scheduler.
 func (e *Engine) reportAttempt(rec *Record, learned result, out stored, summary scheduler.Result) {
 	switch {
 	case isHookError(out.cause):
@@ -51,6 +53,8 @@ func (e *Engine) logAttempt(rec *Record, cause error) {
 	e.limited(&e.logs.attempts).Warn("an attempt has failed", attrs...)
 }
 
+// extendStreak adds a failed attempt at rec to the series of failures since the last success. An
+// alert follows once several distinct records or destinations have been failing for some time.
 func (e *Engine) extendStreak(rec *Record, cause string) {
 	failure := failing.Failure{Source: string(rec.ID), FirstTriedAt: rec.FirstTriedAt(), Cause: cause}
 

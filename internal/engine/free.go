@@ -22,6 +22,8 @@ func (r Records) ReleaseRecord(ctx context.Context, l ReleaseParams) (bool, erro
 	return freed, err
 }
 
+// freeKey replaces the record with a RELEASED one, under the conditions of [Records.ReleaseRecord],
+// and runs l.Abort in the same transaction. It reports whether the key is free.
 func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err error) {
 	defer recoverHook(&err)
 	op := opOn("operation.release", l.RecordID, l.Now)
@@ -35,7 +37,7 @@ func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err erro
 			// A conflict or a reply suggests that the provider has acted, whatever this attempt saw.
 			return false, nil
 		case c.row.record.State == Pending || l.EvenIfUnknown:
-			c.hooked = &c.row.record
+			c.hooked = &c.row.record // makes update run l.Abort
 		default:
 			// Others may have seen the operation as UNKNOWN, and expect it to reach an outcome.
 			return false, nil
@@ -77,7 +79,9 @@ func (rec *Record) awaitsFreeing() bool {
 	return rec.rejectedAttempt != "" && rec.countsOnly(rec.rejectedAttempt) && !rec.providerHasIt()
 }
 
-// freeIfRejected frees the key of rec if it awaits that, and reports whether it did.
+// freeIfRejected frees the key of a request whose only call had no effect, but whose
+// Operation.Abort failed at the time. It reports whether it has freed the key, and ignores any
+// other record.
 func (r *Resolver) freeIfRejected(ctx context.Context, rec Record) (bool, error) {
 	if !rec.awaitsFreeing() {
 		return false, nil

@@ -24,8 +24,9 @@ func (rec *Record) withdrawLost() {
 	}
 }
 
-// holds reports whether only the possible loss of commits keeps rec from being called. It compares rec
-// with the record as it would be if nothing was lost.
+// holds reports whether rec must be held: it could be called if the database had lost no commits,
+// but a call that may have been lost makes that unsafe. rec is a copy, so the changes below are not
+// stored.
 func (e *Engine) holds(rec Record, now time.Time) bool {
 	if rec.Job { // it runs again or gives up
 		return false
@@ -53,8 +54,10 @@ func (e *Engine) holds(rec Record, now time.Time) bool {
 	return tooLate || defeatsCancel || e.provider.UnsafeAfterLoss(&rec)
 }
 
-// ReleaseHeld lets an operation go on if the losses that have marked it are ruled out. It adds
-// action to the audit trail.
+// ReleaseHeld lets the operation id continue after an operator has stated that the database lost no
+// commits. It stops counting the calls that were assumed to be lost, and adds action to the audit
+// trail. It does nothing unless loss is ruled out for that record. A record with a search lag is
+// only made due, because its lookups decide instead.
 func ReleaseHeld(
 	ctx context.Context, db store.DB, service string, id retrytype.ID, loss restore.Loss, action *Evidence,
 ) error {
@@ -94,7 +97,9 @@ func ReleaseHeld(
 	return err
 }
 
-// confirmLoss reports whether the loss that has marked rec still stands. If it does not, rec is released.
+// confirmLoss rereads the possible loss of commits that has held rec or used up one of its calls,
+// and reports whether it still applies. If an operator has ruled it out, confirmLoss releases rec.
+// Otherwise, if rec needs an operator, it logs an alert, once for each loss.
 func (r *Resolver) confirmLoss(ctx context.Context, rec Record) (bool, error) {
 	loss, err := r.Queue.Restore.ReadLoss(ctx)
 	if err != nil {

@@ -30,7 +30,9 @@ func (rec *Record) CallHangs(now time.Time) bool { return now.Before(rec.HungUnt
 var errCallHangs = stateChanged("a call is still running after its timeout, and may yet take effect",
 	"wait for it, or stop the process that logs this ID")
 
-// watchCall logs and marks the record rec while its call outlasts the context call, until stop is called.
+// watchCall watches for a call of rec that keeps running after call, its context, has ended. Until
+// stop is called, it then logs that periodically and marks the record, so that no replica takes an
+// empty lookup as proof that the call had no effect.
 func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string) (stop func()) {
 	c := r.Queue.Clock
 	id, isJob := rec.ID, rec.Job
@@ -58,6 +60,8 @@ func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string)
 
 const hungMessage = "a call ignores its context and is still running after its timeout"
 
+// markHung records that a call of the unfinished record id is still running after its timeout. The
+// mark expires unless it is renewed, and restarts the series of empty lookups.
 func (r *Resolver) markHung(ctx context.Context, id retrytype.ID) {
 	ctx, cancel := r.Queue.Clock.WithTimeout(ctx, hungMarkEvery)
 	defer cancel()

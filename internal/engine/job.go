@@ -14,7 +14,8 @@ var jobPause = backoff.Doubling{Min: 5 * time.Second, Max: 10 * time.Hour}
 // jobNoEffectLimit is how long a job is retried while it returns NoEffect, which uses up no attempt.
 const jobNoEffectLimit = 72 * time.Hour
 
-// jobIsOver reports whether rec is a job in doubt that gets no further call.
+// jobIsOver reports whether rec is a job that has been attempted without an outcome and may not be
+// called again, so that it must give up.
 func (e *Engine) jobIsOver(rec *Record, now time.Time) bool {
 	if !rec.Job || rec.State != Unknown || rec.hasOutcome() {
 		return false

@@ -19,8 +19,9 @@ const (
 	longLastCallPause  = time.Hour
 )
 
-// lastCallAt returns the earliest time of the last call that searches allow rec. It is zero unless that
-// call is the next one.
+// lastCallAt returns the earliest time of the last extra call that empty lookups can allow rec (see
+// maxSearchGrants), or zero if its next call is not that one. The wait keeps an outage from using
+// up that call, so it is shorter if the destination has since handled another call.
 func (e *Engine) lastCallAt(rec *Record) time.Time {
 	if rec.SearchGrants != maxSearchGrants-1 {
 		return time.Time{}
@@ -41,6 +42,8 @@ type successes struct {
 	prunedAt time.Time
 }
 
+// add notes that destination has handled a call that began at the given time, and occasionally
+// deletes the entries that are too old to matter.
 func (s *successes) add(destination string, began time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

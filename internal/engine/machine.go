@@ -71,8 +71,9 @@ type Policy struct {
 	StrongClaims bool
 }
 
-// recordIsMissing reports whether a claim tells of a call for which this database has no record. The
-// record was lost, or has not arrived from another Region.
+// recordIsMissing reports whether the key store shows that a call was made (d.Key is complete,
+// without a result), although this database has no record of it. The record was lost, or has not
+// arrived from another Region.
 func (p Policy) recordIsMissing(d Decision) bool {
 	if d.Record != nil || !awaitsResult(d.Key) {
 		return false

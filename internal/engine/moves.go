@@ -84,8 +84,9 @@ func (rec *Record) EndOnce(failed bool) {
 	}
 }
 
-// stateColumn maps the state. Nearly every tombstone and key of Once has succeeded, so for those that
-// state is stored as an empty string.
+// stateColumn declares the column of rec.State, for both reading and writing a row. Nearly every
+// tombstone and key of Once, the records without a name, has succeeded. To save space, they store
+// that state as an empty string.
 func (rec *Record) stateColumn(c *store.Columns) {
 	state := rec.State
 	if rec.Name == "" && state == Succeeded {
@@ -95,6 +96,8 @@ func (rec *Record) stateColumn(c *store.Columns) {
 	rec.State = cmp.Or(state, Succeeded)
 }
 
+// newRecord returns the record that b inserts. It is VOID if b.Void is set, SCHEDULED if b has no
+// owner, as for Start, and otherwise PENDING with one call counted for b.Owner.
 func (r Records) newRecord(b BeginParams) Record {
 	rec := Record{
 		ID:           b.RecordID,
@@ -228,10 +231,11 @@ func (rec *Record) addLostCall(at time.Time) {
 	rec.Release(at, at, nil)
 }
 
-// grantCall allows one more call of a record in doubt than it has had.
+// grantCall allows an UNKNOWN or interrupted record one more call than it has had, whatever its
+// Repeat rule says. grant names who allows it, and on what terms.
 func (rec *Record) grantCall(grant Grant) {
-	// The grant covers the calls that may be lost. If they could still be withdrawn, it would then
-	// allow more than one call.
+	// Keep the count, but remove the marks of the calls that the database may have lost. The grant
+	// covers those. If they could still be subtracted later, it would allow more than one call.
 	calls := rec.Calls
 	rec.withdrawLost()
 	rec.Calls = calls
@@ -267,6 +271,9 @@ func (r *recordRow) reopen(grant Grant) {
 
 // move applies the state change s to the operation record rec and ends its lease. The caller must
 // first check with s.Moves that the change is allowed.
+//
+// For a final state, it also stores the result, clears the fields that only further attempts need,
+// and decides whether an operator has to review a failure.
 func (rec *Record) move(s TransitionParams) {
 	rec.State = s.To
 	rec.ChangedBy = s.By

@@ -69,7 +69,9 @@ func (rec *Record) CheckCallAgain(now time.Time) error {
 	return rec.checkCopy(now)
 }
 
-// checkCopy returns the evidence against a call that may be a duplicate, or nil.
+// checkCopy returns an error if an operator's request to call again, at the risk of a duplicate,
+// must be rejected: the provider is known to have the earlier call or, unless the operation accepts
+// duplicates, that call may still take effect.
 func (rec *Record) checkCopy(now time.Time) error {
 	// The attempt runs the lookup. This tool may lack the application's code, so it uses only the record.
 	facts := Facts{Lag: rec.lag()}
@@ -158,7 +160,9 @@ func (r *recordRow) dismiss() {
 	r.record.Finish()
 }
 
-// act applies an operator's action to a record once.
+// act runs apply on a record and adds action to its audit trail, in the update with the given name.
+// It returns the result of apply, or false if the trail shows that the action was applied before.
+// seen is the record as the operator saw it; act fails if that has since had a call or an outcome.
 func act(
 	ctx context.Context, db store.DB, service, name string, seen *Record, action *Evidence, apply func(*recordRow) (bool, error),
 ) (bool, error) {

@@ -118,14 +118,15 @@ func (r *Resolver) allowForLostCall(ctx context.Context, id retrytype.ID) (*Reco
 	})
 }
 
-// storeFound records the outcome, if any, that has refuted a resolution. If the search broke before
-// recovery saw it too, the same mistake could otherwise be forced.
+// storeFound stores the outcome that a lookup has found, if any, after an operator's resolution was
+// rejected. Otherwise the operator could force the same mistake if the lookup stopped working
+// before recovery ran it.
 func (e *Engine) storeFound(ctx context.Context, id retrytype.ID, found result) {
 	if !found.conclusive() {
 		return
 	}
 	a := &attempt{id: id, owner: "lookup", until: e.config.Clock.Now(), shardKey: core.ShardKey(ctx)}
-	_, _ = e.storeOrKeep(ctx, a, found)
+	_, _ = e.storeOrKeep(ctx, a, found) // the caller returns the rejection in any case
 }
 
 // checkApplied returns an error unless this resolution is what has ended rec.
@@ -140,10 +141,13 @@ func (r Resolution) checkApplied(rec *Record) error {
 	return nil
 }
 
-// searchForOperator runs the operation's lookup, if that can add anything, and updates rec. The search
-// is stored, so that it can settle even while recovery is paused.
+// searchForOperator looks up the outcome of rec at the provider, to check an operator's resolution
+// against it. It returns an empty result if there is no lookup, or the outcome is already known. It
+// adds what it finds to rec and to the stored record, so that empty lookups add up to evidence even
+// while recovery is paused.
 func (r *Resolver) searchForOperator(ctx context.Context, rec *Record) (result, error) {
 	e := r.Engine
+	// Refresh what this process knows about lost commits, which the checks of the resolution use.
 	if _, err := r.Queue.Restore.ReadLoss(ctx); err != nil {
 		return result{}, err
 	}
@@ -249,6 +253,8 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	return e.checkNoEffect(rec, resolution, found)
 }
 
+// checkAgainstSaved returns an error if the resolution contradicts the outcome that the provider
+// has already reported, which is saved in rec because its Commit or Abort keeps failing.
 func (r Resolution) checkAgainstSaved(rec *Record, facts Facts, now time.Time) error {
 	if rec.SavedState == Succeeded && r.State == Void {
 		return errVoidAfterSuccess
@@ -280,7 +286,9 @@ func (r Resolution) checkAgainstOutcome(found Finding) error {
 	return nil
 }
 
-// checkSuccess checks the resolution SUCCEEDED when no search has found the outcome.
+// checkSuccess returns an error unless an operator may resolve rec as SUCCEEDED although found, the
+// lookup made for that, shows no outcome. They may if there is no lookup, if the provider has a
+// record that differs from the input, or if they force it.
 func (e *Engine) checkSuccess(rec *Record, resolution Resolution, found result) error {
 	facts := e.facts(rec, found.search)
 	switch {
@@ -297,7 +305,10 @@ func (e *Engine) checkSuccess(rec *Record, resolution Resolution, found result) 
 		"if it was never made, call again or resolve it as VOID; "+forceHint)
 }
 
-// checkNoEffect checks the resolutions FAILED and VOID when no search has found the outcome.
+// checkNoEffect returns an error unless an operator may resolve rec as FAILED or VOID although
+// found, the lookup made for that, shows no outcome. Even a forced resolution must wait until the
+// last call can no longer take effect. Any other also needs lookups, if the operation has them,
+// that have been empty for long enough.
 func (e *Engine) checkNoEffect(rec *Record, resolution Resolution, found result) error {
 	now := e.config.Clock.Now()
 	facts := e.facts(rec, found.search)

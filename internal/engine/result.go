@@ -83,10 +83,12 @@ func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored
 	return stored{freed: true, cause: r.err}, nil
 }
 
-// withdrewLast reports whether several attempts at an inline call have overlapped, and all have had no
-// effect. None of them could free the key while another was counted, so the last one has to.
+// withdrewLast reports whether the attempt a, which had no effect, is the only one that rec still
+// counts, and so must free the key. That happens when several retries of an inline call (one that
+// needs the client's request) overlap and all have no effect: none could free the key while another
+// was counted.
 //
-// A record does not count the calls of another Region, or those in lost commits.
+// It reports false if the count may be incomplete, because of another Region or lost commits.
 func (e *Engine) withdrewLast(a *attempt, rec *Record) bool {
 	if !e.config.Inline || e.config.StrongClaims || rec == nil {
 		return false
@@ -128,6 +130,9 @@ func isHookError(err error) bool {
 
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
 // is evidence, so it counts even if the attempt has lost its lease.
+//
+// r.Source is empty for an outcome that the library has inferred, such as an expiry. If the
+// application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
 	// The wait ends with the attempt's lease, or when a shutdown runs out of time. Exceeding the budget
 	// is better than an unknown outcome.
@@ -214,8 +219,9 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	return stored{TransitionResult: out}, nil
 }
 
-// saveReply keeps an outcome whose transaction has failed, so that recovery can run that again
-// without the provider.
+// saveReply handles an outcome whose Commit or Abort has failed with cause. It stores the
+// provider's reply in the unfinished record, so that recovery can repeat the transaction without
+// contacting the provider. If the reply cannot be stored, the result has replyUnsaved set.
 func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause error) (stored, error) {
 	failed := *r
 	failed.err = cause
@@ -243,7 +249,8 @@ func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause err
 	return out, err
 }
 
-// postpone ends an attempt that has not finished the operation.
+// postpone stores what the attempt a has learned without finishing the operation. In the same
+// update, it schedules the next attempt and raises an alert if one is due.
 func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
 	end := Ending{
 		Sent:        r.sent,
@@ -391,8 +398,9 @@ func (rec *Record) limitPause(pause time.Duration, now time.Time) time.Duration 
 	return pause
 }
 
-// copyIsNext reports whether an attempt has left a call in doubt, or found an interrupted one, and the
-// next attempt would make a copy of it.
+// copyIsNext reports whether the next attempt at rec would make another call under Repeat.Calls, at
+// the risk of a duplicate. That is so if the operation has no lookup, and the attempt with the
+// result r has left a call in doubt or found an interrupted one.
 func (e *Engine) copyIsNext(rec *Record, r *result) bool {
 	if rec.State != Unknown || rec.Calls >= rec.Repeat.Calls || rec.hasOutcome() || e.provider.Lookup != nil {
 		return false

@@ -76,6 +76,8 @@ func (r Records) AdvanceSaga(ctx context.Context, root retrytype.ID, p SagaProgr
 	})
 }
 
+// advanceSaga applies the end of a step or an undo to the saga's root record rec. It updates the
+// list of undos that have failed and are still needed (owed), and derives the saga's status.
 func (rec *Record) advanceSaga(p SagaProgress) {
 	owed := slices.DeleteFunc(strings.Fields(rec.owedUndos), func(undo string) bool {
 		return undo == p.Undone || undo == p.Owed

@@ -83,8 +83,11 @@ func (r Records) prepareAndSchedule(
 	return position, err
 }
 
-// updateBatch runs decide on the row of each item, in one update. If it accepts them all, the update
-// ends with result, and so writes nothing unless that is nil.
+// updateBatch runs decide on the row of each item, in one update. If decide or Admit rejects an
+// item, it returns that item's position with the error, and otherwise [NoItem].
+//
+// result is what the update returns once every item is accepted: nil commits it, and errDryRun
+// rolls it back.
 func (r Records) updateBatch(
 	ctx context.Context, batch []BeginParams, decide func(c *change, i int) error, result error,
 ) (int, error) {
@@ -137,7 +140,9 @@ func keysOf(batch []BeginParams) []store.Key {
 // vacant reports whether no operation holds the key.
 func (c *change) vacant() bool { return c.row == nil || c.released() }
 
-// schedule handles one Start.
+// schedule handles one Start: it inserts a SCHEDULED record if the key is unused. Otherwise it
+// reports a duplicate. The duplicate of a job is accepted even with another input; that of an
+// operation or saga must pass [change.startAgain].
 func (c *change) schedule(b BeginParams) (Started, error) {
 	if c.takenByOtherOperation(c.row) {
 		return Started{}, usedByOther(c.row.record.State, nil)
@@ -183,8 +188,9 @@ func (rec *Record) hasOtherInput(fingerprint retrytype.Fingerprint) bool {
 // job was still an operation.
 func (rec *Record) heldByRequest() bool { return rec.API == APIDo && !rec.State.Final() }
 
-// adoptIfRebuilt reports whether the database has lost the first Start, and the record was rebuilt
-// from its call. b then takes the place of that Start.
+// adoptIfRebuilt handles a Start whose record was rebuilt from the provider's call, after the
+// database had lost the first Start. It stores the record as if b had started it, and reports true.
+// It leaves any other record unchanged.
 func (c *change) adoptIfRebuilt(b BeginParams) bool {
 	rec := &c.row.record
 	if rec.API != APIRestore || c.row.inOtherRegion(c.Service) {
@@ -196,7 +202,9 @@ func (c *change) adoptIfRebuilt(b BeginParams) bool {
 	return true
 }
 
-// startAgain handles the Start of an operation or saga whose key has a record.
+// startAgain handles the Start of an operation or saga whose key already has a record. It returns
+// an error unless that record has the same input and start time, and has done or will do the work.
+// An unfinished record gets the deadline of b.
 func (c *change) startAgain(b BeginParams) error {
 	rec := &c.row.record
 	if err := rec.Accepts(b.Fingerprint); err != nil {

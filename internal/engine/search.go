@@ -65,8 +65,10 @@ const forcedLookupTimeout = 5 * time.Second
 
 var errSlowLookup = errors.New("the lookup has left no time to start the call; make it faster, or force the call")
 
-// lookUpBeforeCall searches for an earlier call, and reports whether the result permits another. A
-// search that fails might have found one, so only an operator can overrule that.
+// lookUpBeforeCall looks up an earlier call of rec at the provider, and reports whether another
+// call may follow. Normally that requires a lookup that has worked and found nothing, or an
+// operation without a lookup. If forced is set, a lookup that fails or times out permits the call
+// too.
 func (e *Engine) lookUpBeforeCall(ctx context.Context, rec Record, forced bool) (_ result, mayCall bool) {
 	if e.provider.Lookup == nil {
 		return result{}, true
@@ -86,8 +88,9 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec Record, forced bool) 
 	return found, found.err != nil && found.WaitUntil.IsZero()
 }
 
-// searchOnly is an attempt that may not call. It ends the operation if its search finds the outcome, or
-// is settled and no call can follow.
+// searchOnly is an attempt that may only look the outcome up. If lookups have been empty for a
+// whole search lag, no call has taken effect. It then returns a failure if the record has an
+// unconfirmed one, was canceled, has expired, or is a request that cannot be repeated.
 func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
 	r := e.lookUp(ctx, rec, result{})
 	if !e.settled(&rec, r.search) {
@@ -98,7 +101,7 @@ func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
 	switch {
 	case rec.UnconfirmedFailure != nil:
 		r.Finding, r.err = e.provider.Saved(rec.UnconfirmedFailure)
-		r.Source = ""
+		r.Source = "" // the outcome rests on the empty lookups, not on a reply alone
 	case !e.searchDecides(&rec):
 	case rec.CancelRequested:
 		r.Finding, r.err = e.provider.Canceled(), nil
@@ -130,7 +133,8 @@ func (e *Engine) callTimeout() time.Duration {
 	return max(e.config.Deadline, e.config.RecoveryTimeout/2)
 }
 
-// lostUntil returns Facts.LostUntil for rec.
+// lostUntil returns when the last call of rec that the database may have lost must have ended, or
+// zero if rec is newer than every loss of commits.
 func (e *Engine) lostUntil(rec *Record) time.Time {
 	end := e.LossFor(rec).End()
 	if !rec.CreatedAt.Before(end) {
@@ -156,7 +160,8 @@ func (e *Engine) wouldSettle(rec *Record, now time.Time) bool {
 	return e.provider.Lookup != nil && e.settled(rec, search{at: now, empty: true})
 }
 
-// searchDecides reports whether a settled search ends the doubt about rec without an operator.
+// searchDecides reports whether lookups that stay empty for a whole search lag are enough to
+// conclude, without an operator, that no call of rec has taken effect.
 func (e *Engine) searchDecides(rec *Record) bool {
 	// A release that declared no lag may not have sent the reference that Lookup searches for.
 	if rec.SearchLag == 0 || e.config.SearchLag == 0 {
@@ -167,7 +172,8 @@ func (e *Engine) searchDecides(rec *Record) bool {
 	return !sagaMayHaveTurned && !rec.providerHasIt()
 }
 
-// awaitsSettledSearch reports whether a settled search would advance rec.
+// awaitsSettledSearch reports whether rec is waiting for its lookups to have been empty for a whole
+// search lag, which would confirm its failure or let it be called again.
 func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
 	switch {
 	case rec.providerHasIt():
@@ -184,8 +190,9 @@ func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
 // a Lookup that never finds anything.
 const maxSearchGrants = 2
 
-// searchGrantsCall reports whether started work that Repeat allows no call gets one, because its
-// searches are settled. The attempt searches once more before it calls.
+// searchGrantsCall reports whether started work gets another call although its Repeat rule allows
+// none, because lookups have been empty for a whole search lag. The attempt looks the outcome up
+// once more before it calls.
 func (e *Engine) searchGrantsCall(rec *Record, now time.Time) bool {
 	switch {
 	case rec.API != APIStart, rec.SearchGrants >= maxSearchGrants:

@@ -37,7 +37,9 @@ func (s split) Begin(ctx context.Context, b BeginParams) (Snapshot, error) {
 	return s.record(ctx, b, claim)
 }
 
-// confirmVoid returns the records of a key whose claim is VOID. The claim counts only if the record agrees.
+// confirmVoid returns the records of a key whose claim in the key store is VOID. If the main
+// database has no record, it stores a VOID one. If the record is in another state, it omits the
+// claim, because the record is authoritative.
 func (s split) confirmVoid(ctx context.Context, b BeginParams, claim *Claim) (Snapshot, error) {
 	record, err := s.records.ReadRecord(ctx, b.RecordID)
 	if err == nil && record.unlessReleased() == nil {

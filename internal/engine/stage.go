@@ -19,7 +19,8 @@ const (
 	StageFinished scheduler.State = "finished"
 )
 
-// Stage returns the one list in which operators find the record.
+// Stage returns the list in which operators find the record, such as running, retrying or unknown.
+// The first case that applies decides, so each record is in one list.
 func (rec *Record) Stage(now time.Time) scheduler.State {
 	calling := rec.counts(rec.Owner) && rec.Leased(now, 0)
 	callingForOperator := calling && rec.Calls == rec.GrantedByOperator() // see [CallAgain]
@@ -200,8 +201,9 @@ func (r Finished) retentionOf(row *recordRow) time.Duration {
 	return 0
 }
 
-// addStoredRetentions adds the retentions of the oldest rows, for a tool that lacks the service's
-// configuration.
+// addStoredRetentions adds to r.Retentions those with which the rows that expire first were stored,
+// because an operator's tool may lack the service's configuration. A row's retention is the time
+// from its end to its pruning.
 func (r *Finished) addStoredRetentions(ctx context.Context) error {
 	retentions := slices.Clone(r.Retentions)
 	read, operations := 0, 0

@@ -18,8 +18,9 @@ import (
 // LossFor returns the losses of commits that rec has to allow for. It performs no I/O.
 func (e *Engine) LossFor(rec *Record) restore.Loss { return e.heeded(e.provider.Loss(), rec) }
 
-// heeded returns loss as it applies to rec. Work with a declared search lag ignores an operator's
-// statement, because its searches show whether a call was lost.
+// heeded returns the loss of commits that rec has to allow for. That is normally loss itself. But
+// work with a declared search lag ignores an operator's statement that nothing was lost, because
+// its lookups can show whether a call was.
 func (e *Engine) heeded(loss restore.Loss, rec *Record) restore.Loss {
 	lag := rec.SearchLag
 	if rec.State == Scheduled { // the release that makes the first call sets the rules
@@ -47,15 +48,17 @@ func (e *Engine) reliesOnStatement(t time.Time) bool {
 	return !loss.MayHaveRun(t) && loss.WithoutStatements().MayHaveRun(t)
 }
 
-// refuteStatement searches for a lost call of rec, if that is about to be called or to expire on an
-// operator's word. It reports whether it has found one.
+// refuteStatement checks an operator's statement that the database has lost no commits, if only
+// that statement says that rec was never called. It looks the call up, and reports true with the
+// result if the provider has it. A failure does not count, and neither does a lookup that fails.
 func (e *Engine) refuteStatement(ctx context.Context, a *attempt, rec Record) (result, bool) {
 	uncalled := rec.State == Scheduled || rec.countsOnly(a.owner)
 	if rec.DueBeforeLoss.IsZero() || !uncalled || rec.Grant != "" {
 		return result{}, false
 	}
 
-	found, inconclusive := e.lookUpBeforeCall(ctx, rec, true)
+	const forced = true // a broken lookup must not block the work
+	found, inconclusive := e.lookUpBeforeCall(ctx, rec, forced)
 	if !inconclusive {
 		return found, found.State != Failed // see [Record.accepted]
 	}
@@ -66,8 +69,9 @@ func (e *Engine) refuteStatement(ctx context.Context, a *attempt, rec Record) (r
 	return result{}, false
 }
 
-// uncalledSince returns when rec became due, if it shows no call that could explain the provider's
-// record in s. Otherwise it returns the zero time.
+// uncalledSince helps to detect lost commits. If rec shows no call that could explain what the
+// provider reports in s, it returns when rec became due. Otherwise it returns the zero time. rec is
+// a copy, so the changes below are not stored.
 func (s *TransitionParams) uncalledSince(rec Record) time.Time {
 	reopened := rec.Grant != "" || rec.pastFailures != ""
 	if s.Manual || reopened || rec.State.Final() || rec.providerHasIt() {

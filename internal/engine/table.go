@@ -51,6 +51,9 @@ var work = &scheduler.Table[recordRow]{
 	HasShardKey: true,
 }
 
+// describe tells the scheduler in which queue a row belongs, and whether it has finished. Failures
+// that await review and the roots of sagas stay in its index under made-up service names, where
+// operators can list them but no worker claims them.
 func describe(r *recordRow) (*scheduler.Item, scheduler.Work) {
 	rec := &r.record
 	work := scheduler.Work{Service: rec.Service, Queue: rec.Name, Input: rec.Input}
@@ -149,8 +152,12 @@ func recordColumns(r *recordRow, c *store.Columns) {
 	rec.Columns(c)
 }
 
-// writerColumns maps what has written the row. The column "operation" is "service/name", the tag of a
-// tombstone, or only the service for Once, whose many rows therefore need not store their API.
+// writerColumns declares the columns that name the service, operation and API of a row. Like all
+// column functions, it runs both to encode and to decode the row.
+//
+// The column "operation" holds "service/name", a tombstone's short hash of the name, or only the
+// service for Once. That last form implies the API, so the many rows of Once leave the column "api"
+// empty.
 func (r *recordRow) writerColumns(c *store.Columns) {
 	rec := &r.record
 	operation := cmp.Or(r.nameTag, strings.TrimSuffix(rec.Service+"/"+rec.Name, "/"))
@@ -164,11 +171,14 @@ func (r *recordRow) writerColumns(c *store.Columns) {
 	api := &rec.API
 	if rec.Service != "" && rec.Name == "" {
 		rec.API = APIOnce
-		api = new(API)
+		api = new(API) // stores an empty value, and discards the one that is read
 	}
 	store.Raw(c, "api", api)
 }
 
+// expiryColumns declares the columns that say when a row expires, both to encode and to decode it.
+// A key of Once saves space: it leaves "expires_at" empty, and stores KeepsKey as a "delete_at" of
+// scheduler.Never.
 func (r *recordRow) expiryColumns(c *store.Columns) {
 	rec := &r.record
 	c.Time("prune_at", &r.prune)

@@ -149,6 +149,8 @@ func (e *Engine) storeOrKeep(ctx context.Context, a *attempt, r result) (stored,
 	return out, err
 }
 
+// keep holds a result in memory until [Engine.StoreResults] has stored it, and wakes or starts a
+// goroutine to do that.
 func (e *Engine) keep(a *attempt, r result) {
 	label := e.unstored.track(a, &r)
 	e.unstored.count.Add(1)
@@ -177,7 +179,8 @@ func (e *Engine) ensureWriter() {
 
 func (e *Engine) needsWriter() bool { return e.unstored.count.Load() > 0 && !e.config.TasksRun() }
 
-// writeAlone does the work of [Engine.ResultsTask] for as long as that is needed and not running.
+// writeAlone stores the waiting results in a process that runs no background tasks. It returns when
+// none is left or those tasks start, or after writerPatience without progress.
 func (e *Engine) writeAlone() {
 	ctx, c := context.Background(), e.config.Clock
 
@@ -201,7 +204,8 @@ func (e *Engine) writeAlone() {
 	e.ensureWriter() // a result may have arrived since the last check
 }
 
-// isPermanent reports whether the database has rejected a write that it will never accept.
+// isPermanent reports whether the database has rejected a write that it will never accept. It
+// examines the cause of err, because the engine wraps every failed write in an unknown outcome.
 func isPermanent(err error) bool {
 	switch retrytype.CodeOf(errors.Unwrap(err)) {
 	case retrytype.CodeTooLarge, retrytype.CodeInvalid, retrytype.CodeOtherRegion:
