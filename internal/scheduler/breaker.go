@@ -66,7 +66,9 @@ func (b *breaker) prefersNewest(now time.Time) bool {
 	return b.isFailing(now) || now.Sub(b.closedAt) < waryFor
 }
 
-// readyAt returns the earliest time at which c may start.
+// readyAt returns the earliest time at which the attempt c may start. That is now, unless the
+// breaker is open and lets only occasional attempts through as probes. Retries and new work each
+// wait from their own last probe.
 func (b *breaker) readyAt(c candidate, now time.Time) time.Time {
 	switch {
 	case !b.isOpen(now):
@@ -126,7 +128,8 @@ type witnesses [5]struct {
 	at   time.Time
 }
 
-// add moves f to the front. If f was not in the list, the oldest flow drops out.
+// add records that the flow f has had the problem, by moving it to the front of the list. If f was
+// not in the list, the oldest flow drops out.
 func (w *witnesses) add(f flow, now time.Time) {
 	i := 0
 	for i < len(w)-1 && w[i].flow != f {

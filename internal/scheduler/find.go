@@ -21,10 +21,12 @@ const (
 	laterLane  = 1 << 62
 )
 
-// lane returns the lane of a flow's new work or retries. Flows whose hashes collide only lose some
-// of their isolation.
+// lane returns the number by which [Index] groups the new work or the retries of f, which is one
+// tenant's work for one destination. From the highest bits down, it consists of a flag for retries,
+// a hash of the destination and a hash of the tenant. Flows whose hashes collide only lose some of
+// their isolation.
 func (f flow) lane(retry bool) int64 {
-	destination := 1 + int64(crc32.ChecksumIEEE([]byte(f.destination)))
+	destination := 1 + int64(crc32.ChecksumIEEE([]byte(f.destination))) // lane 0 stands for the start
 	tenant := int64(crc32.ChecksumIEEE([]byte(f.tenant))) >> (32 - tenantBits)
 
 	lane := destination<<tenantBits | tenant
@@ -66,8 +68,10 @@ type sample struct {
 	contended bool // it omits rows that another replica may be claiming
 }
 
-// find returns a sample. If the bookmarks have led it past the only work that can start, it takes
-// another, because a caller without Client.Run stops at the first empty turn.
+// find returns a sample of the queue's due rows. While scans are slow, it reads only the rows that
+// this process knows of (the shortlist). Otherwise it scans, from where the last scan stopped. If
+// that has skipped the only work that can start, it scans again, because a caller without
+// Client.Run stops as soon as nothing starts.
 func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 	if keys, ok := q.shortlist.Places(ctx, now); ok {
 		return q.lookUp(ctx, keys, now)
@@ -111,7 +115,8 @@ func (q *Queue[T]) lookUp(ctx context.Context, keys []store.Key, now time.Time) 
 	return found, nil
 }
 
-// search describes the sample to the queue's shortlist.
+// search converts the sample for the queue's shortlist, which remembers where work was seen so that
+// slow scans can be avoided. Marking the search as partial keeps the shortlist from relying on it.
 func (s sample) search(began, ended time.Time) worker.Search[store.Key] {
 	// Unlike a scan, a lookup would fetch the large inputs that are waiting, in every turn.
 	large := slices.ContainsFunc(s.candidates, func(c candidate) bool { return c.bytes > 0 })
@@ -125,9 +130,12 @@ func (s sample) search(began, ended time.Time) worker.Search[store.Key] {
 	return search
 }
 
-// scan returns the first due rows of as many lanes as a few queries allow. Without a backlog, one query
-// finds everything. With one, it reads two pages of each group: the first, and one that moves through
-// the group's other tenants from turn to turn. It reads on while nothing can start.
+// scan returns a fair sample of the due rows, with a bounded number of queries. The index has a
+// lane for each tenant of each destination, and the lanes of one destination form a group.
+//
+// Without a backlog, one query finds everything. With one, scan reads two pages of each group: the
+// first, and one that moves through the group's other tenants from call to call. It reads on while
+// nothing that it has found can start. q.bookmarks keeps the positions for the next call.
 func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 	marks := &q.bookmarks
 	after := marks.queue
@@ -202,7 +210,8 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 	return found, nil
 }
 
-// readPage returns the rows that follow a lane, and reports whether more due rows may follow those.
+// readPage returns a page of the rows whose lane in [Index] is greater than after. full reports
+// that more due rows may follow.
 func (q *Queue[T]) readPage(
 	ctx context.Context, after int64, now time.Time,
 ) (rows []listed[T], full bool, err error) {
@@ -238,6 +247,8 @@ type listed[T any] struct {
 	row *T
 }
 
+// list returns up to limit of the queue's rows whose lane in [Index] is greater than afterLane,
+// without their large columns.
 func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]listed[T], error) {
 	prefix := []store.Value{blob(q.Service), blob(q.Name)}
 	stored, err := q.DB.List(ctx, store.List{
@@ -316,7 +327,8 @@ func (q *Queue[T]) admitsAny(due []candidate, now time.Time) bool {
 	return len(chosen) > 0
 }
 
-// wantsNewest reports whether newer work than row would start before it.
+// wantsNewest reports whether a scan should read far beyond row, because failures make the policy
+// prefer later rows to it. It asks the policy about a copy of row that has just become due.
 func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	if q.Table.item(row).lane == laterLane {
 		return false
@@ -333,8 +345,9 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)
 }
 
-// spread moves due rows from [laterLane] to the lanes of their flows. When many become due together,
-// they would hide the other tenants' rows behind them.
+// spread moves a batch of rows that have become due from [laterLane], the part of the index that is
+// sorted only by time, to the lanes of their tenants. When many become due together, they would
+// otherwise hide the other tenants' rows behind them.
 func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
 	rows, err := q.list(ctx, laterLane-1, moveBatch)
 	if err != nil {

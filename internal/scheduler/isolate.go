@@ -50,7 +50,8 @@ func (q *Queue[T]) takeHung() *slot {
 	return oldest
 }
 
-// vacate removes the slot of an attempt that has ended. It reports false if that was abandoned.
+// vacate removes an attempt that has ended from the list of running ones. It reports false if
+// [Queue.abandonHung] has already removed it for ignoring its timeout.
 func (q *Queue[T]) vacate(s *slot) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -85,8 +86,10 @@ func (q *Queue[T]) logTakeover(row *T, now time.Time) {
 		q.Table.Kind, q.Name, "id", q.Table.id(row), "attempt", item.Tries)
 }
 
-// isolate keeps the process from starting calls that a crash would strand, until end is called. It waits
-// for those that are running, but leaves most of the lease to the suspect c.
+// isolate runs before the attempt c at a row that may be crashing its process. Until end is called,
+// or for maxIsolation, the process starts no calls that cannot simply be repeated (see [Stake]),
+// since a crash would leave their outcomes unknown. isolate waits for those that are running, for
+// up to a third of the lease.
 func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
 	process := &q.root().inFlight
 	now := q.Clock.Now()
@@ -110,6 +113,8 @@ func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
 	}
 }
 
+// hasStakeBesides reports whether an attempt other than the running attempt c is making a call that
+// cannot simply be repeated; see [Stake].
 func (f *inFlight) hasStakeBesides(c candidate) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -113,6 +113,8 @@ func (i *Item) LastError() (last string) {
 }
 
 // Interrupted returns how many consecutive attempts before the running one never ended.
+//
+// Such an attempt has no error in the history, because its process stopped before recording one.
 func (i *Item) Interrupted() (n int) {
 	for _, a := range i.History() {
 		n++

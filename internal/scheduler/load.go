@@ -77,7 +77,8 @@ func (l *load) track(of flow) (f, d *health) {
 	return l.flows[of], l.destinations[of.destination]
 }
 
-// copyFor returns a copy of the part of l that concerns the candidates, with all of them tracked.
+// copyFor returns a copy of the state of the candidates' tenants and destinations, with defaults
+// for those that have none yet. The policy can try out starts on the copy without changing l.
 func (l *load) copyFor(candidates []candidate) *load {
 	part := newLoad(l.limits)
 	part.running = l.running
@@ -182,6 +183,8 @@ func (l *load) record(r report, now time.Time) {
 	}
 }
 
+// recordSuccess closes the breakers of the tenant and the destination that had the successful call,
+// and lets their concurrency grow.
 func (l *load) recordSuccess(r report, now time.Time) {
 	for _, h := range []*health{l.flows[r.flow], l.destinations[r.flow.destination]} {
 		if h == nil { // a request's call, for a tenant without background work

@@ -104,7 +104,10 @@ func sooner(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
-// order returns the new work and the retries, each in the order in which they get workers.
+// order splits the due candidates into new work and retries, each in the order in which they get
+// workers. Flows, each the work of one tenant for one destination, alternate, and the one with the
+// fewest running attempts goes first. During an outage, new work of the tenants with the fewest
+// failures goes first instead.
 func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate) {
 	type place struct {
 		*candidate
@@ -160,7 +163,9 @@ func (l *load) prefersNewest(c candidate, now time.Time) bool {
 	return !c.retry && failing
 }
 
-// hasWorker reports whether the running attempts leave room for c.
+// hasWorker reports whether the running attempts leave room for c. Besides the fixed limits, it
+// applies the adaptive concurrency (window) of c's tenant and of its destination, with exceptions
+// that keep retries and hanging calls from starving new work.
 func (l *load) hasWorker(c candidate, now time.Time) bool {
 	if !l.withinFixedLimits(c) {
 		return false

@@ -18,12 +18,13 @@ type polledQueue struct {
 	interval time.Duration
 }
 
-// addToPoll has the queue woken within interval of having due work.
+// addToPoll makes sure that a background task wakes the queue within interval of its having due
+// work. Queues with the same table and interval share that task, so only the first adds it.
 func (q *Queue[T]) addToPoll(interval time.Duration) {
 	s := q.Scheduler
 	s.registry.Lock()
 	earlier := s.polled
-	s.polled = append(s.polled, polledQueue{q.id(), interval})
+	s.polled = append(s.polled, polledQueue{queueID: q.id(), interval: interval})
 	s.registry.Unlock()
 
 	name := "poll:" + q.Table.Kind

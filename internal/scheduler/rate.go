@@ -47,7 +47,7 @@ func (q *Queue[T]) applyRate(ctx context.Context, chosen []candidate) ([]candida
 		if n > 0 {
 			queues.Put(tx, row)
 		}
-		return grant{n, row.rateAt}, nil
+		return grant{calls: n, nextAt: row.rateAt}, nil
 	}, key)
 	if err != nil {
 		return nil, err

@@ -28,7 +28,9 @@ type Result struct {
 	Err error
 }
 
-// run gives a claimed row a worker, which makes the attempt.
+// run starts the attempt at a claimed row in a goroutine, and counts it as running until it ends.
+// Its result goes to the policy. A row whose earlier attempts may have crashed the process runs in
+// isolation.
 func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
 	s := &slot{candidate: c, began: q.Clock.Now()}
 	q.root().inFlight.add(+1, c)

@@ -176,17 +176,20 @@ type shared struct {
 
 // refresh reads the settings of a queue and the state of the database. If the database has failed
 // over, it records that.
+//
+// The state of the database is in the settings row that has an empty queue ID.
 func (s *Scheduler) refresh(ctx context.Context, id queueID) (shared, error) {
 	rows, err := s.DB.Read(ctx, s.settingsKey(id), s.settingsKey(queueID{}))
 	if err != nil {
 		return shared{}, err
 	}
 
-	database, err := s.Restore.Observe(ctx, s.decode(queueID{}, rows[1]).database)
+	ofQueue, ofDatabase := rows[0], rows[1]
+	database, err := s.Restore.Observe(ctx, s.decode(queueID{}, ofDatabase).database)
 	if err != nil {
 		return shared{}, err
 	}
-	return shared{at: s.Clock.Now(), paused: s.decode(id, rows[0]).paused, database: database}, nil
+	return shared{at: s.Clock.Now(), paused: s.decode(id, ofQueue).paused, database: database}, nil
 }
 
 // DatabaseRow returns the storage for Scheduler.Restore. It is in the table of the queues' settings,

@@ -92,8 +92,10 @@ func (s *Scheduler) AddTask(l worker.Loop) {
 	s.Tasks.Add(l)
 }
 
-// Batching makes a shard's step pause after a small batch, for as long as the other shards' steps would take,
-// and at most a second. Otherwise more shards would mean smaller batches, and so more statements.
+// Batching wraps a shard's step so that it pauses after a small batch, which lets more work
+// accumulate. Otherwise more shards would mean smaller batches, and so more statements. The pause
+// is as long as the other shards' steps would take, and at most a second. Without shards, it
+// returns step.
 func (s *Scheduler) Batching(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	if s.Shard == "" {
 		return step

@@ -46,6 +46,9 @@ type doubts struct {
 
 func (d *doubts) isOpen() bool { return d.count >= breakAfter }
 
+// add counts a call that has ended with an unknown outcome and cannot simply be repeated. If the
+// call was a probe of an open breaker, that lengthens the pause before the next. promising reports
+// that it was a probe with new work, which has its own backoff; see [load.isPromising].
 func (d *doubts) add(r report, promising bool, now time.Time) {
 	if now.Sub(d.lastAt) > 2*finalPause.Max { // this is another outage
 		*d = doubts{firstAt: now}
@@ -83,8 +86,9 @@ func (d *doubts) finalAt() time.Time {
 	return d.lastAt.Add(min(max(2*outage, finalPause.Min), finalPause.Max))
 }
 
-// isPromising reports whether c may succeed where the calls of h have failed: it has arrived since, and
-// if h is a destination at which several tenants fail, it is not from one of those.
+// isPromising reports whether c may succeed where the calls of h, a tenant or a destination, have
+// ended with unknown outcomes. c must be new work that has arrived since. If several tenants are
+// failing at h, c must also come from one that is not.
 func (l *load) isPromising(c candidate, h *health) bool {
 	d := &h.breaker.doubts
 	if c.retry || !c.due.After(d.newSince) {
@@ -93,8 +97,10 @@ func (l *load) isPromising(c candidate, h *health) bool {
 	return !d.flows.several() || l.flows[c.flow].breaker.doubts.count == 0
 }
 
-// rationedBy returns the flow or destination, or both, whose breaker limits c to probes. The failing
-// tenants of a destination share its probes. The others join them once the failures are widespread.
+// rationedBy returns the states of c's tenant and of its destination, as far as they limit c to
+// occasional probes because too many calls have ended with unknown outcomes. That applies only to a
+// call that cannot simply be repeated; see [Stake]. The failing tenants of a destination share its
+// probes. The others join them once the failures are widespread.
 func (l *load) rationedBy(c candidate) (by []*health) {
 	if c.stake == NoStake {
 		return nil
@@ -111,7 +117,9 @@ func (l *load) rationedBy(c candidate) (by []*health) {
 	return by
 }
 
-// stakeAt returns the earliest time at which c may risk its stake.
+// stakeAt returns the earliest time at which c may make a call that cannot simply be repeated (see
+// [Stake]). That is now, unless recent such calls of its tenant or destination have ended with
+// unknown outcomes.
 func (l *load) stakeAt(c candidate, now time.Time) time.Time {
 	at := now
 	by := l.rationedBy(c)
@@ -129,7 +137,8 @@ func (l *load) stakeAt(c candidate, now time.Time) time.Time {
 	return at
 }
 
-// recordDoubt counts a call that has lost its stake.
+// recordDoubt counts, for its tenant and its destination, a call that has ended with an unknown
+// outcome and cannot simply be repeated.
 func (l *load) recordDoubt(r report, now time.Time) {
 	own, dest := l.track(r.flow)
 	c := candidate{flow: r.flow, due: r.due, retry: r.retry}

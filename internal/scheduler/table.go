@@ -56,6 +56,9 @@ func (t *Table[T]) SaveNew(tx *store.Tx, row *T, now time.Time) {
 	t.Insert(tx, row)
 }
 
+// setIndexColumns computes the columns by which [Index] finds row: its queue, its lane and its due
+// time, which is no earlier than the end of its lease. Finished work gets empty columns, and so
+// leaves the index.
 func (t *Table[T]) setIndexColumns(row *T, now time.Time) {
 	item, work := t.Describe(row)
 	item.service = ""
@@ -136,7 +139,7 @@ func (t *Table[T]) Unfinished(
 		bytes := 0
 		for _, row := range rows {
 			i := t.item(row)
-			if !f(row, Cursor{i.queue, i.lane, i.due, t.id(row)}) {
+			if !f(row, Cursor{Queue: i.queue, Lane: i.lane, Due: i.due, ID: t.id(row)}) {
 				return nil
 			}
 			bytes += i.bytes

@@ -58,7 +58,9 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 	return started, nil
 }
 
-// awaitTurn reports whether a turn may begin. If not, it arranges for a later one.
+// awaitTurn reports whether the queue may look for due work and start it now. It may not while the
+// database awaits its check for lost commits, while Queue.Rate demands a long wait, or right after
+// it has found every worker busy. It then arranges for the queue to be woken later.
 func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	// After lost commits, the queue waits until the application has checked the database.
 	if q.Guarded && q.Restore.Checked(ctx) != nil {
@@ -111,7 +113,9 @@ func (q *Queue[T]) isPaused(ctx context.Context) (bool, error) {
 	return q.settings.paused, err
 }
 
-// choose applies the policy. The chosen rows count as in flight until unreserve is called.
+// choose returns the due candidates that may start now, and how long until another may, if that is
+// only a matter of time. The chosen ones count against the limits that all queues of the process
+// share until unreserve is called.
 func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Duration, unreserve func()) {
 	now := q.Clock.Now()
 	process := &q.root().inFlight
@@ -189,8 +193,9 @@ func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []sto
 	return started, nil
 }
 
-// planNextTurn wakes the queue again when that can start more work. New rows, the table's poll and
-// the end of an attempt also wake it.
+// planNextTurn decides when the queue looks for work again, after it has chosen some of the
+// candidates in found and started some of those. wait is the time until the policy allows another,
+// or zero. New rows, the table's poll and the end of an attempt also wake the queue.
 func (q *Queue[T]) planNextTurn(found sample, chosen, started int, wait time.Duration) {
 	now := q.Clock.Now()
 	q.mu.Lock()

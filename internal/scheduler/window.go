@@ -70,7 +70,9 @@ func (w *window) start(now time.Time) {
 
 func (w *window) pauseUntil(t time.Time) { w.nextAt = latest(w.nextAt, t) }
 
-// succeed records a call that was one of running concurrent attempts.
+// succeed updates the latency estimates after a successful call, and raises the concurrency limit
+// w.size unless the provider seems saturated. took is the call's duration, and running is the
+// number of concurrent attempts, including this one.
 func (w *window) succeed(took time.Duration, running int, l limits, now time.Time) {
 	if w.succeededAt.IsZero() {
 		w.latency, w.unloaded = took, took
