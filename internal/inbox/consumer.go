@@ -255,7 +255,7 @@ func (c *Consumer) RunOnce(ctx context.Context, source Source) (int, error) {
 	// Leave out the time of BEGIN, COMMIT and the acknowledgement, which a smaller batch would not
 	// shorten.
 	c.resize(len(deliveries), r.began.Add(r.overhead))
-	_ = r.flush(ctx)
+	_ = r.flush(ctx) // flush adds its error to r.errs
 	return r.settled, errors.Join(r.errs...)
 }
 
@@ -333,7 +333,7 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 		// connection.
 		digest := c.records.contentDigest(d.Message)
 		c.mu.Lock()
-		c.hung = append(c.hung, hungHandler{digest, &returned})
+		c.hung = append(c.hung, hungHandler{digest: digest, returned: &returned})
 		c.mu.Unlock()
 	}
 	timedOut := context.Cause(timed) != nil && context.Cause(ctx) == nil
@@ -344,6 +344,8 @@ func (c *Consumer) applyWithTimeout(ctx context.Context, b *Batch) error {
 	return err
 }
 
+// apply runs the handler on b, and reports each message to the observer as applied or as a
+// duplicate. It converts a panic to an error.
 func (c *Consumer) apply(ctx context.Context, b *Batch) (err error) {
 	defer func() {
 		if value := recover(); value != nil {

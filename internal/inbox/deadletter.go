@@ -23,9 +23,12 @@ const maxCrashes = 3
 
 var errCrashed = errors.New("the process terminated while handling this message")
 
-// begin records the start of an attempt in the row of a redelivered message, unless the message must
-// wait or be dead-lettered. If busy, half of the workers are running retries. A message that timed out
-// then waits, because a few dozen of them would occupy every worker.
+// begin decides whether a redelivered message gets an attempt now, and updates its failure row f.
+// If so, f.Owner is set, with a lease until leaseEnd. Otherwise the message must wait or be
+// dead-lettered.
+//
+// busy reports that half of the workers are running retries. A message that has timed out then
+// waits, because a few dozen of them would occupy every worker.
 func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
 	if f.Owner != "" { // the previous attempt never recorded its end
 		f.crashes++
@@ -45,14 +48,16 @@ func (r *round) begin(f *failure, now, leaseEnd time.Time, busy bool) {
 	}
 }
 
-// end records a failed attempt in the message's row, and decides what happens next.
+// end records in the message's failure row f that an attempt has failed with cause. It sets the
+// time of the next attempt and, if the message should be dead-lettered instead, f.deadReason.
 func (r *round) end(f *failure, now time.Time, cause error) {
 	policy := r.config.Policy
 	unknownType := errors.Is(cause, ErrUnknownType)
 	_, f.timedOut = errors.AsType[timeoutError](cause)
 	f.crashes = 0
 
-	// Bad messages often arrive together. Each would block the group for a full backoff.
+	// f.hurried means that the previous message of the group has used up its attempts. Bad messages
+	// often arrive together, and each would block the group for a full backoff.
 	wait := r.backoff().After(f.Tries)
 	hurried := f.hurried && !policy.Exhausted(f.Tries)
 	waitingMayHelp := poison.IsOutage(cause) || unknownType

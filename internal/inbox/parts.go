@@ -38,7 +38,7 @@ func (p *deadLetterRow) put(tx *store.Tx) {
 	if room := max(0, partBytes-len(core.EncodeHeaders(p.Headers))); len(p.Body) > room {
 		for data := range slices.Chunk(p.Body[room:], partBytes) {
 			p.parts++
-			bodyParts.Insert(tx, &bodyPart{p.digest, p.parts, data})
+			bodyParts.Insert(tx, &bodyPart{digest: p.digest, n: p.parts, data: data})
 		}
 		p.Body = p.Body[:room]
 	}

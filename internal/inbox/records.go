@@ -160,7 +160,12 @@ func (r Records) put(tx *store.Tx, letter DeadLetter) string {
 	}
 
 	if stored == nil {
-		row := deadLetterRow{r.Service, r.Subscription, r.digest(letter.Key), letter, 0}
+		row := deadLetterRow{
+			service:      r.Service,
+			subscription: r.Subscription,
+			digest:       r.digest(letter.Key),
+			DeadLetter:   letter,
+		}
 		row.put(tx)
 	}
 	return letter.Key

@@ -81,7 +81,9 @@ func (r *round) run(ctx context.Context) {
 	}
 }
 
-// awaitConnection waits for the round's share of the pool. That time counts against no message.
+// awaitConnection waits until the subscription may use a connection of the pool, and keeps the
+// received messages from being redelivered meanwhile if the queue allows that. It then restarts
+// r.began, so that the wait does not count as time spent on the messages.
 func (r *round) awaitConnection(ctx context.Context) (release func(), _ error) {
 	if r.config.Budget == nil || len(r.pending) == 0 {
 		return func() {}, nil
@@ -146,7 +148,8 @@ func (r *round) deliverBatch(ctx context.Context, n int) {
 	}
 }
 
-// attempt handles b in one transaction.
+// attempt runs the handler on b in one transaction. After a success, it notes the inbox rows on
+// which the acknowledgement depends, and tells the failure policy that the handler works.
 func (r *round) attempt(ctx context.Context, b *Batch) error {
 	began := r.config.Clock.Now()
 	if err := r.applyWithTimeout(ctx, b); err != nil {
@@ -229,11 +232,11 @@ func (r *round) beginAttempt(ctx context.Context, d queue.Delivery, busy bool) (
 	return f, err
 }
 
-// succeed acknowledges first deliveries with the next flush. A redelivery, which always runs
-// alone, is acknowledged immediately, because its failure row must be deleted afterwards.
+// succeed acknowledges messages that have been handled. First deliveries wait for the next flush. A
+// redelivery is acknowledged immediately, because its failure row must be deleted afterwards.
 func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 	r.exhaustedGroup = ""
-	d := deliveries[0]
+	d := deliveries[0] // a redelivery always runs alone, so the first stands for all
 	if d.Attempt <= 1 {
 		r.done = append(r.done, deliveries...)
 		return

@@ -63,7 +63,9 @@ func (u *unstored) remove(e *ending) {
 	u.endings = slices.DeleteFunc(u.endings, func(other *ending) bool { return other == e })
 }
 
-// keepEnding remembers that the current attempt at d has ended, if its row may show it as running.
+// keepEnding remembers in memory that the current attempt at d has ended with cause, after a
+// failure to store that. It is stored later. Otherwise the message's row would show the attempt as
+// running, which counts as a crash.
 func (r *round) keepEnding(d queue.Delivery, cause error) {
 	if r.leaseEnd.IsZero() {
 		return // a first delivery, whose start is not recorded
@@ -76,7 +78,9 @@ func (r *round) keepEnding(d queue.Delivery, cause error) {
 	})
 }
 
-// storeEndings stores waiting endings until a write fails. The next round continues.
+// storeEndings stores the ends of attempts that earlier writes have failed to record, so that they
+// do not count as crashes. It stops at the first error, and leaves the rest to the next call. Only
+// one worker does this at a time.
 func (c *Consumer) storeEndings(ctx context.Context) {
 	if !c.unstored.storing.TryLock() {
 		return

@@ -187,6 +187,9 @@ func (q *Queue) withoutInstallation(id string) string {
 
 // Receive leases up to limit of the subscription's due messages for the
 // visibility timeout. It never waits for messages.
+//
+// The messages of an ordering group are returned in order. Each call continues the scan where the
+// previous one stopped, so that no group starves.
 func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	r := q.reader(name)
 	s := &scan{
@@ -195,7 +198,7 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, _ time.Dura
 		owner:   name,
 		now:     q.Clock.Now(),
 		limit:   min(limit, maxDeliveries),
-		maxBlob: 1,
+		maxBlob: 1, // omit the bodies; lease reads the whole rows
 	}
 
 	// Receivers that scan from the same position race for the same rows. A concurrent call therefore
@@ -269,6 +272,8 @@ func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.D
 	}, keys...)
 }
 
+// delivery converts a leased row to a delivery. Its receipt is "sequence number/lease token", which
+// [Queue.rowsOf] parses.
 func (q *Queue) delivery(row *Row) queue.Delivery {
 	m := row.Message()
 	m.Source = core.WithoutRegion(q.Service)
@@ -393,6 +398,8 @@ func (q *Queue) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool,
 // of its group that were received with it.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	head, due := q.rowsOf(d)[0], q.Clock.Now().Add(delay)
+	// Find the later rows of d's group, without their bodies. Those with the same receipt were
+	// received with d.
 	list := store.List{Prefix: head.key()[:groupPrefix], After: head.key(), Limit: maxDeliveries - 1, MaxBlob: 1}
 	later, err := queued.Rows(ctx, q.DB, list)
 	if err != nil {

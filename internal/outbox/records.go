@@ -28,6 +28,8 @@ func In(db store.DB, service string) Records { return Records{db, service} }
 // which a scan of the outbox omits a value, so that headers are never omitted.
 const maxHeaderBytes = 8 << 10
 
+// check returns an error if e is incomplete, or has headers that are too large or that a broker
+// would reject.
 func check(e core.Event) error {
 	if e.At.IsZero() {
 		return store.Invalid("outbox: Event.At is required")
@@ -81,6 +83,7 @@ const maxClaimRounds = 8
 func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	cursor := cmp.Or(c.Cursor, &Cursor{})
 	start := *cursor
+	// The first scan only finds candidates, so maxBlob omits their bodies.
 	s := &scan{db: r.db, table: events, owner: r.service, now: c.Now, limit: c.Limit, maxBlob: 1}
 
 	for range maxClaimRounds {
@@ -190,7 +193,7 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 				l := leases.Get(tx, store.S(r.service), store.N(slot))
 				available := !l.held(c.Now) || (again && l.relay == c.Relay)
 				if available {
-					leases.Put(tx, &slotRow{r.service, slot, c.Relay, c.Until})
+					leases.Put(tx, &slotRow{service: r.service, slot: slot, relay: c.Relay, until: c.Until})
 					mine = append(mine, slot)
 				}
 			}
@@ -235,6 +238,8 @@ func (f FinishParams) of(rows []Row) FinishParams {
 	return f
 }
 
+// finish stores the outcome of a batch and releases its leases, in one transaction. It returns the
+// rows in outbox partitions (slots) that another relay has taken over, which it leaves unchanged.
 func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 	leased := slotsIn(f.Batch)
 	reads := r.leaseKeys(leased)
@@ -329,6 +334,8 @@ func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 	return r.remove(ctx, "outbox.discard", id, func(*store.Tx, Row) {})
 }
 
+// remove deletes the dead letter id and passes its row to then, in one update with the name op. It
+// reports whether the dead letter existed.
 func (r Records) remove(ctx context.Context, op, id string, then func(*store.Tx, Row)) (bool, error) {
 	key := deadLetters.At(store.S(r.service), store.S(id))
 	return store.UpdateResult(ctx, store.Named(r.db, op), time.Time{}, func(tx *store.Tx) (bool, error) {

@@ -76,8 +76,10 @@ func (s *scan) full() bool {
 	return len(s.rows) >= s.limit || s.bytes >= maxBatchBytes || s.skipped >= maxSkipped
 }
 
-// first is like [scan.from], but begins by narrowing the scan to the groups in shortlist if that is
-// cheaper. shortlist may be nil.
+// first runs the first scan for a batch, and returns the ready rows and the position of the next
+// scan. While full scans are slow, it reads only the ordering groups in shortlist, where this
+// process has recently stored or seen events. It reports what it has found to shortlist, which may
+// be nil.
 func (s *scan) first(
 	ctx context.Context, start Cursor, shortlist *worker.Shortlist[string], c clock.Clock,
 ) ([]Row, Cursor, error) {
@@ -157,6 +159,9 @@ func (s *scan) next() Cursor {
 
 // collect adds the ready rows that have prefix and follow the key after to s.rows, until the scan is
 // full or stop returns true.
+//
+// A row is ready if it and all earlier rows of its ordering group are due, and its partition is not
+// in s.exclude. collect also notes in s what it has read, and where the next scan continues.
 func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop func(*Row) bool) error {
 	list := store.List{
 		Prefix:  prefix,

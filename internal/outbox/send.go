@@ -79,6 +79,8 @@ func (l *lane) merge(others []*lane) {
 }
 
 // sendBatch sends f.Batch, whose lease ends at until, and records the outcomes in f.
+//
+// It also adapts the size of the next batch to the time that this one took.
 func (r *Relay) sendBatch(ctx context.Context, f *FinishParams, until time.Time) error {
 	lanes := lanesOf(f.Batch)
 
@@ -114,8 +116,9 @@ func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until
 	total.merge(lanes)
 }
 
-// sendLane sends the events of l until none is left, or the lease, which ends at until, is too
-// short for another send.
+// sendLane sends the events of l, one independent part of a batch, and records their outcomes in l.
+// It stops when none is left, or when the lease, which ends at until, is too short for another
+// send.
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	for len(l.rows) > 0 && ctx.Err() == nil {
 		began := r.config.Clock.Now()

@@ -40,7 +40,8 @@ func (s Subscriptions) Live(name string, now time.Time) bool {
 	return slices.ContainsFunc(s[name], func(d Definition) bool { return now.Sub(d.SeenAt) < liveFor })
 }
 
-// Register marks a definition as live, and removes the subscription's others if they are not.
+// Register adds or refreshes own, one release's definition of the named subscription. It removes
+// the subscription's definitions that no process has registered for liveFor.
 func (s Subscriptions) Register(name string, own Definition) {
 	if i := s.index(name, own.Types); i >= 0 {
 		s[name][i] = own
@@ -88,11 +89,12 @@ func (t *topic) decode() (seen Subscriptions, err error) {
 	return seen, err
 }
 
-// updateTopic lets change modify the service's subscriptions. Send also calls it to rewrite the
-// row, so that new messages get higher sequence numbers than those of earlier sends from any host.
+// updateTopic runs change on the service's subscriptions in the update op, and writes their row
+// back. [Queue.move] also calls it, without changing them: rewriting the row gives new messages
+// higher sequence numbers than those of earlier sends from any host.
 //
-// A shard's transaction cannot include that row, so there change may only read the subscriptions. The
-// shard numbers its messages itself.
+// A shard's transaction cannot include that row, so there change may only read the subscriptions.
+// The shard numbers its messages itself.
 func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.Tx, Subscriptions) error) error {
 	if q.onShard {
 		seen, err := q.Subscriptions(ctx)
@@ -114,7 +116,7 @@ func (q *Queue) updateTopic(ctx context.Context, op string, change func(*store.T
 		}
 
 		text, err := json.Marshal(seen)
-		topics.Put(tx, &topic{q.Service, string(text)})
+		topics.Put(tx, &topic{service: q.Service, seen: string(text)})
 		return err
 	}
 	return q.DB.Update(ctx, update)

@@ -22,6 +22,8 @@ func slotOf(group string) int {
 	return int(h.Sum32() % slots)
 }
 
+// eventColumns declares the columns that hold an event's content. It runs both to encode and to
+// decode a row.
 func eventColumns(r *Row, c *store.Columns) {
 	c.Installation(&r.Installation)
 	store.Text(c, "type", &r.Type)

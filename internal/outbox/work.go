@@ -121,7 +121,9 @@ func (w Work) Cancel(ctx context.Context, id, actor, reason string) error {
 	})
 }
 
-// change applies f to a row that no relay or receiver holds.
+// change applies f to the row with the given ID in one transaction, and then wakes the relay or
+// consumer. It returns scheduler.ErrRunning if one of those holds the row, and
+// scheduler.ErrNotFound if there is none.
 func (w Work) change(ctx context.Context, id string, f func(*store.Tx, *Row, time.Time)) error {
 	defer w.wake.Notify()
 
