@@ -121,6 +121,8 @@ func describe(a *Action) (*scheduler.Item, scheduler.Work) {
 	}
 }
 
+// clearError removes the error text from an old action, because it may quote personal data. It
+// reports that it has changed the row.
 func clearError(tx *store.Tx, t *store.Table[Action], a *Action, _ time.Time) bool {
 	a.Detail, a.erredAt = "", time.Time{}
 	t.Put(tx, a)

@@ -35,7 +35,9 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 	return err
 }
 
-// applyDirectly carries out a, and leaves the result in it. It fails only if a cannot be stored.
+// applyDirectly carries out an action that needs no queue, and stores it before and after as its
+// audit record. The outcome is in a.Status and a.Detail. An error means that the action has not
+// run.
 func (s *Service) applyDirectly(ctx context.Context, a *Action) error {
 	// A database that was loaded from a dump may reject every write until then, even that of a.
 	if a.Kind == Restored {
@@ -62,6 +64,8 @@ func (s *Service) saveBegun(ctx context.Context, a *Action) error {
 	return s.save(ctx, *a)
 }
 
+// saveEnded stores the final status of a: Failed (or Unconfirmed) if cause is set, and otherwise
+// Done with detail. The action has already run, so a failure to store that is only logged.
 func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause error) {
 	if cause == nil {
 		a.end(Done, detail)
@@ -119,7 +123,10 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 	return note
 }
 
+// callAgain carries out an operator's request to repeat the call of an operation. It returns a
+// warning for the operator if that call may be a duplicate.
 func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
+	// Refresh what this process knows about lost commits, for LossEnd below.
 	if _, err := s.Scheduler.Restore.ReadLoss(ctx); err != nil {
 		return "", err
 	}

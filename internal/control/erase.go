@@ -89,6 +89,8 @@ func (s *Service) erase(ctx context.Context, a *Action) error {
 	return nil
 }
 
+// eraseRecords is the [Eraser] for the records of operations and of Once. It adds each record to
+// report, as erased or with the reason for keeping it.
 func (s *Service) eraseRecords(ctx context.Context, caller, cursor string, report *Erasure) (string, error) {
 	batch, err := engine.Scan(ctx, s.DB, caller, cursor)
 	if err != nil {

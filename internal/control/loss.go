@@ -18,8 +18,9 @@ const (
 	releaseTime = runTimeout / 6
 )
 
-// noticeMove records the reload that a new Moved action is about. No replica may have seen it yet, and an
-// action covers only what was noticed before it.
+// noticeMove prepares a Moved action, in which an operator states that the database was loaded from
+// a dump with every commit. It makes sure that this reload is recorded first. No replica may have
+// seen it yet, and an action covers only what was noticed before it.
 func (s *Service) noticeMove(ctx context.Context) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -33,7 +34,7 @@ func (s *Service) noticeMove(ctx context.Context) error {
 		return err
 	}
 
-	_, err = s.Scheduler.Restore.ReadLoss(ctx)
+	_, err = s.Scheduler.Restore.ReadLoss(ctx) // reading records a reload that is new
 	return err
 }
 
@@ -85,6 +86,8 @@ func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
 	return nil
 }
 
+// releaseOne lets rec continue if a possible loss of commits has affected it, and the action a has
+// ruled that loss out. It counts in a.kept the records that stay held.
 func (s *Service) releaseOne(ctx context.Context, a *Action, rec *engine.Record, loss restore.Loss) error {
 	if !rec.MarkedByLoss() {
 		return nil

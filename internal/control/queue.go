@@ -89,6 +89,8 @@ func restage(e scheduler.Entry) scheduler.Entry {
 }
 
 // Queues returns the queues of all of the service's processes in order of ID, without counts.
+//
+// It combines the queues in the stored manifest, those of this process, and those that are paused.
 func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	stored, err := manifest.Load(ctx, s.DB, s.Name)
 	if err != nil {
@@ -104,6 +106,7 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 		return all[id]
 	}
 	for _, entry := range stored.Entries {
+		// Looking a queue up adds it to all.
 		queue(entry.Kind, entry.Name)
 	}
 	for _, source := range s.Sources() {
@@ -147,6 +150,7 @@ func (s *Service) addSchedule(ctx context.Context, q *Queue, stored *manifest.Ma
 	return nil
 }
 
+// knownEmpty reports whether the queue has no work to list. It reports false if listing fails.
 func (q *Queue) knownEmpty(ctx context.Context) bool {
 	empty := true
 	err := q.Each(ctx, func(scheduler.Entry) bool {

@@ -50,8 +50,9 @@ func (s *Service) AddTask() {
 	s.actions.Add("admin", pollInterval)
 }
 
-// skipPoll polls for actions about once a minute if each query is billed and this process has no other
-// queue. It could then only erase data, which is not urgent.
+// skipPoll reports whether to skip this poll for queued actions. If each query is billed and this
+// process has no other queue, it skips all but one a minute. The process could then only erase
+// data, which is not urgent.
 func (s *Service) skipPoll() bool {
 	_, metered := core.As[store.Metered](s.DB)
 	if !metered || len(s.Scheduler.Sources()) > 1 {
@@ -103,7 +104,10 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 	return nil
 }
 
-// aim sets a.Name to the operation or queue of a new action's target.
+// aim resolves the target of a new action. For an operation's record, it sets a.Target to the
+// record's ID, a.Name to the operation and a.seen to the record. For a queue or other work in one,
+// it sets a.Name to the queue's ID. If nothing matches, it ends the action as Failed. Kinds of
+// action that name neither are left unchanged.
 func (s *Service) aim(ctx context.Context, a *Action) error {
 	if slices.Contains([]string{Redrive, Discard, Erase, Restored, NothingLost, Moved}, a.Kind) {
 		return nil
@@ -172,7 +176,8 @@ func (s *Service) expired(a *Action) bool {
 	return a.Kind != Erase && s.Clock.Now().Sub(a.CreatedAt) > maxAge
 }
 
-// cannotRun reports whether this process lacks what an action needs, such as its operation.
+// cannotRun reports whether this process must leave a queued action to another one, because it
+// lacks the operation, subscription or configuration that the action needs.
 func (s *Service) cannotRun(a *Action) bool {
 	if s.expired(a) || s.checkRunnable(a) != nil { // any process can fail it
 		return false
@@ -194,7 +199,8 @@ func (s *Service) cannotRun(a *Action) bool {
 	return true // a newer release has submitted it
 }
 
-// attempt executes a leased action, and updates *held if it has stored the result.
+// attempt executes a queued action once, under its lease, and stores the result: a final status, or
+// the time of the next execution. It updates *held only if that write succeeds.
 func (s *Service) attempt(ctx context.Context, held *Action) scheduler.Result {
 	a := *held
 	a.Detail = ""
@@ -258,6 +264,8 @@ func mayHaveWorked(err error) bool {
 	return interrupted || retrytype.CodeOf(err) == retrytype.CodeUnknown
 }
 
+// execute carries out a queued action once. It rejects one that has expired, that needs an
+// operation which no process defines, or that a restore may have brought back.
 func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if s.expired(a) {
 		return errors.New("the operator action expired after an hour without finishing; " +
@@ -290,6 +298,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return s.Operation(a.Name).Resolve(ctx, a)
 	}
 
+	// The only kind left is Redrive.
 	letter, err := url.PathUnescape(a.Target)
 	if err != nil {
 		return err
@@ -316,7 +325,9 @@ func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 	return errors.New("the database may have lost commits since this action was submitted; check its target and submit it again")
 }
 
-// retry brings an operation's next attempt forward. The operator must not mistake that for a call.
+// retry carries out an operator's Retry action, which makes an operation's next attempt due now.
+// Work that the application has scheduled for later needs a.Force. If the attempt could only look
+// the outcome up, a.Detail says so, lest the operator take it for another call.
 func (s *Service) retry(ctx context.Context, op *Operation, a *Action) error {
 	id := retrytype.ID(a.Target)
 	rec, err := engine.FindRecord(ctx, s.DB, s.Name, id)

@@ -45,8 +45,9 @@ func (g *Gate) AllowCall(d time.Duration) {
 	g.longestCall = max(g.longestCall, d+g.Skew)
 }
 
-// checkStep is a turn of the task that runs the check. It reserves the check until its next turn, so
-// that no request has to wait for a slow check, or repeats one that fails.
+// checkStep is one step of the background task that runs the application's check for lost commits.
+// It reserves the check for this task until its next step is expected, so that requests neither run
+// a slow check themselves nor repeat one that fails.
 func (g *Gate) checkStep(ctx context.Context) (int, error) {
 	g.stopped.Store(false)
 
@@ -71,9 +72,11 @@ func (g *Gate) checkReserved() bool {
 	return g.Clock.Now().Before(g.reservedUntil)
 }
 
-// runCheck runs the check if it is due, and records its success.
+// runCheck runs the application's check for lost commits, if the database or this process needs
+// one, and records its success so that work can resume. It returns nil without running the check if
+// the database is down, or if calls from before the loss may still be in flight.
 func (g *Gate) runCheck(ctx context.Context) error {
-	g.look(ctx)
+	g.look(ctx) // refreshes g.view
 	g.mu.Lock()
 	v := g.view
 	check := g.check

@@ -55,8 +55,10 @@ func (g *Gate) Open(ctx context.Context) error {
 	return nil
 }
 
-// Checked is like [Gate.Open], but gives a new process time to gain trust, so that a rolling restart
-// rejects no request. It runs the check itself unless the task has reserved it.
+// Checked returns CodeUnavailable while the database needs the application's check for lost
+// commits. Unlike [Gate.Open], it runs that check itself unless the background task has reserved
+// it. It also lets a new process wait a few seconds for another replica's heartbeat, which makes a
+// check unnecessary, so that a rolling restart rejects no request.
 func (g *Gate) Checked(ctx context.Context) error {
 	if !g.RequiresCheck() {
 		return nil
@@ -126,8 +128,9 @@ func (g *Gate) passed(v view) bool { return v.trusted && !v.state.closed() && g.
 
 func (g *Gate) sharded() bool { return core.Shards(g.DB) != nil }
 
-// unchecked returns the reason that v is not admitted. The outcome is unknown, because an earlier
-// request may have run. Clients see the message, so the check's own error is only its cause.
+// unchecked returns the error for work that is rejected because the database, as seen in v, has not
+// passed its check. The outcome is unknown, because an earlier request may have run. Clients see
+// the message, so the check's own error is only its cause.
 func (g *Gate) unchecked(v view, cause error) error {
 	g.mu.Lock()
 	failure := g.checkFailure

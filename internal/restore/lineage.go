@@ -39,8 +39,9 @@ func (g *Gate) Superseded(s State) bool {
 	return !g.Current(s) || !g.Loss().restoredAt.Equal(s.restoredAt)
 }
 
-// Observe takes note of a state that has just been read, and returns it. After a failover, it records
-// that first and returns the new state.
+// Observe caches found, a state that has just been read from the database, and returns it. If the
+// driver has seen a failover that found does not show, Observe first stores that, and returns the
+// new state.
 func (g *Gate) Observe(ctx context.Context, found State) (State, error) {
 	if g.Current(found) {
 		g.latest.Store(&found)
@@ -134,7 +135,9 @@ func (g *Gate) knownLineage() string {
 	return ""
 }
 
-// followLineage updates s for the lineage that the driver reports.
+// followLineage stores in s the lineage that the driver reports, a value that changes with a
+// failover or the load of a dump. If it has changed, followLineage also records a possible loss of
+// commits, unless the failover is known to be lossless.
 func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	if !g.outdates(lineage, *s) {
 		return
@@ -154,11 +157,12 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	s.lineage = lineage
 }
 
-// TrustFailovers implements retryproof.Config.Topology.LosslessFailovers.
+// TrustFailovers implements retryproof.Config.Topology.LosslessFailovers. It starts a heartbeat, by
+// which a failover that has lost nothing can be told from a restore.
 func (g *Gate) TrustFailovers() {
 	g.lossless.Store(true)
 	step := func(ctx context.Context) (int, error) {
-		g.look(ctx)
+		g.look(ctx) // writes a heartbeat if one is due
 		return 0, nil
 	}
 	g.Tasks.Add(worker.Loop{Name: "heartbeat", Step: step, Idle: time.Second})

@@ -78,9 +78,12 @@ func (l Loss) CanRuleOut(t time.Time) bool {
 // Reloaded reports whether the latest loss is a reload of the tables that no operator has explained.
 func (l Loss) Reloaded() bool { return l.status == lossReloaded }
 
-// notice begins a new loss. The end of the previous one is kept in certainAt, so that an operator who
-// rules out the new loss does not release the work of the old one. A failover merges with the next
-// loss instead, unless that is a reload: a complete move is no evidence about the failover.
+// notice records a new loss of commits with the given status.
+//
+// An operator can rule out only the latest loss, so the end of the previous one is kept in
+// certainAt, and its work stays held. A loss that was only possible, such as a failover, merges
+// with the new one instead, unless that is a reload of the tables: a complete move is no evidence
+// about the failover.
 func (l *Loss) notice(status lossStatus, now time.Time) {
 	stands := l.status != "" && l.status != lossRuledOut
 	merges := l.status == lossPossible && status != lossReloaded
@@ -103,9 +106,10 @@ func (g *Gate) MarkRestored(ctx context.Context) error {
 	})
 }
 
-// FoundLost records the proof of a loss: the database lacks a call that began at t.
+// FoundLost records the proof that the database has lost commits: it lacks a call that began at t.
 //
-// It does not restart a recent check, which may be the caller. One that follows a silence is
+// That normally requires a new run of the application's check. But a check that became due recently
+// is not restarted, since it may be the caller. One that is due because heartbeats had stopped is
 // restarted, because it has not waited for the calls in flight.
 func (g *Gate) FoundLost(ctx context.Context, t time.Time) error {
 	if g.Loss().status == lossProven && g.PredatesLoss(t) {
@@ -190,8 +194,10 @@ func (l Loss) needsProof(t time.Time) bool {
 // nothing. It is safe to repeat. A check that is due still runs, and may prove the operator wrong.
 //
 // The statement covers reloaded tables only if moved is set.
+//
+// It returns the loss as it is stored afterwards, or an error if that still stands.
 func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time, moved bool) (Loss, error) {
-	// The statement itself may have come back with a backup, so a new lineage is recorded first.
+	// The statement itself may have come back with a backup. ReadLoss records such a restore first.
 	if _, err := g.ReadLoss(ctx); err != nil {
 		return Loss{}, err
 	}

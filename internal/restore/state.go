@@ -116,7 +116,8 @@ func (g *Gate) peek(ctx context.Context, db store.DB) (State, error) {
 	return found, nil
 }
 
-// write changes the state, which counts as a heartbeat.
+// write applies change to the stored state. Every write also counts as a heartbeat, so it increases
+// the counter by which other processes notice lost commits.
 func (g *Gate) write(ctx context.Context, change func(*State)) error {
 	ctx, cancel := g.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -128,7 +129,7 @@ func (g *Gate) write(ctx context.Context, change func(*State)) error {
 		s.beatAt, s.stopped = now, stopped
 	})
 
-	// Even an update that fails may have committed, so the next look must read again.
+	// Expire the cached view. Even an update that fails may have committed.
 	g.changeView(func(v *view) { v.readAt = v.readAt.Add(-viewLasts) })
 	return err
 }

@@ -57,9 +57,12 @@ func (g *Gate) lastView() view {
 	return g.view
 }
 
-// look returns a recent view. On the way it records any loss that it notices, and writes a heartbeat if
-// one is due. If the database is down it returns the last view, so that a key store can still replay
-// results.
+// look returns what this process knows about its database, and rereads the shared state unless it
+// has just done so. With each read, it records any loss of commits that it notices, writes a
+// heartbeat if one is due, and updates whether the process can trust the database without a check.
+//
+// If the database is down, it returns the last view with failed set, so that a key store can still
+// replay results.
 func (g *Gate) look(ctx context.Context) view {
 	last, now := g.lastView(), g.Clock.Now()
 	if now.Sub(last.readAt).Abs() < viewLasts && g.Current(last.state) {
@@ -143,6 +146,8 @@ func (g *Gate) respond(ctx context.Context, last view, found State, now time.Tim
 	return g.read(ctx)
 }
 
+// heartbeatDue reports whether this process should write a heartbeat now. found is the state that
+// it has just read, and last is its view from before that.
 func (g *Gate) heartbeatDue(last view, found State, now time.Time) bool {
 	if now.Sub(found.beatAt) < beatEvery {
 		return false
@@ -156,8 +161,9 @@ func (g *Gate) heartbeatDue(last view, found State, now time.Time) bool {
 	return trusted && !found.closed()
 }
 
-// lookWithin is like look for a caller in the transaction tx. It uses no other connection, and
-// stores nothing.
+// lookWithin returns the view that decides whether work in the transaction tx may proceed. Unlike
+// [Gate.look], it reads through tx and stores nothing, because the pool may have no other
+// connection.
 func (g *Gate) lookWithin(ctx context.Context, tx store.DB) (view, error) {
 	v, now := g.lastView(), g.Clock.Now()
 	if now.Sub(v.readAt) < beatEvery && g.passed(v) {
