@@ -34,6 +34,8 @@ func (d Doubling) Drawn(failures int, r entropy.Source) time.Duration {
 
 // AtLeast returns a lower bound on the total delay between the first and the last of tries
 // attempts. It halves each delay to allow for jitter.
+//
+// The result saturates at the largest Duration.
 func (d Doubling) AtLeast(tries int) time.Duration {
 	total := time.Duration(0)
 	for n := 1; n < tries; n++ {

@@ -100,6 +100,8 @@ func (b *Budget) Begin(ctx context.Context) (release func(), _ error) {
 	return sync.OnceFunc(release), nil
 }
 
+// acquire waits for up to maxWait until the pool is below b.Limit and user holds fewer than share
+// connections. It returns the function that gives the connection back.
 func (b *Budget) acquire(ctx context.Context, user string, share int, maxWait time.Duration) (func(), error) {
 	ctx, wake := b.Clock.WithTimeout(ctx, maxWait)
 	defer wake()

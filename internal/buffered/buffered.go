@@ -60,6 +60,8 @@ func (t *transaction) end() {
 	t.ended = true
 }
 
+// writes returns the buffered writes and counter increments, sorted by key. It omits the deletion
+// of a row that did not exist.
 func (t *transaction) writes() (out []store.Write) {
 	for k, row := range t.rows { // order: sorted below
 		if old := t.read[k]; old != nil || row != nil {
@@ -73,6 +75,8 @@ func (t *transaction) writes() (out []store.Write) {
 	return out
 }
 
+// lock locks t.mu, which the caller must unlock. It returns an error, without the lock, if ctx or
+// the transaction has ended.
 func (t *transaction) lock(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
@@ -110,6 +114,7 @@ func (t *transaction) List(ctx context.Context, l store.List) ([]store.Row, erro
 		return nil, err
 	}
 	defer t.mu.Unlock()
+	// Each buffered write can hide one stored row, so read that many more.
 	more := l
 	more.Limit += len(t.rows)
 	out, err := t.db.List(ctx, more)
@@ -138,6 +143,8 @@ func matches(l store.List, row store.Row, order []int) bool {
 // and adds its writes to that transaction's buffer.
 type session struct{ t *transaction }
 
+// Read returns the rows as the transaction sees them: as first read from the database, with its
+// buffered writes and counter increments applied.
 func (p session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	var unread []store.Key
 	listed := map[store.Key]bool{}
@@ -173,6 +180,8 @@ func (p session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return out, nil
 }
 
+// Write adds writes to the transaction's buffer, all or none. The first loop validates them, and
+// reads each row that is replaced so that the commit can check it. The second applies them.
 func (p session) Write(ctx context.Context, writes []store.Write) error {
 	sums := map[store.Key]store.Row{}
 	for _, w := range writes {

@@ -17,6 +17,7 @@ func Panic(value any) string {
 	for more := true; more && len(top) < 3; {
 		var f runtime.Frame
 		f, more = frames.Next()
+		// Skip the frames up to the panic, and those of the runtime that raised it.
 		if panicked && (len(top) > 0 || !strings.HasPrefix(f.Function, "runtime.")) {
 			top = append(top, fmt.Sprintf("%s (%s:%d)", path.Base(f.Function), path.Base(f.File), f.Line))
 		}

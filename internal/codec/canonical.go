@@ -51,6 +51,8 @@ type canonicalizer struct {
 	err   error
 }
 
+// encode returns the canonical JSON of copied, a result of c's other methods, or the error that
+// they have recorded.
 func (c *canonicalizer) encode(copied any) ([]byte, error) {
 	if c.err != nil {
 		return nil, c.err
@@ -65,6 +67,9 @@ func (c *canonicalizer) encode(copied any) ([]byte, error) {
 	return data, nil // ambiguous JSON, as with a repeated member, equals only itself
 }
 
+// value returns the copy of v from which its canonical JSON is made. A value with a marshal method
+// is represented by that method's output, unless the output is random, as with encryption. Its
+// fields in memory are then copied instead. An error is recorded in c.err.
 func (c *canonicalizer) value(v reflect.Value) any {
 	if c.err != nil {
 		return nil
@@ -87,7 +92,8 @@ func (c *canonicalizer) value(v reflect.Value) any {
 	return c.leaf(inUTC(data))
 }
 
-// plaintext copies a value that has a random encoding.
+// plaintext returns what identifies a value whose encoding differs each time, as with encryption:
+// the result of its Fingerprint method, or else a copy of its fields in memory.
 func (c *canonicalizer) plaintext(v reflect.Value) any {
 	if custom, ok := pointerToCopy(v).Interface().(fingerprinter); ok {
 		return custom.Fingerprint()
@@ -149,6 +155,8 @@ func (c *canonicalizer) contents(v reflect.Value) any {
 	return c.leaf(withoutMarshaler(v))
 }
 
+// fields copies the non-zero fields of the struct v to a map. Inside a value with a random encoding
+// (c.depth > 0), that includes the fields that JSON omits.
 func (c *canonicalizer) fields(v reflect.Value) map[string]any {
 	each := eachField
 	if c.depth > 0 {
@@ -191,8 +199,9 @@ func withoutMarshaler(v reflect.Value) any {
 	return v.Interface()
 }
 
-// inUTC returns the instant in a marshaler's output, or else that output. Going by the encoding
-// covers wrappers such as pgtype.Timestamptz, and leaves alone those that encode a local date.
+// inUTC returns data, the JSON from a marshaler, unchanged unless it is a timestamp. A timestamp is
+// converted to UTC, so that equal instants compare equal. Going by the encoding covers wrappers
+// such as pgtype.Timestamptz, and leaves alone those that encode a local date.
 func inUTC(data []byte) any {
 	var t time.Time
 	if data[0] != '"' || t.UnmarshalJSON(data) != nil {

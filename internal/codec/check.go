@@ -28,6 +28,8 @@ func CheckUntyped(v any) error {
 	return checkValue(value)
 }
 
+// checkValue applies the rules of [CheckType] to the dynamic type of every value that v holds in an
+// empty interface.
 func checkValue(v reflect.Value) error {
 	if !v.IsValid() {
 		return nil
@@ -78,6 +80,8 @@ var shapes sync.Map //nolint:forbidigo // site to shape; never iterated
 
 func shapeOf(t reflect.Type) shape { return shapeAt(site{t: t, whole: true, addressable: true}) }
 
+// shapeAt checks whether a type can be stored without loss at the given site, and caches the
+// result. Only a whole value, rather than a field, can use its binary encoding.
 func shapeAt(at site) shape {
 	if known, ok := shapes.Load(at); ok {
 		return known.(shape)
@@ -101,6 +105,9 @@ func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
+// checkJSON returns an error if a value of type t would not survive encoding as JSON, and notes in
+// s what the type contains. addressable reports that encoding/json can call methods with a pointer
+// receiver there. visited ends the recursion in a recursive type.
 func (s *shape) checkJSON(t reflect.Type, addressable bool, visited map[site]bool) error {
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Map || k == reflect.Interface {
 		s.optional = true
@@ -140,6 +147,8 @@ func (s *shape) checkJSON(t reflect.Type, addressable bool, visited map[site]boo
 	return nil
 }
 
+// checkMarshaler returns an error if t, which has a JSON or text marshal method, could not be
+// decoded or compared, or inherits that method and so loses its other fields.
 func checkMarshaler(t reflect.Type) error {
 	if !isUnmarshaler(t) && isRandom(t, marshal) {
 		return fmt.Errorf("type %v has a random encoding that it cannot decode; add UnmarshalJSON", t)

@@ -73,7 +73,9 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 	return data, nil
 }
 
-// encodeJSON fails if its result could not be read back.
+// encodeJSON returns the stored JSON for the value that pointer points to. If the type alone cannot
+// show that the JSON decodes to the same value, it decodes it to check. It then also lists any
+// fields that are explicitly zero, such as a pointer to 0; see [marked].
 func encodeJSON(pointer any) ([]byte, error) {
 	data, err := marshal(pointer)
 	if err != nil {
@@ -153,6 +155,8 @@ func DecodeInto(data []byte, pointer any) error {
 	}
 }
 
+// decodeJSON decodes data into pointer, and fails if that has dropped or changed a non-zero value,
+// which it detects by encoding the result again.
 func decodeJSON(data []byte, pointer any) error {
 	if err := unmarshal(data, pointer, shapeOf(reflect.TypeOf(pointer).Elem()).untyped); err != nil {
 		return err

@@ -139,8 +139,10 @@ func isData(t reflect.Type, visited map[reflect.Type]bool) bool {
 	return isScalar(t)
 }
 
-// checkPlaintext returns an error if decoded lacks any plaintext of original, whose JSON is data.
-// checkLossless cannot see that. The error names no path, which could be part of the plaintext.
+// checkPlaintext returns an error if an encrypted value in original does not come back the same in
+// decoded. data is the JSON of original; if a second encoding equals it, nothing is encrypted.
+// checkLossless cannot see such a loss. The error names no path, which could be part of the
+// plaintext.
 func checkPlaintext(data []byte, original, decoded any) error {
 	again, err := marshal(original)
 	if err != nil || bytes.Equal(data, again) {

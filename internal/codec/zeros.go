@@ -31,13 +31,15 @@ func Plain(data []byte) []byte {
 }
 
 // mark returns the stored form of the JSON data. decoded points to the value that data decodes to.
+// If that value has explicit zeros, such as a pointer to 0, the stored form is a [marked] that
+// lists them. So it is if data itself looks like one. Otherwise it is data.
 func mark(data []byte, decoded any) ([]byte, error) {
 	var fields fieldTree
 	fields.add(reflect.ValueOf(decoded))
 	if !fields.hasZero && !isMarked(data) { // a map can have any key
 		return data, nil
 	}
-	return marshal(marked{fields.zeros(), data})
+	return marshal(marked{Zeros: fields.zeros(), Value: data})
 }
 
 // decodeMarked reverses mark. It fails if the value that pointer points to lacks an explicit zero.
@@ -67,7 +69,8 @@ type fieldTree struct {
 	open    bool // its type declares no fields, and keeps whatever it is given
 }
 
-// add records the fields of v, and reports whether the JSON of v is zero.
+// add adds the fields that are set in v to the tree n, and notes which of them are explicit zeros,
+// such as a pointer to 0. It reports whether the JSON of v is a zero value.
 func (n *fieldTree) add(v reflect.Value) (zero bool) {
 	if marshalsItself(v) {
 		return n.addMarshaler(v)
@@ -126,6 +129,7 @@ func (n *fieldTree) addMarshaler(v reflect.Value) (zero bool) {
 	return n.addJSON(generic)
 }
 
+// addJSON is [fieldTree.add] for generic JSON, in which every member of an object counts as set.
 func (n *fieldTree) addJSON(v any) (zero bool) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -161,7 +165,8 @@ func (n *fieldTree) note(field *fieldTree, zero bool) bool {
 	return zero
 }
 
-// zeros returns the tree for marked.Zeros.
+// zeros returns the value for marked.Zeros: nested maps of the names of the fields that lead to an
+// explicit zero, with 0 at each leaf.
 func (n *fieldTree) zeros() any {
 	names := map[string]any{}
 	for name, field := range n.fields { // order: encoding/json sorts
@@ -175,7 +180,8 @@ func (n *fieldTree) zeros() any {
 	return names
 }
 
-// firstMissing returns the first of the stored explicit zeros that n lacks, or nil.
+// firstMissing returns the path of the first explicit zero in zeros, a stored marked.Zeros, that
+// the decoded value n has not kept. It returns nil if it has kept all.
 func (n *fieldTree) firstMissing(zeros any) jsonPath {
 	if n.open {
 		return nil

@@ -44,6 +44,7 @@ func NewKeyring(secrets []string) Keyring {
 		k.secrets = append(k.secrets, s)
 	}
 
+	// Always compare with plain hashes too, for the records from before any secret was set.
 	if len(secrets) > 0 && !slices.Contains(secrets, "") {
 		k.secrets = append(k.secrets, keyringSecret{})
 	}
@@ -73,6 +74,8 @@ func (k Keyring) Forms(f retrytype.Fingerprint) retrytype.Fingerprint {
 	return retrytype.Fingerprint(strings.Join(forms, formSeparator))
 }
 
+// form replaces each "version=hash" in the comma-separated fingerprint f with "version=ID.MAC",
+// using the secret's ID and its HMAC of the hash. The empty secret leaves f unchanged.
 func (s keyringSecret) form(f retrytype.Fingerprint) string {
 	if s.id == "" {
 		return string(f)

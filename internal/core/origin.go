@@ -60,6 +60,9 @@ type EventIDs struct{ warned atomic.Bool }
 
 // Next returns the ID of the next event of a kind, or "" if ctx has no named [Origin]. Each kind is
 // numbered separately, so a rerun that adds or omits one kind does not change the IDs of the others.
+//
+// The ID is derived from the name of the transaction's Origin, the kind and a count, so a
+// transaction that runs again after a restore publishes the same IDs.
 func (ids *EventIDs) Next(ctx context.Context, logger *slog.Logger, kind string) string {
 	o, ok := ctx.Value(originKey{}).(*Origin)
 	if !ok || o.Name == nil {

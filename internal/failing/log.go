@@ -27,6 +27,7 @@ func (l *Log) Limit(logger *slog.Logger, now time.Time) *slog.Logger {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	// Each line moves refillAt one logInterval further away, up to a whole burst ahead of now.
 	used := max(0, l.refillAt.Sub(now)) + logInterval
 	if used > logBurst*logInterval {
 		l.omitted++

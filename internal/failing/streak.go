@@ -63,6 +63,8 @@ func (s *Streak) Fail(logger *slog.Logger, f Failure, now time.Time) {
 	}
 }
 
+// add extends the series of failures with f, or starts a new one after a success or a long pause.
+// It collects the distinct sources that have failed.
 func (s *Streak) add(f Failure, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

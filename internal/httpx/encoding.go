@@ -32,6 +32,8 @@ func AcceptsAll(request http.Header, codings []string) bool {
 	return !slices.ContainsFunc(codings, func(coding string) bool { return !accepts(request, coding) })
 }
 
+// accepts reports whether the request's Accept-Encoding allows the coding want, by name or through
+// "*". A weight of q=0, or a malformed one, rejects it.
 func accepts(request http.Header, want string) bool {
 	rest := false // whether "*" allows codings that are not listed
 	for _, coding := range SplitList(request.Values("Accept-Encoding")...) {

@@ -96,7 +96,7 @@ func DecodeStored(data []byte) (Stored, error) {
 	flags := data[1]
 	d := decoder{rest: data[2:]}
 
-	status := d.number(999)
+	status := d.number(999) // the argument is the largest valid value
 	header := http.Header{}
 	for range d.number(len(d.rest)) {
 		name := d.string()
@@ -150,6 +150,8 @@ func (d *decoder) number(limit int) int {
 	return int(n)
 }
 
+// string reads a string. Its leading number is an index into commonStrings or, beyond that list,
+// the list's length plus the length of the bytes that follow.
 func (d *decoder) string() string {
 	n := d.number(len(commonStrings) + len(d.rest))
 	if n < len(commonStrings) {

@@ -23,7 +23,9 @@ func (l lead) at(now time.Time) time.Duration {
 // no I/O.
 func (k *Keeper) ClockLead() time.Duration { return k.snapshot().lead.at(k.Clock.Now()) }
 
-// compareClock takes note of a Manifest.RunAt that has just been read.
+// compareClock detects a replica whose clock is ahead. runAt is the time that a running process has
+// last written to the manifest. If that is a new value well in the future, it is logged and kept
+// for [Keeper.ClockLead].
 func (k *Keeper) compareClock(runAt time.Time) {
 	now := k.Clock.Now()
 	if runAt.Sub(now) < RenewEvery {

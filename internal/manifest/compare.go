@@ -22,8 +22,12 @@ func Unsafe(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUnsafe, fmt.Sprintf(format, args...))
 }
 
-// compare returns an error if r must not run. accepted is what this process has been running, if
-// anything. Those names are not new, even if a restore has removed them from the database.
+// compare returns an error if the release r must not run, because it seems to rename something or
+// to derive other keys than earlier releases. own is the stored manifest of its service, and others
+// are those of other services and Regions.
+//
+// accepted is what this process has been running, if anything. Those names are not new, even if a
+// restore has removed them from the database.
 func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 	family := []*Manifest{own} // the service in all of its Regions
 	for _, other := range others {
@@ -48,7 +52,7 @@ func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 	// This is the service's first start in its Region.
 	if r.Homes == "" {
 		return Unsafe("service %q runs in Regions. Name this one in Config, as in `Service: %q`",
-			r.Service, family[1].Service)
+			r.Service, family[1].Service) // family[0] is own, so this is the name in some Region
 	}
 	elsewhere := new(Manifest)
 	for _, m := range family {
@@ -171,7 +175,9 @@ func compareQueues(r, accepted Release, m *Manifest) error {
 	return errors.Join(problems...)
 }
 
-// mayReplace reports whether q, which is new in r, may be stored under another name.
+// mayReplace reports whether q, a queue that is new in the release r, may be a rename of stored.
+// That is so if the same program used to define stored and no longer does, unless the two are
+// declared unrelated or stored has no records.
 func mayReplace(r Release, q Queue, stored *Entry) bool {
 	if stored.Kind != q.Kind || r.defines(stored.Queue) {
 		return false
@@ -184,8 +190,9 @@ func mayReplace(r Release, q Queue, stored *Entry) bool {
 	return slices.Contains(stored.Programs, r.Program) && !slices.Contains(r.unused, stored.label())
 }
 
-// dropped returns the operations that r declares unrelated to one that it adds, and that no other
-// program would go on running.
+// dropped returns the operations that the release r would leave without any process: it removes
+// them, declares them unrelated to an operation that it adds, and no other program runs them. m is
+// the stored manifest, and accepted is what this process has been running.
 func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 	addsOperation := slices.ContainsFunc(r.Queues, func(q Queue) bool {
 		return q.Kind == Operation && m.find(q.Kind, q.Name) == nil && !accepted.defines(q)
@@ -213,6 +220,8 @@ func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 	return names
 }
 
+// renamed returns the error for a new queue q that may be one of candidates under another name.
+// unrelated is the line of Go source that would declare otherwise.
 func renamed(q Queue, candidates []string, unrelated string) error {
 	former := candidates[0]
 	remedy := fmt.Sprintf("add `RenamedFrom: %q` to the Operation", former)

@@ -11,8 +11,9 @@ import (
 // watchFor covers one renewal of a running process, with its jitter.
 const watchFor = RenewEvery * 3 / 2
 
-// RunningService returns the name of a service that is running on db, or "". A recent mark may have come
-// with a dump, so it then waits to see whether the mark is renewed.
+// RunningService returns the name of a service that is running on db, or "". Running processes
+// renew a timestamp in their manifest. A recent timestamp may have come with a dump, so
+// RunningService then polls for up to watchFor to see whether it changes.
 func RunningService(ctx context.Context, db store.DB, c clock.Clock) (string, error) {
 	_, all, err := loadAll(ctx, db, "")
 	if err != nil {

@@ -181,6 +181,8 @@ func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
 	return nil
 }
 
+// loadWithin reads the service's manifest and those of the other services, for a caller in the
+// transaction tx. The others are omitted if tx cannot list rows.
 func (k *Keeper) loadWithin(ctx context.Context, tx store.DB) (*Manifest, []*Manifest, error) {
 	// A shard's transaction cannot read the manifests, so this takes a second connection. The
 	// timeout is short, because tx may hold the pool's last one. Only transactions that the
@@ -239,7 +241,9 @@ func (k *Keeper) sync(ctx context.Context, running bool) error {
 	return nil
 }
 
-// register adds the release to the service's manifest, unless it is unsafe, and returns the result.
+// register compares the release with the stored manifests and, unless it is unsafe, adds it to the
+// service's manifest, which it returns. It writes only if that changes something. accepted is what
+// this process has been running, and running is set if it runs background tasks.
 func (k *Keeper) register(ctx context.Context, release, accepted Release, running bool) (*Manifest, error) {
 	own, others, err := loadAll(ctx, k.DB, k.Service)
 	if err != nil {

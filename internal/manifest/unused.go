@@ -16,8 +16,10 @@ type suspect struct {
 	operation Queue // zero if the name is the service's
 }
 
-// suspects lists the names that are protected only if they have records. Subscriptions and schedules
-// always are, since two releases would both handle the next message or time.
+// suspects lists the names that r's program had in earlier releases and lacks now, and that may be
+// dropped if they have no records: its operations and, on a first start, whole services.
+// Subscriptions and schedules may never be, since two releases would both handle the next message
+// or time.
 func suspects(r Release, own *Manifest, others []*Manifest) (found []suspect) {
 	for _, entry := range own.Entries {
 		if entry.Kind == Operation && !r.defines(entry.Queue) && slices.Contains(entry.Programs, r.Program) {
@@ -37,7 +39,8 @@ func suspects(r Release, own *Manifest, others []*Manifest) (found []suspect) {
 	return found
 }
 
-// findUnused returns the value for Release.unused. It reads from db only if r is rejected otherwise.
+// findUnused returns the names that r has dropped and that have no stored records, so that renaming
+// them is harmless. It searches db only if r would otherwise be rejected.
 func (k *Keeper) findUnused(
 	ctx context.Context, db store.DB, r Release, own *Manifest, others []*Manifest,
 ) (unused []string, _ error) {

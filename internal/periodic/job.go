@@ -102,8 +102,9 @@ func (j *Job) key() []store.Value {
 	return []store.Value{store.S(j.scheduler.Service), store.S(j.Name)}
 }
 
-// prepare stores the plan if it is missing or too late for this schedule. It runs before each turn,
-// because a restore or another release can change the plan at any time.
+// prepare makes sure that the job's plan, the row with its next time, exists and is not later than
+// this process's schedule requires. It runs whenever the queue looks for work, because a restore or
+// another release can change that row at any time.
 func (j *Job) prepare(ctx context.Context) error {
 	if err := j.Check(ctx); err != nil {
 		return err
@@ -217,7 +218,8 @@ func (j *Job) runNext(ctx context.Context, held *plan) error {
 	return j.planAfter(ctx, held, last)
 }
 
-// catchUp returns the oldest time from next to now that Job.CatchUp allows.
+// catchUp returns the scheduled time to run, given that those from next to now are overdue. That is
+// next, unless more than Job.CatchUp are overdue. It then logs that the oldest are skipped.
 func (j *Job) catchUp(next, now time.Time) (run, error) {
 	oldest, skipped, err := j.Times.catchUp(next, now, j.CatchUp)
 
@@ -247,8 +249,10 @@ func (j *Job) lastRun(tx *store.Tx) run {
 	return m.run
 }
 
-// moveMark moves the mark only from previous. Releases can disagree about the time that follows it,
-// and only one of those times may commit.
+// moveMark changes the job's mark, its latest committed time, from previous to current. It returns
+// a *committed if another attempt has moved the mark on, and errRunLost if the database has lost
+// previous. Releases can disagree about the time that follows previous, and only one of those times
+// may commit.
 func (j *Job) moveMark(tx *store.Tx, previous, current run) error {
 	last := j.lastRun(tx)
 	if last.due.After(previous.due) {
@@ -261,7 +265,9 @@ func (j *Job) moveMark(tx *store.Tx, previous, current run) error {
 	return nil
 }
 
-// commit runs the job, unless its mark has already moved on from previous. It returns the mark afterwards.
+// commit runs the job's function for the time current, in the transaction that records it as the
+// latest committed time. If another attempt has already committed a time after previous, it runs
+// nothing. It returns the latest committed time.
 func (j *Job) commit(ctx context.Context, previous, current run) (run, error) {
 	op := store.Op{
 		Name:   Kind + ".mark",
@@ -275,8 +281,9 @@ func (j *Job) commit(ctx context.Context, previous, current run) (run, error) {
 	return current, err
 }
 
-// planAfter ends the attempt, and plans the time after last, which has committed. If that fails,
-// the next attempt sees from the mark that last is done, and does not run it again.
+// planAfter ends the attempt that has leased the row held, and makes that row due at the scheduled
+// time after last, which has committed. If this fails, the next attempt finds that last is done,
+// and does not run it again. If the database has lost last, the row is due immediately instead.
 func (j *Job) planAfter(ctx context.Context, held *plan, last run) error {
 	next, err := j.Times.next(last, held.next, j.addedAt)
 	if err != nil {

@@ -61,6 +61,8 @@ func (times Times) periodAfter(t time.Time) (time.Duration, error) {
 	return periodBetween(first, second), err
 }
 
+// periodBetween returns the distance between two scheduled times, rounded down to a year, month,
+// week or day if it is that long. It is the largest Duration if the schedule has no second time.
 func periodBetween(first, second time.Time) time.Duration {
 	if second.Equal(scheduler.Never) {
 		return math.MaxInt64
@@ -74,8 +76,13 @@ func periodBetween(first, second time.Time) time.Duration {
 	return distance
 }
 
-// next returns the time of this schedule that follows last. Another schedule may have run last, and
-// chosen planned. addedAt is when this process began to use the schedule.
+// next returns the scheduled time to run after last, the latest committed run, which is zero if
+// there is none. planned is the stored next time, and addedAt is when this process began to use the
+// schedule.
+//
+// A release with another schedule may have run last and chosen planned. next compares the periods
+// of the two schedules, so that the change neither repeats a period nor catches up on times from
+// before it.
 func (times Times) next(last run, planned, addedAt time.Time) (time.Time, error) {
 	if last.due.IsZero() {
 		return times.first(planned, addedAt)
@@ -106,7 +113,9 @@ func (times Times) next(last run, planned, addedAt time.Time) (time.Time, error)
 	return next, nil
 }
 
-// first returns the time at which a new schedule begins.
+// first returns the time at which a new schedule begins: normally its first time after addedAt,
+// when this process began to use it. If the stored time planned is earlier, the schedule begins
+// there, or at its first time after that.
 func (times Times) first(planned, addedAt time.Time) (time.Time, error) {
 	first, err := times.After(addedAt)
 	if err != nil || !first.After(planned) {

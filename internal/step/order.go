@@ -81,6 +81,8 @@ func (p Position) Needed() []string {
 // Opposite returns the steps to look for at their providers after lost commits. An effect of one
 // shows that the saga had already gone the other way. For a step, they are the undos that would
 // follow its failure. For an undo, they are the steps that were skipped.
+//
+// After a cancel, they also include the canceled step itself, unless it has a barrier.
 func (p Position) Opposite() []string {
 	if p.Canceled && !p.HasBarrier(p.Failed) { // a loss that is noticed later may hide that step's own call
 		return append([]string{p.Failed}, p.StepsAfter(p.Failed)...)
@@ -91,7 +93,9 @@ func (p Position) Opposite() []string {
 	return p.undosAfter(p.Step)
 }
 
-// Turn returns the position that a step of [Position.Opposite] would have had.
+// Turn returns the position that the record of opposite would have had if the saga had gone the
+// other way. opposite is an undo that follows the failure of p's step or, if p is an undo, one of
+// the steps that were skipped.
 func (p Position) Turn(opposite string) Position {
 	if p.Undoing() {
 		p.Failed = ""

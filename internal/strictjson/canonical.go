@@ -176,6 +176,8 @@ func (c *canonicalizer) span(set string) string {
 	return c.src[from:c.at]
 }
 
+// value rewrites the next JSON value, which is nested depth levels deep, and omits the members in
+// skip.
 func (c *canonicalizer) value(depth int, skip *ignored) error {
 	if depth > maxJSONDepth {
 		return c.syntaxError("more than %d levels of nesting", maxJSONDepth)
@@ -190,6 +192,7 @@ func (c *canonicalizer) value(depth int, skip *ignored) error {
 		c.out = appendText(c.out, s)
 		return err
 	case 't', 'f', 'n':
+		// The input is valid JSON, so a run of these letters is exactly one literal.
 		c.out = append(c.out, c.span("true"+"false"+"null")...)
 		return nil
 	}
@@ -222,6 +225,8 @@ func (c *canonicalizer) array(depth int) error {
 	return nil
 }
 
+// object rewrites the object at the current position, with its members sorted by name. c.members is
+// a stack, on which this object's members follow those of the enclosing objects.
 func (c *canonicalizer) object(depth int, skip *ignored) error {
 	c.bracket()
 	start, first := len(c.out), len(c.members)
@@ -240,6 +245,8 @@ func (c *canonicalizer) object(depth int, skip *ignored) error {
 
 // member reads one member of a JSON object and appends its canonical form to the output, unless
 // skip marks it as ignored.
+//
+// start is the offset in c.out at which the object's members begin.
 func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
 	name, err := c.text()
 	if err != nil {
@@ -251,14 +258,14 @@ func (c *canonicalizer) member(depth int, skip *ignored, start int) error {
 	m := member{name: name, folded: folded(name), from: len(c.out)}
 	c.out = append(appendText(c.out, name), ':')
 	skip = skip.member(name)
-	c.next()
+	c.next() // skips the colon
 	value := c.at
 	if err := c.value(depth+1, skip); err != nil {
 		return err
 	}
 
 	if c.topLevel != nil && depth == 0 {
-		c.topLevel = append(c.topLevel, Member{name, c.in[value:c.at:c.at]})
+		c.topLevel = append(c.topLevel, Member{Name: name, Value: c.in[value:c.at:c.at]})
 	}
 	if m.ignored = skip != nil && skip.all; m.ignored {
 		c.out = c.out[:before] // its comma too
@@ -335,7 +342,7 @@ const maxExponent = 1_000_000_000
 func (c *canonicalizer) number() error {
 	sign := c.span("-")
 	integer, fraction, _ := strings.Cut(c.span("0123456789."), ".")
-	c.span("eE")
+	c.span("eE") // skips the marker of an exponent, if any
 	exponent, err := strconv.Atoi(cmp.Or(c.span("+-0123456789"), "0"))
 	if err != nil || exponent > maxExponent || exponent < -maxExponent {
 		return c.syntaxError("the exponent of a number is beyond ±%d", maxExponent)

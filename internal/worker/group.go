@@ -116,7 +116,9 @@ func (g *Group) healthOf(name string) *health {
 	return h
 }
 
-// shutDown waits for the steps, then for the calls that they have started, and then drains.
+// shutDown stops a run in stages. It lets the steps in progress finish, and then the calls that
+// they have started with [Go], canceling each kind when its time is up. Finally it runs every
+// Loop.Drain.
 func (g *Group) shutDown(run *groupRun) {
 	run.stopAccepting()
 	timeout := cmp.Or(run.config.ShutdownTimeout, forever)

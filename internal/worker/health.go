@@ -26,7 +26,8 @@ type health struct {
 	stuckAt  time.Time // since when every step has failed without processing an item, or zero
 }
 
-// record logs one line when the loop starts failing, and one when it recovers.
+// record takes the result of a step that has processed n items. It logs one line when the loop
+// starts failing and one when it recovers, and tracks since when the loop has made no progress.
 func (h *health) record(n int, err error) {
 	now := h.config.Clock.Now()
 	h.mu.Lock()

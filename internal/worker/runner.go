@@ -93,7 +93,8 @@ func (r *runner) turn() (int, error) {
 	return n, err
 }
 
-// run takes turns until ctx ends, and pauses after those that find too little work.
+// run calls the loop's step until ctx ends. It continues immediately after a step that has
+// processed enough items, backs off after errors, and otherwise pauses.
 func (r *runner) run(ctx context.Context) {
 	idle := cmp.Or(r.Idle, 100*time.Millisecond)
 	longest := cmp.Or(r.MaxBackoff, 10*time.Second)
@@ -156,7 +157,8 @@ func (r *runner) countSlow(before int, took time.Duration) int {
 	return before + 1
 }
 
-// startHelper takes concurrent turns until one finds no work, if Loop.Concurrency allows it.
+// startHelper starts a goroutine that calls the loop's step until that finds no work. It does
+// nothing if the loop is already at Loop.Concurrency. Errors are reported by [runner.turn].
 func (r *runner) startHelper() {
 	if !r.helpers.take() {
 		return
@@ -172,8 +174,8 @@ func (r *runner) startHelper() {
 	})
 }
 
-// start runs a function that takes turns. It converts runtime.Goexit to a panic, because the loop
-// would otherwise stop unnoticed.
+// start runs turns, a function that calls the loop's step, in a goroutine for which a shutdown
+// waits. It converts runtime.Goexit to a panic, because the loop would otherwise stop unnoticed.
 func (r *runner) start(turns func()) {
 	r.running.start(func() {
 		returned := false

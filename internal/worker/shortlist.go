@@ -57,7 +57,9 @@ func (t *timings) add(d time.Duration) {
 // cost ignores the queries that something else has delayed. It is zero until there are enough.
 func (t *timings) cost() time.Duration { return slices.Min(t[:]) }
 
-// Announce adds an item whose transaction is about to commit.
+// Announce notes that this process is about to commit the work id in place, such as a row or an
+// ordering group, so that it can be found without a scan. It does nothing while scans are fast, or
+// if the list is full.
 func (s *Shortlist[Place]) Announce(place Place, id string) {
 	if s == nil {
 		return
@@ -87,7 +89,9 @@ func (s *Shortlist[Place]) entry(place Place) *shortlisted[Place] {
 	return &s.entries[len(s.entries)-1]
 }
 
-// Places returns the places that a turn should look up, which may be none, or false if it must scan.
+// Places decides how a loop's step finds its work. While scans are slow and the next one is not
+// due, it returns the places to look up instead, which may be none, and true. Otherwise it returns
+// false, and the step must scan.
 func (s *Shortlist[Place]) Places(ctx context.Context, now time.Time) ([]Place, bool) {
 	r, _ := ctx.Value(runnerKey{}).(*runner)
 	if s == nil || r == nil || r.Wake == nil { // as in Once, no later turn could make up for the scan
@@ -143,7 +147,9 @@ func (s *Shortlist[Place]) LookedUp(search Search[Place], queries int) {
 // Failed records that a search has failed. The next turn scans.
 func (s *Shortlist[Place]) Failed() { s.Scanned(Search[Place]{Partial: true}) }
 
-// Scanned records a scan.
+// Scanned records the duration and the result of a scan. If recent scans were all slow, it lists
+// the places where work was seen and postpones the next scan. After a partial scan, the next step
+// scans again.
 func (s *Shortlist[Place]) Scanned(search Search[Place]) {
 	if s == nil {
 		return
@@ -176,7 +182,9 @@ func (s *Shortlist[Place]) Scanned(search Search[Place]) {
 	s.update(search)
 }
 
-// update keeps a place until a search finds it empty, because the turn may not finish its work.
+// update lists the places in which search has seen work. After a complete search it drops the
+// others, unless their announced work has yet to appear. A place with work stays listed, because
+// the step may not finish that work.
 func (s *Shortlist[Place]) update(search Search[Place]) {
 	if !search.Partial {
 		s.entries = slices.DeleteFunc(s.entries, func(e shortlisted[Place]) bool { return !e.awaited })

@@ -63,11 +63,12 @@ func (m *Mailer) Start(to string, opts ...retryproof.StartOption) error {
 	})
 }
 
-// After advances the clock, runs the background task and checks the result.
+// After advances the clock by d and runs the mail's background task once. It then checks the total
+// number of calls and the state of the mail under [Scope].
 func (m *Mailer) After(d time.Duration, calls int, state retrytype.State) {
 	m.Helper()
 	m.Clock.Advance(d)
-	_, _ = m.Step("recover:mail")
+	_, _ = m.Step("recover:mail") // a test may make it fail, so only its effects are checked
 
 	record, err := m.Op.Get(m.Context(), m.Op.ID(Scope))
 	m.Must(err)

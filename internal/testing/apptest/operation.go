@@ -19,7 +19,8 @@ func (a *App) Define(name string, op retryproof.Operation[store.DB, int, int, in
 	return runner
 }
 
-// Counted defines an operation whose calls fail until the counter reaches two.
+// Counted defines an operation that counts its calls in *calls. The call that takes the count to 1
+// fails with [ErrBoom], and later ones return the count.
 func Counted(a *App, name string, calls *int, op retryproof.Operation[store.DB, int, int, int]) *retryproof.Runner[store.DB, int, int, int] {
 	op.Call = func(context.Context, string, int) (int, error) {
 		if *calls++; *calls == 1 {

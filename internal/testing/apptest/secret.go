@@ -50,6 +50,7 @@ func Decrypt(sealed []byte) (string, error) {
 func (a *App) ColumnsWith(marker string, others ...*store.Schema) []string {
 	a.Helper()
 	forms := []string{marker}
+	// Base64 encodes groups of three bytes, so the marker has one form for each alignment.
 	for offset := range 3 {
 		rest := marker[offset:]
 		forms = append(forms, base64.StdEncoding.EncodeToString([]byte(rest[:len(rest)/3*3])))

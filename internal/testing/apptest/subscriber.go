@@ -71,7 +71,8 @@ func (s *Subscriber) Send(id, body string) {
 	s.Must(s.Queue.Send(s.Context(), queue.Message{ID: id, Group: id[:1], Body: []byte(body)}))
 }
 
-// Consume handles all due messages and waits for the longest backoff, the given number of times.
+// Consume repeats the following rounds times: it handles all due messages, ignoring their errors,
+// and then advances the clock by the longest backoff.
 func (s *Subscriber) Consume(rounds int) {
 	for range rounds {
 		for n := 1; n > 0; {

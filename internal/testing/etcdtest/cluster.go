@@ -65,6 +65,7 @@ func Run(t testing.TB, c Config) *Cluster {
 	cluster := &Cluster{}
 	t.Cleanup(cluster.Stop)
 	count := max(c.Members, 1)
+	// The members' client addresses come first, then their peer addresses, then those for TLS.
 	addresses := make([]string, 3*count)
 	for i := range addresses {
 		addresses[i] = fmt.Sprint("127.0.0.1:", testservice.FreePort(t))

@@ -116,7 +116,8 @@ func (s *MySQLServer) Start() {
 	}
 }
 
-// Kill ends the server with SIGKILL, and waits for that.
+// Kill ends the server with SIGKILL, and waits for that. The script that runs the server sends the
+// signal when its standard input is closed.
 func (s *MySQLServer) Kill() {
 	_ = s.stdin.Close()
 	_ = s.command.Wait()

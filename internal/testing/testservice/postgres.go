@@ -80,7 +80,7 @@ func AsRole(t testing.TB, database, role string) string {
 func PgBouncer(t testing.TB) string {
 	t.Helper()
 	admin := need(t, EnvPgBouncer, "PgBouncer")
-	Postgres(t)
+	Postgres(t) // creates the roles
 	return AsRole(t, admin, OwnerRole)
 }
 
@@ -88,7 +88,7 @@ func PgBouncer(t testing.TB) string {
 func PostgresReplica(t testing.TB) string {
 	t.Helper()
 	admin := need(t, EnvPostgresReplica, "a PostgreSQL read replica")
-	Postgres(t)
+	Postgres(t) // creates the roles on the primary
 	SQL(t, admin, awaitRoles)
 	return AsRole(t, admin, OwnerRole)
 }

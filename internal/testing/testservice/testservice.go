@@ -180,6 +180,7 @@ func FreePort(t testing.TB) int {
 		}
 		t.Cleanup(func() { _ = reservation.Close() })
 
+		// The TCP port is free if nothing accepts a connection on it.
 		c, err := net.Dial("tcp", address)
 		if err != nil {
 			return port

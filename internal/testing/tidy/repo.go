@@ -83,6 +83,8 @@ func skipped(p string) bool {
 	return p == "bin" || p == "payments/flink/target"
 }
 
+// read adds the file at path p to r.Files, with its syntax tree if it is Go source that is not
+// generated. It skips binary files and those above maxFileBytes.
 func (r *Repo) read(p string, d fs.DirEntry) error {
 	if info, err := d.Info(); err != nil || info.Size() > maxFileBytes {
 		return err
