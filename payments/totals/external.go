@@ -27,16 +27,18 @@ func (j *Job) MarkMissed(ctx context.Context, at time.Time) error {
 // cannot be corrected, because the program would overwrite the row from its internal state.
 var corrections = store.NewTable("totals_corrections", totalColumns)
 
-// correctExternal compares the daily totals in journal, computed from the ledger, with those in
-// shown, computed by an external program. Where they differ, it stores the ledger's total in the
-// corrections table. So it does for a day that has ended, which the program could not compute again
-// once the queue has dropped its events. Otherwise it deletes any stored correction.
+// correctExternal stores or deletes corrections: totals that readers see in place of those from an
+// external job. journal holds the totals summed from the ledger, and shown the job's, in the same
+// order.
+//
+// A correction is needed if the two differ. It is also needed for a day with postings that has
+// ended, because the job could not compute that day again once the queue has dropped its events.
 func (j *Job) correctExternal(ctx context.Context, journal, shown []Total, ended bool) error {
 	keys := conv.Each(journal, func(t Total) store.Key { return corrections.Of(corrections.Encode(&t)) })
 	return j.db.Update(ctx, store.Op{Name: "totals.correct", Reads: keys, Decide: func(tx *store.Tx) error {
 		for i, t := range journal {
 			key := keys[i].Values()
-			needed := t != shown[i] || ended && t.Count > 0
+			needed := t != shown[i] || (ended && t.Count > 0)
 			switch current := corrections.Get(tx, key...); {
 			case needed && (current == nil || *current != t):
 				corrections.Put(tx, &t)
@@ -83,6 +85,8 @@ func (j *Job) followExternal(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	// The barrier identifies the program's latest checkpoint. The first one that this process sees
+	// may be old, so only a change shows that the program is alive.
 	if job.barrier != 0 && barrier != job.barrier {
 		job.advancedAt = now
 	}

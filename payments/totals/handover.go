@@ -40,8 +40,10 @@ func (j *Job) inheritHistory(ctx context.Context) error {
 	return err
 }
 
-// fillFromPreviousJob adds to list the other job's totals for those of a merchant's days in
-// (after, last] that await a recount. Of two totals, it keeps the one that includes more postings.
+// fillFromPreviousJob covers the gap after a switch between the built-in job and an external one
+// (Config.External), in which the new job lacks days that it has yet to recount. For a merchant's
+// days in (after, last] that await a recount, it adds the previous job's totals to list. If both
+// jobs have a total, it keeps the one that includes more postings.
 func (j *Job) fillFromPreviousJob(ctx context.Context, list []Total, merchant, after, last string) ([]Total, error) {
 	cursor, err := recounts.Find(ctx, j.db, store.S(j.recountKey))
 	if err != nil {
@@ -67,8 +69,10 @@ func (j *Job) fillFromPreviousJob(ctx context.Context, list []Total, merchant, a
 	prefix := []store.Value{store.S(merchant)}
 	start := []store.Value{store.S(merchant), store.S(after)}
 	if j.config.External {
+		// The built-in job's totals survive in its last checkpoint.
 		err = tables.EachSaved(ctx, j.db, JobName, prefix, start, fill)
 	} else {
+		// An external job's days survive in the corrections table.
 		scan := store.List{Prefix: prefix, After: start}
 		err = corrections.Each(ctx, j.db, scan, func(t *Total) bool { return fill(*t) })
 	}

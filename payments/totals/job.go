@@ -114,6 +114,8 @@ func New(system *payments.System, config Config) (*Job, error) {
 	return j, extend.AddTask(system.Client(), extend.Task{Name: JobName, RunOnce: j.paced, Drain: true, Interval: config.Interval})
 }
 
+// observe counts a posting that the stream job did not add to the totals. what is the reason, and
+// id identifies the posting. Only a duplicate is harmless enough not to be logged.
 func (j *Job) observe(what, id string) {
 	j.metrics.Add("retryproof_totals_events_total", 1, "result", what)
 	if what != stream.ObservedDuplicate {
@@ -168,8 +170,8 @@ func (j *Job) Status(ctx context.Context) (Status, error) {
 		return Status{}, err
 	}
 	last, err := recounts.Find(ctx, j.db, store.S(j.recountKey))
-	if last != nil && last.Day == "" {
+	if last != nil && last.Day == "" { // the row exists, but no day has been recounted yet
 		last = nil
 	}
-	return Status{saved.SavedAt, saved.Watermark, last}, err
+	return Status{CheckpointAt: saved.SavedAt, NewestPostingAt: saved.Watermark, LastRecount: last}, err
 }

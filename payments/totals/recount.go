@@ -75,11 +75,14 @@ const (
 // a switch back, the other cursor resumes where it left off.
 const externalKey = JobName + " external"
 
-// updateRecount applies change to a cursor, which it creates on first use, and returns the result.
+// updateRecount applies change to the cursor stored under key, the row that tracks which days still
+// need a recount, and returns the result. It creates the row on first use, and otherwise writes
+// only if something has changed.
 func updateRecount(ctx context.Context, db store.DB, key string, now time.Time, change func(*Recount)) (Recount, error) {
 	return store.UpdateResult(ctx, store.Named(db, "totals.recount"), now, func(tx *store.Tx) (Recount, error) {
 		stored := recounts.Get(tx, store.S(key))
 		r := *cmp.Or(stored, &Recount{job: key})
+		// A new cursor starts at the latest day that has ended in every time zone.
 		r.next = cmp.Or(r.next, now.Add(-dayEnds).Truncate(dayLength))
 		change(&r)
 		if stored == nil || r != *stored {
@@ -94,7 +97,8 @@ func (j *Job) MarkStale(ctx context.Context, from time.Time) error {
 	return j.markStale(ctx, j.recountKey, from)
 }
 
-// markStale is MarkStale for the cursor with the given key.
+// markStale schedules a recount of every day that can have postings made at from or later. It moves
+// the cursor stored under key back to the first such day in any time zone.
 func (j *Job) markStale(ctx context.Context, key string, from time.Time) error {
 	now := j.clock.Now()
 	day := from.Add(-dayFirst).Truncate(dayLength)
@@ -107,58 +111,92 @@ func (j *Job) markStale(ctx context.Context, key string, from time.Time) error {
 	return err
 }
 
-// recountDue checks the days that are due, if this process or an external job maintains the totals. It
-// looks once a minute, or more often for an external job, whose corrections only a recount updates.
+// recountDue recounts the days that are due: it compares their totals with the ledger and corrects
+// them. It does nothing while another process runs the built-in job.
 func (j *Job) recountDue(ctx context.Context) error {
-	now, interval := j.clock.Now(), time.Minute
+	now := j.clock.Now()
+	interval, markStaleDays := time.Minute, j.markChangedDays
 	if j.config.External {
-		interval = recountBudget
+		// Only a recount updates the corrections to an external job's totals, so look more often.
+		interval, markStaleDays = recountBudget, j.inheritHistory
 	}
-	if now.Sub(j.recountedAt) < interval || !j.stream.Running() && !j.config.External {
+
+	if now.Sub(j.recountedAt) < interval {
+		return nil
+	}
+	if !j.stream.Running() && !j.config.External {
 		return nil
 	}
 	j.recountedAt = now
 
-	mark := j.markChangedDays
-	if j.config.External {
-		mark = j.inheritHistory
+	if err := markStaleDays(ctx); err != nil {
+		return err
 	}
-	if err := mark(ctx); err != nil {
+	cursor, caughtUp, err := j.recountEndedDays(ctx, now)
+	if err != nil {
 		return err
 	}
 
-	r, err := updateRecount(ctx, j.db, j.recountKey, now, func(*Recount) {})
-	for err == nil && now.Sub(r.next) >= dayEnds {
-		day, before := r.next.Format(time.DateOnly), r
-		var result Result
-		result, err = j.Recount(ctx, day)
-		if err != nil || result.Skipped > 0 {
-			return err
+	openDaysDue := !cursor.staleAt.IsZero() && !now.Before(cursor.staleAt)
+	if !caughtUp || !openDaysDue {
+		return nil
+	}
+	return j.recountOpenDays(ctx, cursor)
+}
+
+// recountEndedDays recounts the days that have ended by now, oldest first, and moves the stored
+// cursor past each one. caughtUp is false if it stopped early, because a day is still receiving
+// postings or because it has run for longer than recountBudget.
+func (j *Job) recountEndedDays(ctx context.Context, now time.Time) (cursor Recount, caughtUp bool, err error) {
+	cursor, err = j.loadCursor(ctx, now)
+	if err != nil {
+		return Recount{}, false, err
+	}
+
+	for now.Sub(cursor.next) >= dayEnds {
+		start := cursor.next
+		day := start.Format(time.DateOnly)
+		result, err := j.Recount(ctx, day)
+		if err != nil {
+			return Recount{}, false, err
 		}
-		r, err = updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
-			if r.next.Equal(before.next) { // otherwise it has been moved back
-				r.Compared, r.Day, r.Differences, r.FinishedAt = result.Compared, day, len(result.Wrong), now
+		if result.Skipped > 0 {
+			return cursor, false, nil
+		}
+
+		cursor, err = updateRecount(ctx, j.db, j.recountKey, now, func(r *Recount) {
+			if r.next.Equal(start) { // otherwise MarkStale has moved the cursor back meanwhile
+				r.Day, r.FinishedAt = day, now
+				r.Compared, r.Differences = result.Compared, len(result.Wrong)
 				r.next = r.next.Add(dayLength)
 			}
 		})
+		if err != nil {
+			return Recount{}, false, err
+		}
 		if j.clock.Now().Sub(now) > recountBudget {
-			return err
+			return cursor, false, nil
 		}
 	}
-	if err != nil || r.staleAt.IsZero() || now.Before(r.staleAt) {
-		return err
-	}
-	return j.recountOpenDays(ctx, r)
+	return cursor, true, nil
 }
 
-// markChangedDays marks the days that a late posting or a new time zone has changed for the built-in job.
+// loadCursor returns the stored progress of the recounts. It goes through an update that changes
+// nothing, because that creates the row on first use.
+func (j *Job) loadCursor(ctx context.Context, now time.Time) (Recount, error) {
+	return updateRecount(ctx, j.db, j.recountKey, now, func(*Recount) {})
+}
+
+// markChangedDays schedules a recount of the days whose totals the built-in job cannot update
+// itself: those with a posting that arrived too late, and all days if a time zone has changed.
 func (j *Job) markChangedDays(ctx context.Context) error {
+	// One total is enough: the list starts with the oldest, and MarkStale covers all later days.
 	late, err := j.stream.Recounts(ctx, 1)
 	if err != nil {
 		return err
 	}
 	if len(late) > 0 {
-		day, _ := time.Parse(time.DateOnly, late[0].Day)
+		day, _ := time.Parse(time.DateOnly, late[0].Day) // the job formatted it
 		if err := j.MarkStale(ctx, day); err != nil {
 			return err
 		}
@@ -166,11 +204,14 @@ func (j *Job) markChangedDays(ctx context.Context) error {
 	return j.syncZones(ctx)
 }
 
-// recountBudget is the time after which a step starts no further day, because no postings are summed meanwhile.
+// recountBudget is how long one call of RunOnce keeps recounting ended days. It is short, because
+// no new postings are summed meanwhile.
 const recountBudget = 10 * time.Second
 
-// recountOpenDays checks the stale days that have not ended. It schedules another check if it skipped a total, or
-// overrode one of an external job, because new postings do not update that correction.
+// recountOpenDays recounts the days that were marked as stale and have not ended yet. before is the
+// cursor as the caller read it. The days stay stale, for another recount soon, if a total was still
+// receiving postings, or if an external job's total was overridden, because new postings do not
+// update that override.
 func (j *Job) recountOpenDays(ctx context.Context, before Recount) error {
 	began := j.clock.Now()
 
@@ -181,7 +222,8 @@ func (j *Job) recountOpenDays(ctx context.Context, before Recount) error {
 		if err != nil {
 			return err
 		}
-		again = again || result.Skipped > 0 || j.config.External && len(result.Wrong) > 0
+		overridden := j.config.External && len(result.Wrong) > 0
+		again = again || result.Skipped > 0 || overridden
 	}
 
 	now := j.clock.Now()
@@ -232,11 +274,16 @@ func (j *Job) syncZones(ctx context.Context) error {
 	return err
 }
 
+// syncZone stores the merchant's configured time zone. If that replaces another zone, it first
+// schedules a recount of all days, so that a crash in between cannot skip the recount.
 func (j *Job) syncZone(ctx context.Context, merchant string) error {
 	z := merchantZone{merchant: merchant, zone: j.config.TimeZone(merchant).String()}
 	stored, err := zones.Find(ctx, j.db, store.S(merchant))
-	if err != nil || stored != nil && stored.zone == z.zone {
+	if err != nil {
 		return err
+	}
+	if stored != nil && stored.zone == z.zone {
+		return nil
 	}
 	if stored != nil {
 		if err := j.markAll(ctx); err != nil {
@@ -259,7 +306,9 @@ func (j *Job) markAll(ctx context.Context) error {
 	return j.MarkStale(ctx, first)
 }
 
-// markRecounting sets Total.Recounting in those of a merchant's days that may mix two time zones.
+// markRecounting sets Total.Recounting on those totals in list that may mix postings from two time
+// zones. That is so if the merchant's configured zone is not stored yet, or if the day awaits the
+// recount that follows a change of zone.
 func (j *Job) markRecounting(ctx context.Context, merchant string, list []Total) error {
 	z, err := zones.Find(ctx, j.db, store.S(merchant))
 	if z == nil {
@@ -267,9 +316,12 @@ func (j *Job) markRecounting(ctx context.Context, merchant string, list []Total)
 	}
 	r, err := recounts.Find(ctx, j.db, store.S(JobName))
 	for i := range list {
-		day, _ := time.Parse(time.DateOnly, list[i].Day)
-		pending := r != nil && r.cleanAt.Before(z.changedAt) && !day.Before(r.next) && day.Sub(z.changedAt) < dayEnds
-		list[i].Recounting = pending || z.zone != j.config.TimeZone(merchant).String()
+		day, _ := time.Parse(time.DateOnly, list[i].Day) // the job formatted it
+		zoneNotStored := z.zone != j.config.TimeZone(merchant).String()
+		recountUnfinished := r != nil && r.cleanAt.Before(z.changedAt)
+		notReached := recountUnfinished && !day.Before(r.next)
+		mayPredateChange := day.Sub(z.changedAt) < dayEnds
+		list[i].Recounting = zoneNotStored || (notReached && mayPredateChange)
 	}
 	return err
 }
@@ -285,7 +337,10 @@ type Result struct {
 // postings. It corrects them if this process runs the job that maintains the totals, or if an external
 // job does (Config.External). It must not run concurrently with [Job.RunOnce].
 func (j *Job) Recount(ctx context.Context, day string) (result Result, err error) {
+	// Dates in this format sort chronologically.
 	ended := day <= j.clock.Now().Add(-dayEnds).Format(time.DateOnly)
+
+	// The stream job accepts corrections only to totals that a checkpoint includes.
 	if err := j.stream.Save(ctx); err != nil {
 		return result, err
 	}
@@ -314,7 +369,7 @@ func (j *Job) Recount(ctx context.Context, day string) (result Result, err error
 		journal := conv.Each(batch, func(key Total) Total { return sums[key] })
 		for i, t := range journal {
 			if t != shown[i] {
-				result.Wrong = append(result.Wrong, WrongTotal{shown[i], t.Total, t.Count})
+				result.Wrong = append(result.Wrong, WrongTotal{Total: shown[i], Ledger: t.Total, LedgerCount: t.Count})
 			}
 		}
 		if err := j.correct(ctx, journal, shown, ended); err != nil {
@@ -336,6 +391,8 @@ func (j *Job) Recount(ctx context.Context, day string) (result Result, err error
 	return result, nil
 }
 
+// correct makes readers see the totals in journal, which were summed from the ledger, in place of
+// the stored totals in shown. ended reports whether their day is over.
 func (j *Job) correct(ctx context.Context, journal, shown []Total, ended bool) error {
 	if j.config.External {
 		return j.correctExternal(ctx, journal, shown, ended)
@@ -346,7 +403,8 @@ func (j *Job) correct(ctx context.Context, journal, shown []Total, ended bool) e
 	return j.stream.Save(ctx) // or a crash could undo the correction of a finished day
 }
 
-// sumOfDay sums each merchant's postings for a day. Merchants without postings get a zero total.
+// sumOfDay sums each merchant's postings for a day, by currency. Each key of the result is a Total
+// with only MerchantID, Day and Currency set. Merchants without postings get a zero total.
 func (j *Job) sumOfDay(ctx context.Context, day string) (map[Total]Total, error) {
 	begins, err := time.Parse(time.DateOnly, day)
 	if err != nil {

@@ -108,6 +108,7 @@ func (j *Job) Location(merchant string) *time.Location { return j.config.TimeZon
 // Days returns a merchant's totals for the dates from first to last, inclusive, ordered by day and
 // currency. Days without postings are omitted.
 func (j *Job) Days(ctx context.Context, merchant string, first, last time.Time) ([]Total, error) {
+	// A scan starts after the given key, so begin at the day before first.
 	before, until := first.AddDate(0, 0, -1).Format(time.DateOnly), last.Format(time.DateOnly)
 	prefix := []store.Value{store.S(merchant)}
 
