@@ -51,14 +51,17 @@ func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error 
 	return compareListed(ctx, r, from, to, r.deps.Lister.ListRefunds, r.refundMovement)
 }
 
-// refundMovement is like [payments.System.RefundMovement], but first finishes a refund that was
-// returned while its outcome was unknown. The comparison of refunds would settle it as a plain success.
+// refundMovement returns the adjustments that one of the processor's refunds implies, like
+// [payments.System.RefundMovement]. If r.settle is set and this service made the refund, it first
+// brings the stored refund up to date.
 func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (payments.Movement, error) {
 	record := payments.RefundRecord(refund)
+	// The bank may have returned the refund while its outcome was unknown here. Finish it now, or
+	// the later comparison of refunds would record a plain success.
 	if r.settle && refund.Returned && r.owns(record) {
 		report := retryproof.Report[string]{Source: "reconciliation"}
 		_, err := r.refunds.Report(ctx, record.LocalID(), report, record)
-		if err != nil && !errs.IsNotFound(err) { // a lost refund is rebuilt in its turn
+		if err != nil && !errs.IsNotFound(err) { // the comparison of refunds rebuilds a lost one
 			return payments.Movement{}, err
 		}
 	}
@@ -72,12 +75,17 @@ func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (p
 	return r.system.RefundMovement(ctx, refund)
 }
 
+// compare checks that the database has the adjustments in m, which all stem from one dispute or
+// refund at the processor. It counts them in r.report, and records the missing ones if r.settle is
+// set. It also notes in r.explained whether that dispute or refund is accounted for.
 func (r adjustmentRun) compare(ctx context.Context, m payments.Movement) error {
 	if len(m.Adjustments) == 0 {
 		return nil
 	}
 	id := m.PaymentID
-	ref := m.Adjustments[0].Ref
+	ref := m.Adjustments[0].Ref // the processor's ID of the dispute or refund
+
+	// This database has no payment for the charge, which is fine if another installation made it.
 	if id == "" {
 		r.explained[ref] = m.Foreign
 		return nil

@@ -73,7 +73,7 @@ func Audit(ctx context.Context, db store.DB) (AuditReport, error) {
 		return AuditReport{}, err
 	}
 
-	r := auditor{db, client, admin.New(client)}
+	r := auditor{db: db, client: client, admin: admin.New(client)}
 	report := AuditReport{ByState: map[retrytype.State]int64{}, RefundsByState: map[retrytype.State]int64{}}
 	for _, step := range []func(context.Context, *AuditReport) error{
 		r.auditStates, r.auditAmounts, r.auditJournal, r.auditBacklog, r.auditMissingRecords,
@@ -103,7 +103,7 @@ func (r auditor) auditStates(ctx context.Context, report *AuditReport) error {
 		if op.State == retrytype.StateFailed || op.State == retrytype.StateVoid {
 			var row payments.Outcome
 			row, readErr = payments.CurrentOutcome(ctx, r.db, op.Operation, op.ID)
-			if row.State == retrytype.StateSucceeded { // it was corrected
+			if row.State == retrytype.StateSucceeded { // a reconciliation has overruled the failure
 				op.State = row.State
 			}
 		}
@@ -128,6 +128,8 @@ func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 		return err
 	}
 
+	// An adjustment that takes money from the merchant is negative, so subtracting it adds to a
+	// sum.
 	external, disputed := map[retrytype.ID]int64{}, map[retrytype.ID]int64{}
 	err = payments.AdjustmentsTable.Each(ctx, r.db, store.List{}, func(adjustment *payments.Adjustment) bool {
 		report.AdjustmentSum += adjustment.Amount
@@ -136,7 +138,7 @@ func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 			report.SucceededSum -= adjustment.Amount
 		case adjustment.IsDispute():
 			disputed[adjustment.PaymentID] -= adjustment.Amount
-		case adjustment.RefundID == "":
+		case adjustment.RefundID == "": // a refund made outside this service
 			external[adjustment.PaymentID] -= adjustment.Amount
 		}
 		return true
@@ -192,6 +194,7 @@ func (r auditor) auditJournal(ctx context.Context, report *AuditReport) error {
 	})
 }
 
+// auditBacklog adds the numbers of unsent events, dead letters and notifications to report.
 func (r auditor) auditBacklog(ctx context.Context, report *AuditReport) error {
 	stats, err := admin.New(r.client).Stats(ctx)
 	if err != nil {
@@ -203,6 +206,8 @@ func (r auditor) auditBacklog(ctx context.Context, report *AuditReport) error {
 	return r.auditNotifications(ctx, report)
 }
 
+// auditNotifications counts the push notifications by state. Each is stored as an operation, so it
+// scans all operations and skips those of other kinds.
 func (r auditor) auditNotifications(ctx context.Context, report *AuditReport) error {
 	reader := notify.NewReader(r.client, payments.ChannelPush)
 	counts := map[notify.State]int64{}
@@ -231,6 +236,8 @@ func (r auditor) auditNotifications(ctx context.Context, report *AuditReport) er
 	return errors.Join(err, readErr)
 }
 
+// auditMissingRecords adds to report.InboxDeadLetters the charges and refunds that the processor
+// reported and the database does not have. Each of them is stored as a conflict.
 func (r auditor) auditMissingRecords(ctx context.Context, report *AuditReport) error {
 	for after := ""; ; {
 		page, err := r.admin.Conflicts(ctx, admin.Filter{After: after})

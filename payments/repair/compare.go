@@ -77,8 +77,9 @@ func Initialize(ctx context.Context, db store.DB, now time.Time) error {
 	return err
 }
 
-// updateComparison applies change to the row, which it creates on first use, and returns the result. It
-// writes only if something has changed.
+// updateComparison applies change to the stored progress of the comparison with the processor, and
+// returns the result. It creates the row on first use, and otherwise writes only if something has
+// changed.
 func updateComparison(
 	ctx context.Context,
 	db store.DB,
@@ -101,6 +102,8 @@ func updateComparison(
 	})
 }
 
+// update applies change to the stored progress of the comparison with the processor, and returns
+// the result. It caches hasMissing, so that requests can check that flag without a query.
 func (s *Service) update(ctx context.Context, change func(*comparison)) (comparison, error) {
 	c, err := updateComparison(ctx, s.deps.DB, s.deps.Clock.Now(), change)
 	if c.hasMissing {
@@ -109,11 +112,14 @@ func (s *Service) update(ctx context.Context, change func(*comparison)) (compari
 	return c, err
 }
 
+// progress returns the stored progress of the comparison with the processor. It goes through an
+// update that changes nothing, because that creates the row on first use.
 func (s *Service) progress(ctx context.Context) (comparison, error) {
 	return s.update(ctx, func(*comparison) {})
 }
 
-// recordLoss schedules [Service.repairLoss] for the time since the last pass.
+// recordLoss notes that the database has lost commits, so that [Service.repairLoss] repairs the
+// period since the last completed comparison. If a loss is already noted, it keeps that start.
 func (s *Service) recordLoss(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	_, err := s.update(ctx, func(c *comparison) {
@@ -132,8 +138,12 @@ func (o *operation) AfterCall(ctx context.Context, lost bool) {
 	}
 }
 
-// check is the function of restore.RequireCheck. It also books the latest adjustments, because
-// the processor does not resend a webhook that was acknowledged.
+// check is the check that the database must pass before the service takes payments; see
+// [restore.RequireCheck]. lost reports that commits are known to be lost.
+//
+// It rebuilds the charges and refunds that the database lacks. It also records recent adjustments,
+// such as refunds made in the processor's dashboard, because the processor does not resend a
+// webhook that was acknowledged.
 func (s *Service) check(ctx context.Context, lost bool) error {
 	progress, err := s.progress(ctx)
 	if err != nil {
@@ -165,7 +175,9 @@ func (s *Service) check(ctx context.Context, lost bool) error {
 	return nil
 }
 
-// compareDisputes books the disputes that a check of this process has yet to list.
+// compareDisputes records the processor's disputes that the database lacks, from the time that
+// [Service.check] has left in s.disputesFrom. It clears that time on success, and does nothing if
+// none is set.
 func (s *Service) compareDisputes(ctx context.Context) error {
 	from := s.disputesFrom.Load()
 	if from == nil {
@@ -181,27 +193,30 @@ func (s *Service) compareDisputes(ctx context.Context) error {
 	return nil
 }
 
-// CompareOnce rebuilds the charges and refunds that the processor has gained since any process last
-// looked, if that is due, and repairs what follows from a loss. It does nothing without Deps.Lister, or
-// while the database awaits its check. The returned count is always 0. To compare amounts and outcomes
-// too, use [Service.Reconcile].
+// CompareOnce lists the processor's new charges and refunds, if a pass is due, and rebuilds those
+// that the database lacks. After a loss of commits, it also repairs the events and totals of the
+// lost period. To compare amounts and outcomes too, use [Service.Reconcile].
+//
+// It does nothing without Deps.Lister, or until the database has passed its check for lost commits.
+// The returned count is always 0.
 func (s *Service) CompareOnce(ctx context.Context) (int, error) {
 	if s.deps.Lister == nil {
 		return 0, nil
 	}
-	open := s.checked(ctx)
-	progress, err := s.progress(ctx)
+	passedCheck := s.checked(ctx)
+	progress, err := s.progress(ctx) // in any case, because it also refreshes s.hasMissing
 	if err != nil {
 		return 0, err
 	}
-	if !open {
+	if !passedCheck {
 		return 0, nil
 	}
 
 	age := s.deps.Clock.Now().Sub(progress.checkedAt)
-	active := !progress.lostAt.IsZero() || s.calledAt.Load() >= progress.checkedAt.UnixMicro()
+	repairing := !progress.lostAt.IsZero()
+	calledSinceLastPass := s.calledAt.Load() >= progress.checkedAt.UnixMicro()
 	interval := compareIdle
-	if active {
+	if repairing || calledSinceLastPass {
 		interval = compareBusy
 	}
 
@@ -256,17 +271,20 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// repairLoss applies the events of the lost period again, if there is one, and has its totals recounted.
-// Republishing them would not work, because the queue would drop them as duplicates. It also covers the
-// replayMinAge before the period, whose events may still have been in the queue. Once replayAfterLoss has
-// passed, it books the reversals of older disputes and refunds, reviews the payments of the period, and
-// clears the loss.
+// repairLoss repairs what follows from lost commits, if loss records any. It applies the events of
+// the lost period again and schedules a recount of its daily totals. Republishing the events would
+// not work, because the queue would drop them as duplicates.
+//
+// Each call repeats that until replayAfterLoss has passed. It then also records missing
+// adjustments, flags payments that may have been made or refunded twice, and clears the loss.
 func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 	if loss.lostAt.IsZero() {
 		return nil
 	}
 
 	now := s.deps.Clock.Now()
+	// Start replayMinAge early, because those events may still have been in the queue. Replay
+	// rejects anything older than the retention period, so stay an hour inside it.
 	oldestReplayable := now.Add(time.Hour - s.config.HistoryRetention)
 	from := later(loss.lostFrom.Add(-replayMinAge), oldestReplayable)
 	to := now.Add(processorSkew)
@@ -280,14 +298,15 @@ func (s *Service) repairLoss(ctx context.Context, loss comparison) error {
 		return nil
 	}
 
-	booked := s.bookAdjustments(ctx, sourceList, loss.lostFrom.Add(-reversalPeriod), to)
-	reviewed := s.review(ctx, loss.lostFrom.Add(-processorSkew), to)
-	if err := errors.Join(booked, reviewed); err != nil {
+	// An older dispute or refund may have been reversed during the lost period.
+	bookErr := s.bookAdjustments(ctx, sourceList, loss.lostFrom.Add(-reversalPeriod), to)
+	reviewErr := s.review(ctx, loss.lostFrom.Add(-processorSkew), to)
+	if err := errors.Join(bookErr, reviewErr); err != nil {
 		return err
 	}
 
 	_, err := s.update(ctx, func(c *comparison) {
-		if c.lostAt.Equal(loss.lostAt) {
+		if c.lostAt.Equal(loss.lostAt) { // otherwise another loss was noticed meanwhile
 			c.lostFrom, c.lostAt = time.Time{}, time.Time{}
 		}
 	})

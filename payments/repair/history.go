@@ -25,9 +25,11 @@ type step struct {
 // inOrderKey marks the context of a step, which returns to [operation.Rebuild] through package payments.
 type inOrderKey struct{}
 
-// rebuildInOrder applies all records since the last comparison, oldest first, if the lost charge is
-// one of them.
+// rebuildInOrder applies all of the processor's charges and refunds since the last comparison,
+// oldest first, because whether a payment is a duplicate depends on those before it. lost is a
+// charge that the database lacks. If it predates that period, rebuildInOrder does nothing.
 func (s *Service) rebuildInOrder(ctx context.Context, lost payments.Record, source string) error {
+	// Applying a step leads back here through Rebuild. Do not start over.
 	if ctx.Value(inOrderKey{}) != nil {
 		return nil
 	}
@@ -63,7 +65,7 @@ func (s *Service) history(ctx context.Context, from time.Time, source string) ([
 	var steps []step
 	add := func(o *operation, r payments.Record) {
 		apply := func(ctx context.Context) error { return o.catchUp(ctx, r, source) }
-		steps = append(steps, step{r.CreatedAt, apply})
+		steps = append(steps, step{at: r.CreatedAt, apply: apply})
 	}
 
 	to := s.deps.Clock.Now().Add(processorSkew)
@@ -84,7 +86,7 @@ func (s *Service) history(ctx context.Context, from time.Time, source string) ([
 				continue
 			}
 			apply := func(ctx context.Context) error { return s.bookRefund(ctx, r, source) }
-			steps = append(steps, step{r.Created, apply})
+			steps = append(steps, step{at: r.Created, apply: apply})
 		}
 		return nil
 	})
@@ -92,7 +94,8 @@ func (s *Service) history(ctx context.Context, from time.Time, source string) ([
 		return nil, err
 	}
 
-	// The processor counts whole seconds. Within one, refunds come first, and each rebuilds its own
+	// The lists are newest first, and their times are whole seconds. Reversing before the stable
+	// sort puts the refunds of one second before its charges, and each refund rebuilds its own
 	// charge. An order that was paid, refunded and paid again is thus never taken for a duplicate.
 	slices.Reverse(steps)
 	slices.SortStableFunc(steps, func(a, b step) int { return a.at.Compare(b.at) })
@@ -104,7 +107,8 @@ func (s *Service) owns(r payments.Record) bool {
 	return r.LocalID() != "" && r.Reference == s.system.Reference(r.LocalID())
 }
 
-// catchUp applies r if the database lacks its request or its success.
+// catchUp applies r, a charge or refund at the processor, if the database lacks its request or has
+// not recorded its success. It ignores records that were not made through this database.
 func (o *operation) catchUp(ctx context.Context, r payments.Record, source string) error {
 	if !o.s.owns(r) {
 		return nil

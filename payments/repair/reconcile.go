@@ -47,10 +47,13 @@ func (s *Service) Reconcile(
 		report:    &out.Adjustments,
 		explained: map[string]bool{},
 	}
-	charges, refunds := s.charges.rebuilt.Load(), s.refunds.rebuilt.Load()
+
+	// Rebuilt requests count as settled. Read both counters first, because rebuilding a charge can
+	// also rebuild refunds.
+	chargesBefore, refundsBefore := s.charges.rebuilt.Load(), s.refunds.rebuilt.Load()
 	compare := func(op *operation, rebuiltBefore int64) (reconcile.Report, error) {
 		remote := &remoteBook{operation: op, settle: c.Settle, adjusted: adjusted.explained}
-		report, err := reconcile.Run(ctx, localBook{op, actor}, remote, from, to, c)
+		report, err := reconcile.Run(ctx, localBook{operation: op, actor: actor}, remote, from, to, c)
 		if c.Settle {
 			report.Settled += int(op.rebuilt.Load() - rebuiltBefore)
 			op.correct(ctx, &report, actor)
@@ -58,13 +61,14 @@ func (s *Service) Reconcile(
 		out.OtherInstallations += remote.skipped
 		return report, err
 	}
-	if out.Payments, err = compare(s.charges, charges); err != nil {
+	if out.Payments, err = compare(s.charges, chargesBefore); err != nil {
 		return out, err
 	}
+	// This comes before the refunds, whose comparison skips those that are stored as adjustments.
 	if err = adjusted.reconcile(ctx, from, to); err != nil {
 		return out, err
 	}
-	if out.Refunds, err = compare(s.refunds, refunds); err != nil {
+	if out.Refunds, err = compare(s.refunds, refundsBefore); err != nil {
 		return out, err
 	}
 	out.Unposted, err = s.reconcileLedger(ctx, from, to, c.Settle)
@@ -92,8 +96,10 @@ func (o *operation) correct(ctx context.Context, report *reconcile.Report, actor
 	}
 }
 
-// reconcileLedger counts the successful payments and refunds created in [from, to) that their merchant's
-// balance lacks. With settle, it first posts those that [Service.Replay] accepts.
+// reconcileLedger counts the successful payments and refunds created in [from, to) that were never
+// posted to their merchant's balance. It skips recent ones, whose event may still be in the queue.
+// With settle, it posts the missing ones instead of counting them, unless they are too old to
+// replay or the database has yet to pass its check for lost commits.
 func (s *Service) reconcileLedger(
 	ctx context.Context,
 	from, to time.Time,
@@ -165,13 +171,14 @@ func (b *remoteBook) List(
 
 	var entries []reconcile.Entry
 	for _, r := range page {
-		installation, id, ok := retrytype.CutInstallation(r.Reference)
-		if ok && installation != b.s.deps.DB.ID() {
+		installation, id, madeByService := retrytype.CutInstallation(r.Reference)
+		if madeByService && installation != b.s.deps.DB.ID() {
 			b.skipped++
 			continue
 		}
+
 		if b.adjusted[r.Ref] {
-			if !ok {
+			if !madeByService {
 				continue
 			}
 			r.State = retrytype.StateSucceeded // matches the row; the reversal is a separate adjustment
@@ -241,6 +248,7 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 // Settle implements [reconcile.Ledger]: it resolves an unknown outcome to the state that the
 // processor lists in remote, and reports whether this call resolved it.
 func (b localBook) Settle(ctx context.Context, reference string, remote reconcile.Entry) (bool, error) {
+	// The buyer could still complete a declined charge with another card, so cancel it first.
 	if b.operation == b.s.charges && remote.State == retrytype.StateFailed {
 		if closed, err := b.s.system.CloseCharge(ctx, retrytype.ID(reference), remote.Ref); !closed {
 			return false, err
@@ -263,7 +271,7 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 
 	result, err := b.Runner.Report(ctx, retrytype.ID(reference), report)
 	if errs.IsNotFound(err) {
-		return false, nil // its request has freed the key
+		return false, nil // the request ended without effect, and its record is gone
 	}
 	return result == retryproof.ReportApplied, err
 }

@@ -12,12 +12,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// settleReplaced runs before the refund t is rebuilt. It looks at the payment's open refunds that never
-// reached the processor, because t may have replaced one whose end was lost.
+// settleReplaced runs before the lost refund t is rebuilt. In the lost commits, the caller may have
+// ended another refund of the payment and sent t in its place. That refund now looks unfinished, so
+// settleReplaced examines each unfinished refund that never reached the processor.
 //
-// One that does not fit beside t must have ended, or t would have been rejected. It fails now, which
-// releases its amount. One that does fit opens a conflict, since a replacement can have any amount.
-// The conflict is on that refund, which keeps an operator from sending it.
+// If its amount and t's together exceed what is refundable, it must have ended, or t would have
+// been rejected. It is marked as failed, which releases its amount. Otherwise there is no way to
+// tell, so it gets a conflict, which keeps an operator from sending it.
 func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, source string) error {
 	open, left, err := s.openRefundsBeside(ctx, t)
 	if err != nil {
@@ -65,7 +66,7 @@ func (s *Service) openRefundsBeside(
 		return nil, 0, err
 	}
 	if slices.ContainsFunc(refunds, func(r payments.Refund) bool { return r.ID == t.RefundID }) {
-		return nil, 0, nil // another pass has dealt with them
+		return nil, 0, nil // t is already rebuilt, so the others were examined then
 	}
 	adjustments, err := s.system.Reader().Adjustments(ctx, p.ID)
 	if err != nil {
@@ -75,7 +76,7 @@ func (s *Service) openRefundsBeside(
 	left = p.Amount - t.Amount
 	for _, a := range adjustments {
 		if !a.IsDispute() {
-			left += a.Amount
+			left += a.Amount // negative for a refund made outside this service
 		}
 	}
 	for _, r := range refunds {

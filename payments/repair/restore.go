@@ -37,6 +37,7 @@ func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, sou
 		return err
 	}
 
+	// The processor lists its newest records first. Rebuild them in their original order.
 	for i, r := range slices.Backward(ours) {
 		if rows[i] != nil {
 			continue
@@ -79,6 +80,7 @@ func (o *operation) Rebuild(ctx context.Context, r payments.Record, source strin
 		return false, o.recordMissing(ctx, r, source, err)
 	}
 
+	// Whether a payment is a duplicate depends on earlier records, so rebuild those first.
 	if o == o.s.charges {
 		if err := o.s.rebuildInOrder(ctx, r, source); err != nil {
 			return false, err
@@ -207,7 +209,7 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 		}
 	}
 	return o.s.deps.DB.Update(ctx, store.Op{Name: "payments.missing", Decide: func(tx *store.Tx) error {
-		missingRecords.Put(tx, &missingRecord{id, r.State})
+		missingRecords.Put(tx, &missingRecord{id: id, state: r.State})
 		return nil
 	}})
 }
@@ -222,8 +224,11 @@ func (s *Service) recordConflict(ctx context.Context, id retrytype.ID, source, d
 	return err
 }
 
-// BeforeClaim implements [payments.Restorer]. If the processor has a record for the request that could not
-// be rebuilt, the client's retry takes the place of the missing copy.
+// BeforeClaim implements [payments.Restorer]. It runs before a request claims its idempotency key,
+// and fails until the database has passed its check for lost commits.
+//
+// The request may be the retry of one that the database has lost and could not rebuild, because the
+// processor had no usable copy of it. BeforeClaim then rebuilds it from the retry.
 func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t payments.Transfer) error {
 	if err := restore.Checked(ctx, o.s.system.Client()); err != nil {
 		return err
@@ -234,6 +239,7 @@ func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t pa
 	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, o.s.config.Deadline)
 	defer cancel()
 
+	// Usually nothing is missing. Then err is nil, and so is notChecked(err).
 	if err := o.checkMissing(ctx, t.ID()); !errors.Is(err, errMissingRecord) {
 		return notChecked(err)
 	}
@@ -257,10 +263,10 @@ func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t pa
 // checkMissing returns errMissingRecord if only the processor has a record of the request id.
 func (o *operation) checkMissing(ctx context.Context, id retrytype.ID) error {
 	if m, err := missingRecords.Find(ctx, o.s.deps.DB, store.S(id)); m == nil {
-		return err
+		return err // nil if it was never noted as missing
 	}
 	if _, err := o.Runner.Get(ctx, id); !errs.IsNotFound(err) {
-		return err
+		return err // nil if it has been rebuilt since
 	}
 	return errMissingRecord
 }
@@ -278,6 +284,9 @@ func (o *operation) BeforeVoid(ctx context.Context, id retrytype.ID) error {
 	return notChecked(o.checkUnused(ctx, id))
 }
 
+// checkUnused makes sure that request id is not one that the database has lost, before its key is
+// voided. If the database lacks the request, it rebuilds the processor's latest records. It returns
+// errMissingRecord if the processor has the request and it cannot be rebuilt.
 func (o *operation) checkUnused(ctx context.Context, id retrytype.ID) error {
 	if err := restore.Checked(ctx, o.s.system.Client()); err != nil {
 		return err
