@@ -10,7 +10,9 @@ func isClaim(row *Access) bool {
 	return owner != "" && owner != Column(operationsTable, row.Old, "lease_owner").Text
 }
 
-// called audits a call named op, which p is about to send to the processor for t.
+// called counts a call named op, which p is about to send to the processor for the payment or
+// refund t. It is a violation if t has more calls than claims, the committed writes that each start
+// one attempt.
 func (a *auditor) called(p *Process, op string, t *transfer) {
 	if n := a.w.Node(p.Name); n == nil || n.p != p {
 		return // p runs another program than the payment service

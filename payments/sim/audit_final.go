@@ -35,6 +35,8 @@ func (a *auditor) inProgress(t *transfer) bool {
 	case retrytype.StatePending, retrytype.StateScheduled:
 		return true
 	case retrytype.StateUnknown:
+		// Without an operator, an outcome that cannot be established rightly stays UNKNOWN. The
+		// only work left is to raise its alert.
 		return a.w.hasOperator || !a.unprovable(t) || !t.alerted()
 	case retrytype.StateSucceeded:
 		return t.credits == 0
@@ -60,7 +62,8 @@ func (a *auditor) unprovable(t *transfer) bool {
 	c := &a.w.options.Config
 	age := a.w.outside.clockNow().Sub(t.createdAt)
 	expired := c.PSPWindow > 0 && age > c.PSPWindow-c.PSPWindowMargin-2*a.w.chaos.Skew
-	return t.storedError || expired || t.isRefund && t.createdAt.Before(a.checkedAt)
+	refundBeforeLoss := t.isRefund && t.createdAt.Before(a.checkedAt)
+	return t.storedError || expired || refundBeforeLoss
 }
 
 // checkFinal checks the payments, refunds, ledger and daily totals at the end of a simulation. It
@@ -85,8 +88,9 @@ func (a *auditor) checkFinal() {
 	}
 }
 
-// checkOrder checks an order as the shop sees it. It is fulfilled once if it was paid and otherwise never,
-// and none of the money is returned unasked. [auditor.attribute] has checked the amount.
+// checkOrder checks order i at the end of a simulation. The merchant must have been told of its
+// success once if it was charged, and otherwise never. The buyer's result must agree, and no refund
+// may have been made without a request. [auditor.attribute] has checked the amount.
 func (a *auditor) checkOrder(i *Intent) {
 	fulfilled := 0
 	for _, t := range a.transfers {
@@ -108,6 +112,8 @@ func (a *auditor) checkOrder(i *Intent) {
 	}
 }
 
+// checkLedger runs the payment service's own audit at the end of a simulation. The balances and
+// sums must add up, and no event or notification may be left unsent.
 func (a *auditor) checkLedger() {
 	audit, err := repair.Audit(background, a.w.home)
 	switch {
@@ -124,7 +130,7 @@ func (a *auditor) checkLedger() {
 		a.violate(ViolationUnbalanced,
 			"disputes and other processor adjustments sum to %d, but their ledger postings sum to %d",
 			audit.AdjustmentSum, audit.AdjustedSum)
-	case a.externalOnly:
+	case a.externalOnly: // with a mutant, leftover internal work is not a violation
 	case audit.OutboxWaiting > 0 || audit.NotificationsPending > 0:
 		a.violate(ViolationStuck,
 			"%d outbox events and %d notifications are still pending at the end of the simulation",
@@ -156,6 +162,8 @@ func (a *auditor) stored(t *transfer) (retrytype.State, int64) {
 	return "", 0
 }
 
+// checkTransfer checks, at the end of a simulation, that the stored state of the payment or refund
+// t is final and agrees with what the processor did.
 func (a *auditor) checkTransfer(t *transfer) {
 	state, amount := a.stored(t)
 	executed := len(t.executions) > 0 && !t.failing && !t.reversed
@@ -165,7 +173,7 @@ func (a *auditor) checkTransfer(t *transfer) {
 		a.violate(ViolationLostEffect,
 			"the payment processor executed payment or refund %s (processor ID %s), but the database has no row for it",
 			t.id, t.executions[0])
-	case state == "":
+	case state == "": // neither stored nor executed
 	case (state == retrytype.StateFailed || state == retrytype.StateVoid) && executed:
 		a.violate(ViolationLostEffect,
 			"payment or refund %s is %s in the database, but the payment processor executed it (processor ID %s)",
@@ -185,6 +193,8 @@ func (a *auditor) checkTransfer(t *transfer) {
 	}
 }
 
+// checkSucceeded checks that the payment or refund t, which is stored as SUCCEEDED with the given
+// amount, was executed, posted to the merchant's account and notified to the buyer.
 func (a *auditor) checkSucceeded(t *transfer, amount int64) {
 	switch {
 	case len(t.executions) == 0 || t.failing:

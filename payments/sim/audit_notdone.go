@@ -32,7 +32,7 @@ type requestHistory struct {
 // any other request.
 func requested(m Message) string {
 	switch {
-	case m.Method != "":
+	case m.Method != "": // an empty method means POST
 		return ""
 	case m.Path == "/payments":
 		return string(derivedID(m.Token, m.Key))

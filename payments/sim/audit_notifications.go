@@ -55,7 +55,8 @@ func (a *auditor) mirrorNotification(key store.Key, row store.Row, n Notificatio
 	a.w.wakeRole("notifier")
 }
 
-// notificationWritten audits a committed write to a notification's record.
+// notificationWritten tracks a committed write to a notification's record. It keeps the row as it
+// was inserted, and counts the attempts that start before the notification is marked as sent.
 func (a *auditor) notificationWritten(row *Access, n Notification) {
 	notice := &a.transfer(n.EventID).notice
 	if row.Old == nil {

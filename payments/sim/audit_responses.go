@@ -42,6 +42,8 @@ func carriesState(status int) bool {
 	return status == http.StatusCreated || status == http.StatusAccepted || status == http.StatusPaymentRequired
 }
 
+// checkPaymentResponse checks that the payment in response r has the order, caller and amount of
+// request m, and that its state agrees with earlier responses.
 func (a *auditor) checkPaymentResponse(m Message, r Reply) {
 	p, ok := r.payment()
 	if !ok {
@@ -50,6 +52,7 @@ func (a *auditor) checkPaymentResponse(m Message, r Reply) {
 		return
 	}
 
+	// A request's label starts with the name of its order, as in "u1-0 status".
 	name, _, _ := strings.Cut(m.Label, " ")
 	if i := a.byName[name]; i != nil && p.OrderID != i.Order && p.OrderID != "" {
 		a.violate(ViolationCrossCaller, "caller %s paid for order %s but received the response for order %s",
@@ -60,6 +63,8 @@ func (a *auditor) checkPaymentResponse(m Message, r Reply) {
 	a.checkConsistent(m, p.ID, p.State, r.Began)
 }
 
+// checkRefundResponse checks the response r to the refund request m against the state of the
+// payment, what the processor did, and earlier responses.
 func (a *auditor) checkRefundResponse(m Message, r Reply) {
 	paymentID, _, _ := strings.Cut(strings.TrimPrefix(m.Path, "/payments/"), "/")
 	t := a.byID[paymentID]

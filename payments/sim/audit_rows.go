@@ -46,7 +46,7 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 		return
 	}
 
-	id := key.At[0].Text
+	id := key.At[0].Text // the first column of the primary key
 	switch table := key.Table; table {
 	case operationsTable:
 		a.mirrorOperation(a.transfer(id), row)
@@ -64,6 +64,7 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 			t.evidence = append(t.evidence, Column(table, row, "kind").Text)
 		}
 	case queuesTable:
+		// The row without a queue name records the check that follows a loss of commits.
 		if key.At[1].Text == "" {
 			a.checkedAt = timeColumn(table, row, "checked_at")
 		}
@@ -72,6 +73,8 @@ func (a *auditor) mirror(key store.Key, row store.Row) {
 	a.w.track(key, row)
 }
 
+// mirrorOperation copies an operation's row to t, the auditor's record of that payment or refund,
+// and keeps a.unfinished up to date. A RELEASED row, whose key was freed, counts as absent.
 func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 	if stateOf(operationsTable, row) == "RELEASED" {
 		row = nil
@@ -107,9 +110,13 @@ func (a *auditor) transitioned(row *Access) {
 	if isClaim(row) {
 		t.claims++
 	}
-	if t.state.Final() && t.settledAs == "" && row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED" {
-		byCaller := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
-		t.needsEvidence = !byCaller || stateOf(operationsTable, row.Old) != "PENDING"
+
+	becameFinal := t.state.Final() && t.settledAs == ""
+	existed := row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED"
+	if becameFinal && existed {
+		// Only an attempt that finishes its own PENDING operation needs no explanation.
+		byOwner := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
+		t.needsEvidence = !byOwner || stateOf(operationsTable, row.Old) != "PENDING"
 	}
 	a.becomes(t, t.state)
 }
@@ -170,6 +177,7 @@ func (a *auditor) failover(after time.Duration) {
 	}
 	for _, history := range a.responses { // order: entries are independent
 		if t := a.byID[history.id]; history.final != "" && (t == nil || t.settledAs == "") {
+			// The final state was lost, so no retry counts as having begun after it.
 			history.finalAt = math.MaxInt64
 			if history.final == "VOID" && t != nil && t.state == "" {
 				history.final = ""
@@ -179,6 +187,6 @@ func (a *auditor) failover(after time.Duration) {
 	for id, r := range a.requests { // order: entries are independent
 		t := a.byID[id]
 		r.rowLost = t == nil || t.state == ""
-		r.reportedNotDone = r.reportedNotDone && !a.w.homeFailed // after a restore, the promise must hold
+		r.reportedNotDone = r.reportedNotDone && !a.w.homeFailed // only a Region failure excuses it
 	}
 }

@@ -134,6 +134,7 @@ func newAuditor(w *World) *auditor {
 	}
 }
 
+// violate records a violation of the invariant named rule, unless one is already recorded.
 func (a *auditor) violate(rule, format string, args ...any) {
 	if a.violation != nil {
 		return
@@ -276,7 +277,8 @@ func (a *auditor) sent(m queue.Message) {
 	t.published++
 	succeeded := !strings.Contains(m.ID, ":FAILED")
 	t.announced = t.announced || succeeded
-	if (t.settledAs == "" || succeeded != (t.settledAs == retrytype.StateSucceeded)) && !t.rolledBack {
+	committed := t.settledAs != "" && succeeded == (t.settledAs == retrytype.StateSucceeded)
+	if !committed && !t.rolledBack {
 		a.violate(ViolationContradictory,
 			"event %s was published, but the result that it reports is not committed; the operation "+
 				"is in state %q", m.ID, t.state)

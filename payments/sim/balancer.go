@@ -49,6 +49,8 @@ func (w *World) stamp(m *Message) {
 	}
 }
 
+// corruptStamp spoils the arrival time that the load balancer has put on m. It makes the time
+// malformed, far in the future, missing or untrusted, or puts a forged one before it.
 func (w *World) corruptStamp(m *Message, now time.Time) {
 	by := w.extent(20 * time.Second)
 	corrupt := pick(w,

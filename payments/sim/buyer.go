@@ -169,7 +169,7 @@ func (b *Buyer) pay(i *Intent) {
 		sent := w.now
 		b.try(i, try)
 		switch {
-		case i.Done != "" || i.Renewed > renewed:
+		case i.Done != "" || i.Renewed > renewed: // a result or a new key needs no status check
 		case b.TrustsDeadline:
 			w.sleep(sent + trustAfter - w.now)
 			b.applyStatus(i, getPayment(b, i, b.KeyOf(i, try)))
@@ -182,6 +182,8 @@ func (b *Buyer) pay(i *Intent) {
 	}
 }
 
+// try sends attempt number try of the payment request for order i, and updates i from the response.
+// If there is no response or it is not final, i.Done stays empty.
 func (b *Buyer) try(i *Intent, try int) {
 	r, ok := b.send(i.request(b.KeyOf(i, try), try))
 	if !ok || i.Done != "" {
@@ -277,6 +279,7 @@ func newBuyer(w *World, name string, n int, h Behavior) *Buyer {
 		if r.happens(h.Edit) {
 			i.Edited, i.EditedFrom = i.Amount+500, 1+r.IntN(3)
 		}
+		// A probability of zero draws no random number, and so does not shift the later choices.
 		i.Challenged = h.Challenge > 0 && r.happens(h.Challenge)
 		i.CancelsEarly = h.CancelEarly > 0 && r.happens(h.CancelEarly)
 		b.Intents = append(b.Intents, i)

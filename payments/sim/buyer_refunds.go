@@ -51,6 +51,7 @@ func (b *Buyer) refund(i *Intent) {
 		return
 	}
 	for n, x := range b.refundRequests(i) {
+		// Send the first refund from another task, so that it races with the second.
 		if b.Refunds == RefundTooMuch && n == 0 {
 			var other future
 			b.w.Go(b.p, 0, func() {

@@ -39,6 +39,8 @@ func (b *Buyer) checkStatus(i *Intent, try int) {
 	b.applyStatus(i, b.StatusRequest(b, i, b.KeyOf(i, try)))
 }
 
+// applyStatus sends a status request for order i and acts on the response. It records a final
+// result, or switches to a new idempotency key if the old one is unknown or void.
 func (b *Buyer) applyStatus(i *Intent, request Message) {
 	r, ok := b.send(request)
 	switch {

@@ -23,10 +23,13 @@ const (
 	challengeTimeout = 40 * time.Second
 )
 
+// drawCardholders randomly enables 3-D Secure challenges, early cancellations by buyers, and
+// disputes and refunds that start at the processor.
 func (p *Plan) drawCardholders(r dice) {
 	if r.oneIn(4) {
 		p.Behavior.Challenge, p.Config.ChallengeTimeout = 0.6, challengeTimeout
 	}
+	// One plan in four has early cancellations, or one in two if it has challenges.
 	if n := r.IntN(4); n == 0 || n == 1 && p.Behavior.Challenge > 0 {
 		p.Behavior.CancelEarly = 0.6
 	}
@@ -82,6 +85,8 @@ func (w *World) playChallenge(secret string) {
 	if w.rand.oneIn(2) {
 		w.sleep(delay())
 		id, _, _ := strings.Cut(secret, "_secret_")
+		// Try another card. The processor rejects that if the payment has succeeded or was
+		// canceled.
 		_, _ = w.core.Do(background, emulator.Request{
 			Method: http.MethodPost,
 			Path:   "/v1/payment_intents/" + id + "/confirm",
@@ -146,8 +151,11 @@ func (w *World) adjustCharge(charge emulator.ChargeRecord) {
 // processor's dashboard is in progress, or a webhook that may report such a dispute or refund is
 // still to be delivered.
 func (w *World) cardholdersActive() bool {
-	if w.outsiders > 0 || !w.adjusted || w.options.NoWebhooks {
-		return w.outsiders > 0
+	if w.outsiders > 0 {
+		return true
+	}
+	if !w.adjusted || w.options.NoWebhooks {
+		return false
 	}
 	_, pending := w.core.NextWebhook()
 	return pending || w.pumping
@@ -158,6 +166,7 @@ func (w *World) cardholdersActive() bool {
 func (w *World) reconcile(after time.Duration) (done *bool) {
 	done = new(bool)
 	w.After(after, func() {
+		// The reconciler runs in the Region of a live API node. Without one, it is skipped.
 		at := slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Role == "api" && !n.p.dead })
 		if at < 0 {
 			*done = true
@@ -173,6 +182,7 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 
 		w.Go(p, 0, func() {
 			from, to := Epoch.Add(-time.Hour), p.clockNow().Add(time.Hour)
+			// Injected faults may make it fail. checkBalances reports any difference that remains.
 			report, _ := system.Repair.Reconcile(background, "reconciler", from, to, reconcile.Config{Settle: true})
 			w.counts.Reconciled += report.Adjustments.Booked
 			*done = true
@@ -218,6 +228,8 @@ type faultyLister struct {
 
 type listFunc[T any] = func(context.Context, time.Time, time.Time, string, int) ([]T, string, error)
 
+// callList fetches one page from list, one of the processor's list methods, with fault injection.
+// It always uses the default page size.
 func callList[T any](s faultyLister, ctx context.Context, list listFunc[T], from, to time.Time, after string) ([]T, string, error) {
 	var next string
 	page, err := callPSP(s.link, ctx, "psp list", "", func() (page []T, err error) {

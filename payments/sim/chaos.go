@@ -110,14 +110,16 @@ func splitmix64(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// chance decides whether to inject a fault that has probability p.
+// chance decides whether to inject a fault that has probability p. Each decision is a hash of the
+// seed and the decision's number, so that [Shrink] can suppress one without changing the others.
 func (w *World) chance(p float64) bool {
 	if !w.faulty || p <= 0 {
 		return false
 	}
 	w.decisions++
 	n := w.decisions
-	if float64(splitmix64(w.options.Seed^splitmix64(n))>>11)/(1<<53) >= p {
+	uniform := float64(splitmix64(w.options.Seed^splitmix64(n))>>11) / (1 << 53) // in [0, 1)
+	if uniform >= p {
 		return false
 	}
 	if w.options.Suppress[n] {

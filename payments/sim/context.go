@@ -58,6 +58,8 @@ func (c *simContext) Deadline() (time.Time, bool) { return c.deadline, true }
 // contexts. Simulated tasks do not block on it; they register a waiter instead.
 func (c *simContext) Done() <-chan struct{} { return c.std().Done() }
 
+// std returns a standard context that ends when c does, and creates it on first use. Its Done
+// channel has to close on time, so std also starts the timer for c's deadline.
 func (c *simContext) std() context.Context {
 	if c.standard == nil {
 		c.standard, c.stop = context.WithCancelCause(c.Context)
@@ -116,6 +118,8 @@ func (c *simContext) armUntil(wake time.Duration) {
 // leave removes w from the tasks and child contexts that are notified when c ends.
 func (c *simContext) leave(w waiter) { c.waiting = remove(c.waiting, w) }
 
+// end cancels c with the given cause, unless it has already ended. It also ends c's child contexts
+// and wakes the tasks that wait on it.
 func (c *simContext) end(cause error) {
 	if c.over {
 		return
@@ -161,6 +165,8 @@ func (c processClock) real(d time.Duration) time.Duration {
 	return time.Duration(float64(min(d, forever)) / (1 + c.p.drift))
 }
 
+// Sleep blocks the current task for d on the process's clock, or until ctx ends. It does not return
+// while the process is paused, and unwinds the task if the process is killed.
 func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
 	c.p.unwindIfDead()
 	if ctx.Err() != nil {
@@ -203,6 +209,8 @@ func waitable(ctx context.Context) *simContext {
 	return c
 }
 
+// WithTimeout returns a context that ends after d in virtual time. It registers with the nearest
+// simulated ancestor, if any, so that it also ends when that ancestor does.
 func (c processClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	deadline := c.p.clockNow().Add(d)
 	if above, ok := ctx.Deadline(); ok && above.Before(deadline) {

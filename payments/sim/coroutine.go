@@ -32,6 +32,8 @@ func idleCoroutine() *coroutine {
 		return c
 	}
 	c := &coroutine{}
+	// iter.Pull serves only as a coroutine: next resumes it, and yield suspends it. After each
+	// task, it stays suspended until it is given another.
 	c.next, c.stop = iter.Pull(func(yield func(struct{}) bool) {
 		c.yield = yield
 		for more := true; more; more = yield(struct{}{}) {

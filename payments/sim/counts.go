@@ -92,6 +92,8 @@ func (c Counts) Missing() []string {
 // metrics copies the payment service's metrics into Counts.
 type metrics struct{ w *World }
 
+// Add counts the metrics that show that a recovery path was taken, and ignores the others. labels
+// alternates names and values, so labels[1] is the first value, such as "takeover".
 func (m *metrics) Add(name string, _ float64, labels ...string) {
 	c := &m.w.counts
 	if len(labels) < 2 {

@@ -100,7 +100,7 @@ func (d *DB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 			for i, row := range rows {
 				read[i] = Access{Key: keys[i], Old: row, New: row, Read: true}
 			}
-			observe(StoreCall{d.p, name, read})
+			observe(StoreCall{Process: d.p, Name: name, Rows: read})
 		}
 		return rows, err
 	})
@@ -113,6 +113,8 @@ func (d *DB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	})
 }
 
+// query runs read as one database call, with fault injection. name and subject label the call in
+// the trace.
 func (d *DB) query(ctx context.Context, name, subject string, read func() ([]store.Row, error)) ([]store.Row, error) {
 	c, err := d.begin(ctx, name, subject)
 	if err != nil {
@@ -175,7 +177,7 @@ func (d *DB) commit(op store.Op) error {
 		return err
 	}
 
-	committed := StoreCall{d.p, op.Name, rows}
+	committed := StoreCall{Process: d.p, Name: op.Name, Rows: rows}
 	if d.audit != nil {
 		d.audit(committed)
 	}
@@ -253,6 +255,7 @@ func (d *DB) commitLate(op store.Op, c *remoteCall) {
 
 	var locks []rowLock
 	for _, row := range rows {
+		// Reading a row that does not exist locks nothing.
 		if c.lateMode == lateLocked && needsLock(op, row) && (row.Written || row.Old != nil) {
 			locks = append(locks, rowLock{d.db, row.Key})
 		}
@@ -263,6 +266,8 @@ func (d *DB) commitLate(op store.Op, c *remoteCall) {
 		for _, lock := range locks {
 			d.w.locks = remove(d.w.locks, lock)
 		}
+		// Only a queued update of a live process decides again. The others commit the writes that
+		// were computed above.
 		if c.lateMode != lateQueued || d.p.dead {
 			op.Decide = applyIfUnchanged(rows)
 		}
@@ -273,7 +278,7 @@ func (d *DB) commitLate(op store.Op, c *remoteCall) {
 // applyIfUnchanged returns an update function that applies the writes recorded in rows. It fails
 // with a conflict if a row that was read has changed since.
 func applyIfUnchanged(rows []Access) func(*store.Tx) error {
-	var once sync.Once // a new key on every rerun would be a read miss every time
+	var once sync.Once // a rerun of the function must use the same keys, or it would never finish
 	return func(tx *store.Tx) error {
 		once.Do(func() { rows = renumber(tx, rows) })
 

@@ -90,6 +90,8 @@ func (w *World) drawFaults(kind string, script ScriptedFault) callFaults {
 	return f
 }
 
+// addRandomFaults adds to f the faults that Options.Chaos chooses for one call. Late commits, lock
+// conflicts and outages apply only if it is a database call.
 func (w *World) addRandomFaults(f *callFaults, database bool) {
 	c := &w.chaos
 	switch {

@@ -77,6 +77,9 @@ func (l *logProducer) Send(ctx context.Context, messages ...queue.Message) error
 	return queue.SendEach(messages, func(m queue.Message) error { return l.sendOne(ctx, m) })
 }
 
+// sendOne appends m to the Kafka-like log, and commits it if the producer is transactional. After a
+// failure, the next send opens a new producer session, in which the log no longer recognizes m as a
+// duplicate.
 func (l *logProducer) sendOne(ctx context.Context, m queue.Message) error {
 	w := l.w
 	if l.lost {
@@ -98,7 +101,7 @@ func (l *logProducer) sendOne(ctx context.Context, m queue.Message) error {
 
 	if w.duplicated() {
 		w.After(w.extent(2*time.Second), func() {
-			_ = reach()
+			_ = reach() // no caller waits for the network's duplicate
 			w.readLog()
 			w.record(l.p.Name, OpLogAppend, OutcomeDuplicate, m.ID)
 		})

@@ -63,7 +63,8 @@ func hidePending(l store.List, rows []store.Row) []store.Row {
 // ignoreCaller injects a deliberate bug: a request finds the operation of the first caller who used
 // its idempotency key, so one caller can receive another's response.
 func ignoreCaller(func() time.Time) RowFilter {
-	first, shared := map[store.Value]store.Key{}, map[store.Key]store.Key{}
+	first := map[store.Value]store.Key{} // by idempotency key, the first caller's row
+	shared := map[store.Key]store.Key{}  // by each caller's own row, the row that it gets instead
 
 	return RowFilter{
 		Begin: func(op store.Op) {
@@ -109,6 +110,7 @@ func withoutDurableGuard(in *Incarnation) {
 
 	in.middleware = func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			// The payment ID is derived from the key, so a changed key gives a new payment.
 			for r.URL.Path == "/payments" && expired(r.Header) {
 				r.Header.Set(idempotency.HeaderKey, r.Header.Get(idempotency.HeaderKey)+"-expired")
 			}

@@ -51,10 +51,10 @@ func tagByCompletion(func() time.Time) RowFilter {
 			table := w.Key.Table
 			tag := slices.IndexFunc(table.Columns, func(c store.Column) bool { return c.Name == "tag" })
 			switch {
-			case tag < 0 || w.Row == nil:
+			case tag < 0 || w.Row == nil: // an untagged table, or a deletion
 			case table != checkpointsTable:
 				writes[i].Row = withColumn(table, w.Row, "tag", store.N(min(w.Row[tag].Int, complete)))
-			case w.Row[tag].Int != last:
+			case w.Row[tag].Int != last: // a new checkpoint starts
 				last, complete = w.Row[tag].Int, last
 			}
 		}

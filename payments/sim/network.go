@@ -35,7 +35,8 @@ func (w *World) within(d time.Duration, run func()) {
 	}
 }
 
-// serve runs the node's handler on m.
+// serve runs the node's handler on m, and reports the request and its response to the trace and the
+// auditor.
 func (w *World) serve(n *Node, m Message) Reply {
 	n.p.resumeAfterPause()
 	began, event, id := w.now, OpHTTP+m.Label, requested(m)
@@ -48,6 +49,7 @@ func (w *World) serve(n *Node, m Message) Reply {
 
 	w.record(n.Name, event, strconv.Itoa(r.Status), "")
 	w.audit.served(n.p, id, r)
+	// Without App.Run, nothing else would retry a result that the handler failed to store.
 	if !w.serving() {
 		w.storeResults(n)
 	}
@@ -72,9 +74,12 @@ func (w *World) apiNode(region int) *Node {
 // exchange sends m from the client process p through the faulty network and waits for the response.
 // If ok is false, there was no response within the timeout and the outcome is unknown.
 func (w *World) exchange(p *Process, m Message, timeout time.Duration) (reply Reply, ok bool) {
+	const anyRegion = -1
 	var response future
+
+	// The response to a duplicate that the network made never reaches the client.
 	send := func(m Message, duplicated bool) {
-		n := w.apiNode(-1)
+		n := w.apiNode(anyRegion)
 		if n == nil || w.chance(w.chaos.Reject) {
 			w.record("net", OpHTTP+m.Label, OutcomeRequestLost, "")
 			return

@@ -23,6 +23,8 @@ func operatorOf(token string) (string, bool) { return "alice", token == operator
 // quietAfter is how long a delayed request can still arrive after fault injection has stopped.
 const quietAfter = 3 * time.Minute
 
+// startOperator starts a simulated operator, who polls the console for the rest of the simulation.
+// The operator resolves unknown outcomes, and work that is held after a loss of commits.
 func (w *World) startOperator() {
 	w.hasOperator = true
 	p := w.NewProcess("operator")
@@ -79,7 +81,9 @@ func askConsole[T any](w *World, p *Process, request Message) []T {
 	return page.Items
 }
 
-// resolveListed works through one of the console's lists.
+// resolveListed has the operator p fetch the console's list with the given name, "unknown" or
+// "held". The operator resolves each UNKNOWN entry whose outcome the processor's records show, and
+// the results are counted.
 func (w *World) resolveListed(p *Process, name string) {
 	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/" + name + ".json?limit=500"}
 	for _, o := range askConsole[admin.Request](w, p, list) {
@@ -140,6 +144,8 @@ func (w *World) resolution(id string) (_ retrytype.State, reference string) {
 	}
 
 	t := w.audit.byID[id]
+	// The processor has no record. That proves a failure only once faults have stopped and no
+	// delayed request can still arrive. The operator also waits for the service's alert.
 	if !w.healed || w.now < w.healedAt+quietAfter || !w.audit.unprovable(t) || !t.alerted() {
 		return "", ""
 	}

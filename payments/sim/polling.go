@@ -51,7 +51,8 @@ func (w *World) track(key store.Key, row store.Row) {
 	case operationsTable:
 		w.wakeRole("resolver")
 	case outboxTable:
-		key.At[columnIndex(table, table.Sequence)] = store.Value{} // the driver may replace it
+		// Track the event without its sequence number, which the driver may still change.
+		key.At[columnIndex(table, table.Sequence)] = store.Value{}
 		w.backlog.events.set(key, timeColumn(table, row, "next_attempt_at"), row != nil)
 		w.wakeRole("relay")
 	case slotsTable:
@@ -113,6 +114,7 @@ func (w *World) due(n *Node) (time.Duration, bool) {
 	if earliest.IsZero() {
 		return 0, true
 	}
+	// The margin makes sure that the node's clock, which is truncated, has passed that time.
 	return n.p.trueTime(earliest.Add(2 * clock.Precision)), true
 }
 
@@ -183,8 +185,9 @@ func (n *Node) Step() func(context.Context) (int, error) {
 	return nil
 }
 
-// storeResults stores the results that a request or recovery attempt has left in the node's memory.
-// No row shows whether there are any, but a step that finds none makes no call.
+// storeResults starts a task that stores the provider results that node n still holds in memory,
+// because a write failed. It retries until that succeeds. The simulator cannot see whether there
+// are any, but with none the task makes no database call.
 func (w *World) storeResults(n *Node) {
 	const first, afterError = 250 * time.Millisecond, 1250 * time.Millisecond // longer than a result backs off
 

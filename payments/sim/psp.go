@@ -69,6 +69,8 @@ func callPSP[T any](x *link, ctx context.Context, op, subject string, do func() 
 	return response, err
 }
 
+// Charge sends a charge request to the processor with fault injection, and reports the call and any
+// new charge to the auditor. It is also where the backup for Options.Restore is taken.
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.w
 	w.backUpIfDue()
@@ -109,6 +111,8 @@ func (s faultyPSP) Find(ctx context.Context, reference string) ([]psp.Charge, er
 	return callPSP(s.link, ctx, "psp find", reference, func() ([]psp.Charge, error) { return s.PSP.Find(background, reference) })
 }
 
+// Refund sends a refund request to the processor with fault injection, and reports the call and any
+// new refund to the auditor.
 func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, error) {
 	w := s.w
 	w.audit.called(s.p, OpPSPRefund, w.audit.refund(r.Reference, r.Payment))
@@ -116,6 +120,7 @@ func (s faultyPSP) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund,
 		action := w.drawPSPFaults(emulator.OperationRefund)
 		got, err := s.PSP.Refund(background, r)
 		w.audit.checkRefunds(action)
+		// The processor stores these errors, and replays them to every retry with the same key.
 		if code := retrytype.CodeOf(err); code == retrytype.CodeUnknown || code == retrytype.CodePermanent || code == retrytype.CodeInvalid {
 			w.audit.refund(r.Reference, r.Payment).storedError = true
 		}

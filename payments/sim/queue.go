@@ -15,6 +15,8 @@ type faultyQueue struct {
 	queue.Queue
 }
 
+// Send sends each message to the queue as a separate call, with fault injection. The network may
+// also deliver a second copy up to 2 seconds later.
 func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error {
 	w := q.w
 	return queue.SendEach(messages, func(m queue.Message) error {
@@ -24,7 +26,7 @@ func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error 
 		}
 		if w.duplicated() {
 			w.After(w.extent(2*time.Second), func() {
-				_ = enqueue()
+				_ = enqueue() // no caller waits for the network's duplicate
 				w.record(q.p.Name, OpQueueSend, OutcomeDuplicate, m.ID)
 			})
 		}
@@ -36,13 +38,17 @@ func (q faultyQueue) Send(ctx context.Context, messages ...queue.Message) error 
 	})
 }
 
+// Receive takes up to limit messages from the queue, with fault injection, and counts the
+// redeliveries. The underlying queue must not block, so any waiting happens first, in virtual time.
 func (q faultyQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	w := q.w
-	if w.serving() { // otherwise the node has waited for work before its turn
+
+	// App.Run expects a long poll. The simulator's own loops wait for work before they call Receive.
+	if w.serving() {
 		q.awaitMessage(ctx, wait)
 	}
 	return Call(ctx, q.w, q.p, "queue", OpQueueReceive, "", func() ([]queue.Delivery, error) {
-		w.readLog()
+		w.readLog() // moves new records from the Kafka-like log, if there is one, to the queue
 		got, err := q.Queue.Receive(background, name, limit, 0)
 		for _, d := range got {
 			if d.Attempt > 1 {

@@ -87,6 +87,7 @@ func (w *World) FailHome() {
 	w.seenChanges = nil // the replica cannot redeliver a change that it never received
 	w.After(r.PromoteAfter, w.promote)
 
+	// Killing the running process unwinds this call, so that process has to be killed last.
 	var last *Process
 	for _, n := range w.nodes {
 		switch {
@@ -129,7 +130,7 @@ func (w *World) promote() {
 // already acknowledged.
 func (w *World) watchCredits(node string) {
 	w.After(time.Minute, func() {
-		w.watchCredits(node)
+		w.watchCredits(node) // schedules the next check
 		n := w.Node(node)
 		missing := func(t *transfer) bool { return t.settledAs == retrytype.StateSucceeded && t.credits == 0 }
 		if slices.ContainsFunc(w.audit.transfers, missing) && !n.p.dead {

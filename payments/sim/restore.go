@@ -26,7 +26,7 @@ func (p *Plan) drawRestore(r dice) {
 	if !r.oneIn(6) || p.Regions != nil {
 		return
 	}
-	p.Restore = Restore{1 + r.IntN(3), r.millis(0, 19999), r.oneIn(2)}
+	p.Restore = Restore{AtCharge: 1 + r.IntN(3), After: r.millis(0, 19999), Cold: r.oneIn(2)}
 	p.ListRecords, p.SkipPending, p.Log, p.Totals = true, false, nil, Totals{}
 	p.KeyRetention, p.Config.PSPWindow, p.Config.PSPWindowMargin = 0, 0, 0
 
@@ -36,14 +36,15 @@ func (p *Plan) drawRestore(r dice) {
 	c.MaxSlow, c.Skew = min(c.MaxSlow, time.Second), min(c.Skew, 400*time.Millisecond)
 }
 
-// backUpIfDue counts a charge call, and takes the backup of Options.Restore if this is its call.
+// backUpIfDue counts a charge call. If it is call number Options.Restore.AtCharge, it takes a
+// backup of the database and schedules its restore.
 func (w *World) backUpIfDue() {
 	w.chargeCalls++
 	if w.chargeCalls != w.options.Restore.AtCharge {
 		return
 	}
 
-	w.outsiders++
+	w.outsiders++ // keeps the simulation running until compareUntilQuiet ends
 	backup, takenAt := w.dump(app.Tables()...), w.now
 	w.After(w.options.Restore.After, func() { w.restore(backup, takenAt) })
 }
@@ -60,6 +61,9 @@ func (w *World) dump(tables ...*store.Schema) (all []store.Write) {
 	return all
 }
 
+// restore replaces the contents of the database with backup, which was taken at takenAt, and rolls
+// the auditor's view back to match. With Restore.Cold, it also stops every node for 65 seconds. It
+// then starts the tasks that repair the loss.
 func (w *World) restore(backup []store.Write, takenAt time.Duration) {
 	w.counts.Restores++
 	w.record("database", "restore", OutcomeOK, "")
@@ -88,7 +92,9 @@ func (w *World) restore(backup []store.Write, takenAt time.Duration) {
 	w.compareUntilQuiet(w.now)
 }
 
-// compareUntilQuiet runs the service's comparison with the processor until well after the last fault.
+// compareUntilQuiet runs the service's comparison with the processor every 20 seconds after a
+// restore, which rebuilds lost payments. It stops once quietAfter has passed since the restore and
+// the last fault. A comparison that fails is covered by the next one.
 func (w *World) compareUntilQuiet(restoredAt time.Duration) {
 	w.After(20*time.Second, func() {
 		w.wakeTotals()
@@ -98,14 +104,16 @@ func (w *World) compareUntilQuiet(restoredAt time.Duration) {
 
 		partition := w.options.Partition
 		if w.healed && w.now > max(w.healedAt, restoredAt, partition.From+partition.For)+quietAfter {
-			w.outsiders--
+			w.outsiders-- // lets the simulation end; see backUpIfDue
 		} else {
 			w.compareUntilQuiet(restoredAt)
 		}
 	})
 }
 
-// Lineage changes when the database is restored under the running processes.
+// Lineage returns a value that changes when the database is restored while the processes keep
+// running, which is how the service notices the restore. It is empty, like that of a driver that
+// cannot tell, if there is no restore or the service is stopped for it.
 func (d *DB) Lineage() string {
 	switch r := d.w.options.Restore; {
 	case r.AtCharge == 0 || r.Cold:
@@ -120,6 +128,7 @@ func (d *DB) Lineage() string {
 // service does not know the payment.
 func (b *Buyer) recheck() {
 	w := b.w
+	// If the backup has been taken, wait for its restore.
 	for w.chargeCalls >= w.options.Restore.AtCharge && w.counts.Restores == 0 {
 		w.sleep(time.Second)
 	}

@@ -60,6 +60,7 @@ func (w *World) moveMerchants() {
 	next()
 }
 
+// moveAll registers the Region named to, and makes it the home Region of every merchant.
 func (w *World) moveAll(d region.Directory, to string) error {
 	if err := d.Add(background, to, addressOf(to)); err != nil {
 		return err

@@ -45,7 +45,8 @@ func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
 			d.filter.Begin(op)
 		}
 
-		// Stamps can be part of a key, so reruns must repeat them or they would never stop missing.
+		// Stamps (the transaction's sequence numbers) can be part of a row's key. Every rerun of
+		// Decide must get the same ones, or each would need new rows and cause another rerun.
 		start = cmp.Or(start, tx.Stamp())
 		var instance store.Instance
 		instance.SetID(d.ID())
@@ -58,6 +59,8 @@ func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
 	return d.DB.Update(ctx, outer)
 }
 
+// Read reads each row under the key that the filter maps it to, and returns the rows as the filter
+// shows them.
 func (d *filteredDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	op := readName(keys)
 	stored := make([]store.Key, len(keys))
@@ -114,6 +117,8 @@ func (s filteredSession) Read(_ context.Context, keys []store.Key) ([]store.Row,
 	return rows, nil
 }
 
+// Write passes writes through the filter and applies them to the enclosing transaction. Like a
+// driver, it returns store.ErrRaced if an insert finds that its row exists.
 func (s filteredSession) Write(_ context.Context, writes []store.Write) error {
 	for _, write := range writes {
 		if write.Insert && s.row(write.Key) != nil {

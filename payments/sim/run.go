@@ -142,6 +142,8 @@ func Run(p Plan) (Result, error) {
 	return w.result(faultyCalls), nil
 }
 
+// result collects the outcome of the finished simulation. faultyCalls is the number of calls that
+// were made before fault injection stopped.
 func (w *World) result(faultyCalls int) Result {
 	r := Result{
 		Seed:        w.options.Seed,
@@ -195,6 +197,8 @@ func (w *World) drain(timeout time.Duration, active *int) {
 	}
 }
 
+// bootAll starts the plan's nodes. If the plan has two Regions, it also starts the second Region's
+// nodes, and schedules the first Region's failure and the moves of merchants, if any.
 func (w *World) bootAll(p Plan) error {
 	names := slices.Concat(
 		numbered("api", p.APIs),

@@ -92,6 +92,7 @@ func (s *Scheduler) After(d time.Duration, run func()) { s.at(s.now+d, nil, run)
 // Go starts a task in process p after d.
 func (s *Scheduler) Go(p *Process, d time.Duration, run func()) { s.start(p, d, run) }
 
+// start creates a task that calls run in process p after d, and returns it.
 func (s *Scheduler) start(p *Process, d time.Duration, run func()) *task {
 	t := &task{process: p, run: run}
 	t.root = t

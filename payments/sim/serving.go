@@ -9,8 +9,8 @@ import (
 // App.Run polls several times per second, which is too slow for the hours that a simulation can
 // cover. So Options.Serve uses it only while faults are injected.
 
-// drawServe makes half of the plans run their background work with App.Run. The faults of the totals
-// job need a node that runs only that job.
+// drawServe makes half of the plans run their background work with App.Run. Those plans get no
+// faults in the daily totals job, because such faults need a node that runs only that job.
 func (p *Plan) drawServe(r dice) {
 	if r.oneIn(2) {
 		p.Serve, p.Totals = true, Totals{}
@@ -20,7 +20,8 @@ func (p *Plan) drawServe(r dice) {
 // serving reports whether the API nodes do all background work at present.
 func (w *World) serving() bool { return w.options.Serve && !w.healed }
 
-// startServing calls App.Run in the node's process.
+// startServing starts a task that calls App.Run in the node's process, until n.stop is called. The
+// timeout never expires; it only provides a context that the scheduler can wait on.
 func (w *World) startServing(n *Node) {
 	ctx, stop := n.p.Clock().WithTimeout(background, forever)
 	n.stop = stop
@@ -34,7 +35,8 @@ func (w *World) startServing(n *Node) {
 	})
 }
 
-// stopServing shuts App.Run down gracefully, and leaves the remaining work to the other nodes.
+// stopServing shuts App.Run down gracefully on the API nodes, and starts the background loops of
+// the other nodes, which take over the remaining work.
 func (w *World) stopServing() {
 	for _, n := range w.nodes {
 		switch {

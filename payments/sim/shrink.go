@@ -23,6 +23,7 @@ type Shrunk struct {
 // nodes, then suppresses faults by delta debugging. It tries at most maxRuns candidates.
 func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 	s := Shrunk{Plan: p, Result: failed, FaultsBefore: len(failed.Hits)}
+	// same runs q and reports whether it fails in the same way. If so, q becomes the new s.Plan.
 	same := func(q Plan) bool {
 		if s.Runs >= maxRuns {
 			return false
@@ -36,6 +37,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		return true
 	}
 
+	// Try to reduce each size to 1. The pointers refer to q, which is reset for each attempt.
 	var q Plan
 	for _, size := range []*int{&q.Buyers, &q.IntentsEach, &q.Workers, &q.Relays, &q.APIs} {
 		q = s.Plan
@@ -43,6 +45,7 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		same(q)
 	}
 
+	// Suppress ever smaller runs of faults. A success removes them from Hits, so at stays put.
 	for piece := len(s.Result.Hits); piece >= 1; piece /= 2 {
 		for at := 0; at < len(s.Result.Hits); {
 			q = s.Plan

@@ -30,6 +30,7 @@ type Totals struct {
 // payments to another day.
 var zones = []*time.Location{time.UTC, time.FixedZone("an hour west", -3600)}
 
+// drawTotals randomly chooses the faults of the daily totals job.
 func (p *Plan) drawTotals(r dice) {
 	p.Totals = Totals{Zones: r.oneIn(4)}
 
@@ -61,6 +62,8 @@ type redeliveringDB struct {
 	redelivered bool
 }
 
+// List remembers every ledger change that it returns. The first time that this process lists the
+// changes, it adds all earlier ones, in key order.
 func (d *redeliveringDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	rows, err := d.DB.List(ctx, l)
 	if err != nil || l.Table != changesTable {

@@ -153,6 +153,7 @@ type session struct {
 	c *Replica
 }
 
+// Write commits writes on this replica, and queues the resulting rows for the other live replicas.
 func (s session) Write(ctx context.Context, writes []store.Write) error {
 	if err := s.Session.Write(ctx, writes); err != nil {
 		return err

@@ -115,6 +115,8 @@ type sagaRunner struct {
 	saga   *saga.Saga[*store.Tx, booking]
 }
 
+// defineSaga defines a saga on client and returns its runner. It also stops the timeline from
+// describing database calls as payments.
 func (st *stage) defineSaga(client *retryproof.Client[*store.Tx], name string, steps ...bookingStep) *sagaRunner {
 	st.runsSagas = true
 	defined, err := saga.Define(client, name, steps...)
@@ -183,6 +185,7 @@ func (s *bookingServer) setSeat(state string) effect {
 	}
 }
 
+// sell is the saga step that issues the ticket. The airline rejects it if the flight is cancelled.
 func (s *bookingServer) sell(ctx context.Context, _ string, _ booking) (string, error) {
 	return s.callAirline(ctx, func() error {
 		if s.cancelled {
@@ -194,6 +197,8 @@ func (s *bookingServer) sell(ctx context.Context, _ string, _ booking) (string, 
 	})
 }
 
+// hold is the saga step that reserves the seat. With delayHold, its first call times out and
+// reaches the airline only later.
 func (s *bookingServer) hold(ctx context.Context, key string, _ booking) (string, error) {
 	if s.delayHold {
 		s.delayHold = false
@@ -228,6 +233,8 @@ func (s *bookingServer) holdLate(key string) {
 	})
 }
 
+// release is the saga step that undoes hold. If no reservation has arrived, the airline stores a
+// barrier instead: a record that rejects the reservation if it arrives later.
 func (s *bookingServer) release(ctx context.Context, _ string, _ booking) (string, error) {
 	return s.callAirline(ctx, func() error {
 		before := s.seat
@@ -240,6 +247,8 @@ func (s *bookingServer) release(ctx context.Context, _ string, _ booking) (strin
 	})
 }
 
+// charge is the saga step that charges the card. It returns the ID of the charge, or a final
+// failure if the card is declined.
 func (s *bookingServer) charge(ctx context.Context, key string, _ booking) (string, error) {
 	got, err := s.d.PSP.Charge(ctx, s.st.chargeRequest(key, "book_7"))
 	if err == nil && got.State == psp.Declined {
@@ -248,6 +257,7 @@ func (s *bookingServer) charge(ctx context.Context, key string, _ booking) (stri
 	return got.ID, err
 }
 
+// refund is the saga step that undoes the charge.
 func (s *bookingServer) refund(ctx context.Context, key string, b booking) (string, error) {
 	_, err := s.d.PSP.Refund(ctx, psp.RefundRequest{
 		Key:       key,

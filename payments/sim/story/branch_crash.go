@@ -49,6 +49,8 @@ func sweepConstraints(p Params) []constraint {
 		})
 }
 
+// wakeConstraints require parameters under which the phone's retry finishes before the paused
+// server resumes.
 func wakeConstraints(p Params) []constraint {
 	return append(retryConstraints(p), constraint{
 		p.WakeAt > takeoverDoneAt(p),
@@ -173,6 +175,8 @@ var crashBranches = []scenario{{
 // expectCharge checks that there is exactly one charge, one merchant credit and one notification.
 // at is the time of the charge, and attempts the number of requests that the provider received for
 // it.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectCharge(p Params, r *Result, given bool, at time.Duration, attempts int) {
 	r.expectCharges(given, charge(p, "pay_7:charge", at))
 	r.check(given, "total charged", r.ChargedTotal, p.Amount)
@@ -180,11 +184,13 @@ func expectCharge(p Params, r *Result, given bool, at time.Duration, attempts in
 	r.expectViolation("none")
 	r.expectCredits(chosen, p, 1)
 	r.expectBalance(chosen, p, 1)
-	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, 1})
+	r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
 }
 
 // expectTakeover checks that the phone's retry (A2) takes over the PENDING payment that the first
 // request has inserted, and settles it. at and attempts are as in [expectCharge].
+//
+// A "given" check is one whose value the specification prescribes.
 func expectTakeover(p Params, r *Result, at time.Duration, attempts int) {
 	expectCharge(p, r, given, at, attempts)
 	r.expectResponse(given, "A2, the phone's retry", "A2", "201 SUCCEEDED", p.ClientTimeout)
@@ -196,6 +202,8 @@ func expectTakeover(p Params, r *Result, at time.Duration, attempts int) {
 // expectWake checks the outcome when a paused server resumes after losing its lease: its write is
 // rejected, and it responds with the stored result. requests is the expected number of charge
 // requests.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectWake(requests int) expectation {
 	return func(p Params, r *Result) {
 		expectTakeover(p, r, takeoverDoneAt(p)-p.PSPLatency, requests)

@@ -127,7 +127,8 @@ func (n *naive) exactlyOnceLog(s server) error {
 		}
 	}
 
-	records, _ := n.log.Read(0, 0, topic.ReadCommitted, now)
+	const partition, offset = 0, 0 // the log has one partition
+	records, _ := n.log.Read(partition, offset, topic.ReadCommitted, now)
 	n.records = len(records)
 	return nil
 }
@@ -186,6 +187,8 @@ func plainKey(key string) string {
 
 // expectSixWays checks the comparison of six alternative designs, such as a lock or two-phase
 // commit, with the real payment service: what each one charged, and its last response to the phone.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectSixWays(p Params, r *Result) {
 	first := Seconds(p.Network + p.PSPLatency)
 	for _, w := range designs {

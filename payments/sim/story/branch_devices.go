@@ -151,6 +151,10 @@ var deviceBranches = []scenario{{
 	expect: expectReinstall,
 }}
 
+// expectLikes checks the scenario in which a like is retried around an unlike. With sequence
+// numbers, the post ends up unliked. Without them, the request that arrives last wins.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLikes(p Params, r *Result) {
 	like := fmt.Sprintf("sends LIKE(%d) about %s", p.FirstNumber, post)
 	unlike := fmt.Sprintf("sends UNLIKE(%d) about %s", p.FirstNumber+1, post)
@@ -174,6 +178,10 @@ func expectLikes(p Params, r *Result) {
 	r.expectResponse(chosen, "LIKE again", "LIKE again", again, p.ClientTimeout)
 }
 
+// expectReinstall checks that the reinstalled app learns of its last payment from the server and
+// continues its sequence numbers, and that the card is charged once.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectReinstall(p Params, r *Result) {
 	status := choose(p.ReinstallAt > paidAfter(p), "200 SUCCEEDED", "200 PROCESSING")
 	r.expectFinal(given, "the device's last action", fmt.Sprintf("%d: pay_7", p.FirstNumber))

@@ -92,11 +92,14 @@ func runEmails(st *stage) {
 // a second copy.
 const mailFor = 3 * time.Minute
 
+// countEmails delivers one event several times to a worker with the policy in row, and returns how
+// many emails arrive. first, one of mailCases, is whether the email provider accepted the first
+// call, which times out.
 func (st *stage) countEmails(row mailRow, first string) int {
 	p, d := st.w.AddProcess("w1")
 	defer p.Kill()
 
-	box := &mailProvider{st: st, p: p, acceptsFirst: first == mailCases[0]}
+	box := &mailProvider{st: st, p: p, acceptsFirst: first == "accepted"}
 	handle, err := box.newWorker(d, row)
 	if err != nil {
 		st.recordErr(err)

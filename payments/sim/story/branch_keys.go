@@ -78,6 +78,8 @@ var noGuardBranch = scenario{
 
 // expectKeyReuse checks that reusing an idempotency key with a different amount is rejected, and
 // that reordering the JSON fields is not.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectKeyReuse(p Params, r *Result) {
 	q := predict(p, byID)
 	first, fingerprint := "422 key-reused", "H2"
@@ -102,6 +104,8 @@ func expectKeyReuse(p Params, r *Result) {
 
 // expectNoGuard checks a service that has no permanent record of an idempotency key: a retry after
 // the key record has expired charges again.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNoGuard(p Params, r *Result) {
 	q := predict(p, byID)
 	arrival := p.RetryAt + p.Network
@@ -125,6 +129,8 @@ func expectNoGuard(p Params, r *Result) {
 }
 
 // expectWebhookFirst checks that the provider's webhook, not recovery, settled the payment.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectWebhookFirst(p Params, r *Result) {
 	q := predict(p, byID)
 	expectSettlement(p, r, q)

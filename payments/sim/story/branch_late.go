@@ -144,6 +144,8 @@ func lateCharges(p Params, runs bool) []Charge {
 
 // expectOriginal checks the charges and the merchant's balance after a delayed first request (A1).
 // runs reports whether that request is expected to execute.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectOriginal(p Params, r *Result, runs bool) {
 	charges := lateCharges(p, runs)
 	r.expectCharges(given, charges...)
@@ -155,6 +157,11 @@ func expectOriginal(p Params, r *Result, runs bool) {
 	r.expectViolation(choose(runs, "double-charge", "none"))
 }
 
+// expectDeadline checks the scenario in which the first request (A1, key K1) waits in a queue while
+// the buyer pays again (B1, payment pay_9). If A1 leaves the queue after its deadline, it must be
+// rejected before it claims its key. Otherwise it charges the card too.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectDeadline(p Params, r *Result) {
 	late := tooLate(p)
 	want, at := "201 SUCCEEDED", p.QueuedUntil+p.HandOver+2*p.PSPLatency
@@ -170,6 +177,10 @@ func expectDeadline(p Params, r *Result) {
 	expectOriginal(p, r, !late)
 }
 
+// expectVoid checks that a status check ("ask") voids the key (K1) of the queued first request (A1,
+// payment pay_7). A1 is then rejected, and only the buyer's second payment (pay_9) succeeds.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectVoid(p Params, r *Result) {
 	expires := p.ClientTimeout + p.KeyWindow
 	from := choose(expires < p.QueuedUntil, fromLedgerRow, fromKeyRecord)
@@ -191,6 +202,9 @@ func raceTimes(p Params) (claim, row, settled time.Duration) {
 	return p.QueuedUntil, row, row + 2*p.PSPLatency
 }
 
+// raceSteps returns the steps in which the delayed first request races with a status check that
+// voids its key if it is unused. If the check wins, the buyer pays again with a new key. If it
+// finds the payment in progress, the phone retries (A2) with the same key.
 func raceSteps(p Params) []step {
 	_, _, settled := raceTimes(p)
 	retry := pay(max(p.StatusCheckAt, settled)+stepGap, "api-2", "A2")
@@ -200,6 +214,8 @@ func raceSteps(p Params) []step {
 		deliverySteps(p, done)...)
 }
 
+// raceConstraints require parameters under which the status check arrives before the delayed first
+// request has finished, and the order of the two is defined.
 func raceConstraints(p Params) []constraint {
 	claim, row, settled := raceTimes(p)
 	return []constraint{
@@ -228,6 +244,8 @@ func raceConstraints(p Params) []constraint {
 // expectRace checks the outcome of a race between a delayed payment request and a status query that
 // voids the request's idempotency key if it is unused. The first to insert the payment's unique row
 // wins.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectRace(p Params, r *Result) {
 	claim, row, settled := raceTimes(p)
 	ask := p.StatusCheckAt

@@ -132,6 +132,8 @@ func (st *stage) locateMail() string {
 	return "in " + r.Place
 }
 
+// move has the user move the email from the inbox to the archive, in both designs: the one with a
+// locator (a row that records where the email is) and the naive one.
 func (b *mailbox) move(st *stage) {
 	st.addLine("phone", "move", "tap", "moves %s from %s to %s", mail, inboxFolder, archive)
 	r, err := locator.In(st.store).Move(background, locator.Move{
@@ -147,6 +149,8 @@ func (b *mailbox) move(st *stage) {
 	st.addLine("naive", "move", "put", "the mail is in %s", b.naiveStore)
 }
 
+// delete has the user delete the email in both designs. The locator (a row that records where the
+// email is) keeps a tombstone, while the naive design keeps no trace.
 func (b *mailbox) delete(st *stage) {
 	st.addLine("phone", "delete", "tap", "deletes %s", mail)
 	r, err := locator.In(st.store).Delete(background,
@@ -171,6 +175,7 @@ var mailBranches = []scenario{{
 				"0 < parse_at < move_at < delete_at: the email must be parsed, then moved, then deleted",
 			},
 			{
+				// t[0] is the first delivery, and t[1] and t[2] are the redeliveries.
 				p.MoveAt != t[1] && p.MoveAt != t[2] && p.DeleteAt != t[1] && p.DeleteAt != t[2],
 				"move_at and delete_at to differ from the redelivery times, parse_at + visibility and " +
 					"parse_at + 2·visibility",
@@ -182,6 +187,11 @@ var mailBranches = []scenario{{
 	expect:   expectMail,
 }}
 
+// expectMail checks both mailbox designs after each delivery of the job that parses an email. With
+// a locator (a row that records where the email is), only the first delivery inserts it. The naive
+// design puts it back in the inbox every time.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectMail(p Params, r *Result) {
 	t := parseTimes(p)
 	r.given("deliveries of the parse job", r.times("receive"), t)

@@ -90,6 +90,8 @@ func (st *stage) readLog(name string, level topic.Isolation) {
 // expectLog checks the Kafka-like log after the outbox relay has crashed on its first run and
 // resent the event once its lease expired. transactional reports whether its producer is
 // transactional, and open whether the crash left the first log transaction uncommitted.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLog(transactional, open bool) expectation {
 	return func(p Params, r *Result) {
 		settled := predict(p, byID).settledAt

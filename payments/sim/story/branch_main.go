@@ -172,6 +172,9 @@ var mainBranch = scenario{
 
 // expectSettlement checks that the card was charged once, and that the payment's state changes and
 // the responses to the network's duplicate (A1′) and the phone's retry (A2) are as predicted in q.
+// The snapshots P1 and P2 are taken after those two requests.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectSettlement(p Params, r *Result, q prediction) {
 	r.expectCharges(given, firstCharge(p))
 	r.given("total charged", r.ChargedTotal, p.Amount)
@@ -208,7 +211,9 @@ func expectSettlement(p Params, r *Result, q prediction) {
 }
 
 // expectKeys checks the idempotency key's record while the first request is in progress and after
-// the phone's retry.
+// the phone's retry. Those are the snapshots P1 and P2.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectKeys(p Params, r *Result, q prediction) {
 	if p.CopyAt < q.leaseEnd {
 		r.given("P1: the key record", r.snapshot("P1").KeyRecord,
@@ -220,7 +225,11 @@ func expectKeys(p Params, r *Result, q prediction) {
 }
 
 // expectDelivery checks the delivery of the payment's event against the prediction q: the outbox
-// rows, the queue's messages, the merchant's credit and the buyer's notification.
+// rows, the queue's messages, the merchant's credit and the buyer's notification. The snapshots are
+// taken after the relay's second run (P3), the redelivery to the second worker (P4) and the relay's
+// last run ("after 19").
+//
+// A "given" check is one whose value the specification prescribes.
 func expectDelivery(p Params, r *Result, q prediction) {
 	p3, p4, last := r.snapshot("P3"), r.snapshot("P4"), r.snapshot("after 19")
 	sent, stored := q.sends.countUntil(p.RelayAgainAt), q.stored.countUntil(p.RelayAgainAt)
@@ -261,7 +270,9 @@ func expectEnd(p Params, r *Result) {
 }
 
 // expectLate checks that the retry that the buyer sends hours later (A3) gets the payment's result
-// without a new charge.
+// without a new charge. P6 is the snapshot taken after that retry.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectLate(p Params, r *Result, q prediction) {
 	arrival := p.RetryAt + p.Network
 	r.expectResponse(given, "A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)

@@ -48,6 +48,7 @@ type naive struct {
 // requires a key, and one that is never used again has the same effect as none.
 const throwawayKey = "throwaway-"
 
+// newNaive starts two servers for a simplified design, and gives the merchant its opening balance.
 func newNaive(st *stage) *naive {
 	n := &naive{stage: st, log: topic.New(1, time.Minute)}
 	n.session = n.log.Open("")
@@ -184,6 +185,8 @@ var naiveBranches = []scenario{{
 }}
 
 // expectNaive checks the number and times of the charges in the scenario without idempotency keys.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNaive(p Params, r *Result) {
 	charged := p.QueuedUntil + p.HandOver + p.PSPLatency
 	ordered := charged + p.PSPLatency

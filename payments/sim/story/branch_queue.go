@@ -40,6 +40,8 @@ var queueBranches = []scenario{{
 
 // expectDuplicates checks the outcome when the queue fails to deduplicate a resent event: it stores
 // every copy, but the merchant is credited only once.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectDuplicates(d dedup) expectation {
 	return func(p Params, r *Result) {
 		q := predict(p, d)
@@ -103,12 +105,14 @@ var notificationBranches = []scenario{{
 
 // expectPushes checks the outcome when a worker sends a push notification for every delivery of the
 // event. replaced reports whether each one replaces the previous one on the screen.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectPushes(replaced bool) expectation {
 	return func(p Params, r *Result) {
 		show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
 		want := func(at time.Duration) string {
 			n := predict(p, byID).deliveries.countUntil(at)
-			return show(Notifications{choose(replaced, min(n, 1), n), n})
+			return show(Notifications{Shown: choose(replaced, min(n, 1), n), Alerts: n})
 		}
 
 		second := p.WorkAt + p.Visibility
@@ -124,17 +128,21 @@ func expectPushes(replaced bool) expectation {
 // expectNotified checks the outcome when a worker crashes before sending its push notification. If
 // rule is true, the safeguard that retries unsent notifications ("finish-unfinished") is enabled,
 // so the redelivered message sends it; otherwise it is never sent.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNotified(rule bool) expectation {
 	return func(p Params, r *Result) {
 		q := predict(p, byID)
 		alerts := q.alerts
 		if q.workerCrashes {
+			// The prediction assumes a crash after the first push, but here that push is never
+			// sent.
 			alerts = choose(rule, alerts[1:], nil)
 		}
 
 		count := func(at time.Duration) Notifications {
 			n := alerts.countUntil(at)
-			return Notifications{n, n}
+			return Notifications{Shown: n, Alerts: n}
 		}
 		second := p.WorkAt + p.Visibility
 		if second < p.RelayLastAt {

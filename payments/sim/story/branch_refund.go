@@ -87,6 +87,9 @@ func recoveryAt(p Params, n int64) time.Duration {
 	return p.CancelAt + time.Duration(n)*p.RecoveryInterval
 }
 
+// refundSteps returns the steps in which a payment succeeds and is then refunded (request C1), but
+// every response about the refund is lost. Recovery retries in vain, until a reconciliation settles
+// the refund and its event is delivered.
 func refundSteps(p Params) []step {
 	steps := append([]step{pay(0, "api-1", "A1")}, deliverySteps(p, paidAfter(p))...)
 	for i := range p.RetryBudget + 1 {
@@ -105,6 +108,8 @@ func refundSteps(p Params) []step {
 		drain(p.ReconcileAt+2*stepGap, "w1", "work 2"))
 }
 
+// refundConstraints require parameters under which the payment is credited before its refund, and
+// each of recovery's retries of the refund is due on time and ends before the reconciliation.
 func refundConstraints(p Params) []constraint {
 	last := recoveryAt(p, min(p.RetryBudget, maxRetryBudget)+1)
 	pause := min(maxBackoff, minBackoff<<min(p.RetryBudget+1, 10))
@@ -160,6 +165,11 @@ var refundBranches = []scenario{{
 	expect:      expectRefund,
 }}
 
+// expectRefund checks the scenario in which every response about a refund (request C1) is lost. The
+// provider must refund once, and the refund must stay UNKNOWN, with one alert, until the
+// reconciliation settles it.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectRefund(p Params, r *Result) {
 	arrived := p.CancelAt + p.Network
 	refund := Refund{}

@@ -168,13 +168,17 @@ var regionBranches = []scenario{{
 // expectFailure checks the outcome of a Region failover. lostCharges and lostCredits are the
 // numbers of card charges and merchant credits to expect if the payment's SUCCEEDED state was not
 // replicated before the failure.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectFailure(lostCharges, lostCredits int) expectation {
 	return func(p Params, r *Result) {
 		// Whether the settlement and the deletion of the outbox row reached R2.
 		settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
 		charges, credits, attempts := 1, 1, []int{2}
 		if !settled {
-			charges, credits, attempts = lostCharges, lostCredits, []int{3 - lostCharges + 1, 1}
+			// R1 sent two requests. R2's request is a third with that key, or the first with a new
+			// one.
+			charges, credits, attempts = lostCharges, lostCredits, []int{4 - lostCharges, 1}
 		}
 
 		want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
@@ -190,7 +194,7 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 		}
 
 		r.given("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
-		r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, 1})
+		r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
 		r.expectResponse(chosen, "A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
 		violation := "none"
 		switch {
@@ -222,7 +226,8 @@ func claimConstraints(p Params) []constraint {
 }
 
 // claimSteps returns the steps that send a payment request to the first Region and its duplicate to
-// the second. Each Region's relay and worker then run promptly.
+// the second. Each Region's relay and worker then run promptly. In between, an operator adds to the
+// merchant's balance in the first Region, a write that the second Region may overwrite.
 func claimSteps(p Params) []step {
 	first, second := paidAfter(p), p.CopyAt+2*p.PSPLatency
 	return []step{
@@ -236,18 +241,18 @@ func claimSteps(p Params) []step {
 	}
 }
 
-// expectClaims checks the outcome when two Regions receive the same payment request. both is true
-// if each Region is expected to succeed in claiming the request's idempotency key.
+// expectClaims checks the outcome when two Regions, R1 and R2, receive the same payment request. both
+// is true if each Region is expected to succeed in claiming the request's idempotency key.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectClaims(p Params, r *Result, both bool) {
+	// The scenario also has an operator add p.OtherAmount to the balance of merchant m1 in R1.
 	calls, response, balance := 1, "409 in-progress", p.Opening+p.Amount+p.OtherAmount
-	if both {
-		// R2 updates a stale balance, overwriting the correction and one of the two credits.
-		calls, response, balance = 2, "201 SUCCEEDED", p.Opening+p.Amount
-	}
-
-	// Each Region books the PSP's reply, even if the other's claim has replicated by then.
 	credits, violation := 1, "none"
 	if both {
+		// Each Region calls the provider and credits the merchant. R2 starts from a stale balance, so
+		// its write replaces both the operator's amount and R1's credit.
+		calls, response, balance = 2, "201 SUCCEEDED", p.Opening+p.Amount
 		credits, violation = 2, "double-credit"
 	}
 
@@ -257,7 +262,7 @@ func expectClaims(p Params, r *Result, both bool) {
 	r.given("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
 		amount(balance)+" "+amount(balance))
 	r.expectRequests(chosen, calls)
-	r.chosen("notifications shown, alerts", r.Notifications, Notifications{1, int64(credits)})
+	r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: int64(credits)})
 	r.expectViolation(violation)
 }
 
@@ -283,6 +288,8 @@ func windowConstraints(p Params) []constraint {
 		})
 }
 
+// windowSteps returns the steps that repeat an event and a reminder in the first Region (R1), and
+// again in the second (R2) after a failover. They show which deduplication state survives.
 func windowSteps(p Params) []step {
 	return append(lostResponseSteps(p),
 		runOnce(p.RelayAt, "relay", "relay 1", relayCrash),
@@ -297,7 +304,12 @@ func windowSteps(p Params) []step {
 	)
 }
 
+// expectWindows checks that the second Region (R2) takes an event and a reminder for new after a
+// failover, because its queue, cache and log start empty. The merchant must still be credited once.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectWindows(p Params, r *Result) {
+	// The first Region's queue stores the second send again only if its window has passed.
 	again := p.RelayAgainAt-p.RelayAt >= p.QueueWindow
 	var sends []Send
 	for i, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.TakeoverAt} {

@@ -11,6 +11,8 @@ import (
 // request has arrived and a round trip to the airline.
 func chargeSentAt(p Params) time.Duration { return 3 * p.Network }
 
+// sagaConstraints require parameters under which the booking saga's calls finish in time, and a
+// step that timed out is due again before the phone retries.
 func sagaConstraints(p Params) []constraint {
 	leaves := chargeSentAt(p)
 	return []constraint{
@@ -35,6 +37,8 @@ func runSagaDeclined(st *stage) {
 	st.startBooking(&flight{}).finish(0)
 }
 
+// runSagaLostResponse books a flight and loses the provider's response to the charge. The phone's
+// retry (A2) resumes the saga on another server.
 func runSagaLostResponse(st *stage) {
 	st.w.LoseReplies(sim.OpPSPCharge, 1)
 	f := st.startBooking(&flight{})
@@ -42,6 +46,8 @@ func runSagaLostResponse(st *stage) {
 	f.finish(st.p.ClientTimeout)
 }
 
+// runSagaCrash books a flight on a server that crashes after sending the charge. A second server
+// resumes the saga at Params.ResumeAt, without a retry from the phone.
 func runSagaCrash(st *stage) {
 	st.w.Script(crashAfterCall)
 	f := st.startBooking(&flight{})
@@ -141,6 +147,10 @@ var sagaBranches = []scenario{{
 
 const bookedLog = "seat SUCCEEDED, charge SUCCEEDED, ticket SUCCEEDED"
 
+// expectLateOriginal checks the booking whose seat reservation times out and reaches the airline
+// late. The saga must be undone and the seat free, whenever the reservation arrives.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLateOriginal(p Params, r *Result) {
 	// If it arrives before the release, it is done and then undone.
 	late := choose(p.LateAt < 2*p.Network+p.Deadline, "done", "rejected, void")
@@ -153,6 +163,8 @@ func expectLateOriginal(p Params, r *Result) {
 // expectFlight checks the outcome of the flight booking saga: its final state, the seat's state,
 // the saga log and the card's charge. attempts is the number of requests for that charge, or 0 if
 // there is none.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectFlight(p Params, r *Result, state, seat string, attempts int, log string) {
 	var charges []Charge
 	if attempts > 0 {

@@ -25,6 +25,8 @@ func pollStep(at time.Duration, tag string) step {
 	return jobStep(at, func(t *totals) { t.poll(tag) })
 }
 
+// startStep returns the step that starts the next version of the stream job, runs it once and
+// records its totals under the name tag.
 func startStep(at time.Duration, tag string) step {
 	return jobStep(at, func(t *totals) {
 		t.start()
@@ -73,6 +75,8 @@ func restoreSteps(p Params) []step {
 	)
 }
 
+// streamConstraints require parameters under which the stream job's first checkpoint comes before
+// it reads the payment.
 func streamConstraints(p Params) []constraint {
 	return append(mainConstraints(p),
 		constraint{
@@ -83,6 +87,8 @@ func streamConstraints(p Params) []constraint {
 		constraint{p.CheckpointEvery > 0 && p.Horizon > 0, "checkpoint_every > 0 and horizon > 0"})
 }
 
+// restoreConstraints require parameters under which the stream job reads both payments, crashes and
+// restarts, all between its first and second checkpoints.
 func restoreConstraints(p Params) []constraint {
 	last := max(readAt(p), declinedReadAt(p))
 	return append(streamConstraints(p),
@@ -107,6 +113,7 @@ func restoreConstraints(p Params) []constraint {
 func copySteps(p Params) []step {
 	return append(paidSteps(p), pollStep(p.LateCopyAt-time.Second, "before"),
 		startStep(p.LateCopyAt-pollDelay, "restored"),
+		// Change 0 is the opening balance, and change 1 is the payment.
 		jobStep(p.LateCopyAt, func(t *totals) { t.copies = []change{t.changes[1]} }),
 		pollStep(p.LateCopyAt+pollDelay, "after the duplicate"),
 		jobStep(p.LateCopyAt+2*pollDelay, func(t *totals) {
@@ -118,6 +125,8 @@ func copySteps(p Params) []step {
 		}))
 }
 
+// copyConstraints require parameters under which a checkpoint of the stream job includes the
+// payment before its duplicate arrives.
 func copyConstraints(p Params) []constraint {
 	return append(streamConstraints(p),
 		constraint{
@@ -267,7 +276,11 @@ func expectBrokenRestore(p Params, r *Result, rule, broken string) {
 	r.given("S4, with the safeguard", r.final("S4"), sinkWith(p, 1))
 }
 
-// expectRestore checks the stream job's output totals at each step of a crash and restore.
+// expectRestore checks the stream job's output totals at each step of a crash and restore. The
+// totals are named after the steps of [restoreSteps]: "c" is the first checkpoint, S1 and S2 follow
+// the two payments, S3 the restart and S4 the replay.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectRestore(p Params, r *Result) {
 	before, right := sinkWith(p, 0), sinkWith(p, 1)
 	r.given("checkpoint c", r.final("c"), before)
@@ -282,6 +295,10 @@ func expectRestore(p Params, r *Result) {
 	r.given("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
 }
 
+// expectHorizon checks that the stream job does not count a duplicate of the payment. It rejects
+// the duplicate as late if it is older than Params.Horizon, and otherwise recognizes its ID.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectHorizon(p Params, r *Result) {
 	late, duplicates := instants{}, instants{p.LateCopyAt + pollDelay}
 	if isLate(p) {

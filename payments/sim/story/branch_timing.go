@@ -24,13 +24,27 @@ type deadlinePolicy struct {
 	stopped bool
 }
 
+// deadlinePolicies returns the three ways of rejecting a delayed request that a scenario compares.
 func deadlinePolicies(p Params) []deadlinePolicy {
 	queued := p.QueuedUntil - p.Network
 	return []deadlinePolicy{
-		{"stamped by the load balancer", p.Network, environment{twoKeys: true}, tooLate(p)},
-		{"stamped by the handler", queued, environment{twoKeys: true, unstamped: true}, false},
-		{"stamped by the handler, with load shedding", p.ShedAfter,
-			environment{twoKeys: true, unstamped: true, sheds: true}, queued >= p.ShedAfter},
+		{
+			approach: "stamped by the load balancer",
+			wait:     p.Network,
+			world:    environment{twoKeys: true},
+			stopped:  tooLate(p),
+		},
+		{
+			approach: "stamped by the handler",
+			wait:     queued,
+			world:    environment{twoKeys: true, unstamped: true},
+		},
+		{
+			approach: "stamped by the handler, with load shedding",
+			wait:     p.ShedAfter,
+			world:    environment{twoKeys: true, unstamped: true, sheds: true},
+			stopped:  queued >= p.ShedAfter,
+		},
 	}
 }
 
@@ -48,6 +62,7 @@ func timeoutInequality(p Params, wait time.Duration) string {
 // longest returns the longest duration, in whole microseconds, for which cond is true. cond must be
 // true for every shorter one.
 func longest(cond func(time.Duration) bool) time.Duration {
+	// The upper bound, in microseconds, exceeds a sum of several duration parameters.
 	micros := sort.Search(8*maxSeconds*1e6, func(n int) bool {
 		return !cond(time.Duration(n+1) * time.Microsecond)
 	})
@@ -148,6 +163,8 @@ var formulaBranches = []scenario{{
 
 // expectGuarantee checks that a compared design makes one charge if it meets its timing condition,
 // such as "key retention ≥ time of the last retry" (holds), and otherwise the given number.
+//
+// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectGuarantee(r *Result, approach string, holds bool, charges int) {
 	row := r.variant(approach)
 	got := choose(strings.HasSuffix(row.Why, " holds"), "holds", "fails")
@@ -155,6 +172,10 @@ func expectGuarantee(r *Result, approach string, holds bool, charges int) {
 		choose(holds, "holds; charges: 1", fmt.Sprintf("fails; charges: %d", charges)))
 }
 
+// expectDeadlines checks each way of rejecting a delayed request: whether its deadline plus the
+// queue wait is below the client's timeout, and which charges result.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectDeadlines(p Params, r *Result) {
 	for _, w := range deadlinePolicies(p) {
 		row := r.variant(w.approach)
@@ -168,6 +189,10 @@ func expectDeadlines(p Params, r *Result) {
 	}
 }
 
+// expectRetention checks each way of detecting a late retry: whether its record is kept until the
+// retry, and that the card is charged twice only if the record has expired.
+//
+// A "given" check is one whose value the specification prescribes.
 func expectRetention(p Params, r *Result) {
 	expired := !predict(p, byID).keyRetained(p.RetryAt + p.Network)
 	for _, g := range guardsOf(p) {

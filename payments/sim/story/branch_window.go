@@ -59,6 +59,8 @@ func runReminders(st *stage) {
 	st.recordErr(remindTwice(st, "cache down", unreachableDB{newDB()}))
 }
 
+// remindTwice requests the same reminder twice, with cache as the deduplication store. It records
+// under name how many reminders were sent, and how many counted against the recipient's limit.
 func remindTwice(st *stage, name string, cache store.DB) error {
 	b, err := newBilling(st, cache)
 	if err != nil {
@@ -80,7 +82,7 @@ func remindTwice(st *stage, name string, cache store.DB) error {
 		})
 	}
 
-	// The probes that pass show how much of the cap is left.
+	// Send as many other messages (probes) as the limit allows. Those that pass show what is left.
 	for i := range reminderCap {
 		probe := notify.Message{Key: notify.Key{To: buyer, EventID: fmt.Sprint("probe-", i)}, Type: "probe"}
 		st.runAt(st.w.Now()+time.Second, func() { b.request(probe) })
@@ -92,6 +94,8 @@ func remindTwice(st *stage, name string, cache store.DB) error {
 	return nil
 }
 
+// newBilling starts a service that sends reminders. It deduplicates them in cache, and limits how
+// many each recipient gets.
 func newBilling(st *stage, cache store.DB) (*billing, error) {
 	p, d := st.w.AddProcess("w1")
 	b := &billing{st: st, p: p, phone: d.Push}
@@ -111,7 +115,8 @@ func newBilling(st *stage, cache store.DB) (*billing, error) {
 	return b, err
 }
 
-// request adds m, and takes two turns of the background tasks: one to admit it, and one to send it.
+// request adds the message m to the notifier, and runs the background tasks twice: once to check m
+// against the deduplication window and the recipient's limit, and once to send it.
 func (b *billing) request(m notify.Message) {
 	add := func(ctx context.Context, tx *store.Tx) error { return b.notifier.Add(ctx, tx, m) }
 	b.st.w.Go(b.p, 0, func() {

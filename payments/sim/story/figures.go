@@ -18,8 +18,9 @@ type figure struct {
 // A measure reads a figure from a result. An unsafe scenario and its fix share one.
 type measure func(Params, *Result) figure
 
-// summarize stores the scenario's figures in r. The simulator's auditor sees only the payment service,
-// so the figures also supply the violations of other designs.
+// summarize stores in r the scenario's headline figures, such as "charged $60.00". A figure that is
+// wrong also sets r.Violation, because the simulator's auditor sees only the payment service and
+// not the designs that are compared with it.
 func (s scenario) summarize(p Params, r *Result) {
 	measures := s.measures
 	if measures == nil {
@@ -44,6 +45,7 @@ func (r *Result) fix() string {
 	return r.FixedFigure
 }
 
+// charged reports the total charged to the card. More than one payment's amount is a violation.
 func charged(p Params, r *Result) figure {
 	return figure{
 		value:     "charged " + dollars(r.ChargedTotal),
@@ -68,6 +70,7 @@ func credited(p Params, r *Result) figure {
 	return figure{value: "credited " + dollars(sum), violation: choose(sum > p.Amount, "double-credit", "")}
 }
 
+// refunded reports the total that the provider refunded.
 func refunded(_ Params, r *Result) figure {
 	var sum int64
 	for _, f := range r.Refunds {
@@ -76,6 +79,8 @@ func refunded(_ Params, r *Result) figure {
 	return figure{value: "refunded " + dollars(sum)}
 }
 
+// notified reports the notifications on the buyer's screen and the phone's audible alerts. A
+// duplicate, a missing notification or an avoidable alert is a violation.
 func notified(p Params, r *Result) figure {
 	n := r.Notifications
 	f := figure{value: fmt.Sprintf("%d shown, %s", n.Shown, plural(n.Alerts, "alert"))}
@@ -93,6 +98,8 @@ func notified(p Params, r *Result) figure {
 	return f
 }
 
+// sinkTotals reports the stream job's output (its sink), and that of the correct job if a broken
+// one ran beside it. It is a violation unless the payment is counted exactly once.
 func sinkTotals(p Params, r *Result) figure {
 	f := figure{value: "sink " + sinkList(r.Sink)}
 	if r.correctSink != nil {
@@ -112,6 +119,8 @@ func sinkList(sink map[string]int64) string {
 
 func booked(_ Params, r *Result) figure { return figure{value: r.final("the saga")} }
 
+// mailPlace reports where the deleted email ends up in the naive mailbox, and in the one with a
+// locator row. It is a violation if a redelivered job has brought it back.
 func mailPlace(_ Params, r *Result) figure {
 	f := figure{value: mail + " deleted", fixed: mail + " " + r.final("condition on the locator")}
 	if folder := r.final("condition on the folder's item"); folder != "nowhere" {
@@ -120,7 +129,8 @@ func mailPlace(_ Params, r *Result) figure {
 	return f
 }
 
-// contrast measures two entries of Result.Finals. It reports violation if they differ.
+// contrast returns a measure that compares two entries of Result.Finals: unguarded names the
+// outcome without a safeguard, and guarded the one with it. It reports violation if they differ.
 func contrast(label, unguarded, guarded, violation string) measure {
 	return func(_ Params, r *Result) figure {
 		f := figure{value: label + " " + r.final(unguarded), fixed: label + " " + r.final(guarded)}

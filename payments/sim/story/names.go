@@ -54,6 +54,8 @@ func (n *names) event(id string) {
 func (n *names) charge(id string) string { return n.numbered("ch", &n.charges, id) }
 func (n *names) refund(id string) string { return n.numbered("re", &n.refunds, id) }
 
+// numbered returns the display name of id. On first use, it increments *count and names id after
+// it, as in ch_1.
 func (n *names) numbered(prefix string, count *int, id string) string {
 	if n.find(id) == "" {
 		*count++

@@ -76,6 +76,9 @@ func (p *Params) fields() []field {
 // reference scenario) prescribes it, and chosen otherwise.
 const given, chosen = true, false
 
+// commonFields returns the parameters that many scenarios share. Each entry has a name, a default,
+// the origin of that default, the field and a description. The origin is given if the specification
+// prescribes the default, and chosen otherwise.
 func (p *Params) commonFields() []field {
 	return []field{
 		{"amount", "3000", given, integer{&p.Amount, minCharge, minorUnits}, "payment amount"},
@@ -135,6 +138,9 @@ func (p *Params) commonFields() []field {
 	}
 }
 
+// branchFields returns the parameters that only a few scenarios (branches) use. Each entry has a
+// name, a default, the origin of that default, the field and a description. The origin is given if
+// the specification prescribes the default, and chosen otherwise.
 func (p *Params) branchFields() []field {
 	return []field{
 		{"shed_after", "2", given, &p.ShedAfter,
@@ -254,6 +260,7 @@ func (p *Params) set(assignments ...string) error {
 	return nil
 }
 
+// set parses text as an integer or a duration, whichever the field holds, and stores it.
 func (f field) set(text string) error {
 	if i, ok := f.value.(integer); ok {
 		n, err := strconv.ParseInt(text, 10, 64)

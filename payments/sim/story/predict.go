@@ -59,14 +59,16 @@ func predict(p Params, d dedup) prediction {
 	q.unknownAtRetry = retry > q.leaseEnd && retry < min(p.ResolveAt, p.WebhookAt)
 
 	q.settledAt, q.settledBy = p.WebhookAt, "webhook"
-	if attempts := p.ResolveAt; attempts >= q.leaseEnd && attempts < p.WebhookAt {
+
+	// Recovery calls the provider again if it runs after the lease has ended and before the webhook.
+	if p.ResolveAt >= q.leaseEnd && p.ResolveAt < p.WebhookAt {
 		q.pspRequests = 2
-		if done := attempts + 2*p.PSPLatency; done < p.WebhookAt {
+		if done := p.ResolveAt + 2*p.PSPLatency; done < p.WebhookAt {
 			q.settledAt, q.settledBy = done, "resolver"
 		}
 	}
 
-	q.webhook = Webhook{Seconds(p.WebhookAt), choose(q.settledBy == "webhook", "moves", "late")}
+	q.webhook = Webhook{At: Seconds(p.WebhookAt), Result: choose(q.settledBy == "webhook", "moves", "late")}
 	q.predictRelay(p, d)
 	q.predictWorkers(p, d)
 	return q
@@ -75,7 +77,7 @@ func predict(p Params, d dedup) prediction {
 // predictRelay models a relay that crashes after each of its first two sends and deletes the
 // outbox row after the third.
 func (q *prediction) predictRelay(p Params, d dedup) {
-	leased := time.Duration(-1)
+	leased := time.Duration(-1) // when the last send's lease ends; there is none yet
 	for _, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.RelayLastAt} {
 		if at < q.settledAt || leased >= at {
 			continue

@@ -41,6 +41,9 @@ func (q recordedQueue) Send(ctx context.Context, messages ...queue.Message) erro
 	return queue.SendEach(messages, func(m queue.Message) error { return q.sendOne(ctx, m) })
 }
 
+// sendOne sends m, after any rewrite by the scenario, and adds to the timeline whether the queue
+// stored it or dropped it as a duplicate. It compares the queue's counters in a deferred call,
+// which also runs if the process crashes during the send.
 func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 	st := q.st
 	if st.env.rewrite != nil {
@@ -71,6 +74,7 @@ func (q recordedQueue) sendOne(ctx context.Context, m queue.Message) error {
 	return q.Queue.Send(ctx, m)
 }
 
+// Receive adds each delivery to the timeline.
 func (q recordedQueue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	got, err := q.Queue.Receive(ctx, name, limit, wait)
 	for _, d := range got {
@@ -83,9 +87,9 @@ func (q recordedQueue) Receive(ctx context.Context, name string, limit int, wait
 	return got, err
 }
 
-// Ack lets the process send its notifications while the acknowledgement is on its way. In production,
-// the handler's commit wakes the sender, and either may be faster. Only in this order does a crash
-// during the push also cause a redelivery.
+// Ack sends the process's pending notifications, then acknowledges ds and adds that to the
+// timeline. In production, the push and the acknowledgement race. The story fixes this order,
+// because only then does a crash during the push also cause a redelivery.
 func (q recordedQueue) Ack(ctx context.Context, ds ...queue.Delivery) (bool, error) {
 	if n := q.st.w.Node(q.process); n != nil {
 		q.st.sendNotifications(n)
@@ -107,6 +111,8 @@ type recordedPush struct {
 	process string
 }
 
+// Send pushes n, and adds it to the timeline if it reached the phone. It compares the push
+// provider's counters in a deferred call, which also runs if the process crashes during the send.
 func (s recordedPush) Send(ctx context.Context, n push.Notification) error {
 	st := s.st
 	place, before, tag := st.w.Trace().Len(), st.notifications(), st.tags[s.process]

@@ -32,7 +32,9 @@ func (st *stage) observe(call sim.StoreCall) {
 	if st.runsSagas { // their operations are not payments
 		return
 	}
-	if isSending(call) && !accessTo(call, postingsTable).written { // a late success also starts its notification
+
+	// A call that also writes postings settles a payment, and merely creates its notification.
+	if isSending(call) && !accessTo(call, postingsTable).written {
 		st.recordSending(call)
 		return
 	}
@@ -218,6 +220,7 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	}
 	tag, name := st.tag(), st.operationName(op.row)
 
+	// If a webhook caused the call, delivery is its Webhook.Result.
 	var delivery string
 	switch {
 	case op.state() != op.before.state():
@@ -293,6 +296,7 @@ func (st *stage) recordSource(call sim.StoreCall) {
 	}
 }
 
+// recordOutboxDeletes adds to the timeline each outbox event that the call has deleted.
 func (st *stage) recordOutboxDeletes(call sim.StoreCall) {
 	for _, a := range call.Rows {
 		if a.Key.Table.Name == outboxTable && a.Written && a.New == nil {

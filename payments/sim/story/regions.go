@@ -32,8 +32,9 @@ func (st *stage) laneFor(where string) string {
 		return where
 	}
 	inDatabase := where == "ledger" || where == "keys" && st.keyStore == nil
-	if inDatabase && st.activeRegion() == 1 ||
-		where == "queue" && strings.HasSuffix(st.w.Running(), region2) {
+	databaseOfR2 := inDatabase && st.activeRegion() == 1
+	queueOfR2 := where == "queue" && strings.HasSuffix(st.w.Running(), region2)
+	if databaseOfR2 || queueOfR2 {
 		return where + region2
 	}
 	return where
@@ -48,7 +49,7 @@ func (st *stage) openRegion2() error {
 	if err := st.w.Boot(1, false, nodesOfRegion2...); err != nil {
 		return err
 	}
-	st.w.Run(0)
+	st.w.Run(0) // runs the pending task that posts the opening balance
 	return st.w.Replicas().Sync(background)
 }
 
@@ -126,6 +127,7 @@ func offerReminder(node, tag string) func(*stage) {
 		accept := window.Window{DB: at.cache, Clock: c}
 		fresh := accept.Enter(background,
 			window.Entry{Key: reminder, Request: tag, Length: st.p.RemindWindow}) == nil
+		// Every offer uses sequence number 0, so the log takes a second one for a producer's retry.
 		written, err := at.log.Append(at.session, 0, queue.Message{ID: reminder}, c.Now())
 		st.recordErr(err)
 

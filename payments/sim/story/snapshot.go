@@ -13,7 +13,8 @@ import (
 )
 
 // snapshot captures the current state of the ledger, the idempotency key's record, the payment
-// provider, the queue and the phone. shown is the time to display for it.
+// provider, the queue and the phone. shown is the time to display for it. The notification that it
+// reports is that of the first payment.
 func (st *stage) snapshot(shown time.Duration) *Snapshot {
 	charges := st.charges()
 	out := &Snapshot{
@@ -144,6 +145,8 @@ func (st *stage) charges() []Charge {
 
 // result collects the outcome of the finished scenario. rules number the events of its timeline.
 func (st *stage) result(rules []eventRule) Result {
+	// A comparison of designs ran each in its own simulation. Report the first run of the payment
+	// service, with the comparison table in place of a timeline.
 	if st.baseline != nil {
 		r := *st.baseline
 		r.Variants = st.variants
@@ -183,7 +186,7 @@ func (st *stage) result(rules []eventRule) Result {
 		r.Screen = append(r.Screen, Shown{ReplaceID: st.names.show(n.ReplaceID), Body: n.Body})
 	}
 
-	if len(st.totals) > 1 {
+	if len(st.totals) > 1 { // the correct stream job comes first, and a broken one second
 		r.correctSink = st.totals[0].sink
 	}
 

@@ -231,6 +231,7 @@ func (st *stage) boot() error {
 // counts the second delay from the response to the first delivery. It sends no refund webhooks.
 func (st *stage) scheduleWebhooks() error {
 	p := st.p
+	// The delay counts from the charge, and the webhook then needs p.Network to arrive.
 	late := p.WebhookAt - p.Network - (p.Network + p.PSPLatency)
 	faults := []emulator.Fault{
 		{

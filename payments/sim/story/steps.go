@@ -39,7 +39,8 @@ func runOnce(at time.Duration, node, tag string, faults ...sim.ScriptedFault) st
 
 // drain returns the step in which a worker handles every message that the queue can deliver.
 func drain(at time.Duration, node, tag string) step {
-	return step{at, func(st *stage) { st.work(node, tag, 20, nil) }}
+	const limit = 20 // more messages than any scenario sends
+	return step{at, func(st *stage) { st.work(node, tag, limit, nil) }}
 }
 
 // resend returns the step in which a worker's process looks for notifications that are due, as it

@@ -119,6 +119,8 @@ func (t *totals) note(where, op, format string, args ...any) {
 	}
 }
 
+// observed adds to the timeline that the stream job did not count the change id. what is the
+// reason: it is a duplicate, or too late.
 func (t *totals) observed(what, id string) {
 	t.note("stream job", what, "a duplicate of %s %s", id, map[string]string{
 		stream.ObservedDuplicate: "is detected and not counted",

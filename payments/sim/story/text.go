@@ -82,6 +82,7 @@ func (r *Result) snapshots(w writer) {
 		return cmp.Or(cmp.Compare(r.Snapshots[a].At, r.Snapshots[b].At), cmp.Compare(a, b))
 	})
 
+	// Every column has the same labels, so take them from an empty snapshot.
 	rows := mapSlice(new(Snapshot).column(""), func(c cell) string { return fmt.Sprintf("  %-15s", c.label) })
 	for _, name := range names {
 		for i, c := range r.Snapshots[name].column(name) {
@@ -127,6 +128,7 @@ func (s *Snapshot) column(name string) []cell {
 	}
 }
 
+// responseTable writes one line per API response: the request's label, the time and the result.
 func (r *Result) responseTable(w writer) {
 	if len(r.Responses) == 0 {
 		return
@@ -149,6 +151,7 @@ func (r *Result) responseTable(w writer) {
 	}
 }
 
+// count writes the scenario's named outcomes, followed by its charges, credits and refunds.
 func (r *Result) count(w writer) {
 	w.line("")
 	if len(r.Finals) > 0 {
@@ -158,6 +161,7 @@ func (r *Result) count(w writer) {
 		w.line("    %s: %s", e.Name, e.Value)
 	}
 
+	// A comparison of designs has its own table, and a scenario without payments has no totals.
 	if len(r.Variants) > 0 || len(r.Finals) > 0 && len(r.Charges) == 0 && len(r.Payments) == 0 {
 		return
 	}

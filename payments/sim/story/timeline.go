@@ -46,6 +46,9 @@ func (st *stage) addLine(where, tag, op, format string, args ...any) {
 	st.addLineAt(st.w.Trace().Len(), where, tag, op, format, args...)
 }
 
+// addLineAt adds a timeline line at the current time. Among the lines of that time, it sorts after
+// the first place events of the simulator's trace: event n gets position 2n, so this line gets the
+// odd position that follows.
 func (st *stage) addLineAt(place int, where, tag, op, format string, args ...any) {
 	st.lines = append(st.lines, Line{
 		At:    st.now(),

@@ -185,6 +185,8 @@ func (t *Topic) Commit(s Session, now time.Time) error { return t.end(s, committ
 // Abort ends the session's transaction and hides it from [ReadCommitted] consumers.
 func (t *Topic) Abort(s Session, now time.Time) error { return t.end(s, aborted, now) }
 
+// end commits or aborts the session's transaction, as how says. Repeating the same outcome is not
+// an error.
 func (t *Topic) end(s Session, how state, now time.Time) error {
 	p, err := t.current(s, now)
 	switch {
