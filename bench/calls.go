@@ -27,6 +27,8 @@ func chargeOf(id int64) charge { return charge{1_000_000 + id, "acct_01", 3000, 
 // callProvider is an external call that takes no time.
 func callProvider(_ context.Context, _ string, in charge) (int64, error) { return in.ID, nil }
 
+// callContenders returns the implementations of an external call that are compared. measure turns
+// each into a workload.
 func callContenders(measure func(setUpFunc) workload) []*contender {
 	return []*contender{
 		{name: "retryproof", run: measure(retryproofCall)},
@@ -71,6 +73,8 @@ func storage(setUp setUpFunc, after ...func(*trial) error) workload {
 
 const uuidLength = 36
 
+// storedBytes compacts the database and returns the size of its tables and indexes, without the
+// application's table "applied".
 func (t *trial) storedBytes() (bytes float64, err error) {
 	if err := t.exec("VACUUM FULL"); err != nil {
 		return 0, err

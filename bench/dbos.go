@@ -8,7 +8,8 @@ import (
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 )
 
-// dbosWorkflow runs one workflow per request, with the idempotency key as its ID.
+// dbosWorkflow runs one workflow per request, with the idempotency key as its ID. The workflow
+// inserts one row. If withCall is set, it first calls the provider in a separate step.
 func dbosWorkflow(withCall bool) setUpFunc {
 	return func(t *trial) (requestFunc, error) {
 		app, err := dbos.NewContext(t.ctx, dbos.Config{AppName: "bench", SystemDBPool: t.pool, Logger: slog.Default()})

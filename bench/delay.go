@@ -50,6 +50,8 @@ func (t *trial) interpose(serverURL *string, delay time.Duration) (*delayProxy, 
 	return p, nil
 }
 
+// forward connects client to the target and relays data until either side closes. Each chunk from
+// the client is held for p.delay, and responses pass immediately.
 func (p *delayProxy) forward(client net.Conn) {
 	defer client.Close()
 	server, err := net.DialTimeout("tcp", p.target, 10*time.Second)

@@ -45,6 +45,8 @@ type e2eStore struct {
 	commitCPU time.Duration // the baseline: the cost of a transaction that inserts one row
 }
 
+// onPostgres runs the end-to-end benchmark on PostgreSQL. It first measures the CPU time of a
+// one-row commit, as the baseline for the cost of a payment.
 func (e e2e) onPostgres(t *trial) ([]float64, error) {
 	postmaster, err := t.postmaster()
 	if err != nil {
@@ -83,6 +85,8 @@ const selectCost = `SELECT sum(n_tup_ins + n_tup_upd + n_tup_del),
 	sum(pg_total_relation_size(relid)) FILTER (WHERE relname !~ '^(inbox|outbox|hop_|ledger_ch|stream_ids)')
 	FROM pg_stat_user_tables WHERE schemaname = 'retryproof'`
 
+// onSQLite runs the end-to-end benchmark on SQLite. It first measures the CPU time of a one-row
+// commit in a separate file, as the baseline for the cost of a payment.
 func (e e2e) onSQLite(t *trial) ([]float64, error) {
 	dir, err := t.tempDir()
 	if err != nil {
@@ -105,7 +109,8 @@ func (e e2e) onSQLite(t *trial) ([]float64, error) {
 	return e.run(t, store)
 }
 
-// measureCommit sets s.commitCPU.
+// measureCommit sets s.commitCPU to the CPU time that this process and the database spend on a
+// transaction that inserts one row. idType is the database's type for a generated key.
 func (s *e2eStore) measureCommit(t *trial, idType string, exec func(sql string, args ...any) error) error {
 	if err := exec("CREATE TABLE baseline (id " + idType + " PRIMARY KEY, v text NOT NULL)"); err != nil {
 		return err
@@ -138,20 +143,29 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 		return nil, err
 	}
 
-	var writes, bytes [2]float64
-	_ = t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[0], &bytes[0]) // SQLite has no such figures
+	var writesBefore, writesAfter, bytesBefore, bytesAfter float64
+	_ = t.pool.QueryRow(t.ctx, selectCost).Scan(&writesBefore, &bytesBefore) // SQLite has no such figures
 
 	t.running.Go(func() { load.logProgress(t.ctx, t.duration, s.pid) })
+	// used is the CPU time of the service and its database. busy adds the load generator's: the
+	// service is a child of this process, and cpuTime includes children.
 	processes := append([]int{s.pid}, store.servers...)
 	everything := append([]int{os.Getpid()}, store.servers...)
 	used, busy, began := cpuTime(processes...), cpuTime(everything...), time.Now()
 	latencies, err := load.run(t.ctx, cmp.Or(e.clients, e2eClients), t.duration)
 	elapsed, used, busy := time.Since(began), cpuTime(processes...)-used, cpuTime(everything...)-busy
-	if err == nil && store.servers != nil { // the totals catch up, and idle connections report their statistics
-		err = cmp.Or(t.sleep(14*time.Second), t.exec("VACUUM FULL"), t.pool.QueryRow(t.ctx, selectCost).Scan(&writes[1], &bytes[1]))
-	}
 	if err != nil {
 		return nil, err
+	}
+
+	if onPostgres := store.servers != nil; onPostgres {
+		// Wait for the daily totals to catch up, and for idle connections to report their statistics.
+		sleepErr := t.sleep(14 * time.Second)
+		vacuumErr := t.exec("VACUUM FULL")
+		costErr := t.pool.QueryRow(t.ctx, selectCost).Scan(&writesAfter, &bytesAfter)
+		if err := cmp.Or(sleepErr, vacuumErr, costErr); err != nil {
+			return nil, err
+		}
 	}
 
 	slices.Sort(latencies)
@@ -165,8 +179,8 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 		1000 * latencies[n*99/100].Seconds(),
 		float64(load.rejected.Load()),
 		100 * busy.Seconds() / elapsed.Seconds() / float64(runtime.NumCPU()),
-		(writes[1] - writes[0]) / float64(n),
-		(bytes[1] - bytes[0]) / float64(n),
+		(writesAfter - writesBefore) / float64(n),
+		(bytesAfter - bytesBefore) / float64(n),
 	}, nil
 }
 

@@ -19,6 +19,7 @@ const (
 	updateKey  = "UPDATE keys SET result = $2 WHERE key = $1"
 )
 
+// storeResult inserts the application's row, and stores id as the result of the idempotency key.
 func (t *trial) storeResult(tx pgx.Tx, key string, id int64) error {
 	if _, err := tx.Exec(t.ctx, insertApplied, id, ""); err != nil {
 		return err
@@ -27,6 +28,8 @@ func (t *trial) storeResult(tx pgx.Tx, key string, id int64) error {
 	return err
 }
 
+// handwrittenOnce creates the table of keys, and returns a request that inserts its key and its row
+// in one transaction. If the key exists, the request does nothing.
 func handwrittenOnce(t *trial) (requestFunc, error) {
 	return func(key string, id int64) error {
 		return pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error {
@@ -74,6 +77,8 @@ type sendFunc func(bodies [][]byte) error
 
 const rawBatch = 256
 
+// handwrittenPipeline starts a minimal outbox relay and a subscriber on broker b. The function that
+// it returns inserts events into the outbox table and wakes the relay.
 func handwrittenPipeline(t *trial, b broker) (publishFunc, error) {
 	connect := rawNATS
 	if b == viaKafka {
@@ -102,12 +107,14 @@ func handwrittenPipeline(t *trial, b broker) (publishFunc, error) {
 		err := pgx.BeginFunc(t.ctx, t.pool, func(tx pgx.Tx) error { return tx.SendBatch(t.ctx, &batch).Close() })
 		select {
 		case committed <- struct{}{}:
-		default:
+		default: // the relay already has a wake-up pending
 		}
 		return err
 	}, t.exec("CREATE TABLE outbox (id bigserial PRIMARY KEY, body bytea NOT NULL)")
 }
 
+// drainOutbox sends the outbox's rows in batches, oldest first, and deletes each batch once the
+// broker has acknowledged it.
 func (t *trial) drainOutbox(send sendFunc) error {
 	for {
 		var ids []int64
@@ -141,6 +148,8 @@ func (t *trial) apply(bodies ...[]byte) error {
 	return t.pool.SendBatch(t.ctx, &batch).Close()
 }
 
+// rawNATS creates a JetStream stream, starts its subscriber, and returns the function that sends to
+// it. It uses the NATS client directly.
 func rawNATS(t *trial) (sendFunc, error) {
 	conn, err := nats.Connect(t.nats)
 	if err != nil {
@@ -177,6 +186,8 @@ func rawNATS(t *trial) (sendFunc, error) {
 	}, t.consumeNATS(stream)
 }
 
+// consumeNATS starts a subscriber that applies the stream's messages in batches. It acknowledges
+// only the last message of each batch, which under AckAllPolicy covers the others.
 func (t *trial) consumeNATS(stream jetstream.Stream) error {
 	const maxPending = 1000
 	consumer, err := stream.CreateConsumer(t.ctx, jetstream.ConsumerConfig{
@@ -198,6 +209,7 @@ func (t *trial) consumeNATS(stream jetstream.Stream) error {
 	t.repeat(func() error {
 		var last jetstream.Msg
 		var bodies [][]byte
+		// Wait for one message, and then take those that have already arrived.
 		for last == nil || len(received) > 0 && len(bodies) < rawBatch {
 			select {
 			case last = <-received:
@@ -226,6 +238,8 @@ func (t *trial) createTopic(partitions int32) error {
 	return err
 }
 
+// rawKafka creates a topic with one partition, starts its subscriber, and returns the function that
+// sends to it. It uses the Kafka client directly.
 func rawKafka(t *trial) (sendFunc, error) {
 	if err := t.createTopic(1); err != nil {
 		return nil, err

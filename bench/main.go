@@ -78,6 +78,8 @@ func main() {
 	}
 }
 
+// run measures the scenarios that o selects. It rewrites the report after each one, so that an
+// interrupted run keeps its results. A failed scenario does not stop the others.
 func run(o options) error {
 	only, err := regexp.Compile(o.only)
 	if err != nil {

@@ -32,6 +32,7 @@ func readStat(pid int) stat {
 	return strings.Fields(afterName)
 }
 
+// field returns a numeric field by its number in proc_pid_stat(5), or 0 if the process has exited.
 func (s stat) field(number int) int {
 	if len(s) == 0 {
 		return 0

@@ -11,6 +11,8 @@ import (
 	"strings"
 )
 
+// writeReport writes the raw results, the Markdown report and the chart to out.json, out.md and
+// out.svg.
 func writeReport(out string, r results) error {
 	raw, err := json.Marshal(r)
 	return errors.Join(
@@ -21,6 +23,8 @@ func writeReport(out string, r results) error {
 	)
 }
 
+// report returns the Markdown report: the chart out.svg, the table of results, and each distinct
+// command under the conditions in which it ran.
 func report(out string, r results) string {
 	var b strings.Builder
 	done := r.scenarios()
@@ -84,6 +88,9 @@ func ratio(first, c *contender, unit int) string {
 	return fmt.Sprintf("%.2f", median(ratios))
 }
 
+// table returns a Markdown table with one row for each scenario, metric and implementation
+// (contender). The last two columns compare it with the scenario's first contender and with the
+// hand-written one, if there is one.
 func table(done []scenario) string {
 	var b strings.Builder
 	b.WriteString("| Scenario | Contender | Median | Range | First contender ÷ this one | This one ÷ hand-written |\n")
@@ -107,7 +114,7 @@ func table(done []scenario) string {
 					relative = ratio(c, s.contenders[baseline], unit)
 				}
 				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", label, c.name, cells, relative)
-				label = ""
+				label = "" // only a metric's first row is labeled
 			}
 		}
 	}
@@ -144,6 +151,8 @@ func chart(done []scenario) string {
 `, panelColumns*panelWidth, rows*panelHeight+8, &body)
 }
 
+// panel returns the SVG bar chart of a scenario's first metric, with one bar per implementation.
+// The first implementation, which is ours, is highlighted.
 func panel(s scenario) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `<text font-size="14" font-weight="600">%s</text><text y="18" fill="#59636e">%s</text>`+"\n",

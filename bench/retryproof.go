@@ -23,6 +23,7 @@ import (
 	"github.com/retryproof/retryproof/store/postgres"
 )
 
+// newClient creates the library's tables in the trial's database, and returns a client for them.
 func (t *trial) newClient(config retryproof.Config) (*retryproof.Client[pgx.Tx], error) {
 	db, err := postgres.New(t.ctx, t.pool, postgres.Config{Schema: "library", Migrate: true})
 	if err != nil {
@@ -38,6 +39,7 @@ func scope(key string) retrytype.Scope {
 	return retrytype.Scope{Endpoint: "insert", Caller: "bench", Key: retrytype.Key(key)}
 }
 
+// retryproofOnce returns a request that inserts one row through [retryproof.Once].
 func retryproofOnce(t *trial) (requestFunc, error) {
 	client, err := t.newClient(retryproof.Config{})
 	return func(key string, id int64) error {
@@ -49,6 +51,8 @@ func retryproofOnce(t *trial) (requestFunc, error) {
 	}, err
 }
 
+// retryproofCall returns a request that runs an operation: it calls the provider and inserts one
+// row with the result.
 func retryproofCall(t *trial) (requestFunc, error) {
 	client, err := t.newClient(retryproof.Config{})
 	if err != nil {
@@ -73,6 +77,8 @@ func (d kafkaDialer) option() kgo.Opt {
 	return kgo.Dialer(func(_ context.Context, network, host string) (net.Conn, error) { return d.Dial(network, host) })
 }
 
+// retryproofPipeline starts the library's relay and a subscriber on broker b, and returns the
+// function that publishes events. For viaDatabase, it configures no queue.
 func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 	var config retryproof.Config
 	switch b {
@@ -111,6 +117,7 @@ func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 	return t.publisher(client), err
 }
 
+// publisher returns a function that publishes events through client in one transaction.
 func (t *trial) publisher(client *retryproof.Client[pgx.Tx]) publishFunc {
 	return func(events ...event) error {
 		batch := make([]retryproof.Event, len(events))

@@ -49,6 +49,7 @@ func startRiver[T river.JobArgs](
 	return client, nil
 }
 
+// riverPipeline runs each event as a River job that inserts one row. River needs no broker.
 func riverPipeline(t *trial, _ broker) (publishFunc, error) {
 	client, err := startRiver(t, 0, func(_ context.Context, job *river.Job[event]) error {
 		return t.exec(insertApplied, job.Args.ID, job.Args.Group)

@@ -21,6 +21,7 @@ type result struct {
 	Rounds map[string][][]float64 `json:"rounds"`
 }
 
+// loadResults reads the results of earlier runs. It returns none if the file does not exist.
 func loadResults(path string) (results, error) {
 	saved := results{}
 	data, err := os.ReadFile(path)
@@ -36,6 +37,8 @@ func loadResults(path string) (results, error) {
 	return saved, nil
 }
 
+// record replaces the saved results of scenario s with those just measured, except for the
+// implementations that failed.
 func (r results) record(s scenario, o options) {
 	rounds := map[string][][]float64{}
 	for _, c := range s.contenders {

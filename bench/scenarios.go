@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// scenarios returns all benchmarks in the order of the report. Each has a name for -only, a title,
+// the units of its metrics and the implementations to compare.
 func scenarios() []scenario {
 	const eventRate, latency = "events/s", "ms, median (lower is better)"
 	const size = "bytes (lower is better)"
@@ -49,6 +51,7 @@ func scenarios() []scenario {
 			{name: "64 clients, 50 ms push", run: busyMerchant.onPostgres},
 			{name: "64 clients, 1,000 merchants", run: e2e{merchants: 1000}.onPostgres},
 		}},
+		// The last two metrics come from PostgreSQL's statistics.
 		{"e2e-sqlite", "Request to notification on SQLite", e2eUnits[:7], []*contender{
 			{name: "1 merchant, 50 ms push", run: busyMerchant.onSQLite},
 		}},
@@ -70,6 +73,8 @@ const (
 	viaDatabase broker = "PostgreSQL"
 )
 
+// contenders returns the event pipelines that are compared on broker b, each measured with measure.
+// The third is hand-written, or River if the database itself carries the events.
 func (b broker) contenders(measure func(*trial, publishFunc) (float64, error)) []*contender {
 	with := func(name string, start pipeline, ordered bool) *contender {
 		return &contender{name: name, run: eventWorkload(b, start, ordered, measure)}

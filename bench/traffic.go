@@ -47,6 +47,8 @@ type traffic struct {
 	unexpected int
 }
 
+// newTraffic returns a load generator, and starts its stubs of the card processor and the push
+// provider. The caller must close t.providers.
 func newTraffic(e e2e, rate int) *traffic {
 	t := &traffic{
 		e2e:      e,
@@ -103,6 +105,8 @@ func (t *traffic) run(ctx context.Context, clients int, d time.Duration) ([]time
 	return t.drain(ctx)
 }
 
+// drain waits until every payment has its notification, and returns and resets the latencies. It
+// fails if none arrives for e2ePatience, or if any was unexpected.
 func (t *traffic) drain(ctx context.Context) ([]time.Duration, error) {
 	for last, changedAt := t.backlog(), time.Now(); last > 0; {
 		if err := sleep(ctx, 5*time.Millisecond); err != nil {
@@ -131,6 +135,7 @@ func (t *traffic) backlog() int {
 	return len(t.waiting)
 }
 
+// pay sends payment number i at the time due, and then delivers the webhooks of earlier payments.
 func (t *traffic) pay(ctx context.Context, i int, due time.Time) error {
 	if err := sleep(ctx, time.Until(due)); err != nil {
 		return err
@@ -147,7 +152,8 @@ func (t *traffic) pay(ctx context.Context, i int, due time.Time) error {
 	if err := t.post(ctx, "/payments", header, body); err != nil {
 		return err
 	}
-	return t.deliverWebhooks(ctx, 64)
+	const heldBack = 64 // so that a webhook arrives after its payment has committed
+	return t.deliverWebhooks(ctx, heldBack)
 }
 
 // deliverWebhooks sends the stub card processor's queued webhooks to the payment service, oldest

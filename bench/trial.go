@@ -48,6 +48,8 @@ type trial struct {
 	cleanups []func()
 }
 
+// runTrial runs one measurement in a new database, which it drops afterwards. If a background task
+// failed or the time ran out, it returns that cause in place of the workload's error.
 func runTrial(ctx context.Context, o options, run workload) ([]float64, error) {
 	debug.FreeOSMemory()
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout+4*o.duration)
@@ -64,6 +66,8 @@ func runTrial(ctx context.Context, o options, run workload) ([]float64, error) {
 	return values, cmp.Or(context.Cause(t.ctx), err)
 }
 
+// open creates the trial's database and connects to it. With -latency, it first puts a delay proxy
+// in front of the database and each broker.
 func (t *trial) open() error {
 	address, err := url.Parse(t.postgres)
 	if err != nil {
@@ -130,6 +134,7 @@ func (t *trial) tempDir() (string, error) {
 	return dir, err
 }
 
+// close stops the trial's background tasks, waits for them, and runs the cleanups in reverse order.
 func (t *trial) close() {
 	t.fail(nil)
 	t.running.Wait()

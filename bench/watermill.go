@@ -62,6 +62,7 @@ func watermillPipeline(t *trial, b broker) (publishFunc, error) {
 	}, err
 }
 
+// watermillForward starts Watermill's Forwarder from outbox to broker b, and a subscriber on b.
 func (t *trial) watermillForward(outbox message.Subscriber, b broker) error {
 	connect := t.watermillNATS
 	if b == viaKafka {
@@ -81,6 +82,8 @@ func (t *trial) watermillForward(outbox message.Subscriber, b broker) error {
 	return t.watermillConsume(subscriber, t.name)
 }
 
+// watermillConsume starts a handler that inserts a row for each message of topic, and waits until
+// it is running.
 func (t *trial) watermillConsume(subscriber message.Subscriber, topic string) error {
 	router, err := message.NewRouter(message.RouterConfig{}, logger)
 	if err != nil {
@@ -99,6 +102,8 @@ func (t *trial) watermillConsume(subscriber message.Subscriber, topic string) er
 	}
 }
 
+// watermillNATS returns Watermill's JetStream publisher and subscriber. Only the subscriber creates
+// the stream.
 func (t *trial) watermillNATS() (message.Publisher, message.Subscriber, error) {
 	js := nats.JetStreamConfig{AutoProvision: true, DurablePrefix: "insert", TrackMsgId: true, AckAsync: true}
 	subscriber, subErr := nats.NewSubscriber(nats.SubscriberConfig{URL: t.nats, JetStream: js}, logger)
@@ -108,6 +113,8 @@ func (t *trial) watermillNATS() (message.Publisher, message.Subscriber, error) {
 	return publisher, subscriber, errors.Join(subErr, pubErr)
 }
 
+// watermillKafka creates the topic, and returns Watermill's Kafka publisher and subscriber. They
+// partition by event group, which keeps each group in order.
 func (t *trial) watermillKafka() (message.Publisher, message.Subscriber, error) {
 	if err := t.createTopic(kafkaPartitions); err != nil {
 		return nil, nil, err

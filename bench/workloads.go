@@ -131,6 +131,7 @@ func eventWorkload(b broker, start pipeline, ordered bool, measure func(*trial, 
 		if err != nil {
 			return nil, err
 		}
+		// Negative IDs keep the warm-up apart from the measured events, which start at 1.
 		for i := range int64(warmUpEvents) {
 			if err := publish(event{i - warmUpEvents, fmt.Sprint("w", i)}); err != nil {
 				return nil, err

@@ -23,7 +23,8 @@ type cell struct {
 
 func (c cell) title() string { return fmt.Sprintf("%s: %s", c.scenario, c.name) }
 
-// check returns an error if t breaks the promise of Operation.SearchLag.
+// check returns an error if retryproof, configured with a SearchLag, did not finish every call
+// exactly once. The other libraries and settings make no such promise, and always pass.
 func (c cell) check(t tally) error {
 	l, ok := c.library.(retryproofLibrary)
 	if !ok || l.lag == 0 {
@@ -69,8 +70,10 @@ var cells = slices.Concat(
 // contenders are the columns of the summary.
 var contenders = []string{"retryproof", "River", "River, careful", "DBOS", "DBOS, careful"}
 
-// contest puts every library through one scenario. retryproof and the careful peers get the same
-// lag, which is zero for a provider without a search.
+// contest returns one row of the results for each library, under the faults d and against a
+// provider with the features o. Where it can make a difference, it adds "careful" variants of River
+// and DBOS, which wait for the provider's search to catch up or never repeat a call. They assume
+// the same search lag as retryproof, which is zero for a provider without a search.
 func contest(d *drill, o offer) []cell {
 	trueLag := d.lateBy + o.searchLag
 	var lag time.Duration

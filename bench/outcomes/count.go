@@ -36,6 +36,9 @@ type tally struct {
 // finished reports whether the library has nothing left to try, and every request has landed.
 func (t tally) finished() bool { return t.active == 0 && t.underway == 0 }
 
+// count tallies a trial. histories is what the provider saw of each call, indexed by the call's
+// number, and open lists the calls that the library shows as failed or unfinished. A call is lost
+// if it had no effect and is not in that list.
 func count(histories []history, open []openCall) tally {
 	t := tally{operator: len(open)}
 	shown := map[int]bool{}

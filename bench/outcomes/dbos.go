@@ -29,6 +29,7 @@ func (l dbosLibrary) settings() string {
 	return "retry after 0.1 to 5 s, immediate recovery" // its defaults
 }
 
+// launch starts DBOS under the executor ID name, with the workflow that makes one call.
 func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api providerClient, name string) (dbos.Context, error) {
 	app, err := dbos.NewContext(ctx, dbos.Config{
 		AppName:            "bench",
@@ -46,7 +47,9 @@ func (l dbosLibrary) launch(ctx context.Context, pool *pgxpool.Pool, api provide
 	return app, dbos.Launch(app)
 }
 
-// call is the workflow.
+// call is the DBOS workflow that makes the provider call with the given number. If l.care is set,
+// it treats a call that a crash may have interrupted with caution: it fails (neverRepeat), or waits
+// for the provider's search to catch up (lag).
 func (l dbosLibrary) call(ctx dbos.Context, api providerClient, number int) (string, error) {
 	key, err := dbos.GetWorkflowID(ctx)
 	if err != nil {
@@ -85,6 +88,8 @@ func (l dbosLibrary) call(ctx dbos.Context, api providerClient, number int) (str
 	return dbos.RunAsStep(ctx, step, options...)
 }
 
+// enqueue creates DBOS's tables and enqueues one workflow per call. It returns the function that
+// lists the calls that have not succeeded.
 func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (_ listFunc, err error) {
 	own, err := pgxpool.NewWithConfig(ctx, pool.Config()) // for Shutdown to close
 	if err != nil {
@@ -110,6 +115,7 @@ func (l dbosLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int)
 	return listByQuery(pool, open), nil
 }
 
+// work runs queued workflows until the process is killed.
 func (l dbosLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, name string) error {
 	app, err := l.launch(ctx, pool, api, name)
 	if err != nil {

@@ -83,8 +83,10 @@ var (
 	}
 )
 
-// amongDropped gives one call in 20 the fate f, and drops one in 40. A worker cannot tell them apart,
-// so it passes neither by always calling again nor by never doing so.
+// amongDropped returns a function that chooses what happens to each call's first request: one in 20
+// gets the fate f, and one in 40 is dropped without effect. A worker sees the same error for both,
+// so neither always calling again nor never doing so is correct. The remainders are arbitrary, but
+// never select the same call.
 func amongDropped(f fate) func(int) fate {
 	return func(number int) fate {
 		switch {
@@ -104,7 +106,8 @@ func midway(inject fault) fault {
 	}
 }
 
-// injectAfter goes by progress rather than time, so that a fast library cannot finish before a fault.
+// injectAfter runs the fault inject once the given number of calls have taken effect. It goes by
+// progress rather than time, so that a fast library cannot finish before the fault.
 func (t *trial) injectAfter(ctx context.Context, calls int, inject fault) error {
 	err := t.await(ctx, func() (bool, error) { return t.made() >= calls, nil })
 	if err != nil {
@@ -120,6 +123,8 @@ func (t *trial) injectAfter(ctx context.Context, calls int, inject fault) error 
 	return inject(t, ctx)
 }
 
+// crashEverything restarts the database, kills a worker ten times, and takes the provider down
+// between the fifth and sixth kill. The faults are callsPerFault calls apart.
 func (t *trial) crashEverything(ctx context.Context) error {
 	kill := (*trial).replaceWorker
 	restart := func(t *trial, _ context.Context) error { return t.primary.restart() }

@@ -68,6 +68,8 @@ func main() {
 	}
 }
 
+// work is the body of a worker process: it makes calls with c's library until it is killed. dir
+// holds the sockets of the database and the provider.
 func work(ctx context.Context, c cell, dir, name string) error {
 	pool, err := connect(ctx, dir)
 	if err != nil {
@@ -77,7 +79,9 @@ func work(ctx context.Context, c cell, dir, name string) error {
 	return c.library.work(ctx, pool, newProviderClient(c.offer, dir), name)
 }
 
-// compare runs several trials at a time, because they mostly wait. One that fails does not stop the others.
+// compare runs each row of the results that matches the pattern only, runs times, and prints the
+// report. Up to parallel trials run at a time, because they mostly wait. A trial that fails does
+// not stop the others.
 func compare(only string, runs, parallel int) error {
 	if runs < 1 || parallel < 1 {
 		return errors.New("-runs and -parallel must be positive")

@@ -61,6 +61,7 @@ func (d *database) control(args ...string) error {
 	return d.run("pg_ctl", append(args, "--pgdata", "data", "--wait")...)
 }
 
+// run runs one of PostgreSQL's programs in d.dir, as the owner of the data.
 func (d *database) run(program string, args ...string) error {
 	cmd := exec.Command(filepath.Join(d.bin, program), args...) //nolint:gosec // the user's own PostgreSQL
 	cmd.Dir = d.dir
@@ -86,7 +87,7 @@ func (d *database) crash() error {
 	return d.control("stop", "--mode=immediate")
 }
 
-// restart breaks every connection.
+// restart stops the server, which breaks every connection, and starts it again after downtime.
 func (d *database) restart() error {
 	if err := d.control("stop", "--mode=fast"); err != nil {
 		return err
@@ -114,6 +115,7 @@ func (d *database) holds(ctx context.Context, condition string) func() (bool, er
 	}
 }
 
+// stopReplicating disconnects the standby d from its primary.
 func (d *database) stopReplicating(ctx context.Context) error {
 	conn, err := d.connect(ctx)
 	if err != nil {

@@ -78,6 +78,7 @@ func (p *provider) setHealth(h health) {
 
 func providerSocket(dir string) string { return filepath.Join(dir, "provider") }
 
+// start serves the provider's API on a Unix socket in p.dir, until p.server is closed.
 func (p *provider) start() error {
 	listener, err := net.Listen("unix", providerSocket(p.dir))
 	if err != nil {
@@ -107,6 +108,9 @@ func (p *provider) outage() error {
 	return p.start()
 }
 
+// call handles a request to make a call. Any effect happens first, and the response follows after a
+// delay. It is 200 only if the request was delivered normally, the provider is healthy and the
+// worker is still waiting.
 func (p *provider) call(w http.ResponseWriter, r *http.Request) {
 	number, err := strconv.Atoi(r.PathValue("number"))
 	if err != nil {
@@ -124,12 +128,13 @@ func (p *provider) call(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.WriteHeader(http.StatusInternalServerError)
-	if f != dropped {
+	if f != dropped { // the call takes effect, but the worker does not learn that
 		p.histories[number].cutOff = true
 	}
 }
 
-// receive chooses the fate of a request, and carries it out.
+// receive counts a request, and decides whether it takes effect now, later or never. Only a call's
+// first request can meet a network fault. An unhealthy provider drops every request.
 func (p *provider) receive(key string, number int) fate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -164,7 +169,8 @@ func (p *provider) receive(key string, number int) fate {
 // a fault finds them in a call even on a busy machine.
 func latency(n int) time.Duration { return time.Duration(1000+n*773%2000) * time.Millisecond }
 
-// apply requires p.mu, as do remembers and shows.
+// apply records one effect of the call, unless the provider still remembers its idempotency key.
+// The caller must hold p.mu, as for remembers and shows.
 func (p *provider) apply(key string, number int) {
 	if p.remembers(key) {
 		return
@@ -183,6 +189,8 @@ func (p *provider) shows(key string) bool {
 	return len(times) > 0 && time.Since(times[0]) >= p.offer.searchLag
 }
 
+// search responds with 200 if the provider's search, which may lag, shows an effect for the key,
+// and otherwise with 404.
 func (p *provider) search(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -236,6 +244,7 @@ func (c providerClient) callUnlessFound(ctx context.Context, key string, number 
 	return c.call(ctx, key, number)
 }
 
+// send makes one request to the provider. It returns errNotFound for a 404.
 func (c providerClient) send(ctx context.Context, method, path string) error {
 	request, err := http.NewRequestWithContext(ctx, method, "http://provider/"+path, nil)
 	if err != nil {

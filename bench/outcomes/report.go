@@ -20,6 +20,7 @@ func lost(o outcome) int             { return o.lost }
 func leftToOperator(o outcome) int   { return o.operator }
 func waitingAtRestart(o outcome) int { return o.waiting }
 
+// seconds returns how long the trial took, or the marker unfinished.
 func seconds(o outcome) int {
 	if !o.finished() {
 		return unfinished
@@ -72,6 +73,7 @@ func report(cells []cell, outcomes [][]outcome, planned int) string {
 	return out.String()
 }
 
+// write writes the scenario's Markdown table, with a row per library and every run's figures.
 func (t table) write(out *strings.Builder) {
 	fmt.Fprintf(out, "\n### %s\n\n%s. %d calls.\n\n", t.scenario, t.drill.faults, t.drill.calls)
 	writeLine(out, "Library", "Settings", "Replies cut off", "Doubled", "Lost",
@@ -87,6 +89,8 @@ func (t table) write(out *strings.Builder) {
 	}
 }
 
+// writeSummary writes a Markdown table with a row per scenario and a column per library. planned is
+// the number of runs that each should have.
 func writeSummary(out *strings.Builder, tables []table, planned int) {
 	out.WriteString("\n")
 	writeLine(out, append([]string{"Fault", "Provider", "Calls"}, contenders...)...)

@@ -33,6 +33,8 @@ func (l retryproofLibrary) settings() string {
 
 type runner = retryproof.Runner[pgx.Tx, int, string, string]
 
+// open returns a client and the operation that calls the provider. The operation repeats a call
+// within l.window, if that is set, and searches for its outcome if l.lag is set.
 func (l retryproofLibrary) open(
 	ctx context.Context, pool *pgxpool.Pool, api providerClient, config postgres.Config,
 ) (*retryproof.Client[pgx.Tx], *runner, error) {
@@ -72,6 +74,8 @@ func (l retryproofLibrary) open(
 	return client, call, err
 }
 
+// enqueue creates the tables and starts one operation per call. It returns the function that lists
+// the calls that have not succeeded.
 func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (listFunc, error) {
 	client, call, err := l.open(ctx, pool, providerClient{}, postgres.Config{Migrate: true})
 	if err != nil {
@@ -104,6 +108,7 @@ func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, call
 			if err != nil {
 				return nil, err
 			}
+			// In any other state, the call is still active if another attempt is scheduled.
 			open[i].Active = !record.NextAttemptAt.IsZero()
 		}
 		return open, nil

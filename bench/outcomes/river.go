@@ -67,6 +67,8 @@ func (w *riverWorker) Work(ctx context.Context, job *river.Job[callArgs]) error 
 // that it rescues after a crash.
 func (w *riverWorker) NextRetry(*river.Job[callArgs]) time.Time { return time.Now().Add(w.pause) }
 
+// enqueue creates River's tables and inserts one job per call. It returns the function that lists
+// the calls that have not completed.
 func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int) (listFunc, error) {
 	driver := riverpgxv5.New(pool)
 	migrator, err := rivermigrate.New(driver, nil)
@@ -98,6 +100,7 @@ func (l riverLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, calls int
 	return listByQuery(pool, open), nil
 }
 
+// work runs River's jobs until the process is killed.
 func (l riverLibrary) work(ctx context.Context, pool *pgxpool.Pool, api providerClient, _ string) error {
 	workers := river.NewWorkers()
 	river.AddWorker(workers, &riverWorker{api: api, pool: pool, pause: l.pause()})

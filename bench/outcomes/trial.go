@@ -33,6 +33,8 @@ type trial struct {
 	log        *log.Logger
 }
 
+// measure runs one trial of cells[index], with its own PostgreSQL servers and provider in a
+// temporary directory. It removes them afterwards.
 func measure(ctx context.Context, index int) (_ outcome, err error) {
 	t := trial{cell: cells[index], index: index}
 	t.log = log.New(os.Stderr, t.title()+": ", log.Ltime|log.Lmsgprefix)
@@ -66,6 +68,8 @@ func measure(ctx context.Context, index int) (_ outcome, err error) {
 	return t.run(ctx)
 }
 
+// run enqueues the calls, starts the workers, injects the faults, and counts the outcomes once the
+// library has had time to recover.
 func (t *trial) run(ctx context.Context) (_ outcome, err error) {
 	pool, err := connect(ctx, t.dir)
 	if err != nil {
@@ -110,6 +114,7 @@ func (t *trial) run(ctx context.Context) (_ outcome, err error) {
 	return result, nil
 }
 
+// startWorker starts this program again as worker number i.
 func (t *trial) startWorker(i int) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -126,6 +131,7 @@ func (t *trial) startWorker(i int) error {
 	return nil
 }
 
+// killWorker kills worker number i. It returns an error if the worker had already exited.
 func (t *trial) killWorker(i int) error {
 	process := t.workers[i].Process
 	if err := process.Kill(); err != nil {
@@ -141,7 +147,8 @@ func (t *trial) killWorker(i int) error {
 	return nil
 }
 
-// replaceWorker kills the workers in turn.
+// replaceWorker kills one worker and starts its replacement. Successive calls rotate among the
+// workers.
 func (t *trial) replaceWorker(context.Context) error {
 	i := t.kills % processes
 	t.kills++
@@ -170,6 +177,7 @@ func (t *trial) restartWorkers() error {
 
 func (t *trial) made() int { return count(t.provider.snapshot(), nil).made }
 
+// await polls condition until it holds or fails, for at most [patience].
 func (t *trial) await(ctx context.Context, condition func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
