@@ -45,15 +45,18 @@ func (d *database) checkPreparedStatements(ctx context.Context, config *pgxpool.
 
 	// Any other failure proves nothing: the pooler may just be short of server connections.
 	err := d.prepareOnTwoConnections(ctx)
+	// The errors of a lost or duplicate prepared statement are those with this hint.
 	if setupHints[apptx.SQLState(err)] == poolerHint {
 		return notDone(err)
 	}
 	return nil
 }
 
-// prepareOnTwoConnections does what two concurrent requests do. If the second gets the server
-// connection that the first has used, it finds the statement's name taken. If the first gets another
-// server connection, its statement is gone.
+// prepareOnTwoConnections tests whether a pooler mixes up prepared statements, by preparing the
+// same name on two connections as concurrent requests would. If the second gets the server
+// connection that the first has used, it finds the name taken. If the first then gets another
+// server connection, its statement is gone. The second's open transaction keeps its server
+// connection occupied.
 func (d *database) prepareOnTwoConnections(ctx context.Context) error {
 	const name, query = "retryproof_probe", "SELECT 1"
 

@@ -32,6 +32,7 @@ const idleMargin = time.Second
 // serverTimeouts returns the statement_timeout and idle_in_transaction_session_timeout with which
 // the server enforces the deadline of ctx. Stricter settings of the application are kept.
 func (d *database) serverTimeouts(ctx context.Context) (statement, idle string) {
+	// Transact always sets a deadline.
 	deadline, _ := ctx.Deadline()
 	const longest = 24 * 24 * time.Hour // The settings are 32-bit numbers of milliseconds.
 	remaining := min(max(time.Until(deadline), 0), longest).Truncate(time.Second) + time.Second
@@ -82,6 +83,8 @@ func (d *database) beginScript(ctx context.Context, isolation store.Isolation) s
 		"; SET LOCAL idle_in_transaction_session_timeout = " + idle
 }
 
+// beginStatements returns the statements that begin a transaction at the given isolation level, and
+// that make its commit durable if the connection has synchronous_commit off.
 func (d *database) beginStatements(isolation store.Isolation) []string {
 	begin := "BEGIN"
 	switch {

@@ -26,6 +26,8 @@ type bufferedRows struct {
 	err       error
 }
 
+// fill reads all of rows into memory and closes it. The values are copied, because pgx reuses their
+// buffers.
 func (r *bufferedRows) fill(rows pgx.Rows) error {
 	defer rows.Close()
 
@@ -70,6 +72,7 @@ func (r *bufferedRows) Next() bool {
 	return true
 }
 
+// Scan implements pgx.Rows. As in pgx, a single pgx.RowScanner scans the whole row itself.
 func (r *bufferedRows) Scan(dest ...any) error {
 	if len(dest) == 1 && r.err == nil {
 		if scanner, ok := dest[0].(pgx.RowScanner); ok {
@@ -80,6 +83,8 @@ func (r *bufferedRows) Scan(dest ...any) error {
 	return r.decode(func(types *pgtype.Map) error { return pgx.ScanRow(types, r.fields, r.current, dest...) })
 }
 
+// Values implements pgx.Rows. As in pgx, a value of an unknown type is returned as a string or as
+// bytes, depending on its wire format.
 func (r *bufferedRows) Values() ([]any, error) {
 	values := make([]any, len(r.current))
 	err := r.decode(func(types *pgtype.Map) (err error) {

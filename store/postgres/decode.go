@@ -28,6 +28,8 @@ func decodeRow(t *store.Schema, result pgx.CollectableRow) (store.Row, error) {
 	return row, nil
 }
 
+// decodeValue converts one column of a result, in the text or binary wire format, to a store value
+// of the given kind. A nil raw is NULL. It reports false if the column does not fit that kind.
 func decodeValue(kind store.Kind, field pgconn.FieldDescription, raw []byte) (store.Value, bool) {
 	text := field.Format == pgx.TextFormatCode
 	switch {

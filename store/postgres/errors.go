@@ -76,9 +76,9 @@ func diagnose(err error) error {
 	if state == "08P01" { // PgBouncer has one code for all its errors, including outages.
 		switch text := withNames(err).Error(); {
 		case strings.Contains(text, "authentication failed"):
-			state = "28P01"
+			state = "28P01" // invalid password
 		case strings.Contains(text, "no such database"):
-			state = "3D000"
+			state = "3D000" // invalid database name
 		}
 	}
 
@@ -129,6 +129,8 @@ func notDone(err error) error {
 	case errors.Is(err, store.ErrRaced), state == "23505", state == "22012":
 		// 23505 is a duplicate key. 22012 is the division by zero of a failed statements.check.
 		return store.ErrRaced
+		// The store's checks fail on purpose by casting a text to an integer, which is 22P02. The text
+	// names the problem.
 	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
 		return errFormerPrimary
 	case state == "22P02" && strings.Contains(err.Error(), replacedTables):
@@ -137,11 +139,11 @@ func notDone(err error) error {
 		return errReplica
 	case state == "25P01": // SAVEPOINT outside a transaction
 		return apptx.ErrRolledBack
-	case state == "25P02":
+	case state == "25P02": // an earlier statement failed
 		return errAborted
 	case state == "25006":
 		code, message = retrytype.CodeReadOnly, "the database is read-only"
-	case apptx.IsConflict(err), state == "55P03":
+	case apptx.IsConflict(err), state == "55P03": // 55P03 is a lock timeout.
 		code, message = retrytype.CodeConflict, "conflict with a concurrent transaction"
 	case strings.HasPrefix(state, "22"), strings.HasPrefix(state, "23"):
 		code, message = retrytype.CodeInvalid, "a value is not valid for its column"
@@ -185,6 +187,8 @@ func classifyAppCommitError(err error) error {
 	if rolledBack(err) && diagnose(err) != nil {
 		return diagnose(err)
 	}
+	// These classes are not violations: transaction state (25), conflicts (40), resources (53),
+	// locks (55), cancellation (57) and system errors (58).
 	if rolledBack(err) && !hasClass(apptx.SQLState(err), "25", "40", "53", "55", "57", "58") {
 		const message = "postgres: a deferred constraint or trigger rejected the commit"
 		return retrytype.Reject(retrytype.CodePermanent, message, redactError(err))
@@ -196,6 +200,7 @@ func classifyAppCommitError(err error) error {
 // connection do not. For example, PgBouncer reports 08P01 when it loses the server during COMMIT.
 func rolledBack(err error) bool {
 	state := apptx.SQLState(err)
+	// A connection failure, a server shutdown, or "statement completion unknown".
 	if hasClass(state, "08", "57P", "40003") {
 		return false
 	}
@@ -203,7 +208,8 @@ func rolledBack(err error) bool {
 		return cmp.Or(e.SeverityUnlocalized, e.Severity) == "ERROR"
 	}
 
-	// Other drivers do not expose the severity, so accept only classes that are never fatal.
+	// Other drivers do not expose the severity, so accept only classes that are never fatal:
+	// invalid data, constraints, conflicts and PL/pgSQL exceptions.
 	return hasClass(state, "22", "23", "40", "P0")
 }
 

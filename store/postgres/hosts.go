@@ -48,6 +48,7 @@ func (h host) split(config *pgx.ConnConfig) (own, others []*pgconn.FallbackConfi
 	return own, others
 }
 
+// listHosts returns the distinct servers that config would try, in order.
 func listHosts(config *pgx.ConnConfig) (list []host) {
 	for _, a := range attempts(config) {
 		if h := (host{a.Host, a.Port}); !slices.Contains(list, h) {
@@ -77,7 +78,8 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 			}
 		}
 
-		// The known primary may have been replaced, and would still accept the connection.
+		// The known primary may have been replaced, and would still accept the connection. So first
+		// give the other hosts a moment to reveal a promotion.
 		others := listHosts(to)
 		if at, ok := d.primary.Load().seenAt(); ok {
 			others = slices.DeleteFunc(others, func(h host) bool { return h == at })
@@ -88,6 +90,7 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 		case <-ctx.Done():
 		}
 
+		// Move the primary's host, which the probes may have changed, to the front.
 		if at, ok := d.primary.Load().seenAt(); ok {
 			own, rest := at.split(to)
 			setAttempts(to, append(own, rest...))
@@ -108,6 +111,7 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 			continue
 		}
 
+		// only is a configuration that connects to h and to no other host.
 		only := config.Copy()
 		own, _ := h.split(only)
 		setAttempts(only, own)
@@ -122,6 +126,8 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 				if fixed {
 					d.detectRewind(h, s)
 				}
+				// accept makes a newly promoted server the store's primary, and fails for a
+				// standby.
 				if current, err := d.accept(s); err == nil && fixed {
 					current.host.Store(&h)
 				}
@@ -156,6 +162,8 @@ func (d *database) identifyAddresses(ctx context.Context, config *pgx.ConnConfig
 		_ = conn.Close(ctx)
 		return errNext
 	}
+	// This always fails, because the hook rejects every connection to make pgx try the next
+	// address.
 	_, _ = pgconn.ConnectConfig(ctx, &config.Config)
 	return found
 }

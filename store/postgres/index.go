@@ -15,6 +15,7 @@ import (
 // writes to its table. Behind a pooler nothing is separated, because a concurrent build needs a
 // dedicated session.
 func (d *database) splitIndexes(steps []store.MigrationStep) (quick, indexes []store.MigrationStep) {
+	// The step of a table precedes the steps of its indexes.
 	tableExists := false
 	for _, step := range steps {
 		if strings.HasPrefix(step.Object, "table ") {

@@ -41,12 +41,15 @@ func (d *database) startMonitor(ctx context.Context, sweepApp func(context.Conte
 		ctx, cancel := d.bound(ctx, d.config.Timeout)
 		defer cancel()
 
+		// The application's BeforeConnect hook may supply the password. If it fails, skip this
+		// round.
 		config, credentials := d.original.ConnConfig.Copy(), d.original.BeforeConnect
 		if credentials == nil || credentials(ctx, config) == nil {
 			d.probe(ctx, config, listHosts(config))
 		}
 	})
 
+	// Switch to the tables that a restore has recreated, once they are complete.
 	go d.monitor.tables.Serve(ctx, sweep.Interval, func() {
 		if err := d.followTables(ctx); err != nil && ctx.Err() == nil {
 			d.config.Logger.Warn("postgres: the store's tables cannot be used yet", "error", err)
@@ -70,6 +73,8 @@ func (d *database) pingTimeout() time.Duration { return d.config.Timeout / 5 }
 
 func (d *database) pingStatement() string { return d.primary.Load().check + " -- ping" }
 
+// sweepPool pings the idle connections of pool concurrently, and closes those that do not respond
+// or no longer lead to the primary.
 func (d *database) sweepPool(ctx context.Context, pool *pgxpool.Pool) {
 	var pings sync.WaitGroup
 	for _, conn := range pool.AcquireAllIdle(ctx) {

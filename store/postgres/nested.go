@@ -53,6 +53,8 @@ func (r txRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock b
 	return rows, r.db.send(ctx, r.tx, b)
 }
 
+// write sends b, which must not be empty, and returns the number of rows that its last statement
+// affected.
 func (r txRows) write(ctx context.Context, b *pgx.Batch) (affected int64, err error) {
 	b.QueuedQueries[b.Len()-1].Exec(func(tag pgconn.CommandTag) error {
 		affected = tag.RowsAffected()
@@ -79,6 +81,8 @@ type nestedSession struct {
 	open    bool // the savepoint is set
 }
 
+// underSavepoint returns a new batch that begins by setting the update's savepoint, unless that is
+// already set.
 func (s *nestedSession) underSavepoint() *pgx.Batch {
 	b := &pgx.Batch{}
 	if !s.open {
@@ -88,6 +92,8 @@ func (s *nestedSession) underSavepoint() *pgx.Batch {
 	return b
 }
 
+// withoutSavepoint returns a new batch for a write that needs no savepoint. If the application
+// began the transaction (foreign), the batch first checks that it is still open.
 func (s *nestedSession) withoutSavepoint() *pgx.Batch {
 	b := &pgx.Batch{}
 
@@ -112,6 +118,12 @@ func (s *nestedSession) Write(ctx context.Context, writes []store.Write) error {
 	return err
 }
 
+// write applies writes inside the application's transaction. A duplicate key would abort that
+// transaction, so the writes normally run under a savepoint.
+//
+// Many savepoints slow the server down. So unless a read has already set one (s.open), two cases
+// avoid it: inserts that cannot be duplicates, and a single insert, which can use ON CONFLICT DO
+// NOTHING.
 func (s *nestedSession) write(ctx context.Context, writes []store.Write) error {
 	if err := checkSize(writes); err != nil {
 		return err
@@ -136,6 +148,8 @@ func (s *nestedSession) write(ctx context.Context, writes []store.Write) error {
 	return err
 }
 
+// insert inserts one row without a savepoint, using ON CONFLICT DO NOTHING. If the key exists, it
+// returns store.ErrRaced, and the transaction remains usable.
 func (s *nestedSession) insert(ctx context.Context, w store.Write) error {
 	b := s.withoutSavepoint()
 	rows := []store.Row{w.Row}

@@ -25,7 +25,9 @@ var packedArrays = []struct {
 	{store.Blob, pgtype.ByteaOID},
 }
 
-// packRow returns the SQL expression that packs a row of the table, whose alias must be t.
+// packRow returns an SQL expression that encodes a whole row as one bytea, which PostgreSQL returns
+// faster than many columns. It concatenates binary arrays of the integer, string and blob columns.
+// The query must give the table the alias t.
 func packRow(t *store.Schema) string {
 	var arrays []string
 	for _, array := range packedArrays {
@@ -37,7 +39,9 @@ func packRow(t *store.Schema) string {
 	return strings.Join(arrays, " || ")
 }
 
-// unpackRow decodes the value of [packRow].
+// unpackRow decodes a row that the SQL of [packRow] has encoded: up to three concatenated
+// PostgreSQL arrays in binary format, which hold the integer, string and blob columns. Each array
+// has a header and then its elements. ok is false if data does not match the table's columns.
 func unpackRow(t *store.Schema, data []byte) (row store.Row, ok bool) {
 	// A header has five 32-bit fields: dimensions, flags, element type, length and lower bound.
 	const headerSize, typeOffset = 20, 8
@@ -92,7 +96,8 @@ type foundRows struct {
 
 func newFoundRows(keys []store.Key) foundRows { return foundRows{keys, make([]store.Row, len(keys))} }
 
-// add decodes a packed row of t. isText reports that it is in a text format of bytea.
+// add decodes a row of t that [packRow] has encoded as one bytea, and stores it at the position of
+// its key. isText reports that the bytea is in a text format rather than binary.
 func (f foundRows) add(t *store.Schema, packed []byte, isText bool) error {
 	if isText {
 		packed, _ = decodeBytea(packed) // unpackRow rejects an incomplete value

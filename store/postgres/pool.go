@@ -32,6 +32,9 @@ type target interface {
 	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
 }
 
+// route returns where a call must run: in the transaction that ctx carries, or else on the
+// application's pool. statements are only inspected, so that package retrytest can report a write
+// that lacks its transaction's context.
 func (p *Pool) route(ctx context.Context, statements ...string) (target, error) {
 	carried, ok := store.TxFromContext[any](ctx, p.store)
 	if !ok {
@@ -119,6 +122,7 @@ func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx
 // BeginTx is like [Pool.Begin], but takes options. Inside a transaction, it fails if opts requires
 // a stronger isolation level than that transaction has.
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	// The statement is not sent. It only tells route whether the transaction may write.
 	statement := "BEGIN"
 	if opts.AccessMode == pgx.ReadOnly {
 		statement = ""

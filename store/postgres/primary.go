@@ -46,12 +46,15 @@ const (
 	formerPrimary = "a former primary"
 )
 
+// newPrimary describes the primary of a cluster on the given WAL timeline, which every promotion
+// increments. It builds the query that fails on a replica, or on a server with an older timeline.
 func newPrimary(cluster string, timeline int64) *primary {
 	cases := "WHEN pg_is_in_recovery() THEN 'a replica'"
 	if timeline > 1 {
 		cases += fmt.Sprintf(` WHEN %s < '%08X' COLLATE "C" THEN '%s'`, currentTimeline, timeline, formerPrimary)
 	}
 
+	// Plain SQL cannot raise an error, so the query casts the problem's description to an integer.
 	check := "SELECT (CASE " + cases + " ELSE '1' END)::int"
 	return &primary{cluster: cluster, timeline: timeline, check: check, enter: check + enterColumns}
 }
@@ -80,6 +83,8 @@ func identify(ctx context.Context, conn *pgconn.PgConn) (server, error) {
 		return server{}, err
 	}
 
+	// Both queries return one row: whether it is a standby, the cluster's ID, and the timeline in
+	// hex.
 	row := results[0].Rows[0]
 	timeline, err := strconv.ParseInt(string(row[2]), 16, 64)
 	return server{standby: string(row[0]) == "t", cluster: string(row[1]), timeline: timeline}, err
@@ -102,6 +107,8 @@ func (d *database) accept(found server) (*primary, error) {
 		return nil, errReplica
 	}
 
+	// Each promotion increments the timeline. The loop repeats if another goroutine changes
+	// d.primary.
 	for {
 		known := d.primary.Load()
 		if known != nil && known.cluster == found.cluster {
@@ -152,9 +159,12 @@ func (p *primary) seenAt() (host, bool) {
 	return *p.host.Load(), true
 }
 
-// Lineage returns the primary's system identifier, its WAL timeline and the generation of the store's
-// tables. It changes in a failover, a point-in-time recovery or the restore of a dump, any of which may
-// lose commits.
+// Lineage identifies the history of the database's commits. It combines the primary's system
+// identifier, its WAL timeline, and the generation of the store's tables, an OID that changes when
+// they are recreated.
+//
+// So it changes in a failover, a point-in-time recovery or the restore of a dump, any of which may
+// lose commits. It is empty while the primary or the generation is unknown.
 func (s *Store) Lineage() string {
 	p, generation := s.db.primary.Load(), s.db.Generation.Load()
 	if p == nil || generation == 0 {

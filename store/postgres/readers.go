@@ -29,7 +29,10 @@ type sharedRead struct {
 	err  error
 }
 
+// Read implements store.DB. Small reads of one table are limited to maxReaders concurrent queries.
+// Callers beyond that add their keys to one shared query, which starts when a running one finishes.
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	// maxSharedKeys is 2, so comparing the first and last key covers them all.
 	if len(keys) == 0 || len(keys) > maxSharedKeys || keys[0].Table != keys[len(keys)-1].Table {
 		return d.read(ctx, keys)
 	}
@@ -61,13 +64,16 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	return slices.Clone(shared.rows[at : at+len(keys)]), nil
 }
 
-// readNext hands the place of a finished query to the reads that wait, if any.
+// readNext is called when one of a table's limited concurrent queries has finished. If reads have
+// queued up in the meantime, it starts one query for all of them in its place. Otherwise it frees
+// the place.
 func (d *database) readNext(r *readers) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	shared := r.next
-	if r.next = nil; shared == nil {
+	r.next = nil
+	if shared == nil {
 		r.running--
 		return
 	}

@@ -44,6 +44,7 @@ func chainOnNotice(previous pgconn.NoticeHandler) pgconn.NoticeHandler {
 // confirmation from the synchronous standby. Otherwise it returns err, the result of that COMMIT.
 // It counts every unknown outcome in d.unconfirmed. conn is nil for drivers other than pgx.
 func (d *database) checkReplicated(conn *pgx.Conn, err error) error {
+	// OnNotice marks the connection when the server warns that it stopped waiting for the standby.
 	var marks map[string]any
 	if conn != nil {
 		marks = conn.PgConn().CustomData()
@@ -81,6 +82,7 @@ func (d *database) awaitReplication(ctx context.Context, conn *pgxpool.Conn) err
 		return retrytype.Reject(retrytype.CodeUnavailable, message, err)
 	}
 
+	// Keep the count if another commit has become unknown in the meantime.
 	d.unconfirmed.CompareAndSwap(seen, 0)
 	return nil
 }

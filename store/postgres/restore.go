@@ -35,8 +35,13 @@ var errReplaced = sqltable.Reject(retrytype.CodeUnavailable,
 // primaryKey returns the name that PostgreSQL gives to the primary key of t. It has at most 63 bytes.
 func primaryKey(t *store.Schema) string { return fmt.Sprintf("%.58s_pkey", t.Name) }
 
-// precondition implements sqltable.DB.Precondition. It reads no row: PostgreSQL evaluates it when it
-// prepares the statement, and does that again after any change to the relations that it names.
+// precondition returns an SQL condition that makes a statement on t fail during or after the
+// restore of a dump. It requires the table's primary key, which a restore adds last. Unless
+// generation is 0, it also requires the table of identities to still have that OID, which changes
+// when it is recreated.
+//
+// The condition reads no row: PostgreSQL evaluates it when it prepares the statement, and again
+// after any change to the relations that it names.
 //
 // A statement must name t before this condition. Otherwise it could look up the old OID, wait for a
 // restore's lock on t, and then use the new table.
@@ -45,6 +50,7 @@ func (d *database) precondition(t *store.Schema, generation int64) string {
 	if generation == 0 {
 		return hasKey
 	}
+	// Casting the text replacedTables to an integer raises the error.
 	return fmt.Sprintf("%s AND (CASE WHEN '%s'::regclass = '%d'::oid THEN '1' ELSE '%s' END)::int = 1",
 		hasKey, d.Name(store.Identities), generation, replacedTables)
 }
@@ -63,7 +69,8 @@ func (d *database) checkPrimaryKeys(found sqltable.Found) error {
 	return nil
 }
 
-// readGeneration returns 0 if the table of identities does not exist.
+// readGeneration returns the OID of the table of identities, or 0 if that does not exist. The OID
+// changes when a restore recreates the store's tables, so it identifies their generation.
 func (d *database) readGeneration(ctx context.Context) (int64, error) {
 	ctx, cancel := d.config.boundSetup(ctx)
 	defer cancel()
@@ -88,7 +95,10 @@ func (d *database) statementError(err error) error {
 	return err
 }
 
-// followTables moves the store to the current generation, unless that is incomplete.
+// followTables lets the store use its tables again after a restore has recreated them. Statements
+// require the generation that the store knows, which is the OID of the table of identities.
+// followTables adopts the current one: immediately if none is known yet (0), and otherwise only
+// once the restore is complete.
 func (d *database) followTables(ctx context.Context) error {
 	if d.config.SkipSchemaCheck {
 		return nil

@@ -40,6 +40,9 @@ func columnList(columns []store.Column, separator string) string {
 }
 
 // statements returns the SQL that reads and writes t, which is generated on first use.
+//
+// It is generated again after a restore has recreated the tables, which changes d.Generation. In
+// every statement, t is the table and u is the list of rows that the arguments supply.
 func (d *database) statements(t *store.Schema) *statements {
 	generation := d.Generation.Load()
 	if s, ok := d.tables.Load(t); ok && s.(*statements).generation == generation {
@@ -76,6 +79,8 @@ func (d *database) statements(t *store.Schema) *statements {
 	update := func(u source) string {
 		return "UPDATE " + name + " t SET " + assignments(t, u) + " FROM " + u.from + " WHERE " + match
 	}
+	// check is an update that divides by zero, and so fails, unless every row has its expected
+	// version.
 	check := func(u source) string {
 		return fmt.Sprintf("WITH w AS (%s AND t.%s = u.old_version RETURNING 1) SELECT 1 / (count(*) = %s)::int FROM w",
 			update(u), t.Columns[len(t.Columns)-1].Name, u.count)
@@ -107,7 +112,8 @@ func assignments(t *store.Schema, u source) string {
 			continue
 		}
 
-		// PostgreSQL stores a large value again even if it is equal, unless it comes from the old row.
+		// PostgreSQL stores a large value again even if it is equal, unless it comes from the old
+		// row. So compare first, except if u is exact: it then has only the columns that changed.
 		value := "u." + c.Name
 		if c.Kind == store.Blob && !u.exact {
 			value = fmt.Sprintf("CASE WHEN t.%s = u.%[1]s THEN t.%[1]s ELSE u.%[1]s END", c.Name)
@@ -120,6 +126,7 @@ func assignments(t *store.Schema, u source) string {
 // queue adds the SQL for writes, which must be sorted by key, to b: usually one statement per table and
 // kind of write. If speculative is set, an UPDATE fails if a row's version has changed.
 func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
+	// Each iteration handles the writes of one table, writes[i:end].
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
 		var removed, inserted, numbered, added []store.Row
@@ -139,6 +146,8 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 			}
 		}
 
+		// The last argument selects the columns to send: nil for all, or filled for those with a
+		// value. An empty list of rows adds no statement.
 		s := d.statements(t)
 		for rows := range slices.Chunk(removed, rowsPerJoin(t, len(removed))) {
 			s.remove.queue(b, rows, nil)
@@ -165,10 +174,12 @@ func rowsPerJoin(t *store.Schema, n int) int {
 	return max(n, 1)
 }
 
-// queueUpdate adds one UPDATE to b, of the columns that any of the writes changes.
+// queueUpdate adds to b one UPDATE for writes, which are all to one table. It sends only the key
+// and the columns that any of them changes. If speculative is set, the UPDATE fails unless every
+// row still has its old version.
 func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative bool) {
 	t := writes[0].Key.Table
-	needed := make(columnSet, len(t.Columns))
+	needed := make(columnSet, len(t.Columns)) // 1 for each column to send
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
 		rows[i] = w.Row
@@ -176,7 +187,7 @@ func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative
 			needed[column] = 1
 		}
 	}
-	if !slices.Contains(needed, 1) { // only in a table without versions
+	if !slices.Contains(needed, 1) { // Nothing changes, which requires a table without versions.
 		return
 	}
 	for column := range t.Key {
@@ -188,6 +199,7 @@ func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative
 		return
 	}
 	for i, w := range writes {
+		// The checking statement takes the expected version as an extra last column.
 		rows[i] = slices.Concat(w.Row, store.Row{store.N(w.OldVersion())})
 	}
 	s.check.queue(b, rows, append(needed, 1))
@@ -202,6 +214,7 @@ func (d *database) send(ctx context.Context, to querier, b *pgx.Batch) error {
 // A readMode chooses one of a table's SELECT statements.
 type readMode func(*statements) *statement
 
+// lockIf selects a table's SELECT FOR UPDATE if lock is set, and otherwise its plain SELECT.
 func lockIf(lock bool) readMode {
 	if lock {
 		return func(t *statements) *statement { return t.lock }
@@ -215,11 +228,15 @@ func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.
 	return d.queueSelect(b, keys, lockIf(lock))
 }
 
-// queueSelect is like queueRead, with the statement that mode returns for each table.
+// queueSelect adds the SELECTs for the sorted keys to b, using the statement that mode chooses for
+// each table. It returns one row per key, which is filled in when b is sent and stays nil if
+// absent.
 func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, mode readMode) []store.Row {
 	found := newFoundRows(keys)
 	for t, list := range byTable(keys) {
 		mode(d.statements(t)).queue(b, list, nil)
+		// Attach a callback to the query just added. Its only column holds a whole row; see
+		// packRow.
 		b.QueuedQueries[b.Len()-1].Query(func(got pgx.Rows) error {
 			for got.Next() {
 				isText := got.FieldDescriptions()[0].Format == pgx.TextFormatCode
@@ -233,7 +250,8 @@ func (d *database) queueSelect(b *pgx.Batch, keys []store.Key, mode readMode) []
 	return found.rows
 }
 
-// byTable yields each table of the sorted keys, with the values of the keys for one statement.
+// byTable splits the sorted keys into the lists that one statement each should read. It yields each
+// list's table and key values. A table can have several lists; see [rowsPerJoin].
 func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
 	return func(yield func(*store.Schema, []store.Row) bool) {
 		var list []store.Row
@@ -253,7 +271,7 @@ func byTable(keys []store.Key) iter.Seq2[*store.Schema, []store.Row] {
 	}
 }
 
-// list sends b, followed by the range query l with suffix appended, and returns that query's rows.
+// list adds the range query l to b, sends the batch, and returns that query's rows.
 func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.List) (rows []store.Row, err error) {
 	statement, values := d.ListQuery(l, sqltable.Names(l.Table.Columns))
 	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {

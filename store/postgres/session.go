@@ -18,6 +18,7 @@ import (
 // respond to clients.
 const durableCommit = "SET LOCAL synchronous_commit = on"
 
+// Update implements store.DB: each attempt runs op in a new transaction on a private connection.
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	wait := cmp.Or(op.Wait, d.config.LockTimeout)
 	ctx, cancel := d.bound(ctx, wait)
@@ -61,6 +62,7 @@ func (d *database) query(ctx context.Context, read func(context.Context, *pgxpoo
 	return rows, err
 }
 
+// read returns one row per key from one snapshot, in one round trip on a private connection.
 func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return store.ReadSorted(keys, func(keys []store.Key) ([]store.Row, error) {
 		return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
@@ -72,6 +74,8 @@ func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, err
 				b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
 			}
 			if d.config.Pooled {
+				// A pooler may route each call to a different server, so check that this one is the
+				// primary.
 				b.Queue(d.primary.Load().check)
 			}
 			rows := d.queueRead(b, keys, false)
@@ -83,6 +87,9 @@ func (d *database) read(ctx context.Context, keys []store.Key) ([]store.Row, err
 	})
 }
 
+// List implements store.DB on a private connection. Behind a pooler, it first checks that the
+// server is the primary. Otherwise it lets an aggregate use a bitmap scan, which private
+// connections disable.
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return d.query(ctx, func(ctx context.Context, conn *pgxpool.Conn) ([]store.Row, error) {
 		b := &pgx.Batch{}
@@ -105,6 +112,8 @@ type session struct {
 	err         error      // error of the last round trip
 }
 
+// begin acquires a private connection for one update, which waits at most wait for a lock. It sends
+// nothing yet: BEGIN and the settings are queued for the session's first round trip.
 func (d *database) begin(ctx context.Context, wait time.Duration) (*session, error) {
 	conn, err := d.acquire(ctx, d.pool)
 	if err != nil {
@@ -113,6 +122,7 @@ func (d *database) begin(ctx context.Context, wait time.Duration) (*session, err
 
 	b := &pgx.Batch{}
 	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
+	// A direct connection already has a lock timeout of ShortWait.
 	if d.config.Pooled || wait != store.ShortWait {
 		b.Queue(fmt.Sprintf("SET LOCAL lock_timeout = %d", max(wait.Milliseconds(), 1)))
 	}
@@ -126,6 +136,8 @@ func (d *database) begin(ctx context.Context, wait time.Duration) (*session, err
 	return &session{db: d, conn: conn, next: b}, nil
 }
 
+// Read implements store.Session: it reads and locks the rows, and sends any queued statements, such
+// as BEGIN, in the same round trip.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	b := s.next
 	s.next = &pgx.Batch{}
@@ -145,8 +157,9 @@ func (s *session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.R
 	return rows, s.err
 }
 
+// Write implements store.Session: it sends the writes and COMMIT in one round trip.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
-	defer s.Abort(ctx)
+	defer s.Abort(ctx) // Releases the connection, and rolls back only if the commit failed.
 
 	s.db.queue(s.next, writes, s.speculative)
 	s.next.Queue("COMMIT")

@@ -163,8 +163,10 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	defer cancel()
 	defer func() { s.db.observe(ctx, err) }()
 
+	// After a commit with an unknown outcome, nothing may be read until it has reached the synchronous
+	// standby. Acquiring a private connection waits for that.
 	if s.db.unconfirmed.Load() > 0 {
-		private, err := s.db.acquire(ctx, s.db.pool) // Waits for replication.
+		private, err := s.db.acquire(ctx, s.db.pool)
 		if err != nil {
 			return err
 		}
@@ -185,7 +187,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	conn := &sqlConn{sqlRows: sqlRows{db: s.db, tx: raw}, conn: raw}
 	config := s.db.txConfig(conn, opts)
 	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
-		_, _ = conn.Rollback(ctx, nil)
+		_, _ = conn.Rollback(ctx, nil) // On failure, it discards the connection.
 		return err
 	}
 	return s.pool.Run(ctx, config, raw, func() { _ = raw.Close() }, f)
@@ -202,6 +204,7 @@ type sqlConn struct {
 // and reads the rows with the primary keys config.Keys. It is the database/sql counterpart of
 // pgxConn.begin.
 func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
+	// Stale means that the rows must be read before the transaction; see database.txConfig.
 	if config.Stale {
 		if rows, err = c.Read(ctx, config.Keys); err != nil {
 			return nil, err
@@ -230,12 +233,15 @@ func (c *sqlConn) enter(ctx context.Context, isolation store.Isolation, lock str
 		return false, err
 	}
 
+	// The first three columns check for the primary and set the two timeouts. The last is the lock.
 	var ignored any
 	row := c.conn.QueryRowContext(ctx, c.db.primary.Load().enter, c.db.enterArgs(ctx, lock)...)
 	err = row.Scan(&ignored, &ignored, &ignored, &acquired)
 	return acquired, err
 }
 
+// Commit implements apptx.Conn: it applies writes and commits. The outcome is Unknown if the
+// synchronous standby did not confirm the commit.
 func (c *sqlConn) Commit(ctx context.Context, writes []store.Write) error {
 	b := &pgx.Batch{}
 	c.db.queue(b, writes, false)
@@ -253,6 +259,8 @@ func (c *sqlConn) Commit(ctx context.Context, writes []store.Write) error {
 	return c.db.checkReplicated(nativeConn(c.conn), classifyAppCommitError(err))
 }
 
+// Rollback implements apptx.Conn: it rolls back, even if ctx is canceled. It then reads keys, so
+// that the caller can see whether another transaction has changed them.
 func (c *sqlConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	ctx, cancel := sqltable.CleanupContext(ctx)
 	defer cancel()

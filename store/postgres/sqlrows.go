@@ -43,6 +43,8 @@ func (r sqlRows) Write(ctx context.Context, writes []store.Write) error {
 	return err
 }
 
+// write runs the statements of b one at a time, because database/sql has no batches. It returns the
+// number of rows that the last one affected.
 func (r sqlRows) write(ctx context.Context, b *pgx.Batch) (affected int64, _ error) {
 	for _, query := range b.QueuedQueries {
 		result, err := r.tx.ExecContext(ctx, query.SQL, portableArgs(query.Arguments)...)
@@ -56,6 +58,8 @@ func (r sqlRows) write(ctx context.Context, b *pgx.Batch) (affected int64, _ err
 	return affected, nil
 }
 
+// read first runs the statements of b, such as a SAVEPOINT. It then returns one row per sorted key,
+// nil if absent, and locks the rows if lock is set.
 func (r sqlRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock bool) ([]store.Row, error) {
 	if _, err := r.write(ctx, b); err != nil {
 		return nil, err
@@ -63,8 +67,10 @@ func (r sqlRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock 
 
 	found := newFoundRows(keys)
 	for t, list := range byTable(keys) {
+		// The batch is never sent. It only captures the SQL and arguments of one SELECT.
 		var one pgx.Batch
-		lockIf(lock)(r.db.statements(t)).queue(&one, list, nil)
+		selectRows := lockIf(lock)(r.db.statements(t))
+		selectRows.queue(&one, list, nil)
 		if err := r.collect(ctx, t, one.QueuedQueries[0], found); err != nil {
 			return nil, r.db.Error(err)
 		}
@@ -72,7 +78,8 @@ func (r sqlRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock 
 	return found.rows, nil
 }
 
-// collect runs a query for packed rows of t, and adds them to found.
+// collect runs a query that returns each row of t as one bytea (see [packRow]), and adds the rows
+// to found.
 func (r sqlRows) collect(ctx context.Context, t *store.Schema, query *pgx.QueuedQuery, found foundRows) error {
 	// Not every driver can decode both formats that bytea_output selects.
 	asText := `SELECT E'\\x' || encode(packed, 'hex') FROM (` + query.SQL + ") s (packed)"

@@ -52,6 +52,7 @@ func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet) {
 	if len(rows) == 0 {
 		return
 	}
+	// Several rows are passed as one array per column, and a single row as scalars.
 	text, form := s.prepare(shape{many: len(rows) > 1, columns: string(needed)})
 
 	args := make([]any, 0, min(len(s.columns), 32))
@@ -68,7 +69,8 @@ func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet) {
 	b.Queue(text, args...)
 }
 
-// filled returns the columns that have a value in any of the rows.
+// filled returns the set of columns that are not NULL in at least one of the rows, so that an
+// INSERT can omit the others. The set has a 1 for each such column.
 func filled(rows []store.Row) columnSet {
 	if len(rows) == 0 {
 		return nil
@@ -86,7 +88,9 @@ func filled(rows []store.Row) columnSet {
 	return set
 }
 
-// prepare returns the text for a shape or, if there are too many, for the one with all columns.
+// prepare returns the cached SQL text for form, which says which columns are sent, and whether as
+// arrays. Once maxShapes texts are cached, a new form gets the text with all columns instead. So
+// prepare also returns the form that the text expects.
 func (s *statement) prepare(form shape) (string, shape) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,6 +107,9 @@ func (s *statement) prepare(form shape) (string, shape) {
 	return s.texts[form], form
 }
 
+// source builds the FROM item, named u, that turns the statement's arguments into rows. It has one
+// parameter for each column in form: a scalar for a single row, or an array to unnest for many. Its
+// WHERE clause is the precondition that makes the statement fail during a restore.
 func (s *statement) source(form shape) source {
 	u := source{count: "1", exact: !form.many && form.columns != ""}
 	parameter := "$%d::%s"

@@ -139,6 +139,8 @@ func parseURL(url string) (*pgxpool.Config, error) {
 const isDefaultSchema = `SELECT coalesce(current_schema() = $1, false)
 	OR $1 = current_user AND current_setting('search_path') ~ '^ *"?[$]user'`
 
+// checkSeparateSchema reads the result of the query isDefaultSchema, and returns an error if the
+// store's schema is the application's default one.
 func checkSeparateSchema(row pgx.Row, schema string) error {
 	var shared bool
 	if err := row.Scan(&shared); err != nil || !shared {
@@ -150,6 +152,8 @@ func checkSeparateSchema(row pgx.Row, schema string) error {
 	)
 }
 
+// open creates the part of a store that pgx and database/sql share: it connects the private pool,
+// and checks or migrates the schema. The caller adds the application's pool and starts the monitor.
 func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -182,6 +186,8 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	return s, nil
 }
 
+// initialize reads the server's settings and waits for a running restore. It then checks or
+// migrates the tables, checks the role's privileges, and loads the installation ID.
 func (s *Store) initialize(ctx context.Context) error {
 	d := s.db
 	setup, cancel := d.config.boundSetup(ctx)
@@ -199,7 +205,8 @@ func (s *Store) initialize(ctx context.Context) error {
 	if err := d.awaitRestore(ctx); err != nil {
 		return err
 	}
-	err := sqltable.CheckTables(ctx, s, d.config.Migrate, d.config.SkipSchemaCheck, "URL")
+	const placeholder = "URL" // for the error's hint; the real URL may contain a password
+	err := sqltable.CheckTables(ctx, s, d.config.Migrate, d.config.SkipSchemaCheck, placeholder)
 	if err != nil {
 		return err
 	}
@@ -315,6 +322,8 @@ const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_s
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'statement_timeout'),
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout')`
 
+// scan reads the result of the query selectSettings into s. It is called for the private pool and
+// for the application's, and asyncCommit stays set if either has synchronous_commit off.
 func (s *settings) scan(row pgx.Row) error {
 	var level string
 	var async, noNulls bool

@@ -76,7 +76,8 @@ func (s *Store) Drop(ctx context.Context) error {
 	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
 	defer cancel()
 
-	defer s.db.Generation.Store(0) // The next tables are not a restore.
+	// Discard the tables' identity, so that those created next are not mistaken for a restore.
+	defer s.db.Generation.Store(0)
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))
 		return err
@@ -110,6 +111,7 @@ func (d *database) inTx(ctx context.Context, f func(tx pgx.Tx) error) error {
 func retryLocked(ctx context.Context, pause time.Duration, f func() error) error {
 	for {
 		err := f()
+		// 55P03 is a lock timeout, and 40P01 a deadlock.
 		if !hasClass(apptx.SQLState(err), "55P03", "40P01") || clock.System().Sleep(ctx, pause) != nil {
 			return err
 		}
@@ -168,9 +170,9 @@ func (d *database) steps(ctx context.Context, tx pgx.Tx) ([]store.MigrationStep,
 	_, err = pgx.ForEachRow(rows, []any{&kind, &name, &column}, func() error {
 		schema.Applied = true
 		switch kind {
-		case "i":
+		case "i": // an index
 			found.Indexes = append(found.Indexes, name)
-		case "r":
+		case "r": // a table
 			found.Columns[name] = append(found.Columns[name], column)
 		}
 		return nil

@@ -26,8 +26,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	}
 	conn := &pgxConn{txRows: txRows{db: s.db, tx: pooled.Conn()}, conn: pooled.Conn()}
 
-	// f can use the connection without a lock, through a batch or Tx.Conn, so only its socket is safe
-	// to touch here. Closing that makes the server roll back, and the pool replaces the connection.
+	// If f is still running shortly after ctx has ended, take its connection away (evict it). f can
+	// use the connection without a lock, through a batch or Tx.Conn, so only its socket is safe to
+	// touch. Closing that makes the server roll back, and the pool replaces the connection.
 	stop := apptx.Watch(ctx, func() { _ = pooled.Hijack().PgConn().Conn().Close() })
 	defer func() {
 		if evicted := stop(); evicted {
@@ -67,6 +68,9 @@ func (s *Store) Within(tx pgx.Tx) store.DB {
 	return apptx.Unmanaged(&s.db.Instance, txRows{db: s.db, tx: tx, foreign: true}, foreignTx{tx}.exec)
 }
 
+// txConfig returns the settings of an application transaction on conn. They include when the rows
+// of opts.Reads are fetched: before the transaction begins (Stale), or inside it, and then possibly
+// with locks (Locked).
 func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config {
 	isolation := max(opts.Isolation, d.settings.isolation)
 	keys := store.SortedKeys(opts.Reads)
@@ -150,6 +154,7 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 	}
 
 	b := &pgx.Batch{}
+	// Stale means that the rows must be read before the transaction; see database.txConfig.
 	if config.Stale {
 		b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
 		rows = c.db.queueRead(b, config.Keys, false)
@@ -161,6 +166,7 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 
 	acquired := true
 	b.Queue(c.db.primary.Load().enter, c.db.enterArgs(ctx, lock)...).QueryRow(func(row pgx.Row) error {
+		// The first three columns check for the primary and set the two timeouts.
 		return row.Scan(nil, nil, nil, &acquired)
 	})
 	if !config.Stale {
@@ -180,6 +186,7 @@ func (c *pgxConn) Write(ctx context.Context, writes []store.Write) error {
 	return c.db.send(ctx, c.conn, b)
 }
 
+// Commit implements apptx.Conn: it sends writes and COMMIT in one round trip.
 func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
 	// In an aborted transaction, COMMIT would roll back without reporting an error.
 	if c.conn.PgConn().TxStatus() == txFailed {
@@ -188,12 +195,14 @@ func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
 
 	b := &pgx.Batch{}
 	if c.guarded {
+		// The application got the raw connection, so COMMIT was made to fail. Allow it again.
 		b.Queue(unguardCommit)
 	}
 	c.db.queue(b, writes, false)
 
 	// A unique violation is a lost race if the store's writes raise it, but the application's
-	// deferred constraint if COMMIT does.
+	// deferred constraint if COMMIT does. written tells them apart: it is set once the last write
+	// has succeeded.
 	written := b.Len() == 0
 	if !written {
 		b.QueuedQueries[b.Len()-1].Exec(func(pgconn.CommandTag) error {
@@ -210,6 +219,9 @@ func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
 	return c.db.checkReplicated(c.conn, classifyCommitError(err))
 }
 
+// Rollback implements apptx.Conn: it rolls back, even if ctx is canceled. It then reads keys, in
+// the same round trip if possible, so that the caller can see whether another transaction has
+// changed them.
 func (c *pgxConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	if len(keys) == 0 {
 		rollback(ctx, c.conn)

@@ -19,6 +19,8 @@ type managedTx struct {
 	conn  *pgxConn
 }
 
+// do calls run with exclusive use of the transaction's connection. statements is the SQL that run
+// will send, which is rejected if it would end the transaction.
 func (t *managedTx) do(ctx context.Context, run func(*pgx.Conn) error, statements ...string) error {
 	err := t.scope.Do(ctx, func(context.Context) error { return run(t.conn.conn) }, statements...)
 	if errors.Is(err, apptx.ErrClosed) {
@@ -70,6 +72,8 @@ func (t *managedTx) Exec(ctx context.Context, sql string, args ...any) (tag pgco
 	return tag, err
 }
 
+// Query implements pgx.Tx. It reads the whole result into memory, so that the application can run
+// other statements while it iterates.
 func (t *managedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	buffered := &bufferedRows{tx: t, ctx: ctx}
 	buffered.err = t.do(ctx, func(conn *pgx.Conn) error {
@@ -103,6 +107,7 @@ func (t *managedTx) Prepare(ctx context.Context, name, sql string) (prepared *pg
 	return prepared, err
 }
 
+// SendBatch implements pgx.Tx. It rejects a batch with a statement that would end the transaction.
 func (t *managedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	// Reject a batch that uses Batch.BeginTx, because committing its Tx would commit the real
 	// transaction.
@@ -150,6 +155,9 @@ const (
 	unguardCommit = `DO $$ BEGIN EXECUTE 'CLOSE retryproof_guard'; EXCEPTION WHEN invalid_cursor_name THEN END $$`
 )
 
+// Conn implements pgx.Tx: it returns the raw connection, whose statements the store cannot inspect.
+// So it first sends the writes that were held back for COMMIT, and installs a guard that makes a
+// COMMIT by the application fail.
 func (t *managedTx) Conn() *pgx.Conn {
 	ctx, cancel := sqltable.CleanupContext(context.Background())
 	defer cancel()
@@ -159,7 +167,7 @@ func (t *managedTx) Conn() *pgx.Conn {
 	_ = t.do(ctx, func(*pgx.Conn) error {
 		t.conn.guarded = true
 		return t.conn.Exec(ctx, guardCommit)
-	}, "SELECT") // The statement writes nothing.
+	}, "SELECT") // Declares the guard as a read, so that it does not count as a write.
 	return t.conn.conn
 }
 
