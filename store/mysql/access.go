@@ -46,11 +46,13 @@ func (d *database) checkGrants(ctx context.Context) error {
 	return nil
 }
 
-// denies reports whether the user may not run query. Other failures do not count, because a server
-// or proxy may have prepared statements turned off.
+// denies reports whether the user lacks a privilege that query needs. It finds out by preparing
+// query. Other failures do not count, because a server or proxy may have prepared statements turned
+// off.
 func (d *database) denies(ctx context.Context, query string) bool {
 	statement, err := d.handle.PrepareContext(ctx, query)
 	if err != nil {
+		// The errors of missing table and column privileges are those with this hint.
 		return setupHints[number(err)] == grantHint
 	}
 	defer func() { _ = statement.Close() }()

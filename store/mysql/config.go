@@ -96,7 +96,8 @@ func (c Config) validate() error {
 // password.
 var errURL = store.Invalid("mysql: invalid URL; want mysql://user:password@host:port/database")
 
-// takeURL clears c.URL, applies the store's own parameters to c, and returns the rest.
+// takeURL parses c.URL into the configuration of go-sql-driver/mysql. It moves the store's own
+// parameters, allowUnsafe and globalKeyspace, into c, and clears c.URL so that [New] accepts c.
 func (c *Config) takeURL() (config *gomysql.Config, err error) {
 	u, err := url.Parse(c.URL)
 	if err != nil || u.Scheme != "mysql" || u.Hostname() == "" {

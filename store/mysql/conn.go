@@ -32,7 +32,9 @@ type conn struct {
 	xid      string   // the quoted ID of the XA transaction; empty for an ordinary transaction
 }
 
-// acquire borrows a connection. Unless target is empty, its statements go to that Vitess keyspace or shard.
+// acquire borrows a connection from the pool. Unless target is empty, its statements go to that
+// Vitess keyspace or shard. The connection remembers the current seal, the row that reveals a
+// loaded dump, so that its commit fails if the seal has changed.
 func (d *database) acquire(ctx context.Context, target string) (*conn, error) {
 	raw, err := d.handle.Conn(ctx)
 	if err != nil {
@@ -61,11 +63,15 @@ func (c *conn) use(ctx context.Context, name string) bool {
 // release restores the connection's session variables and returns it to the pool. It closes the
 // connection instead if that fails, a transaction may be open, or the server is read-only.
 func (c *conn) release(ctx context.Context) {
-	// Enabling autocommit would commit an open transaction.
-	if c.open || errors.Is(c.failure, errReadOnly) || c.restore(ctx) != nil || c.targeted && !c.use(ctx, c.db.settings.schema) {
+	// restore enables autocommit, which would commit an open transaction.
+	reusable := !c.open && !errors.Is(c.failure, errReadOnly) && c.restore(ctx) == nil
+	if reusable && c.targeted { // Return from a Vitess shard or keyspace to the default database.
+		reusable = c.use(ctx, c.db.settings.schema)
+	}
+	if !reusable {
 		sweep.Discard(c.raw)
 	}
-	if c.lost() {
+	if c.lost() { // The pool's idle connections may be dead too, so have them pinged.
 		c.db.sweep.Request()
 	}
 	_ = c.raw.Close()
@@ -81,6 +87,8 @@ func (c *conn) lost() bool {
 	}) != nil
 }
 
+// restore resets the session variables that the store changed on this connection, and releases its
+// named lock, even if ctx is canceled.
 func (c *conn) restore(ctx context.Context) error {
 	if len(c.undo) == 0 {
 		return nil
@@ -135,6 +143,7 @@ func (c *conn) userLock(name string) string {
 // SET statement for the other session variables, and stays in effect if the server rolls back by
 // itself.
 func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
+	// c.pending collects the assignments to send now, and c.undo those that release sends later.
 	if s := c.db.settings; isolation != s.isolation {
 		assign := "SESSION " + s.isolationVariable + " = '"
 		c.pending = append(c.pending, assign+isolationNames[isolation]+"'")
@@ -153,15 +162,16 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 		return c.execAll(ctx, statements)
 	}
 
-	// On the wrong server this sets autocommit to 2, which fails. The check is needed because read_only
-	// alone does not stop administrators from writing.
+	// wrongServer is 0 on the known primary, which disables autocommit. On any other server it is
+	// 1, and the invalid value 2 fails the statement. The check is needed because read_only alone
+	// does not stop administrators from writing.
 	c.pending = append(c.pending, "autocommit = 2 * "+c.db.wrongServer())
 
 	err := c.Exec(ctx, "SET "+strings.Join(c.pending, ", "))
 	switch number(err) {
-	case erWrongValue:
+	case erWrongValue: // autocommit = 2
 		return c.followPrimary(ctx)
-	case erOutOfRange: // raised by the lock in Transact
+	case erOutOfRange: // Transact's assignment overflows if another connection holds its lock.
 		c.open = false
 		return apptx.ErrInProgress
 	}
@@ -171,6 +181,8 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 // beginGuarded starts a transaction that only [conn.Commit] and [conn.Rollback] can end. Inside an
 // XA transaction, the server rejects every other statement that would, even in a stored procedure.
 // It is never prepared, so it ends with its connection like an ordinary transaction.
+//
+// If XA is disabled or unsafe on this server, it begins an ordinary transaction instead.
 func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) error {
 	if c.db.config.DisableXA || !c.db.settings.hasSafeXA() {
 		return c.begin(ctx, isolation)
@@ -196,6 +208,8 @@ func (c *conn) ending(verb string) string {
 	return verb + " AND NO CHAIN NO RELEASE"
 }
 
+// Commit implements apptx.Conn: it applies writes and commits. It first checks the seal, the row
+// that reveals a loaded dump, so that nothing commits to a half-restored database.
 func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	ctx, cancel := c.db.bound(ctx, c.db.config.LockTimeout) // The writes may wait for locks.
 	defer cancel()
@@ -216,10 +230,13 @@ func (c *conn) Commit(ctx context.Context, writes []store.Write) error {
 	}
 
 	err := c.Exec(ctx, commit)
-	c.open = err != nil
+	c.open = err != nil // After a failure, the transaction may still be open.
 	return commitError(err)
 }
 
+// Rollback implements apptx.Conn: it rolls back, even if ctx is canceled. It then re-enables
+// autocommit and reads keys, so that the caller can see whether another transaction has changed
+// them.
 func (c *conn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	ctx, cancel := sqltable.CleanupContext(ctx)
 	defer cancel()

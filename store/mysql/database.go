@@ -56,6 +56,7 @@ func (d *database) sweepOnRequest(ctx context.Context) {
 	})
 }
 
+// List implements store.DB on a connection borrowed from the pool.
 func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
@@ -68,6 +69,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	return c.List(ctx, l)
 }
 
+// Read implements store.DB. If one SELECT cannot read all the keys, it uses a transaction.
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
@@ -90,6 +92,8 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 	})
 }
 
+// Update implements store.DB: each attempt runs op in a new transaction, on a connection borrowed
+// from the pool.
 func (d *database) Update(ctx context.Context, op store.Op) error {
 	wait := cmp.Or(op.Wait, d.config.LockTimeout)
 	ctx, cancel := d.bound(ctx, wait)
@@ -107,13 +111,17 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 
 		// READ COMMITTED does not lock the gaps around absent rows.
 		isolation := store.ReadCommitted
-		if d.settings.vitess { // Setting a variable would make every update depend on the first shard.
-			if isolation = d.settings.isolation; wait <= store.ShortWait {
+		if d.settings.vitess {
+			// Setting a variable would make every update depend on the first shard. So keep the
+			// default level, and use NOWAIT in place of a short lock timeout.
+			isolation = d.settings.isolation
+			if wait <= store.ShortWait {
 				c.noWait = " NOWAIT"
 			}
 		}
 		c.avoidGaps = isolation == store.RepeatableRead
 
+		// On Vitess, locate may first have to find the shard key of the rows.
 		if err = c.locate(ctx, op.Reads); err == nil {
 			err = c.begin(ctx, isolation)
 		}
@@ -144,6 +152,8 @@ func (s session) Write(ctx context.Context, writes []store.Write) error {
 	return retryDeadlock(s.conn.Commit(ctx, writes))
 }
 
+// Abort implements store.Session: it rolls back unless the transaction has ended, and releases the
+// connection.
 func (s session) Abort(ctx context.Context) {
 	if s.conn.open {
 		_, _ = s.conn.Rollback(ctx, nil) // On failure, release closes the connection.

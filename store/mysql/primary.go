@@ -24,9 +24,11 @@ const readOnly = "(@@read_only NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 var errFailedOver = retrytype.Reject(retrytype.CodeUnavailable,
 	"mysql: the server_id has changed, as in a failover; a retry uses the new server", nil)
 
-// Lineage returns a value that changes in a failover, and when a restore is recorded. It is empty on
-// Vitess, and from the load of a dump until an operator has recorded that.
+// Lineage identifies the history of the database's commits. It changes in a failover and when a
+// restore is recorded, either of which may have lost commits. It is empty on Vitess, and from the
+// load of a dump until an operator has recorded the restore.
 func (s *Store) Lineage() string {
+	// The seal is the row that reveals a loaded dump. Vitess has none.
 	known := s.db.seal.Load()
 	if known == nil || !known.intact { // A new lineage could not be stored, so reads would fail too.
 		return ""
@@ -44,8 +46,9 @@ func (d *database) wrongServer() string {
 // integer overflow on any other server. Adding it to a query costs no round trip.
 func (d *database) onPrimary() string { return "~0 + " + d.wrongServer() + " > 0" }
 
-// followPrimary returns the error for a statement that has reached the wrong server. If that server
-// accepts writes, it is the store's primary from now on.
+// followPrimary handles a statement that has found its server to be read-only, or not the primary
+// that the store knows. It always returns an error. If the server accepts writes, there was a
+// failover: the store adopts it as the primary, so that a retry succeeds.
 func (e *executor) followPrimary(ctx context.Context) error {
 	rows, err := e.target.QueryContext(ctx, "SELECT "+readOnly+", @@global.server_id")
 	if err != nil {

@@ -40,6 +40,7 @@ func (q *query) separate(i int, separator string) *query {
 	return q
 }
 
+// value adds v as an SQL literal. Strings and bytes are in hexadecimal, which needs no escaping.
 func (q *query) value(v store.Value) {
 	switch v.Kind {
 	case store.Null:
@@ -106,6 +107,7 @@ type table struct {
 	byKey string
 }
 
+// table returns the SQL fragments for the table s. They are generated on first use.
 func (d *database) table(s *store.Schema) *table {
 	if t, ok := d.tables.Load(s); ok {
 		return t.(*table)
@@ -124,6 +126,7 @@ func (d *database) table(s *store.Schema) *table {
 	return t
 }
 
+// listQuery returns the SELECT for the range query l. It forces the index that l names.
 func (e *executor) listQuery(l store.List) string {
 	d, order := e.db, sqltable.Order(l.Table, l.Index)
 	q := newQuery("SELECT ", d.selectList(l), " FROM ")
@@ -137,7 +140,8 @@ func (e *executor) listQuery(l store.List) string {
 		q.add(" AND `", order[i], "` = ").value(v)
 	}
 
-	// The optimizer does not turn (a, b) > (x, y) into an index range, so it is expanded.
+	// The optimizer does not turn (a, b) > (x, y) into an index range, so the cursor is expanded to
+	// (a > x OR a = x AND (b > y)). The parentheses are closed after the loop.
 	for i := len(l.Prefix); i < len(l.After); i++ {
 		q.add(" AND (`", order[i], "` > ").value(l.After[i])
 		if i < len(l.After)-1 {
@@ -152,6 +156,8 @@ func (e *executor) listQuery(l store.List) string {
 	return q.String()
 }
 
+// selectList returns the SELECT expressions for l: a count and a minimum if l.Summary is set, and
+// otherwise the columns, with NULL in place of those that l.Omit and l.MaxBlob leave out.
 func (d *database) selectList(l store.List) string {
 	if l.Summary != nil {
 		return "count(*), min(" + d.dialect.Quote(l.Summary.Column) + ")"
@@ -171,8 +177,12 @@ func (d *database) selectList(l store.List) string {
 
 // writeStatements returns the SQL statements that apply writes, which must be sorted by key.
 func (e *executor) writeStatements(ctx context.Context, writes []store.Write) (statements []string, err error) {
-	writes, err = e.withKeys(ctx, writes)
-	for len(writes) > 0 && err == nil {
+	writes, err = e.withKeys(ctx, writes) // Fills in the shard key of new rows.
+	if err != nil {
+		return nil, err
+	}
+
+	for len(writes) > 0 {
 		t, batch := e.db.table(writes[0].Key.Table), writes[:batchLength(writes)]
 		writes = writes[len(batch):]
 		for _, w := range batch {
@@ -182,9 +192,11 @@ func (e *executor) writeStatements(ctx context.Context, writes []store.Write) (s
 		}
 
 		statement := t.write(batch)
+		// Vitess routes an UPDATE or DELETE by the shard key in its WHERE clause.
 		if w := batch[0]; t.vitess && statement != "" && !w.Insert && !w.Add {
 			statement += " AND " + e.where(t)
 		}
+		// The packet also has a command byte. Values are in hexadecimal, which doubles their size.
 		if len(statement)+1 >= e.db.settings.maxPacket {
 			return nil, store.TooLarge("mysql: a row of table " + t.Name + " exceeds half of max_allowed_packet; raise that setting")
 		}
@@ -192,7 +204,7 @@ func (e *executor) writeStatements(ctx context.Context, writes []store.Write) (s
 			statements = append(statements, statement)
 		}
 	}
-	return statements, err
+	return statements, nil
 }
 
 // batchLength returns how many writes at the start of the slice fit in one SQL statement. Only
@@ -226,6 +238,9 @@ func (t *table) check(row store.Row) error {
 
 // write returns the single SQL statement that applies all writes in batch, or "" if they change
 // nothing.
+//
+// The writes are all of one kind, so the first decides. Only inserts and deletes come several at a
+// time.
 func (t *table) write(batch []store.Write) string {
 	switch w := batch[0]; {
 	case w.Row == nil:
@@ -253,6 +268,7 @@ func (t *table) write(batch []store.Write) string {
 	}
 }
 
+// update returns the UPDATE of the columns that w changes, or "" if it changes none.
 func (t *table) update(w store.Write) string {
 	changed := sqltable.Changed(w)
 	if len(changed) == 0 {
@@ -266,6 +282,8 @@ func (t *table) update(w store.Write) string {
 	return q.add(" WHERE ").match(w.Key).String()
 }
 
+// insert returns one INSERT for all the rows of batch. A positive value in the table's sequence
+// column is left to the database to assign; see store.Columns.Sequence.
 func (t *table) insert(batch []store.Write) *query {
 	q := newQuery("INSERT INTO ", t.name, " (", t.columns, ") VALUES ")
 	for i, w := range batch {

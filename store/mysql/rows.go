@@ -48,6 +48,8 @@ func (e *executor) Exec(ctx context.Context, statement string) error {
 	return e.observe(err)
 }
 
+// execAll runs the statements in order, and stops at the first error. After an error, later updates
+// lock every key, instead of only the rows that exist in the transaction's snapshot.
 func (e *executor) execAll(ctx context.Context, statements []string) error {
 	for _, statement := range statements {
 		if err := e.Exec(ctx, statement); err != nil {
@@ -66,6 +68,7 @@ func (e *executor) Write(ctx context.Context, writes []store.Write) error {
 	return e.execAll(ctx, statements)
 }
 
+// List implements apptx.Rows: it runs the range query l, with the shard key of ctx if it has one.
 func (e *executor) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	if err := e.bind(ctx); err != nil {
 		return nil, err
@@ -83,7 +86,10 @@ func (e *executor) lock(ctx context.Context, keys []store.Key) ([]store.Row, err
 	return e.read(ctx, keys, " FOR UPDATE"+e.noWait)
 }
 
+// read returns one row per sorted key, nil if absent. It sends one SELECT for each batch of keys of
+// one table. suffix is a locking clause such as " FOR UPDATE", or empty.
 func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([]store.Row, error) {
+	// Use the shard key of ctx, if it has one.
 	if err := e.bind(ctx); err != nil {
 		return nil, err
 	}
@@ -103,6 +109,8 @@ func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([
 			if i, ok := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); ok {
 				rows[i] = row
 			}
+			// Otherwise adopt the shard key of the first row found, so that new rows are stored
+			// with it.
 			if e.key == "" && t.shardKey >= 0 {
 				e.key = row[t.shardKey].Text
 			}
@@ -120,9 +128,11 @@ func readLength(keys []store.Key) (n int) {
 	return n
 }
 
+// scan runs a query for rows of t, and converts its error to a store error.
 func (e *executor) scan(ctx context.Context, t *store.Schema, statement string) (rows []store.Row, err error) {
 	defer func() {
-		if number(err) == erOutOfRange { // raised by onPrimary
+		// The query's condition (onPrimary) overflows on purpose on any server but the known primary.
+		if number(err) == erOutOfRange {
 			e.failure = e.followPrimary(ctx)
 			err = e.failure
 		}
@@ -169,6 +179,8 @@ func (s nestedSession) Read(ctx context.Context, keys []store.Key) ([]store.Row,
 	return s.lock(ctx, keys)
 }
 
+// Write implements store.Session inside the application's transaction. It applies all the writes or
+// none: several statements run under a savepoint, which is rolled back if one fails.
 func (s nestedSession) Write(ctx context.Context, writes []store.Write) error {
 	statements, err := s.writeStatements(ctx, writes)
 	if err != nil {

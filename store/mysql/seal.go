@@ -63,6 +63,8 @@ var errOtherInstallation = store.Invalid("mysql: the tables now belong to anothe
 // reject every write with CodeMisconfigured. The action admin.Restored calls it, so use that instead.
 func (s *Store) RecordRestore(ctx context.Context) error {
 	d := s.db
+	// The seal is the row that a loaded dump breaks. There is none on Vitess, or with
+	// Config.SkipSchemaCheck.
 	if d.seal.Load() == nil {
 		return nil
 	}
@@ -73,8 +75,10 @@ func (s *Store) RecordRestore(ctx context.Context) error {
 	return d.loadSeal(ctx)
 }
 
-// RecordCopy accepts this store's writes while detach makes a loaded dump another installation. Other
-// processes cannot write before that has succeeded. admin.DetachCopy calls it, so use that instead.
+// RecordCopy calls detach, which turns a loaded dump into a separate installation. After the load
+// of a dump every write is rejected, so RecordCopy lets this store write while detach runs. If
+// detach succeeds, it lets all processes write again. admin.DetachCopy calls it, so use that
+// instead.
 func (s *Store) RecordCopy(ctx context.Context, detach func() error) error {
 	d := s.db
 	d.detaching.Store(true)
@@ -83,12 +87,16 @@ func (s *Store) RecordCopy(ctx context.Context, detach func() error) error {
 	if err := detach(); err != nil {
 		return err
 	}
+	// The seal is the row that a loaded dump breaks. There is none on Vitess, or with
+	// Config.SkipSchemaCheck.
 	if d.seal.Load() == nil {
 		return nil
 	}
 	return d.replaceSeal(ctx)
 }
 
+// replaceSeal lets the database accept writes again after the load of a dump. It writes an intact
+// seal (row 1) with a new lineage, and deletes row 2, which marked the old seal as broken.
 func (d *database) replaceSeal(ctx context.Context) error {
 	replace := fmt.Sprintf("REPLACE INTO %s VALUES (1, %d, %s)", d.sealTable(), newLineage(), probe)
 	unmark := "DELETE FROM " + d.sealTable() + " WHERE id = 2"
@@ -99,8 +107,9 @@ func newLineage() int64 { return 1 + int64(entropy.System().Uint64()>>2) }
 
 func (d *database) sealTable() string { return d.dialect.Name(sqltable.Seal) }
 
-// openSeal reads the seal, after giving one to a new database. A broken seal is no error here, because
-// the operator's command needs an open store.
+// openSeal loads the seal, the row that reveals a loaded dump, when the store is opened. A new
+// database, which has no installation ID yet, first gets a seal. A broken seal is no error here,
+// because the operator's command that records the restore needs an open store.
 func (d *database) openSeal(ctx context.Context) error {
 	id, err := store.Identity(ctx, d, "installation")
 	if err != nil {
@@ -118,6 +127,7 @@ func (d *database) openSeal(ctx context.Context) error {
 	return d.loadSeal(ctx)
 }
 
+// loadSeal refreshes the store's copy of the seal, the row that reveals a loaded dump.
 func (d *database) loadSeal(ctx context.Context) error {
 	ctx, cancel := d.bound(ctx, 0)
 	defer cancel()
@@ -130,7 +140,9 @@ func (d *database) loadSeal(ctx context.Context) error {
 	return c.followSeal(ctx)
 }
 
-// checkSeal returns an error unless the database has the intact seal that it had when e began.
+// checkSeal returns an error if a dump has been loaded, or a restore recorded, since e began. It
+// finds out from the seal, a row that loading a dump breaks and that recording the restore
+// replaces. The check is skipped if the store keeps no seal, and during [Store.RecordCopy].
 func (e *executor) checkSeal(ctx context.Context) error {
 	if e.seal == nil || e.db.detaching.Load() {
 		return nil
@@ -143,6 +155,7 @@ func (e *executor) checkSeal(ctx context.Context) error {
 		return nil
 	}
 
+	// Update the store's copy, so that a retry succeeds if the new seal is intact.
 	if err := e.followSeal(ctx); err != nil {
 		return err
 	}
@@ -152,7 +165,9 @@ func (e *executor) checkSeal(ctx context.Context) error {
 	return errResealed
 }
 
-// followSeal brings the store's copy of the seal up to date.
+// followSeal brings the store's copy of the seal up to date. The seal is a row that loading a dump
+// breaks. Recording the restore replaces it with an intact one that has a new lineage, a random
+// number.
 func (e *executor) followSeal(ctx context.Context) error {
 	known := e.db.seal.Load()
 	found, err := e.readSeal(ctx, " LOCK IN SHARE MODE") // the transaction's snapshot may be older
@@ -161,13 +176,14 @@ func (e *executor) followSeal(ctx context.Context) error {
 	}
 
 	switch {
-	case known == nil:
+	case known == nil: // the first read
 	case !found.intact:
 		found.lineage = known.lineage // the lineage changes when the restore is recorded
 	case found.lineage == known.lineage:
 		// A broken seal stays broken. Replaying the binary log after a load makes it look intact.
 		return nil
 	default:
+		// A restore was recorded. Accept it only if the dump came from this installation.
 		if err := e.checkInstallation(ctx); err != nil {
 			return err
 		}
@@ -175,6 +191,7 @@ func (e *executor) followSeal(ctx context.Context) error {
 
 	e.db.seal.CompareAndSwap(known, &found)
 	if !found.intact {
+		// Wake maintainSeal, which stores that the seal is broken.
 		select {
 		case e.db.sealBroke <- struct{}{}:
 		default:
@@ -183,6 +200,8 @@ func (e *executor) followSeal(ctx context.Context) error {
 	return nil
 }
 
+// readSeal reads the seal, the row that reveals a loaded dump. A missing row counts as broken.
+// suffix is a locking clause, or empty.
 func (e *executor) readSeal(ctx context.Context, suffix string) (seal, error) {
 	query := "SELECT id, lineage, " + sealIntact + " FROM " + e.db.sealTable() +
 		" WHERE " + e.db.onPrimary() + " ORDER BY id" + suffix
@@ -191,12 +210,15 @@ func (e *executor) readSeal(ctx context.Context, suffix string) (seal, error) {
 		return seal{}, err
 	}
 
-	last := rows[len(rows)-1] // the mark, if there is one
-	return seal{lineage: last[1].Int, intact: last[2].Int == 1}, nil
+	// A second row, if there is one, marks the seal as broken and takes precedence.
+	last := rows[len(rows)-1]
+	lineage, intact := last[1].Int, last[2].Int == 1 // in the order of the SELECT
+	return seal{lineage: lineage, intact: intact}, nil
 }
 
-// checkInstallation returns an error if the dump came from another database. The IDs that this process
-// derives would then differ from those of the others.
+// checkInstallation returns an error unless the restored tables have this store's installation ID.
+// With a dump of another database, this process would derive other keys than the processes that
+// start later.
 func (e *executor) checkInstallation(ctx context.Context) error {
 	t := e.db.table(store.Identities)
 	q := newQuery("SELECT ", t.columns, " FROM ", t.name, " WHERE `value` = ")
@@ -212,14 +234,15 @@ func (e *executor) checkInstallation(ctx context.Context) error {
 	return nil
 }
 
-// renewSeal changes an intact seal to its other value. A replica that was seeded from a dump begins
-// with a broken seal, and gets an intact one by replicating this change.
+// renewSeal switches an intact seal, the row that reveals a loaded dump, between its two valid
+// values. A replica that was seeded from a dump begins with a broken seal, and gets an intact one
+// by replicating this change.
 func (d *database) renewSeal(ctx context.Context) {
 	// SERIALIZABLE transactions lock the row when they read it, and would queue behind a waiting update.
 	lock := "SELECT id FROM " + d.sealTable() + " WHERE id = 1 FOR UPDATE NOWAIT"
 	update := fmt.Sprintf("UPDATE %s SET probe = %s + %s - probe WHERE id = 1 AND %s",
 		d.sealTable(), probe, otherProbe, sealIntact)
-	_ = d.writeSeal(ctx, lock, update) // The next renewal will do.
+	_ = d.writeSeal(ctx, lock, update) // maintainSeal tries again later.
 }
 
 // markSeal stores that the seal with the given lineage is broken, unless a restore has replaced it.
@@ -230,7 +253,9 @@ func (d *database) markSeal(ctx context.Context, lineage int64) {
 	_ = d.writeSeal(ctx, lock, mark) // The next try will do.
 }
 
-// maintainSeal renews an intact seal and marks a broken one, until ctx is canceled.
+// maintainSeal looks after the seal, the row that reveals a loaded dump, until ctx is canceled. It
+// periodically rewrites an intact seal, which repairs replicas that were seeded from a dump. While
+// the seal is broken, it keeps storing that fact for the processes that start later.
 func (d *database) maintainSeal(ctx context.Context) {
 	for d.seal.Load() != nil && ctx.Err() == nil {
 		if known := d.seal.Load(); !known.intact {
@@ -248,7 +273,8 @@ func (d *database) maintainSeal(ctx context.Context) {
 	}
 }
 
-// writeSeal runs statements in a transaction that does not check the seal.
+// writeSeal commits statements that change the seal, the row that reveals a loaded dump. Unlike
+// every other transaction, this one does not require the seal to be intact.
 func (d *database) writeSeal(ctx context.Context, statements ...string) error {
 	ctx, cancel := d.bound(ctx, d.config.LockTimeout)
 	defer cancel()
@@ -260,7 +286,7 @@ func (d *database) writeSeal(ctx context.Context, statements ...string) error {
 	s := session{c}
 	defer s.Abort(ctx)
 
-	c.seal = nil
+	c.seal = nil // Commit then skips the check.
 	c.setTimeout("innodb_lock_wait_timeout", d.config.LockTimeout)
 	c.setTimeout("lock_wait_timeout", d.config.LockTimeout)
 

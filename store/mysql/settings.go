@@ -85,6 +85,8 @@ var requirements = []requirement{
 
 const noSelectLimit = "18446744073709551615"
 
+// loadSettings reads the server's settings into d.settings, and returns an error if they are unsafe
+// or do not match the configuration. On a sharded Vitess keyspace, it checks every shard too.
 func (d *database) loadSettings(ctx context.Context) error {
 	// sql_select_limit would silently truncate queries. With a LIMIT to override it, vtgate would send
 	// this one to a shard, which may be down.
@@ -93,11 +95,15 @@ func (d *database) loadSettings(ctx context.Context) error {
 		return err
 	}
 
-	rows = append(rows, [4]string{1: "0"}) // A limit of 0 returns no row.
-	s, limit := d.settings, rows[0][1]
-	s.schema, s.vitess = rows[0][0], strings.Contains(rows[0][2], "Vitess")
+	schema, limit, version := "", "0", "" // With a limit of 0, the query returns no row.
+	if len(rows) > 0 {
+		schema, limit, version = rows[0][0], rows[0][1], rows[0][2]
+	}
+	s := d.settings
+	s.schema, s.vitess = schema, strings.Contains(version, "Vitess")
+	unlimited := limit == noSelectLimit || (limit == "0" && s.vitess)
 	switch {
-	case limit != noSelectLimit && (limit != "0" || !s.vitess):
+	case !unlimited:
 		return unsafeSetup("sql_select_limit is "+limit+", so queries can miss rows", "set sql_select_limit to DEFAULT")
 	case s.schema == "":
 		return store.Invalid("mysql: no database is selected; add its name to the URL or DSN")
@@ -119,7 +125,8 @@ func (d *database) loadSettings(ctx context.Context) error {
 	return err
 }
 
-// loadVariables reads and checks the variables of the server behind target; see [database.acquire].
+// loadVariables reads a server's session variables into d.settings, and returns an error if they
+// are unsafe. target is the Vitess keyspace or shard to query, or empty for the default database.
 func (d *database) loadVariables(ctx context.Context, target string) error {
 	variables, err := d.query(ctx, target, "SHOW SESSION VARIABLES")
 	if err != nil {
@@ -129,7 +136,8 @@ func (d *database) loadVariables(ctx context.Context, target string) error {
 	s := d.settings
 	s.variables = map[string]string{}
 	for _, row := range variables {
-		s.variables[row[0]] = row[1]
+		name, value := row[0], row[1]
+		s.variables[name] = value
 	}
 
 	s.isolationVariable = "transaction_isolation"
@@ -167,7 +175,8 @@ func (s *settings) check(allowed []string) error {
 	for _, r := range append([]requirement{isolation}, requirements...) {
 		value, exists := s.variables[r.name]
 		applies := exists && (!r.binlog || s.variables["log_bin"] == "ON")
-		if !applies || slices.Contains(r.safe, value) || r.waivable && slices.Contains(allowed, r.name) {
+		waived := r.waivable && slices.Contains(allowed, r.name)
+		if !applies || slices.Contains(r.safe, value) || waived {
 			continue
 		}
 

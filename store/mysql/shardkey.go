@@ -40,9 +40,11 @@ func (e *executor) withKeys(ctx context.Context, writes []store.Write) ([]store.
 	for i, w := range writes {
 		switch at := e.db.table(w.Key.Table).shardKey; {
 		case !w.Insert || at < 0 || w.Row[at].Kind != store.Null:
+			// The row is not new, has no shard key column, or already has a key.
 		case e.key == "":
 			return nil, errNoShardKey
 		case e.db.grouped:
+			// In a shared transaction, e.key may belong to another caller's update.
 			return nil, errGrouped
 		default:
 			writes[i].Row = slices.Clone(w.Row)
@@ -61,19 +63,22 @@ type groupCommit struct {
 	group store.DB
 }
 
+// newGroupCommit wraps d so that concurrent updates share transactions. These run on a copy of d
+// that is marked as grouped, and so rejects a new row that would need the transaction's shard key.
 func newGroupCommit(d *database) groupCommit {
 	view := *d
 	view.grouped = true
 	return groupCommit{DB: d, group: store.GroupCommit(&view, store.GroupConfig{Lanes: 2})}
 }
 
+// Update runs op in a shared transaction, unless it needs a shard key and so must run alone.
 func (g groupCommit) Update(ctx context.Context, op store.Op) error {
 	if core.ShardKey(ctx) != "" {
 		return g.DB.Update(ctx, op)
 	}
 
 	err := g.group.Update(ctx, op)
-	if errors.Is(err, errGrouped) { // It takes its key from a row that it has read.
+	if errors.Is(err, errGrouped) { // op inserts a row that inherits the shard key of one it read.
 		return g.DB.Update(ctx, op)
 	}
 	return err

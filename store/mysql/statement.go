@@ -28,6 +28,8 @@ func classify(text, sqlMode string) (strongest effect) {
 	return strongest
 }
 
+// effectOf reports whether a statement ends the transaction, explicitly or by an implicit commit.
+// words holds its first one to three words, in upper case.
 func effectOf(words []string) effect {
 	endsIf := func(ends bool) effect {
 		if ends {
@@ -55,9 +57,12 @@ func effectOf(words []string) effect {
 
 // nextStatement returns the first three words of the first statement in upper case, and the text
 // after its semicolon.
+//
+// It skips quoted text and comments. escapes is true if a backslash escapes a quote in a string.
 func nextStatement(text string, escapes bool) (words []string, rest string) {
 	const maxWords = 3
 
+	// Without a semicolon there is no next statement to find, so the scan can stop after maxWords.
 	single := !strings.Contains(text, ";")
 	for text != "" && (len(words) < maxWords || !single) {
 		switch c := text[0]; {
@@ -84,6 +89,8 @@ func nextStatement(text string, escapes bool) (words []string, rest string) {
 
 func isLetter(r rune) bool { return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || r == '_' }
 
+// skipQuoted returns what follows the quoted text at the start of text, whose first byte is the
+// quote. If escapes is set, a backslash escapes the next byte.
 func skipQuoted(text string, escapes bool) string {
 	for i := 1; i < len(text); i++ {
 		if escapes && text[i] == '\\' {

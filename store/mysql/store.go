@@ -155,6 +155,8 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	return s, nil
 }
 
+// initialize migrates the database if configured to, checks its tables, and loads its installation
+// ID. Except on Vitess, it also loads the seal, the row that reveals a loaded dump.
 func (s *Store) initialize(ctx context.Context) error {
 	d := s.db
 	if d.config.Migrate {

@@ -34,14 +34,16 @@ func (s *Store) Tables(ctx context.Context) ([]store.MigrationStep, error) {
 
 	found := sqltable.Found{Columns: map[string][]string{}}
 	for _, row := range columns {
-		if t := d.declared(row[0]); t != nil {
-			found.Columns[t.Name] = append(found.Columns[t.Name], row[1])
-			err = errors.Join(err, d.checkType(t, row[1], row[2]))
+		tableName, column, columnType := row[0], row[1], row[2]
+		if t := d.declared(tableName); t != nil {
+			found.Columns[t.Name] = append(found.Columns[t.Name], column)
+			err = errors.Join(err, d.checkType(t, column, columnType))
 		}
 	}
 	for _, row := range indexes {
-		if d.declared(row[0]) != nil {
-			found.Indexes = append(found.Indexes, row[1])
+		tableName, index := row[0], row[1]
+		if d.declared(tableName) != nil {
+			found.Indexes = append(found.Indexes, index)
 		}
 	}
 	return d.dialect.Steps(d.config.Tables, found), err
@@ -74,6 +76,9 @@ func (d *database) checkType(t *store.Schema, column, actual string) error {
 	return unsafeSetup(problem, "change the column's type to "+want)
 }
 
+// checkTables returns every problem of the schema: a missing table or privilege, wrong Vitess
+// routing, or a table that does not use InnoDB. Config.AllowUnsafe can waive the last for the
+// application's tables.
 func (s *Store) checkTables(ctx context.Context) error {
 	steps, err := s.Tables(ctx)
 	if err != nil {
@@ -95,12 +100,13 @@ func (s *Store) checkTables(ctx context.Context) error {
 		errs = append(errs, s.db.checkVSchema(ctx))
 	}
 	for _, row := range tables {
+		name, engine := row[0], row[1]
 		problem := fmt.Sprintf("table %s uses the %s engine, so its writes may survive a rollback and repeat on retry",
-			row[0], row[1])
+			name, engine)
 		switch {
-		case s.db.declared(row[0]) != nil:
+		case s.db.declared(name) != nil: // one of the store's tables
 			errs = append(errs, unsafeSetup(problem, "convert the table to InnoDB"))
-		case !slices.Contains(s.db.config.AllowUnsafe, row[0]):
+		case !slices.Contains(s.db.config.AllowUnsafe, name):
 			errs = append(errs, unsafeSetup(problem, "convert the table to InnoDB, or "+waiverHint))
 		}
 	}
@@ -143,6 +149,8 @@ func (s *Store) Drop(ctx context.Context) error {
 // a step may build an index on a large table.
 const migrationTimeout = 15 * time.Minute
 
+// apply runs the SQL of the migration steps that have not been applied. A step waits at most one
+// second for its table's lock.
 func (d *database) apply(ctx context.Context, steps []store.MigrationStep) error {
 	// These errors mean that another process has just applied the step.
 	const duplicateColumn, duplicateIndex = 1060, 1061
@@ -157,6 +165,7 @@ func (d *database) apply(ctx context.Context, steps []store.MigrationStep) error
 	defer c.release(ctx)
 
 	c.setTimeout("lock_wait_timeout", time.Second)
+	// begin sends the lock timeout, and checks that the server is the primary.
 	if err := c.begin(setup, d.settings.isolation); err != nil {
 		return err
 	}
@@ -201,8 +210,9 @@ func (d *database) catalog(ctx context.Context, query string, args ...any) ([][4
 	return rows, err
 }
 
-// query runs a query for metadata on target; see [database.acquire]. It returns the first four of up to
-// five columns as strings. NULL becomes "".
+// query runs a query for metadata. target is the Vitess keyspace or shard to query, or empty for
+// the default database. The result may have up to five columns, of which the first four are
+// returned as strings. NULL becomes "".
 func (d *database) query(ctx context.Context, target, query string, args ...any) (out [][4]string, err error) {
 	ctx, cancel := d.bound(ctx, 2*d.config.Timeout) // The catalog is slow on a server with many tables.
 	defer cancel()

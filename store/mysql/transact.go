@@ -58,7 +58,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 	c.expireWith(ctx)
 	missing := len(config.Rows) == 0 || slices.ContainsFunc(config.Rows, func(r store.Row) bool { return r == nil })
-	if opts.Lock != "" && missing && !s.db.settings.vitess { // It would take every lock on one shard.
+	// The lock is not needed if all the rows exist, because the original request has then
+	// completed. Vitess would take every lock on one shard.
+	if opts.Lock != "" && missing && !s.db.settings.vitess {
 		// The addition overflows if another connection holds the lock. Failing the SET statement that
 		// way saves a round trip for reading the result.
 		c.pending = append(c.pending, "@retryproof = ~0 + (GET_LOCK("+c.userLock(opts.Lock)+", 0) = 0)")
@@ -70,7 +72,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	if opts.ForUpdate && !missing { // Locking an absent row would lock the gap around it.
 		config.Stale, config.Locked = false, true
 		if config.Rows, err = c.lock(starting, config.Keys); err != nil {
-			_, _ = c.Rollback(ctx, nil)
+			_, _ = c.Rollback(ctx, nil) // On failure, release closes the connection.
 			return err
 		}
 	}
@@ -86,8 +88,9 @@ func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 // ownTx implements apptx.Rows for a transaction that the application began.
 type ownTx struct{ *executor }
 
-// Session fails if the transaction has ended, because each write would then commit by itself. MySQL
-// has no query for this, but it keeps a savepoint only inside a transaction.
+// Session begins an update in a transaction that the application began. It fails if that has ended,
+// because each write would then commit by itself. MySQL has no query for this, so Session sets a
+// savepoint and releases it, which succeeds only inside a transaction.
 func (t ownTx) Session(ctx context.Context) (store.Session, error) {
 	if t.db.settings.vitess {
 		return nil, errOwnTx
@@ -95,7 +98,8 @@ func (t ownTx) Session(ctx context.Context) (store.Session, error) {
 	if err := t.execAll(ctx, []string{"SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}); err != nil {
 		return nil, err
 	}
-	if err := t.checkSeal(ctx); err != nil { // The store does not see this transaction's commit.
+	// The check for a loaded dump normally precedes COMMIT, but the store does not see this one.
+	if err := t.checkSeal(ctx); err != nil {
 		return nil, err
 	}
 	return t.executor.Session(ctx)
@@ -107,10 +111,12 @@ func (c *conn) intercept(_ context.Context, statement string, run func() error) 
 	switch effect := classify(statement, c.db.settings.variables["sql_mode"]); {
 	case effect == endsTransaction:
 		c.failure = errEndsTransaction
-	case effect == mayEndTransaction && c.xid == "":
+	case effect == mayEndTransaction && c.xid == "": // Without XA, the server would not prevent it.
 		c.failure = apptx.Aborted("on Vitess, on MariaDB with a binary log, or with Config.DisableXA, " +
 			"a transaction cannot run CALL, EXECUTE, SET or another statement that could commit")
 	default:
+		// An ordinary error is returned unchanged. If XA rejected the statement because it would
+		// end the transaction (erXAState), observe has stored the explanation in c.failure.
 		err := c.observe(run())
 		if c.db.settings.rejectedTemporaryTable(err) {
 			c.failure = errTemporaryTable

@@ -15,6 +15,8 @@ type vindex struct {
 	function string // the type and its parameters; the name does not affect where a row goes
 }
 
+// primaryVindex returns the column and function by which Vitess assigns a table's rows to shards.
+// The primary vindex is the first one listed. The result is zero if the table has none.
 func (d *database) primaryVindex(ctx context.Context, quotedTable string) (vindex, error) {
 	rows, err := d.query(ctx, "", "SHOW VSCHEMA VINDEXES ON "+quotedTable)
 	if err != nil || len(rows) == 0 {
@@ -40,6 +42,8 @@ func (d *database) checkVSchema(ctx context.Context) error {
 			return err
 		}
 
+		// A table without a shard key must have no vindex. The others must all use the function of
+		// the first.
 		var want vindex
 		if t.shardKey >= 0 {
 			function = cmp.Or(function, found.function)
@@ -57,8 +61,9 @@ func (d *database) checkVSchema(ctx context.Context) error {
 	return d.checkApplicationVindexes(ctx, function)
 }
 
-// checkApplicationVindexes returns an error for each table that another function places. A transaction
-// could write to it only for some tenants, and for the others would fail after they have been charged.
+// checkApplicationVindexes returns an error for each of the application's tables that Vitess shards
+// by another function than the store's. A tenant's rows could then be on two shards, so its
+// transaction would fail, possibly after the customer has been charged.
 func (d *database) checkApplicationVindexes(ctx context.Context, function string) error {
 	tables, err := d.query(ctx, "", "SHOW VSCHEMA TABLES")
 	if err != nil {

@@ -43,11 +43,12 @@ func (d *database) checkKeyspace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if mode[0][0] != "SINGLE" {
-		return unsafeSetup("transaction_mode is "+mode[0][0]+", so a transaction can span shards",
+	if value := mode[0][0]; value != "SINGLE" {
+		return unsafeSetup("transaction_mode is "+value+", so a transaction can span shards",
 			"start vtgate with --transaction-mode SINGLE, or add transaction_mode='single' to the DSN")
 	}
 
+	// Each row begins with a keyspace's name and whether it is sharded.
 	keyspaces, err := d.query(ctx, "", "SHOW VSCHEMA KEYSPACES")
 	sharded := slices.ContainsFunc(keyspaces, func(row [4]string) bool { return row[0] == name && row[1] == "true" })
 	switch {
@@ -62,10 +63,13 @@ func (d *database) checkKeyspace(ctx context.Context) error {
 	return nil
 }
 
+// loadShards lists the keyspace's shards, and stores for each a copy of d whose statements go only
+// to that shard. After an error, the previous list is kept.
 func (d *database) loadShards(ctx context.Context) error {
 	rows, err := d.query(ctx, "", "SHOW VITESS_SHARDS")
 	shards := map[string]store.DB{}
 	for _, row := range rows {
+		// vtgate lists a shard as "keyspace/shard", while USE takes "keyspace:shard".
 		if name, ok := strings.CutPrefix(row[0], d.settings.schema+"/"); ok {
 			view := *d
 			view.shard = d.settings.schema + ":" + name
@@ -87,9 +91,12 @@ func (d *database) followShards(ctx context.Context) {
 	}
 }
 
-// checkShardKeys returns an error if rows from before the keyspace was sharded have no shard key, because
-// retries would not find them. Such rows all move to one shard, so a sample shows them. It has to pass
-// only once, since a sharded keyspace accepts no more.
+// checkShardKeys returns an error if rows from before the keyspace was sharded have no shard key,
+// because retries would not find them. Such rows all move to one shard, so a sample of each shard
+// shows them.
+//
+// A sharded keyspace accepts no more such rows, so success is stored under the name "sharded", and
+// the check is then skipped.
 func (d *database) checkShardKeys(ctx context.Context) error {
 	if passed, _ := store.Identity(ctx, d, "sharded"); passed != "" { // After an error, check again.
 		return nil
@@ -118,20 +125,31 @@ func (d *database) target(keys ...store.Key) string {
 	return d.shard
 }
 
-// locate finds the shard key of an update that has none, by searching every shard for its rows. It also
-// reads those of a store.Sweep, which splits a batch that is too large: vtgate would leak the transaction
-// of each failed read.
-func (e *executor) locate(ctx context.Context, keys []store.Key) (err error) {
-	if e.noWait != "" || e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == "" {
-		if _, err = e.Read(ctx, store.SortedKeys(keys)); e.key == "" {
-			e.key = core.DefaultShardKey
-		}
+// locate reads an update's rows before its transaction begins, in two cases on Vitess.
+//
+// An update without a shard key finds its rows on any shard, and Read adopts their key. If there is
+// none, the default shard key applies.
+//
+// An update that does not wait for locks, such as a store.Sweep, may be too large to read, and is
+// then split by its caller. It must fail here, because vtgate would leak the transaction of a
+// failed read.
+func (e *executor) locate(ctx context.Context, keys []store.Key) error {
+	mayBeTooLarge := e.noWait != ""
+	shardUnknown := e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == ""
+	if !mayBeTooLarge && !shardUnknown {
+		return nil
+	}
+
+	_, err := e.Read(ctx, store.SortedKeys(keys))
+	if e.key == "" {
+		e.key = core.DefaultShardKey
 	}
 	return err
 }
 
-// where returns the condition that every query of t has. It selects the primary or, on Vitess, the
-// shard key.
+// where returns a condition to add to every query of t. On MySQL, it makes the query fail on any
+// server but the known primary. On Vitess, it routes the query by the executor's shard key. It is
+// "true" if there is no key to route by, or if the connection has already selected a shard.
 func (e *executor) where(t *table) string {
 	switch {
 	case !e.db.settings.vitess:
