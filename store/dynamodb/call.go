@@ -106,10 +106,16 @@ func (d *database) commit(ctx context.Context, tx *transaction) error {
 	return tx.explain(canceled.CancellationReasons, err)
 }
 
-// explain returns the error for a canceled transaction, which has one reason for each action.
+// explain converts err, DynamoDB's cancellation of the transaction, to a store error. reasons has
+// one element for each action. In order of precedence, the result is:
+//
+// store.ErrRaced if an item has changed since it was read, or CodeInvalid if one is invalid;
+// errFull if a counter's shard would overflow; CodeStateChanged if only conditions that the
+// application passed to [Tx.Add] failed; and otherwise errBusy, which the caller retries.
 func (tx *transaction) explain(reasons []types.CancellationReason, err error) error {
 	var full, busy bool
 	var failed *ConditionError
+	// The actions of Tx.Add come last.
 	firstRequired := len(tx.actions) - tx.required
 
 	for i, reason := range reasons {
@@ -117,7 +123,7 @@ func (tx *transaction) explain(reasons []types.CancellationReason, err error) er
 		case "", "None":
 		case "ConditionalCheckFailed":
 			switch {
-			case slices.Contains(tx.sums, i):
+			case slices.Contains(tx.sums, i): // the increment of a counter
 				full = true
 			case i < firstRequired:
 				return fmt.Errorf("%w: %w", store.ErrRaced, err)
@@ -224,6 +230,8 @@ func (d *database) get(ctx context.Context, wait time.Duration, itemKeys []itemK
 	return out, checkIntegers(out)
 }
 
+// getNow makes one strongly consistent request for the items, and returns the SDK's error
+// unchanged. Absent items are nil.
 func (d *database) getNow(ctx context.Context, itemKeys []itemKey) ([]item, error) {
 	if len(itemKeys) == 1 { // GetItem costs half as much as a transactional read.
 		got, err := d.client.GetItem(ctx, &dynamodb.GetItemInput{

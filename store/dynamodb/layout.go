@@ -104,8 +104,9 @@ func (d *database) entries(t *store.Schema, row store.Row) (out []itemKey) {
 	return out
 }
 
-// entryOf returns the attributes of an index entry. It has the TTL of its row, or DynamoDB would leave
-// it behind.
+// entryOf returns the attributes of the item that represents row in a secondary index: the row's
+// sort key, and its TTL if it has one. Without the TTL, the entry would remain after DynamoDB has
+// deleted the row.
 func entryOf(t *store.Schema, row store.Row) item {
 	entry := item{rowKey: binaryValue(encode(row[:t.Key]))}
 	if ttl := ttlOf(t, row); ttl != nil {
@@ -149,9 +150,11 @@ func encode(values []store.Value) string {
 		out = append(out, byte(v.Kind))
 		switch v.Kind {
 		case store.Integer:
+			// Flipping the sign bit makes negative numbers sort before positive ones.
 			out = binary.BigEndian.AppendUint64(out, uint64(v.Int)^1<<63)
 		case store.String, store.Blob:
 			text := []byte(v.Text)
+			// Sort keys are limited in size, so a long string becomes a prefix and a digest.
 			if len(text) >= maxString { // Inclusive, so that no literal string equals a shortened one.
 				digest := sha256.Sum256(text)
 				text = append(text[:keptPrefix:keptPrefix], digest[:]...)
@@ -224,6 +227,7 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 				}
 			}
 		}
+		// The first item becomes the result as it is. Further shards add their counters to it.
 		add := store.Write{Key: t.Of(row), Row: row, Add: true}
 		sum, _ = add.Apply(sum) // Cannot overflow; see share.
 	}
@@ -235,9 +239,11 @@ func rowOf(t *store.Schema, parts ...item) (sum store.Row) {
 // cannot overflow.
 func share(total int64, i, n int) int64 {
 	each, rest := total/int64(n), total%int64(n)
+	// Round down rather than towards zero, so that the remainder is never negative.
 	if rest < 0 {
 		each, rest = each-1, rest+int64(n)
 	}
+	// The last rest shards each take one unit of the remainder.
 	if rest+int64(i) >= int64(n) {
 		each++
 	}

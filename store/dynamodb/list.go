@@ -21,6 +21,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 	c := d.cursor(l)
 	var rows []store.Row
 	for len(rows) < l.Limit {
+		// Each element is one item, or all the items (shards) of one counter row.
 		var page [][]item
 		for len(rows)+len(page) < l.Limit {
 			next, err := c.next(ctx)
@@ -35,6 +36,7 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 		if len(page) == 0 {
 			break
 		}
+		// Outdated index entries yield no row, so another page may be needed to reach the limit.
 		found, err := d.rows(ctx, l, page)
 		if err != nil {
 			return nil, err
@@ -46,6 +48,9 @@ func (d *database) List(ctx context.Context, l store.List) ([]store.Row, error) 
 
 // rows decodes a page of query results into rows. If the page holds index entries, it fetches their
 // rows and omits those that have since been deleted or have moved within the index.
+//
+// Each element of page holds the items of one row. Only a counter row has several, so an index
+// entry is always element 0.
 func (d *database) rows(ctx context.Context, l store.List, page [][]item) (out []store.Row, _ error) {
 	if l.Index == "" {
 		for _, parts := range page {
@@ -92,6 +97,8 @@ type part struct {
 	done  bool
 }
 
+// cursor returns an iterator over the items that l selects in all partitions. Appending rangeEnd to
+// an encoded key gives a bound that sorts after every key with that prefix.
 func (d *database) cursor(l store.List) *cursor {
 	c := &cursor{d: d, from: encode(l.Prefix), to: encode(l.Prefix) + rangeEnd}
 	if l.After != nil {
@@ -143,6 +150,7 @@ func (c *cursor) fill(ctx context.Context) error {
 	return cmp.Or(errs...)
 }
 
+// read queries the partition p until a page has items or the partition is exhausted.
 func (c *cursor) read(ctx context.Context, p *part) error {
 	for len(p.items) == 0 && !p.done {
 		from := cmp.Or(c.from, "\x00") // DynamoDB rejects an empty key.

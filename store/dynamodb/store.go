@@ -170,6 +170,8 @@ type session struct {
 // Read returns the rows for keys. It also rereads the items that the session read earlier and fails
 // with store.ErrRaced if one has changed, so that even a read-only update sees one snapshot.
 func (s *session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
+	// all lists the items to fetch: those read before, and then the new ones. A counter row is
+	// split over several items.
 	all := slices.Collect(maps.Keys(s.seen))
 	for _, k := range keys {
 		for _, p := range s.d.itemKeys(k) {
@@ -206,11 +208,16 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	return s.write(ctx, writes, application{})
 }
 
-// write commits writes in one transaction together with the application's actions.
+// write commits writes in one transaction together with the application's actions, and retries
+// after a conflict or throttling.
+//
+// A counter is stored in several items (shards), and an increment normally changes only one. If
+// that one would overflow, write commits again and spreads the total over all of them.
 func (s *session) write(ctx context.Context, writes []store.Write, app application) error {
 	if ctx.Err() != nil {
 		return store.Unavailable(context.Cause(ctx))
 	}
+	// From here on, cancellation is ignored, because an abandoned request may still commit.
 	ctx, cancel := s.d.config.Clock.WithTimeout(context.WithoutCancel(ctx), s.d.config.Timeout)
 	defer cancel()
 	writes, err := s.readDropped(ctx, writes)
@@ -251,15 +258,21 @@ func (s *session) readDropped(ctx context.Context, writes []store.Write) ([]stor
 		return writes, nil
 	}
 	rows, err := s.Read(ctx, unread)
+	if err != nil {
+		return nil, err
+	}
+
 	writes = slices.Clone(writes)
 	for i := range writes {
-		if n := slices.Index(unread, writes[i].Key); n >= 0 && err == nil {
+		if n := slices.Index(unread, writes[i].Key); n >= 0 {
 			writes[i].Old = rows[n]
 		}
 	}
-	return writes, err
+	return writes, nil
 }
 
+// commit builds and sends one DynamoDB transaction: the writes, a condition for each item that was
+// only read, and the application's actions. add supplies the actions for a counter increment.
 func (s *session) commit(ctx context.Context, writes []store.Write, app application, add func(*transaction, store.Write)) error {
 	tx := &transaction{d: s.d, seen: maps.Clone(s.seen), tables: s.tables}
 	for _, w := range writes {
@@ -271,6 +284,7 @@ func (s *session) commit(ctx context.Context, writes []store.Write, app applicat
 	}
 	tx.check()
 	tx.actions = append(tx.actions, app.optimistic...)
+	// The actions of Tx.Add must come last, because transaction.explain finds them by position.
 	tx.actions = append(tx.actions, app.required...)
 	tx.required = len(app.required)
 	if err := tx.checkLimits(); err != nil || len(tx.actions) == 0 {

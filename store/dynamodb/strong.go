@@ -28,6 +28,7 @@ func NewStrong(ctx context.Context, client *dynamodb.Client, config Config) (Str
 	if err != nil {
 		return Strong{}, err
 	}
+	// Strong has no metadata item to store a partition count in, so the count is fixed.
 	d.partitions, d.singleItem = maxPartitions, true
 
 	table, err := d.describe(ctx)

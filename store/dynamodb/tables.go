@@ -70,6 +70,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Tables lists the DynamoDB table first and its TTL second. A missing TTL has a specific hint.
 	if table, ttl := steps[0], steps[1]; table.Applied && !ttl.Applied {
 		return missingTTL(s.db.config.Table)
 	}
@@ -135,6 +136,8 @@ func (d *database) awaitActive(ctx context.Context) (*dynamodb.DescribeTableOutp
 	return waiter.WaitForOutput(ctx, &dynamodb.DescribeTableInput{TableName: &d.config.Table}, time.Minute)
 }
 
+// migrate creates the table if it is missing, enables its TTL, and backfills each index that the
+// table's metadata item does not list as built. It then adds that index to the list.
 func (d *database) migrate(ctx context.Context) error {
 	present, err := d.exists(ctx)
 	if err == nil && !present {
@@ -198,6 +201,8 @@ func (d *database) create(ctx context.Context) error {
 // creates on first use. It also loads the stored partition count, which overrides the configuration
 // because it determines where existing rows are. It fails if the rows have another format.
 func (d *database) layout(ctx context.Context) (indexes []string, err error) {
+	// One key is requested, so metadata[0] is the item. A wait of 0 disables retries after
+	// throttling.
 	metadata, err := d.get(ctx, 0, []itemKey{layoutKey})
 	if err == nil && len(metadata[0]) == 0 {
 		if err = d.initLayout(ctx); err == nil {
@@ -208,7 +213,7 @@ func (d *database) layout(ctx context.Context) (indexes []string, err error) {
 		return nil, err
 	}
 	if n, ok := metadata[0]["partitions"].(*types.AttributeValueMemberN); ok {
-		d.partitions, _ = strconv.Atoi(n.Value)
+		d.partitions, _ = strconv.Atoi(n.Value) // get has verified that it is an integer
 	}
 	if set, ok := metadata[0]["indexes"].(*types.AttributeValueMemberSS); ok {
 		indexes = set.Value
@@ -249,6 +254,7 @@ func (d *database) initLayout(ctx context.Context) error {
 // fillIndex writes the entries of the index ix for the existing rows of t, page by page. Each entry
 // is written only if its row has not changed since it was read.
 func (d *database) fillIndex(ctx context.Context, t *store.Schema, ix store.Index) error {
+	// Each row takes two actions: its index entry, and the condition that it is unchanged.
 	l := store.List{Table: t, Limit: maxActions / 2}
 	for {
 		rows, err := d.List(ctx, l)
@@ -258,8 +264,10 @@ func (d *database) fillIndex(ctx context.Context, t *store.Schema, ix store.Inde
 		s := d.session(0)
 		tx := &transaction{d: d, seen: map[itemKey]item{}, tables: s.tables}
 		for _, row := range rows {
+			// A row is one item. Only counter rows have more.
 			at := d.itemKeys(t.Of(row))[0]
 			if entry, present := indexed(t, ix.Name, row); present {
+				// Record the row as read, so that tx.check adds the condition for it.
 				tx.seen[at], tx.tables[at] = columns(t, row), t
 				tx.put(itemKey{partition(t, ix.Name, d.partitionFor(at.sort)), entry}, entryOf(t, row), nil, expression{})
 			}

@@ -74,6 +74,7 @@ func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx cont
 		tx.rows = rows
 		return f(store.ContextWithTx(ctx, s, tx), tx)
 	}
+	// The callback commits. It gets the rows that f read, and the writes that f buffered.
 	return buffered.Transact(s.db, &s.db.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		session := s.db.session(0)
 		if err := session.verify(ctx, onlyRead(read, writes)); err != nil {
@@ -81,8 +82,9 @@ func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx cont
 		}
 		err := session.write(ctx, writes, tx.app)
 
-		// A duplicate that has committed first breaks the application's conditions too. Its request has
-		// succeeded, so do not rely on DynamoDB to report every failed condition.
+		// A failed condition of the application may be due to a duplicate of this request that
+		// committed first. DynamoDB need not report every failed condition, so read the rows again:
+		// if one has changed, the caller must retry and replay the duplicate's result.
 		if _, failed := errors.AsType[*ConditionError](err); failed {
 			if err := s.db.session(0).verify(ctx, read); err != nil {
 				return err
@@ -92,7 +94,9 @@ func (s *Store) Transact(ctx context.Context, _ store.TxOptions, f func(ctx cont
 	})
 }
 
-// onlyRead returns the rows in read that the condition of no write verifies.
+// onlyRead returns the rows in read that need a separate check at commit. It omits those that are
+// inserted, or written in a versioned table, because the condition of that write already verifies
+// them.
 func onlyRead(read map[store.Key]store.Row, writes []store.Write) map[store.Key]store.Row {
 	rest := maps.Clone(read)
 	for _, w := range writes {

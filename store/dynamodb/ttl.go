@@ -39,6 +39,7 @@ func ttlChanges(w store.Write) bool {
 	if w.Old == nil || w.Row == nil {
 		return false
 	}
+	// A row that DynamoDB must not delete has the zero time.
 	before, _ := w.Key.Table.DisposableAt(w.Old)
 	after, _ := w.Key.Table.DisposableAt(w.Row)
 	return !before.Equal(after)

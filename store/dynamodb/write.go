@@ -33,6 +33,7 @@ type expression struct {
 	values item
 }
 
+// name registers and returns the placeholder for an attribute name, such as "#state".
 func (e *expression) name(column string) string {
 	if e.names == nil {
 		e.names = map[string]string{}
@@ -41,6 +42,7 @@ func (e *expression) name(column string) string {
 	return "#" + column
 }
 
+// value registers v and returns its placeholder, such as ":0".
 func (e *expression) value(v types.AttributeValue) string {
 	if e.values == nil {
 		e.values = item{}
@@ -55,6 +57,7 @@ func (e *expression) unchanged(t *store.Schema, old item) string {
 	if len(old) == 0 {
 		return "attribute_not_exists(" + e.name(partitionKey) + ")"
 	}
+	// Compare the version, which is the last column, or else every column outside the key.
 	checked := t.Columns[t.Key:]
 	if t.Versioned() {
 		checked = t.Columns[len(t.Columns)-1:]
@@ -118,6 +121,7 @@ func (tx *transaction) put(p itemKey, columns item, condition *string, e express
 	}})
 }
 
+// update adds an Update action for the item p. e holds the placeholders of update and condition.
 func (tx *transaction) update(p itemKey, update string, condition *string, e expression) {
 	tx.actions = append(tx.actions, types.TransactWriteItem{Update: &types.Update{
 		TableName:                 &tx.d.config.Table,
@@ -167,6 +171,7 @@ func sizeOf(v types.AttributeValue) int {
 	return 21 // maximum size of a number
 }
 
+// remove adds a Delete action for the item p. A nil condition makes it unconditional.
 func (tx *transaction) remove(p itemKey, condition *string, e expression) {
 	tx.actions = append(tx.actions, types.TransactWriteItem{Delete: &types.Delete{
 		TableName:                 &tx.d.config.Table,
@@ -180,6 +185,9 @@ func (tx *transaction) remove(p itemKey, condition *string, e expression) {
 func (tx *transaction) reject(err error) { tx.err = cmp.Or(tx.err, err) }
 
 // write adds the DynamoDB actions that apply w to a row and to its index entries.
+//
+// tx.seen holds the items that were read and still need a condition. An item is removed from it
+// here, because DynamoDB allows only one action per item.
 func (tx *transaction) write(w store.Write) {
 	t, at := w.Key.Table, tx.d.itemKeys(w.Key)
 	if t.Sums { // Counter rows are deleted unconditionally.
@@ -193,6 +201,8 @@ func (tx *transaction) write(w store.Write) {
 		return // The row is immutable.
 	}
 
+	// Any other row is a single item, at[0]. Require it to be as it was read, or absent for an
+	// insert. Only the delete of an unread row has no condition.
 	old, known := tx.seen[at[0]]
 	if !known && w.Old != nil {
 		old = columns(t, w.Old)
@@ -211,6 +221,8 @@ func (tx *transaction) write(w store.Write) {
 	}
 	delete(tx.seen, at[0])
 
+	// Index entries are separate items. Delete the obsolete ones, and write the new or changed
+	// ones.
 	before, after := tx.d.entries(t, w.Old), tx.d.entries(t, w.Row)
 	for _, p := range before {
 		if !slices.Contains(after, p) {
@@ -229,19 +241,22 @@ func (tx *transaction) write(w store.Write) {
 // the shard would overflow its share of the int64 range, the transaction fails with errFull.
 func (tx *transaction) add(w store.Write, busy bool) {
 	t, all := w.Key.Table, tx.d.itemKeys(w.Key)
-	n := tx.d.partitionFor(all[0].sort)
+	n := tx.d.partitionFor(all[0].sort) // the chosen shard; all have the same sort key
 	if busy {
 		n = int(tx.d.config.Rand.Uint64() % uint64(len(all)))
 	}
 	e, set, sum, conditions := expression{}, []string{}, []string{}, []string{}
 	for i, c := range t.Columns {
 		v := w.Row[i]
+		// Key columns are set, because the shard may not exist yet.
 		if i < t.Key {
 			if a := columns(t, w.Row)[c.Name]; a != nil {
 				set = append(set, e.name(c.Name)+" = "+e.value(a))
 			}
 			continue
 		}
+		// Counter columns are incremented, on the condition that the result stays in this shard's
+		// range.
 		low, high := share(math.MinInt64, n, len(all)), share(math.MaxInt64, n, len(all))
 		if v.Int < low || v.Int > high {
 			tx.reject(errFull)
@@ -255,6 +270,7 @@ func (tx *transaction) add(w store.Write, busy bool) {
 		conditions = append(conditions, fmt.Sprintf("(attribute_not_exists(%s) OR %[1]s %s %s)",
 			e.name(c.Name), relation, e.value(number(limit))))
 	}
+	// If the shard was read, this action must also verify it: DynamoDB allows one action per item.
 	if old, known := tx.seen[all[n]]; known {
 		conditions = append(conditions, e.unchanged(t, old))
 		delete(tx.seen, all[n])
@@ -263,6 +279,7 @@ func (tx *transaction) add(w store.Write, busy bool) {
 	if len(set) > 0 {
 		expression = "SET " + strings.Join(set, ", ") + " " + expression
 	}
+	// Remember the action's position, to recognize its failed condition as an overflow.
 	tx.sums = append(tx.sums, len(tx.actions))
 	tx.update(all[n], expression, aws.String(strings.Join(conditions, " AND ")), e)
 }
