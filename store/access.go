@@ -15,6 +15,8 @@ func (tx *Tx) EachRow(f func(key Key, before, after Row, read, written bool)) {
 
 	for _, c := range tx.cells {
 		var before Row
+		// Table.Drop deletes a row without reading it, and marks it with an empty, non-nil stored
+		// row.
 		blindDelete := c.stored != nil && len(c.stored) == 0
 		read := c.known && !blindDelete
 		if read {

@@ -24,8 +24,11 @@ func (b *batch) Op() Op {
 	return all
 }
 
-// decide runs every update, even after a read miss, so that [Run] fetches all the missing rows in one
-// round trip. An update's error goes to b.errs and does not fail the batch.
+// decide is the Decide function of the whole batch. It runs each update in order, and records the
+// update's error in b.errs instead of failing the batch.
+//
+// An update that reads a row that has not been fetched stops with a read miss. The remaining
+// updates still run, so that [Run] fetches all the missing rows in one round trip.
 func (b *batch) decide(tx *Tx) error {
 	var misses readMiss
 	for i, op := range b.ops {
@@ -34,6 +37,7 @@ func (b *batch) decide(tx *Tx) error {
 		b.errs[i] = err
 	}
 	if misses != nil {
+		// Run recovers this panic, fetches the rows and calls decide again.
 		panic(misses)
 	}
 
@@ -72,6 +76,7 @@ func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write,
 	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
 	included = make([]bool, len(b.ops))
 	for i, op := range b.ops {
+		// Wrap Decide to fail, and so undo its writes, if it relied on a row that nothing verifies.
 		decide := op.Decide
 		op.Decide = func(tx *Tx) error {
 			if err := decide(tx); err != nil {
@@ -123,11 +128,15 @@ func (r *rowCache) row(k Key) Row {
 	return r.older[k]
 }
 
+// keep caches the rows that the committed transaction tx wrote. When the newer of the cache's two
+// maps (fresh) is full, it replaces the older one, whose rows are evicted.
 func (r *rowCache) keep(tx *Tx) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range tx.changed {
-		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" { // a driver may renumber a Sequence key
+		// Only a version can reveal that a cached row is stale, and a driver may renumber a
+		// Sequence key.
+		if !c.key.Table.Versioned() || c.key.Table.Sequence != "" {
 			continue
 		}
 		full := len(r.fresh) >= recentRows || r.freshBytes >= recentBytes
@@ -163,6 +172,7 @@ func (r *rowCache) Learn(succeeded bool) {
 		r.failures = 0
 		return
 	}
-	r.failures = min(r.failures+1, 6)
+	const maxDoublings = 6 // the cache is bypassed for at most 64 batches
+	r.failures = min(r.failures+1, maxDoublings)
 	r.pause = 1 << r.failures
 }

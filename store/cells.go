@@ -46,6 +46,7 @@ func (b *buffers) newCell(k *Key, s state) *cell {
 		b.byKey = make(map[Key]*cell, 2*len(b.cells))
 	}
 	if b.byKey != nil {
+		// Index the cells that the map lacks: all of them if it is new, and otherwise only c.
 		for _, unindexed := range b.cells[len(b.byKey):] {
 			b.byKey[unindexed.key] = unindexed
 		}

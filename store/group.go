@@ -63,6 +63,8 @@ type waiter struct {
 // retry its update in a separate transaction.
 var errGroupFailed = errors.New("store: the transaction that batched this update with others was rolled back")
 
+// Update implements [DB]: it queues op to share a transaction with concurrent updates, and waits
+// for its result. If op.Decide panics, the panic is raised again on the caller's goroutine.
 func (g *group) Update(ctx context.Context, op Op) error {
 	if ctx.Err() != nil {
 		return Unavailable(context.Cause(ctx))
@@ -72,7 +74,7 @@ func (g *group) Update(ctx context.Context, op Op) error {
 		return g.DB.Update(ctx, op)
 	}
 
-	w := &waiter{ctx, op, make(chan error, 1)}
+	w := &waiter{ctx: ctx, op: op, done: make(chan error, 1)}
 	g.mu.Lock()
 	g.waiting = append(g.waiting, w)
 	g.start()
@@ -130,6 +132,8 @@ func (g *group) start() {
 	}
 }
 
+// run commits the waiting updates ws together, and sends each caller its result. It first commits
+// those that need only cached rows, and then runs the rest in one transaction.
 func (g *group) run(ws []*waiter) {
 	ctx, cancel := groupContext(ws)
 	defer cancel()
@@ -144,10 +148,12 @@ func (g *group) run(ws []*waiter) {
 		b.Committed(&g.recent)
 	}
 	if err != nil && retrytype.OutcomeOf(err) == retrytype.NotDone {
+		// Nothing was written, so each caller retries its update alone.
 		err = errGroupFailed
 	}
 
 	for i, w := range ws {
+		// An error of the shared transaction takes precedence over the update's own result.
 		w.done <- cmp.Or(err, b.Err(i))
 	}
 }

@@ -56,6 +56,7 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 	if err == nil && id == "" {
 		id, err = storeID(ctx, db, generated)
 	}
+	// The ID is set even after an error. It is empty if it could not be read.
 	instance.SetID(retrytype.InstallationID(id))
 	return err
 }

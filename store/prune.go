@@ -40,9 +40,11 @@ func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bo
 	return t
 }
 
-// Disposable lets the database itself delete the expired rows for which is returns true, as DynamoDB's
-// TTL does. It may take days. Such a database omits these rows from [Expiry.Index], so [Prune], its keep
-// argument and [Table.EndedBy] do not apply to them. Call [Table.Expires] before Disposable.
+// Disposable lets the database itself delete expired rows, as DynamoDB's TTL does, which may take
+// days. The predicate is selects the rows that it may delete.
+//
+// Such a database omits these rows from [Expiry.Index], so [Prune], its keep argument and
+// [Table.EndedBy] do not apply to them. Call [Table.Expires] before Disposable.
 func (t *Table[T]) Disposable(is func(*T) bool) *Table[T] {
 	t.Expiry.disposable = func(r Row) bool { return is(t.Decode("", r)) }
 	return t
@@ -55,6 +57,7 @@ func (s *Schema) DisposableAt(r Row) (time.Time, bool) {
 		return time.Time{}, false
 	}
 
+	// The first column of the expiry index holds the time from which retention is counted.
 	at := r[s.Order(s.Expiry.Index)[0]]
 	if at.Kind == Null || !s.Expiry.disposable(r) {
 		return time.Time{}, false
@@ -88,6 +91,8 @@ func Prune(
 	return n, err
 }
 
+// checkKeep validates the keep argument of [Prune], which overrides retention periods by table
+// name.
 func checkKeep(tables []*Schema, keep map[string]time.Duration) error {
 	var p core.Problems
 	for _, name := range slices.Sorted(maps.Keys(keep)) {
@@ -99,9 +104,13 @@ func checkKeep(tables []*Schema, keep map[string]time.Duration) error {
 	return p.Err()
 }
 
+// prune deletes up to pruneBatch rows whose time in the expiry index is older than after, and
+// returns their number. If the table has a [Table.EndedBy] function, that handles each row instead.
 func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Duration) (int, error) {
 	before := now.Add(-after).UnixMicro()
+	// at is the position of the time column, which is the first of the index.
 	at := s.Order(s.Expiry.Index)[0]
+	// The oldest rows come first. MaxBlob avoids fetching their binary values.
 	rows, err := db.List(ctx, List{Table: s, Index: s.Expiry.Index, Limit: pruneBatch, MaxBlob: 1})
 	if err != nil {
 		return 0, err
@@ -122,7 +131,7 @@ func (s *Schema) prune(ctx context.Context, db DB, now time.Time, after time.Dur
 		if s.Expiry.end != nil {
 			return s.Expiry.end(tx, k, now)
 		}
-		tx.put(k, nil)
+		tx.put(k, nil) // a nil row deletes
 		return true
 	})
 	return len(ended), err

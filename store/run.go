@@ -54,8 +54,9 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 			return err
 		}
 
-		// Only the first attempt assumes that rows are absent: a wrong guess may be why it raced.
+		// The transaction borrows its working memory from a pool, and recycle returns it.
 		spare := bufferPool.Get().(*buffers)
+		// Only the first attempt assumes that rows are absent: a wrong guess may be why it raced.
 		tx := &Tx{buffers: *spare, instance: instance, assumeAbsent: attempt == 0}
 		err = tx.run(ctx, s, op)
 		if !raced(err) {
@@ -72,6 +73,9 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 	return Conflict(ErrRaced)
 }
 
+// run makes one attempt at op in the session s. It fetches op.Reads and calls op.Decide, and
+// repeats both for as long as Decide needs rows that have not been fetched (misses). It then
+// commits the buffered writes. The session is aborted on every path that does not write.
 func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 	open := true
 	defer func() {
@@ -106,7 +110,7 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 		if len(writes) == 0 {
 			return nil
 		}
-		open = false
+		open = false // Write ends the session even if it fails.
 		return s.Write(ctx, writes)
 	}
 	return Invalid("store: Op.Decide fetched too many rows one at a time; " +

@@ -43,6 +43,8 @@ func Sweep(
 	return changed, err
 }
 
+// sweep implements [Sweep] for keys that fit in one transaction. After a conflict it retries each
+// key in a separate transaction, so that one contended row does not hold up the others.
 func sweep(
 	ctx context.Context, db DB, now time.Time, keys []Key, change func(*Tx, Key) bool,
 ) (changed []Key, _ error) {

@@ -109,7 +109,7 @@ func NewTable[T any](name string, columns func(*T, *Columns), indexes ...Index) 
 	case s.Fixed == 0: // Columns.Changes was not called, so every column is immutable.
 		s.Fixed = len(s.Columns)
 	case !s.Sums: // Counters are added to without a read, so they need no version.
-		s.Columns = append(s.Columns, Column{"row_version", Integer})
+		s.Columns = append(s.Columns, Column{Name: "row_version", Kind: Integer})
 	}
 
 	if s.Key > maxKeyColumns {
@@ -291,6 +291,7 @@ func (c *Columns) column(name string, kind Kind, v Value) (Value, bool) {
 	return v, false
 }
 
+// orNull returns NULL in place of a zero v if the column is optional; see [Columns.Optional].
 func (c *Columns) orNull(v Value) Value {
 	if c.optional && v.Int == 0 && v.Text == "" {
 		return Value{}
@@ -339,6 +340,7 @@ func (c *Columns) Bool(name string, p *bool) {
 	if *p {
 		n = 1
 	}
+	// When a row is encoded, Int reads n. When one is decoded, it overwrites n.
 	Int(c, name, &n)
 	*p = n != 0
 }
@@ -349,6 +351,7 @@ func (c *Columns) Time(name string, p *time.Time) {
 	if !p.IsZero() {
 		v = N(p.UnixMicro())
 	}
+	// column stores v when a row is encoded. ok is true only when a row is decoded.
 	if v, ok := c.column(name, Integer, v); ok {
 		*p = time.Time{}
 		if v.Kind != Null {
@@ -363,6 +366,7 @@ func (c *Columns) Bytes(name string, p *[]byte) {
 	if *p != nil {
 		v = Value{Kind: Blob, Text: string(*p)}
 	}
+	// column stores v when a row is encoded. ok is true only when a row is decoded.
 	if v, ok := c.column(name, Blob, v); ok {
 		*p = nil
 		if v.Kind != Null {
@@ -427,6 +431,8 @@ func (t *Table[T]) Count(ctx context.Context, db DB, column string, prefix ...Va
 		return 0, Value{}, Invalid("store: table " + t.Name + " has no integer column " + column)
 	}
 
+	// A driver that can aggregate fills in sum and returns no rows, so the callback never runs.
+	// With other drivers the callback computes sum, and MaxBlob avoids fetching binary values.
 	sum := &Summary{Column: column}
 	err := t.Each(ctx, db, List{Prefix: prefix, MaxBlob: 1, Summary: sum}, func(v *T) bool {
 		sum.Rows++

@@ -116,7 +116,9 @@ type rowTx struct{ tx *Tx }
 
 func (r rowTx) ID() retrytype.InstallationID { return r.tx.instance.id }
 
+// Update runs op inside the open transaction. If op fails, only its own writes are undone.
 func (r rowTx) Update(_ context.Context, op Op) error {
+	// Later timestamps and row versions of the transaction must exceed op.Now.
 	if !op.Now.IsZero() {
 		r.tx.newest = max(r.tx.newest, op.Now.UnixMicro())
 	}

@@ -76,6 +76,7 @@ func (i *Instance) SetID(id retrytype.InstallationID) { i.id = id }
 // reinserted row could reuse an old version, and a stale conditional write could succeed.
 func (i *Instance) Start(now time.Time) { i.after(now.UnixMicro()) }
 
+// after issues a timestamp that is later than both newest and every one that it issued before.
 func (i *Instance) after(newest int64) int64 {
 	for {
 		last := i.last.Load()
@@ -94,7 +95,8 @@ func (tx *Tx) Stamp() int64 {
 
 func (tx *Tx) get(k Key) Row { return tx.cell(k).current }
 
-// fresh implements [Table.GetFresh].
+// fresh implements [Table.GetFresh]: it returns the row k, but where allowed it assumes that an
+// unread row is absent instead of fetching it. The insert that follows verifies that assumption.
 func (tx *Tx) fresh(k Key) Row {
 	mayAssume := tx.lookup(&k) == nil && tx.assumeAbsent && k.valid()
 	if !mayAssume {
@@ -116,6 +118,7 @@ func (tx *Tx) cell(k Key) *cell {
 		// A key that cannot be stored, such as one with a NUL byte, is absent without a read.
 		var row Row
 		if k.valid() {
+			// tx.cached, if set, has the rows that this process wrote recently.
 			if tx.cached != nil {
 				row = tx.cached(k)
 			}
@@ -126,6 +129,7 @@ func (tx *Tx) cell(k Key) *cell {
 		}
 		c = tx.found(k, row)
 	}
+	// Record the reads that may be wrong, so that the caller can check that a write verifies them.
 	if tx.cached != nil {
 		tx.cachedReads = append(tx.cachedReads, c)
 	}
@@ -177,6 +181,7 @@ func (tx *Tx) put(k Key, row Row) {
 	if row != nil && c.stored != nil {
 		fixed := k.Table.Fixed
 		deleted := c.current == nil
+		// Table.Drop leaves an empty, non-nil stored row when it deletes without reading.
 		unread := len(c.stored) == 0
 		recreated := deleted && (unread || !slices.Equal(row[:fixed], c.stored[:fixed]))
 		if recreated {
@@ -202,6 +207,7 @@ func (tx *Tx) insert(k Key, row Row) {
 	}
 }
 
+// rejectInvalid reports whether row has a string that cannot be stored, and if so fails the update.
 func (tx *Tx) rejectInvalid(k Key, row Row) bool {
 	bad := slices.ContainsFunc(row, func(v Value) bool { return !v.storable() })
 	if bad {
@@ -210,6 +216,7 @@ func (tx *Tx) rejectInvalid(k Key, row Row) bool {
 	return bad
 }
 
+// drop buffers a delete of the row k without reading it. It implements [Table.Drop].
 func (tx *Tx) drop(k Key) {
 	c := tx.change(tx.at(k)) // Log the old state before modifying it.
 	if !c.known {
@@ -218,6 +225,8 @@ func (tx *Tx) drop(k Key) {
 	c.current, c.add = nil, nil
 }
 
+// add buffers an increment of the counter row k by the amounts in row, without reading it. An
+// overflow, or an earlier delete of the row in this transaction, fails the update.
 func (tx *Tx) add(k Key, row Row) {
 	c := tx.change(tx.at(k))
 
@@ -275,6 +284,8 @@ func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	if !op.Now.IsZero() {
 		tx.newest = max(tx.newest, op.Now.UnixMicro())
 	}
+	// Reading an unfetched row stops Decide with a readMiss panic, which becomes the result misses.
+	// A panic without a miss is passed on after the rollback.
 	defer func() {
 		panicked := recover()
 		if keys, ok := panicked.(readMiss); ok {
@@ -297,6 +308,8 @@ func (tx *Tx) try(op Op) (misses readMiss, err error) {
 		err = tx.invalid
 	}
 
+	// A row that Decide assumed to be absent (Table.GetFresh) must be fetched after all, unless an
+	// insert is going to verify that.
 	for _, c := range tx.assumed {
 		if err != nil || c.current == nil { // No insert will verify the assumption.
 			misses = append(misses, c.key)
@@ -305,6 +318,7 @@ func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	return misses, err
 }
 
+// rollback undoes the buffered writes made since the undo log had the length mark.
 func (tx *Tx) rollback(mark int) {
 	for _, s := range slices.Backward(tx.undo[mark:]) {
 		s.c.state = s.before
@@ -367,11 +381,11 @@ func (tx *Tx) writes() []Write {
 		case c.current != nil || c.stored != nil:
 			// This leaves out a row that was inserted and deleted again, which needs no write.
 			w := Write{Key: c.key, Row: c.current, Insert: c.stored == nil}
-			if len(c.stored) > 0 {
+			if len(c.stored) > 0 { // It is empty if Table.Drop deleted the row unread.
 				w.Old = c.stored
 			}
 			if t.Versioned() && c.current != nil {
-				c.current[len(c.current)-1] = N(version)
+				c.current[len(c.current)-1] = N(version) // the last column, shared with w.Row
 			}
 			out = append(out, w)
 		}

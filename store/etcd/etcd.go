@@ -119,12 +119,13 @@ func Open(c Config) (*DB, error) {
 
 	// Use GroupCommit only for its row cache, which halves the round trips of a claim. Each update has
 	// its own transaction, because between Regions, waiting for another commit is too slow.
-	return &DB{store.GroupCommit(rows, store.GroupConfig{
+	cached := store.GroupCommit(rows, store.GroupConfig{
 		Lanes:            1000,
 		Max:              1,
 		Instance:         &rows.Instance,
 		WriteSpeculative: rows.WriteSpeculative,
-	}), db}, nil
+	})
+	return &DB{DB: cached, cluster: db}, nil
 }
 
 // Close closes the connections.
@@ -195,6 +196,7 @@ func (c *cluster) call(ctx context.Context, request func(context.Context, *clien
 	case errors.Is(err, rpctypes.ErrLeaseNotFound): // Happens after a restore. Nothing was written.
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// Discard the cached lease, so that the retry that ErrRaced causes gets a new one.
 		c.leaseExpiry = time.Time{}
 		return store.ErrRaced
 	case errors.Is(err, rpctypes.ErrNoSpace):
@@ -209,7 +211,8 @@ func (c *cluster) call(ctx context.Context, request func(context.Context, *clien
 	return store.Unconfirmed(err)
 }
 
-// read sends request to each member in turn until one succeeds. The request must be safe to repeat.
+// read sends request until it succeeds, at most once more than there are members. Each failure
+// makes the next call prefer another member. The request must be safe to repeat.
 func (c *cluster) read(ctx context.Context, request func(context.Context, *clientv3.Client) error) (err error) {
 	for range len(c.members) + 1 {
 		if err = c.call(ctx, request); err == nil || ctx.Err() != nil {
@@ -222,8 +225,8 @@ func (c *cluster) read(ctx context.Context, request func(context.Context, *clien
 	return nil
 }
 
-// leaseFor returns a lease that lasts at least ttl. Leases are granted with 10% extra time so that
-// many rows can share one.
+// leaseFor returns an etcd lease that lasts at least ttl, or no lease if ttl is 0. Leases are
+// granted with 10% extra time, so that the rows written soon afterwards can share one.
 func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.LeaseID, error) {
 	if ttl == 0 {
 		return clientv3.NoLease, nil
@@ -236,14 +239,14 @@ func (c *cluster) leaseFor(ctx context.Context, ttl time.Duration) (clientv3.Lea
 			"etcd: cannot set the row's TTL, because a request for an etcd lease failed less than a second ago"))
 	}
 
-	// A lease is granted for longer than ttl, so that the rows written soon after can share it.
+	// Reuse the latest lease if it outlasts the row's TTL, but by no more than 20%.
 	end, spare := now.Add(ttl), ttl/10
 	if !c.leaseExpiry.IsZero() && !end.After(c.leaseExpiry) && c.leaseExpiry.Sub(end) <= 2*spare {
 		return c.lease, nil
 	}
 	seconds := int64((ttl+spare)/time.Second) + 1 // rounded up
 
-	// Retrying is safe, because an unused lease simply expires.
+	// read retries on other members. That is safe for a grant, because an unused lease expires.
 	err := c.read(ctx, func(ctx context.Context, client *clientv3.Client) error {
 		granted, err := client.Grant(ctx, seconds)
 		if err == nil {

@@ -38,6 +38,9 @@ func (c *cluster) get(ctx context.Context, names []string) ([]string, error) {
 const maxBytes = 3<<19 - 16<<10
 
 // swap implements kv.DB.Swap with one etcd transaction.
+//
+// It applies the changes only if every key still has its old value, and otherwise returns
+// store.ErrRaced. An empty value means that the key is absent.
 func (c *cluster) swap(ctx context.Context, changes []kv.Change) error {
 	size := 0
 	var conditions []clientv3.Cmp

@@ -44,8 +44,10 @@ func (x *index[T]) add(item T) {
 		return
 	}
 
+	// b is the item's block, and at is its position there.
 	if b == len(x.blocks) { // The item sorts last.
 		if b == 0 || len(x.blocks[b-1]) >= blockSize {
+			// Start a new block, in the storage of an emptied one if there is any.
 			if cap(x.spare) == 0 {
 				x.spare = make([]T, 0, 8)
 			}
@@ -57,7 +59,7 @@ func (x *index[T]) add(item T) {
 		return
 	}
 	block := slices.Insert(x.blocks[b], at, item)
-	if len(block) > blockSize {
+	if len(block) > blockSize { // Split it in two.
 		half := len(block) / 2
 		x.blocks = slices.Insert(x.blocks, b+1, slices.Clone(block[half:]))
 		block = slices.Delete(block, half, len(block))

@@ -116,6 +116,8 @@ func (s session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) 
 	return out, nil
 }
 
+// Write implements store.Session. It computes all the new rows before it stores any, so that a
+// duplicate key or an overflow changes nothing.
 func (s session) Write(_ context.Context, writes []store.Write) (err error) {
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
@@ -150,6 +152,7 @@ func (d *Store) Transact(ctx context.Context, _ store.TxOptions, fn func(ctx con
 	}
 
 	run := func(tx store.DB) error { return fn(store.ContextWithTx(ctx, d, tx), tx) }
+	// The callback commits. It gets the rows that fn read, and the writes that fn buffered.
 	return buffered.Transact(d, &d.Instance, run, func(read map[store.Key]store.Row, writes []store.Write) error {
 		if err := contextError(ctx); err != nil {
 			return err

@@ -28,6 +28,7 @@ func (t *table) index(name string) *rowIndex {
 
 	x := &rowIndex{name: name, order: t.schema.Order(name)}
 	x.compare = rowsort.By(x.order)
+	// Fill a new secondary index with every row of the primary one.
 	if name != "" {
 		for row := range t.index("").from(func(store.Row) bool { return true }) {
 			x.replace(nil, row)
@@ -64,7 +65,9 @@ func (t *table) put(key *store.Key, row store.Row) {
 
 	indexes := t.indexes
 	if old != nil && row != nil {
-		*slot, indexes = row, indexes[1:] // the primary key order is unchanged
+		// An update keeps its place in the primary index, which is the first. Only the others change.
+		*slot = row
+		indexes = indexes[1:]
 	}
 	for _, x := range indexes {
 		x.replace(old, row)

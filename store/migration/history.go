@@ -20,6 +20,9 @@ type history struct {
 // an index that it creates. kind is "table" or "index".
 func marker(target, kind string) string { return "-- retryproof:" + kind + " " + target + " " }
 
+// readHistory scans the migration files in dir, whose names begin with a number and an underscore.
+// It returns the highest number, and what the generated files have created for target, such as
+// "postgres/retryproof". A nil dir has no migrations.
 func readHistory(dir fs.FS, target string) (history, error) {
 	h := history{digits: 5, found: sqltable.Found{Columns: map[string][]string{}}}
 	if dir == nil {
@@ -52,6 +55,8 @@ func readHistory(dir fs.FS, target string) (history, error) {
 	return h, nil
 }
 
+// record adds to h the tables, columns and indexes that the comments of one migration file list for
+// target. A table's comment has its name followed by its columns; see [marker].
 func (h *history) record(text, target string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)

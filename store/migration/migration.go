@@ -74,6 +74,7 @@ func Generate(config Config) ([]File, error) {
 
 	tables := sqltable.Select(config.Features, config.Tables)
 	if config.Dialect == "mysql" {
+		// The MySQL driver has one more table, with which it notices that a dump was loaded.
 		tables = config.mysql().WithSeal(tables)
 	}
 	up, down := schema.script(tables, past)
@@ -86,9 +87,9 @@ func Generate(config Config) ([]File, error) {
 	case up == "":
 		return nil, nil
 	case config.Format == "golang-migrate":
-		return []File{{name + ".up.sql", up}, {name + ".down.sql", down}}, nil
+		return []File{{Name: name + ".up.sql", SQL: up}, {Name: name + ".down.sql", SQL: down}}, nil
 	default:
-		return []File{{name + ".sql", "-- +goose Up\n" + up + "\n-- +goose Down\n" + down}}, nil
+		return []File{{Name: name + ".sql", SQL: "-- +goose Up\n" + up + "\n-- +goose Down\n" + down}}, nil
 	}
 }
 
@@ -127,6 +128,7 @@ func (c Config) mysql() sqltable.MySQL {
 	return sqltable.MySQL{Prefix: cmp.Or(c.Namespace, "retryproof_"), Global: c.GlobalKeyspace}
 }
 
+// schema returns the SQL generator for c's dialect and namespace. c must be valid.
 func (c Config) schema() schema {
 	prefix := cmp.Or(c.Namespace, "retryproof_")
 	switch c.Dialect {

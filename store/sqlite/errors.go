@@ -66,6 +66,7 @@ func notDone(err error) error {
 	return retrytype.Reject(code, "sqlite: "+message, redact(err))
 }
 
+// classify returns the error code and message for a non-nil SQLite or database/sql error.
 func classify(err error) (retrytype.Code, string) {
 	switch primaryCode(err) {
 	case sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED:

@@ -47,7 +47,7 @@ func OpenJournal(ctx context.Context, path string) (*Journal, error) {
 // Append writes a record and returns once it is on disk. Concurrent calls share a commit.
 func (j *Journal) Append(ctx context.Context, record []byte) error {
 	return j.s.Update(ctx, store.Op{Decide: func(tx *store.Tx) error {
-		entries.Insert(tx, &entry{tx.Stamp(), append([]byte{}, record...)})
+		entries.Insert(tx, &entry{seq: tx.Stamp(), record: append([]byte{}, record...)})
 		return nil
 	}})
 }

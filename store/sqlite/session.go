@@ -107,6 +107,8 @@ func (d *database) tablesOn(conn *sql.Conn) sqltable.Tx {
 	return tx
 }
 
+// closeWriter waits for the running commit, moves the WAL into the database file, and closes the
+// write connection.
 func (d *database) closeWriter() error {
 	ctx := context.Background()
 	return d.withWriter(ctx, func(sqltable.Tx) error {
@@ -191,6 +193,8 @@ func (d *database) snapshot(ctx context.Context, f func(q sqltable.Query) error)
 	return f(conn)
 }
 
+// Read implements store.DB. Each key takes one statement, so several keys are read in a
+// transaction.
 func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	if ctx.Err() != nil {
 		return nil, store.Unavailable(context.Cause(ctx))

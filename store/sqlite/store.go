@@ -81,6 +81,9 @@ func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
 	return s.initialize(ctx)
 }
 
+// checkHandle returns an error if the application's handle has unsafe settings: an in-memory
+// database with several connections, a journal that a crash can corrupt, or a pool without a busy
+// timeout.
 func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	const query = `SELECT file = '', journal_mode, synchronous, timeout
 		FROM pragma_database_list, pragma_journal_mode, pragma_synchronous, pragma_busy_timeout
@@ -107,6 +110,7 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	return nil
 }
 
+// newStore returns a store without connections, which [Open] or [New] then supplies.
 func newStore(config Config) *Store {
 	d := &database{config: config.withDefaults(), writeLock: make(chan struct{}, 1)}
 	d.Dialect = sqltable.SQLite(d.config.Prefix)
@@ -179,6 +183,8 @@ func (s *Store) connect(ctx context.Context) error {
 	return err
 }
 
+// openHandle opens a pool on the database file with an extra DSN option, and arranges for Close to
+// close it.
 func (s *Store) openHandle(option string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", s.db.config.dsn(option))
 	if err == nil {

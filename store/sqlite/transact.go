@@ -24,7 +24,9 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	}
 	release = sync.OnceFunc(release)
 	defer release()
-	defer s.db.reentry.enter()()
+	// Mark this goroutine, so that a call on the store from f fails instead of deadlocking.
+	leave := s.db.reentry.enter()
+	defer leave()
 
 	tx := s.db.tablesOn(conn)
 	session, err := s.db.begin(ctx, tx)

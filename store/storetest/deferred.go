@@ -31,6 +31,9 @@ func (d Database) withOptions(ctx context.Context, opts store.TxOptions, fn func
 	return d.transact(ctx, opts, fn)
 }
 
+// deferredVisible tests that inserts that a driver holds back until COMMIT (Op.Deferred) are
+// visible to later reads, lists and updates of the same transaction. It runs twice: a rollback must
+// leave no rows, and a commit all five.
 func deferredVisible(fx *fixture) {
 	ctx := fx.Context()
 	opts := store.TxOptions{Reads: []store.Key{key("a"), key("c")}}
@@ -56,7 +59,10 @@ func deferredVisible(fx *fixture) {
 		})
 
 		check(fx, "transaction error", err, result)
-		want := map[error]string{nil: "a0 b0 c0 d0 e0"}[result]
+		want := ""
+		if result == nil {
+			want = "a0 b0 c0 d0 e0"
+		}
 		check(fx, "committed rows", fx.keys(fx.DB), want)
 	}
 }
@@ -102,6 +108,7 @@ func concurrentDuplicates(fx *fixture) {
 			case errors.Is(err, errDuplicate):
 				return false, nil
 			case retrytype.CodeOf(err) == retrytype.CodeInProgress:
+				// Another transaction has the lock. A conflict makes concurrently try again.
 				return false, store.Conflict(err)
 			}
 			return true, err
@@ -112,6 +119,8 @@ func concurrentDuplicates(fx *fixture) {
 	}
 }
 
+// incrementOnce imitates retryproof.Once in the transaction tx. If the row called name exists, it
+// returns errDuplicate. Otherwise it increments the counter of that name and inserts the row.
 func incrementOnce(ctx context.Context, tx store.DB, name string) error {
 	rows, err := tx.Read(ctx, key(name))
 	if err != nil {
@@ -136,6 +145,7 @@ func forUpdateRace(fx *fixture) {
 		opts := store.TxOptions{Reads: []store.Key{key(name)}, ForUpdate: true, Isolation: isolation}
 		increment := growOp(name)
 
+		// Three transactions increment once and three increment twice, which makes 9.
 		concurrently(fx, 6, func(ctx context.Context, i int, db Database) (bool, error) {
 			return true, db.withOptions(ctx, opts, func(tx store.DB) error {
 				if err := tx.Update(ctx, increment); err != nil || i%2 == 0 {
@@ -148,6 +158,8 @@ func forUpdateRace(fx *fixture) {
 	}
 }
 
+// canceledTransaction tests that a transaction rolls back if its context is canceled before the
+// commit, even though its function returns nil.
 func canceledTransaction(fx *fixture) {
 	ctx, cancel := context.WithCancel(fx.Context())
 	defer cancel()

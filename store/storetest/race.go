@@ -41,6 +41,8 @@ func insertIfAbsent(ctx context.Context, db store.DB, kind string, size int64) (
 	})
 }
 
+// expectedAbsent tests that Table.GetFresh, which assumes that a row is absent, still finds an
+// existing one, whether or not the update goes on to insert it.
 func expectedAbsent(fx *fixture) {
 	fx.put(&thing{kind: "there", size: 1})
 	for _, c := range []struct {
@@ -74,6 +76,8 @@ func otherProcess(fx *fixture) {
 	}
 }
 
+// insertRace tests that exactly one of 24 concurrent inserts of a key wins. Each stores its own
+// number as the row's size, so the stored size identifies the winner.
 func insertRace(fx *fixture) {
 	exists := concurrently(fx, 24, func(ctx context.Context, i int, db Database) (bool, error) {
 		return insertIfAbsent(ctx, db, "one", int64(i))
@@ -82,6 +86,7 @@ func insertRace(fx *fixture) {
 	check(fx, "stored row came from an insert that reported a duplicate", exists[fx.size("one")], false)
 }
 
+// updateRace tests that none of 60 concurrent increments of one row is lost.
 func updateRace(fx *fixture) {
 	fx.put(&thing{kind: "hot"})
 	concurrently(fx, 60, func(ctx context.Context, _ int, db Database) (bool, error) {
@@ -90,6 +95,7 @@ func updateRace(fx *fixture) {
 	check(fx, "updates", fx.size("hot"), 60)
 }
 
+// sumRace tests that no concurrent addition to a counter is lost: 60 updates each add 3 - 1.
 func sumRace(fx *fixture) {
 	concurrently(fx, 60, func(ctx context.Context, i int, db Database) (bool, error) {
 		return true, db.Update(ctx, op(func(tx *store.Tx) {
@@ -152,6 +158,7 @@ func isolatedFailures(fx *fixture) {
 		}
 		return "written", err
 	})
+	// The result of a failed update is its error code, which is empty for the application's error.
 	for i, v := range results {
 		want, rejected := map[int]string{10: string(retrytype.CodeInvalid), 20: "", 21: "", 30: "panic mine"}[i]
 		if !rejected {
@@ -185,7 +192,9 @@ func canceledDuringUpdate(fx *fixture) {
 		cancel()
 		fx.put(&thing{kind: "later", number: i}) // Lets a commit in flight finish.
 		exists := fx.thing("left", i) != nil
-		if err == nil && !exists || err != nil && exists && retrytype.OutcomeOf(err) == retrytype.NotDone {
+		falseSuccess := err == nil && !exists
+		falseFailure := err != nil && exists && retrytype.OutcomeOf(err) == retrytype.NotDone
+		if falseSuccess || falseFailure {
 			fx.Errorf("an Update canceled during an insert returned %v, "+
 				"which contradicts the database (row exists: %v)", err, exists)
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
+// roundTrip tests that edge values, such as the extreme integers, special characters, and empty or
+// nil bytes, read back unchanged.
 func roundTrip(fx *fixture) {
 	all := []*thing{
 		{},
@@ -47,6 +49,8 @@ func keysByBytes(fx *fixture) {
 	}
 }
 
+// inOrder tests that Read returns rows in the order of its keys, including a repeated key and an
+// absent row, which is shown as "-".
 func inOrder(fx *fixture) {
 	fx.put(&thing{kind: "a"}, &thing{kind: "b"}, &thing{kind: "c"})
 	got := ""
@@ -60,6 +64,8 @@ func inOrder(fx *fixture) {
 	check(fx, "rows", got, "ca-ba")
 }
 
+// deleted tests that a deleted row or counter is gone from reads and indexes, and that one created
+// again with the same key keeps nothing of the old one.
 func deleted(fx *fixture) {
 	fx.put(&thing{kind: "a", label: "old", size: 5, due: at(1)})
 	check(fx, "row", fx.thing("a", 0).label, "old")
@@ -80,6 +86,8 @@ func deleted(fx *fixture) {
 
 var errApplication = errors.New("application error")
 
+// failedUpdate tests that none of an update's writes are stored if its Decide function returns an
+// error.
 func failedUpdate(fx *fixture) {
 	fx.put(&thing{kind: "a", size: 1})
 	err := fx.update(store.Op{Now: at(1), Decide: func(tx *store.Tx) error {
@@ -100,6 +108,8 @@ func fixedColumns(fx *fixture) {
 	fx.wantRow("row", &thing{kind: "a", label: "first", size: 2})
 }
 
+// invalidStrings tests that a string with a NUL byte or invalid UTF-8 is rejected as a value, and
+// matches no row as a key.
 func invalidStrings(fx *fixture) {
 	for _, text := range []string{"a\x00b", "\xff", "a\xc3"} {
 		fx.wantInvalid("invalid string", fx.update(putAll(&thing{kind: "text", label: text})))
@@ -118,6 +128,8 @@ func addToSums(n int64) store.Op {
 	})
 }
 
+// overflow tests that an update that would overflow a counter is rejected with all of its other
+// writes, while one that reaches exactly the maximum succeeds.
 func overflow(fx *fixture) {
 	fx.mustUpdate(addToSums(math.MaxInt64 - 1))
 	fx.wantInvalid("overflow", fx.update(addToSums(2)))
@@ -131,6 +143,9 @@ func overflow(fx *fixture) {
 // common limits on statement parameters.
 const largeUpdateRows = 1500
 
+// manyRows tests inserting, updating and deleting as many rows in one update as the driver
+// supports. A driver that declares a lower limit (Traits.MaxRows) must reject a larger update with
+// CodeTooLarge.
 func manyRows(fx *fixture) {
 	n := int64(cmp.Or(fx.traits.MaxRows, largeUpdateRows))
 	if n < largeUpdateRows {
@@ -169,10 +184,14 @@ func manyRows(fx *fixture) {
 	check(fx, "remaining rows", fx.order(fx.DB, store.List{Limit: largeUpdateRows}), "")
 }
 
+// listed tests range queries by primary key and by secondary index, with limits, prefixes and
+// cursors, and that indexes follow updates. A result is written as the rows' keys: "b4" has the
+// kind "b" and the number 4.
 func listed(fx *fixture) {
 	var all []*thing
 	for i, kind := range []string{"b", "a", "B", "é", "b", "a", "b"} {
 		t := &thing{kind: kind, number: int64(i), size: int64(i * 5 % 4)}
+		// Every third row has no due time, and so is not in the index "due".
 		if i%3 > 0 {
 			t.due = at(float64(10 - i))
 		}
@@ -206,6 +225,8 @@ func listed(fx *fixture) {
 	check(fx, "rows in index sizes after updates", fx.order(fx.DB, store.List{Limit: 9, Index: "sizes", Prefix: []store.Value{s("b")}}), "b0 b6 b4")
 }
 
+// restart tests that committed rows and counters are visible to a second process and after a
+// restart, and that each of those can update them.
 func restart(fx *fixture) {
 	all := []*thing{{kind: "a", label: "l", size: 1, note: []byte("n"), due: at(1)}, {kind: "b"}}
 	fx.put(all...)
@@ -218,7 +239,7 @@ func restart(fx *fixture) {
 		}
 		check(fx, "sum", seen.sum("n"), 5)
 		seen.mustUpdate(growOp("b"))
-		all[1].size++
+		all[1].size++ // Row "b" has grown, which the next round must see.
 	}
 }
 
@@ -234,6 +255,8 @@ func reopened(fx *fixture) Database {
 	return fx.Reopen(fx.T)
 }
 
+// identity tests that the installation ID differs between databases, and is the same in a
+// transaction, in a second process and after a restart.
 func identity(fx *fixture) {
 	id := fx.ID()
 	check(fx, "installation ID is valid", id.Valid(), true)

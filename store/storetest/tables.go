@@ -24,6 +24,8 @@ func extremeRow(t *store.Schema, n int) store.Row {
 		}
 		return string(b)
 	}
+	// The unnamed index is the primary key. A column is required, and so never NULL, if it is in
+	// the key or follows the first column of an index.
 	indexed, required := make([]bool, len(t.Columns)), make([]bool, len(t.Columns))
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		for at, i := range t.Order(index.Name) {
@@ -36,7 +38,11 @@ func extremeRow(t *store.Schema, n int) store.Row {
 		case column.Kind == store.String && n == 0:
 			*v = store.S("")
 		case column.Kind == store.String:
-			*v = store.S(text(map[bool]int{true: retrytype.MaxIDBytes, false: 5000}[indexed[i]]))
+			length := 5000
+			if indexed[i] {
+				length = retrytype.MaxIDBytes
+			}
+			*v = store.S(text(length))
 		case n == 0 && !required[i] && !t.Sums: // NULL
 		case column.Kind == store.Blob && indexed[i]:
 			*v = store.Value{Kind: store.Blob, Text: text(62) + "\x00\xff"} // the longest name of a service or queue
@@ -101,6 +107,7 @@ func (fx *fixture) checkRoundTrip(t *store.Schema, rows []store.Row) {
 		got := fx.read(fx.DB, t.Of(row))[0]
 		check(fx, fmt.Sprintf("row %d of %s round-trips", i, t.Name), same(got, row), true)
 	}
+	// The unnamed index is the primary key. An index omits the rows whose first column is NULL.
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		want := slices.DeleteFunc(slices.Clone(rows), func(r store.Row) bool { return r[order[0]].Kind == store.Null })

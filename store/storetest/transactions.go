@@ -18,6 +18,7 @@ func (fx *fixture) inTransaction(fn func(ctx context.Context, tx store.DB) error
 	return err
 }
 
+// transactionRace tests that none of 20 concurrent transactions that increment one row is lost.
 func transactionRace(fx *fixture) {
 	fx.put(&thing{kind: "hot"})
 	concurrently(fx, 20, func(ctx context.Context, _ int, db Database) (bool, error) {
@@ -28,6 +29,9 @@ func transactionRace(fx *fixture) {
 	check(fx, "updates", fx.size("hot"), 20)
 }
 
+// within tests a transaction's isolation: it sees its own writes, other callers do not, and a
+// failed update inside it changes nothing. It runs twice. end is what the transaction's function
+// returns, so the first run rolls back and the second commits.
 func within(fx *fixture) {
 	for _, end := range []error{errApplication, nil} {
 		err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {
@@ -63,6 +67,8 @@ func within(fx *fixture) {
 	}
 }
 
+// withinPanics tests that a panic in a transaction reaches the caller and rolls the transaction
+// back.
 func withinPanics(fx *fixture) {
 	got := func() (got any) {
 		defer func() { got = recover() }()
@@ -75,7 +81,7 @@ func withinPanics(fx *fixture) {
 	}()
 	check(fx, "recovered panic", got, any("mine"))
 	fx.wantAbsent("row", "own")
-	fx.put(&thing{kind: "own"})
+	fx.put(&thing{kind: "own"}) // No lock is left behind.
 }
 
 // lateCall tests that a write after the transaction has ended fails instead of being silently lost.
@@ -105,6 +111,9 @@ func withinDuplicate(fx *fixture) {
 	check(fx, "existing row", fx.size("there"), 1)
 }
 
+// failedUpdateInTx tests that an update that overflows a counter inside a transaction leaves none
+// of its writes. The driver may reject only that update, and commit the earlier one, or reject the
+// whole transaction.
 func failedUpdateInTx(fx *fixture) {
 	fx.mustUpdate(addOp("full", math.MaxInt64))
 	err := fx.inTransaction(func(ctx context.Context, tx store.DB) error {

@@ -32,7 +32,12 @@ var errBreakerOpen = errors.New("valkey: circuit breaker is open because the ser
 // tests whether the server is back.
 func (b *breaker) begin() error {
 	until, now := b.until.Load(), clock.System().Now()
-	if until != 0 && (now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(probeInterval).UnixMicro())) {
+	if until == 0 { // closed
+		return nil
+	}
+
+	// Once the pause is over, only the caller that starts the next one may proceed.
+	if now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(probeInterval).UnixMicro()) {
 		return errBreakerOpen
 	}
 	return nil

@@ -22,7 +22,7 @@ func (db *DB) get(ctx context.Context, names []string) ([]string, error) {
 
 	values := make([]string, len(names))
 	for i := range values {
-		values[i], _ = replies[i].(string)
+		values[i], _ = replies[i].(string) // An absent key is nil, and becomes "".
 	}
 	return values, nil
 }
@@ -48,6 +48,9 @@ end
 return 1`)
 
 // swap implements kv.DB.Swap with one Lua script.
+//
+// It applies the changes only if every key still has its old value. Otherwise the script returns 0,
+// and swap returns store.ErrRaced.
 func (db *DB) swap(ctx context.Context, changes []kv.Change) error {
 	if err := ctx.Err(); err != nil {
 		return store.Unavailable(err)

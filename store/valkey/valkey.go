@@ -94,7 +94,7 @@ func (*DB) Linearizable() bool { return false }
 // the breaker is open or the server returns an error, and Unknown if the server does not respond.
 func (db *DB) call(request func() error) error {
 	err := db.breaker.begin()
-	known := err != nil
+	known := err != nil // whether the outcome is known; an open breaker sends nothing
 	if !known {
 		err = request()
 		known = db.breaker.end(err)

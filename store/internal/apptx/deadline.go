@@ -11,9 +11,9 @@ import (
 // watches the context needs far less, and keeps its connection for an ordinary rollback.
 const grace = 100 * time.Millisecond
 
-// Watch calls evict on another goroutine if ctx ends and stop is not called soon afterwards. Drivers
-// use it to take the connection from a function that ignores its context, which may be waiting for
-// that very connection. stop waits for evict, and reports whether it ran.
+// Watch calls evict on another goroutine if ctx ends and stop is not called soon afterwards.
+// Drivers use it to take a transaction's connection away from a function that ignores its context,
+// and may be waiting for that very connection. stop waits for evict, and reports whether it ran.
 func Watch(ctx context.Context, evict func()) (stop func() (evicted bool)) {
 	stopped, result := make(chan struct{}), make(chan bool)
 	cancel := context.AfterFunc(ctx, func() {
@@ -28,6 +28,7 @@ func Watch(ctx context.Context, evict func()) (stop func() (evicted bool)) {
 
 	return func() bool {
 		close(stopped)
+		// cancel returns false if the callback has started. It then sends exactly one result.
 		return !cancel() && <-result
 	}
 }
@@ -35,11 +36,13 @@ func Watch(ctx context.Context, evict func()) (stop func() (evicted bool)) {
 // evict rolls back the transaction, whose context has ended, and calls release to give up its
 // connection. Nothing uses the connection afterwards.
 func (t *transaction) evict(release func()) {
-	t.mutex <- struct{}{}
+	t.mutex <- struct{}{} // lock
 	defer t.unlock()
 
+	// Given an error, finish rolls back. Run reports the result once the application's function
+	// returns.
 	t.evicted = t.finish(store.Unavailable(context.Cause(t.ctx)))
-	t.scopes = nil
+	t.scopes = nil // Later calls on the transaction fail with ErrClosed.
 	release()
 }
 

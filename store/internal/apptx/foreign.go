@@ -34,6 +34,7 @@ func setSavepoint(ctx context.Context, exec Exec) (savepoint, error) {
 
 func (s savepoint) Commit() error { return s.exec(s.ctx, "RELEASE SAVEPOINT "+s.name) }
 
+// Rollback undoes the writes since the savepoint and releases it, even if its context is canceled.
 func (s savepoint) Rollback() error {
 	ctx, cancel := sqltable.CleanupContext(s.ctx)
 	defer cancel()
@@ -90,7 +91,8 @@ func (f foreignTx) exec(ctx context.Context, statement string) error {
 	return err
 }
 
-// begin starts a nested transaction. The isolation level of f is not known, so it cannot promise one.
+// begin starts a nested transaction by setting a savepoint. The application began f, so its
+// isolation level is unknown, and a request for more than READ COMMITTED is rejected.
 func (f foreignTx) begin(ctx context.Context, isolation store.Isolation) (plainTx, error) {
 	if isolation > store.ReadCommitted {
 		return nil, ErrNestedIsolation
@@ -99,6 +101,7 @@ func (f foreignTx) begin(ctx context.Context, isolation store.Isolation) (plainT
 	if err != nil {
 		return nil, err
 	}
+	// Statements go to the outer transaction, while Commit and Rollback act on the savepoint.
 	return struct {
 		foreignTx
 		savepoint

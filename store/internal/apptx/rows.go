@@ -69,12 +69,15 @@ func (s *Scope) Update(ctx context.Context, op store.Op) error {
 	return s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		return t.asStoreRole(ctx, func() error {
 			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {
+				// A retry must not begin if an earlier attempt has failed the whole transaction.
 				return &lazySession{tx: t, deferInserts: op.Deferred}, t.failure
 			})
 		})
 	})
 }
 
+// prefetch indexes by key the rows that the driver read when the transaction began (Config.Rows),
+// so that later reads of them need no query.
 func (t *transaction) prefetch() {
 	t.existing = map[store.Key]bool{}
 	t.prefetched = make(map[store.Key]store.Row, len(t.Keys))
@@ -84,6 +87,8 @@ func (t *transaction) prefetch() {
 	t.noteExisting(t.Keys, t.Rows)
 }
 
+// noteExisting records which of the keys have a row, so that an insert of one is sent immediately
+// and reports its duplicate key. rows corresponds to keys, and may be nil after a failed read.
 func (t *transaction) noteExisting(keys []store.Key, rows []store.Row) {
 	for i, row := range rows {
 		if row != nil {
@@ -124,6 +129,8 @@ func (t *transaction) flush(ctx context.Context) error {
 	return t.fail(raceToConflict(err))
 }
 
+// addDeferred holds writes back, to be sent together with COMMIT. The driver's BeforeDefer hook may
+// first complete them.
 func (t *transaction) addDeferred(ctx context.Context, writes []store.Write) (err error) {
 	if t.BeforeDefer != nil {
 		if writes, err = t.BeforeDefer(ctx, writes); err != nil {
@@ -134,6 +141,7 @@ func (t *transaction) addDeferred(ctx context.Context, writes []store.Write) (er
 	return nil
 }
 
+// takeDeferred removes and returns the writes that were held back for COMMIT, in locking order.
 func (t *transaction) takeDeferred() []store.Write {
 	writes := t.deferred
 	t.deferred = nil
@@ -145,16 +153,20 @@ func (t *transaction) takeDeferred() []store.Write {
 // and each must either change a locked row, which cannot race, or, if inserts is set, insert a row
 // that is not known to exist.
 func (t *transaction) canDefer(writes []store.Write, inserts bool) bool {
-	// Inside a savepoint, writes are sent immediately so that a rollback undoes them.
+	// Inside a savepoint, whether ours or the application's (untracked), writes are sent
+	// immediately so that a rollback undoes them. They also are once the application may have
+	// switched roles.
 	if len(t.scopes) > 1 || t.untracked || t.roleSet || len(t.deferred)+len(writes) > maxDeferred {
 		return false
 	}
-	return !slices.ContainsFunc(writes, func(w store.Write) bool {
+	mustSendNow := func(w store.Write) bool {
 		if w.Insert {
 			return !inserts || t.existing[w.Key]
 		}
-		return w.Add || !t.Locked || t.prefetched[w.Key] == nil
-	})
+		rowIsLocked := t.Locked && t.prefetched[w.Key] != nil
+		return w.Add || !rowIsLocked
+	}
+	return !slices.ContainsFunc(writes, mustSendNow)
 }
 
 // lazySession is a store.Session that opens a database session only when it must read or write.
@@ -166,6 +178,8 @@ type lazySession struct {
 	session      store.Session // the real session; nil until the database is needed
 }
 
+// open begins the real database session, unless it has begun. It first sends the writes that were
+// held back for COMMIT, so that the session sees them.
 func (l *lazySession) open(ctx context.Context) error {
 	if l.session != nil {
 		return nil
@@ -181,6 +195,8 @@ func (l *lazySession) open(ctx context.Context) error {
 	return err
 }
 
+// Read implements store.Session. It returns the rows that were fetched when the transaction began
+// if they need no further lock, and otherwise reads and locks them in the database.
 func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	// Existing rows must be locked. Absent rows cannot be, so reading them again gains nothing.
 	rows, ok := l.tx.cached(keys)
@@ -196,9 +212,13 @@ func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, 
 	return rows, err
 }
 
+// Write implements store.Session. It holds the writes back until COMMIT if the update has not
+// needed the database so far and that is safe. Otherwise it sends them now.
 func (l *lazySession) Write(ctx context.Context, writes []store.Write) error {
 	t := l.tx
 	deferred := l.session == nil && t.canDefer(writes, l.deferInserts)
+	// The prefetched copies of these rows are now outdated. Marking the keys as existing, even
+	// after a delete, keeps a later insert of one from being held back.
 	for _, w := range writes {
 		delete(t.prefetched, w.Key)
 		t.existing[w.Key] = true

@@ -57,6 +57,7 @@ func (s *Scope) locked(ctx context.Context, f func(context.Context, *transaction
 	if t.ctx.Err() != nil {
 		return store.Unavailable(context.Cause(t.ctx))
 	}
+	// check sets t.failure if the server has ended the transaction.
 	if t.check(ctx); t.failure != nil {
 		return t.failure
 	}
@@ -74,7 +75,8 @@ func (s *Scope) Do(ctx context.Context, run func(context.Context) error, stateme
 			return err
 		}
 
-		// COPY has no statement text.
+		// While a savepoint is open, record writes, so that rolling it back cannot silently undo
+		// one made outside it. A call without statement text, such as COPY, counts as a write.
 		if len(t.scopes) > 1 && (len(statements) == 0 || slices.ContainsFunc(statements, mayWrite)) {
 			t.noteWrite(s)
 		}
@@ -82,6 +84,8 @@ func (s *Scope) Do(ctx context.Context, run func(context.Context) error, stateme
 	})
 }
 
+// send calls run, which sends the application's statements, unless one of them would end the
+// transaction. If the driver has an Intercept hook, that hook makes the decision.
 func (t *transaction) send(ctx context.Context, run func() error, statements []string) error {
 	if t.Intercept != nil {
 		return t.intercept(ctx, strings.Join(statements, "\n;"), run)
@@ -98,6 +102,9 @@ func (t *transaction) send(ctx context.Context, run func() error, statements []s
 	return run()
 }
 
+// intercept passes an application statement to the driver's Intercept hook. If the statement may
+// set a savepoint, it first sends the writes that were held back for COMMIT, so that a rollback to
+// that savepoint does not undo them.
 func (t *transaction) intercept(ctx context.Context, statement string, run func() error) error {
 	// A false match is harmless: it only sends the deferred writes early.
 	if strings.Contains(strings.ToUpper(statement), "SAVEPOINT") {
@@ -115,12 +122,17 @@ func (s *Scope) Expose(ctx context.Context) error {
 	return s.locked(ctx, func(ctx context.Context, t *transaction) error { return t.admit(ctx, setsSavepoint|setsRole) })
 }
 
+// admit prepares the transaction for application statements that have the effects in found.
+// Statements that would end the transaction are rejected, and make it fail.
 func (t *transaction) admit(ctx context.Context, found traits) error {
 	if found&endsTransaction != 0 {
 		return t.fail(Aborted("COMMIT and ROLLBACK statements are not allowed; return nil or an error from the transaction's function instead"))
 	}
 
 	if found&setsSavepoint != 0 {
+		// The application may now roll back to a savepoint without this package noticing. So stop
+		// using the prefetched rows, and send the writes held back for COMMIT before the savepoint
+		// is set.
 		t.untracked = true
 		t.prefetched = nil
 		if err := t.flush(ctx); err != nil {
@@ -137,7 +149,7 @@ func (t *transaction) admit(ctx context.Context, found traits) error {
 // it. It returns err.
 func (s *Scope) Observe(err error) error {
 	if err != nil {
-		s.tx.mutex <- struct{}{}
+		s.tx.mutex <- struct{}{} // lock; for a nil error, observe changes nothing
 		defer s.tx.unlock()
 	}
 	return s.tx.observe(err)
@@ -196,7 +208,7 @@ func (s *Scope) Commit(ctx context.Context) error {
 		return nil
 	})
 	if err != nil {
-		_ = s.Rollback(ctx)
+		_ = s.Rollback(ctx) // The caller needs the error of the commit.
 	}
 	return err
 }
@@ -210,7 +222,7 @@ func (s *Scope) Rollback(ctx context.Context) error {
 		if s.committed {
 			return ErrClosed
 		}
-		if s.savepoint == "" {
+		if s.savepoint == "" { // the root scope, which is the transaction itself
 			t.failure = Aborted("the transaction's function called Rollback; return an error to roll back instead")
 			return nil
 		}

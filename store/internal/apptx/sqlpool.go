@@ -84,7 +84,10 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, r
 			return errLimited
 		}
 
-		root := &joined{scope, conn}
+		// The *sql.Tx is a facade. This BeginTx sends nothing: the pool's driver finds root in the
+		// context, and forwards the statements of tx to the transaction that is already open on
+		// conn.
+		root := &joined{scope: scope, conn: conn}
 		if tx, err = p.DB.BeginTx(context.WithValue(ctx, rootKey{}, root), nil); err != nil {
 			return store.Unavailable(err)
 		}
@@ -100,11 +103,13 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, r
 // [SQLPool.Run] or from the application. Drivers use it to implement store.Transactor.
 func (p *SQLPool) Within(tx *sql.Tx) store.DB {
 	if tx == nil {
+		// Every call on this DB returns an error.
 		return Unmanaged(p.instance, nil, nil)
 	}
 	if root, ok := p.running.Load(tx); ok {
 		return root.(*joined).scope
 	}
+	// The application began tx itself.
 	return Unmanaged(p.instance, p.own(tx), foreignTx{tx}.exec)
 }
 
@@ -121,6 +126,7 @@ func (p *SQLPool) fromContext(ctx context.Context) (*joined, error) {
 	}
 	root, ok := p.running.Load(tx)
 	if !ok {
+		// The application began tx itself, or it has ended.
 		return &joined{conn: foreignTx{tx}}, nil
 	}
 	return root.(*joined), nil
@@ -164,6 +170,8 @@ func (c *virtualConn) route(ctx context.Context, statement string) (*Scope, sqlt
 		return c.joined.scope, c.joined.conn, nil
 	}
 
+	// c.plain is an ordinary transaction that was begun on this connection, and root is the
+	// transaction that ctx carries. Either may be nil.
 	root, err := c.pool.fromContext(ctx)
 	switch {
 	case err != nil:
@@ -180,6 +188,7 @@ func (c *virtualConn) route(ctx context.Context, statement string) (*Scope, sqlt
 		return root.scope, root.conn, nil
 	}
 
+	// Outside any transaction, the statement runs on a connection of the application's database.
 	if err := CheckEscape(c.pool.owner, statement); err != nil {
 		return nil, nil, err
 	}
@@ -194,6 +203,9 @@ func (c *virtualConn) connect(ctx context.Context) (err error) {
 	return err
 }
 
+// ExecContext runs the statement in the transaction that this connection or ctx belongs to, or else
+// on a connection of the application's database. In a transaction that the store manages, it goes
+// through the [Scope], which rejects COMMIT and ROLLBACK.
 func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	scope, target, err := c.route(ctx, query)
 	if err != nil {
@@ -211,6 +223,8 @@ func (c *virtualConn) ExecContext(ctx context.Context, query string, args []driv
 	return result, err
 }
 
+// QueryContext is like [virtualConn.ExecContext] for a query. scope is nil unless the query runs in
+// a transaction that the store manages.
 func (c *virtualConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	scope, target, err := c.route(ctx, query)
 	if err != nil {
@@ -232,13 +246,17 @@ func (c *virtualConn) QueryContext(ctx context.Context, query string, args []dri
 	return rows, err
 }
 
+// BeginTx begins a real transaction on the application's database or, if ctx already carries a
+// transaction, sets a savepoint in that. It returns c, which also implements driver.Tx.
 func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	c.txContext = ctx
+	// SQLPool.Run only needs a *sql.Tx for the transaction that the store has already begun.
 	if root, ok := ctx.Value(rootKey{}).(*joined); ok {
 		c.joined = root
 		return c, nil
 	}
 
+	// The statement is not sent. It only tells CheckEscape whether the transaction may write.
 	statement := "BEGIN"
 	if opts.ReadOnly {
 		statement = ""
@@ -249,10 +267,12 @@ func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	}
 
 	level := sql.IsolationLevel(opts.Isolation)
+	// ctx carries a transaction that the application began itself.
 	if foreign, ok := target.(foreignTx); ok {
 		c.plain, err = foreign.begin(ctx, isolationOf(level))
 		return c, err
 	}
+	// ctx carries no transaction.
 	if scope == nil {
 		tx, err := c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
 		if err != nil {
@@ -262,11 +282,12 @@ func (c *virtualConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 		return c, nil
 	}
 
+	// ctx carries a transaction that the store manages.
 	nested, err := scope.Begin(ctx, isolationOf(level))
 	if err != nil {
 		return nil, err
 	}
-	c.joined = &joined{nested, target}
+	c.joined = &joined{scope: nested, conn: target}
 	return c, nil
 }
 
@@ -280,6 +301,8 @@ func isolationOf(level sql.IsolationLevel) store.Isolation {
 	return store.ReadCommitted
 }
 
+// Commit implements driver.Tx. It commits the transaction or savepoint that the store does not
+// manage (plain), or else the scope of the store's transaction that this connection has joined.
 func (c *virtualConn) Commit() error {
 	defer c.endTx()
 	if c.plain != nil {
@@ -288,6 +311,9 @@ func (c *virtualConn) Commit() error {
 	return c.joined.scope.Commit(c.txContext)
 }
 
+// Rollback implements driver.Tx. It rolls back the transaction or savepoint that the store does not
+// manage (plain), or else the scope of the store's transaction that this connection has joined. If
+// the context of that scope was canceled, it fails the whole transaction instead.
 func (c *virtualConn) Rollback() error {
 	defer c.endTx()
 	if c.plain != nil {

@@ -54,6 +54,8 @@ func (r *sqlRows) scan(row []driver.Value) error {
 	return r.rows.Scan(pointers...)
 }
 
+// Next implements driver.Rows. It reads from the open result or, after [sqlRows.buffer], from
+// memory.
 func (r *sqlRows) Next(row []driver.Value) error {
 	if r.rows != nil {
 		if !r.rows.Next() {

@@ -72,8 +72,12 @@ func mayWrite(sql string) bool {
 	return false
 }
 
-// CheckEscape is called before a pool of db runs statements outside the store's transactions. Under
-// package retrytest, it returns an error if one may write and the caller is inside such a transaction.
+// CheckEscape helps tests to catch a write that was meant to be part of a transaction, but did not
+// get its context. A pool of db calls it before it runs statements outside the store's
+// transactions.
+//
+// Under package retrytest, it returns an error if a statement may write and the calling goroutine
+// is inside such a transaction. Otherwise no watcher is registered, and it returns nil.
 func CheckEscape(db store.DB, statements ...string) error {
 	report := escape.Watcher(db.ID())
 	if report == nil {
@@ -85,8 +89,11 @@ func CheckEscape(db store.DB, statements ...string) error {
 	return nil
 }
 
-// nextStatement returns the leading words of the first statement and the text after its semicolon.
+// nextStatement returns the first three words of the first statement in sql, and the text after its
+// semicolon. It skips quoted text and comments.
 func nextStatement(sql string) (words [3]string, rest string) {
+	// Without a semicolon there is no next statement to find, so the scan can stop after three
+	// words.
 	single := !strings.Contains(sql, ";")
 	for n := 0; sql != "" && (n < len(words) || !single); {
 		switch c := sql[0]; {
@@ -114,6 +121,8 @@ func nextStatement(sql string) (words [3]string, rest string) {
 	return words, ""
 }
 
+// wordLength returns the length in bytes of the unquoted SQL word or number at the start of s, or
+// 0.
 func wordLength(s string) int {
 	for i := range len(s) {
 		c := s[i]

@@ -200,10 +200,12 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 	t.scopes = []*Scope{root}
 	t.prefetch()
 
+	// The commit or rollback is deferred, so that a panic in f also rolls back.
 	defer func() {
 		t.mutex <- struct{}{}
 		defer t.unlock()
 
+		// The transaction was already rolled back, because ctx ended while f was running.
 		if t.evicted != nil {
 			err = cmp.Or(err, t.evicted)
 			return
@@ -222,6 +224,8 @@ func Run(ctx context.Context, config Config, f func(*Scope) error) (err error) {
 func (t *transaction) finish(err error) error {
 	ctx := t.ctx
 	t.check(ctx)
+	// The application ended the transaction itself, so part of it may have committed. Here and
+	// below, the rollback only cleans up the connection, and its error would add nothing.
 	if errors.Is(t.failure, store.ErrEnded) {
 		_, _ = t.Conn.Rollback(ctx, nil)
 		return store.Ended(err)
@@ -232,6 +236,7 @@ func (t *transaction) finish(err error) error {
 			return nil
 		}
 	}
+	// An unknown outcome must not be reclassified as a conflict below.
 	if retrytype.CodeOf(err) == retrytype.CodeUnknown {
 		_, _ = t.Conn.Rollback(ctx, nil)
 		return err
@@ -249,18 +254,22 @@ func (t *transaction) finish(err error) error {
 		return store.Conflict(store.ErrRaced)
 	}
 
+	// Report a conflict as retryable, even if the application replaced its error with another.
 	conflict := t.conflicted || IsConflict(err) || retrytype.CodeOf(t.failure) == retrytype.CodeConflict
 	if conflict && retrytype.CodeOf(err) != retrytype.CodeConflict {
 		return store.Conflict(err)
 	}
 
-	// Adapters report any failure of the application's statements as temporary.
+	// Adapters report any failure of the application's statements as temporary. Diagnose recognizes
+	// those that no retry can cure, such as a missing grant.
 	if t.Diagnose != nil && core.CauseCode(err) == retrytype.CodeUnavailable {
 		return cmp.Or(t.Diagnose(err), err)
 	}
 	return err
 }
 
+// commit sends the writes that were held back, and COMMIT. It returns an error instead if the
+// transaction has failed, ctx has ended, or a savepoint is still open.
 func (t *transaction) commit(ctx context.Context) error {
 	switch {
 	case t.failure != nil:
@@ -271,7 +280,8 @@ func (t *transaction) commit(ctx context.Context) error {
 		return Aborted("a nested transaction was neither committed nor rolled back")
 	}
 
-	// COMMIT itself keeps the application's role, because it runs deferred triggers.
+	// If the application has switched roles, the store's writes are sent separately, under the
+	// store's role. COMMIT itself keeps the application's role, because it runs deferred triggers.
 	if t.roleSet {
 		if err := t.flush(ctx); err != nil {
 			return err
@@ -284,6 +294,9 @@ func (t *transaction) unlock() { <-t.mutex }
 
 // fail marks the transaction as failed if err is not nil, so that it can only roll back. It returns
 // err.
+//
+// The first failure is kept, except that store.ErrEnded replaces it: part of the transaction may
+// then have committed, which the caller must learn.
 func (t *transaction) fail(err error) error {
 	if t.failure == nil || errors.Is(err, store.ErrEnded) {
 		t.failure = err
@@ -332,6 +345,8 @@ func (t *transaction) detectRole(err error) error {
 	return t.fail(store.Conflict(err))
 }
 
+// raceToConflict converts an unclassified store.ErrRaced to an error with CodeConflict, so that the
+// caller runs the whole transaction again. Other errors are unchanged.
 func raceToConflict(err error) error {
 	if errors.Is(err, store.ErrRaced) && retrytype.CodeOf(err) == "" {
 		return store.Conflict(err)

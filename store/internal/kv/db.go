@@ -52,6 +52,8 @@ func (*DB) List(context.Context, store.List) ([]store.Row, error) {
 // its Write.Old. It implements store.GroupConfig.WriteSpeculative.
 func (db *DB) WriteSpeculative(ctx context.Context, writes []store.Write) error {
 	s := db.session()
+	// Record the old rows as if the session had read them, which makes them the conditions of the
+	// write.
 	for _, w := range writes {
 		s.found[db.name(w.Key)] = encodeRow(w.Key.Table, w.Old)
 	}
@@ -69,6 +71,8 @@ type session struct {
 
 func (db *DB) session() session { return session{db, map[string]string{}} }
 
+// Read implements store.Session, and records each stored value as a condition for Write. If
+// DB.OnCorrupt is set, a value that cannot be decoded is reported to it and reads as absent.
 func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	names := make([]string, len(keys))
 	for i, k := range keys {
@@ -92,6 +96,8 @@ func (s session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error
 	return rows, nil
 }
 
+// Write implements store.Session with one compare-and-swap. It succeeds only if every key that the
+// session read (s.found), whether or not it is written, still has the same value.
 func (s session) Write(ctx context.Context, writes []store.Write) error {
 	var changes []Change
 	for _, w := range writes {

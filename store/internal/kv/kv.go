@@ -13,7 +13,8 @@ import (
 func encodeKey(k store.Key) string {
 	values := make([]any, k.Table.Key)
 	for i, v := range k.Values() {
-		if values[i] = v.Text; v.Kind == store.Integer {
+		values[i] = v.Text
+		if v.Kind == store.Integer {
 			values[i] = v.Int
 		}
 	}
@@ -59,6 +60,8 @@ func decodeRow(s *store.Schema, text string) (store.Row, error) {
 	row := make(store.Row, len(s.Columns))
 	for i, c := range s.Columns {
 		v, there := columns[c.Name]
+		// A missing column is NULL, except that strings never are. At most one of Text and Bytes is
+		// set.
 		if there || c.Kind == store.String {
 			row[i] = store.Value{Kind: c.Kind, Int: v.Int, Text: v.Text + string(v.Bytes)}
 		}
@@ -82,6 +85,7 @@ func ttl(w store.Write, now time.Time) time.Duration {
 	if e == nil || w.Row == nil {
 		return 0
 	}
+	// The first column of the expiry index holds the time from which retention is counted.
 	at := w.Row[w.Key.Table.Order(e.Index)[0]]
 	if at.Kind == store.Null {
 		return 0

@@ -39,6 +39,7 @@ func Features[Tx any](t *testing.T, open func(*testing.T, []store.Feature) store
 	}
 }
 
+// publish publishes one event of each type, all in one group and one transaction.
 func publish[Tx any](ctx context.Context, client *retryproof.Client[Tx], types ...string) error {
 	return client.Transact(ctx, func(ctx context.Context, tx Tx) (err error) {
 		for _, name := range types {
@@ -48,6 +49,8 @@ func publish[Tx any](ctx context.Context, client *retryproof.Client[Tx], types .
 	})
 }
 
+// useKeys tests a database with only store.FeatureKeys: Once replays its first result, and Publish
+// fails.
 func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	scope := retrytype.Scope{Endpoint: "invoice", Key: "k1"}
 	for attempt := range 2 {
@@ -64,6 +67,8 @@ func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	}
 }
 
+// useOperations tests a database with only store.FeatureOperations: a call whose response is lost
+// has an unknown outcome, and background recovery looks up its result without calling again.
 func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	calls := 0
 	charge, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, int, string, string]{
@@ -89,6 +94,8 @@ func useOperations[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	}
 }
 
+// useEvents tests a database with only the outbox and inbox tables: published events reach a
+// subscriber in order.
 func useEvents[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer stop()

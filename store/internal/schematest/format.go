@@ -25,6 +25,7 @@ func Format(t *testing.T, create func(*testing.T) Opener) {
 			txtest.Must(t, err)
 
 			setFormat(t, db, format)
+			// The database lacks the table newNotes, so a migration would show by creating it.
 			for _, migrate := range []bool{false, true} {
 				_, err := open(migrate, newNotes.Schema)
 				txtest.WantNotDone(t, err, retrytype.CodePermanent)
@@ -40,6 +41,8 @@ func Format(t *testing.T, create func(*testing.T) Opener) {
 	}
 }
 
+// openConcurrently creates one database from three concurrent calls of open with migration enabled.
+// It checks that all get the same installation ID, and returns one of the stores.
 func openConcurrently(t *testing.T, open Opener) store.DB {
 	var dbs [3]store.DB
 	var errs [len(dbs)]error

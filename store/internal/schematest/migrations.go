@@ -42,6 +42,9 @@ func Migrations(t *testing.T, create func(*testing.T) Database) {
 	}
 }
 
+// migrateWith applies two generated migrations to db with the tool that format names, and checks
+// that the store opens only after each. It then migrates down, and checks that the store no longer
+// opens.
 func migrateWith(t *testing.T, format string, db Database) {
 	dir := t.TempDir()
 	run := func(direction string) {

@@ -50,6 +50,7 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	}
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {
 		f := featureOf(t)
+		// Omit a table that belongs to a feature that was not selected, unless extra lists it.
 		return features != nil && f != "" && !slices.Contains(features, f) && !slices.Contains(extra, t)
 	})
 }
@@ -98,6 +99,8 @@ type partial struct {
 	exists   Exists
 }
 
+// has reports whether the database has the table t. It queries the catalog only for the optional
+// tables, which belong to features that were not selected.
 func (p *partial) has(ctx context.Context, t *store.Schema) (bool, error) {
 	if !slices.Contains(p.optional, t) {
 		return true, nil
@@ -112,6 +115,7 @@ func (p *partial) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	return p.DB.List(ctx, l)
 }
 
+// Read implements store.DB. A key of a table that the database lacks reads as absent.
 func (p *partial) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
 	var present []store.Key
 	var positions []int

@@ -59,7 +59,10 @@ func (m MySQL) Name(t *store.Schema) string {
 	return m.Quote(m.CatalogName(t))
 }
 
-// VSchema returns the sharded keyspace's VSchema as JSON. Resharding does not copy a reference table.
+// VSchema returns the Vitess routing configuration of the sharded keyspace, as JSON. A table with a
+// shard key is sharded by it, and the tables of the global keyspace are left out. Any other table
+// has separate rows on each shard. It is declared as a reference table, which resharding does not
+// copy.
 func (m MySQL) VSchema(tables []*store.Schema) string {
 	var entries []string
 	for _, t := range tables {
@@ -86,6 +89,7 @@ func (MySQL) Widths(t *store.Schema) []int {
 	const maxKeyBytes, maxWidth, integerBytes = 3072, 2048, 8
 
 	widths := make([]int, len(t.Columns))
+	// The unnamed index is the primary key. A column in several indexes gets its smallest share.
 	for _, index := range append([]store.Index{{}}, t.Indexes...) {
 		order := t.Order(index.Name)
 		total := len(order)
@@ -103,6 +107,7 @@ func (MySQL) Widths(t *store.Schema) []int {
 
 // Type returns the MySQL type of column i of t.
 func (m MySQL) Type(t *store.Schema, i int) string {
+	// A dump rounds a FLOAT, which is how the driver notices that one was loaded.
 	if t == Seal && t.Columns[i].Name == "probe" {
 		return "float"
 	}
@@ -115,6 +120,8 @@ func (m MySQL) Type(t *store.Schema, i int) string {
 	return "longblob"
 }
 
+// column returns the definition of column i of t for CREATE TABLE or ADD COLUMN. Only an indexed
+// string gets a default, because the other strings are blobs, which cannot have a literal one.
 func (m MySQL) column(t *store.Schema, i int) string {
 	c := t.Columns[i]
 	switch def := m.Quote(c.Name) + " " + m.Type(t, i); {

@@ -48,6 +48,7 @@ func ListResult(l store.List, scan func(*store.Schema) ([]store.Row, error)) ([]
 
 	rows, err := scan(summarySchema)
 	if err == nil {
+		// An aggregate query returns exactly one row: the count, and then the minimum.
 		l.Summary.Rows, l.Summary.Min = rows[0][0].Int, rows[0][1]
 	}
 	return nil, err

@@ -75,6 +75,8 @@ func (t Tx) List(ctx context.Context, l store.List) ([]store.Row, error) {
 }
 
 // Write applies the writes in order and stops at the first error.
+//
+// With t.Speculative, it returns store.ErrRaced if an updated row no longer has its old version.
 func (t Tx) Write(ctx context.Context, writes []store.Write) error {
 	for _, w := range writes {
 		statement, args := t.DB.statementFor(w)
@@ -173,6 +175,7 @@ func (d *DB) Rows(ctx context.Context, q Query, l store.List) ([]store.Row, erro
 	return ListResult(l, func(t *store.Schema) ([]store.Row, error) { return d.scan(ctx, q, t, statement, args) })
 }
 
+// selectList returns the SELECT expressions for the columns of t. See [Dialect.HexBlobs].
 func (d *DB) selectList(t *store.Schema) []string {
 	names := Names(t.Columns)
 	for i, c := range t.Columns {
@@ -191,6 +194,7 @@ type statements struct {
 	check string
 }
 
+// table returns the statements that read and write one row of t. They are generated on first use.
 func (d *DB) table(t *store.Schema) *statements {
 	if s, ok := d.cache.Load(t); ok {
 		return s.(*statements)
@@ -200,6 +204,8 @@ func (d *DB) table(t *store.Schema) *statements {
 	for i := range marks {
 		marks[i] = fmt.Sprintf("%s%d", d.Mark, i+1)
 	}
+	// equal returns the condition that matches the primary key, with parameters numbered after
+	// from.
 	equal := func(from int) string {
 		same := make([]string, t.Key)
 		for i := range same {
@@ -221,6 +227,8 @@ func (d *DB) table(t *store.Schema) *statements {
 		set = append(set, n+" = "+marks[i])
 		sums = append(sums, fmt.Sprintf("%s = t.%[1]s + excluded.%[1]s", n))
 	}
+	// An UPDATE takes the mutable columns and then the key. check also takes the expected version,
+	// which it compares with the last column.
 	s.update = fmt.Sprintf("UPDATE %s SET %s WHERE %s", name, strings.Join(set, ", "), equal(len(set)))
 	s.check = fmt.Sprintf("%s AND %s = %s%d", s.update, names[len(names)-1], d.Mark, len(set)+t.Key+1)
 	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s",
@@ -303,6 +311,8 @@ func (d Dialect) Scan(ctx context.Context, q Query, t *store.Schema, query strin
 	return out, rows.Err()
 }
 
+// decode converts a value that database/sql has scanned to a store value of the given kind. It
+// reports false if the value does not fit that kind.
 func (d Dialect) decode(kind store.Kind, scanned any) (store.Value, bool) {
 	var text string
 	switch v := scanned.(type) {
@@ -348,6 +358,7 @@ type Prepared struct {
 	cache sync.Map // maps statement text to its prepared *sql.Stmt
 }
 
+// get returns the prepared form of statement, and prepares it on first use.
 func (p *Prepared) get(ctx context.Context, statement string) (*sql.Stmt, error) {
 	if s, ok := p.cache.Load(statement); ok {
 		return s.(*sql.Stmt), nil

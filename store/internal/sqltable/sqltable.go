@@ -85,6 +85,7 @@ func Order(t *store.Schema, index string) []string {
 	return out
 }
 
+// column returns the definition of column i of t for CREATE TABLE or ADD COLUMN.
 func (d Dialect) column(t *store.Schema, i int) string {
 	c := t.Columns[i]
 	switch def := c.Name + " " + d.Types[c.Kind]; {
@@ -141,10 +142,12 @@ func (d Dialect) Steps(tables []*store.Schema, found Found) []store.MigrationSte
 
 		for _, ix := range t.Indexes {
 			name, order := d.IndexName(t, ix.Name), Order(t, ix.Name)
+			// DROP INDEX needs the schema, such as "retryproof.". It is empty if the prefix has no dot.
+			schema := d.Prefix[:strings.Index(d.Prefix, ".")+1]
 			out = append(out, store.MigrationStep{
 				Object:  "index " + name,
 				Applied: slices.Contains(found.Indexes, name),
-				Undo:    "DROP INDEX IF EXISTS " + d.Prefix[:strings.Index(d.Prefix, ".")+1] + name,
+				Undo:    "DROP INDEX IF EXISTS " + schema + name,
 				SQL: fmt.Sprintf("CREATE INDEX IF NOT EXISTS %s ON %s (%s) WHERE %s IS NOT NULL",
 					name, d.Name(t), strings.Join(order, ", "), order[0]),
 			})
@@ -212,12 +215,15 @@ func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string
 // select list. If l.Summary is set, it selects the row count and a column's minimum instead.
 func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store.Value) {
 	order, where := Order(l.Table, l.Index), []string(nil)
+	// Secondary indexes are partial: they omit the rows whose first column is NULL.
 	if l.Index != "" {
 		where = append(where, order[0]+" IS NOT NULL")
 	}
 	for i, v := range l.Prefix {
 		condition := "%s = %s%d"
 		endsPrefix := l.Index != "" && i == len(l.Prefix)-1
+		// If only the primary key remains to sort by, the planner may scan that instead of the
+		// index. Writing the equality as a range prevents it.
 		if d.PrefersPrimaryKey && endsPrefix && slices.Equal(order[i+1:], Order(l.Table, "")) {
 			condition = "%s BETWEEN %s%d AND %[2]s%[3]d"
 		}

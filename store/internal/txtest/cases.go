@@ -50,6 +50,8 @@ func wantError(t *testing.T, got, want error) {
 	}
 }
 
+// poolJoins tests that the pool's statements and nested transactions join the transaction in the
+// context. The first run fails and leaves nothing; the second commits orders 1 and 11, and event 1.
 func poolJoins(t *testing.T, fx Fixture) {
 	for id, result := range []error{errHandler, nil} {
 		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
@@ -66,6 +68,8 @@ func poolJoins(t *testing.T, fx Fixture) {
 	fx.Want(t, "[1 11]", "[1]")
 }
 
+// poolStandalone tests that the pool works like an ordinary one if the context has no transaction.
+// Orders 1 and 3 and event 3 commit, while order 2 and its event are rolled back.
 func poolStandalone(t *testing.T, fx Fixture) {
 	ctx := t.Context()
 	Must(t, fx.Exec(ctx, Insert(1)))
@@ -80,6 +84,8 @@ func poolStandalone(t *testing.T, fx Fixture) {
 	fx.Want(t, "[1 3]", "[3]")
 }
 
+// poolNeverEscapes tests that the pool rejects a context whose transaction it cannot join, because
+// that has another type or has ended. The statement must not run outside the transaction instead.
 func poolNeverEscapes(t *testing.T, fx Fixture) {
 	contexts := []context.Context{store.ContextWithTx(t.Context(), fx.DB, "another type")}
 	for _, result := range []error{errHandler, nil} {
@@ -98,6 +104,9 @@ func poolNeverEscapes(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[]")
 }
 
+// poolReportsEscape tests the check with which package retrytest catches a write that lacks its
+// transaction's context. While this goroutine is watched, such writes fail with the watcher's
+// error. A write from another goroutine (order 3) or in a transaction (order 4) is allowed.
 func poolReportsEscape(t *testing.T, fx Fixture) {
 	ctx := t.Context()
 	stop := escape.Watch(fx.DB.ID(), func(string) error { return errHandler })
@@ -116,6 +125,8 @@ func poolReportsEscape(t *testing.T, fx Fixture) {
 	fx.Want(t, "[3 4]", "[]")
 }
 
+// overlappingQueries tests that several goroutines can share one transaction through the pool, and
+// run statements while they iterate over a result. Goroutine i inserts the orders i and i+4.
 func overlappingQueries(t *testing.T, fx Fixture) {
 	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error {
 		errs := make([]error, 4)
@@ -133,6 +144,9 @@ func overlappingQueries(t *testing.T, fx Fixture) {
 	fx.Want(t, "[0 1 2 3 4 5 6 7]", "[]")
 }
 
+// savepoints tests that rolling back a nested transaction discards the order and the events (2 and
+// 3) written while it was open, even after a failed statement. The writes before and after it
+// commit.
 func savepoints(t *testing.T, fx Fixture) {
 	Must(t, fx.Run(t, func(ctx context.Context, tx Tx) error {
 		Must(t, tx.Exec(ctx, Insert(1)), Publish(ctx, tx, 1))
@@ -153,6 +167,8 @@ func savepoints(t *testing.T, fx Fixture) {
 	fx.Want(t, "[1]", "[1 5]")
 }
 
+// savepointStatements tests that a savepoint that the application sets with plain SQL also applies
+// to events: the rollback discards event 2, and keeps 1 and 3.
 func savepointStatements(t *testing.T, fx Fixture) {
 	Must(t, fx.Run(t, func(ctx context.Context, tx Tx) error {
 		return errors.Join(
@@ -166,6 +182,7 @@ func savepointStatements(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[1 3]")
 }
 
+// unfinishedSavepoint tests that a transaction cannot commit while a nested one is still open.
 func unfinishedSavepoint(t *testing.T, fx Fixture) {
 	err := fx.Run(t, func(ctx context.Context, _ Tx) error {
 		nested, err := fx.Begin(ctx, false)
@@ -205,6 +222,8 @@ func savepointWithOtherWrites(t *testing.T, fx Fixture) {
 	fx.Want(t, "[4]", "[]")
 }
 
+// savepointWithOtherReads tests that reads and failed writes made outside an open nested
+// transaction do not prevent its rollback. Order 1 commits, and the nested order 2 does not.
 func savepointWithOtherReads(t *testing.T, fx Fixture) {
 	Must(t, fx.Run(t, func(ctx context.Context, _ Tx) error {
 		Must(t, fx.Exec(ctx, Insert(1)))
@@ -222,6 +241,9 @@ func savepointWithOtherReads(t *testing.T, fx Fixture) {
 	fx.Want(t, "[1]", "[]")
 }
 
+// savepointWithLockedRow tests changes to rows locked with TxOptions.ForUpdate, which a driver may
+// hold back until COMMIT. It deletes four events. The deletes of 1 and 3 are inside savepoints that
+// are rolled back, so those two remain.
 func savepointWithLockedRow(t *testing.T, fx Fixture) {
 	remove := func(id int) store.Op {
 		return store.Op{Decide: func(tx *store.Tx) error {
@@ -249,6 +271,8 @@ func savepointWithLockedRow(t *testing.T, fx Fixture) {
 	fx.Want(t, "[]", "[1 3]")
 }
 
+// commitPostponed tests that the application's call of Commit takes effect only if its function
+// then returns nil. The first run fails and leaves nothing; the second commits order 1 and event 1.
 func commitPostponed(t *testing.T, fx Fixture) {
 	for id, result := range []error{errHandler, nil} {
 		err := fx.Run(t, func(ctx context.Context, tx Tx) error {
@@ -262,6 +286,9 @@ func commitPostponed(t *testing.T, fx Fixture) {
 	fx.Want(t, "[1]", "[1]")
 }
 
+// deferredConstraint tests that a foreign key violation at COMMIT is a permanent error, not a
+// conflict, and that the store remains usable. Order 1 refers to the parent 99, which does not
+// exist.
 func deferredConstraint(t *testing.T, fx Fixture) {
 	if fx.ImmediateConstraints {
 		t.Skip("the database has no deferred constraints")

@@ -67,6 +67,8 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
 }
 
+// liveSubscription tests that a new deployment cannot remove a subscription while an old one that
+// still has its handler has recently run.
 func (s service[T]) liveSubscription(t *testing.T) {
 	config := retryproof.Config{Service: "live", Unrelated: []string{"service *"}, Timeout: patience}
 	old, err := retryproof.New(s.Client.DB(), config)
@@ -116,6 +118,8 @@ type operation[T any] = retryproof.Operation[T, int, []byte, []byte]
 
 func charge(context.Context, string, int) ([]byte, error) { return awkward, nil }
 
+// unrelatedOperations tests that concurrent operations with different idempotency keys all succeed,
+// and that a retry repeats neither Prepare (rows from 0) nor Commit (rows from 100).
 func (s service[T]) unrelatedOperations(t *testing.T) {
 	op, err := retryproof.Define(s.Client, "unrelated", operation[T]{
 		Repeat:  retryproof.Never(),
@@ -186,7 +190,9 @@ func (s service[T]) keepsReply(t *testing.T) {
 	s.runUntil(t, func() bool { return s.count(t, 200) == len(faults) })
 }
 
-// startsInOwnTransaction commits the application's transaction whatever Start has returned.
+// startsInOwnTransaction tests Start in a transaction that the application began itself, and
+// commits even after an error. Prepare inserts three rows in three ways. If it then fails, neither
+// those rows nor the operation may be stored.
 func (s service[T]) startsInOwnTransaction(t *testing.T) {
 	const accepted, rejected = 600, 700
 	var own Tx
@@ -227,6 +233,9 @@ func (s service[T]) startsInOwnTransaction(t *testing.T) {
 	Must(t, err)
 }
 
+// startsManyInOwnTransaction tests StartMany in a transaction that the application began itself.
+// Repeated items are prepared once, and a batch with a rejected item stores none of its items. So
+// of the IDs first to first+3, only first+2 is missing.
 func (s service[T]) startsManyInOwnTransaction(t *testing.T) {
 	const first, rejected = 1000, 1099
 	op, err := retryproof.Define(s.Client, "payroll", operation[T]{
@@ -269,6 +278,8 @@ func (s service[T]) startsManyInOwnTransaction(t *testing.T) {
 	}
 }
 
+// overlappingBatches tests concurrent StartMany calls that share keys: batch i has the keys i and
+// i+1. All must succeed, and exactly one Prepare must commit for each key.
 func (s service[T]) overlappingBatches(t *testing.T) {
 	const first, batches, size = 1100, 3, 2
 	var prepares atomic.Int64
@@ -304,6 +315,8 @@ func (s service[T]) overlappingBatches(t *testing.T) {
 	s.wantRows(t, first, batches+size-1)
 }
 
+// racingReports tests that Commit takes effect once when a call's own result races with two webhook
+// reports of it, and that a retry replays the result that Do first returned.
 func (s service[T]) racingReports(t *testing.T) {
 	var op *retryproof.Runner[T, int, int, int]
 	var reports sync.WaitGroup
@@ -343,8 +356,12 @@ func (s service[T]) racingReports(t *testing.T) {
 	s.wantRows(t, 300, keys)
 }
 
+// subscription tests that a handler's writes are kept only if its transaction commits. Twelve good
+// events each insert a row from 400 on. The event "orphan" inserts row 500 but makes COMMIT fail,
+// so it must become a dead letter and leave no row.
 func (s service[T]) subscription(t *testing.T) {
 	const good = 12
+	// The ID of a good event is the number of its row.
 	Must(t, s.Subscribe("billing", func(ctx context.Context, _ T, m retryproof.Message) error {
 		if m.Type == "orphan" {
 			return errors.Join(s.insert(ctx, 500), s.insertOrphan(ctx))

@@ -57,7 +57,11 @@ func RunDeadline[T any](t *testing.T, slow string, open func(*testing.T) Fixture
 	})
 }
 
-// starve passes run a hook that waits for the connection that its own transaction holds.
+// starve tests that a transaction loses its connection at the deadline. run makes the library call
+// a hook in a transaction. That hook waits for a second transaction, which needs the pool's only
+// connection, and so can finish only after the first has been rolled back.
+//
+// Only the second transaction's order may commit.
 func starve[T any](t *testing.T, fx Fixture, run func(*testing.T, *retryproof.Client[T], hook[T])) {
 	db := fx.DB.(store.Transactor[T])
 	client, err := retryproof.New(db, retryproof.Config{Service: "orders", Timeout: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)})
@@ -65,7 +69,7 @@ func starve[T any](t *testing.T, fx Fixture, run func(*testing.T, *retryproof.Cl
 
 	var ran atomic.Bool
 	run(t, client, func(ctx context.Context, tx T) error {
-		if ran.Swap(true) {
+		if ran.Swap(true) { // The library may retry the hook.
 			return errHandler
 		}
 		if err := errors.Join(fx.Exec(ctx, Insert(1)), Publish(ctx, db.Within(tx), 1)); err != nil {
@@ -92,12 +96,14 @@ func starve[T any](t *testing.T, fx Fixture, run func(*testing.T, *retryproof.Cl
 	fx.Want(t, "[1]", "[]")
 }
 
+// inOnce runs f in the transaction of retryproof.Once, and expects that transaction to time out.
 func inOnce[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	scope := retrytype.Scope{Endpoint: "orders", Key: "k1"}
 	_, err := retryproof.Once(t.Context(), c, scope, 0, func(ctx context.Context, tx T) (int, error) { return 0, f(ctx, tx) })
 	WantNotDone(t, err, retrytype.CodeUnavailable)
 }
 
+// inHandler runs f in the transaction of an HTTP handler, and expects that transaction to time out.
 func inHandler[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	keys := idempotency.New(c, idempotency.Config{Caller: func(*http.Request) (string, error) { return "ann", nil }})
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", nil)
@@ -110,6 +116,7 @@ func inHandler[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	}
 }
 
+// inPrepare runs f as an operation's Prepare hook, and expects the operation to fail.
 func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	wantFailure(t, c, operation[T]{
 		Repeat:  retryproof.Never(),
@@ -119,6 +126,7 @@ func inPrepare[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	})
 }
 
+// inCommit runs f as an operation's Commit hook, and expects Do to return an error.
 func inCommit[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	wantFailure(t, c, operation[T]{
 		Repeat: retryproof.Never(),
@@ -127,6 +135,7 @@ func inCommit[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	})
 }
 
+// wantFailure defines an operation and checks that Do returns an error for it.
 func wantFailure[T any](t *testing.T, c *retryproof.Client[T], definition operation[T]) {
 	op, err := retryproof.Define(c, "charge", definition)
 	Must(t, err)
@@ -135,6 +144,7 @@ func wantFailure[T any](t *testing.T, c *retryproof.Client[T], definition operat
 	}
 }
 
+// inSubscriber runs f as the handler of a published event, and returns once f has.
 func inSubscriber[T any](t *testing.T, c *retryproof.Client[T], f hook[T]) {
 	var handled atomic.Bool
 	Must(t, c.Subscribe("billing", func(ctx context.Context, tx T, _ retryproof.Message) error {

@@ -148,6 +148,8 @@ func (d *driver) begin() *session {
 	return &session{d: d, base: d.snapshot(), readSet: map[store.Key]bool{}}
 }
 
+// Read implements store.Session: it reads from the session's snapshot, and records the keys for
+// Write to verify.
 func (s *session) Read(_ context.Context, keys []store.Key) ([]store.Row, error) {
 	out := make([]store.Row, len(keys))
 	for i, k := range keys {
@@ -157,6 +159,9 @@ func (s *session) Read(_ context.Context, keys []store.Key) ([]store.Row, error)
 	return out, nil
 }
 
+// Write implements store.Session. It returns store.ErrRaced if a row that was read has changed, and
+// otherwise applies writes to a copy of the rows and commits that. Each step goes through one of
+// the driver's hooks, so that a mutant can break it.
 func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	d := s.d
 	d.mu.Lock()
@@ -169,9 +174,11 @@ func (s *session) Write(ctx context.Context, writes []store.Write) error {
 	next := maps.Clone(d.now)
 	for _, w := range writes {
 		if err := d.write(next, w); err != nil {
+			// A correct commit hook only returns err. A mutant may keep the partial writes.
 			return d.commit(ctx, d, next, err)
 		}
 	}
+	// Inside a transaction, d is a private copy. Pass the reads and writes on for the real commit.
 	if d.outer != nil {
 		maps.Copy(d.outer.readSet, s.readSet)
 		d.outer.writes = append(d.outer.writes, writes...)
@@ -185,6 +192,7 @@ func (s *session) Abort(context.Context) {}
 // not enough to make goroutines interleave.
 func networkDelay() { _ = clock.System().Sleep(context.Background(), 100*time.Microsecond) }
 
+// get is the correct implementation of steps.get: it reads all keys from one snapshot.
 func get(d *driver, keys []store.Key) []store.Row {
 	s, out := d.snapshot(), make([]store.Row, len(keys))
 	for i, k := range keys {
@@ -193,6 +201,8 @@ func get(d *driver, keys []store.Key) []store.Row {
 	return out
 }
 
+// write is the correct implementation of steps.write: it applies w to next. After an error, next is
+// unchanged.
 func write(next state, w store.Write) error {
 	row, err := w.Apply(next[w.Key])
 	if row != nil {
@@ -210,6 +220,8 @@ func commit(_ context.Context, d *driver, next state, err error) error {
 	return err
 }
 
+// ended is the correct implementation of steps.ended: it fails once ctx or the transaction d has
+// ended.
 func ended(ctx context.Context, d *driver) error {
 	switch {
 	case ctx.Err() != nil:
@@ -229,8 +241,13 @@ func listBy(compare func(a, b store.Value) int, nulls bool) func(state, store.Li
 		order := l.Table.Order(l.Index)
 		var out []store.Row
 		for k, r := range s {
-			if k.Table == l.Table && (nulls || r[order[0]].Kind != store.Null) && slices.Equal(r.Pick(order[:len(l.Prefix)]), l.Prefix) &&
-				(l.After == nil || slices.CompareFunc(r.Pick(order[:len(l.After)]), l.After, compare) > 0) {
+			if k.Table != l.Table {
+				continue
+			}
+			inIndex := nulls || r[order[0]].Kind != store.Null
+			hasPrefix := slices.Equal(r.Pick(order[:len(l.Prefix)]), l.Prefix)
+			afterCursor := l.After == nil || slices.CompareFunc(r.Pick(order[:len(l.After)]), l.After, compare) > 0
+			if inIndex && hasPrefix && afterCursor {
 				out = append(out, r)
 			}
 		}

@@ -158,7 +158,8 @@ func truncateValues(n int) func(*driver) {
 	return mutateValues(func(v *store.Value) { v.Text = v.Text[:min(len(v.Text), n)] })
 }
 
-// mutateKeys returns a function that makes a driver normalize key strings with f.
+// mutateKeys returns a function that gives a driver the bug of a lossy collation: it normalizes key
+// strings with f, so that distinct keys share a row. Inserts overwrite that row instead of failing.
 func mutateKeys(f func(string) string) func(*driver) {
 	fold := func(k store.Key) store.Key {
 		for i := range k.At {
