@@ -63,6 +63,7 @@ func (m *member) commit(ctx context.Context, client *kgo.Client, partitions map[
 		return nil
 	}
 
+	// The client's commit call takes no metadata, so a hook adds it to the request.
 	ctx = kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
 		for _, topic := range request.Topics {
 			for i, p := range topic.Partitions {
@@ -71,6 +72,8 @@ func (m *member) commit(ctx context.Context, client *kgo.Client, partitions map[
 		}
 		return nil
 	})
+	// done runs before CommitOffsetsSync returns. It sets err, and remembers each stored checkpoint
+	// so that it is not committed again.
 	done := func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, cause error) {
 		if err = cause; err != nil {
 			return

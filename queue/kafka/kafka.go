@@ -154,7 +154,7 @@ func (q *Queue) Features() queue.Features {
 		MaxNackDelay:      maxNackDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
-		MaxMessageBytes:   q.largest - 4000,
+		MaxMessageBytes:   q.largest - 4000, // leaves room for the key and headers
 		TopicID:           q.topicID,
 	}
 }

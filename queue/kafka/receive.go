@@ -67,6 +67,8 @@ func groupOptions(topic, group string) []kgo.Opt {
 	}
 }
 
+// join implements broker.Join: it joins the subscription's consumer group, and starts fetching its
+// records into r. Offsets are committed only for acknowledged messages, never automatically.
 func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &member{q: q, group: q.groupID(subscription), receiver: r, cancel: cancel, owned: map[int32]*partition{}}
@@ -131,6 +133,9 @@ func (m *member) lost(_ context.Context, _ *kgo.Client, partitions map[string][]
 	m.release(partitions)
 }
 
+// release gives up this process's ownership of the given partitions, which are listed by topic, and
+// discards their buffered messages. It returns them, so that their final checkpoints can be
+// committed.
 func (m *member) release(partitions map[string][]int32) map[int32]*partition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,6 +159,8 @@ func (m *member) Close() {
 	m.client.Close()
 }
 
+// fetch polls Kafka and buffers the records until the client is closed or ctx ends. If the topic
+// was deleted, it starts over with a new topic of the same name.
 func (m *member) fetch(ctx context.Context) {
 	defer m.client.AllowRebalance()
 	topic := m.q.cfg.Topic
@@ -164,8 +171,7 @@ func (m *member) fetch(ctx context.Context) {
 			return
 		}
 		fetches.EachPartition(func(fetched kgo.FetchTopicPartition) { m.buffer(ctx, fetched) })
-		m.client.AllowRebalance()
-
+		m.client.AllowRebalance() // Each poll blocks rebalancing until its records are buffered.
 		if errors.Is(fetches.Err(), kerr.UnknownTopicID) {
 			m.q.cfg.Logger.Error("topic was deleted; its unacknowledged messages are lost", "topic", topic)
 			m.dropAll() // the offsets must not be committed to a new topic of the same name
@@ -187,6 +193,7 @@ func (m *member) dropAll() {
 // buffer adds one partition's fetched records to this process's read-ahead buffer, and pauses
 // fetching from that partition while the buffer is full.
 func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
+	// handleError may add an empty record in place of a batch that cannot be read.
 	records := append(fetched.Records, m.handleError(fetched)...)
 
 	m.mu.Lock()
@@ -196,11 +203,13 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 		return
 	}
 
+	// p.read is the next offset that this process expects. Kafka may have deleted it by now.
 	if p.read > 0 && fetched.LogStartOffset > p.read {
 		m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase the topic's "+retentionMillis,
 			"group", m.group, "partition", fetched.Partition, "messages", fetched.LogStartOffset-p.read)
 	}
 	p.read = records[len(records)-1].Offset + 1
+	// The records that existed at the first fetch may have been delivered by the previous owner.
 	if p.inherited == 0 {
 		p.inherited = fetched.HighWatermark
 	}
@@ -215,7 +224,7 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 		entries[i] = e
 	}
 
-	if p.Add(entries...) {
+	if full := p.Add(entries...); full {
 		paused := map[string][]int32{fetched.Topic: {fetched.Partition}}
 		m.client.PauseFetchPartitions(paused)
 		go func() {

@@ -42,7 +42,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	if client, err := q.producers.get(ctx, q.newProducer); err != nil {
 		batch.Set(batch.Valid, err)
 	} else {
-		q.producers.put(client, produce(ctx, client, batch, records))
+		healthy := produce(ctx, client, batch, records)
+		q.producers.put(client, healthy)
 	}
 	return batch.Results.Err()
 }
@@ -52,7 +53,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 // every buffered record of that partition, so no later message of the same group is stored.
 func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
 	// Unsent records expire early, which leaves time to report them as NotDone.
-	deadline, _ := ctx.Deadline()
+	deadline, _ := ctx.Deadline() // Send always sets one.
 	unsent, cancel := context.WithTimeout(ctx, time.Until(deadline)*3/4)
 	defer cancel()
 
@@ -71,10 +72,12 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 	}
 
 	err := client.Flush(ctx)
+	// Every outcome is Unknown until the record's own result, if it has arrived, replaces that.
 	batch.Set(batch.Valid, broker.Unknown("Kafka did not confirm the message", err))
 	for len(results) > 0 {
 		r := <-results
-		batch.Results[r.index], err = sendError(r.err), cmp.Or(err, r.err)
+		batch.Results[r.index] = sendError(r.err)
+		err = cmp.Or(err, r.err)
 	}
 	return err == nil
 }
@@ -101,6 +104,8 @@ func sendError(err error) error {
 	return broker.Unknown("Kafka did not confirm the message", err)
 }
 
+// encode converts m to a Kafka record whose key is its group, and returns an upper bound of its
+// size.
 func encode(m queue.Message) (r *kgo.Record, size int) {
 	r = &kgo.Record{
 		Key:   []byte(m.Group),
@@ -151,6 +156,8 @@ type producerPool struct {
 	closed bool
 }
 
+// get returns an idle client, or a new one from create. It waits while maxProducers clients are in
+// use. The caller must return the client with put.
 func (p *producerPool) get(ctx context.Context, create func() (*kgo.Client, error)) (client *kgo.Client, err error) {
 	select {
 	case p.busy <- struct{}{}:

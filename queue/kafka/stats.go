@@ -25,8 +25,11 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err er
 	}
 
 	err = q.eachPartition(ctx, func(id int32, start, end int64) {
+		// Without a committed offset, the zero value counts the whole partition.
 		offset, _ := committed.Lookup(q.cfg.Topic, id)
 		checkpoint := checkpointAt(offset.At, &offset.Metadata)
+		// Count the unacknowledged messages before checkpoint.Next, and all retained ones from
+		// there on.
 		lag += int64(len(checkpoint.Pending)) + max(end-max(start, checkpoint.Next), 0)
 	})
 	return lag, err

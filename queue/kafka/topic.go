@@ -99,6 +99,8 @@ func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[
 	return t, settings, err
 }
 
+// createTopic creates the topic with settings that do not lose messages. It keeps them for a week,
+// or for Config.InboxRetention if that is shorter.
 func (q *Queue) createTopic(ctx context.Context) error {
 	settings := map[string]*string{
 		cleanupPolicy:   new("delete"),

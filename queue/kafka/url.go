@@ -40,6 +40,8 @@ func ParseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	return strings.Trim(u.Path, "/"), options, nil
 }
 
+// mechanism returns the SASL mechanism that the URL's sasl parameter names, with the URL's
+// credentials. PLAIN is the default only with TLS.
 func mechanism(u *url.URL) (sasl.Mechanism, error) {
 	password, _ := u.User.Password()
 	secret := scram.Auth{User: u.User.Username(), Pass: password}

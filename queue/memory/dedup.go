@@ -22,6 +22,7 @@ func (w *window) add(key dedupKey, until time.Time) {
 	w.order = append(w.order, expiry{key, until})
 }
 
+// expire deletes the deduplication keys whose window has ended by now. w.order is oldest first.
 func (w *window) expire(now time.Time) {
 	for len(w.order) > 0 && !w.order[0].at.After(now) {
 		// A key that was added again has a later expiry.

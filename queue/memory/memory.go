@@ -131,6 +131,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	})
 }
 
+// store adds m to every subscription, unless it is a duplicate within the deduplication window.
+// q.mu must be held.
 func (q *Queue) store(m queue.Message) {
 	key := q.dedupKey(m)
 	_, duplicate := q.seen.until[key]
@@ -142,6 +144,8 @@ func (q *Queue) store(m queue.Message) {
 		return
 	}
 
+	// Only a FIFO queue makes a message wait for its group. An empty group is delivered
+	// independently.
 	group := ""
 	if q.features.Order == queue.FIFO {
 		group = m.Group
@@ -155,6 +159,8 @@ func (q *Queue) store(m queue.Message) {
 	q.changed.Notify()
 }
 
+// dedupKey returns what identifies duplicates of m: its source, type and ID, or else a hash of its
+// body. With queue.DedupPerGroup, the key also includes its group.
 func (q *Queue) dedupKey(m queue.Message) dedupKey {
 	key := dedupKey{source: m.Source, kind: m.Type, id: m.ID}
 	if q.byContent {
@@ -176,6 +182,8 @@ func (q *Queue) Subscribe(_ context.Context, name string) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	// A new queue has one unnamed subscription that collects early messages. The first name takes
+	// it over.
 	if first := q.subscriptions[0]; first.name == "" {
 		first.name = name
 	} else if q.find(name) == nil {
@@ -198,6 +206,9 @@ func (q *Queue) find(name string) *subscription {
 
 // Receive implements [queue.Queue]. It blocks only on the system clock; with any other clock it
 // returns immediately, so that a test in virtual time never waits in real time.
+//
+// It creates the subscription if necessary, and returns up to limit of its messages as soon as one
+// is ready. It returns none if wait passes or ctx ends first.
 func (q *Queue) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	if err := q.Subscribe(ctx, name); err != nil {
 		return nil, err
@@ -218,6 +229,7 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, wait time.D
 			return out, nil
 		}
 
+		// Sleep until the queue changes, a redelivery is due, or the wait is over.
 		pause, changed := deadline.Sub(q.now), q.changed.Next()
 		if due, ok := s.NextDue(); ok {
 			pause = min(pause, due.Sub(q.now))

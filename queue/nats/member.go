@@ -42,6 +42,9 @@ type member struct {
 	left       bool
 }
 
+// join implements broker.Join: it makes this process a member of the subscription, which responds
+// to the other members' pings and reads its share of the partitions into r. The first call also
+// starts the removal of acknowledged messages.
 func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, error) {
 	m := &member{
 		q:        q,
@@ -64,6 +67,8 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, erro
 // stream does not store messages on that subject.
 func (m *member) subject(id string) string { return m.q.cfg.Subject + ".members." + id }
 
+// run keeps this process's share of the subscription's partitions up to date until ctx ends. In
+// each round it pings the other members, removes those that no longer respond, and rebalances.
 func (m *member) run(ctx context.Context) {
 	defer close(m.done)
 
@@ -76,6 +81,7 @@ func (m *member) run(ctx context.Context) {
 				gone = append(gone, id)
 			}
 		}
+		// Receive returns the error. A nil one clears the error of an earlier round.
 		if err := m.sync(ctx, true, gone); ctx.Err() == nil {
 			m.receiver.Report(err)
 		}
@@ -119,6 +125,8 @@ func (m *member) ping(ctx context.Context, before map[string]int) map[string]int
 
 func (m *member) Save(ctx context.Context) error { return m.sync(ctx, false, nil) }
 
+// Close implements broker.Feed. It waits for member.run, which Queue.Close has stopped. It then
+// saves the checkpoints and removes this process from the subscription, which frees its partitions.
 func (m *member) Close() {
 	<-m.done
 	if err := m.sync(context.Background(), true, []string{m.id}); err != nil {
@@ -138,6 +146,7 @@ func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
 	if m.left {
 		return broker.ErrClosed
 	}
+	// Close lists this process in gone. That makes this call the last one.
 	m.left = slices.Contains(gone, m.id)
 
 	for ; ; reload = true {
@@ -152,6 +161,9 @@ func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
 	}
 }
 
+// reload reads the subscription's shared state into m.state. It stops the readers of the partitions
+// that this process no longer owns, or all readers if the stream was recreated or truncated. After
+// a reconnect it restarts the others, whose pull requests are lost.
 func (m *member) reload(ctx context.Context) error {
 	s, err := m.q.load(ctx, m.key)
 	if err != nil {
@@ -166,7 +178,8 @@ func (m *member) reload(ctx context.Context) error {
 	_, unsaved := m.q.unsaved.Load(m.key)
 	reconnects := m.q.nc.Stats().Reconnects
 	for i, r := range m.readers {
-		if s.reset || !s.Stream.Equal(m.state.Stream) || s.Partitions[i].Owner != m.id && !unsaved {
+		streamChanged := s.reset || !s.Stream.Equal(m.state.Stream)
+		if streamChanged || (s.Partitions[i].Owner != m.id && !unsaved) {
 			r.stop()
 			delete(m.readers, i)
 		} else if reconnects != m.reconnects {
@@ -182,6 +195,7 @@ func (m *member) reload(ctx context.Context) error {
 // starts reading the partitions that this process has gained.
 func (m *member) update(ctx context.Context, gone []string) error {
 	next := m.state.rebalance(m.id, gone)
+	// Stop a reader that loses its partition before taking its checkpoint, so that this is final.
 	for i, r := range m.readers {
 		p := &next.Partitions[i]
 		if p.Owner != m.id {
@@ -190,7 +204,10 @@ func (m *member) update(ctx context.Context, gone []string) error {
 		p.Checkpoint, p.LastRead = r.checkpoint(maxStateBytes / len(next.Partitions))
 	}
 
-	if next.reset || !slices.Equal(next.Members, m.state.Members) || !slices.Equal(next.Partitions, m.state.Partitions) {
+	changed := next.reset ||
+		!slices.Equal(next.Members, m.state.Members) ||
+		!slices.Equal(next.Partitions, m.state.Partitions)
+	if changed {
 		switch revision, err := m.q.store(ctx, m.key, next); {
 		case err == nil:
 			next.revision, next.reset = revision, false

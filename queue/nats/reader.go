@@ -62,6 +62,9 @@ type reader struct {
 	inherited int64
 }
 
+// startReader starts a goroutine that reads partition index into the buffer, from its saved
+// checkpoint on. After an error it starts over, and reports the error to Receive unless the reader
+// was merely out of sync.
 func (m *member) startReader(index int, saved partitionState) *reader {
 	from := broker.ParseCheckpoint(saved.Checkpoint)
 	ctx, cancel := context.WithCancel(m.q.life)
@@ -72,8 +75,8 @@ func (m *member) startReader(index int, saved partitionState) *reader {
 		partition:   m.receiver.Acquire(from),
 		cancel:      cancel,
 		interrupted: make(chan struct{}, 1),
-		next:        uint64(max(from.Floor(), 1)),
-		inherited:   -1,
+		next:        uint64(max(from.Floor(), 1)), // sequences start at 1
+		inherited:   -1,                           // unknown until the first consumer exists
 		lastRead:    saved.LastRead,
 	}
 
@@ -129,10 +132,12 @@ func (r *reader) consume(ctx context.Context) error {
 		return err
 	}
 	r.delivered = 0
+	// On the first call, count the waiting messages, which the previous owner may have delivered.
 	if r.inherited < 0 {
 		r.inherited = int64(consumer.CachedInfo().NumPending)
 	}
 
+	// The channel holds a whole batch, and the server's status messages.
 	inbox := make(chan *natsgo.Msg, pullMessages+2)
 	sub, err := r.q.nc.ChanSubscribe(r.q.nc.NewInbox(), inbox)
 	if err != nil {
@@ -144,7 +149,7 @@ func (r *reader) consume(ctx context.Context) error {
 	maxBytes := int(r.q.nc.MaxPayload()) + 8<<10 // room for the largest message and its subjects
 	pull := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, pullMessages, maxBytes, pullExpiry)
 	for err == nil {
-		r.partition.Wait(ctx)
+		r.partition.Wait(ctx) // until the buffer has room
 		err = r.q.nc.PublishRequest(subject, sub.Subject, pull)
 		if err == nil {
 			err = r.drain(ctx, inbox, maxBytes)
@@ -184,6 +189,9 @@ func (r *reader) checkpoint(limit int) (string, landmark) {
 
 // drain adds the messages that arrive for one JetStream pull request to the partition's buffer,
 // until that request is complete.
+//
+// A request ends after pullMessages messages or the given number of bytes, or with a status message
+// from the server. drain returns errOutOfSync if messages may have been lost on the way.
 func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int) error {
 	timeout := time.NewTimer(pullExpiry + 3*time.Second)
 	defer timeout.Stop()
@@ -210,7 +218,7 @@ func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int)
 		}
 
 		switch {
-		case msg.Reply != "":
+		case msg.Reply != "": // a message of the stream; status messages have no reply subject
 			e, err := r.entry(msg)
 			if err != nil {
 				return err
@@ -238,13 +246,14 @@ func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
 		return nil, errOutOfSync
 	}
 
+	// r.inherited counts down the messages that the partition's previous owner may have delivered.
 	e := &broker.Entry{Offset: int64(meta.Sequence.Stream), Inherited: r.inherited > 0}
 	e.Message = decode(msg)
 	e.SentAt = meta.Timestamp.UTC().Truncate(clock.Precision)
 	e.Position = meta.Stream + "/" + strconv.FormatInt(e.Offset, 10)
 
 	r.progress.Lock()
-	r.lastRead = landmark{meta.Sequence.Stream, meta.Timestamp.UnixNano()}
+	r.lastRead = landmark{Sequence: meta.Sequence.Stream, UnixNano: meta.Timestamp.UnixNano()}
 	r.progress.Unlock()
 
 	r.delivered++

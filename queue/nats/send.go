@@ -48,6 +48,8 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	return batch.Run(ctx, func() { q.publish(ctx, batch, encoded) })
 }
 
+// encode converts m to a NATS message. Its subject ends in the group, by which the server
+// partitions, and its message ID lets the server drop duplicates.
 func (q *Queue) encode(m queue.Message) *natsgo.Msg {
 	msg := natsgo.NewMsg(q.cfg.Subject + "." + broker.SafeName(m.Group, 200))
 	msg.Data = bytes.Clone(m.Body)
@@ -57,6 +59,9 @@ func (q *Queue) encode(m queue.Message) *natsgo.Msg {
 	return msg
 }
 
+// publish sends the batch's valid messages, and stores their results in batch. It uses atomic
+// batches while enough messages remain. The rest, or all from a rejected atomic batch on, are sent
+// in rounds of one message per group, which keeps each group in order.
 func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*natsgo.Msg) {
 	if status := q.nc.Status(); status != natsgo.CONNECTED {
 		batch.Set(batch.Valid, broker.Unavailable("NATS connection is "+status.String(), nil))
@@ -68,7 +73,7 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*nat
 		n := min(len(rest), maxAtomic)
 		err := q.publishAtomic(ctx, encoded, rest[:n])
 		if retrytype.OutcomeOf(err) == retrytype.NotDone {
-			break
+			break // None was stored, so they can be sent individually.
 		}
 		if err != nil {
 			batch.Set(rest[:n], err)
@@ -78,7 +83,7 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []*nat
 		rest = rest[n:]
 	}
 
-	missing := false
+	missing := false // whether the stream may have been deleted
 	batch.InRounds(ctx, rest, func(round []int) {
 		futures := make([]jetstream.PubAckFuture, len(round))
 		errs := make([]error, len(round))

@@ -46,6 +46,7 @@ type landmark struct {
 // lostFrom reports whether the stream has lost its newest messages, including the one that l
 // identifies. An old message that was purged after its acknowledgement does not count as lost.
 func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
+	// A zero Sequence means that nothing has been read. One beyond the stream's end was lost.
 	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
 		return l.Sequence > last, nil
 	}
@@ -54,6 +55,7 @@ func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, 
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return false, nil // it was trimmed
 	}
+	// Another timestamp means that a newer message has reused the sequence number.
 	return err == nil && msg.Time.UnixNano() != l.UnixNano, err
 }
 
@@ -108,7 +110,9 @@ func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 		return broker.ParseCheckpoint(p.Checkpoint).Next > int64(info.State.LastSeq)+1
 	})
 	if truncated || !s.Stream.Equal(info.Created) || len(s.Partitions) != q.cfg.Partitions {
-		s.Stream, s.Partitions, s.reset = info.Created, make([]partitionState, q.cfg.Partitions), s.revision != 0
+		s.Stream = info.Created
+		s.Partitions = make([]partitionState, q.cfg.Partitions)
+		s.reset = s.revision != 0 // A new subscription had no checkpoints to discard.
 	}
 	return s, nil
 }
@@ -126,6 +130,8 @@ func (q *Queue) store(ctx context.Context, key string, s state) (uint64, error) 
 	return q.states.Update(ctx, key, data, s.revision)
 }
 
+// isConflict reports whether a write to the key-value bucket failed because another process wrote
+// first.
 func isConflict(err error) bool {
 	const codeConcurrentWrite = 10164 // returned by replicated streams
 	api, ok := errors.AsType[*jetstream.APIError](err)
@@ -141,6 +147,7 @@ func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
 
 	_, err := request(ctx, "subscribe "+subscription, func(ctx context.Context) (uint64, error) {
 		s, err := q.load(ctx, stateKey(subscription))
+		// A nonzero revision means that the subscription exists.
 		if err != nil || s.revision != 0 {
 			return s.revision, err
 		}

@@ -41,6 +41,7 @@ func (q *Queue) countFrom(ctx context.Context, partition int, sequence int64) (i
 		return 0, err
 	}
 
+	// The reply is the first matching message, and its header counts the ones after it.
 	after, err := strconv.ParseInt(reply.Header.Get("Nats-Num-Pending"), 10, 64)
 	return after + 1, err
 }

@@ -39,6 +39,8 @@ func (c Config) bucket() string { return c.Stream + "_subscriptions" }
 // filter returns the wildcard subject that matches all messages of a partition.
 func (c Config) filter(partition int) string { return fmt.Sprintf("%s.%d.*", c.Subject, partition) }
 
+// open finds or creates the stream and the key-value bucket of the subscriptions. It verifies the
+// stream's settings, and determines the size limit of a message.
 func (q *Queue) open(ctx context.Context) (err error) {
 	ctx, cancel := broker.Bounded(ctx, 30*time.Second)
 	defer cancel()

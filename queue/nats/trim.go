@@ -28,6 +28,8 @@ func (q *Queue) trimLoop(ctx context.Context) {
 	}
 }
 
+// trim deletes the messages that are older than the deduplication window, and that every
+// subscription and every other JetStream consumer has acknowledged.
 func (q *Queue) trim(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -38,6 +40,8 @@ func (q *Queue) trim(ctx context.Context) error {
 	}
 	first := stream.CachedInfo().State.FirstSeq
 
+	// keep is the first sequence that must stay. Each step below can only lower it, and floors has
+	// its final value for each partition.
 	keep, err := q.windowStart(ctx, stream)
 	if err != nil || keep <= first {
 		return err
@@ -75,6 +79,8 @@ func (q *Queue) windowStart(ctx context.Context, stream jetstream.Stream) (uint6
 		return info.State.LastSeq + 1, nil
 	}
 
+	// Binary search: the message at low is old, and those from high on are not. Sequences have
+	// gaps, so the lookup returns the first message at or after middle.
 	low, high := info.State.FirstSeq, info.State.LastSeq
 	for low+1 < high {
 		middle := low + (high-low)/2
@@ -125,6 +131,7 @@ func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64)
 // be purged: the lower of keep and the first sequence that any subscription has not acknowledged.
 // It returns nil if nothing may be purged.
 func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, keep uint64) ([]uint64, error) {
+	// A key-value bucket is a stream with one subject per key, which here is one per subscription.
 	bucket, err := q.js.Stream(ctx, "KV_"+q.cfg.bucket())
 	if err != nil {
 		return nil, err
@@ -145,6 +152,7 @@ func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, kee
 			states[key] = s
 		}
 	}
+	// Progress that could not be saved, because the storage is full, is newer than the stored one.
 	for key, s := range q.unsaved.Range {
 		states[key.(string)] = s.(state)
 	}
@@ -154,7 +162,7 @@ func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, kee
 
 	floors := slices.Repeat([]uint64{keep}, q.cfg.Partitions)
 	for _, s := range states {
-		if !s.Stream.Equal(created) {
+		if !s.Stream.Equal(created) { // The stream was recreated, so the sequences are unrelated.
 			return nil, nil
 		}
 		for i, p := range s.Partitions {

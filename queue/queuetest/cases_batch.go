@@ -21,6 +21,8 @@ func (r *run) inOrder(deliveries []queue.Delivery) {
 	}
 }
 
+// batchKeepsOrder tests that messages sent in batches arrive once and in order within each group.
+// An empty batch must be accepted too.
 func batchKeepsOrder(r *run) {
 	r.sendBatch(nil)
 	messages := batchOf("m", 60, 3)
@@ -33,6 +35,9 @@ func batchKeepsOrder(r *run) {
 	r.inOrder(r.drain(len(messages)))
 }
 
+// batchFailureStopsOnlyItsGroup tests a batch of two groups with one invalid message. That message
+// must fail permanently, the later ones of its group must be skipped, and all others delivered. The
+// skipped ones can then be sent again.
 func batchFailureStopsOnlyItsGroup(r *run) {
 	const failing = 8
 	messages := batchOf("m", 20, 2)
@@ -70,6 +75,7 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 
 	for ; left > 0; r.pause() { // a driver that prefetches may start with a partial batch
 		batch = r.receiveWithin(r.tr.Patience)
+		// An empty result counts as one, so that the loop ends.
 		left -= max(len(batch), 1)
 		if len(batch) >= 3 {
 			return batch, left
@@ -80,6 +86,8 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 	return nil, 0
 }
 
+// batchReceiveAndAck tests acknowledging several deliveries in one call. The second call repeats
+// one receipt, so it must return false, but still acknowledge the other messages.
 func batchReceiveAndAck(r *run) {
 	batch, left := r.groupBatch()
 	r.wantCurrent("Ack", r.q.Ack, true, batch[:2]...)
@@ -87,6 +95,9 @@ func batchReceiveAndAck(r *run) {
 	r.inOrder(slices.Concat(batch, r.drain(left)))
 }
 
+// batchNackTakesBackRest tests that a Nack of the second message in a received batch cancels the
+// later deliveries of its group, but not the first. They must be redelivered in order, starting
+// with the nacked one.
 func batchNackTakesBackRest(r *run) {
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	batch, left := r.groupBatch()

@@ -8,6 +8,8 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
+// dedupDropsDuplicate tests that a duplicate is dropped at every stage before the original is
+// acknowledged.
 func dedupDropsDuplicate(r *run) {
 	m := message("m1", "g")
 	r.send(m, m) // while it waits
@@ -20,6 +22,7 @@ func dedupDropsDuplicate(r *run) {
 	r.quiet()
 }
 
+// dedupOutlivesAck tests that a duplicate is still dropped after the original was acknowledged.
 func dedupOutlivesAck(r *run) {
 	r.needs(!r.f.DedupEndsAtAck, "deduplication that continues after the ack")
 	for _, m := range batchOf("m", 5, 1) {
@@ -37,12 +40,14 @@ func dedupWindowIsFixed(r *run) {
 	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a deduplication window of fixed length")
 	const id = "m1"
 	m := message(id, "g")
+	// The broker starts the window at some time between first and accepted.
 	first := r.elapsed()
 	r.send(m)
 	accepted := r.elapsed()
 	d := r.next(id)
 	sentAt := d.SentAt
 	r.ack(d)
+	// Duplicates inside the window are dropped: one after two thirds, and one just before its end.
 	for _, at := range []time.Duration{window * 2 / 3, window - max(window/3000, r.tr.Slack)} {
 		r.quietUntil(first + at)
 		r.send(m)
@@ -52,6 +57,7 @@ func dedupWindowIsFixed(r *run) {
 		}
 		r.quietWithin(first + window)
 	}
+	// Keep sending duplicates until one is delivered as a new message.
 	for {
 		r.send(m)
 		sent := r.elapsed()
@@ -70,6 +76,7 @@ func dedupWindowIsFixed(r *run) {
 		if now-accepted > window+window/1000+r.tr.Patience {
 			r.Fatalf("duplicate at %v was dropped, want it delivered after the deduplication window of %v", now-accepted, window)
 		}
+		// Advance in large steps to just before the window's end, and then in small ones.
 		if last := first + window - clock.Precision; now < last {
 			r.pass(min(window/50, last-now))
 		} else {
@@ -78,6 +85,8 @@ func dedupWindowIsFixed(r *run) {
 	}
 }
 
+// dedupWindowExtends tests that each duplicate restarts the deduplication window. It sends one
+// every two thirds of a window, for two windows, and none may be delivered.
 func dedupWindowExtends(r *run) {
 	r.needs(r.f.DedupExtends && !r.f.DedupEndsAtAck, "DedupExtends")
 	m := message("m1", "g")
@@ -100,6 +109,8 @@ func (r *run) quietWithin(until time.Duration) {
 	}
 }
 
+// dedupIgnoresBody tests that duplicates are recognized by ID: another body with the same ID is
+// dropped, and the same body with another ID is delivered.
 func dedupIgnoresBody(r *run) {
 	first := message("m1", "g")
 	other := first
@@ -116,6 +127,8 @@ func dedupIgnoresBody(r *run) {
 	}
 }
 
+// dedupScope sends one message ID to two groups. Both copies must arrive if the driver deduplicates
+// per group, and otherwise only the first.
 func dedupScope(r *run) {
 	r.needs(r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	r.send(message("m1", "g1"), message("m1", "g2"))
@@ -129,6 +142,8 @@ func dedupScope(r *run) {
 	}
 }
 
+// dedupConcurrentSends tests that each message is delivered once when several goroutines send the
+// same ones.
 func dedupConcurrentSends(r *run) {
 	const senders, messages = 8, 20
 	var wg sync.WaitGroup

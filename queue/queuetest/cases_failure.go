@@ -15,6 +15,9 @@ func (r *run) expire() {
 	}
 }
 
+// restartKeepsAcksBehindFailure tests that acknowledgements survive a restart even if an earlier
+// message is still unacknowledged, which a single committed offset cannot record. Only that earlier
+// message may be redelivered.
 func restartKeepsAcksBehindFailure(r *run) {
 	r.deliver("failing", "blocked")
 
@@ -78,6 +81,7 @@ func networkReplacesSilentConnection(r *run) {
 	r.d.Silence()
 	start, sent := r.elapsed(), false
 	for ; r.elapsed()-start < limit; r.pause() {
+		// Errors are expected until the driver has reconnected, so they are ignored.
 		sent = sent || r.q.Send(ctx, message("after", "g")) == nil
 		deliveries, _ := r.q.Receive(ctx, r.subscription, 10, poll)
 		_, _ = r.q.Ack(ctx, deliveries...)

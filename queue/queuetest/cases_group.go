@@ -10,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
+// groupKeepsOrder tests that the messages of one group arrive in the order in which they were sent.
 func groupKeepsOrder(r *run) {
 	r.needs(r.f.Order != queue.Unordered, "Order")
 	messages := batchOf("m", 12, 1)
@@ -20,6 +21,8 @@ func groupKeepsOrder(r *run) {
 	r.quiet()
 }
 
+// groupKeepsOrderOnRedelivery tests that no later message of a FIFO group overtakes one that is
+// redelivered after a Nack, a visibility timeout or a delayed Nack.
 func groupKeepsOrderOnRedelivery(r *run) {
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
@@ -36,6 +39,8 @@ func groupKeepsOrderOnRedelivery(r *run) {
 	r.quiet()
 }
 
+// groupHasOneReceiver tests that concurrent receivers get no message of a FIFO group while an
+// earlier one is unacknowledged.
 func groupHasOneReceiver(r *run) {
 	r.needs(r.f.Order == queue.FIFO, "FIFO")
 	r.send(message("m1", "g"), message("m2", "g"), message("m3", "g"))
@@ -123,6 +128,7 @@ func (c *orderChecker) begin(d queue.Delivery) string {
 	return ""
 }
 
+// end records that a receiver has stopped handling d. finished is false if d will be redelivered.
 func (c *orderChecker) end(d queue.Delivery, finished bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,6 +145,9 @@ func (c *orderChecker) done() int {
 	return c.total
 }
 
+// groupConcurrentReceivers tests concurrent senders and receivers, with some redeliveries. Every
+// message must be acknowledged once and, on a FIFO queue, each group must be handled in order, one
+// message at a time.
 func groupConcurrentReceivers(r *run) {
 	const receivers, groups, each = 6, 12, 15
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second+4*r.tr.Patience) // many deliveries on a busy machine
@@ -182,6 +191,7 @@ func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 
 	nacked := map[string]bool{}
 	for _, d := range ds {
+		// A Nack has canceled the later deliveries of its group.
 		if nacked[d.Group] && r.f.Order == queue.FIFO {
 			continue
 		}
@@ -189,6 +199,7 @@ func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 			r.Error(wrong)
 			return
 		}
+		// The last character of the ID picks the messages to nack.
 		again := d.Attempt == 1 && d.ID[len(d.ID)-1]%4 == 0
 		c.end(d, !again) // before the call that releases the group
 		if again {

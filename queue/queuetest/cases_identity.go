@@ -8,6 +8,9 @@ import (
 	"github.com/retryproof/retryproof/queue"
 )
 
+// identityIncludesSourceAndType tests that messages with the same ID are distinct if their source
+// or type differs. The last message would equal the first if the two fields were simply
+// concatenated.
 func identityIncludesSourceAndType(r *run) {
 	r.send(
 		queue.Message{Source: "a", Type: "bc", ID: "1", Group: "g"},
@@ -18,6 +21,8 @@ func identityIncludesSourceAndType(r *run) {
 	r.drain(4)
 }
 
+// identityOfOtherProducers tests messages that were published without the driver. Each must keep
+// the broker's native message ID, or have none, even though their bodies are equal.
 func identityOfOtherProducers(r *run) {
 	r.needs(r.d.Inject != nil, "Driver.Inject")
 	for _, id := range []string{"order-1", "order-2", ""} {
@@ -36,6 +41,8 @@ func identityOfOtherProducers(r *run) {
 	}
 }
 
+// headersArePreserved tests that unusual and numerous headers arrive unchanged. It clears the sent
+// and the received map, to check that the driver shares neither with its own copy.
 func headersArePreserved(r *run) {
 	want := message("m1", "g")
 	maps.Copy(want.Headers, map[string]string{

@@ -12,6 +12,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// sendDelivers tests that a sent message arrives unchanged, as attempt 1, with a receipt and a send
+// time.
 func sendDelivers(r *run) {
 	want := message("m1", "g")
 	r.send(want)
@@ -51,6 +53,8 @@ func receiveEmptyIsNotError(r *run) {
 	r.quiet()
 }
 
+// receiveRespectsLimit tests that Receive returns at most limit deliveries, none for a limit of 0,
+// and loses none of the other messages.
 func receiveRespectsLimit(r *run) {
 	const n = 30
 	r.send(batchOf("m", n, n)...)
@@ -69,6 +73,8 @@ func receiveRespectsLimit(r *run) {
 	r.drain(n - got)
 }
 
+// contextCancelLosesNothing tests that a message arrives exactly once despite a Send and a Receive
+// with a canceled context. That Receive may or may not return the message.
 func contextCancelLosesNothing(r *run) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -80,6 +86,8 @@ func contextCancelLosesNothing(r *run) {
 	r.drain(1 - len(ds))
 }
 
+// sendPreservesBody tests that empty, binary and large bodies arrive byte for byte, even if the
+// sender overwrites its buffer after Send.
 func sendPreservesBody(r *run) {
 	every := make([]byte, 256)
 	for i := range every {
@@ -118,6 +126,8 @@ func oddNames() []string {
 	}
 }
 
+// sendPreservesUnusualNames tests that IDs, groups and types with special characters or of great
+// length arrive unchanged, and that deduplication does not confuse similar ones.
 func sendPreservesUnusualNames(r *run) {
 	names := oddNames()
 	rounds := 1
@@ -151,6 +161,8 @@ func (r *run) rejectsPermanently(m queue.Message) {
 	}
 }
 
+// sendRequiresIDAndGroup tests that a message without an ID or group is rejected and not delivered,
+// and that the corrected message is then accepted.
 func sendRequiresIDAndGroup(r *run) {
 	r.rejectsPermanently(message("", "g"))
 	r.rejectsPermanently(message("m1", ""))
@@ -159,6 +171,9 @@ func sendRequiresIDAndGroup(r *run) {
 	r.drain(1)
 }
 
+// sendRejectsOversized tests that a body of the declared maximum size is delivered, and a larger
+// one is rejected permanently. The rejection must not count for deduplication: a retry is rejected
+// again, and a smaller body with the same ID is delivered.
 func sendRejectsOversized(r *run) {
 	r.needs(r.f.MaxMessageBytes > 0, "MaxMessageBytes")
 	largest := message("m0", "g")

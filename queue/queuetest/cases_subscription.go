@@ -25,6 +25,9 @@ func (r *run) sendBatch(messages []queue.Message) {
 	}
 }
 
+// subscriptionEachReceivesAll tests that two subscriptions each receive every message. While the
+// second holds one message unacknowledged, the first must still get all 21. r.subscribe also
+// switches the subscription that the test receives from.
 func subscriptionEachReceivesAll(r *run) {
 	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
 	if r.tr.SingleSubscription {
@@ -47,6 +50,8 @@ func subscriptionEachReceivesAll(r *run) {
 	r.drain(20)
 }
 
+// subscriptionReplicasShare tests that two clients of one subscription split its messages: each
+// gets some, and every message is acknowledged once.
 func subscriptionReplicasShare(r *run) {
 	r.needs(r.d.Replica != nil, "Driver.Replica")
 	replicas := []queue.Queue{r.q, r.d.Replica(r.TB)}
@@ -70,7 +75,7 @@ func subscriptionReplicasShare(r *run) {
 					}
 				}
 			}
-			if counts == before {
+			if counts == before { // Neither replica received anything.
 				r.pass(time.Second)
 			}
 		}
@@ -82,6 +87,8 @@ func subscriptionReplicasShare(r *run) {
 		"want each consumer to receive some of the messages, and every message to be acknowledged exactly once")
 }
 
+// subscriptionNoneLosesNothing tests a Send before any subscription exists. The driver must either
+// keep the message for the first subscription, or reject it with a retryable error.
 func subscriptionNoneLosesNothing(r *run) {
 	err := r.trySend(message("early", "g"))
 	r.subscribe("late")
@@ -94,6 +101,8 @@ func subscriptionNoneLosesNothing(r *run) {
 	r.drain(1)
 }
 
+// lagCountsUnacknowledged tests that Queue.Lag counts both waiting and in-flight messages, until
+// they are acknowledged.
 func lagCountsUnacknowledged(r *run) {
 	r.lag(0)
 	r.sendBatch(batchOf("m", 3, 1))

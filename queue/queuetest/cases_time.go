@@ -18,6 +18,8 @@ func (r *run) needs(declared bool, feature string) {
 // canWait reports whether waiting for d is practical in a test.
 func (r *run) canWait(d time.Duration) bool { return r.d.Advance != nil || d <= time.Minute }
 
+// visibilityRedelivers tests that an unacknowledged message is redelivered after each visibility
+// timeout.
 func visibilityRedelivers(r *run) {
 	want := message("m1", "g")
 	r.send(want)
@@ -31,10 +33,13 @@ func visibilityRedelivers(r *run) {
 // wait for, or that runs on a virtual clock.
 func (r *run) timesOut() bool { return r.f.Visibility > 0 && r.canWait(r.f.Visibility) }
 
+// extendKeepsDelivery tests that Extend postpones a redelivery. It extends three times, each after
+// two thirds of the visibility timeout. It then lets the delivery expire, after which Extend must
+// reject its receipt.
 func extendKeepsDelivery(r *run) {
 	r.needs(r.f.ExtendsVisibility, "ExtendsVisibility")
 	d := r.deliver("m1", "g")
-	at := r.polledAt
+	at := r.polledAt // when the visibility timeout last started
 	for range 3 {
 		r.quietUntil(at + r.f.Visibility*2/3)
 		at = r.elapsed()
@@ -53,6 +58,8 @@ func (r *run) wantAttempt(what string, d queue.Delivery, want int) {
 	}
 }
 
+// attemptCountsDeliveries tests that Delivery.Attempt grows by one after a Nack, a delayed Nack and
+// a visibility timeout, while SentAt stays the same. The group's next message starts again at 1.
 func attemptCountsDeliveries(r *run) {
 	d := r.deliver("m1", "g")
 	sentAt := d.SentAt
@@ -93,6 +100,8 @@ func receiptStaleIsIgnored(r *run) {
 	r.quiet()
 }
 
+// receiptUsedIsIgnored tests that a receipt is stale once it has been used for an Ack or a Nack.
+// Using it again must affect neither its own message nor the next one.
 func receiptUsedIsIgnored(r *run) {
 	first := r.deliver("m1", "g")
 	r.ack(first)
@@ -107,6 +116,8 @@ func receiptUsedIsIgnored(r *run) {
 	r.quiet()
 }
 
+// nackDelaysMessage tests that a nacked message is redelivered when its delay ends and not before,
+// whether that delay is shorter or longer than the visibility timeout.
 func nackDelaysMessage(r *run) {
 	r.needs(r.f.MaxNackDelay > 0, "MaxNackDelay")
 	r.send(message("m1", "g"))
@@ -132,6 +143,8 @@ func (r *run) reopen() {
 	r.q = r.d.Reopen(r.TB)
 }
 
+// restartKeepsMessages tests that waiting and in-flight messages survive reopening the queue, in
+// order, and that acknowledged ones do not return.
 func restartKeepsMessages(r *run) {
 	r.ack(r.deliver("m1", "g"))
 	r.deliver("i1", "i") // and it is in flight
@@ -157,6 +170,8 @@ func restartKeepsMessages(r *run) {
 	r.drain(1)
 }
 
+// restartKeepsDedupWindow tests that duplicates of an acknowledged and of a waiting message are
+// still dropped after the queue is reopened.
 func restartKeepsDedupWindow(r *run) {
 	r.needs(r.f.DedupWindow > 0 && r.f.DedupScope != queue.DedupPerProducer, "deduplication across producer sessions")
 	acked, waiting := message("m1", "g"), message("m2", "g")

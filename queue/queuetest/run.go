@@ -62,6 +62,8 @@ func (r *run) startOver(why string) {
 // caused the failure.
 func (r *run) Errorf(format string, args ...any) {
 	r.Helper()
+	// A case with short timeouts (r.tr.short) is unreliable if the machine paused for over an
+	// eighth of one. startOver then panics to repeat it, unless this is the last repetition.
 	if r.short {
 		r.elapsed() // include the failed step in r.stall
 		if r.stall > r.tr.short/8 {
@@ -83,7 +85,8 @@ func isTimeout(value any) bool {
 	return errors.Is(err, context.DeadlineExceeded)
 }
 
-// Fatalf calls Errorf and stops the case.
+// Fatalf calls Errorf and stops the test case. If a timed-out call has made the case inconclusive,
+// it panics with tooSlow, which has the case repeated instead of failed.
 func (r *run) Fatalf(format string, args ...any) {
 	r.Helper()
 	r.Errorf(format, args...)
@@ -156,6 +159,8 @@ func (r *run) subscribe(name string) {
 	}
 }
 
+// connect opens the driver with the deduplication window and visibility timeout in w, and starts
+// the test case's clock. It creates no subscription.
 func (r *run) connect(w Windows) {
 	r.Helper()
 	r.d = r.openDriver(r.TB, w)
@@ -172,6 +177,7 @@ func (r *run) elapsed() time.Duration {
 		return r.virtual
 	}
 	now := clock.System().Now().Sub(r.began)
+	// Track the longest gap between two calls, which shows whether the machine has stalled.
 	r.stall, r.looked = max(r.stall, now-r.looked), now
 	return now
 }
@@ -216,6 +222,8 @@ func (r *run) send(ms ...queue.Message) {
 	}
 }
 
+// receive calls Receive once on the current subscription, and records when in r.polledAt. A timeout
+// is only logged, while any other error fails the test case.
 func (r *run) receive(limit int) []queue.Delivery {
 	r.Helper()
 	r.polledAt = r.elapsed()
@@ -302,6 +310,7 @@ func (r *run) nextAt(due time.Duration, id string) queue.Delivery {
 			return ds[0]
 		}
 		now := r.elapsed()
+		// Real time allows for a late delivery. On a virtual clock it must arrive exactly when due.
 		if now > until || (r.d.Advance != nil && now >= due) {
 			r.missing("no delivery up to %v, want message %q at %v", now, id, due)
 		}

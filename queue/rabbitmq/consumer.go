@@ -45,6 +45,7 @@ var errTaken = errors.New("partition is locked by another consumer process")
 // two processes could pick the same partition; RabbitMQ would keep one of them idle, while another
 // partition had no consumer.
 func claim(ch *amqp.Channel, name string) error {
+	// The queue is auto-delete and exclusive. Consuming it makes it disappear when ch closes.
 	_, err := ch.QueueDeclare(name, false, true, true, false, nil)
 	if err == nil {
 		_, err = ch.Consume(name, "", false, false, false, false, nil)
@@ -55,6 +56,9 @@ func claim(ch *amqp.Channel, name string) error {
 	return err
 }
 
+// consume takes over partition i: it locks the partition, loads the delivery counts that its
+// previous consumer saved, and starts buffering its messages. It returns errTaken if another
+// process has the lock.
 func (m *member) consume(ctx context.Context, i int) (err error) {
 	c := &consumer{partition: m.receiver.Acquire(broker.Checkpoint{}), unacked: map[int64]tracked{}}
 
@@ -64,6 +68,8 @@ func (m *member) consume(ctx context.Context, i int) (err error) {
 			return err
 		}
 
+		// The counts are the only message of the progress queue. The Nack requeues it for the next
+		// reader.
 		record, found, err := ch.Get(m.topology.progress(i), false)
 		if found {
 			_ = json.Unmarshal(record.Body, &c.restored) // a corrupt record only resets the counts
@@ -84,6 +90,7 @@ func (m *member) consume(ctx context.Context, i int) (err error) {
 	m.consumers[i] = c
 	m.mu.Unlock()
 
+	// deliveries is closed when the AMQP channel or the consumer ends.
 	go func() {
 		for d := range deliveries {
 			c.add(d)
@@ -94,6 +101,10 @@ func (m *member) consume(ctx context.Context, i int) (err error) {
 	return nil
 }
 
+// add buffers a message from RabbitMQ for delivery to the application. A redelivered message
+// continues from the delivery count that the partition's previous consumer saved (c.restored).
+// Counts are keyed by a hash of the message's identity, because delivery tags differ between
+// channels.
 func (c *consumer) add(d amqp.Delivery) {
 	tag := d.DeliveryTag
 	e := &broker.Entry{Offset: int64(tag), Inherited: d.Redelivered}
@@ -118,7 +129,7 @@ func (c *consumer) add(d amqp.Delivery) {
 	}
 	e.Attempt = c.restored[digest]
 	delete(c.restored, digest)
-	c.unacked[e.Offset] = tracked{digest, d.Redelivered}
+	c.unacked[e.Offset] = tracked{digest: digest, inherited: d.Redelivered}
 	c.partition.Add(e) // the prefetch limit bounds the buffer
 }
 

@@ -36,6 +36,8 @@ type link struct {
 
 func newLink(url string) *link { return &link{url: url, dialing: make(chan struct{}, 1)} }
 
+// connect returns the open AMQP connection, and dials a new one if there is none. It also keeps
+// l.blocked up to date for that connection.
 func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 	select {
 	case l.dialing <- struct{}{}:
@@ -63,7 +65,7 @@ func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 	}
 
 	l.conn.Store(conn)
-	if l.closed.Load() {
+	if l.closed.Load() { // close ran during the dial, and has missed this connection.
 		l.close()
 	}
 	notifications := conn.NotifyBlocked(make(chan amqp.Blocking, 1))
@@ -79,6 +81,8 @@ func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 // open returns a new AMQP channel on which setup has succeeded. The AMQP library ignores contexts,
 // so setup may still be running when open returns an error; the channel is closed afterwards.
 func (l *link) open(ctx context.Context, setup func(*amqp.Channel) error) (*amqp.Channel, error) {
+	// opened is unbuffered, so the goroutine knows whether the caller took the channel or it must
+	// close it.
 	opened, failed := make(chan *amqp.Channel), make(chan error, 1)
 	go func() {
 		var ch *amqp.Channel

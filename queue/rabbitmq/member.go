@@ -37,6 +37,8 @@ type member struct {
 	consumers map[int]*consumer
 }
 
+// join implements broker.Join: it starts consuming this process's share of the subscription's
+// partitions into r.
 func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &member{
@@ -51,6 +53,9 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, erro
 	return m, nil
 }
 
+// run rebalances this process's share of the partitions at jittered intervals until ctx ends. It
+// passes each result on to Receive, where nil clears an earlier error. If a queue was deleted, the
+// next round declares it again.
 func (m *member) run(ctx context.Context) {
 	defer close(m.done)
 	for {
@@ -118,6 +123,8 @@ func (m *member) census(ctx context.Context) ([]int, error) {
 	return counts, err
 }
 
+// balance makes this process consume its fair share of the partitions, rounded up. It gives up
+// broken and surplus consumers, and then takes over partitions that have none.
 func (m *member) balance(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
@@ -129,7 +136,8 @@ func (m *member) balance(ctx context.Context) error {
 		return err
 	}
 	partitions := m.q.cfg.Partitions
-	share := (partitions + counts[partitions] - 1) / counts[partitions]
+	processes := counts[partitions] // The elements before it count each partition's consumers.
+	share := (partitions + processes - 1) / processes
 
 	for i, c := range m.consumers {
 		// A count of zero means that the queue was recreated, which the server does not always signal.
@@ -152,6 +160,8 @@ func (m *member) balance(ctx context.Context) error {
 	return nil
 }
 
+// Save implements broker.Feed: it stores the delivery counts of each partition that this process
+// consumes. It skips that while the server blocks publishers.
 func (m *member) Save(ctx context.Context) error {
 	if m.q.out.blocked.Load() {
 		return nil // only consuming can clear the server's resource alarm, so it must not wait
@@ -168,6 +178,8 @@ func (m *member) Save(ctx context.Context) error {
 	return nil
 }
 
+// Close implements broker.Feed: it stops rebalancing, and closes the consumers' channels. It waits
+// at most two seconds for them, and ignores errors, which only cause redeliveries.
 func (m *member) Close() {
 	m.cancel()
 	<-m.done

@@ -60,8 +60,11 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 
 	confirms := map[int]*amqp.DeferredConfirmation{}
 	byGroup := map[string]int{}
+	const mandatory, immediate = true, false // The server returns a message that no queue accepts.
 	for _, i := range indexes {
-		switch confirm, err := p.ch.PublishWithDeferredConfirm(q.cfg.Exchange, encoded[i].Type, true, false, encoded[i]); {
+		routingKey := encoded[i].Type
+		confirm, err := p.ch.PublishWithDeferredConfirm(q.cfg.Exchange, routingKey, mandatory, immediate, encoded[i])
+		switch {
 		case err == nil:
 			confirms[i], byGroup[batch.Messages[i].Group] = confirm, i
 		case errors.Is(err, amqp.ErrClosed):
@@ -78,7 +81,7 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 		}
 	}
 
-	// The server returns an unroutable message before it confirms it.
+	// The server returns an unroutable message before it confirms it. Its group identifies it.
 	for len(p.returned) > 0 {
 		group, _ := (<-p.returned).Headers[binding.Prefix+"partitionkey"].(string)
 		batch.Results[byGroup[group]] = broker.Unavailable(
@@ -113,6 +116,9 @@ func (p *publisher) unconfirmed(cause error, only bool) error {
 	return broker.Unknown("RabbitMQ did not confirm the message", cause)
 }
 
+// publisher returns an AMQP channel with publisher confirms: an idle one that is still open, or
+// else a new one. It fails while the server blocks publishers. Pass the result to recycle after
+// use.
 func (q *Queue) publisher(ctx context.Context) (*publisher, error) {
 	if q.out.blocked.Load() {
 		return nil, broker.Unavailable("RabbitMQ is low on memory or disk and blocks publishers", nil)
@@ -151,6 +157,7 @@ func (q *Queue) recycle(p *publisher) {
 // encode converts m to an AMQP message with CloudEvents headers. It also sets the standard AMQP
 // properties, for consumers that do not read CloudEvents.
 func encode(m queue.Message) (amqp.Publishing, error) {
+	// An AMQP property holds at most 255 bytes. A longer value is sent only as a header.
 	property := func(s string) string {
 		if len(s) > 255 {
 			return ""

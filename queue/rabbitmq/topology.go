@@ -70,6 +70,7 @@ func (q *Queue) declare(ch *amqp.Channel, t topology) error {
 			declareQueue(ch, t.progress(i), amqp.Table{"x-max-length": 1}),
 		)
 	}
+	// Producers hash each message's group to a slot. Route every slot to one partition.
 	for slot := range slots {
 		match := amqp.Table{headerSlot: strconv.Itoa(slot)}
 		err = cmp.Or(err, ch.QueueBind(t.partition(slot%q.cfg.Partitions), "", string(t), false, match))
@@ -86,6 +87,8 @@ func declareExchange(ch *amqp.Channel, name, kind string, args amqp.Table) error
 	return ch.ExchangeDeclare(name, kind, true, false, false, false, args)
 }
 
+// declareQueue declares a durable quorum queue that never drops a message for too many deliveries.
+// It modifies args.
 func declareQueue(ch *amqp.Channel, name string, args amqp.Table) error {
 	args[amqp.QueueTypeArg] = amqp.QueueTypeQuorum
 	// RabbitMQ 4 drops a message after 20 deliveries by default. Without any limit, it may requeue

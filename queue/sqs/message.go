@@ -41,6 +41,9 @@ type envelope struct {
 	attributes           map[string]string
 }
 
+// encode converts m to the form that SQS and SNS accept. They allow only a non-empty text body and
+// ten attributes. So other bodies are encoded, and the headers that get no attribute are sent
+// together as JSON.
 func encode(m queue.Message) envelope {
 	e := envelope{
 		dedupID:    broker.DedupID(m),
@@ -57,6 +60,7 @@ func encode(m queue.Message) envelope {
 
 	headers := map[string]string{}
 	binding.Encode(m, func(name, value string) { headers[name] = value })
+	// The message group ID already carries the group, unless it had to be escaped.
 	if e.group == m.Group {
 		delete(headers, "ce-partitionkey")
 	}
@@ -94,6 +98,9 @@ func (e envelope) size() int {
 	return n
 }
 
+// decode converts an SQS message to a delivery, and reverses the body and header encodings of
+// [encode]. Without CloudEvents attributes, the ID and group are SQS's deduplication ID and message
+// group ID.
 func decode(m types.Message) queue.Delivery {
 	d := queue.Delivery{Receipt: aws.ToString(m.ReceiptHandle), Position: aws.ToString(m.MessageId)}
 	d.Body, d.Group = []byte(aws.ToString(m.Body)), m.Attributes["MessageGroupId"]

@@ -42,6 +42,8 @@ func (q *Queue) Receive(ctx context.Context, subscription string, limit int, wai
 	return out, err
 }
 
+// receive makes one ReceiveMessage call. It records a lease for each delivery: its receipt, and
+// when that becomes stale. If the SQS queue was deleted, the next call recreates it.
 func (q *Queue) receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	url, err := q.queueURL(ctx, subscription)
 	if err != nil {
@@ -78,7 +80,9 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 		d.Subscription = subscription
 		l := &lease{receipt: d.Receipt, url: url, until: now.Add(q.cfg.Visibility)}
 		if previous := last[d.Group]; previous != nil {
-			previous.next, d.Attempt = l, min(d.Attempt, 2) // see the package comment
+			previous.next = l // A Nack of the earlier message also returns this one.
+			// SQS also counts the receives in which a message only waited behind a failing one.
+			d.Attempt = min(d.Attempt, 2)
 		}
 		last[d.Group], q.leases[d.Receipt] = l, l
 		out = append(out, d)
@@ -89,8 +93,8 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 // Ack implements [queue.Queue]: it deletes the messages from SQS with DeleteMessageBatch, and
 // returns false if any receipt is stale.
 func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
-	leases := q.current(deliveries)
-	q.setExpiry(leases, time.Time{})
+	leases := q.current(deliveries)  // those whose receipts are not stale
+	q.setExpiry(leases, time.Time{}) // They are stale from now on.
 
 	ok, err := inBatches(ctx, leases, func(ctx context.Context, batch []*lease) (failures, error) {
 		in := &sqs.DeleteMessageBatchInput{QueueUrl: &batch[0].url}
@@ -110,7 +114,7 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 // of its group from the same Receive, to delay. The delay is rounded up to whole seconds.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	leases := q.current([]queue.Delivery{d})
-	if len(leases) == 0 {
+	if len(leases) == 0 { // d's receipt is stale.
 		return nil
 	}
 
@@ -119,7 +123,7 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 		later = append(later, queue.Delivery{Receipt: l.receipt})
 	}
 	leases = append(leases, q.current(later)...)
-	q.setExpiry(leases, time.Time{})
+	q.setExpiry(leases, time.Time{}) // The receipts are stale from now on.
 
 	_, err := q.changeVisibility(ctx, leases, min(max(delay, 0), maxDelay))
 	return err
@@ -147,11 +151,14 @@ func (q *Queue) Lag(ctx context.Context, subscription string) (int64, error) {
 		return 0, err
 	}
 	attributes, err := q.attributes(ctx, url)
+	// A missing attribute counts as 0, as all do after an error.
 	visible, _ := strconv.ParseInt(attributes["ApproximateNumberOfMessages"], 10, 64)
 	inFlight, _ := strconv.ParseInt(attributes["ApproximateNumberOfMessagesNotVisible"], 10, 64)
 	return visible + inFlight, err
 }
 
+// current returns the leases of those deliveries whose receipts are not stale: they have not been
+// acknowledged or nacked, and their visibility timeout has not ended.
 func (q *Queue) current(deliveries []queue.Delivery) (leases []*lease) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -176,6 +183,8 @@ func (q *Queue) setExpiry(leases []*lease, until time.Time) {
 	}
 }
 
+// changeVisibility makes SQS redeliver the leased messages after timeout, and reports whether it
+// accepted every receipt. All leases of a batch belong to one queue.
 func (q *Queue) changeVisibility(ctx context.Context, leases []*lease, timeout time.Duration) (bool, error) {
 	return inBatches(ctx, leases, func(ctx context.Context, batch []*lease) (failures, error) {
 		in := &sqs.ChangeMessageVisibilityBatchInput{QueueUrl: &batch[0].url}

@@ -40,6 +40,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	if q.sns != nil {
 		send = q.sendToTopic
 	}
+	// A round has the next message of each group. It is split into requests that run concurrently.
 	batch.InRounds(ctx, batch.Valid, func(round []int) {
 		var wg sync.WaitGroup
 		running := make(chan struct{}, maxRequests)
@@ -76,6 +77,8 @@ func (q *Queue) fill(encoded []envelope, indexes []int) (entries []envelope) {
 	return entries
 }
 
+// sendToQueue sends the messages to the SQS queue in one request, without retries. Use
+// queue.ErrorAt for the result of each.
 func (q *Queue) sendToQueue(ctx context.Context, envelopes []envelope) error {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &q.target}
 	for i, e := range envelopes {
@@ -106,6 +109,8 @@ func (q *Queue) sendToQueue(ctx context.Context, envelopes []envelope) error {
 	return results.inOrder(len(envelopes))
 }
 
+// sendToTopic publishes the messages to the SNS topic in one request, without retries. Use
+// queue.ErrorAt for the result of each.
 func (q *Queue) sendToTopic(ctx context.Context, envelopes []envelope) error {
 	if err := q.requireSubscription(ctx); err != nil {
 		return err
@@ -164,6 +169,8 @@ func entryID(i int) *string { return aws.String(strconv.Itoa(i)) }
 // entryResults holds the results of a batch request by entry ID.
 type entryResults map[string]error
 
+// inOrder returns the results of the request's n entries as the error of a Send. An entry that the
+// response omits has the outcome Unknown.
 func (r entryResults) inOrder(n int) error {
 	results := make(queue.SendErrors, n)
 	for i := range results {
@@ -176,6 +183,9 @@ func (r entryResults) inOrder(n int) error {
 	return results.Err()
 }
 
+// entryError classifies a failed entry of a batch request. An invalid message or receipt is
+// permanent, and any other fault of the sender may be retried. After a fault of AWS, the outcome is
+// Unknown.
 func entryError(code, message *string, senderFault bool) error {
 	cause := fmt.Errorf("%s: %s", aws.ToString(code), aws.ToString(message))
 	switch aws.ToString(code) {

@@ -35,6 +35,8 @@ const (
 		`"Action":"sqs:SendMessage","Resource":%q,"Condition":{"ArnEquals":{"aws:SourceArn":%q}}}]}`
 )
 
+// openTopic finds or creates the SNS FIFO topic of an sns:// URL, makes it the destination of Send,
+// and reads its deduplication scope.
 func (q *Queue) openTopic(ctx context.Context) error {
 	topic, err := q.sns.CreateTopic(ctx, &sns.CreateTopicInput{ // idempotent
 		Name:       aws.String(q.cfg.Name + ".fifo"),
@@ -55,6 +57,8 @@ func (q *Queue) openTopic(ctx context.Context) error {
 	return nil
 }
 
+// openSingle finds or creates the one SQS queue of an sqs:// URL, makes it the destination of Send,
+// and reads its size limit and deduplication scope.
 func (q *Queue) openSingle(ctx context.Context) error {
 	url, settings, err := q.openQueue(ctx, q.cfg.Name)
 	if err != nil {
@@ -121,6 +125,7 @@ func verify(settings map[string]string) error {
 	var p core.Problems
 	p.Check(settings["FifoQueue"] == "true", "FifoQueue must be true")
 
+	// An attribute that is missing, as it may be with an emulator, passes its numeric check.
 	retention, err := strconv.Atoi(settings["MessageRetentionPeriod"])
 	p.Check(err != nil || retention >= 4*day,
 		"MessageRetentionPeriod is %d seconds, so messages can expire while they are being retried; "+
@@ -160,6 +165,7 @@ func (q *Queue) queueURL(ctx context.Context, subscription string) (string, erro
 
 	name := q.cfg.Name
 	if q.sns != nil {
+		// SQS allows 80 characters, including ".fifo".
 		name = broker.SafeName(name+"/"+subscription, 75)
 	}
 	url, settings, err := q.openQueue(ctx, name)

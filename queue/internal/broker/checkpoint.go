@@ -44,6 +44,8 @@ const checkpointPrefix = "rp1:"
 // distance from Floor, ended by a zero; and the gaps between consecutive elements of Pending and
 // Next.
 func (c Checkpoint) Encode(limit int) string {
+	// room is the limit before base64, less one varint, because the loops check before they append.
+	// The delivery counts may use half of it, highest first.
 	room := base64.RawStdEncoding.DecodedLen(limit-len(checkpointPrefix)) - binary.MaxVarintLen64
 	floor := c.Floor()
 	data := binary.AppendUvarint(nil, uint64(floor))
@@ -70,6 +72,10 @@ func (c Checkpoint) Encode(limit int) string {
 
 // ParseCheckpoint decodes the result of Encode. For other input it returns the zero checkpoint,
 // in which nothing is acknowledged.
+//
+// The text is a prefix and base64 of varints: the lowest unacknowledged offset; pairs of a delivery
+// count and its offset's distance from that, ended by a zero; and the gaps from each pending offset
+// to the next.
 func ParseCheckpoint(text string) Checkpoint {
 	text, ok := strings.CutPrefix(text, checkpointPrefix)
 	data, err := base64.RawStdEncoding.DecodeString(text)
@@ -86,6 +92,8 @@ func ParseCheckpoint(text string) Checkpoint {
 		return base + int64(value)
 	}
 
+	// c.Next starts at the lowest unacknowledged offset, and reaches its final value after the last
+	// gap.
 	c := Checkpoint{Next: read(0), Attempts: map[int64]int{}}
 	for count := read(0); ok && count > 0; count = read(0) {
 		c.Attempts[read(c.Next)] = int(min(count, 1<<30))

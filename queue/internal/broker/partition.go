@@ -50,9 +50,12 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 
 	for _, e := range entries {
 		if e.Offset < p.read {
+			// The offsets went backwards, so the broker has lost messages and is reusing their
+			// offsets.
 			p.truncate(e.Offset)
 		}
 		p.read = e.Offset + 1
+		// p.restored is the progress that the partition's previous owner saved.
 		if !p.restored.acked(e.Offset) {
 			e.Attempt = max(e.Attempt, p.restored.Attempts[e.Offset])
 			p.buffer(e)
@@ -60,6 +63,8 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 	}
 	r.wakeIfReady()
 
+	// Pause only if both this partition and the whole subscription are over their limits. A non-nil
+	// p.room means paused, and is closed when there is space again.
 	if p.room == nil && p.bytes >= partitionBytes && r.bytes >= bufferBytes {
 		p.room = make(chan struct{})
 		r.paused = append(r.paused, p)
@@ -67,6 +72,8 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 	return p.room != nil
 }
 
+// buffer adds e to the partition's unacknowledged messages, and schedules its delivery behind the
+// others of its group. p.r.mu must be held.
 func (p *Partition) buffer(e *Entry) {
 	e.Subscription, e.partition, e.index = p.r.name, p, p.added
 	p.entries = append(p.entries, e)
@@ -121,6 +128,9 @@ func (p *Partition) Checkpoint() Checkpoint {
 	return p.checkpoint()
 }
 
+// checkpoint returns the partition's progress: the offset after the highest delivered one, the
+// unacknowledged offsets before that, and their delivery counts. A released partition returns its
+// final checkpoint. p.r.mu must be held.
 func (p *Partition) checkpoint() Checkpoint {
 	if p.released {
 		return p.restored
@@ -165,6 +175,8 @@ func (p *Partition) clear() {
 	p.r.resume()
 }
 
+// remove marks e as acknowledged and frees its content. Acknowledged entries stay in p.entries
+// until they make up half of it, so that an acknowledgement does not have to shift the slice.
 func (p *Partition) remove(e *Entry) {
 	p.grow(-e.size())
 	e.acked, e.Body, e.Headers = true, nil, nil
@@ -183,6 +195,7 @@ func (p *Partition) grow(bytes int) {
 // again. r.mu must be held.
 func (r *Receiver) resume() {
 	r.paused = slices.DeleteFunc(r.paused, func(p *Partition) bool {
+		// Stay paused until well below a limit, so that reading does not stop again immediately.
 		if p.bytes > partitionBytes/2 && r.bytes > bufferBytes*3/4 {
 			return false
 		}

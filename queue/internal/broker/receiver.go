@@ -63,6 +63,9 @@ func (r *Receiver) Report(err error) {
 	}
 }
 
+// receive returns up to limit buffered messages, and blocks for at most wait until there is one. If
+// there is none, it returns and clears the error that the driver last reported in the background.
+// It returns nil, nil if wait passes, ctx ends or the receiver is closed.
 func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	deadline := time.Now().Add(wait)
 	for ctx.Err() == nil {
@@ -70,11 +73,15 @@ func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 		if out, mustSave := r.take(limit); len(out) > 0 {
 			r.mu.Unlock()
 			if mustSave {
+				// A redelivery is counted at the broker first, in case handling it crashes the
+				// process.
 				return r.saveCounts(ctx, out)
 			}
 			return out, nil
 		}
 
+		// Nothing is ready. Sleep until something changes, a redelivery is due, or the wait is
+		// over.
 		err, closed, changed := r.err, r.closed, r.changed.Next()
 		r.err = nil
 		wake := deadline
@@ -142,6 +149,8 @@ func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queu
 // save stores the partitions' checkpoints at the broker, and returns once they include every change
 // made before the call. Concurrent callers share one request.
 func (r *Receiver) save(ctx context.Context) error {
+	// The version counts changes. Await returns when ctx ends, even if the request is still
+	// running.
 	want := r.currentVersion()
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -153,7 +162,7 @@ func (r *Receiver) save(ctx context.Context) error {
 		case <-ctx.Done():
 			return struct{}{}, ctx.Err()
 		}
-		if r.saved >= want {
+		if r.saved >= want { // Another caller's request has included our changes.
 			return struct{}{}, nil
 		}
 
@@ -198,6 +207,8 @@ func (r *Receiver) saveSoon() {
 	})
 }
 
+// ack removes the delivered message with this receipt from the buffer, and schedules a save of the
+// progress. It returns the message's entry, or nil if the receipt is stale.
 func (r *Receiver) ack(receipt string) *Entry {
 	r.lock()
 	defer r.mu.Unlock()
@@ -209,13 +220,16 @@ func (r *Receiver) ack(receipt string) *Entry {
 	e.partition.remove(e)
 	r.version++
 	r.saveSoon()
+	// The freed space may let paused partitions read again.
 	r.resume()
+	// If that was the group's last delivery in flight, its next message may now be delivered.
 	if g := e.group; g.inFlight == 0 && len(g.entries) > 0 {
 		r.changed.Notify()
 	}
 	return e
 }
 
+// close wakes the blocked Receive calls and closes the feed, which saves the final checkpoints.
 func (r *Receiver) close() {
 	r.mu.Lock()
 	r.closed = true

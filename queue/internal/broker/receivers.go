@@ -46,6 +46,8 @@ func (rs *Receivers) Receive(ctx context.Context, name string, limit int, wait t
 	return r.receive(ctx, limit, wait)
 }
 
+// start returns the receiver of the named subscription. The first call creates it, and has the
+// driver start feeding it from the broker.
 func (rs *Receivers) start(name string) (*Receiver, error) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -60,6 +62,7 @@ func (rs *Receivers) start(name string) (*Receiver, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Receipts get a random prefix, so that one from another receiver never matches.
 	r := &Receiver{
 		name:      name,
 		saving:    make(chan struct{}, 1),
@@ -153,6 +156,7 @@ func Buffered(rs *Receivers, name string) int {
 	defer r.mu.Unlock()
 
 	n := 0
+	// Every message group is either ready for delivery, or blocked by a delivery or a delay.
 	for _, g := range slices.Concat(r.scheduler.ready, r.scheduler.blocked) {
 		n += len(g.entries)
 	}

@@ -93,11 +93,12 @@ func NewScheduler(visibility time.Duration, prefix string) *Scheduler {
 	}
 }
 
-// Advance sets the current time and expires visibility timeouts and delays.
+// Advance sets the current time. Each message group whose visibility timeout or Nack delay has
+// ended loses its deliveries in flight, and can be delivered again.
 func (s *Scheduler) Advance(now time.Time) {
 	s.now = now
 	for len(s.blocked) > 0 && !s.blocked[0].until.After(now) {
-		g := s.blocked[0]
+		g := s.blocked[0] // The heap has the earliest first.
 		s.revoke(g, 0)
 		s.unblock(g)
 	}
@@ -128,7 +129,7 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 	for len(s.ready) > 0 && len(out) < limit {
 		g := s.ready[0]
 		head := g.entries[0]
-		if head.Attempt > 0 {
+		if head.Attempt > 0 { // A redelivery never shares a batch with another group.
 			if len(out) > 0 {
 				break
 			}
@@ -137,6 +138,8 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 				limit = 1
 			}
 		}
+		// Deliver the group's messages in order. Stop at a later one that has been delivered before,
+		// or that is so far ahead in the partition that the checkpoint would grow too large.
 		s.ready[0], s.ready = nil, s.ready[1:]
 
 		for _, e := range g.entries {
@@ -145,11 +148,13 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 			}
 			out = append(out, s.deliver(e))
 		}
-		s.block(g, s.visibility)
+		s.block(g, s.visibility) // The group now waits for acknowledgements or its timeout.
 	}
 	return out
 }
 
+// deliver counts an attempt of e, gives it a new receipt and marks it as in flight. It returns a
+// copy that the application may modify.
 func (s *Scheduler) deliver(e *Entry) queue.Delivery {
 	s.deliveries++
 	e.Attempt++
@@ -194,6 +199,7 @@ func (s *Scheduler) Nack(receipt string, delay time.Duration) *Entry {
 	}
 
 	g := e.group
+	// The first g.inFlight entries of the group are those in flight.
 	i := slices.Index(g.entries, e)
 	for _, later := range g.entries[i+1 : g.inFlight] {
 		later.Attempt--

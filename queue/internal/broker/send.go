@@ -25,6 +25,8 @@ func NewBatch(ctx context.Context, messages []queue.Message, prepare func(i int)
 	b := &Batch{Messages: messages, Results: make(queue.SendErrors, len(messages))}
 	failed := map[string]bool{}
 	for i, m := range messages {
+		// The first of three checks that fails gives the result: the group, the message, and the
+		// driver.
 		err := queue.ErrSkipped
 		if !failed[m.Group] {
 			err = Sendable(ctx, m)
@@ -53,6 +55,7 @@ func (b *Batch) Set(indexes []int, err error) {
 // skips the rest of a group after a failure. This keeps each group in order on a broker that may
 // reject one pipelined message and accept the next. publish must store its results in b.Results.
 func (b *Batch) InRounds(ctx context.Context, indexes []int, publish func(round []int)) {
+	// groups holds, for each message group, the indexes of its messages that are still to be sent.
 	var groups [][]int
 	position := map[string]int{}
 	for _, i := range indexes {
@@ -75,6 +78,7 @@ func (b *Batch) InRounds(ctx context.Context, indexes []int, publish func(round 
 			publish(round)
 		}
 
+		// g[0] was in this round. Continue with the rest of each group unless it failed.
 		remaining := groups[:0]
 		for _, g := range groups {
 			if b.Results[g[0]] != nil {
@@ -124,6 +128,7 @@ func (b *Batch) Run(ctx context.Context, publish func()) error {
 	if len(b.Valid) == 0 {
 		return b.Results.Err()
 	}
+	// A publish that is given up on may still write to b.Results, so that case uses a copy.
 	abandoned := Batch{Results: slices.Clone(b.Results)}
 
 	done := make(chan struct{})

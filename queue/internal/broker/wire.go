@@ -118,6 +118,7 @@ func DedupID(m queue.Message) string {
 // SafeName encodes s in at most limit (40 or more) letters, digits, '-' and '_', which every broker
 // accepts in names. Different inputs give different names. "orders/mail" becomes "orders__mail".
 func SafeName(s string, limit int) string {
+	// Other bytes, including '_', become '_' and two hex digits. That leaves "__" free for '/'.
 	name := escape(s, '_', func(c byte) bool {
 		return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '/'
 	})
@@ -126,6 +127,8 @@ func SafeName(s string, limit int) string {
 		return name
 	}
 
+	// A long name ends in '-' and 24 hex digits of its hash. It then has exactly limit bytes, so it
+	// cannot equal a name that was not shortened.
 	sum := sha256.Sum256([]byte(s))
 	return fmt.Sprintf("%s-%x", name[:limit-25], sum[:12])
 }

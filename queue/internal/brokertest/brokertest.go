@@ -113,6 +113,7 @@ func Eventually(t testing.TB, what string, done func() bool) {
 	}
 }
 
+// receive polls q until it returns at least one delivery. Errors are logged and retried.
 func receive(t testing.TB, q queue.Queue, subscription string, limit int) (batch []queue.Delivery) {
 	t.Helper()
 	Eventually(t, "a delivery", func() bool {

@@ -25,7 +25,7 @@ func NodeLoss(t *testing.T, q queue.Queue, kill func()) {
 	}
 
 	for i, batch := range slices.Collect(slices.Chunk(messages, 50)) {
-		if i == 40 {
+		if i == 40 { // Half of the 80 batches, or 2,000 messages, have been sent.
 			Eventually(t, "the billing subscriber to acknowledge its first messages", func() bool {
 				lag, err := q.Lag(t.Context(), "billing")
 				return err == nil && lag < 2000

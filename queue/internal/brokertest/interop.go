@@ -55,6 +55,7 @@ func Interop(t *testing.T, q queue.Queue, requirement, broker, url, topic string
 	Send(t, q, event)
 	Check(t, peer.Wait())
 
+	// The subscription receives both events: ours, and the program's copy with another source.
 	got := map[string]queue.Message{}
 	for range 2 {
 		d := Next(t, q)

@@ -53,6 +53,8 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 	return new(net.Dialer).DialContext(ctx, network, proxy)
 }
 
+// proxy returns the local address of the TCP proxy for the broker at address, and starts that proxy
+// on first use.
 func (n *Network) proxy(address string) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,6 +77,8 @@ func (n *Network) proxy(address string) (string, error) {
 	return n.proxies[address], nil
 }
 
+// connect forwards traffic between client and the broker at address. If the network is down or the
+// broker is unreachable, it closes client instead.
 func (n *Network) connect(client net.Conn, address string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -124,6 +128,7 @@ func (n *Network) Down() { n.apply(true, (*pipe).close) }
 // Reset closes the open connections and accepts new ones.
 func (n *Network) Reset() { n.apply(false, (*pipe).close) }
 
+// apply calls change for every connection, and sets whether new connections are rejected (down).
 func (n *Network) apply(down bool, change func(*pipe)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -58,7 +58,7 @@ type Config struct {
 
 // options validates c and converts it to server options.
 func (c Config) options() (*server.Options, error) {
-	host, portText, _ := net.SplitHostPort(c.Listen)
+	host, portText, _ := net.SplitHostPort(c.Listen) // After an error, Atoi fails on the empty port.
 	port, err := strconv.Atoi(portText)
 
 	var p core.Problems
@@ -124,12 +124,14 @@ func Start(cfg Config) (_ *Server, err error) {
 	return s, nil
 }
 
+// start starts a new NATS server with s.options, and makes it the current one once it accepts
+// connections.
 func (s *Server) start() error {
 	srv, err := server.NewServer(s.options.Clone())
 	if err != nil {
 		return err
 	}
-	srv.SetLoggerV2(logger{s.logger, &s.logLimit}, false, false, false)
+	srv.SetLoggerV2(logger{s.logger, &s.logLimit}, false, false, false) // no debug or trace output
 
 	srv.Start()
 	if !srv.JetStreamEnabled() || !srv.ReadyForConnections(30*time.Second) {

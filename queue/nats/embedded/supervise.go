@@ -60,6 +60,8 @@ func health(srv *server.Server) error {
 	return nil
 }
 
+// probeDisk tests whether dir has room again, by writing, syncing and removing a file of
+// minFreeBytes.
 func probeDisk(dir string) error {
 	path := filepath.Join(dir, "probe")
 	f, err := os.Create(path) //nolint:gosec // the path is configuration
