@@ -44,6 +44,8 @@ type AccountPSP interface {
 func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
 	callCtx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
 	defer cancel()
+
+	// An outage is not an error yet, because credentials that were verified before still work.
 	given, unreachable := processor.Account(callCtx)
 
 	if lister, ok := processor.(Lister); ok && unreachable == nil {
@@ -133,6 +135,8 @@ func (b binding) check(given psp.Account) error {
 	return nil
 }
 
+// mismatch returns the error for credentials of another account or mode than b. evidence, which may
+// be empty, is appended to the message.
 func (b binding) mismatch(given psp.Account, evidence string) error {
 	describe := func(id, mode string) string {
 		return fmt.Sprintf("%s (%s mode)", cmp.Or(id, "an unidentified account"), cmp.Or(mode, "unknown"))
@@ -151,9 +155,10 @@ func unverified(cause error) error {
 		"cannot verify the account of a new processor API key", cause)
 }
 
-// checkCharges requires the processor to know one of the database's first charges. Any one is
-// enough, because an operator may have mistyped the ID of another. Without any charge, it accepts
-// the account unless the database is bound to an account ID.
+// checkCharges verifies that the given credentials are for the database's processor account, when
+// account IDs cannot show that. The processor must know one of the database's first five charges. Any
+// one is enough, because an operator may have mistyped the ID of another. A database without charges
+// accepts the account, unless it is already bound to an account ID.
 func (b binding) checkCharges(ctx context.Context, db store.DB, processor PSP, given psp.Account) error {
 	first, err := NewReader(db).Payments(ctx, Query{Limit: 500})
 	if err != nil {
@@ -187,8 +192,9 @@ func (b binding) checkCharges(ctx context.Context, db store.DB, processor PSP, g
 	return nil
 }
 
-// bind stores whatever the database does not know yet. Of two processes that start together with
-// different accounts, the first writer wins and the other gets an error.
+// bind stores the processor's mode and account ID in db, unless db already has them, and records the
+// credentials as verified. store.Identify keeps the first value written and returns it. So of two
+// processes that start together with different accounts, the second gets an error.
 func bind(ctx context.Context, db store.DB, given psp.Account) (err error) {
 	var stored binding
 	if stored.mode, err = store.Identify(ctx, db, identityMode, given.Mode); err != nil {

@@ -86,8 +86,9 @@ type Movement struct {
 	charge   Record
 }
 
-// add appends an adjustment. transaction tells those of one type apart, and is empty for a refund,
-// which has only one.
+// add appends an adjustment for the processor's dispute or refund ref. eventType determines its sign,
+// and an amount that is not positive adds nothing. transaction is the ID of a dispute's balance
+// transaction, and is empty for a refund, which has only one.
 func (m *Movement) add(eventType, ref, transaction string, amount int64, currency, reason string) {
 	if amount <= 0 {
 		return
@@ -107,6 +108,8 @@ func (m *Movement) add(eventType, ref, transaction string, amount int64, currenc
 func (s *System) DisputeMovement(ctx context.Context, d psp.Dispute) (Movement, error) {
 	m := Movement{chargeID: d.ChargeID}
 	for _, t := range d.Transactions {
+		// add ignores an amount that is not positive, so only one of these applies: a negative
+		// transaction is a withdrawal, and a positive one returns funds.
 		m.add(EventDisputed, d.ID, t.ID, -t.Amount, d.Currency, d.Reason)
 		m.add(EventDisputeReversed, d.ID, t.ID, t.Amount, d.Currency, d.Reason)
 	}
@@ -134,6 +137,8 @@ func (s *System) RefundMovement(ctx context.Context, r psp.Refund) (Movement, er
 		m.add(EventRefundReversed, r.ID, "", r.Amount, r.Currency, r.FailureCode)
 	}
 	m, err := s.withPayment(ctx, m)
+
+	// There is no payment if the lookup failed, or if this installation did not make the charge.
 	if m.PaymentID == "" {
 		return m, err
 	}
@@ -144,6 +149,8 @@ func (s *System) RefundMovement(ctx context.Context, r psp.Refund) (Movement, er
 // made that refund, so that it is not recorded twice. A reversal is kept if the refund had
 // succeeded. This service's refunds look external once their metadata is edited in the processor's
 // dashboard.
+//
+// m.Adjustments[0] is the refund. If the bank has returned it, m.Adjustments[1] is the reversal.
 func (s *System) withoutOwnRefund(ctx context.Context, m Movement) (Movement, error) {
 	refunds, err := s.reader.Refunds(ctx, m.PaymentID)
 	if err != nil {
@@ -187,12 +194,17 @@ func (s *System) reversalOf(ctx context.Context, r psp.Refund) (Movement, error)
 
 	m := Movement{PaymentID: row.PaymentID}
 	m.add(EventRefundReversed, r.ID, "", row.Amount, row.Currency, cmp.Or(r.FailureCode, "unknown"))
+
+	// A stored refund has a positive amount, so add has appended exactly one adjustment.
 	m.Adjustments[0].RefundID = row.ID
 	return m, nil
 }
 
 // withPayment fetches from the processor the charge that m disputes or refunds, and returns m with
 // the payment ID in that charge's metadata.
+//
+// The payment ID stays empty if the charge does not exist or this installation did not make it. If
+// the charge's reference names another installation, m.Foreign is set.
 func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) {
 	if m.chargeID == "" || len(m.Adjustments) == 0 {
 		return m, nil
@@ -221,6 +233,7 @@ var ErrNotAdjustable = retrytype.Reject(retrytype.CodeStateChanged,
 // it recorded. It returns CodeNotFound if there is no such payment. If m does not match the payment,
 // it flags the payment for an operator's review and returns [ErrNotAdjustable].
 func (s *System) Book(ctx context.Context, m Movement, source string) (int, error) {
+	// The reversal of a refund that this service made comes without a charge to check.
 	if m.chargeID == "" {
 		return s.book(ctx, m, source)
 	}
@@ -249,7 +262,8 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 func (s *System) book(ctx context.Context, m Movement, source string) (int, error) {
 	id := m.PaymentID
 	var booked []Adjustment
-	var exceeds, differs bool
+	var exceeds bool // refunds and disputes now total more than the payment
+	var differs bool // an adjustment is already stored with another amount
 	err := s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
 		payment := PaymentsTable.Get(tx, store.S(id))
 		if payment == nil {
@@ -306,6 +320,8 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, payment *Pay
 	if a.Currency != payment.Currency {
 		return ErrNotAdjustable
 	}
+
+	// a.Amount is the change of the merchant's balance, so a dispute or a refund is negative.
 	if a.IsDispute() {
 		payment.Disputed -= a.Amount
 	} else {
@@ -317,10 +333,13 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, payment *Pay
 	PaymentsTable.Put(tx, payment)
 	AdjustmentsTable.Put(tx, &a)
 
+	// The event has the same fields as that of a refund. Its amount is positive, and its type gives
+	// the direction.
 	event := payment.refundOf(a.RefundID, max(a.Amount, -a.Amount)).succeededAt(a.CreatedAt)
 	event.AdjustmentID = a.ID
 	event.Reason = a.Reason
 
+	// The bank has returned one of this service's refunds: mark the refund, and notify the buyer.
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
 		if refund == nil || refund.State != retrytype.StateSucceeded {

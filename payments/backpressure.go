@@ -76,8 +76,10 @@ func overloaded(code retrytype.Code, message string) error {
 	}
 }
 
-// recordLag notes how long a message waited in the queue. Redeliveries are ignored, because their
-// age reflects retry delays rather than load.
+// recordLag notes how long a message waited in the queue. It keeps the recent peak for ConsumerLag.
+// For checkPressure, it also tracks since when every message has waited longer than Config.MaxLag,
+// both for this merchant and for all together. Redeliveries are ignored, because their age reflects
+// retry delays rather than load.
 func (s *System) recordLag(m retryproof.Message, merchantID string) {
 	if m.Attempt > 1 || m.SentAt.IsZero() {
 		return
@@ -98,9 +100,9 @@ func (s *System) recordLag(m retryproof.Message, merchantID string) {
 		case lag <= s.config.MaxLag:
 			delete(p.late, key)
 		case known && now.Sub(period.last) <= lagWindow:
-			p.late[key] = latePeriod{period.first, now}
+			p.late[key] = latePeriod{first: period.first, last: now}
 		case key == allMerchants || len(p.late) < maxLateMerchants:
-			p.late[key] = latePeriod{now, now}
+			p.late[key] = latePeriod{first: now, last: now}
 		}
 	}
 }
@@ -132,6 +134,9 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 
 	p := &s.pressure
 	p.mu.Lock()
+
+	// A merchant is lagging once its messages have been late for a whole lagWindow. It recovers when
+	// no late message has arrived for that long.
 	p.lagging = map[string]bool{}
 	for key, period := range p.late { // order: entries are independent
 		if now.Sub(period.last) > lagWindow {
@@ -141,13 +146,13 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 		}
 	}
 	rejecting := p.full || len(p.lagging) > 0
-	count := p.full || p.admitted > s.config.MaxBacklog/100
+	recount := p.full || p.admitted > s.config.MaxBacklog/100
 	p.mu.Unlock()
 
 	if rejecting {
 		s.deps.Metrics.Add("retryproof_overload_checks_total", 1)
 	}
-	if !count {
+	if !recount {
 		return 0, nil
 	}
 
@@ -158,6 +163,8 @@ func (s *System) checkPressure(ctx context.Context) (int, error) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// A negative value means that the queue's size is unknown, so the last known size stands.
 	if stats.ConsumerLag >= 0 {
 		p.queued = stats.ConsumerLag
 	}

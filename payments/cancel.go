@@ -28,6 +28,7 @@ func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
 	if err != nil {
 		return p, err
 	}
+	// Recovery cancels the charge, unless a 3-D Secure challenge is open. CheckChallenge does it then.
 	if first && p.ClientSecret == "" {
 		// An error is harmless, because this call only skips recovery's backoff.
 		_ = s.Charges.Runner.RetryNow(ctx, p.ID, "cancellation")
@@ -73,9 +74,11 @@ const (
 	searchLag = time.Hour // the longest that Stripe documents
 )
 
-// neverCreated reports whether the payment is canceled and the processor's list, which unlike its search
-// is strongly consistent, lacks the charge. That is evidence only if the key cannot run again. Should the
-// processor still complete the charge later, its webhook or reconciliation opens a conflict.
+// neverCreated reports whether the payment is canceled and its charge is absent from the processor's
+// list of charges, which unlike its search is strongly consistent. After an error, or too many pages,
+// it reports false. Call it only once the idempotency key cannot run again, because until then
+// absence proves nothing. If the processor still completes the charge later, its webhook or
+// reconciliation opens a conflict.
 func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 	canceled, _ := s.cancelRequested(ctx, id)
 	if !canceled || s.deps.Lister == nil {
@@ -87,7 +90,7 @@ func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 	to := s.deps.Clock.Now().Add(listSkew)
 	after := ""
 	for range listPages {
-		page, next, err := s.deps.Lister.List(ctx, from, to, after, 0)
+		page, next, err := s.deps.Lister.List(ctx, from, to, after, 0) // 0 selects the largest page
 		if err != nil {
 			return false
 		}
@@ -102,8 +105,9 @@ func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 	return false
 }
 
-// searchIsFinal reports whether the payment is canceled, and its last call so old that an empty search
-// is evidence.
+// searchIsFinal reports whether an empty search at the processor proves that the payment was never
+// charged. The payment must be canceled, and so old that its idempotency key has expired and the
+// search index has caught up. If the payment cannot be read, it reports false.
 func (s *System) searchIsFinal(ctx context.Context, id retrytype.ID) bool {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	canceled, _ := s.cancelRequested(ctx, id)
@@ -125,8 +129,10 @@ func freeKey(tx *store.Tx, id retrytype.ID) error {
 // afterRestoreKey marks the context of [System.chargeAfterRestore].
 type afterRestoreKey struct{}
 
-// chargeAfterRestore repeats the call for a payment whose cancellation, or any other end, the database may
-// have lost. It learns the outcome of a charge that has reached the processor, and cancels any other.
+// chargeAfterRestore repeats a payment's charge call after the database has lost commits, which may
+// have included the payment's cancellation. It therefore never charges the card. If an earlier call
+// reached the processor, it returns that outcome. Otherwise it uses up the idempotency key and
+// cancels the payment. The context value tells chargeUnlessCanceled to do so.
 func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer) (string, error) {
 	ref, err := s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
 	if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
@@ -144,6 +150,8 @@ func (s *System) chargeUnlessCanceled(
 	id retrytype.ID,
 	r psp.ChargeRequest,
 ) (_ psp.Charge, err error) {
+	// After a restore, a cancellation may have been lost, so assume one. Otherwise only an attempt
+	// that comes later than the original request can find one.
 	afterRestore := ctx.Value(afterRestoreKey{}) != nil
 	r.Unconfirmed = afterRestore
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Later && !afterRestore {
@@ -158,6 +166,8 @@ func (s *System) chargeUnlessCanceled(
 		r.Unconfirmed = false
 		return s.deps.PSP.Charge(ctx, r)
 	case afterRestore && err == nil:
+		// The unconfirmed request has used up the key. Mark the payment, so that its charge is
+		// canceled.
 		_, err = s.recordCancellation(ctx, id)
 	}
 	return charge, err

@@ -34,10 +34,12 @@ var errChallengeOpen = &retrytype.Error{
 // canceled, or if its 3-D Secure challenge has expired. While the challenge is open, it returns a
 // *retryproof.WaitError.
 func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, error) {
+	// Without a Ref, the processor has created no charge that could be canceled.
 	if r.State == retrytype.StateSucceeded || r.Ref == "" {
 		return r, nil
 	}
 
+	// This logs nothing unless the processor rejected the request itself.
 	s.logProcessorError(ctx, t.PaymentID, r.rejection)
 
 	var reason psp.CancelReason
@@ -45,6 +47,8 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 		var err error
 		reason, err = s.reasonToCancel(ctx, t, r)
 		if reason == "" {
+			// The charge may go on. err is nil, the WaitError of an open challenge, or a database
+			// error.
 			return r, err
 		}
 	}
@@ -68,6 +72,7 @@ func (s charging) advance(ctx context.Context, t Transfer, r Record) (Record, er
 		r = after
 	}
 
+	// The charge has failed for good. Close its challenge, so that the payment may fail too.
 	return r, s.setChallenge(ctx, t.PaymentID, r.Ref, "")
 }
 
@@ -81,6 +86,7 @@ func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp
 		return "", err
 	case p != nil && p.CancelRequested:
 		return psp.Requested, nil
+	// The charge is pending, but not because of a challenge.
 	case r.secret == "":
 		return "", nil
 	case p == nil:
@@ -92,6 +98,7 @@ func (s charging) reasonToCancel(ctx context.Context, t Transfer, r Record) (psp
 		return psp.Abandoned, nil
 	}
 
+	// The challenge is opened only once, when the payment first learns of its charge.
 	if p.ChargeID == "" {
 		if err := s.setChallenge(ctx, p.ID, r.Ref, r.secret); err != nil {
 			return "", err
@@ -107,6 +114,7 @@ func (s *System) CloseCharge(ctx context.Context, id retrytype.ID, chargeID stri
 	ctx, cancel := s.deps.Clock.WithTimeout(ctx, RecoveryTimeout)
 	defer cancel()
 
+	// advance cancels a failed charge that is marked as confirmable, and returns its new state.
 	declined := Record{Outcome: Outcome{State: retrytype.StateFailed, Ref: chargeID}, confirmable: true}
 	r, err := s.Charges.advance(ctx, Transfer{PaymentID: id}, declined)
 	if err != nil {

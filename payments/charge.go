@@ -45,6 +45,9 @@ func (s *System) PreparePayment(ctx context.Context, scope retrytype.Scope, orde
 		Description:  order.Description,
 		ReceiptEmail: order.ReceiptEmail,
 	}
+
+	// If the database has lost an earlier payment with this key, restore it, so that this request is
+	// treated as its retry.
 	if err := s.Charges.Restorer.BeforeClaim(ctx, scope, t); err != nil {
 		return t, err
 	}
@@ -84,6 +87,9 @@ func PaymentID(scope retrytype.Scope) retrytype.ID {
 	return retrytype.RequestID("pay", ServiceName, scope)
 }
 
+// save writes the row of the payment t with the outcome o, and reserves or releases its order. An
+// empty o.State means that the request had no effect, so the row is deleted. While a 3-D Secure
+// challenge is open, only a success is accepted, because the buyer could still pay.
 func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
 	if err := holdOrder(tx, t, o.State); err != nil {
 		return err
@@ -109,6 +115,9 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 	return nil
 }
 
+// send requests the charge t from the processor, under the idempotency key. It attaches an encrypted
+// copy of t, from which the payment can be rebuilt if the database loses it. It also counts a decline
+// toward the buyer's rate limit.
 func (s charging) send(ctx context.Context, key string, t Transfer) (Record, error) {
 	backup, err := s.Charges.Restorer.Backup(ctx, t)
 	if err != nil {

@@ -32,6 +32,7 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, RecoveryTimeout)
 	defer cancel()
 
+	// This transaction only reads. It gives a consistent view of the rows that recorded needs.
 	db := store.Named(o.s.deps.DB, "payments.recorded")
 	was, err := store.UpdateResult(ctx, db, o.s.deps.Clock.Now(), func(tx *store.Tx) (recorded, error) {
 		return o.recorded(tx, id), nil
@@ -59,6 +60,7 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 
 	var applies bool
 	err = o.s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
+		// Skip the correction if the row has changed since it was read above.
 		applies = o.recorded(tx, id).Outcome == was.Outcome
 		if !applies {
 			return nil
@@ -92,7 +94,9 @@ func CurrentOutcome(ctx context.Context, db store.DB, operation string, id retry
 	return Outcome{State: p.State, Ref: p.ChargeID}, nil
 }
 
-// isCorrectedTo reports whether a correction has already replaced the stored outcome with that of r.
+// isCorrectedTo reports whether [Operation.Correct] has already replaced the outcome in stored, the
+// library's record, with the one that the processor reports in r. A correction changes only the
+// payment's or refund's row. So it looks for a row that agrees with r although stored does not.
 func (o *Operation) isCorrectedTo(ctx context.Context, stored retryproof.Record[Transfer], r Record) (bool, error) {
 	if !stored.State.Final() || !r.State.Final() {
 		return false, nil
@@ -115,7 +119,9 @@ type recorded struct {
 	transfer Transfer
 }
 
-// recorded returns the zero value if there is no row that can be corrected.
+// recorded reads the current outcome of the payment or refund id from its row, together with a
+// Transfer that describes it. It returns the zero value if there is nothing that [Operation.Correct]
+// may change: the row is missing or already reversed, or a refund's payment has not succeeded.
 func (o *Operation) recorded(tx *store.Tx, id retrytype.ID) recorded {
 	if o == o.s.Charges {
 		p := PaymentsTable.Get(tx, store.S(id))
@@ -123,7 +129,8 @@ func (o *Operation) recorded(tx *store.Tx, id retrytype.ID) recorded {
 		if p == nil || reversal != nil { // a payment can be credited only once
 			return recorded{}
 		}
-		return recorded{Outcome{State: p.State, Ref: p.ChargeID}, p.refundOf("", p.Amount)}
+		payment := p.refundOf("", p.Amount) // without a refund ID, it describes the payment itself
+		return recorded{Outcome: Outcome{State: p.State, Ref: p.ChargeID}, transfer: payment}
 	}
 
 	r := RefundsTable.Get(tx, store.S(id))
@@ -134,25 +141,34 @@ func (o *Operation) recorded(tx *store.Tx, id retrytype.ID) recorded {
 	if p == nil || p.State != retrytype.StateSucceeded {
 		return recorded{}
 	}
-	return recorded{Outcome{State: r.State, Ref: r.RefundID}, p.refundOf(id, r.Amount)}
+	return recorded{Outcome: Outcome{State: r.State, Ref: r.RefundID}, transfer: p.refundOf(id, r.Amount)}
 }
 
-// refutedBy reports whether the processor's outcome calls for a correction.
+// refutedBy reports whether actual, the processor's outcome, contradicts the recorded outcome r so
+// that r must be corrected. Both must be final.
 func (r recorded) refutedBy(actual Outcome) bool {
 	succeeded := actual.State == retrytype.StateSucceeded
 	switch {
 	case !r.State.Final(), !actual.State.Final():
 		return false
 	case r.State != retrytype.StateSucceeded:
+		// A recorded failure is wrong if the money moved, unless the bank has returned that refund.
 		returned := r.transfer.RefundID != "" && actual.Code != ""
 		return succeeded && !returned
 	case r.Ref != actual.Ref:
+		// The recorded success names another charge or refund.
 		return true
 	}
+
+	// A payment's success is wrong if its charge failed. A refund that fails later is booked as a
+	// reversal instead.
 	return r.transfer.RefundID == "" && !succeeded
 }
 
-// actualOutcome returns the outcome that the processor's records prove, or the zero value.
+// actualOutcome searches the processor for the true outcome of was, a payment or refund that may be
+// recorded wrongly. It returns the zero value unless exactly one matching record is found, ignoring
+// failed ones if there are several. Before it returns a failure for a payment that is recorded as
+// successful, it cancels the charge, so that the buyer cannot still complete it.
 func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, error) {
 	found, err := o.Find(ctx, was.transfer)
 	if err != nil && !errs.IsNotFound(err) {
@@ -188,6 +204,9 @@ func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, e
 	return actual, nil
 }
 
+// correctRefund marks the refund was as successful, under the processor's ID in actual. If it was
+// already recorded as successful, only that ID changes. Otherwise its amount is also deducted from
+// the payment and the order, and the success is posted and published.
 func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorded, actual Outcome) error {
 	t := was.transfer
 	r := RefundsTable.Get(tx, store.S(t.RefundID))
@@ -208,6 +227,9 @@ func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorde
 	return o.bookMissedSuccess(ctx, tx, t)
 }
 
+// correctPayment replaces the recorded outcome of the payment was with actual, the processor's. If
+// the state is the same, only the row changes. A success that has really failed is reversed in the
+// name of actor. A failure that has really succeeded is posted and published.
 func (o *Operation) correctPayment(
 	ctx context.Context,
 	tx *store.Tx,
@@ -236,7 +258,8 @@ func (o *Operation) correctPayment(
 func (o *Operation) bookMissedSuccess(ctx context.Context, tx *store.Tx, t Transfer) error {
 	event := t.succeededAt(o.s.deps.Clock.Now())
 	event.Reason = reasonCorrected
-	return o.bookSuccess(ctx, tx, t, event, true)
+	const late = true // change the merchant's balance in this transaction
+	return o.bookSuccess(ctx, tx, t, event, late)
 }
 
 func reversalID(payment retrytype.ID) retrytype.ID {

@@ -45,6 +45,9 @@ var errOtherInstallation = retrytype.Reject(retrytype.CodeUnavailable,
 // aroundCredit is the middleware of the subscription that credits merchants. It does the I/O that
 // cannot run in the message's transaction: verifying it, and opening conflicts, as for an order that
 // was paid twice.
+//
+// apply runs that transaction. An informational event, such as a failure or a dispute, moves no money
+// here, so it needs no verification.
 func (s *System) aroundCredit(
 	ctx context.Context,
 	m retryproof.Message,
@@ -59,7 +62,7 @@ func (s *System) aroundCredit(
 	if informational(m.Type) && ours {
 		var event eventBody
 		if json.Unmarshal(m.Body, &event) == nil { // a failed refund can leave an order paid twice
-			event.DuplicateOf = "" // it is unverified, and only a success has one
+			event.DuplicateOf = "" // only a success may have this field, and this body is unverified
 			if err := s.reviewEvent(ctx, event); err != nil {
 				return err
 			}
@@ -92,6 +95,9 @@ func (s *System) handleCredit(ctx context.Context, tx *store.Tx, m retryproof.Me
 	return s.credit(ctx, tx, event)
 }
 
+// decodeMessage returns the body of a queue message that reports a successful payment or refund. It
+// returns an error for another installation's message, for any other event type, and if the message's
+// ID or type contradicts its body.
 func (s *System) decodeMessage(m retryproof.Message) (eventBody, error) {
 	var e eventBody
 	switch {
@@ -158,6 +164,7 @@ func (s *System) credit(ctx context.Context, tx *store.Tx, e eventBody) error {
 		}
 	}
 
+	// The posting has the event's date, so that a late message counts toward the right day's total.
 	return post(tx, id, transit, MerchantAccount(e.MerchantID), amount, e.Currency, cmp.Or(e.At, now))
 }
 
@@ -193,6 +200,7 @@ func (s *System) Notifier() *notify.Notifier[*store.Tx] { return s.notifier }
 // been reversed or fully refunded, in which case it is not sent. If that cannot be read it reports
 // false, because an extra notification is better than none.
 func (s *System) outdated(ctx context.Context, n notify.Message) bool {
+	// The ReplaceID of a refund's notification is the refund's ID.
 	if n.Type == EventRefunded {
 		refund, err := s.reader.Refund(ctx, retrytype.ID(n.ReplaceID))
 		return err == nil && refund.Reversed()
@@ -213,17 +221,18 @@ func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 		return false
 	}
 
+	// p.Refunded includes pending refunds, which may yet fail, so add up the completed ones.
 	refunds, err := s.reader.Refunds(ctx, id)
 	if err != nil {
 		return false
 	}
-	returned := int64(0)
+	refunded := int64(0)
 	for _, r := range refunds {
 		if r.State == retrytype.StateSucceeded && !r.Reversed() {
-			returned += r.Amount
+			refunded += r.Amount
 		}
 	}
-	return returned == p.Amount
+	return refunded == p.Amount
 }
 
 // ReplayEvent credits or debits the merchant for a successful payment or refund without the queue,
@@ -248,6 +257,10 @@ func (o *Operation) ReplayEvent(
 	return true, nil
 }
 
+// applyLostEvent does what the queue's consumer would have done for the successful payment or refund
+// id, whose event never arrived. It rebuilds the event from the operation's record, opens any
+// conflict that the event calls for, and credits or debits the merchant. It calls missed with the
+// event's time just before that write.
 func (s *System) applyLostEvent(
 	ctx context.Context,
 	op *Operation,
@@ -260,6 +273,8 @@ func (s *System) applyLostEvent(
 	}
 
 	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
+
+	// This transaction only reads. It finds out whether another payment had already paid the order.
 	db := store.Named(s.deps.DB, "payments.order")
 	event.DuplicateOf, err = store.UpdateResult(ctx, db, s.deps.Clock.Now(),
 		func(tx *store.Tx) (retrytype.ID, error) { return s.duplicateOf(tx, stored.Input) })

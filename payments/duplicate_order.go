@@ -49,6 +49,7 @@ func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 			return false
 		}
 
+		// The window admits one payment per order, so there is exactly one holder.
 		p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(holders[0]))
 		if err != nil {
 			return false

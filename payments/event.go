@@ -50,11 +50,13 @@ func informational(eventType string) bool {
 // publish adds an event to the outbox, in the transaction of the change that it reports. It also
 // queues the merchant's webhook, if the merchant has an endpoint.
 func (s *System) publish(ctx context.Context, tx *store.Tx, eventType string, e eventBody) error {
+	// The event's ID is "<payment or refund>:SUCCEEDED", unless it reports an adjustment or a
+	// failure.
 	id := e.id()
 	switch {
 	case e.AdjustmentID != "":
 		id = string(e.AdjustmentID)
-	case eventSigns[eventType] == 0:
+	case eventSigns[eventType] == 0: // only failures leave the balance unchanged
 		id = e.subject().Sub("FAILED")
 	}
 

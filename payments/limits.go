@@ -53,6 +53,8 @@ func (a *allowance) wait(caller string, now time.Time) time.Duration {
 	if !used {
 		return 0
 	}
+
+	// An empty bucket is full after limitWindow, and has its first token after limitWindow/size.
 	return max(0, fullAt.Sub(now)+limitWindow/time.Duration(a.size)-limitWindow)
 }
 
@@ -62,6 +64,8 @@ func (a *allowance) hold(caller string, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
+	// Tokens are measured in refill time: one is worth limitWindow/size. The used and the reserved
+	// tokens, including this one, must fit in the bucket.
 	held := time.Duration(a.held[caller]+1) * (limitWindow / time.Duration(a.size))
 	if max(0, a.fullAt[caller].Sub(now))+held > limitWindow {
 		return false
@@ -92,13 +96,16 @@ func (a *allowance) use(caller string, now time.Time, n int) {
 		return
 	}
 
+	// Tokens are measured in refill time: used is how long the bucket now needs to become full.
 	used := max(0, a.fullAt[caller].Sub(now)) + time.Duration(n)*(limitWindow/time.Duration(a.size))
 	if used <= 0 {
 		delete(a.fullAt, caller)
 		return
 	}
 
-	if len(a.fullAt) >= maxLimited { // keep the callers that are near their limit
+	// To bound memory, drop the callers whose buckets are over half full. If that frees too little,
+	// drop them all.
+	if len(a.fullAt) >= maxLimited {
 		maps.DeleteFunc(a.fullAt, func(_ string, at time.Time) bool { return at.Sub(now) < limitWindow/2 })
 		if len(a.fullAt) > maxLimited/2 {
 			a.fullAt = nil
@@ -131,6 +138,8 @@ func (s *System) ReserveAttempt(ctx context.Context, t Transfer) (release func()
 			return func() { declines.release(buyer) }, nil
 		}
 
+		// A positive wait means that declines have used up the limit. Otherwise running requests hold
+		// the remaining tokens, and may release one soon.
 		wait := declines.wait(buyer, clock.Now())
 		giveUp := wait > 0 || clock.Now().Sub(began) >= s.config.Deadline/5
 
@@ -169,8 +178,10 @@ func (s *System) hasRecord(ctx context.Context, id retrytype.ID) (bool, error) {
 	return true, nil
 }
 
-// countDecline counts the processor's first response to a charge. A challenge counts as a decline until
-// it is passed. A success offsets one of the merchant's declines, so that a busy shop raises no alert.
+// countDecline updates the limits that detect card testing with the processor's response to the
+// charge t. A decline uses a token of both the buyer and the merchant, and so does a 3-D Secure
+// challenge until it is passed. A success returns one of the merchant's tokens, so that a busy shop
+// raises no alert.
 func (s *System) countDecline(t Transfer, charge psp.Charge) {
 	now := s.deps.Clock.Now()
 	merchants := &s.limits.merchantDeclines
@@ -183,6 +194,8 @@ func (s *System) countDecline(t Transfer, charge psp.Charge) {
 		merchants.use(t.MerchantID, now, -1)
 	}
 
+	// The merchant's bucket is empty. Alert, and refill it so that the next decline does not alert
+	// again.
 	if merchants.wait(t.MerchantID, now) > 0 {
 		merchants.use(t.MerchantID, now, -cardTestingAlert)
 		s.deps.Metrics.Add("retryproof_card_testing_alerts_total", 1)

@@ -73,17 +73,22 @@ func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
 		liveOrders.Delete(tx, store.S(t.orderKey()))
 		return
 	}
-	liveOrders.Put(tx, &liveOrder{t.orderKey(), conv.JSON(holders[max(0, len(holders)-maxHolders):])})
+
+	// Keep only the latest maxHolders, to bound the size of the row.
+	latest := holders[max(0, len(holders)-maxHolders):]
+	liveOrders.Put(tx, &liveOrder{key: t.orderKey(), holders: conv.JSON(latest)})
 }
 
 // holdOrder reserves an order for a payment that is pending or has succeeded, and
 // releases it if the payment has failed or is being deleted (an empty state). It rejects a new
 // payment if another one holds the order.
 func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
+	// A payment that a buyer created joins its order only on success, so it is never rejected here.
 	if !t.ByMerchant && state != retrytype.StateSucceeded {
 		return nil
 	}
 
+	// When a payment first joins its order, the row is probably absent, and GetFresh saves the read.
 	get := liveOrders.Get
 	if state == retrytype.StatePending || !t.ByMerchant {
 		get = liveOrders.GetFresh
@@ -107,7 +112,7 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 	next := others
 	unresolved := state != "" && !state.Final()
 	if state == retrytype.StateSucceeded || unresolved {
-		next = append(next, orderHolder{t.PaymentID, t.Amount})
+		next = append(next, orderHolder{Payment: t.PaymentID, Unrefunded: t.Amount})
 	}
 	if !slices.Equal(next, holders) {
 		putHolders(tx, t, next)
@@ -137,6 +142,8 @@ func (s *System) duplicateOf(tx *store.Tx, t Transfer) (retrytype.ID, error) {
 	if err != nil {
 		return "", err
 	}
+
+	// Successful payments are listed in commit order. If t is not listed, none counts as earlier.
 	position := max(0, holders.index(t.PaymentID))
 	for _, earlier := range holders[:position] {
 		p := PaymentsTable.Get(tx, store.S(earlier.Payment))
@@ -172,7 +179,7 @@ func refundOrder(tx *store.Tx, refund Transfer) error {
 	if i := holders.index(refund.PaymentID); i >= 0 {
 		holders[i].Unrefunded -= refund.Amount
 	} else {
-		holders = append(holders, orderHolder{refund.PaymentID, -refund.Amount})
+		holders = append(holders, orderHolder{Payment: refund.PaymentID, Unrefunded: -refund.Amount})
 	}
 	putHolders(tx, refund, holders)
 	return nil

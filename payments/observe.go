@@ -60,6 +60,9 @@ var (
 	}
 )
 
+// observeOperation counts an event of the library's operations in the metric for its kind: merchant
+// webhooks, payments or refunds. For a payment, it also increments the diagnostic counter that GET
+// /payments/{id}/hops shows for that event, if there is one.
 func (s *System) observeOperation(o retryproof.Observation) {
 	if strings.HasPrefix(o.Name, ChannelPush) { // the notifier reports its sends
 		return

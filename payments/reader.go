@@ -179,6 +179,7 @@ func position(prefix []store.Value, from, afterTime time.Time, afterID retrytype
 	case afterID != "" && !afterTime.Before(from):
 		return append(slices.Clip(prefix), store.N(afterTime.UnixMicro()), store.S(afterID))
 	case !from.IsZero():
+		// The start key is exclusive, so begin one microsecond earlier.
 		return append(slices.Clip(prefix), store.N(from.UnixMicro()-1))
 	}
 	return nil
@@ -217,6 +218,8 @@ func (r Reader) RefundsBetween(
 	return r.listRefunds(ctx, list, to)
 }
 
+// listRefunds returns the refunds that list selects, each with its current state. It stops at the
+// first one created at or after to, unless to is zero.
 func (r Reader) listRefunds(ctx context.Context, list store.List, to time.Time) ([]Refund, error) {
 	rows, err := RefundsTable.Rows(ctx, r.db, list)
 	if err != nil {

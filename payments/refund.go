@@ -90,8 +90,11 @@ func RefundID(scope retrytype.Scope) retrytype.ID {
 	return retrytype.RequestID("ref", ServiceName, scope)
 }
 
+// save writes the row of the refund t with the outcome o, and adjusts the amount that the refund
+// reserves on its payment. An empty o.State means that the request had no effect, so the row is
+// deleted and its amount released.
 func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
-	old := currentRow(tx, RefundsTable, a.ID, o.State)
+	old := currentRow(tx, RefundsTable, a.ID, o.State) // if nil, old.Reserved() is 0
 	if o.State == "" {
 		RefundsTable.Delete(tx, store.S(a.ID))
 		return reserve(tx, t, -old.Reserved())
@@ -147,6 +150,8 @@ var errExceeds = &retrytype.Error{
 	Hint:    "refund at most the amount not yet refunded",
 }
 
+// send requests the refund t from the processor, under the idempotency key. It attaches an encrypted
+// copy of t, from which the refund can be rebuilt if the database loses it.
 func (s refunding) send(ctx context.Context, key string, t Transfer) (Record, error) {
 	backup, err := s.Refunds.Restorer.Backup(ctx, t)
 	if err != nil {

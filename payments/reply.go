@@ -35,8 +35,10 @@ func referenceOf(reply string) string {
 	return ref
 }
 
-// checkReply retrieves the charge or refund that an operator has named as the success of t, and
-// returns the evidence against it. With another order's charge, a refund would go to the wrong buyer.
+// checkReply checks the processor's ID that an operator has entered to resolve t as successful. It
+// retrieves that charge or refund, and returns an error if it cannot be t's. With another order's
+// charge, a later refund would go to the wrong buyer. A reply that contains replySeparator was built
+// from the processor's own record, and needs no check.
 func (o *Operation) checkReply(t Transfer, reply string) error {
 	ref, _, verified := strings.Cut(reply, replySeparator)
 	if verified {

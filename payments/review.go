@@ -38,8 +38,9 @@ func (s *System) Review(ctx context.Context, id retrytype.ID) error {
 	return s.reviewRefunds(ctx, p)
 }
 
-// reviewEvent opens the conflicts that an event calls for. If the database may have lost changes since
-// the payment began, the current state counts instead of the event's.
+// reviewEvent opens a conflict for an operator if the event e shows an order that was paid twice. If
+// the database may have lost commits since the payment began, the event may be out of date, so it
+// runs a full [System.Review] of the payment instead. A refund's event matters only in that case.
 func (s *System) reviewEvent(ctx context.Context, e eventBody) error {
 	id := e.PaymentID
 	switch {
@@ -62,9 +63,11 @@ func (s *System) reviewEvent(ctx context.Context, e eventBody) error {
 	return s.flagDuplicateOrder(ctx, e.PaymentID, e.DuplicateOf)
 }
 
-// reviewOrder flags all but the first of the payments that pay the order of p.
+// reviewOrder checks whether p's order has several successful payments that are not fully refunded.
+// It flags all but the first for an operator.
 func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
-	row, err := liveOrders.Find(ctx, s.deps.DB, store.S(p.refundOf("", 0).orderKey()))
+	orderKey := p.refundOf("", 0).orderKey() // the Transfer serves only to derive the key
+	row, err := liveOrders.Find(ctx, s.deps.DB, store.S(orderKey))
 	if err != nil {
 		return err
 	}
@@ -94,6 +97,10 @@ func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
 	return nil
 }
 
+// reviewRefunds opens conflicts for the refunds of p that lost commits may have let through. Refunds
+// that were rebuilt from the processor's records may exceed the payment. A caller may also have
+// voided a refund and sent a replacement. If the database has lost that void, both can run, so each
+// newer refund that follows such a candidate is flagged.
 func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 	if p.Refunded == 0 {
 		return nil
@@ -124,6 +131,7 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 					"voided and replaced in commits that the database has lost; "+
 					"check with the caller that all were wanted", r.ID, earlier))
 		} else if s.lost(r.CreatedAt.Add(-delayedRequest)) {
+			// This refund came so soon after the loss that it may be a delayed, voided request.
 			earlier = r.ID
 		}
 	}
@@ -136,8 +144,10 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 	return nil
 }
 
-// refundsSinceBackup returns the refunds of a payment that were rebuilt, and those that were requested
-// after them or after the latest loss. It omits those that have failed.
+// refundsSinceBackup returns the refunds of a payment that matter after the database has lost
+// commits, oldest first. rebuilt are those recreated from the processor's records. newer are those
+// requested over a second after the first rebuilt one, or after the latest loss. Failed, voided and
+// reversed refunds are omitted.
 func (s *System) refundsSinceBackup(ctx context.Context, id retrytype.ID) (rebuilt, newer []Refund, _ error) {
 	refunds, err := s.reader.Refunds(ctx, id)
 	if err != nil {

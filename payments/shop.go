@@ -59,6 +59,7 @@ func (s *System) notifyShop(ctx context.Context, tx *store.Tx, id, eventType str
 		return nil
 	}
 
+	// Merchants see other type names for refunds, and for a success that corrects a reported failure.
 	if eventType == EventRefunded || eventType == EventRefundedExternally {
 		eventType = webhookRefunded
 	}

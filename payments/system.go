@@ -101,6 +101,8 @@ func (s *System) initClient() (err error) {
 	return err
 }
 
+// initNotifier creates the notifier for buyers from the configured push providers. Without any
+// provider, s.notifier stays nil.
 func (s *System) initNotifier() (err error) {
 	channels := map[string]notify.Channel{}
 	maps.Copy(channels, s.deps.PushChannels)

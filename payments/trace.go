@@ -34,6 +34,8 @@ type tracedQueue struct {
 	tracer Tracer
 }
 
+// Send sends the messages, each in its own span, which ends with that message's result. It copies the
+// headers, so that the caller's messages do not change.
 func (q tracedQueue) Send(ctx context.Context, messages ...queue.Message) error {
 	traced := make([]queue.Message, len(messages))
 	ends := make([]func(error), len(messages))
@@ -60,6 +62,8 @@ type pushSpans struct{ *System }
 
 func (pushSpans) Observe(retryproof.Observation) {}
 
+// Start starts a span for a call to a push provider, and returns the function that ends it. It
+// ignores all other work.
 func (s pushSpans) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
 	if work.Event != "call" || !strings.HasPrefix(work.Name, ChannelPush) {
 		return ctx, func(error) {}

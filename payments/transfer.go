@@ -138,7 +138,9 @@ func (r Record) LocalID() retrytype.ID {
 	return retrytype.ID(id)
 }
 
-// ChargeRecord returns the Record of a charge.
+// ChargeRecord converts a charge to a Record. A charge in the state psp.Failed was rejected by the
+// processor rather than declined by the bank. Its code becomes [FailureRejected], and the processor's
+// own code is kept in an error for the log.
 func ChargeRecord(c psp.Charge) Record {
 	r := Record{
 		Outcome:   Outcome{State: stateOf(c.State), Ref: c.ID, Code: c.DeclineCode},
@@ -183,6 +185,8 @@ func RefundRecord(r psp.Refund) Record {
 	if r.Returned {
 		out.State = retrytype.StateSucceeded
 	}
+
+	// A failure without an ID means that the processor rejected the request and created no refund.
 	if r.State == psp.Failed && r.ID == "" {
 		out.rejection = replayedRejection(r.FailureCode, r.RequestID)
 	}
@@ -262,6 +266,9 @@ func (e eventBody) subject() retrytype.ID { return cmp.Or(e.RefundID, e.PaymentI
 // id returns the ID of the event that reports the success of the payment or refund.
 func (e eventBody) id() string { return e.subject().Sub("SUCCEEDED") }
 
+// succeededAt returns the body of an event about t, dated at. A request that was rebuilt after a
+// restore gets the date of the processor's record instead. Events for failures and adjustments start
+// from this body too.
 func (t Transfer) succeededAt(at time.Time) eventBody {
 	if t.rebuilt() {
 		at = t.RebuiltFrom

@@ -60,8 +60,10 @@ func (s *System) verifyEvent(ctx context.Context, e eventBody) error {
 	return s.verifyDuplicate(ctx, e)
 }
 
-// verifyReversed accepts the success of a failed payment if a reversal has overtaken that message. The
-// credit is then already posted, so the message moves no money.
+// verifyReversed checks a message that reports the success of a payment or refund that the database
+// shows as failed. That is valid only if the payment was recorded as successful, and was corrected
+// while the message was in the queue. The correction has already posted the credit, so the message
+// moves no money.
 func (s *System) verifyReversed(ctx context.Context, e eventBody) error {
 	id := e.subject()
 	reversal, err := AdjustmentsTable.Find(ctx, s.deps.DB, store.S(id), store.S(reversalID(id)))
@@ -74,7 +76,8 @@ func (s *System) verifyReversed(ctx context.Context, e eventBody) error {
 	return s.verifyDuplicate(ctx, e)
 }
 
-// verifyDuplicate checks e.DuplicateOf, which makes an operator refund a payment.
+// verifyDuplicate checks that e.DuplicateOf, if set, names another payment of the same order. A
+// forged value could lead an operator to refund a valid payment.
 func (s *System) verifyDuplicate(ctx context.Context, e eventBody) error {
 	if e.DuplicateOf == "" {
 		return nil
@@ -164,8 +167,10 @@ func namedRow[T any](ctx context.Context, s *System, table *store.Table[T], id r
 	return row, nil
 }
 
-// unconfirmed returns the error for a message that is ahead of the database, as after a restore. It
-// counts as an outage until the check has rebuilt what was lost. Otherwise creditAttempts applies.
+// unconfirmed returns the error for a message about a success that the database does not show.
+// problem completes the error's text. Until the database has been checked for lost commits, the error
+// is an outage, which does not count toward creditAttempts. After that, the message is dead-lettered
+// once it has used up its attempts.
 func (s *System) unconfirmed(ctx context.Context, id retrytype.ID, problem string) error {
 	if err := restore.Checked(ctx, s.client); err != nil {
 		return err

@@ -14,6 +14,9 @@ import (
 func (o *Operation) Void(ctx context.Context, scope retrytype.Scope) (retryproof.Info, error) {
 	voids := &o.s.limits.voids
 	now := o.s.deps.Clock.Now()
+
+	// Voiding an unused key stores a row forever, so each caller is rate-limited. Reserve a token
+	// now, and use it below only if the key turns out to be void.
 	held := voids.hold(scope.Caller, now)
 	if held {
 		defer voids.release(scope.Caller)

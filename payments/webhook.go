@@ -48,6 +48,7 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return s.adjustByWebhook(ctx, event)
 	}
 
+	// An event carries a charge or a refund, never both.
 	op, reported := s.Charges, ChargeRecord(event.Charge)
 	if reported.Reference == "" {
 		op, reported = s.Refunds, RefundRecord(event.Refund)
@@ -73,7 +74,8 @@ func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (stri
 		return result, nil // the refund's commit has booked the reversal
 	}
 
-	// This follows the report, so that it also sees a success that has raced with the report.
+	// The bank may have returned a refund that is recorded as successful. Check that after the
+	// report, so that a success that committed concurrently is seen too.
 	reversal, err := s.reversalOf(ctx, event.Refund)
 	if reversal.PaymentID == "" {
 		return result, err
@@ -125,6 +127,8 @@ func (s *System) adjustByWebhook(ctx context.Context, event psp.WebhookEvent) (_
 	return bookingResult(booked, err)
 }
 
+// bookingResult converts the return values of [System.Book] to a webhook's result. A mismatch is a
+// conflict rather than an error, because a redelivery would not fix it.
 func bookingResult(booked int, err error) (string, error) {
 	switch {
 	case errors.Is(err, ErrNotAdjustable):
@@ -175,6 +179,8 @@ func (o *Operation) Report(
 		return "", err
 	}
 
+	// Turn the processor's record into a reply or an error. Only an unfinished request may need
+	// further steps at the processor. For a finished one, the record can only confirm or contradict.
 	switch {
 	case corrected:
 		return webhookLate, nil
@@ -193,6 +199,7 @@ func (o *Operation) Report(
 		report.Reply, report.Err = o.verify(stored.Input, reported)
 	}
 
+	// Read this first, because recording the outcome closes the challenge.
 	wasChallenged, err := o.hasOpenChallenge(ctx, stored)
 	if err != nil {
 		return "", err
@@ -201,6 +208,7 @@ func (o *Operation) Report(
 	result, err := o.Runner.Report(ctx, id, report)
 	justSucceeded := result == retryproof.ReportApplied && report.Err == nil
 	if justSucceeded && wasChallenged {
+		// The challenge was counted as a decline in the buyer's rate limit.
 		o.s.countPassed(stored.Input)
 	}
 	if justSucceeded && reported.returned {
@@ -228,13 +236,14 @@ func (o *Operation) isExpectedChange(
 	switch {
 	case ref != r.Ref || !outcomeDiffers:
 		return false, nil
-	case stored.Input.RefundID == "":
+	case stored.Input.RefundID == "": // a charge
 		return r.confirmable, nil
-	case r.Code != "": // it has failed or was returned
+	case r.Code != "": // the refund has failed or was returned
 		return true, nil
 	}
 
-	// Either the event is old, or an operator has wrongly recorded a failure.
+	// r reports a successful refund that is not stored as one. Either the event is old and the
+	// refund has failed since, or an operator has recorded the wrong outcome.
 	current, err := o.retrieve(ctx, r.Ref)
 	if err != nil {
 		return false, errs.Unavailable("the card processor is unavailable", err)

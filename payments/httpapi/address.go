@@ -14,9 +14,9 @@ import (
 // addresses.
 func (s *Server) deviceOf(r *http.Request) (d notify.Device, devices *notify.Notifier[*store.Tx], err error) {
 	devices = s.system.Notifier()
-	ok := devices != nil && devices.HasDevices()
+	supported := devices != nil && devices.HasDevices()
 	d.Recipient, d.ID, err = s.ownDevice(r)
-	if err == nil && !ok {
+	if err == nil && !supported {
 		err = errs.NotFound("the configured push provider does not support device addresses")
 	}
 	return d, devices, err

@@ -42,13 +42,16 @@ func (s *Server) audited(
 			next.ServeHTTP(response, r)
 			return response.outcome()
 		})
+
+		// If the endpoint ran, it has already written the response, whatever Audit returned.
 		if !ran {
 			writeError(w, errs.Unavailable("the audit log is unavailable", err))
 		}
 	})
 }
 
-// refundReason names the refund, whose record has the amount and the outcome.
+// refundReason returns the audit log's text for an operator's refund request. The text names the
+// refund's ID, under which the amount and the outcome can be looked up.
 func (s *Server) refundReason(r *http.Request, who principal) (string, error) {
 	key, err := retrytype.KeyFromHeader(r.Header.Values(idempotency.HeaderKey))
 	if err != nil {

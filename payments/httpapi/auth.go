@@ -101,8 +101,9 @@ func (s *Server) forMerchant(r *http.Request, merchant string) error {
 	return nil
 }
 
-// authorizedPayment reads the payment whose ID is in the URL path. A payment that the client may
-// not see is reported as not found. A database that has not been checked reports nothing as not found.
+// authorizedPayment authenticates the client, and reads the payment whose ID is in the URL path. A
+// payment that the client may not see is reported as not found. While the database awaits its check
+// for lost commits, a missing payment may only be lost, so that check's error is returned instead.
 func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal, error) {
 	who, err := s.authenticate(r)
 	if err != nil {
@@ -117,6 +118,7 @@ func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal
 		p, err = payments.Payment{}, payments.ErrPaymentNotFound
 	}
 	if errs.IsNotFound(err) {
+		// Check both before and after the read, which may be the first to reach a new primary.
 		err = cmp.Or(unchecked, restore.Checked(r.Context(), s.client), err)
 	}
 	return p, who, err
@@ -140,6 +142,8 @@ type logLimit struct {
 	last atomic.Int64 // when it was last logged, in Unix nanoseconds
 }
 
+// allow reports whether the message may be logged now, which it may once per interval. Of concurrent
+// callers, only one gets true.
 func (l *logLimit) allow(now time.Time) bool {
 	const interval = 10 * time.Second
 

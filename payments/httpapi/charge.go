@@ -14,7 +14,9 @@ import (
 // endpointPayments is the endpoint name that, with the caller, scopes a payment's idempotency key.
 const endpointPayments = "payments"
 
-// decodePayment validates a POST /payments request before its idempotency key is claimed.
+// decodePayment validates a POST /payments request before its idempotency key is claimed, and returns
+// the payment's input. It also reserves an attempt in the buyer's limit on declines, and records the
+// device's sequence number for the payment, if the request has one.
 func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []byte) (payments.Transfer, error) {
 	if r.URL.RawQuery != "" {
 		// Query parameters are not fingerprinted, so a retry could change them unnoticed.
@@ -40,6 +42,8 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 	if err != nil {
 		return t, err
 	}
+
+	// The releasing middleware calls this function once the response is written.
 	release := r.Context().Value(releaseKey{}).(*func())
 	if *release, err = s.system.ReserveAttempt(r.Context(), t); err != nil {
 		return t, err
@@ -63,6 +67,9 @@ func releasing(next http.Handler) http.Handler {
 	})
 }
 
+// describePayment tells a client that has reused an idempotency key how the first payment with that
+// key ended. The text is optional, so it is "" if the payment has neither succeeded nor failed, or
+// cannot be read.
 func (s *Server) describePayment(ctx context.Context, id retrytype.ID) string {
 	switch p, _ := s.reader.Payment(ctx, id, payments.AnyCaller); p.State {
 	case retrytype.StateSucceeded:

@@ -98,7 +98,8 @@ type paymentDetails struct {
 // of its refunds.
 func (s *Server) inspectPayment(ctx context.Context, query url.Values) (any, error) {
 	var p payments.Payment
-	if err := s.searchID(ctx, "", query.Get("id"), func(_ string, found ...payments.Payment) { p = found[0] }); err != nil {
+	keep := func(_ string, found ...payments.Payment) { p = found[0] } // an ID matches one payment at most
+	if err := s.searchID(ctx, "", query.Get("id"), keep); err != nil {
 		return nil, err
 	}
 	if p.ID == "" {
@@ -115,7 +116,14 @@ func (s *Server) inspectPayment(ctx context.Context, query url.Values) (any, err
 		if err != nil {
 			return nil, err
 		}
-		d.Refunds = append(d.Refunds, operatorRefund{r.View(), r.State, r.Caller, r.RefundID, r.CreatedAt, evidence})
+		d.Refunds = append(d.Refunds, operatorRefund{
+			RefundView: r.View(),
+			State:      r.State,
+			Caller:     r.Caller,
+			RefundID:   r.RefundID,
+			CreatedAt:  r.CreatedAt,
+			Evidence:   evidence,
+		})
 	}
 
 	if d.Evidence, err = admin.New(s.client).Evidence(ctx, p.ID); err != nil {
@@ -154,8 +162,11 @@ func readPeriod(input url.Values) (from, to time.Time, err error) {
 	return from, to, nil
 }
 
-// reconcilePeriod succeeds even if some outcomes could not be resolved; the report has their errors.
+// reconcilePeriod serves the console's page "reconcile": it compares a period's payments and refunds
+// with the processor's records. With settle=true, it also resolves unknown outcomes from those
+// records. It succeeds even if some could not be resolved; the report has their errors.
 func (s *Server) reconcilePeriod(ctx context.Context, actor string, input url.Values) (any, error) {
+	// readPeriod rejects any field that it does not know, so an invalid value is left for it to find.
 	settle := input.Get("settle")
 	if settle == "true" || settle == "false" {
 		input.Del("settle")

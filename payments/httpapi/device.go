@@ -89,6 +89,7 @@ func (s *Server) recordAction(ctx context.Context, t payments.Transfer) error {
 			"the database could not be checked for an earlier payment with this idempotency key", err)
 	}
 
+	// The payment is new.
 	switch recorded, err := s.system.RecordAction(ctx, t); {
 	case err != nil:
 		return retrytype.Reject(retrytype.CodeUnavailable, "the Device-Action sequence number could not be stored", err)

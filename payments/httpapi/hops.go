@@ -63,7 +63,8 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 		return nil, err
 	}
 
-	// These steps happen once to every payment, so only their repetitions are stored.
+	// These steps happen once to every payment, so only their repetitions are stored, and the first
+	// is inferred. An amount of 0 marks a key that was voided before any request arrived.
 	first := map[string]struct {
 		counter string
 		done    bool
@@ -85,8 +86,9 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 			hop.Counts[step.counter] = 1
 		}
 		for name, counter := range counters[hop.Hop] { // order: irrelevant to a maximum
-			hop.Counts[name] += counter[0]
-			if at := time.UnixMicro(counter[1]).UTC(); hop.LastAt == nil || at.After(*hop.LastAt) {
+			count, updatedMicros := counter[0], counter[1]
+			hop.Counts[name] += count
+			if at := time.UnixMicro(updatedMicros).UTC(); hop.LastAt == nil || at.After(*hop.LastAt) {
 				hop.LastAt = &at
 			}
 		}
@@ -157,6 +159,8 @@ func (s *Server) describeHops(p payments.Payment) []Hop {
 	}}
 }
 
+// pushHop returns the push provider's row of GET /payments/{id}/hops: the state of the buyer's
+// notification about the payment's success, on each device.
 func (s *Server) pushHop(ctx context.Context, p payments.Payment) (Hop, error) {
 	hop := Hop{
 		Hop:       hops.Push,
@@ -175,7 +179,13 @@ func (s *Server) pushHop(ctx context.Context, p payments.Payment) (Hop, error) {
 
 	hop.State = string(notification.State)
 	for _, m := range notification.Sends {
-		hop.Messages = append(hop.Messages, HopMessage{m.Device, m.Provider, m.State, m.MessageID, m.Replaces})
+		hop.Messages = append(hop.Messages, HopMessage{
+			Device:    m.Device,
+			Provider:  m.Provider,
+			State:     m.State,
+			MessageID: m.MessageID,
+			Replaces:  m.Replaces,
+		})
 	}
 	return hop, nil
 }
@@ -232,6 +242,8 @@ func guardOf(f queue.Features) (guard, retention string) {
 	return guard, retention
 }
 
+// showHops serves GET /payments/{id}/hops, a table with one row for each component that the payment
+// passes through.
 func (s *Server) showHops(r *http.Request) (any, error) {
 	p, who, err := s.authorizedPayment(r)
 	if err != nil {
@@ -242,7 +254,8 @@ func (s *Server) showHops(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if who.buyer == p.Caller && p.IdempotencyKey != "" { // merchants and operators must not see it
+	// The first row is the phone's. Only the buyer may see the idempotency key that it holds.
+	if who.buyer == p.Caller && p.IdempotencyKey != "" {
 		table[0].ID = string(p.IdempotencyKey)
 	}
 	if who.merchant != "" {

@@ -20,7 +20,9 @@ type paymentsByTime struct {
 	caller string
 }
 
-// page returns up to maxFound payments after a cursor, and the cursor of the next page, if there is one.
+// page returns up to maxFound payments, newest first, and the cursor of the next page, if there is
+// one. A cursor is "<Unix microseconds>:<ID>" of the previous page's last payment, or "" for the
+// first page.
 func (b paymentsByTime) page(ctx context.Context, now time.Time, cursor string) ([]*payments.Payment, string, error) {
 	var rows []*payments.Payment
 	until := now.Add(24 * time.Hour).UnixMicro() // another replica's clock may be ahead
@@ -30,6 +32,8 @@ func (b paymentsByTime) page(ctx context.Context, now time.Time, cursor string) 
 		if err != nil || at < 0 || at > until {
 			return nil, "", errs.Invalid(`"after" must be the value of "next" from the previous page`)
 		}
+
+		// First come the remaining payments of the cursor's own microsecond.
 		rows, err = b.read(ctx, at, id, at+1)
 		if err != nil {
 			return nil, "", err
@@ -53,8 +57,10 @@ func (b paymentsByTime) page(ctx context.Context, now time.Time, cursor string) 
 // probeRows is the limit of each read.
 const probeRows = 2 * maxFound
 
-// before returns the last payments before until: more than maxFound, or all. An index can only be read
-// forward, so it bisects the time for ranges that fit in one read. That takes at most 64 reads.
+// before returns the newest payments created before until, in Unix microseconds: more than maxFound,
+// or all that exist. They are not sorted. An index can only be read from old to new, so it bisects
+// the time until the range that ends at until fits in one read, and then continues below that range.
+// That takes at most 64 reads.
 func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Payment, error) {
 	oldest, err := b.read(ctx, 0, "", until)
 	if err != nil || len(oldest) < probeRows {
@@ -62,13 +68,15 @@ func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Pa
 	}
 
 	var found []*payments.Payment
-	from := oldest[0].CreatedAt.UnixMicro() // enough payments have been created since
+	from := oldest[0].CreatedAt.UnixMicro() // the oldest payment bounds the search
 	for len(found) <= maxFound && from < until {
 		middle := from + (until-from)/2
 		rows, err := b.read(ctx, middle, "", until)
 		if err != nil {
 			return nil, err
 		}
+
+		// A full read may have missed newer payments, so narrow the range, unless it cannot be split.
 		if len(rows) == probeRows && middle > from {
 			from = middle
 			continue
@@ -79,7 +87,8 @@ func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Pa
 	return found, nil
 }
 
-// read returns the first payments of [from, until). At the instant from, it starts after afterID.
+// read returns the oldest payments created in [from, until), in Unix microseconds, up to probeRows.
+// If afterID is set, those of the microsecond from start after that ID.
 func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, until int64) ([]*payments.Payment, error) {
 	list := store.List{Index: "created", Limit: probeRows}
 	if b.caller != payments.AnyCaller {
@@ -95,7 +104,8 @@ func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, un
 	return slices.DeleteFunc(rows, func(p *payments.Payment) bool { return p.CreatedAt.UnixMicro() >= until }), err
 }
 
-// latest is [paymentsByTime.page] with the payments' current states.
+// latest returns one page of a caller's payments, newest first, and the cursor of the next page. It
+// reads each unfinished payment again, because its row does not distinguish PENDING from UNKNOWN.
 func (s *Server) latest(ctx context.Context, caller, cursor string) (list []payments.Payment, next string, _ error) {
 	rows, next, err := paymentsByTime{s.deps.DB, caller}.page(ctx, s.deps.Clock.Now(), cursor)
 	if err != nil {

@@ -55,6 +55,7 @@ func (s *Server) listPayments(r *http.Request) (any, error) {
 		return nil, retrytype.Reject(retrytype.CodeForbidden, "this endpoint is for buyers and merchants; operators search in the console", nil)
 	}
 
+	// Cursors are encrypted with this key, because they name a buyer.
 	key, err := s.keyring.Key(r.Context())
 	if err != nil {
 		return nil, err
@@ -73,10 +74,12 @@ func (s *Server) listPayments(r *http.Request) (any, error) {
 	}
 
 	body := paymentList{Payments: []currentPayment{}}
+
+	// The scan reads one extra row, which shows that another page follows.
 	if len(rows) > query.limit {
 		rows = rows[:query.limit]
 		last := rows[len(rows)-1]
-		cursor := listCursor{last.Caller, last.CreatedAt.UnixMicro(), last.ID}
+		cursor := listCursor{Caller: last.Caller, CreatedAt: last.CreatedAt.UnixMicro(), ID: last.ID}
 		body.NextCursor = key.Seal(conv.JSON(cursor), cursorReference)
 	}
 	for _, p := range rows {
@@ -96,6 +99,8 @@ func (q listQuery) list(who principal) store.List {
 	switch {
 	case q.order != "":
 		list.Index, list.Prefix = "orders", []store.Value{store.S(q.order), store.S(who.merchant)}
+
+		// In this index, the caller comes before the creation time.
 		position = slices.Insert(position, 0, store.S(q.after.Caller))
 	case who.merchant != "":
 		list.Index, list.Prefix = "merchants", []store.Value{store.S(who.merchant)}

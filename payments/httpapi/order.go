@@ -59,6 +59,8 @@ func checkOrder(o payments.Order, merchants []string, currencies psp.Currencies)
 // accepts local names, as in ann@example, for which the processor would reject the whole charge.
 var publicDomain = regexp.MustCompile(`@([\pL\pN]([\pL\pM\pN-]*[\pL\pM\pN])?\.)+([\pL\pM]{2,}|xn--[a-z0-9-]+)$`)
 
+// checkOptional returns an error if one of the order's optional fields is too long or has a control
+// character, or if its receipt email is not a plain, public address.
 func checkOptional(o payments.Order) error {
 	for _, f := range optionalFields(&o) {
 		limit := maxFieldBytes
@@ -151,6 +153,8 @@ func ParseOrder(body []byte, merchant string, merchants []string, currencies psp
 	return Config{Merchants: merchants}.parseOrder(body, merchant, currencies)
 }
 
+// parseOrder implements [ParseOrder]. If a buyer's order has no merchant_id, it uses
+// c.DefaultMerchant.
 func (c Config) parseOrder(body []byte, merchant string, currencies psp.Currencies) (payments.Order, error) {
 	members, err := idempotency.ObjectMembers(body) // strict: UTF-8, surrogates, repeated members
 	if err != nil {
@@ -173,6 +177,7 @@ func (c Config) parseOrder(body []byte, merchant string, currencies psp.Currenci
 		{method, &o.Method},
 	}
 	for i, f := range append(required, optionalFields(&o)...) {
+		// A required field may be left out if it already has a default, as merchant_id can.
 		optional := i >= len(required) || *f.value != ""
 		m, ok := memberNamed(members, f.name)
 		switch {
@@ -214,6 +219,7 @@ func methodField(members []idempotency.Member) (string, error) {
 
 // checkMethod checks the value of the member that names the order's card.
 func checkMethod(field, value string) error {
+	// A token must be in the token's member, and a payment method in the other.
 	if psp.IsConfirmationToken(value) != (field == fieldToken) {
 		return errs.Invalid("an ID that starts with ctoken_ belongs in confirmation_token, and any other in payment_method")
 	}

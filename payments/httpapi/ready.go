@@ -61,8 +61,9 @@ func (s *Server) ready(r *http.Request) (any, error) {
 		return map[string]string{"status": "ready"}, nil
 	}
 
-	// A check that takes this long holds back every replica. A load balancer that dropped them all would
-	// also cut off the reads and webhooks that still work.
+	// The database awaits its check for lost commits. A slow check holds back every replica, and a
+	// load balancer that dropped them all would also cut off the reads and webhooks that still work.
+	// So after stalledAfter, a load balancer's request (the one with exclude) succeeds.
 	s.uncheckedSince.CompareAndSwap(nil, &now)
 	since := s.uncheckedSince.Load()
 	overdue := since != nil && now.Sub(*since) >= stalledAfter
@@ -78,6 +79,7 @@ func (s *Server) awaitsOnlyCheck(err error) bool {
 	return !superseded && !errors.Is(err, retryproof.ErrUnsafeRelease)
 }
 
+// probe checks the database, the flow of events and the idempotency key store for GET /readyz.
 func (s *Server) probe(ctx context.Context, now time.Time) *probeResult {
 	// The result is shared, so one client's disconnect must not cancel the probe.
 	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)

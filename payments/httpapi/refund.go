@@ -60,6 +60,9 @@ func parseRefund(body []byte, currencies psp.Currencies, currency string) (int64
 	return amount, currencies.CheckRefund(amount, currency)
 }
 
+// describeRefund tells a client that has reused an idempotency key how the first refund with that key
+// ended. The text is optional, so it is "" if the refund has neither succeeded nor failed, or cannot
+// be read.
 func (s *Server) describeRefund(ctx context.Context, id retrytype.ID) string {
 	switch r, _ := s.reader.Refund(ctx, id); r.State {
 	case retrytype.StateSucceeded:

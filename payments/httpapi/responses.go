@@ -34,10 +34,11 @@ func currentOf(p payments.Payment) currentPayment {
 // them, so they must not be modified.
 var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 
-// showPayment serves GET /payments/{id}. It does not wait for the check, which needs the processor, but
-// marks the payment as unchecked. The exception is VOID: lost commits may have contradicted it, and the
-// caller would pay again.
+// showPayment serves GET /payments/{id}. While the database awaits its check for lost commits, which
+// needs the processor, the payment is returned and marked as unchecked. A VOID payment gets an error
+// instead: the lost commits may include its charge, and the caller would pay again.
 func (s *Server) showPayment(r *http.Request) (any, error) {
+	// Check both before and after the read, which may be the first to reach a new primary.
 	before := restore.Checked(r.Context(), s.client)
 	p, who, err := s.authorizedPayment(r)
 	if err != nil {
@@ -74,6 +75,7 @@ func (s *Server) showBalance(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if _, supported := s.deps.Currencies[currency]; !supported {
+		// CheckCharge has the error for an unsupported currency. The amount is irrelevant.
 		return nil, s.deps.Currencies.CheckCharge(0, currency)
 	}
 

@@ -58,6 +58,7 @@ func (s *Server) routes() http.Handler {
 
 // noRoute writes 404 or 405 as problem details, like every other error.
 func noRoute(m *http.ServeMux, w http.ResponseWriter, r *http.Request) {
+	// Find the methods under which the path does have an endpoint.
 	var allow []string
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
 		if _, pattern := m.Handler(&http.Request{Method: method, URL: r.URL, Host: r.Host}); pattern != catchAll && pattern != "" {

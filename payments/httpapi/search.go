@@ -39,11 +39,19 @@ func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, err
 			"idempotency key, buyer or processor charge ID")
 	}
 
+	// Treat q as a buyer's name first. If it is empty, this lists everyone's payments.
 	latest, next, err := s.latest(ctx, name, after)
 	if err != nil {
 		return nil, err
 	}
-	result := searchResult{formatter{s.deps.Currencies}, []foundBody{}, maxFound, next}
+	result := searchResult{
+		formatter: formatter{s.deps.Currencies},
+		Found:     []foundBody{},
+		Limit:     maxFound,
+		Next:      next,
+	}
+
+	// found adds payments to the result, once each. by is the kind of identifier that matched.
 	found := func(by string, list ...payments.Payment) {
 		for _, p := range list {
 			if !slices.ContainsFunc(result.Found, func(f foundBody) bool { return f.ID == p.ID }) {
@@ -55,7 +63,7 @@ func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, err
 	switch {
 	case name == "":
 		found("", latest...)
-	case after != "":
+	case after != "": // of the matches for q, only a buyer's payments have further pages
 		found("buyer", latest...)
 	default:
 		err = s.search(ctx, name, latest, found)
@@ -70,6 +78,7 @@ func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, err
 func (s *Server) search(
 	ctx context.Context, name string, ofBuyer []payments.Payment, found func(by string, list ...payments.Payment),
 ) error {
+	// A payment or refund ID, with or without the installation's prefix, needs no other search.
 	installation, id, _ := retrytype.CutInstallation(name)
 	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
 		id = name
@@ -78,6 +87,7 @@ func (s *Server) search(
 		return s.searchID(ctx, installation, id, found)
 	}
 
+	// Try name as an order ID, as MERCHANT/ORDER, as an idempotency key and as a buyer.
 	matched := false
 	merchant, order, _ := strings.Cut(name, "/")
 	for _, of := range []struct {
@@ -105,6 +115,7 @@ func (s *Server) search(
 		return nil
 	}
 
+	// Finally, try it as the processor's ID of a charge, whose reference names the payment.
 	charge, err := s.deps.PSP.Retrieve(ctx, name)
 	switch code := retrytype.CodeOf(err); {
 	case code == retrytype.CodeNotFound || code == retrytype.CodeInvalid || code == retrytype.CodePermanent:
@@ -129,7 +140,7 @@ func (s *Server) searchID(
 	id string,
 	found func(by string, list ...payments.Payment),
 ) error {
-	id, _, _ = strings.Cut(id, ":")
+	id, _, _ = strings.Cut(id, ":") // drop a suffix, as in the event ID "pay_…:SUCCEEDED"
 	by := "payment"
 	if strings.HasPrefix(id, "ref_") {
 		refund, err := s.reader.Refund(ctx, retrytype.ID(id))

@@ -37,6 +37,7 @@ const maxDays = 366
 
 // readDays parses the inclusive from and to query parameters. They default to the last 30 days.
 func readDays(r *http.Request, today time.Time) (from, to time.Time, err error) {
+	// day parses one parameter, and keeps the first error in err.
 	day := func(name, fallback string) (d time.Time) {
 		text := cmp.Or(r.URL.Query().Get(name), fallback)
 		d, wrong := time.Parse(time.DateOnly, text)

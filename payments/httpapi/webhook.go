@@ -91,6 +91,8 @@ func (s *Server) readWebhook(r *http.Request) ([]byte, error) {
 	// The buffer grows with the bytes that arrive, because Content-Length costs the sender nothing.
 	body, rest := new(bytes.Buffer), http.MaxBytesReader(nil, r.Body, maxWebhookBytes)
 	_, err := io.CopyN(body, rest, smallWebhookBytes)
+
+	// A small body ends the copy with io.EOF. Without an error, this is a large one.
 	if err == nil {
 		defer s.largeWebhooks.Add(-1)
 		if s.largeWebhooks.Add(1) > maxLargeWebhooks {

@@ -92,10 +92,12 @@ func Post(tx *store.Tx, from string, p Posting, at time.Time) error {
 	}
 
 	l := line{Posting: p, from: from, at: at}
+
+	// Only a merchant's account has a running balance, and only its postings go to the [Feed].
 	if keepsBalance(p.Account) {
 		l.merchantAt = at
 		balances.Add(tx, &p)
-		changes.Insert(tx, &Change{p, at, tx.Stamp()})
+		changes.Insert(tx, &Change{Posting: p, At: at, seq: tx.Stamp()})
 	}
 	postings.Insert(tx, &l)
 	return nil

@@ -157,6 +157,7 @@ func (h *paymentRow) decode() (Counters, error) {
 	return counters, err
 }
 
+// add applies increments to the counters that the row holds as JSON.
 func (h *paymentRow) add(events []increment) error {
 	counters, err := h.decode()
 	if err != nil {
@@ -168,7 +169,8 @@ func (h *paymentRow) add(events []increment) error {
 			counters[e.hop] = map[string][2]int64{}
 		}
 		old := counters[e.hop][e.counter]
-		counters[e.hop][e.counter] = [2]int64{old[0] + 1, max(old[1], e.at.UnixMicro())}
+		count, updatedMicros := old[0], old[1]
+		counters[e.hop][e.counter] = [2]int64{count + 1, max(updatedMicros, e.at.UnixMicro())}
 	}
 
 	h.counters, err = json.Marshal(counters)

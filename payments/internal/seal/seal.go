@@ -22,7 +22,8 @@ type Keyring struct {
 	cached atomic.Pointer[Key]
 }
 
-// Key returns the key, which it reads from the database only once.
+// Key returns the database's encryption key, which it reads only once. If the database has none, it
+// stores a random one; store.Identify keeps the first value that any process writes.
 func (r *Keyring) Key(ctx context.Context) (*Key, error) {
 	if key := r.cached.Load(); key != nil {
 		return key, nil
@@ -47,6 +48,7 @@ type Key struct {
 	nonceKey []byte
 }
 
+// newKey derives two independent keys from secret: one to encrypt, and one to compute nonces.
 func newKey(secret string) (*Key, error) {
 	block, err := aes.NewCipher(mac([]byte(secret), []byte("encryption")))
 	if err != nil {

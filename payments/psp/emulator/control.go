@@ -63,6 +63,7 @@ func (c *Core) OpenDispute(ctx context.Context, payment string, amount int64) (i
 // returns that much of the withdrawn funds, and a negative one withdraws returned funds again.
 func (c *Core) MoveDisputedFunds(ctx context.Context, id string, amount int64) error {
 	return c.changeDispute(ctx, id, func(w *write) error {
+		// The withheld total must stay between 0 and the disputed amount.
 		if d := w.Intent.Dispute; amount == 0 || amount > d.held() || amount < d.held()-d.Amount {
 			return fmt.Errorf("emulator: cannot move %d: the dispute withholds %d of %d", amount, d.held(), d.Amount)
 		}
@@ -142,6 +143,7 @@ func (c *Core) intentOf(payment string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	// Search from the newest. The loop does not run if payment is a PaymentIntent's ID.
 	for n := len(c.intentOrder) - 1; n >= 0 && c.intents[payment] == nil; n-- {
 		i := c.intents[c.intentOrder[n].id]
 		if _, id, _ := retrytype.CutInstallation(i.Metadata[referenceKey]); payment != "" &&
@@ -155,10 +157,11 @@ func (c *Core) intentOf(payment string) string {
 // change locks the PaymentIntent id and calls f, with c.mu held, to modify the copy in the
 // write's Intent field. It then commits the write to the journal.
 func (c *Core) change(ctx context.Context, id string, f func(*write) error) error {
+	// Act as an API request would, so that the same lock keeps concurrent requests out.
 	k := &call{route: route{operation: OperationCharge, objectID: id}}
 	defer c.release(k)
 
-	w := &write{k, &writeRecord{}, c.clock.Now()}
+	w := &write{call: k, writeRecord: &writeRecord{}, now: c.clock.Now()}
 	plan := func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -159,6 +159,8 @@ func New(ctx context.Context, cfg Config) (*Core, error) {
 // lookupKey returns the stored key, or nil if it is unused or expired. c.mu must be held.
 func (c *Core) lookupKey(key string, now time.Time) *storedKey {
 	k := c.keys[key]
+
+	// A Status of 0 means that pruneResponses has deleted the response.
 	if k == nil || k.Status == 0 || !now.Before(k.FirstUse.Add(c.cfg.KeyRetention)) {
 		return nil
 	}

@@ -93,6 +93,8 @@ func (c *Core) lockIntent(k *call) (*intent, *failure) {
 	return new(*c.intents[k.objectID]), nil
 }
 
+// executeCreate serves POST /v1/payment_intents. It records a new PaymentIntent and the response in
+// w. With confirm=true, it also tries to charge the card.
 func executeCreate(c *Core, w *write) *failure {
 	amount, currency, _ := w.form.price() // checkCreate has checked these
 	confirm, _ := w.form.flag("confirm")
@@ -126,6 +128,9 @@ func executeCreate(c *Core, w *write) *failure {
 	return nil
 }
 
+// executeConfirm serves POST /v1/payment_intents/{id}/confirm, which tries to charge the card. A
+// rejection because of the PaymentIntent's state is recorded in w, so that retries replay it. Only a
+// failure to lock the PaymentIntent is returned, and is not stored.
 func executeConfirm(c *Core, w *write) *failure {
 	i, fail := c.lockIntent(w.call)
 	if fail != nil {
@@ -157,6 +162,9 @@ func (w *write) rejectState(i *intent, param, message string) {
 // open reports whether the PaymentIntent can still be confirmed or canceled.
 func (i *intent) open() bool { return i.Status != statusSucceeded && i.Status != statusCanceled }
 
+// executeCancel serves POST /v1/payment_intents/{id}/cancel. A rejection because of the
+// PaymentIntent's state is recorded in w, so that retries replay it. Only a failure to lock the
+// PaymentIntent is returned, and is not stored.
 func executeCancel(c *Core, w *write) *failure {
 	i, fail := c.lockIntent(w.call)
 	if fail != nil {
@@ -180,6 +188,7 @@ func (c *Core) confirm(w *write) {
 	i.Attempts++
 	i.ChargeKey = w.Key
 
+	// Without a cardholder to complete 3-D Secure, a card that requires it is declined.
 	unattended := w.form.values["error_on_requires_action"] == "true" || w.form.values["off_session"] == "true"
 	switch card, _ := c.lookupMethod(i.Method); {
 	case !card.challenge:
@@ -200,7 +209,9 @@ func (c *Core) confirm(w *write) {
 	w.reject(f)
 }
 
-// authorize charges or declines the card of w.Intent.
+// authorize charges or declines the card of w.Intent, and queues the webhooks. An injected fault can
+// force a decline, or keep the charge processing for a while. Some test cards also dispute their
+// charge. c.mu must be held.
 func (c *Core) authorize(w *write) {
 	i := w.Intent
 	card, _ := c.lookupMethod(i.Method)

@@ -107,6 +107,7 @@ func (c *Core) commit(ctx context.Context, r record) error {
 	return nil
 }
 
+// rebuild decodes one journal record and applies it, when the emulator restores its state at startup.
 func (c *Core) rebuild(b []byte) error {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -129,6 +130,8 @@ func (c *Core) apply(r record) {
 	if w := r.Write; w != nil {
 		c.applyWrite(w)
 	}
+
+	// A webhook was delivered. If a fault asks for a second delivery, that is due after e.Gap.
 	if w := r.Webhook; w != nil {
 		if e := c.events[w.Event]; e != nil && w.Delivered > e.delivered {
 			e.delivered, e.attempts = w.Delivered, 0
@@ -146,6 +149,9 @@ func (c *Core) apply(r record) {
 	}
 }
 
+// applyWrite stores what one API write produced: the response under its idempotency key, the changed
+// PaymentIntent and refund, and the webhooks. It adds new objects to the ordered lists and indexes.
+// c.mu must be held.
 func (c *Core) applyWrite(w *writeRecord) {
 	if w.Key != "" {
 		c.pruneResponses(w.FirstUse)

@@ -71,6 +71,8 @@ func parseForm(in url.Values, allowed ...string) (*form, *failure) {
 	return f, nil
 }
 
+// set validates the value v of one parameter and stores it in f. name is the full name, such as
+// "metadata[payment_id]", and p is its parsed form.
 func (f *form) set(name string, p param, v string) *failure {
 	if !utf8.ValidString(v) || !utf8.ValidString(name) {
 		return invalid("", name, "The parameter is not UTF-8.")
@@ -162,13 +164,13 @@ func (f *form) price() (amount int64, currency string, fail *failure) {
 		return 0, "", fail
 	}
 	given := f.values["currency"]
-	c, taken := currencies[strings.ToUpper(given)]
+	c, supported := currencies[strings.ToUpper(given)]
 	switch {
 	case amount == 0:
 		return 0, "", invalid("parameter_missing", "amount", "Missing required param: amount.")
 	case given == "":
 		return 0, "", invalid("parameter_missing", "currency", "Missing required param: currency.")
-	case !taken:
+	case !supported:
 		return 0, "", invalid("", "currency",
 			"Invalid currency: "+strconv.QuoteToASCII(given)+". Use one that is supported, for example usd.")
 	case amount < c.Min:

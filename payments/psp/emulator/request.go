@@ -96,6 +96,7 @@ func (c *Core) Do(ctx context.Context, r Request) (Response, error) {
 		return Response{}, err
 	}
 
+	// A WebhookEarly fault delivers these webhooks before the response.
 	for _, id := range k.early {
 		// RunOnce retries a failed delivery, so it does not affect the response.
 		_, _ = c.deliver(ctx, id)
@@ -121,6 +122,8 @@ func (c *Core) arrive(k *call) (*failure, error) {
 	if c.take(k.operation, RateLimited, "") != nil {
 		return requestError(429, "rate_limit", "", "Too many requests."), nil
 	}
+
+	// A GET has nothing to execute, and ignores its idempotency key.
 	if k.execute == nil {
 		k.Key = ""
 		return nil, nil
@@ -138,6 +141,9 @@ func (c *Core) claim(k *call) *failure {
 	if k.Key != "" {
 		k.fingerprint = fingerprintOf(k.Request)
 		c.received[k.Key]++
+
+		// first is the fingerprint of the key's first request, which is still running or has
+		// finished.
 		first, running := c.executing[k.Key]
 		stored := c.lookupKey(k.Key, k.at)
 		if stored != nil && !running {
@@ -192,6 +198,7 @@ func (c *Core) serve(ctx context.Context, k *call) (Response, error) {
 	return c.execute(ctx, k), nil
 }
 
+// release frees the idempotency key and the PaymentIntent that the request k has locked, if any.
 func (c *Core) release(k *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,6 +210,7 @@ func (c *Core) release(k *call) {
 	}
 }
 
+// read serves a GET request, unless an injected fault replaces the response with a 500.
 func (c *Core) read(k *call) Response {
 	now := c.clock.Now()
 	c.mu.Lock()
@@ -238,9 +246,11 @@ func (c *Core) execute(ctx context.Context, k *call) Response {
 	if fail != nil {
 		return k.fail(fail)
 	}
+
+	// A request that has no idempotency key and changed nothing needs no record.
 	if w.Key != "" || w.Intent != nil || w.Refund != nil {
 		if err := c.commit(ctx, record{At: now, Write: w}); err != nil {
-			k.early = nil
+			k.early = nil // its webhooks were not stored either
 			return k.fail(internal("The emulator could not record the request; nothing happened and nothing was saved."))
 		}
 	}
@@ -254,6 +264,8 @@ func (c *Core) plan(k *call, now time.Time) (*writeRecord, *failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := &writeRecord{Key: k.Key, storedKey: storedKey{FirstUse: k.at, Fingerprint: k.fingerprint, Generation: k.generation}}
+
+	// An injected 500 replaces the response. The request still takes effect if the fault comes after.
 	fault500 := c.take(k.operation, Error500, "")
 	if fault500 == nil || fault500.When == AfterEffect {
 		if fail := k.execute(c, &write{k, w, now}); fail != nil {

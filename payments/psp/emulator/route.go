@@ -55,6 +55,8 @@ var routes = map[string]route{
 	"GET account":                {operation: OperationRetrieve, read: readAccount},
 }
 
+// findRoute returns the endpoint for a request, or a 404. If the path has no exact match, its second
+// segment is taken as an object ID, as in payment_intents/{id}/cancel, and looked up as "*".
 func findRoute(r Request) (route, *failure) {
 	path, versioned := strings.CutPrefix(r.Path, "/v1/")
 	found, ok := routes[r.Method+" "+path]
@@ -182,6 +184,9 @@ func parseQuery(q string) (key, value string, ok bool) {
 	return unquote(m[1]), unquote(m[2]), true
 }
 
+// searchIntents serves GET /v1/payment_intents/search: one page of the PaymentIntents with a given
+// metadata value, newest first. Like Stripe's index, it lags: it omits those younger than
+// Config.SearchLag.
 func searchIntents(c *Core, k *call, now time.Time) (any, *failure) {
 	key, value, ok := parseQuery(k.form.values["query"])
 	if !ok {

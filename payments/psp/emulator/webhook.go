@@ -130,6 +130,7 @@ func (c *Core) queueEvent(w *write, kind string, object any, due time.Time) {
 	e.Payload = conv.JSON(j)
 
 	op := w.operation
+	// Only a webhook that is already due can be delivered before the response.
 	if now := c.clock.Now(); !due.After(now) && c.take(op, WebhookEarly, "") != nil {
 		w.early = append(w.early, e.ID)
 	}
@@ -174,6 +175,8 @@ func (c *Core) RunOnce(ctx context.Context) (n int, err error) {
 	return n, errors.Join(errs...)
 }
 
+// due returns the IDs of up to webhookBatch webhooks that are due for delivery, the longest overdue
+// first. It also drops the fully delivered ones from c.undelivered.
 func (c *Core) due() []string {
 	now := c.clock.Now()
 	c.mu.Lock()
@@ -206,7 +209,8 @@ func (c *Core) NextWebhook() (at time.Time, found bool) {
 	return at, found
 }
 
-// deliver sends one webhook and records the result.
+// deliver sends one webhook, records the result and reports whether it was delivered. It does nothing
+// if the webhook needs no delivery or is already being sent.
 func (c *Core) deliver(ctx context.Context, id string) (bool, error) {
 	if c.cfg.Deliverer == nil {
 		return false, nil
@@ -222,6 +226,7 @@ func (c *Core) deliver(ctx context.Context, id string) (bool, error) {
 	payload, count := e.Payload, e.delivered+1
 	c.mu.Unlock()
 
+	// The deferred call sees this error only if send panics, and then schedules a retry.
 	err := errors.New("emulator: the webhook deliverer panicked")
 	defer func() { c.finishDelivery(id, err) }()
 	err = c.send(ctx, payload)

@@ -47,7 +47,7 @@ func (c *Client) Account(ctx context.Context) (psp.Account, error) {
 	switch status := response.StatusCode; {
 	case status == http.StatusOK && err == nil:
 		account.ID = body.ID
-	case status == http.StatusForbidden:
+	case status == http.StatusForbidden: // a restricted key; Stripe's error may still name the account
 		if match := deniedAccount.FindStringSubmatch(body.Error.Message); match != nil {
 			account.ID = match[1]
 		}

@@ -47,12 +47,14 @@ func disputeOf(d *stripesdk.Dispute) psp.Dispute {
 	moved := slices.DeleteFunc(d.BalanceTransactions, func(t *stripesdk.BalanceTransaction) bool { return t == nil || t.Amount == 0 })
 	slices.SortStableFunc(moved, func(a, b *stripesdk.BalanceTransaction) int { return cmp.Compare(a.Created, b.Created) })
 
+	// held is what the dispute withholds so far, in the dispute's currency.
 	held := int64(0)
 	for _, t := range moved {
 		amount := t.Amount
 		if t.Currency != d.Currency {
-			// The first transaction withdraws d.Amount, which gives the scale. Rounding and a missing
-			// rate must not leave a remainder once everything has been returned.
+			// The transaction is in the account's settlement currency. The first one withdrew d.Amount,
+			// which gives the scale for converting it back. A remainder under 2% of the dispute comes
+			// from rounding or a missing rate, so it counts as a full return.
 			amount = int64(math.Round(float64(d.Amount) * unconverted(t) / math.Abs(unconverted(moved[0]))))
 			if rest := held - amount; max(rest, -rest) < d.Amount/50 {
 				amount = held

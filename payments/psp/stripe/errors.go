@@ -45,15 +45,17 @@ func declineOf(err error, r psp.ChargeRequest) (psp.Charge, bool) {
 		return c, true
 	}
 
-	inside := chargeOf(e.PaymentIntent)
-	inside.Replayed = c.Replayed
+	attached := chargeOf(e.PaymentIntent)
+	attached.Replayed = c.Replayed
 	switch e.PaymentIntent.Status {
 	case stripesdk.PaymentIntentStatusSucceeded, stripesdk.PaymentIntentStatusProcessing, stripesdk.PaymentIntentStatusRequiresCapture:
-		return inside, true
+		return attached, true
 	}
-	inside.State, inside.DeclineCode = psp.Declined, c.DeclineCode
-	inside.Confirmable, inside.ClientSecret = false, ""
-	return inside, true
+	attached.State, attached.DeclineCode = psp.Declined, c.DeclineCode
+
+	// The client secret was never given out, so the buyer cannot try another card.
+	attached.Confirmable, attached.ClientSecret = false, ""
+	return attached, true
 }
 
 // declineCode returns the card issuer's reason for a decline, or Stripe's error code if there is

@@ -43,6 +43,8 @@ func (c *Client) ListRefunds(ctx context.Context, from, to time.Time, after stri
 // filter is nil if [from, to) is empty at Stripe's resolution of one second.
 func listParams(ctx context.Context, from, to time.Time, after string, limit int) (stripesdk.ListParams, *stripesdk.RangeQueryParams, error) {
 	var params stripesdk.ListParams
+
+	// A list has no ID to validate, so with this placeholder only ctx is checked.
 	if err := checkLookup(ctx, "a window", ""); err != nil {
 		return params, nil, err
 	}

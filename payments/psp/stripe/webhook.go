@@ -142,6 +142,7 @@ func signatureError(err error) error {
 
 // signedAt returns the timestamp of a signature header, which must contain exactly one.
 func signedAt(header string) (time.Time, error) {
+	// The header looks like "t=1700000000,v1=…". With a leading comma, every timestamp follows ",t=".
 	parts := strings.Split(","+header, ",t=")
 	value, _, _ := strings.Cut(parts[len(parts)-1], ",")
 	seconds, err := strconv.ParseInt(value, 10, 64)
