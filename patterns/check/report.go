@@ -161,6 +161,8 @@ func (c Config) Validate() error {
 // Report evaluates all rules. If any value is invalid, only the invalid values are reported.
 func (c Config) Report() Report {
 	b := &builder{report: Report{Findings: []Finding{}, Passed: []Result{}, NotDescribed: []string{}}}
+
+	// Each field of Config is one section. A nil section was left out, and is not checked.
 	for hop, section := range reflect.ValueOf(c).Fields() {
 		section = reflect.Indirect(section)
 		if section.IsValid() {
@@ -278,6 +280,7 @@ func (b *builder) require(code string, severity Severity, left sum, op string, r
 	rightFields, rightNumbers := right.describe()
 	formula := leftFields + " " + op + " " + rightFields
 
+	// Start with "<". negation is the operator that a failure is printed with.
 	holds, negation := left.total() < right.total(), "≥"
 	switch op {
 	case "≥":

@@ -13,6 +13,8 @@ func (b *builder) retention() {
 	guard := setting("server.guard_memory", s.GuardMemory)
 	horizon := setting("client.retry_horizon", b.c.Client.RetryHorizon)
 	lastStart := horizon.plus(b.deadline)
+
+	// Find guard, the setting that determines how long a retry is recognized as a duplicate.
 	switch {
 	case s.Guard == "none" && b.c.PSP == nil:
 		b.find(Error, CodeRetryHorizon, "server.guard_memory ≥ client.retry_horizon",
@@ -26,7 +28,7 @@ func (b *builder) retention() {
 			guard = setting("psp.key_window (the only deduplication)", window)
 		}
 
-	case s.GuardMemory > 0:
+	case s.GuardMemory > 0: // it is stated explicitly
 	case s.Guard == "window":
 		guard = setting("server.response_ttl (the only deduplication)", s.ResponseTTL)
 
@@ -37,6 +39,7 @@ func (b *builder) retention() {
 	b.require(CodeRetryHorizon, Error, guard, "≥", horizon,
 		"a late retry is executed as a new request; store each request permanently, with a unique constraint on caller and idempotency key")
 
+	// The stricter rule is worth reporting only if the guard expires and has passed the first rule.
 	if memory := guard.total(); memory != deadline.Forever && deadline.CheckRetention(memory, horizon.total()) == nil {
 		b.require(CodeGuardMemory, Error, guard, "≥", lastStart,
 			"a retry can arrive just before its idempotency key expires but start afterwards, so the request is executed twice")
@@ -58,19 +61,22 @@ func (b *builder) offset() sum {
 // Server.WaitBeforeQueue with or without Server.ShedAfter.
 func (b *builder) beforeStamp() sum {
 	s := b.c.Server
-	all, early := s.WaitBeforeStamp, s.WaitBeforeQueue
-	queue := setting("server.wait_before_queue", early)
+	total, beforeQueue := s.WaitBeforeStamp, s.WaitBeforeQueue // 0 if not stated
+	queue := setting("server.wait_before_queue", beforeQueue)
 	switch {
-	case s.Stamp == "balancer":
+	case s.Stamp == "balancer": // the time is recorded before any queue
 	case s.Stamp == "pickup" && s.ShedAfter > 0:
 		parts := queue.plus(setting("server.shed_after", s.ShedAfter))
-		if all == 0 || early > 0 && (parts.total() < all || all < early) {
+
+		// Load shedding bounds the wait. Use that bound if the total is not stated, if the bound is
+		// tighter, or if the total is less than its own first part and so must be wrong.
+		if total == 0 || beforeQueue > 0 && (parts.total() < total || total < beforeQueue) {
 			return parts
 		}
-	case early > all && (all > 0 || s.Stamp == "accept"):
+	case beforeQueue > total && (total > 0 || s.Stamp == "accept"):
 		return queue // the total wait is at least the wait before the queue
 	}
-	return setting("server.wait_before_stamp", all)
+	return setting("server.wait_before_stamp", total)
 }
 
 // arrival checks that no request can start after its client has timed out.
@@ -95,6 +101,8 @@ func (b *builder) arrival() {
 	}
 }
 
+// server checks the rules about a request's lease on its idempotency key, and about the load
+// balancer's timeout.
 func (b *builder) server() {
 	s, held := b.c.Server, b.lease.plus(b.margin)
 	b.require(CodeLease, Error, b.lease, "≥", b.deadline,
@@ -145,6 +153,9 @@ func (b *builder) requireCallEnds(code string, lease sum, op string, end sum, im
 	b.pass(code, "psp.cut_off = lease", "provider calls are cancelled after "+field+", "+value)
 }
 
+// psp checks the rules about calls to the external provider: they must end within their lease, and be
+// retried only while the provider retains their key. If a resolver (background recovery) is
+// configured, it checks the same for that, and its share of the provider's rate limit.
 func (b *builder) psp() {
 	p, r := b.c.PSP, b.c.Resolver
 	if p == nil {
@@ -171,7 +182,7 @@ func (b *builder) psp() {
 
 	const formula = "resolver.rate ≤ psp.rate / 2"
 	switch half := decimal(p.Rate) + " / 2 = " + decimal(p.Rate/2); {
-	case p.Rate == 0:
+	case p.Rate == 0: // unlimited
 	case r.Rate > p.Rate/2:
 		b.find(Warn, CodeResolverRate, formula, decimal(r.Rate)+" > "+half,
 			"after an outage, background recovery uses up the provider's rate limit, which new payments need")
@@ -188,6 +199,8 @@ func (b *builder) duplicates() Severity {
 	return Error
 }
 
+// relay checks that the outbox relay's lease outlasts a send, and that the queue's deduplication
+// window, if it has one, covers a resend after a crash.
 func (b *builder) relay() {
 	r := b.c.Relay
 	if r == nil {
@@ -205,6 +218,8 @@ func (b *builder) relay() {
 	}
 }
 
+// queue checks that the consumer has an inbox that outlasts every delivery, and that the visibility
+// timeout is shorter than the queue's retention but longer than the worker needs.
 func (b *builder) queue() {
 	q := b.c.Queue
 	if q == nil {
@@ -239,6 +254,7 @@ func (b *builder) queue() {
 	}
 }
 
+// cache checks that the cache, if there is one, cannot evict the only record that work was done.
 func (b *builder) cache() {
 	const formula = "dedup_cache.maxmemory_policy = noeviction"
 	switch k := b.c.Cache; {

@@ -100,6 +100,9 @@ func (g *Gate) Handler(next http.Handler) http.Handler {
 	})
 }
 
+// evaluate returns the problem to respond with, and true, if r must be rejected: it has queued for
+// longer than MaxWait, or its first-sent time is malformed or so old that its idempotency key may
+// have expired.
 func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 	now := g.config.Clock.Now()
 	if g.config.Arrived != nil {

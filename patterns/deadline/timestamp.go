@@ -47,13 +47,13 @@ const (
 // Balancer".
 func parseTraceID(value string) (time.Time, error) {
 	var earliest time.Time
-	counts := "Root"
+	trusted := "Root" // the field that the load balancer has set
 	for field := range strings.SplitSeq(value, ";") {
 		name, id, _ := strings.Cut(strings.Trim(field, " \t"), "=")
-		if name == "Self" && counts == "Root" {
-			counts, earliest = name, time.Time{}
+		if name == "Self" && trusted == "Root" {
+			trusted, earliest = name, time.Time{}
 		}
-		if at, ok := traceTime(id); ok && name == counts && (earliest.IsZero() || at.Before(earliest)) {
+		if at, ok := traceTime(id); ok && name == trusted && (earliest.IsZero() || at.Before(earliest)) {
 			earliest = at
 		}
 	}

@@ -52,7 +52,7 @@ func (r Records) Put(ctx context.Context, p Put) (Result, error) {
 
 	return r.change(ctx, "locator.put", p.Name, p.Now, func(item *Record) Status {
 		switch {
-		case item.Revision == 0:
+		case item.Revision == 0: // the name was never used
 			item.State, item.Place, item.Fingerprint = Present, p.Place, p.Fingerprint
 			item.Value = append(item.Value, p.Value...)
 			return Created
@@ -90,7 +90,7 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 
 	return r.change(ctx, "locator.move", m.Name, m.Now, func(item *Record) Status {
 		switch {
-		case item.Revision == 0:
+		case item.Revision == 0: // the name was never used
 			return NotFound
 		case item.Place == m.To:
 			return AlreadyMoved
@@ -106,7 +106,7 @@ func (r Records) Move(ctx context.Context, m Move) (Result, error) {
 // or NotFound.
 func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 	return r.change(ctx, "locator.delete", d.Name, d.Now, func(item *Record) Status {
-		if item.Revision == 0 {
+		if item.Revision == 0 { // the name was never used
 			return NotFound
 		}
 		item.State, item.Place, item.Value = Tombstone, "", nil
@@ -114,8 +114,9 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 	})
 }
 
-// change applies a request to the named item's record, unless that is a tombstone. The record has
-// revision 0 if the name was never used.
+// change runs apply on the named item's record in one transaction, and stores the record if the
+// status is Created, Moved or Deleted. If the name was never used, apply gets a new record with
+// revision 0. For a tombstone, the status is Gone and apply does not run.
 func (r Records) change(ctx context.Context, op string, n Name, now time.Time, apply func(*Record) Status) (Result, error) {
 	if n.Kind == "" || n.Owner == "" || n.ID == "" {
 		return Result{}, store.Invalid("locator: Name.Kind, Name.Owner and Name.ID are required")

@@ -79,6 +79,8 @@ func (n *Notifier[Tx]) Register(ctx context.Context, d Device) error {
 	return n.core.register(ctx, d)
 }
 
+// register implements [Notifier.Register]. A provider that has a Check method validates the address
+// first.
 func (n *notifier) register(ctx context.Context, d Device) error {
 	d.SeenAt = n.now()
 	if err := d.check(); err != nil {
@@ -109,7 +111,9 @@ func (n *notifier) unregister(ctx context.Context, recipient, device string) err
 	}})
 }
 
-// eraseDevices is the control.Eraser that unregisters a recipient's devices.
+// eraseDevices is the control.Eraser that unregisters a recipient's devices, one page per call. It
+// returns a non-empty cursor if more may remain. The cursor's value is irrelevant, because each call
+// starts with the devices that are left.
 func (n *notifier) eraseDevices(ctx context.Context, recipient, _ string, report *control.Erasure) (string, error) {
 	own, err := devicesOf(ctx, n.db, recipient)
 	if err != nil {

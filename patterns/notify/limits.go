@@ -57,10 +57,12 @@ func (c Cap) validate() error {
 // isLimited reports whether the window or the cap applies to m.
 func (n *notifier) isLimited(m Message) bool { return m.DedupKey != "" || n.config.Cap.DB != nil }
 
-// admit returns the routes of a message, or a rejection if it is a duplicate or exceeds the cap.
+// admit applies Config.Dedup and Config.Cap to a message. It returns routes, the ways to reach the
+// recipient, or a rejection if the message is outdated, a duplicate or over the cap.
 //
-// It runs after the transaction of Add has committed, so a rollback occupies no window. Each entry
-// carries the event's ID, so after a crash the same event passes again and is not counted twice.
+// It runs after the transaction of Add has committed, so a rollback counts toward no limit. Each
+// entry carries the event's ID, so after a crash the same event passes again and is not counted
+// twice.
 func (n *notifier) admit(ctx context.Context, in input, routes []route) outcome {
 	// An outdated message will not be sent, so it must not take the place of its successor.
 	if n.isLimited(in.Message) && n.isOutdated(ctx, in.Message) {
@@ -76,6 +78,8 @@ func (n *notifier) admit(ctx context.Context, in input, routes []route) outcome 
 		Request: in.id(),
 		Length:  n.config.Dedup.Window,
 	}
+
+	// Enter returns the messages that fill the window. This window has room for only one.
 	if others := recent.Enter(ctx, original); others != nil {
 		n.observe("duplicate", in)
 		return outcome{Rejected: "it is a duplicate of " + others[0]}
@@ -105,6 +109,8 @@ func (n *notifier) windowKey(recipient, dedupKey string) string {
 	return string(retrytype.Derive("ntf", string(n.db.ID()), service, n.name, recipient, dedupKey))
 }
 
+// window returns the window in db that applies Config.Dedup or Config.Cap to the message in. If db
+// fails, the message is admitted and a warning is logged.
 func (n *notifier) window(db store.DB, in input) window.Window {
 	config := extend.Config(n.client)
 	return window.Window{

@@ -158,6 +158,8 @@ func New[Tx any](client *retryproof.Client[Tx], name string, config Config) (*No
 	return &Notifier[Tx]{Reader: n.Reader, core: n}, err
 }
 
+// newNotifier implements [New]. It defines the operations that send messages, and adds the task that
+// deletes expired devices and window entries, if the database holds any.
 func newNotifier(client *retryproof.Client[any], name string, config Config) (*notifier, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -176,6 +178,8 @@ func newNotifier(client *retryproof.Client[any], name string, config Config) (*n
 	if err := n.defineOperations(); err != nil {
 		return nil, err
 	}
+
+	// A Reader computes operation IDs without a runner, so both must arrive at the same ID.
 	if scope := n.scope(Key{}); n.fanOut.ID(scope) != n.idOf(scope) {
 		return nil, fmt.Errorf("notify: the client's IDPrefixes must not match the endpoint %q", scope.Endpoint)
 	}
@@ -221,6 +225,8 @@ func (n *Notifier[Tx]) Add(ctx context.Context, tx Tx, m Message) error {
 	return n.core.add(ctx, tx, m)
 }
 
+// add implements [Notifier.Add]. It starts an operation that either sends the message directly, or
+// first finds the recipient's devices and applies the limits.
 func (n *notifier) add(ctx context.Context, tx any, m Message) error {
 	if err := m.Check(); err != nil {
 		return err
@@ -228,6 +234,8 @@ func (n *notifier) add(ctx context.Context, tx any, m Message) error {
 	if m.DedupKey != "" && n.config.Dedup.DB == nil {
 		return store.Invalid("notify: Message.DedupKey requires Config.Dedup")
 	}
+
+	// Date the operation from Since, so that after a restore it counts as possibly sent already.
 	if !m.Since.IsZero() {
 		ctx = core.WithOrigin(ctx, &core.Origin{Since: core.OriginTime(ctx, m.Since)})
 	}

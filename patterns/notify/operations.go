@@ -74,7 +74,9 @@ const (
 	always = 100 * 365 * 24 * time.Hour
 )
 
-// defineOperations defines those of every policy, so that waiting messages outlive a change of policies.
+// defineOperations defines the operation that finds a recipient's devices, and one sending operation
+// for each way to handle an unknown outcome. It defines even those that no channel uses, so that
+// waiting messages are still sent after a change of policy.
 func (n *notifier) defineOperations() error {
 	var errs []error
 	define := func(suffix string, op operation) *runner {
@@ -84,7 +86,7 @@ func (n *notifier) defineOperations() error {
 		op.Timeout = n.config.Timeout
 		op.Recovery.Concurrency = cmp.Or(n.config.Concurrency, op.Recovery.Concurrency)
 		op.Recovery.Unchecked = true
-		if !strings.Contains(n.service, "@") { // writable Regions cannot delete records
+		if !strings.Contains(n.service, "@") { // a service named "name@region" cannot delete records
 			op.TombstoneRetention = n.config.Retention
 		}
 
@@ -107,6 +109,10 @@ func (n *notifier) defineOperations() error {
 	return errors.Join(errs...)
 }
 
+// runnerFor selects the operation for a message. One without a route (a provider and device) goes to
+// the operation that finds its routes. Otherwise the channel's policy decides, except that an
+// AtLeastOnce message whose copies replace each other on the device is resent without a limit on
+// copies.
 func (n *notifier) runnerFor(in input) *runner {
 	if in.Route == (route{}) {
 		return n.fanOut
@@ -121,6 +127,7 @@ func (n *notifier) runnerFor(in input) *runner {
 	return n.byPolicy[policy]
 }
 
+// start schedules the operation for a message in tx. A message that was added before is not an error.
 func (n *notifier) start(ctx context.Context, tx any, scope retrytype.Scope, in input) error {
 	giveUp := retryproof.GiveUpAt(n.now().Add(n.config.GiveUpAfter))
 	_, err := n.runnerFor(in).Start(ctx, tx, scope, in, giveUp)
@@ -134,6 +141,9 @@ func (n *notifier) start(ctx context.Context, tx any, scope retrytype.Scope, in 
 	return err
 }
 
+// findRoutes is the call of the operation that fans a message out. It returns the ways to reach the
+// recipient: every direct channel, and every registered device whose provider is configured. If there
+// is none, or a limit drops the message, it returns a rejection.
 func (n *notifier) findRoutes(ctx context.Context, _ string, in input) (outcome, error) {
 	routes := slices.Clone(n.direct)
 	if !n.hasDevices() {
@@ -156,6 +166,8 @@ func (n *notifier) findRoutes(ctx context.Context, _ string, in input) (outcome,
 	return n.admit(ctx, in, routes), nil
 }
 
+// startEach starts one sending operation for each route (provider and device) that findRoutes has
+// found. It runs in the transaction that stores that result.
 func (n *notifier) startEach(ctx context.Context, tx any, in input, found outcome) (outcome, error) {
 	for _, to := range found.Routes {
 		in.Route = to
@@ -166,7 +178,9 @@ func (n *notifier) startEach(ctx context.Context, tx any, in input, found outcom
 	return found, nil
 }
 
-// send makes one call of a provider.
+// send makes one attempt to send a message through its provider. A message that is outdated, or whose
+// device is gone, ends with a rejection as its result. Errors that are marked NoEffect are retried,
+// because nothing was sent. For an unknown outcome, the channel's Policy decides.
 func (n *notifier) send(ctx context.Context, _ string, in input) (outcome, error) {
 	channel, configured := n.config.Channels[in.Route.Provider]
 	if !configured { // in a rolling deploy, another replica may have it
@@ -223,7 +237,8 @@ func (n *notifier) messageID(in input) string {
 	return n.db.ID().Name(in.id())
 }
 
-// deviceOf returns the current registration of a route's device, or nil.
+// deviceOf returns the current registration of the device that a message is for, or nil. A direct
+// channel has no devices, so it gets a stand-in whose address is the recipient's ID.
 func (n *notifier) deviceOf(ctx context.Context, in input) (*Device, error) {
 	if in.Route.Device == "" {
 		return &Device{Provider: in.Route.Provider, Address: in.To}, nil
@@ -231,7 +246,9 @@ func (n *notifier) deviceOf(ctx context.Context, in input) (*Device, error) {
 	return devices.Find(ctx, n.db, store.S(in.To), store.S(in.Route.Device))
 }
 
-// removeGone unregisters a device whose address is no longer valid, unless it has a new one.
+// removeGone handles a provider's report that the address of d is no longer valid. It unregisters the
+// device and rejects the message. If the device has registered a new address meanwhile, it returns an
+// error instead, so that the message is sent again.
 func (n *notifier) removeGone(ctx context.Context, in input, d *Device) (outcome, error) {
 	if in.Route.Device != "" {
 		remove := func(tx *store.Tx) (bool, error) { return removeDevice(tx, d), nil }
@@ -246,6 +263,8 @@ func (n *notifier) removeGone(ctx context.Context, in input, d *Device) (outcome
 	return n.reject(in, push.ErrGone.Error()), nil
 }
 
+// search asks the provider whether it accepted a message whose send has an unknown outcome. It
+// returns retryproof.ErrNotAtProvider if it did not.
 func (n *notifier) search(ctx context.Context, _ string, in input) (outcome, error) {
 	finder, ok := n.config.Channels[in.Route.Provider].Provider.(Finder)
 	if !ok {
@@ -262,6 +281,8 @@ func (n *notifier) search(ctx context.Context, _ string, in input) (outcome, err
 	return sent(receipt), nil
 }
 
+// accept counts and logs a message that its provider has accepted, and returns the operation's
+// result.
 func (n *notifier) accept(in input, receipt push.Receipt) outcome {
 	n.observe("sent", in)
 	out := sent(receipt)

@@ -103,6 +103,8 @@ func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 		return status, err
 	}
 
+	// The notification has one send per route. It is pending if any send is, otherwise sent if any
+	// was, and otherwise rejected.
 	status.State = Rejected
 	for _, to := range found.Routes {
 		part, out, err := r.read(ctx, r.routeScope(k, to))
@@ -128,7 +130,8 @@ func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 	return status, nil
 }
 
-// read returns the status and the result of one operation.
+// read returns the status and the result of one of a notification's operations. The status is nil if
+// the operation does not exist.
 func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outcome, error) {
 	record, err := extend.Record(ctx, r.client, r.idOf(scope))
 	switch {
@@ -142,7 +145,7 @@ func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outco
 		return &Status{State: Rejected, Reason: record.Failure.Message}, outcome{}, nil
 	case record.State != retrytype.StateSucceeded:
 		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it"}, outcome{}, nil
-	case record.Result == "":
+	case record.Result == "": // the result has expired or was erased
 		return &Status{State: Sent}, outcome{}, nil
 	}
 

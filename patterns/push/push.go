@@ -64,6 +64,9 @@ func Fit(n Notification, maxBytes int, encode func(Notification) ([]byte, error)
 	data, err := encode(n)
 	if err == nil && len(data) > maxBytes {
 		whole := clip.Text(n.Body, max(maxBytes, 0))
+
+		// Encoding can expand the text, so search for the longest prefix whose encoding fits.
+		// shortened also sets err, which is checked below.
 		shortened := func(keep int) []byte {
 			n.Body = clip.Text(whole, keep) + "…"
 			data, err = encode(n)

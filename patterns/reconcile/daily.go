@@ -60,7 +60,7 @@ func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, 
 		Concurrency: 1,
 	}
 
-	// A restore may remove the row at any time.
+	// Create the row that tracks the progress. This is repeated, because a restore may remove it.
 	q.Check = func(ctx context.Context) error {
 		ctx, cancel := q.Clock.WithTimeout(ctx, extend.Config(client).Timeout)
 		defer cancel()
@@ -74,6 +74,7 @@ func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, 
 		}})
 	}
 
+	// Reconcile one day, and then schedule the next.
 	q.Run = func(ctx context.Context, p *progress) scheduler.Result {
 		next := p.day.Add(dayLength)
 		if err := run(ctx, p.day, next); err != nil {

@@ -104,6 +104,7 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 		return r, fmt.Errorf("reconcile: list remote records: %w", err)
 	}
 
+	// A provider's entry in the period may belong to a local entry outside it. Fetch those too.
 	known := map[string]bool{}
 	for _, e := range local {
 		known[e.Reference] = true
@@ -174,6 +175,8 @@ func listAll(ctx context.Context, side Remote, from, to time.Time, name func(Ent
 		}
 		for _, e := range page {
 			key := [2]string{e.Reference, name(e)}
+
+			// Entries without a name cannot be told apart, so all of them are kept.
 			if i, again := index[key]; again && key[1] != "" {
 				out[i] = e
 				continue

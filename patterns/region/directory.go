@@ -65,6 +65,8 @@ func (d Directory) Remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
+	// The last Region takes every caller's assignment with it. Any other must have no callers left.
 	last := len(all) == 1 && all[0].Name == name
 
 	err = d.EachCaller(ctx, func(caller, home string) error {

@@ -170,6 +170,7 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	}
 
 	return updateHome(ctx, f.DB, "region.leave", caller, func(tx *store.Tx) error {
+		// checkHome returns the row even with an error, which a move in progress causes.
 		p, err := f.checkHome(tx, caller)
 		if p.home == f.Here && p.next == to {
 			return nil // a retry of a committed Leave

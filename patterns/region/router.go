@@ -204,6 +204,8 @@ type trip struct {
 	connected atomic.Bool
 }
 
+// routeToHome handles a request whose caller belongs to the Region home. According to Config.Routing,
+// it forwards the request there, or responds with its URL in that Region, as a redirect or an error.
 func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home string) {
 	to, err := retryclient.ParseRegion(r.config.Address(home))
 	if err != nil {
@@ -231,6 +233,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 	p.Write(w)
 }
 
+// forwardTo proxies a request to the Region at the URL to, within Config.Timeout of its arrival. A
+// request that was already forwarded once is rejected, so that it cannot loop.
 func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
 	if in.Header.Get(headerForwarded) != "" {
 		// Clients of a forwarding service know only one address and could not follow a redirect.
@@ -239,6 +243,8 @@ func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL)
 		return
 	}
 
+	// rewrite reads the destination from the context. forwardError reads whether a connection was
+	// made, because without one the request certainly did not run.
 	target := &trip{to: to}
 	ctx := context.WithValue(in.Context(), tripKey{}, target)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{

@@ -84,12 +84,15 @@ func Last(ctx context.Context, db store.DB, job string) (Checkpoint, error) {
 func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 	job := store.S(j.config.Job)
 	current, err := checkpoints.Find(ctx, j.db, job)
-	if err != nil ||
-		current != nil && current.generation != j.last.generation && !j.config.SingleProcess &&
-			j.isHeld(current.leasedTo, now) {
+	if err != nil {
 		return false, err
 	}
+	otherOwner := current != nil && current.generation != j.last.generation
+	if otherOwner && !j.config.SingleProcess && j.isHeld(current.leasedTo, now) {
+		return false, nil
+	}
 
+	// Take over with a new generation, which fences off the previous owner's writes.
 	j.results = NewResults(j.db, j.program.Tables, j.config.Job)
 	if err := j.results.Start(ctx, "run-"+entropy.Token(j.config.Rand), 0, now); err != nil {
 		return false, err
@@ -109,6 +112,7 @@ func (j *Job[R, E]) start(ctx context.Context, now time.Time) (bool, error) {
 		return false, err
 	}
 
+	// Reset the memory, the results table and the source to the checkpoint.
 	j.last, j.position, j.watermark = last, last.position, last.watermark
 	j.events, j.writtenAt, j.confirmed = 0, time.Time{}, false
 	j.rows, j.unwritten, j.unsaved = map[R]*cell[R]{}, nil, nil
@@ -202,6 +206,8 @@ func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 	return to.After(now) && now.Sub(j.foreignLeaseSeenAt) <= j.config.Lease
 }
 
+// loadIDs rebuilds the set of counted event IDs from its stored batches (chunks), without the IDs
+// older than Config.Horizon. It renews the lease as it goes, because loading can outlast it.
 func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 	j.seen, j.chunks = seen{marks: map[digest]mark{}}, nil
 	late := secondsOf(j.watermark.Add(-j.config.Horizon))
@@ -210,7 +216,7 @@ func (j *Job[R, E]) loadIDs(ctx context.Context) (err error) {
 		Limit:  50,
 	}, func(k *chunk) bool {
 		j.seen.load(k.ids, late)
-		k.ids = nil
+		k.ids = nil // pruning needs only the chunk's number and time
 		j.chunks = append(j.chunks, k)
 		err = j.renewLease(ctx)
 		return err == nil
@@ -314,6 +320,7 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 		return err
 	}
 
+	// Start the next checkpoint number. A restore rolls back the results written after this point.
 	tag, err := j.results.Barrier(ctx, j.last.tag.barrier()+1, now)
 	if err != nil {
 		return err
@@ -344,13 +351,15 @@ func (j *Job[R, E]) confirm(ctx context.Context) error {
 	return j.prune(ctx)
 }
 
+// newChunks splits the event IDs counted since the last checkpoint into batches that each fit in a
+// row. It numbers them by advancing next.chunks.
 func (j *Job[R, E]) newChunks(next *checkpoint) (out []*chunk) {
 	for part := range slices.Chunk(j.seen.added, chunkSize) {
 		out = append(out, &chunk{
-			j.config.Job,
-			next.chunks,
-			time.Unix(int64(j.seen.newest), 0).UTC(),
-			slices.Clone(part),
+			job:    j.config.Job,
+			n:      next.chunks,
+			newest: time.Unix(int64(j.seen.newest), 0).UTC(),
+			ids:    slices.Clone(part),
 		})
 		next.chunks++
 	}

@@ -72,6 +72,7 @@ func (j *Job[R, E]) redrive(ctx context.Context, now time.Time) error {
 		return true
 	})
 
+	// Each batch is counted and checkpointed. The checkpoint deletes the dead letters in j.redriven.
 	for err == nil && len(rows) > 0 {
 		n := min(len(rows), redriveBatch)
 		j.redriven = rows[:n]

@@ -273,6 +273,8 @@ func (j *Job[R, E]) handleError(err error) {
 	}
 }
 
+// read reads one batch from the source, applies it to the results in memory and returns its size. It
+// reads no more than fits in the next checkpoint.
 func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	limit := j.config.Batch
 	if j.maxEvents > 0 {
@@ -296,31 +298,33 @@ func (j *Job[R, E]) read(ctx context.Context, now time.Time) (int, error) {
 	return len(events), nil
 }
 
-// count applies events to the results in memory. again is true for dead-lettered events that are
-// being retried, which skip deduplication because they were never counted.
+// count applies events to the results in memory, and advances the watermark, the newest event time.
+// again is true for dead-lettered events that are being retried, which skip deduplication because
+// they were never counted.
 func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E], again bool) error {
 	if err := j.touch(ctx, events); err != nil {
 		return err
 	}
 
+	// An event after ahead has a wrong clock, and one at or before late is too old to deduplicate.
 	ahead, late := now.Add(j.config.ClockSkew), j.watermark.Add(-j.config.Horizon)
 	for i := range events {
 		e, t := &events[i], j.touched[i]
-		if e.ID != "" {
-			what := ""
+		if e.ID != "" { // an event without an ID only advances the watermark
+			what := "" // why the event is not counted, or "" if it is
 			if !again {
 				what = j.classify(e, late)
 			}
 
 			switch {
-			case t.unreadable != nil && (what == "" || what == ObservedLate):
+			case t.unreadable != nil && (what == "" || what == ObservedLate): // Program.Row has failed
 				what = ObservedDeadLetter
 				j.deadLetters = append(j.deadLetters, e.deadLetter(j.config.Job, t.unreadable, now))
 			case t.cell == nil: // ignored by the program
 			case what == "":
 				t.cell.row = j.program.Step(t.cell.row, e.Data)
 				j.changed(t.cell)
-			case what != ObservedDuplicate:
+			case what != ObservedDuplicate: // late, or a reused ID: the application must recount the row
 				t.cell.recount = now
 				j.markUnsaved(t.cell)
 			}
@@ -420,6 +424,8 @@ func (j *Job[R, E]) load(ctx context.Context, cells []*cell[R]) error {
 	return nil
 }
 
+// changed queues a modified result for both the next write to the results table and the next
+// checkpoint.
 func (j *Job[R, E]) changed(c *cell[R]) {
 	if !c.unwritten {
 		c.unwritten = true

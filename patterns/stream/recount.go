@@ -66,6 +66,8 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 		if c.recount.After(until) {
 			continue // the recount may have missed the late event
 		}
+
+		// Write the row if it differs in memory or for readers, or to clear its mark.
 		if c.row != rows[i] || shown[i] != rows[i] || !c.recount.IsZero() {
 			c.row, c.recount = rows[i], time.Time{}
 			j.changed(c)

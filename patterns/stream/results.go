@@ -103,6 +103,7 @@ func (w *Results[R]) Start(ctx context.Context, run string, attempt int, now tim
 		r := runs.Get(tx, store.S(w.job), store.S(run))
 
 		switch {
+		// This run has started before, and a newer run or attempt has replaced it since.
 		case r != nil && (j.run != run || attempt < r.attempt):
 			return 0, errReplaced
 		case r == nil || attempt > r.attempt:
@@ -222,17 +223,22 @@ func (w *Results[R]) Restore(
 	state State[R],
 	now time.Time,
 ) (n int, err error) {
+	// A tag holds the writer's generation in its high bits, and a checkpoint number in its low bits.
 	w.tag = Tag(w.generation<<barrierBits + checkpoint.barrier())
 	j, err := jobs.Find(ctx, w.db, store.S(w.job))
 	if err != nil {
 		return 0, err
 	}
-	if j == nil || j.barrier < checkpoint || j.barrier>>barrierBits > checkpoint>>barrierBits {
+	barrierMissing := j == nil || j.barrier < checkpoint
+	laterWriter := j != nil && j.barrier>>barrierBits > checkpoint>>barrierBits
+	if barrierMissing || laterWriter {
 		if n, err = w.writeAll(ctx, state, now); err != nil {
 			return n, err
 		}
 	}
 
+	// Page through the rows written since the checkpoint, in tag order. Those with a tag of at least
+	// mine are this writer's own, and need no rollback.
 	t := w.tables.results
 	l := store.List{
 		Index:  "tags",
@@ -261,6 +267,8 @@ func (w *Results[R]) Restore(
 			}
 
 			n += len(keys)
+
+			// Rows that the checkpoint holds get their old values, and the others are deleted.
 			gone := map[R]bool{}
 			for _, key := range keys {
 				gone[key] = true
@@ -281,10 +289,14 @@ func (w *Results[R]) Restore(
 		}
 
 		last := page[len(page)-1]
+
+		// The cursor is the job, the tag, and the rest of the row's key, which begins with the job
+		// too.
 		l.After = append([]store.Value{store.S(w.job), store.N(last.tag)}, w.tables.key(w.job, last.row)[1:]...)
 	}
 }
 
+// writeAll writes every result in state to the results table, in batches, and returns their number.
 func (w *Results[R]) writeAll(ctx context.Context, state State[R], now time.Time) (n int, err error) {
 	var page []R
 	write := func() error {

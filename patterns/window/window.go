@@ -96,6 +96,8 @@ func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 // e.Key. It then returns their IDs, oldest first. A retry of an admitted request is not counted
 // again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
+	// The function returns the new list of admitted requests, or nil to leave it as it is. It may run
+	// more than once.
 	err := w.change(ctx, "window.enter", e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
 		if slices.ContainsFunc(in, func(p slot) bool { return p.Request == e.Request }) {
@@ -132,8 +134,9 @@ func (w Window) Leave(ctx context.Context, key, request string) {
 	})
 }
 
-// change passes the unexpired requests admitted for key to next and stores the list that it
-// returns. If that is nil, nothing is written.
+// change passes the unexpired requests admitted for key to next, and stores the list that next
+// returns. A nil list means no change, and an empty one deletes the row. Conflicts are retried until
+// Timeout.
 func (w Window) change(
 	ctx context.Context,
 	name, key string,

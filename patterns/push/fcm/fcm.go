@@ -91,6 +91,8 @@ func New(c Config) (*Client, error) {
 // Send sends a notification to the device whose registration token is n.To.
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	replaces := push.ShortID(n.ReplaceID, maxReplaceID)
+
+	// Fit may shorten the body. Its last call of this function leaves the request that fits.
 	var request *fcmapi.SendMessageRequest
 	_, err := push.Fit(n, maxMessage, func(n push.Notification) ([]byte, error) {
 		request = messageOf(n, replaces)
@@ -109,12 +111,15 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 		return push.Receipt{}, push.StatusError(http.StatusOK, nil, "the response has no message ID (name field)")
 	}
 
+	// The name has the form "projects/<project>/messages/<ID>".
 	return push.Receipt{
 		MessageID: got.Name[strings.LastIndexByte(got.Name, '/')+1:],
 		Replaces:  replaces,
 	}, nil
 }
 
+// messageOf builds the FCM request for n. replaces, if set, makes the message replace an earlier one
+// with that ID, on both Android and iOS.
 func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest {
 	m := &fcmapi.Message{Token: n.To, Notification: &fcmapi.Notification{Title: n.Title, Body: n.Body}}
 	if replaces != "" {
@@ -154,6 +159,7 @@ func (c *Client) classify(err error, service *fcmapi.Service) error {
 	return out
 }
 
+// errorCode returns FCM's own error code, such as "UNREGISTERED", from the details of e, or "".
 func errorCode(e *googleapi.Error) string {
 	for _, d := range e.Details {
 		if detail, ok := d.(map[string]any); ok {

@@ -80,6 +80,9 @@ func (c *Client) Find(ctx context.Context, id string) (push.Receipt, bool, error
 	}
 }
 
+// do sends one request to the gateway, with id as its idempotency key, and returns the response's
+// receipt, status and header. The receipt is empty if the body has no message ID. The error is nil
+// whenever there was a response, whatever its status.
 func (c *Client) do(
 	ctx context.Context,
 	method, address, id string,

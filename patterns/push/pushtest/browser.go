@@ -63,6 +63,7 @@ func (b *Browser) decrypt(body []byte) ([]byte, error) {
 		return nil, errors.New("the body is shorter than the 86-byte encryption header")
 	}
 
+	// The header has a 16-byte salt, 5 bytes of lengths, and the sender's 65-byte public key.
 	salt, sender, text := body[:16], body[21:86], body[86:]
 	public, err := ecdh.P256().NewPublicKey(sender)
 	if err != nil {
@@ -74,6 +75,7 @@ func (b *Browser) decrypt(body []byte) ([]byte, error) {
 		return nil, err
 	}
 
+	// hkdf.Key cannot fail for these lengths.
 	ikm, _ := hkdf.Key(
 		sha256.New,
 		secret,
@@ -95,6 +97,8 @@ func (b *Browser) decrypt(body []byte) ([]byte, error) {
 	}
 
 	plain, err := gcm.Open(nil, nonce, text, nil)
+
+	// The text is padded with the delimiter 0x02 and zeros.
 	return []byte(strings.TrimRight(string(plain), "\x00\x02")), err
 }
 

@@ -87,6 +87,8 @@ func NewServer(t *testing.T, p Provider) *Server {
 			t.Errorf("the driver sent an invalid request to the fake provider: %v", err)
 		}
 
+		// Take the next scripted fault, if any. It returns false if it has rejected the message, and
+		// true if the message is accepted but gets no response.
 		s.mu.Lock()
 		var fault func(http.ResponseWriter, *http.Request) bool
 		if len(s.next) > 0 {
@@ -205,6 +207,8 @@ func send(t *testing.T, d Driver, n push.Notification) push.Receipt {
 	return got
 }
 
+// duplicate checks that a second send with the same ReplaceID replaces the first notification on the
+// device, and that another ReplaceID adds one.
 func duplicate(t *testing.T, s *Server, d Driver, n push.Notification) {
 	got := send(t, d, n)
 	if got.MessageID == "" || got.Replaces == "" {
@@ -233,6 +237,8 @@ func wantUnknown(t *testing.T, err error, address string) {
 	}
 }
 
+// lostResponse checks that a send without a response has an unknown outcome, and that its retry
+// leaves one notification on the device.
 func lostResponse(t *testing.T, s *Server, d Driver, n push.Notification) {
 	s.DropResponse()
 	_, err := d.Send(t.Context(), n)
@@ -248,6 +254,8 @@ func hangs(t *testing.T, s *Server, d Driver, n push.Notification) {
 	wantUnknown(t, err, n.To)
 }
 
+// unreachable checks that a refused connection is reported as not sent and retryable. It redirects
+// the driver's connections to a closed port.
 func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 	// Keep the server open, or another test could be assigned its port.
 	s.Client().Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -262,6 +270,8 @@ func unreachable(t *testing.T, s *Server, d Driver, n push.Notification) {
 	}
 }
 
+// rejections checks that the driver turns each of the provider's error responses into the expected
+// error, and that none of them displays a notification.
 func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 	for _, r := range s.provider.Rejections {
 		s.Reject(r.Response)
@@ -281,6 +291,8 @@ func rejections(t *testing.T, s *Server, d Driver, n push.Notification) {
 	send(t, d, n) // the driver still works
 }
 
+// longText checks that a body over the provider's limit is cut at a character boundary and ends in an
+// ellipsis. The text has multi-byte characters, and characters that JSON escapes.
 func longText(t *testing.T, s *Server, d Driver, n push.Notification) {
 	n.Body = strings.Repeat("€ \"\\<\n", 3000)
 	send(t, d, n)
@@ -291,6 +303,8 @@ func longText(t *testing.T, s *Server, d Driver, n push.Notification) {
 	}
 }
 
+// longIDs checks that long ReplaceIDs that differ only at the end stay distinct when the driver
+// shortens them, and that an empty ReplaceID stays empty.
 func longIDs(t *testing.T, s *Server, d Driver, n push.Notification) {
 	common := strings.Repeat("x", 200)
 	for _, id := range []string{common + "1", common + "2", common + "1"} {
@@ -298,7 +312,7 @@ func longIDs(t *testing.T, s *Server, d Driver, n push.Notification) {
 		send(t, d, n)
 	}
 
-	s.Want(t, 2, 3)
+	s.Want(t, 2, 3) // two notifications from three sends
 	for _, id := range []string{"", ""} {
 		n.ReplaceID = id
 		if got := send(t, d, n); got.Replaces != "" {

@@ -135,6 +135,7 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 
 // messageID derives a stable Message-ID that reveals only a digest of the notification ID.
 func messageID(id, from string) string {
+	// The added space makes ShortID hash every ID. The sender's "@domain" completes the result.
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 

@@ -115,6 +115,9 @@ func (c *Client) Check(subscription string) error {
 	return err
 }
 
+// read parses a browser's push subscription from JSON, and checks that its endpoint is an https URL
+// on one of Config.Hosts. The error for a malformed subscription wraps push.ErrGone, which
+// unregisters the device.
 func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 	rejected := func(why string) error {
 		return retrytype.Reject(retrytype.CodePermanent, why, push.ErrGone)

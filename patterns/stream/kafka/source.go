@@ -201,6 +201,8 @@ func (s *Source[E]) Read(ctx context.Context, limit int) ([]stream.Event[E], str
 
 	poll, cancel := context.WithTimeout(ctx, sourceWait)
 	defer cancel()
+
+	// Fetch at least once, and then until an event is ready or the wait is over.
 	for first := true; first || s.earliest() == nil && poll.Err() == nil; first = false {
 		if err := s.fetch(poll, limit); err != nil {
 			return nil, "", err
@@ -245,6 +247,8 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		}
 	}
 
+	// Pause exactly the partitions whose buffers are full. Pausing nil returns those that are paused
+	// now, which are resumed first.
 	s.client.ResumeFetchPartitions(s.client.PauseFetchPartitions(nil))
 	s.client.PauseFetchPartitions(map[string][]int32{s.topic: full})
 	if s.earliest() != nil {

@@ -81,6 +81,8 @@ type play struct {
 	checkpoints map[string]int64
 }
 
+// step performs s, the nth step of a scenario, with the writer that it names. It checks that the step
+// succeeds or, if s.Replaced is set, fails because another writer has taken over.
 func (p play) step(n int, s step) {
 	p.Helper()
 	w := p.writers[s.Writer]
