@@ -87,6 +87,7 @@ func (c *Client) Post(ctx context.Context, page string, body, result any) error 
 	return c.call(ctx, http.MethodPost, page, nil, text, result)
 }
 
+// call sends one request to the JSON form of a console page, and decodes the response into result.
 func (c *Client) call(ctx context.Context, method, page string, query url.Values, body []byte, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -119,6 +120,7 @@ func (c *Client) call(ctx context.Context, method, page string, query url.Values
 	return nil
 }
 
+// failure turns an unsuccessful response into an error that tells the operator what to fix.
 func (c *Client) failure(response *http.Response, body []byte) error {
 	var p idempotency.Problem
 	switch to := response.Header.Get("Location"); {

@@ -80,8 +80,8 @@ func WebURL(flag, raw string) (*url.URL, error) {
 // Redacted returns a URL without its credentials and parameters, which may hold a password. It does not
 // parse the URL, because it is used for malformed ones.
 func Redacted(url string) string {
-	end := strings.IndexAny(url, "?#;= ")
-	at := strings.LastIndexByte(url, '@')
+	end := strings.IndexAny(url, "?#;= ") // parameters start here
+	at := strings.LastIndexByte(url, '@') // credentials end here
 	if end >= 0 && at > end {
 		return "…" // either character may be part of the password
 	}

@@ -29,6 +29,8 @@ func FingerprintSecrets() ([]string, error) {
 	secrets := strings.Split(text, ",")
 	for i := range secrets {
 		secrets[i] = strings.TrimSpace(secrets[i])
+
+		// Only the first secret may be empty.
 		if n := len(secrets[i]); n < 32 && (n > 0 || i > 0) {
 			return nil, Misusef("%s: secret %d is shorter than 32 bytes: create one with openssl rand -hex 32",
 				fingerprintSecrets, i+1)

@@ -25,6 +25,7 @@ func CheckHelp(t *testing.T, run Runner) (commands []string) {
 	t.Helper()
 	t.Setenv("COLUMNS", "100")
 
+	// Visit the commands breadth first, starting with the binary itself.
 	for queue := [][]string{nil}; len(queue) > 0; queue = queue[1:] {
 		path := queue[0]
 		commands = append(commands, strings.Join(path, " "))
@@ -43,8 +44,8 @@ func CheckHelp(t *testing.T, run Runner) (commands []string) {
 		}
 
 		for _, row := range commandRow.FindAllStringSubmatch(help, -1) {
-			child := strings.Fields(row[1])
-			if !slices.Equal(child[:len(child)-1], path) || row[2] != "" {
+			child, wrapped := strings.Fields(row[1]), row[2] != ""
+			if !slices.Equal(child[:len(child)-1], path) || wrapped {
 				t.Errorf("%v --help lists %v; want only direct subcommands, on one line each", path, child)
 				continue
 			}

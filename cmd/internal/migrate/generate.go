@@ -22,6 +22,9 @@ type generateFlags struct {
 	Dir            string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
 }
 
+// run generates the migration for the library's tables and the given ones. With --dir, it writes
+// whatever the migrations there lack as new files. Otherwise it prints the SQL that creates the
+// tables.
 func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
 	config := migration.Config{
 		Dialect:   g.Dialect,
@@ -45,7 +48,7 @@ func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
 		return cli.Misusef("%w", err)
 	case len(files) == 0:
 		fmt.Fprintf(out.Stdout, "%s is up to date\n", g.Dir)
-	case g.Dir == "":
+	case g.Dir == "": // the first file has the up migration
 		_, err := fmt.Fprint(out.Stdout, upSection(files[0].SQL))
 		return err
 	}

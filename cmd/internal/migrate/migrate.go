@@ -89,6 +89,8 @@ func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err e
 	return err
 }
 
+// open opens the database in --store without checking its schema. It rejects a store that cannot
+// perform the action, and a missing SQLite file unless the action is up.
 func (c *Flags) open(ctx context.Context, tables []*store.Schema) (migratable, error) {
 	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
 		return nil, cli.Misusef("--store %s does not support migrate %s", c.Store, c.Action)

@@ -27,6 +27,8 @@ func loadCertificate(certFile, keyFile string, log *slog.Logger) (*certificate, 
 	return c, c.reload()
 }
 
+// reload loads the certificate if the size or modification time of its files has changed. After an
+// error it keeps the current certificate, and tries again only when the files change once more.
 func (c *certificate) reload() error {
 	state := fileState(c.certFile) + fileState(c.keyFile)
 	if state == c.state && c.current != nil {

@@ -156,6 +156,7 @@ func closeNow(c net.Conn) {
 	_ = c.Close()
 }
 
+// remove stops tracking a connection, if it is still tracked. l.mu must be held.
 func (l *connLimiter) remove(c net.Conn) {
 	if info := l.open[c]; info != nil && info.anonymous {
 		info.anonymous = false

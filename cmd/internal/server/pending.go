@@ -47,6 +47,9 @@ type pendingRequest struct {
 
 type pendingKey struct{}
 
+// newPendingRequests returns a tracker of unfinished requests. Its memory budget allows as many as
+// there may be unauthenticated connections. If handlers buffer bodies of up to maxBuffered bytes, it
+// also allows at least minBodies of those.
 func newPendingRequests(limiter *connLimiter, maxBuffered int64) *pendingRequests {
 	requests := int64(limiter.maxConns / anonymousShare)
 	budget := requests * requestCost
@@ -93,7 +96,9 @@ func (all *pendingRequests) add(w http.ResponseWriter, r *http.Request) *pending
 	return p
 }
 
-// charge adds n bytes to the cost of p, and returns the requests that no longer fit.
+// charge adds n bytes to the memory that the unfinished request p counts for. If that exceeds the
+// budget, it stops counting requests until the rest fit, and returns them for the caller to abort. It
+// does nothing if p is no longer counted.
 func (all *pendingRequests) charge(p *pendingRequest, n int64) (evicted []*pendingRequest) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -113,8 +118,10 @@ func (all *pendingRequests) charge(p *pendingRequest, n int64) (evicted []*pendi
 	return evicted
 }
 
-// worst returns the request to abort in favor of active. That one is spared, or its first bytes would
-// make it cost more than any number of stalled requests from different addresses.
+// worst returns the request to abort so that active can continue: the oldest one of the client
+// address that uses the most memory, or nil if there is no other. It never picks active, whose first
+// bytes would otherwise make it cost more than any number of stalled requests from different
+// addresses.
 func (all *pendingRequests) worst(active *pendingRequest) (worst *pendingRequest) {
 	var most int64
 	for p := range all.costs {
@@ -129,6 +136,7 @@ func (all *pendingRequests) worst(active *pendingRequest) (worst *pendingRequest
 	return worst
 }
 
+// remove stops counting p's memory, in the total and for its client's address. all.mu must be held.
 func (all *pendingRequests) remove(p *pendingRequest) {
 	cost := all.costs[p]
 	delete(all.costs, p)
@@ -157,6 +165,8 @@ func (p *pendingRequest) release() {
 	p.all.remove(p)
 }
 
+// abort ends the unfinished request p, unless it has been released. It closes the connection or, on
+// an HTTP/2 connection that is in use, fails only p's stream by setting its deadlines in the past.
 func (p *pendingRequest) abort() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -114,6 +114,8 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 		s.public.WriteTimeout = anonymousWriteTimeout
 		handler = limiter.authenticate(c.Tokens, c.BuyerTimeout, 10*time.Minute, handler)
 	} else {
+		// Without tokens, every client is anonymous. Requests may then take any time, unless they
+		// stall.
 		limiter.maxAnonymous = limiter.maxConns
 		s.public.MaxHeaderBytes = 64 << 10 // as much as common application servers accept
 

@@ -37,6 +37,7 @@ func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Hand
 		defer g.finish()
 
 		if r.ContentLength == 0 {
+			// A request without a body has already arrived in full.
 			g.afterRead(io.EOF)
 		} else {
 			g.upload = pending.add(w, r)
@@ -70,6 +71,7 @@ type stallGuard struct {
 	received, finished bool
 }
 
+// beforeRead gives the next read of the request body a fresh deadline.
 func (g *stallGuard) beforeRead() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,6 +82,8 @@ func (g *stallGuard) beforeRead() {
 	}
 }
 
+// afterRead handles the result of a read of the request body. At io.EOF the request has arrived in
+// full: it no longer counts as an unfinished upload, and its connection is protected from eviction.
 func (g *stallGuard) afterRead(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -97,6 +101,8 @@ func (g *stallGuard) afterRead(err error) {
 	}
 }
 
+// finish runs when the handler returns. It lets the connection be evicted again, and sets the
+// deadline for the rest of the response.
 func (g *stallGuard) finish() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -110,7 +116,9 @@ func (g *stallGuard) finish() {
 
 func (g *stallGuard) beforeWrite() { _ = g.controller.SetWriteDeadline(time.Now().Add(g.timeout)) }
 
-// startWrite limits one write. Call end when that has returned.
+// startWrite sets the deadline for one write of the response. On HTTP/2, the write also counts as an
+// unfinished request while it lasts, because the client can block it. Call end when the write has
+// returned.
 func (g *stallGuard) startWrite() (end func()) {
 	g.beforeWrite()
 	if g.request.ProtoMajor == 1 {

@@ -170,6 +170,7 @@ func (t *Tokens) reloader(log *slog.Logger) func(context.Context) (int, error) {
 			return 0, nil
 		}
 		if err := t.load(); err != nil {
+			// Log each error only once for each version of the files.
 			if t.failed != err.Error()+now {
 				log.Error("token file cannot be read; its tokens are rejected until it is fixed", "error", err)
 			}

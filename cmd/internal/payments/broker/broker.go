@@ -80,6 +80,8 @@ type sizing struct{ partitions, replicas int }
 // It returns an error for one that the URL's broker does not support.
 func cutSizing(url string) (rest string, size sizing, err error) {
 	base, query, _ := strings.Cut(url, "?")
+
+	// Each parameter maps to where its value goes, or to nil if this broker does not support it.
 	fields := map[string]*int{"partitions": nil, "replicas": nil}
 	switch scheme, _, _ := strings.Cut(base, "://"); scheme {
 	case "nats", "tls", "kafka", "kafka+ssl":

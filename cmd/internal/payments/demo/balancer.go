@@ -30,7 +30,8 @@ var hopsByFault = map[string]string{
 	"unknown":   hopRecovery,
 }
 
-// brokenHops returns the hops whose faults a request names.
+// brokenHops parses the comma-separated fault names in the Demo-Faults header. It returns the
+// components (hops) in which the demo should inject a fault for this payment.
 func brokenHops(header http.Header) ([]string, error) {
 	var hops []string
 	for name := range strings.SplitSeq(strings.Join(header.Values(faultsHeader), ","), ",") {
@@ -73,6 +74,8 @@ func (in *Injector) Balancer(api http.Handler, callerOf func(*http.Request) (str
 			api.ServeHTTP(w, r)
 		}
 
+		// Forward the request an extra time and discard that response. The body is kept for the
+		// resend.
 		if p.inject(hopBalancer) {
 			var read bytes.Buffer // the API limits how much it reads
 			forward(lostResponse{}, withBody(r, io.TeeReader(r.Body, &read)))

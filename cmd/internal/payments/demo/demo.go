@@ -48,7 +48,9 @@ type payment struct {
 	webhookID string
 }
 
-// track returns the record of a payment. Only its first request chooses the broken hops.
+// track returns the demo's record of a payment, and creates it on the payment's first request. broken
+// lists the components (hops) that should fail for it, and is ignored on later requests. The oldest
+// record is dropped once there are maxPayments.
 func (in *Injector) track(id retrytype.ID, broken []string) *payment {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -101,6 +103,8 @@ func (p *payment) inject(hop string) bool {
 	return first
 }
 
+// count increments a counter that the demo shows for one component (hop) of the payment. A nil
+// payment, one that the demo does not track, counts nothing.
 func (p *payment) count(hop, counter string) {
 	if p == nil {
 		return
@@ -114,7 +118,9 @@ func (p *payment) count(hop, counter string) {
 	p.counts[hop][counter]++
 }
 
-// AmendHops adds what the wrappers have seen to a payment's hop table; see [httpapi.Config].
+// AmendHops extends the response of GET /payments/{id}/hops, which has one row per component; see
+// [httpapi.Config]. It adds the load balancer's row after the phone's, which is the first. It also
+// merges in the counts of the demo's fault-injecting wrappers.
 func (in *Injector) AmendHops(id retrytype.ID, table []httpapi.Hop) []httpapi.Hop {
 	phone := table[0]
 	table = slices.Insert(table, 1, httpapi.Hop{

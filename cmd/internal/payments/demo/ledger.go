@@ -19,10 +19,14 @@ type ledger struct {
 // Unwrap lets the library find the driver's optional methods.
 func (l ledger) Unwrap() any { return l.DB }
 
+// Update applies op. If op commits the outcome of a payment that has the ledger fault, it returns an
+// error once although the commit succeeded, as if the acknowledgement had been lost.
 func (l ledger) Update(ctx context.Context, op store.Op) error {
 	if op.Name != "operation.transition" || len(op.Reads) == 0 {
 		return l.DB.Update(ctx, op)
 	}
+
+	// A transition first reads its operation's record, whose key is the payment's ID.
 	id := op.Reads[0].At[0]
 	p := l.in.find(id.Text)
 	if !p.breaks(hopLedger) {

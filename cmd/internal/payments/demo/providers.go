@@ -24,6 +24,8 @@ type processor struct {
 	in             *Injector
 }
 
+// Charge charges the card, and then drops the response if the payment has a fault that calls for it.
+// The fault "processor" drops one response, and the fault "unknown" drops all for unknownFor.
 func (c processor) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	p := c.in.find(r.Reference)
 	p.count(hopProcessor, "calls")
@@ -57,6 +59,8 @@ func (p *payment) silence() time.Duration {
 	return max(0, unknownFor-time.Since(p.began))
 }
 
+// Webhook parses a webhook. If it reports the success of a payment that the demo tracks, it also
+// records the delivery and the event's ID for display.
 func (c processor) Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error) {
 	event, err := c.Client.Webhook(payload, header, now)
 	if err != nil {
@@ -94,6 +98,8 @@ type webhooks struct {
 	log      *slog.Logger
 }
 
+// Deliver sends the emulator's webhook. If it reports the success of a payment whose fault needs a
+// late webhook, Deliver returns immediately and sends it later in the background.
 func (w webhooks) Deliver(ctx context.Context, payload []byte, signature string) error {
 	var event struct {
 		Type string
@@ -120,6 +126,8 @@ func (w webhooks) Deliver(ctx context.Context, payload []byte, signature string)
 	return nil
 }
 
+// deliverLate waits until a delayed webhook is due and then sends it, twice if the payment has the
+// fault "webhook".
 func (w webhooks) deliverLate(p *payment, payload []byte, signature string) error {
 	ctx, cancel := context.WithTimeout(w.lifetime, webhookTimeout)
 	defer cancel()
@@ -135,7 +143,9 @@ func (w webhooks) deliverLate(p *payment, payload []byte, signature string) erro
 	return w.next.Deliver(ctx, payload, signature)
 }
 
-// holdWebhook waits until the payment's late webhook is due.
+// holdWebhook waits until the payment's delayed webhook should be sent. With the fault "unknown",
+// that is when evidence of the charge is no longer withheld. Otherwise it is once the payment has
+// succeeded without the webhook, or after maxWebhookPauses pauses.
 func (p *payment) holdWebhook(ctx context.Context) error {
 	if p.breaks(hopRecovery) {
 		return clock.System().Sleep(ctx, p.silence())
@@ -163,6 +173,8 @@ type pusher struct {
 	in   *Injector
 }
 
+// Send sends the notification. If its payment has the fault "push", the first successful send returns
+// an error, as if the response had been lost.
 func (s pusher) Send(ctx context.Context, n push.Notification) error {
 	p := s.in.find(n.ReplaceID)
 	p.count(hopPush, "sends")

@@ -43,6 +43,8 @@ func (b broker) credited(d queue.Delivery) *payment {
 	return b.announced(d.Message)
 }
 
+// Send sends the messages. If one reports the success of a payment that has the fault "relay", its
+// first send is reported as failed, as if the acknowledgement had been lost.
 func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 	for _, m := range messages {
 		b.announced(m).count(hopRelay, "sends")
@@ -60,6 +62,9 @@ func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 	return results.Err()
 }
 
+// Receive returns the broker's deliveries. If a payment has the fault "queue", its message is
+// duplicated once, provided that the batch has room. The copy gets a special receipt, so that it is
+// never acknowledged to the broker.
 func (b broker) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	received, err := b.Queue.Receive(ctx, subscription, limit, wait)
 
@@ -80,6 +85,9 @@ func (b broker) Receive(ctx context.Context, subscription string, limit int, wai
 	return deliveries, err
 }
 
+// Ack acknowledges deliveries, except the duplicates that Receive has made up. If a payment has the
+// fault "worker", its message is returned to the queue once instead, as if the worker had crashed
+// after its commit.
 func (b broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	// A real crash would lose the whole batch, but that may include other visitors' payments.
 	var kept, lost []queue.Delivery

@@ -105,7 +105,7 @@ func (c *listCommand) printRegions(ctx context.Context, d region.Directory, out 
 
 	all := []listed{}
 	for _, m := range members {
-		all = append(all, listed{m, running(m), counts[m.Name]})
+		all = append(all, listed{Member: m, Running: running(m), Merchants: counts[m.Name]})
 	}
 	if c.Format == "json" {
 		return out.JSON(all)

@@ -200,6 +200,8 @@ func (n *Node) beat(ctx context.Context) (int, error) {
 	return 0, errors.Join(err, reloadErr)
 }
 
+// recheck is the periodic task that compares this server's configuration with that of the other
+// Regions. It does nothing before [Node.Join] has succeeded.
 func (n *Node) recheck(ctx context.Context) (int, error) {
 	if !n.joined.Load() {
 		return 0, nil
@@ -230,6 +232,7 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 
 	var fetches sync.WaitGroup
 	for i, m := range before {
+		// This Region's own URL is checked too, but only once this server can respond.
 		if m.Name == n.config.Name && !n.serving.Load() {
 			continue
 		}
@@ -249,6 +252,7 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 		return found, err
 	}
 
+	// Clear an earlier sighting of a promoted primary once this server has reached it too.
 	if !n.Superseded() {
 		n.promoted.Store(nil)
 	}
@@ -257,15 +261,19 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 		if peer == nil || m.URL != before[i].URL {
 			continue
 		}
+
+		// A lineage identifies a database primary, and supersedes the one that it was promoted to
+		// replace. A mismatch is foreign if the URL leads to the wrong server, or to one on a former
+		// primary.
 		if err := peer.is(m, n.directory.DB.ID()); err != nil {
-			found = append(found, disagreement{err, true})
+			found = append(found, disagreement{error: err, foreign: true})
 		} else if supersedes(peer.Lineage, n.lineage()) {
 			n.promoted.Store(&peer.Lineage)
 			err := fmt.Errorf("the database of Region %s has been promoted, so this Region takes no payments: "+
 				"stop the former primary, and point --store at the new one", m.Name)
-			found = append(found, disagreement{err, false})
+			found = append(found, disagreement{error: err})
 		} else if err := peer.agrees(m, n.config.Settings); err != nil {
-			found = append(found, disagreement{err, supersedes(n.lineage(), peer.Lineage)})
+			found = append(found, disagreement{error: err, foreign: supersedes(n.lineage(), peer.Lineage)})
 		}
 	}
 	return found, nil
@@ -285,6 +293,8 @@ func (n *Node) cannotStart(found []disagreement) error {
 	return nil
 }
 
+// report stores the number of configuration mismatches for the metrics, and logs the mismatches if
+// that number has changed.
 func (n *Node) report(found []disagreement) {
 	if n.disagreements.Swap(int64(len(found))) == int64(len(found)) {
 		return // the gauge keeps showing them

@@ -39,7 +39,9 @@ type description struct {
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 }
 
-// supersedes reports whether a is a later timeline than b of the same cluster.
+// supersedes reports whether the database primary a was promoted in place of b: it has a later
+// timeline of the same cluster. Both are lineages such as "7301/2#16390", which begin with
+// "cluster/timeline". Timelines are compared as numbers, by length and then by digits.
 func supersedes(a, b string) bool {
 	clusterA, timelineA, _ := strings.Cut(a, "/")
 	clusterB, timelineB, _ := strings.Cut(b, "/")

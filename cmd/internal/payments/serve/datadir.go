@@ -26,7 +26,12 @@ const integrityTimeout = 3 * time.Second
 // The check does not write to the database.
 func checkDatabaseFile(ctx context.Context, data, store string) error {
 	path, ok := databasePath(data, store)
-	if !ok || store != "" && !exists(path) && lastDatabase(data) != path {
+	if !ok {
+		return nil
+	}
+
+	// A --store that names a new file, other than the one last used, starts a new database on purpose.
+	if store != "" && !exists(path) && lastDatabase(data) != path {
 		return nil
 	}
 
@@ -80,6 +85,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
+// inspectDatabaseFile returns an error if the SQLite database at path is missing, empty or damaged,
+// or has no installation ID. It only reads. An integrity scan that runs out of time counts as passed.
 func inspectDatabaseFile(ctx context.Context, path string) error {
 	switch info, err := os.Stat(path); {
 	case errors.Is(err, os.ErrNotExist):
@@ -142,6 +149,8 @@ func inspectLog(path string) error {
 	if head[3]&1 == 1 {
 		order = binary.BigEndian
 	}
+
+	// The header starts with the magic number, and ends with the checksum of its first 24 bytes.
 	var s0, s1 uint32
 	for i := 0; i < 24; i += 8 {
 		s0 += order.Uint32(head[i:]) + s1

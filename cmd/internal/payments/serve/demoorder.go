@@ -62,6 +62,9 @@ func (s *service) serveOrder(w http.ResponseWriter, r *http.Request) {
 	sendJSON(w, outcome)
 }
 
+// sumOrder adds up what was charged, refunded and credited for the payments that query selects. The
+// charges come from the emulated processor if it is in use, because that would also show a double
+// charge. Otherwise they come from the database.
 func (s *service) sumOrder(ctx context.Context, query payments.Query) (orderOutcome, error) {
 	list, err := s.system.Reader().Payments(ctx, query)
 	if err != nil {

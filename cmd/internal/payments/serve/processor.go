@@ -89,6 +89,7 @@ func (s *service) emulateProcessor(ctx context.Context, client *stripe.Config) e
 		return fmt.Errorf("load the payment emulator's state from psp.db: %w", err)
 	}
 
+	// Any request may queue a webhook, so each one wakes the sender shortly afterwards.
 	serving := func(config pspemulator.HandlerConfig) http.Handler {
 		next := pspemulator.NewHandler(o.core, config)
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -68,7 +68,8 @@ var pushPolicies = map[string]notify.Policy{
 	"lookup":        notify.Lookup,
 }
 
-// checkPolicies validates --push-policy against the providers in --push.
+// checkPolicies validates --push-policy against the providers in --push. Each key of policies is a
+// provider, or "provider/event type".
 func checkPolicies(policies map[string]string, providers []string) error {
 	var errs []error
 	for _, target := range slices.Sorted(maps.Keys(policies)) {
@@ -116,7 +117,7 @@ func (s *service) openPush(ctx context.Context) error {
 	if len(names) == 0 && s.tokens.demo {
 		names = []string{emulated}
 	}
-	if len(names) == 0 || names[0] == noPush {
+	if len(names) == 0 || names[0] == noPush { // checkPush allows "none" only on its own
 		return nil
 	}
 
@@ -138,6 +139,7 @@ func (s *service) openPush(ctx context.Context) error {
 			continue
 		}
 
+		// Any other name is the built-in emulator, or the URL of another server's.
 		s.deps.Push = &pushemulator.Client{BaseURL: name}
 		if name == emulated {
 			if err := s.emulatePush(ctx); err != nil {
@@ -155,6 +157,7 @@ func (s *service) openPush(ctx context.Context) error {
 		channels[name] = notify.DirectChannel(s.deps.Push)
 	}
 
+	// A single emulator stays in Deps.Push. Every other combination is passed as named channels.
 	if len(names) > 1 || direct == 0 {
 		s.deps.Push, s.deps.PushChannels = nil, channels
 	}

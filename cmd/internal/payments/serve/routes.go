@@ -60,6 +60,7 @@ func (s *service) admin(api http.Handler) http.Handler {
 // public returns the handler for --listen, which combines the API, the web pages and, in demo mode,
 // the emulators. Without --admin-listen, it also serves the operator API and console, and metrics.
 func (s *service) public(api http.Handler) http.Handler {
+	// rest has the routes whose plain-text errors and redirects are converted to problem documents.
 	mux, rest := http.NewServeMux(), http.NewServeMux()
 	for _, pattern := range []string{
 		"/payments", "/payments/", "/merchants/", "/webhooks/", "/devices/", "/currencies",

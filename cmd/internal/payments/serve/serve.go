@@ -79,6 +79,8 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	return server.LimitShutdown(ctx, func() error { return c.serve(ctx, out) })
 }
 
+// serve validates the flags, locks the data directory, opens the listener and runs the service until
+// ctx is canceled.
 func (c *Command) serve(ctx context.Context, out cli.Output) error {
 	tokens, err := openTokens(c.Tokens, c.Merchants, c.Operators, c.Viewers)
 	if err != nil {

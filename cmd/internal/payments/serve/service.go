@@ -107,6 +107,7 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		s.config.API.AmendHops = s.faults.AmendHops
 	}
 
+	// The order matters: most steps need the database, whose installation ID they use.
 	for _, part := range []func(context.Context) error{
 		s.openStore, s.requireRegion, s.openProcessor, s.openWindow, s.openKeys, s.openQueue, s.openPush,
 		s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,

@@ -122,6 +122,8 @@ func storySettings(query string) (id string, settings []string, _ error) {
 	return id, settings, nil
 }
 
+// storyBranches lists the failure scenarios, each with the parameter defaults in which it differs
+// from the main scenario. Every scenario lists the same parameters in the same order.
 func storyBranches() []storyBranch {
 	var out []storyBranch
 	plain := story.Parameters()
