@@ -144,7 +144,10 @@ var kinds = []Kind{
 	Redrive, Discard, Erase, Restored, NothingLost, Moved,
 }
 
+// validate returns a CodeInvalid error if c lacks a required field, or has one that does not apply to
+// its kind.
 func (c Command) validate() error {
+	// A success needs the provider's reply, and a failure may have one.
 	replied := c.Outcome == retrytype.StateSucceeded || c.Outcome == retrytype.StateFailed && len(c.Reply) > 0
 	forcesMany := c.Kind == Retry || c.Kind == Redrive
 	switch {
@@ -169,12 +172,14 @@ func (c Command) validate() error {
 	return cmp.Or(c.validateTargets(), control.CheckAudit(c.Actor, c.Reason))
 }
 
+// validateTargets checks the number of targets and the form of each.
 func (c Command) validateTargets() error {
 	if len(c.Targets) == 0 || len(c.Targets) > maxLimit {
 		return invalid("select 1 to %d targets for the command", maxLimit)
 	}
 	for _, target := range c.Targets {
-		if target == "" || len(target) > maxTarget || c.Kind.onDeadLetter() && !strings.Contains(target, "/") {
+		malformedID := c.Kind.onDeadLetter() && !strings.Contains(target, "/") // see DeadLetter.ID
+		if target == "" || len(target) > maxTarget || malformedID {
 			return invalid("%.80q is not a valid target for the %s command; use an ID listed by the admin console "+
 				"or API or, for erase, a caller (user or tenant ID)", target, c.Kind)
 		}
@@ -222,6 +227,8 @@ type Action struct {
 	Detail string `json:"detail,omitempty"`
 }
 
+// actionOf converts a stored action to its public form. The ID of a dead letter is stored in two
+// columns, the subscription's name and the key, and is joined again here.
 func actionOf(row *control.Action) Action {
 	a := Action{
 		ID:      row.ID,
@@ -261,7 +268,7 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	if err := a.checkBatch(ctx, c); err != nil {
 		return nil, err
 	}
-	defer a.latest.Store(nil)
+	defer a.latest.Store(nil) // the actions make the console's cached counts stale
 
 	var actions []Action
 	inlineUntil := a.now().Add(inlineFor)

@@ -54,7 +54,7 @@ func (a *activity) Observe(o retryproof.Observation) {
 	}
 
 	copy(a.recent[1:], a.recent[:])
-	a.recent[0] = event{now, o.Component, o.Name, o.Event, o.ID}
+	a.recent[0] = event{At: now, Component: o.Component, Name: o.Name, Event: o.Event, ID: o.ID}
 }
 
 // minute returns the counters for the minute that contains t, first resetting them if they are left
@@ -68,6 +68,8 @@ func (a *activity) minute(t time.Time) *minute {
 	return m
 }
 
+// recordLag notes the age of the oldest unsent event, if it is the largest in the current minute.
+// oldest is zero if the outbox is empty.
 func (a *activity) recordLag(oldest time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,6 +80,8 @@ func (a *activity) recordLag(oldest time.Time) {
 	}
 }
 
+// snapshot returns the counts of the last 60 minutes, oldest first, and the latest observations,
+// newest first.
 func (a *activity) snapshot() (minutes []minute, recent []event) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

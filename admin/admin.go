@@ -66,6 +66,8 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 	}
 
 	a := New(c)
+	// The tool is not a replica of the service and defines none of its operations. So it must not
+	// register in the manifest, the stored list of names that releases are compared with.
 	a.service.Detached = true
 	a.service.Manifest.Off = true
 	return a, nil
@@ -76,6 +78,7 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 // look like a healthy service.
 func selectService(ctx context.Context, db store.DB, service string) (string, error) {
 	names, err := manifest.Services(ctx, db)
+	// If no service has started yet, there is nothing to check the name against.
 	if err != nil || len(names) == 0 && service != "" {
 		return service, err
 	}
@@ -145,7 +148,8 @@ func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 	return s, err
 }
 
-// status also returns the result of [Admin.countOperations].
+// status computes the result of [Admin.Status]. It also returns the counts of each operation's queue,
+// by queue ID, so that the overview need not read them again.
 func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string]*control.Queue, error) {
 	stats, err := a.Stats(ctx)
 	if err != nil {

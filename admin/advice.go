@@ -15,7 +15,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// advise sets the fields that tell an operator where an operation stands, and what to do about it.
+// advise sets the fields of r that tell an operator where the operation rec stands and what to do
+// about it: its stage, the reason for that, and the actions that can work now.
 func (a *Admin) advise(r *Request, rec *engine.Record) {
 	now := a.now()
 	stage := rec.Stage(now)
@@ -33,10 +34,11 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	r.Reason = reasonFor(rec, stage, failure.Code)
 
 	adviseCall(r, rec, now)
+	// An operator may already have had this call made again, in commits that the database has lost.
 	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(a.service.Scheduler.Restore.LossEnd()) {
 		r.MayDuplicate = true
 	}
-	if rec.Owed() {
+	if rec.Owed() { // a saga's undo that has not succeeded
 		r.OneAtATime = append(r.OneAtATime, DismissFailure)
 	}
 	if a.retryHelps(rec) {
@@ -44,11 +46,11 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 		r.Early = rec.Early(now)
 	}
 
-	at, _ := positionOf(rec)
+	at, _ := positionOf(rec) // zero unless rec belongs to a saga
 	switch {
 	case rec.CancelableJob():
 		r.Actions = append(r.Actions, Cancel)
-	case rec.Job && stage == scheduler.Running:
+	case rec.Job && stage == scheduler.Running: // a job is never resolved by hand
 	case stage == engine.StageHeld, stage == engine.StageUnknown, rec.State == engine.Unknown:
 		r.Actions = append(r.Actions, Resolve)
 		r.Outcomes, r.TooEarlyUntil = rec.Outcomes(now, a.service.Scheduler.Skew)
@@ -61,7 +63,8 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	}
 }
 
-// adviseCall sets the fields that concern [CallAgain].
+// adviseCall sets the fields of r that concern the action [CallAgain]: whether it is offered, whether
+// it may cause a duplicate and whether it needs a separate decision, or else why it is not possible.
 func adviseCall(r *Request, rec *engine.Record, now time.Time) {
 	stage := rec.Stage(now)
 	stalled := rec.RequestedCallStalled(now)
@@ -86,6 +89,9 @@ func adviseCall(r *Request, rec *engine.Record, now time.Time) {
 	}
 }
 
+// reasonFor returns the sentence for Request.Reason, which explains why rec has not succeeded.
+// failureCode is the code of its stored failure, if any. An undo is "owed" if it has ended without
+// success, so that the saga's step has not been reversed.
 func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) string {
 	switch {
 	case rec.Owed() && rec.Contested:
@@ -123,24 +129,26 @@ func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) st
 	return rec.Explain()
 }
 
-// usedEveryCall reports whether rec has made all the calls of retryproof.UpTo, and nothing more will happen.
+// usedEveryCall reports whether rec has made all the calls that retryproof.UpTo allows, and now waits
+// for evidence or an operator.
 func usedEveryCall(rec *engine.Record) bool {
 	return rec.Repeat.Calls > 1 && rec.Calls >= rec.Repeat.Calls && rec.Idle() && !rec.Halted
 }
 
-// retryHelps reports whether [Retry] would bring forward an attempt that can advance rec.
+// retryHelps reports whether to offer [Retry] for rec: its next attempt is not due yet, and could
+// make progress by calling the provider, looking the outcome up or running Commit again.
 func (a *Admin) retryHelps(rec *engine.Record) bool {
 	now := a.now()
 	op := a.service.Operation(rec.Name)
 
 	switch {
-	case rec.State.Final(), rec.Leased(now, 0), !rec.Due().After(now):
+	case rec.State.Final(), rec.Leased(now, 0), !rec.Due().After(now): // ended, running or already due
 		return false
 	case rec.Held && rec.OnlySearches(now):
 		return false
-	case rec.State == engine.Scheduled, rec.Calls < rec.Granted:
+	case rec.State == engine.Scheduled, rec.Calls < rec.Granted: // a call is allowed, and yet to be made
 		return true
-	case rec.Halted, rec.SavedReply != nil: // it runs Commit again
+	case rec.Halted, rec.SavedReply != nil: // the attempt runs Commit again
 		return true
 	case op != nil && op.Lookup != nil:
 		return true
@@ -148,7 +156,8 @@ func (a *Admin) retryHelps(rec *engine.Record) bool {
 	return !rec.Idle() && !rec.Waiting(now)
 }
 
-// adviseWork is like [Admin.advise] for work that is not an operation.
+// adviseWork sets r.Reason and r.Actions for work that is not an operation, such as a message, an
+// event or a job of Client.Every.
 func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
 	if e.State == scheduler.Running {
 		return
@@ -159,7 +168,7 @@ func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
 	}
 	if strings.HasPrefix(r.Queue, periodic.Kind+"/") {
 		if e.Attempts == 0 {
-			return // it runs at its time
+			return // a scheduled time that has not failed can be neither run early nor skipped
 		}
 		r.Reason = "This scheduled time has failed, and later times wait for it. Canceling skips only this time."
 		e.CanCancel = true

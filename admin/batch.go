@@ -7,17 +7,22 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// checkBatch rejects a command whose targets are too risky to act on together.
+// checkBatch rejects a CallAgain or DismissFailure command whose targets are too risky to act on
+// together: one needs a separate decision, or the calls may cause duplicates that the operator has
+// not accepted.
 func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 	risky := c.Kind == CallAgain || c.Kind == DismissFailure
 	if !risky || len(c.Targets) == 1 {
 		return nil
 	}
 
+	// This read refreshes what the process knows about lost commits, which decides below whether a
+	// call may be a duplicate.
 	if _, err := a.service.Scheduler.Restore.ReadLoss(ctx); err != nil {
 		return err
 	}
 
+	// Count the targets as the console does for a button that acts on all of them.
 	batch := button{Kind: c.Kind}
 	for _, id := range c.Targets {
 		t, err := a.findTarget(ctx, id)
@@ -41,7 +46,9 @@ func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 	return nil
 }
 
-// findTarget returns the zero target for a missing operation, whose action fails by itself.
+// findTarget reads the operation with the given ID, and returns what [Admin.checkBatch] needs to know
+// about it. If there is none, it returns the zero target and no error, because that action fails by
+// itself later.
 func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
@@ -52,7 +59,8 @@ func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 	}
 
 	t := targetOf(a.requestOfOperation(g))
-	if g.MayDuplicate(a.now()) { // even if it cannot be called yet: it may be by its turn
+	// Count it even if another call is not allowed yet. It may be allowed when the action runs.
+	if g.MayDuplicate(a.now()) {
 		t.mayDuplicate = true
 	}
 	return t, nil

@@ -84,10 +84,11 @@ func targetsOf(data any) (targets []target, more bool) {
 	return nil, false
 }
 
-// loadPage loads the page's data and its buttons. These cover as many of the filter's matches, from
-// this page on, as one command takes.
+// loadPage loads the data of a console page, and builds the buttons that act on all items of a list.
+// A button covers the filter's matches from this page on, up to the limit of one command.
 func (v *view) loadPage(ctx context.Context) (err error) {
 	v.Data, err = v.load(ctx, v.Page, v.Query)
+	// Search results and finished work have no such buttons.
 	if err != nil || v.Page == "find" || v.Page == "search" || v.Page == "finished" {
 		return err
 	}
@@ -102,6 +103,8 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 	}
 
 	targets, more := targetsOf(v.Data)
+	// The buttons cover more items than the page shows, so read the list again with the largest
+	// limit.
 	if more && len(targets) > 0 {
 		query := maps.Clone(v.Query)
 		query.Set("limit", strconv.Itoa(maxLimit))
@@ -128,6 +131,8 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 	return nil
 }
 
+// add makes t a target of the button. If the action is riskier for t than usual, it changes the
+// button's label and confirmation question to warn the operator.
 func (b *button) add(t target) {
 	b.Targets = append(b.Targets, t.id)
 	if t.operation != "" && !slices.Contains(b.Operations, t.operation) {

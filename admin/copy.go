@@ -46,7 +46,7 @@ func InspectCopy(ctx context.Context, db store.DB) (Inherited, error) {
 
 	rows := map[string]int{}
 	err = eachDiscarded(ctx, db, func(keys []store.Key) error {
-		rows[keys[0].Table.Name] += len(keys)
+		rows[keys[0].Table.Name] += len(keys) // the keys of a batch all belong to one table
 		return nil
 	})
 	return Inherited{Services: services, Operations: len(operations), Actions: len(actions), Rows: rows}, err
@@ -97,6 +97,9 @@ func DetachCopy(ctx context.Context, db store.DB, actor, reason string) (retryty
 	return renewed.ID(), err
 }
 
+// discardInherited ends the work that a copied database has inherited from its original: it fails the
+// queued actions, ends the unfinished operations, and deletes the waiting events, messages and dead
+// letters.
 func discardInherited(ctx context.Context, db store.DB, actor, reason string) error {
 	now := clock.System().Now()
 	if err := control.EndInherited(ctx, db, now); err != nil {
@@ -113,6 +116,7 @@ func discardInherited(ctx context.Context, db store.DB, actor, reason string) er
 	}
 
 	return eachDiscarded(ctx, db, func(keys []store.Key) error {
+		// The keys of a batch all belong to one table.
 		table := store.Table[store.Row]{Schema: keys[0].Table}
 		return db.Update(ctx, store.Op{Name: "admin.copied", Now: now, Decide: func(tx *store.Tx) error {
 			for _, key := range keys {
@@ -157,7 +161,7 @@ func eachDiscarded(ctx context.Context, db store.DB, f func([]store.Key) error) 
 			continue
 		}
 
-		list := store.List{Table: table, Limit: engine.ScanPage, MaxBlob: 1}
+		list := store.List{Table: table, Limit: engine.ScanPage, MaxBlob: 1} // only the keys are needed
 		for {
 			rows, err := db.List(ctx, list)
 			if err != nil {

@@ -13,7 +13,9 @@ import (
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
-// countOperations adds the service's operations to s, and returns their counts by queue ID.
+// countOperations adds the service's unfinished and failed operations to s, and returns their counts
+// by queue ID. If urgent is not empty, only the operations that it names count as unknown, waiting or
+// retrying in s.
 func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string) (map[string]*control.Queue, error) {
 	now, queues := a.now(), map[string]*control.Queue{}
 	jobs := backlogs{}
@@ -31,6 +33,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		return scheduler.Passed
 	}
 
+	// Read the unfinished operations, and then the failures that await an operator.
 	for _, failed := range []bool{false, true} {
 		survey := engine.Survey{Service: a.service.Name, Failed: failed}
 		truncated, err := survey.Run(ctx, engine.WithoutInputs(a.service.DB), count)
@@ -43,6 +46,8 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		}
 	}
 
+	// Overdue jobs count as waiting unless their receiver is failing, because the scheduler delays
+	// those on purpose.
 	for _, b := range jobs { // order: only the earliest time is kept
 		if b.failed < failingJobs && !b.dueAt.IsZero() {
 			s.OldestWaitingAt = earliest(s.OldestWaitingAt, b.dueAt)
@@ -51,6 +56,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 	return queues, nil
 }
 
+// addStopped counts rec if it is held after a loss of commits, or has failed.
 func (s *Status) addStopped(rec *engine.Record, now time.Time) {
 	switch rec.Stage(now) {
 	case engine.StageHeld:
@@ -60,6 +66,8 @@ func (s *Status) addStopped(rec *engine.Record, now time.Time) {
 	}
 }
 
+// addDelayed counts rec if its outcome is unknown, and updates the oldest times in s. A waiting job
+// is added to jobs instead, because it counts only if its receiver is not failing.
 func (s *Status) addDelayed(rec *engine.Record, jobs backlogs, now time.Time) {
 	switch rec.Stage(now) {
 	case engine.StageUnknown:
@@ -74,6 +82,7 @@ func (s *Status) addDelayed(rec *engine.Record, jobs backlogs, now time.Time) {
 	}
 }
 
+// addRetrying updates s.OldestRetryingAt if rec is a job that is being retried.
 func (s *Status) addRetrying(rec *engine.Record, now time.Time) {
 	// A job counts during its next attempt too, or each slow one would reset the alert.
 	stage := rec.Stage(now)
@@ -100,8 +109,10 @@ type backlog struct {
 
 type backlogs map[receiver]backlog
 
+// add records an unfinished job under its receiver: since when it is due, and whether it has failed
+// recently.
 func (all backlogs) add(rec *engine.Record, now time.Time) {
-	to := receiver{rec.Name, cmp.Or(rec.Destination, rec.Scope.Caller, rec.Tenant)}
+	to := receiver{job: rec.Name, name: cmp.Or(rec.Destination, rec.Scope.Caller, rec.Tenant)}
 	b := all[to]
 	if !rec.Due().After(now) {
 		b.dueAt = earliest(b.dueAt, rec.Due())
@@ -140,6 +151,8 @@ func (a *Admin) summarize(ctx context.Context) (summary, error) {
 	return s, err
 }
 
+// countAll returns the service's status, the amount of work in each queue by stage, and the totals of
+// those.
 func (a *Admin) countAll(ctx context.Context) (summary, error) {
 	status, counted, err := a.status(ctx, nil)
 	if err != nil {
@@ -173,14 +186,15 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 	return s, nil
 }
 
-// countOtherWork sets the counts of a queue in which [Admin.countOperations] has found nothing.
+// countOtherWork counts by stage the work in a queue that has no unfinished or failed operations,
+// such as a subscription. q.Counts is left as it is if this process cannot read the queue.
 func countOtherWork(ctx context.Context, q *control.Queue) error {
 	if q.Source == nil {
 		return nil
 	}
 	q.Counts = map[scheduler.State]int{}
 	if q.Kind == operationKind {
-		return nil
+		return nil // countOperations has read this queue, and found it empty
 	}
 
 	seen := 0

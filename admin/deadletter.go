@@ -57,20 +57,26 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 		err = a.addDeadLetters(ctx, p, f.Name)
 		return p.Page, err
 	}
+	// Continue with the subscription at which the previous page ended. The empty name, which comes
+	// first, stands for the outbox.
 	for name := p.last.Name; ; {
 		err = a.addDeadLetters(ctx, p, name)
 		if err != nil || p.Next != "" {
 			return p.Page, err
 		}
 		name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name)
-		if name == "" {
+		if name == "" { // no further subscription has any, or the query has failed
 			return p.Page, err
 		}
 	}
 }
 
+// addDeadLetters adds the dead letters of a subscription to the page, until that is full or none are
+// left. The empty name stands for the outbox.
 func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscription string) error {
 	for {
+		// Continue after the last row that was examined, if it belongs to this subscription. Each
+		// p.offer advances p.last.
 		var after *control.DeadLetter
 		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == subscription && !p.last.At.IsZero() {
 			after = &control.DeadLetter{ID: id, At: p.last.At}
@@ -122,7 +128,9 @@ func (a *Admin) RedriveWithBody(ctx context.Context, id string, body []byte, act
 
 	action := &control.Action{Kind: control.Redrive, Name: subscription, Target: target, Actor: actor, Reason: reason}
 	return a.service.Audit(ctx, action, func() error {
-		return a.service.Redrive(ctx, subscription, key, append([]byte{}, body...), false) // nil would keep the body
+		const force = false
+		replacement := append([]byte{}, body...) // never nil, which would keep the old body
+		return a.service.Redrive(ctx, subscription, key, replacement, force)
 	})
 }
 

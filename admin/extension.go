@@ -115,6 +115,8 @@ func (a *Admin) Audit(ctx context.Context, entry AuditEntry, run func() error) e
 	return a.service.Audit(ctx, row, run)
 }
 
+// readInput returns the fields of a POST request to an extension: a JSON object of strings if api is
+// set, and otherwise a form.
 func readInput(r *http.Request, api bool) (url.Values, error) {
 	if !api {
 		return readForm(r)

@@ -80,6 +80,8 @@ type handler struct {
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; " +
 	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
+// ServeHTTP authorizes a request, and routes it by the last segment of its path to an action, an
+// asset or a page. A page whose name ends in ".json" is the API's form of that page.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -114,9 +116,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case assetTypes[file] != "":
 		serveAsset(w, file)
 		return
-	case file == "find" && len(v.Query) == 0: // the empty form
-	case file == "search" && strings.TrimSpace(v.Query.Get("contains")) == "": // likewise
-	case extension.Name != "" && extension.Load == nil: // likewise
+		// The next three pages have no data to load, and show only their empty form.
+	case file == "find" && len(v.Query) == 0:
+	case file == "search" && strings.TrimSpace(v.Query.Get("contains")) == "":
+	case extension.Name != "" && extension.Load == nil:
 	case file == "action.json":
 		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
 	case api:
@@ -127,6 +130,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	respond(w, r, v, api, err)
 }
 
+// respond sends the page v, or err if that is not nil: as JSON if api is set, and otherwise as HTML.
+// After a form has submitted an action, it redirects to the audit log.
 func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err error) {
 	switch {
 	case err != nil:
@@ -155,6 +160,9 @@ func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err erro
 	}
 }
 
+// authorize returns the operator's name. Its error has CodeForbidden for a cross-origin request, or
+// if Config.Authorize returned that code. Any other error, or an empty name, becomes
+// CodeUnauthorized.
 func (h *handler) authorize(r *http.Request) (string, error) {
 	if err := h.origins.Check(r); err != nil {
 		return "", retrytype.Reject(retrytype.CodeForbidden, "cross-origin requests are not allowed", err)
@@ -167,6 +175,8 @@ func (h *handler) authorize(r *http.Request) (string, error) {
 	return actor, err
 }
 
+// load returns the data of the named page for the query parameters q. The HTML page and its JSON form
+// share it.
 func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
 	if load := h.extension(page).Load; load != nil {
 		ctx, cancel := h.admin.bound(ctx)
@@ -229,6 +239,7 @@ func readCommand(r *http.Request, api bool) (c Command, err error) {
 
 	form, err := readForm(r)
 	c = Command{Kind: Kind(form.Get("kind")), Targets: form["target"], Reason: form.Get("reason")}
+	// A button for all items of a list sends its kind in "all", and its targets in "all-KIND".
 	if kind := form.Get("all"); kind != "" {
 		c.Kind, c.Targets = Kind(kind), form["all-"+kind]
 	}

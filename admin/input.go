@@ -46,14 +46,15 @@ func fieldsOf(input []byte) (fields []string) {
 			return fields
 		}
 
+		// A token before a colon is a member's name. It becomes the label of the next value.
 		rest := bytes.TrimSpace(input[decoder.InputOffset():])
 		if bytes.HasPrefix(rest, []byte(":")) {
 			label += fmt.Sprint(token, ": ")
 			continue
 		}
 		switch token {
-		case json.Delim('{'), json.Delim('['):
-		case json.Delim('}'), json.Delim(']'), nil, "":
+		case json.Delim('{'), json.Delim('['): // the first value inside keeps the label
+		case json.Delim('}'), json.Delim(']'), nil, "": // there is no value to show
 			label = ""
 		default:
 			fields = append(fields, label+fmt.Sprint(token))
@@ -79,7 +80,9 @@ func shorten(text string, limit int) string {
 	return clip.Line(text)
 }
 
-// offerRequest is [pager.offer] for work. Its whole input is searched, and the page gets a summary.
+// offerRequest adds r to the page if it matches the filter, and reports whether the scan should go
+// on; see [pager.offer]. The filter searches r's main fields, its whole stored input and callers. The
+// item on the page gets only a summary of the input.
 func offerRequest(p *pager[Request], r Request, input []byte, at cursor, callers ...string) bool {
 	texts := []string{
 		string(r.ID), string(r.Key), r.ProviderKey, r.Reference, r.Caller, r.Endpoint,
@@ -92,7 +95,7 @@ func offerRequest(p *pager[Request], r Request, input []byte, at cursor, callers
 
 	index := len(p.Items)
 	more := p.offer(r, at, texts...)
-	if len(p.Items) > index {
+	if len(p.Items) > index { // r was added
 		p.Items[index].Summary = summaryOf(input)
 	}
 	return more

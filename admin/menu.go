@@ -38,6 +38,8 @@ func (v *view) Menu() menu {
 		RareOpen: slices.Contains(rare, v.Page),
 	}
 
+	// The heading of the rare pages shows the sum of their counts. If one is only a lower bound, such
+	// as "1000+", so is the sum.
 	total, suffix := 0, ""
 	for _, item := range m.Rare {
 		digits, capped := strings.CutSuffix(item.Count, "+")
@@ -53,6 +55,7 @@ func (v *view) Menu() menu {
 	return m
 }
 
+// menuItems returns the menu's entries for pages. It omits a count that is zero or unknown ("?").
 func (v *view) menuItems(pages []string, counts map[string]string) (items []menuItem) {
 	for _, page := range pages {
 		item := menuItem{Page: page, Title: v.Title(page), Current: page == v.Page}

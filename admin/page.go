@@ -72,7 +72,8 @@ func cursorAt(at scheduler.Cursor) cursor {
 	return cursor{Name: at.Queue, Lane: at.Lane, At: at.Due.UTC(), ID: at.ID}
 }
 
-// position is the inverse of [cursorAt].
+// position converts c to a position in a scheduler's queue, as the inverse of [cursorAt]. If c holds
+// no such position, as on the first page, it returns the start.
 func (c cursor) position() scheduler.Cursor {
 	if c.Lane == 0 || c.At.IsZero() {
 		return scheduler.Cursor{}
@@ -102,6 +103,8 @@ type pager[T any] struct {
 	caller string         // Filter.Contains in its own case, for a search
 }
 
+// newPager returns an empty page for f, which continues at the cursor in f.After. It applies the
+// default limit, and lowercases f.Contains because the search ignores case.
 func newPager[T any](f Filter) (*pager[T], error) {
 	f.Limit, f.Contains = cmp.Or(f.Limit, defaultLimit), strings.ToLower(f.Contains)
 	if f.Limit < 1 || f.Limit > maxLimit {
@@ -128,7 +131,8 @@ func (p *pager[T]) continueAt(at cursor) {
 	p.Next = at.encode()
 }
 
-// skip records that rows were left out.
+// skip records that rows were left out. If the cursor for the next page is already set, it encodes
+// that again, so that later pages report the omission too.
 func (p *pager[T]) skip() {
 	p.Skipped = true
 	if p.Next != "" {
@@ -143,8 +147,9 @@ func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
 	contains := func(text string) bool { return strings.Contains(strings.ToLower(text), p.filter.Contains) }
 	matches := (p.filter.Name == "" || p.filter.Name == at.Name) && slices.ContainsFunc(texts, contains)
 
-	if matches && len(p.Items) == p.filter.Limit || p.examined == maxExamined {
-		p.continueAt(p.last)
+	overflows := matches && len(p.Items) == p.filter.Limit
+	if overflows || p.examined == maxExamined {
+		p.continueAt(p.last) // so the next page begins with this row
 		return false
 	}
 
@@ -152,7 +157,7 @@ func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
 		p.Items = append(p.Items, item)
 	}
 	p.last = at
-	p.examined++
-	p.Examined++
+	p.examined++ // on this page
+	p.Examined++ // on this and all earlier pages
 	return true
 }

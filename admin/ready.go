@@ -53,6 +53,7 @@ func (p *readiness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, map[string]string{"status": "ready"})
 }
 
+// check returns the result of the readiness probe. It reuses a result that is less than a second old.
 func (p *readiness) check(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

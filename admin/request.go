@@ -121,6 +121,8 @@ type Evidence struct {
 	At     time.Time `json:"at"`
 }
 
+// requestOfOperation converts a stored record to a Request for a list, without its input, result and
+// history.
 func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 	r := Request{
 		ID:          rec.ID,
@@ -139,7 +141,7 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		ExpiresAt:   rec.ExpiresAt,
 	}
 	if rec.Owed() {
-		r.Owed, r.ExpiresAt = true, time.Time{}
+		r.Owed, r.ExpiresAt = true, time.Time{} // an undo that has not succeeded does not expire
 	}
 	if rec.API != engine.APIOnce {
 		a.advise(&r, rec)
@@ -147,8 +149,9 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 	return r
 }
 
-// providerKeyOf returns "" for a record whose code is never given a key. An operator would search the
-// provider for it in vain, and conclude that nothing was charged.
+// providerKeyOf returns the idempotency key that rec's call sends to its provider. It returns "" for
+// work that is given no key: a job, a saga itself, or a step that only writes or sleeps. An operator
+// would search the provider for such a key in vain, and conclude that nothing was charged.
 func (a *Admin) providerKeyOf(rec *engine.Record) string {
 	if rec.Job || rec.SagaStatus != "" {
 		return ""
@@ -156,7 +159,8 @@ func (a *Admin) providerKeyOf(rec *engine.Record) string {
 	if at, ofSaga := positionOf(rec); ofSaga && !at.IsCall(at.Step) {
 		return ""
 	}
-	if op := a.service.Operation(rec.Name); op != nil && op.Local { // its input may have been erased
+	// If a step's input was erased, only its definition shows that it makes no call.
+	if op := a.service.Operation(rec.Name); op != nil && op.Local {
 		return ""
 	}
 	return rec.ProviderKey()
@@ -176,7 +180,7 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return a.otherRequest(ctx, id)
 	}
 
-	id = rec.ID
+	id = rec.ID // the argument may have been the provider's key
 	r := a.requestOfOperation(rec)
 	r.Input, r.Result = codec.Display(rec.Input), codec.Display(rec.Result)
 	if rec.API == engine.APIOnce {
@@ -190,6 +194,7 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 		return r, err
 	}
 
+	// An unfinished operation is also in a queue, which has its latest attempts.
 	work, err := a.findWork(ctx, control.QueueID(operationKind, rec.Name)+"/"+url.PathEscape(string(id)))
 	if retrytype.CodeOf(err) == retrytype.CodeNotFound { // it has just finished, or no process has run its queue
 		return r, nil
@@ -277,13 +282,16 @@ func (a *Admin) candidates(q Search) []retrytype.ID {
 	return ids
 }
 
+// scan is the slow path of [Admin.Find]. It reads a bounded number of records, from q.After on, and
+// returns those that match q. The first page also has the matches among work without a record, such
+// as messages.
 func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 	page := Page[Request]{Items: []Request{}, Next: q.After}
 	add := func(rec *engine.Record) {
 		page.Examined++
 		r := a.requestOfOperation(rec)
-		key := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
-		if key && optional(q.Endpoint, r.Endpoint) {
+		keyMatches := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
+		if keyMatches && optional(q.Endpoint, r.Endpoint) {
 			r.Summary = summaryOf(inputOf(rec))
 			page.Items = append(page.Items, r)
 		}
@@ -322,6 +330,8 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 	return page, nil
 }
 
+// optional reports whether got satisfies a search criterion, want. An empty criterion matches
+// anything.
 func optional(want, got string) bool { return want == "" || want == got }
 
 // Unknown lists every operation whose outcome is unknown, including PENDING ones whose lease has
@@ -349,7 +359,8 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 		if r.Stage == string(engine.StageUnknown) || r.State == engine.Unknown && !rec.Waiting(a.now()) {
 			more = offerRequest(p, r, inputOf(rec), cursorAt(at))
 		} else {
-			more = p.offer(r, cursorAt(at)) // without any text, it never matches
+			// Only advance the cursor. Without any text to search, the row is never added.
+			more = p.offer(r, cursorAt(at))
 		}
 		if !more {
 			return scheduler.Stop

@@ -91,7 +91,9 @@ func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga],
 // SagaStatuses returns the lists of the page "sagas".
 func (*view) SagaStatuses() []string { return sagaStatuses }
 
-// addSaga sets r.Saga if rec belongs to a saga. It needs none of the application's code.
+// addSaga adds the saga's status and the progress of its steps to r, if rec is the record of a saga
+// or of one of its steps. It also offers [Cancel] for a saga that can still be stopped. It reads only
+// stored records, so it needs none of the application's code.
 func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) error {
 	at, ofSaga := positionOf(rec)
 	if !ofSaga {
@@ -110,6 +112,8 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 		Caller: rec.Scope.Caller,
 		Key:    rec.Scope.Key,
 	}
+	// Survey walks through the saga's plan, and calls this function for the state of each step that
+	// it reaches. The records are kept for the list of steps below.
 	records := map[string]Request{}
 	status, steps, err := at.Survey(func(name string) (retrytype.State, error) {
 		id := a.service.IDs.OfStep(rec.Scope, step.Operation(at.Saga, name))
@@ -125,6 +129,7 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 		return err
 	}
 
+	// A saga cannot be canceled once a call without an undo has succeeded.
 	tooLate := slices.ContainsFunc(steps, func(progress step.Progress) bool {
 		return progress.State == engine.Succeeded && at.Irreversible(progress.Name)
 	})

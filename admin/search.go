@@ -47,8 +47,9 @@ func (a *Admin) search(ctx context.Context, f Filter) (Page[Request], error) {
 	return p.Page, nil
 }
 
-// addAhead adds matches to a first page that a later page would have. The later page then omits them,
-// because a second row would look like a second email.
+// addAhead adds matches to the first page of a search, although the scan would reach them only on a
+// later page. It records their IDs in the cursor so that later pages omit them, because a job that is
+// listed twice would seem to have run twice.
 func addAhead(p *pager[Request], matches []Request) {
 	for _, r := range matches {
 		if len(p.shown) == defaultLimit { // the cursor must fit in a URL
@@ -59,11 +60,11 @@ func addAhead(p *pager[Request], matches []Request) {
 			p.shown = append(p.shown, r.ID)
 		}
 	}
-	p.continueAt(p.last)
+	p.continueAt(p.last) // encodes the cursor again, with the new p.shown
 }
 
-// addRecords offers the service's records in order of ID. Tombstones and the records of other services
-// count toward its bound.
+// addRecords scans the records in order of ID, from the page's cursor on, and adds the matches to the
+// page. It reads at most maxExamined rows, including tombstones and the records of other services.
 func (a *Admin) addRecords(ctx context.Context, p *pager[Request]) error {
 	after := p.last.ID
 	for range maxExamined / engine.ScanPage {
@@ -85,16 +86,20 @@ func (a *Admin) addRecords(ctx context.Context, p *pager[Request]) error {
 	return nil
 }
 
+// offerRecord adds rec to the page if it belongs to the service and matches the search, and reports
+// whether the scan should go on. rec may be nil.
 func (a *Admin) offerRecord(p *pager[Request], rec *engine.Record) bool {
 	if !rec.OfService(a.service.Name) {
 		return true
 	}
 	at := cursor{ID: string(rec.ID)}
 	if slices.Contains(p.shown, rec.ID) {
-		return p.offer(Request{}, at) // it counts as examined, and has no text to match
+		// The first page has shown it. Only advance the cursor: without any text, nothing is added.
+		return p.offer(Request{}, at)
 	}
 
-	// A job without a key stores only hashes of its callers.
+	// A job without a key stores only hashes of its callers. If the search text is one of those
+	// callers, pass it on as text to search, so that the record matches.
 	var callers []string
 	if rec.CausedBy.Has(p.caller) {
 		callers = append(callers, p.caller)
@@ -118,6 +123,7 @@ func (a *Admin) addMessages(ctx context.Context, p *pager[Request]) error {
 // likelyMatches searches the records that an operator most often wants: the one with that ID, that
 // caller's, the latest to finish, and the front of each queue.
 func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) {
+	// Each source gets a separate pager, so that one with many matches does not crowd out the others.
 	exact, err := newPager[Request](f)
 	if err != nil {
 		return nil, err
@@ -127,7 +133,7 @@ func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) 
 	if err != nil {
 		return nil, err
 	}
-	a.offerRecord(exact, rec)
+	a.offerRecord(exact, rec) // ignores a nil record
 
 	ofCaller, err := engine.Scan(ctx, a.service.DB, f.Contains, "")
 	if err != nil {
@@ -143,6 +149,7 @@ func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) 
 	}
 	found := slices.Concat(exact.Items, finished.Items)
 
+	// Read the unfinished operations, and then the failures that await an operator.
 	for _, failed := range []bool{false, true} {
 		queued := &pager[Request]{filter: exact.filter}
 		survey := engine.Survey{Service: a.service.Name, Failed: failed}

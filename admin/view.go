@@ -177,7 +177,7 @@ func (v *view) When(t time.Time) moment {
 	if age < 0 {
 		format = "in %d %s"
 	}
-	return moment{t.UTC().Format(time.RFC3339), fmt.Sprintf(format, age.Abs()/unit, name)}
+	return moment{Exact: t.UTC().Format(time.RFC3339), Relative: fmt.Sprintf(format, age.Abs()/unit, name)}
 }
 
 type chart struct {
@@ -201,6 +201,7 @@ func (o overview) Charts() []chart {
 	}
 }
 
+// chart returns a bar chart with one bar for each minute, scaled so that the largest value fills it.
 func (o overview) chart(title, unit string, value func(minute) int64) chart {
 	c := chart{Title: title, Unit: unit}
 	for _, m := range o.Minutes {

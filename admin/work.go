@@ -17,6 +17,8 @@ import (
 
 const operationKind = "operation"
 
+// requestOfWork converts an entry of the queue q, such as a message, to a Request. Its ID is the
+// queue's ID, a slash and the entry's ID.
 func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry) Request {
 	r := Request{
 		ID:            retrytype.ID(q.ID + "/" + e.ID),
@@ -129,9 +131,11 @@ func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request]
 	return p.Page, err
 }
 
+// addOperations adds the operations in a stage to the page. queueID selects one queue, or all if it
+// is empty. A list has the operations first, and then other work; see [Admin.addOtherWork].
 func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
 	name, isOperation := strings.CutPrefix(queueID, operationKind+"/")
-	pastOperations := p.last.Offset > 0
+	pastOperations := p.last.Offset > 0 // only the cursors of other work have an offset
 	if pastOperations || queueID != "" && !isOperation {
 		return nil
 	}
@@ -160,9 +164,11 @@ func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage sche
 		case r.Stage == string(stage):
 			more = offerRequest(p, r, inputOf(rec), cursorAt(at))
 		case !rec.Idle() || !needsOperator(stage):
-			return scheduler.Passed
+			return scheduler.Passed // in another stage; the survey passes over a limited number of these
 		default:
-			more = p.offer(r, cursorAt(at)) // without any text, it never matches
+			// Work that waits for an operator must all be listed, so this row must not count toward
+			// that limit. Only advance the cursor: without any text, the row is never added.
+			more = p.offer(r, cursorAt(at))
 		}
 		if !more {
 			return scheduler.Stop
@@ -180,8 +186,12 @@ func needsOperator(stage scheduler.State) bool {
 	return stage == engine.StageHeld || stage == engine.StageUnknown || stage == engine.StageFailed
 }
 
+// addOtherWork adds the work in a stage that is not an operation, such as messages and events, if the
+// page has room. Such work has no stable order, so its cursor is the number of items that earlier
+// pages have examined.
 func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
-	if p.Next != "" || needsOperator(stage) { // such work becomes a dead letter instead
+	// Messages and events are never held, unknown or failed. They become dead letters instead.
+	if p.Next != "" || needsOperator(stage) {
 		return nil
 	}
 
@@ -202,6 +212,9 @@ func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage sched
 // recent is how far back finished work is listed.
 const recent = 7 * 24 * time.Hour
 
+// addFinished adds the operations that have finished in the last 7 days to the page, newest first.
+// queueID selects one queue, or all if it is empty. Failures that await an operator are left out,
+// because they have their own list.
 func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID string) error {
 	now, after := a.now(), p.last
 	until := cmp.Or(after.At, now.Add(a.service.Scheduler.Skew)) // another process's clock may be ahead
@@ -217,7 +230,7 @@ func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID stri
 		r := a.requestOfOperation(rec)
 		return offerRequest(p, r, inputOf(rec), cursor{At: rec.UpdatedAt, ID: string(rec.ID)})
 	})
-	if !resume.IsZero() {
+	if !resume.IsZero() { // the scan has reached its limit of rows
 		p.continueAt(cursor{At: resume})
 	}
 	return err
