@@ -54,10 +54,12 @@ func (p *prober) baseline() {
 		}
 
 		taken = append(taken, s)
+		// Each sample must change the count as the first one did. stop ends the check after an error.
 		stop(p.checkSample(taken[0], s))
 	}
 
-	// Two retries, because a field may equal one small ID by chance.
+	// Retry the last two samples. One retry would not do, because a field may equal a small ID by
+	// chance.
 	var replays []response
 	for _, s := range taken[1:] {
 		replays = append(replays, p.retry(s.request, p.shortWait()))
@@ -66,9 +68,11 @@ func (p *prober) baseline() {
 	stop(p.learnID(taken))
 	p.learnReplays(taken[1:], replays)
 	p.learned = true
-	p.interpret(&p.sample.response)
+	p.interpret(&p.sample.response) // again, now that the server's conventions are known
 }
 
+// takeSample sends one ordinary request, and measures how much it changes the count of side effects.
+// It also keeps the shortest response time in p.latency.
 func (p *prober) takeSample() sample {
 	s := sample{request: p.request()}
 	var before reading
@@ -97,7 +101,7 @@ func (p *prober) takeSample() sample {
 // check unless it succeeds. If the server rejects the first request as malformed, it tries again
 // with a quoted idempotency key and keeps that form if it works.
 func (p *prober) sendSample(r *request) response {
-	first := p.latency == 0
+	first := p.latency == 0 // no request has succeeded yet
 	patience := p.wait()
 	if first {
 		patience = min(patience, startupWait)
@@ -175,6 +179,8 @@ func (p *prober) measureStep(s sample, before reading) float64 {
 	p.sleep(p.quiet())
 
 	after := p.read(p.ctx, unique)
+	// If the first sample shows up in a list of records, count each request's own records from now
+	// on. Unlike the total, they are not disturbed by other traffic.
 	if p.counter.kind == byTotal && p.counter.step == 0 && after.containing(unique) > 0 {
 		p.counter.kind = byRecord
 	}
@@ -197,6 +203,8 @@ func (p *prober) checkSample(first, s sample) error {
 		return nil
 	}
 
+	// The response describes the first request's record if it has that request's {unique} value
+	// instead of its own or, without that placeholder, the same body.
 	sameRecord := s.got.mentions(first.request.unique) && !s.got.mentions(s.request.unique) ||
 		!p.contains(uniqueMark) && slices.Equal(first.got.body, s.got.body)
 	if s.step == 0 && sameRecord {
@@ -208,19 +216,22 @@ func (p *prober) checkSample(first, s sample) error {
 		first.step, s.step, counterHint)
 }
 
-// learnID finds the response fields that differ between all samples and do not echo the request. If
-// --id is set, it only verifies that this field differs.
+// learnID sets p.idFields, the response fields that identify a created record. They are those that
+// have a different value in every sample and do not merely echo the request. If --id is set, it only
+// verifies that this field differs. It returns an error if the check cannot observe side effects.
 func (p *prober) learnID(taken []sample) error {
 	for _, f := range taken[0].got.fields {
 		seen := map[string]bool{}
 		for _, s := range taken {
 			value, ok := valueAt(s.got.fields, f.path)
 			lower := strings.ToLower(value)
-			if echo := strings.Contains(lower, s.request.unique) || strings.Contains(lower, s.request.key); ok && (!echo || p.ID != "") {
+			echo := strings.Contains(lower, s.request.unique) || strings.Contains(lower, s.request.key)
+			if ok && (!echo || p.ID != "") {
 				seen[value] = true
 			}
 		}
-		if len(seen) == samples && (p.ID == "" && !p.ignores(f) || f.path == plainPath(p.ID)) {
+		eligible := p.ID == "" && !p.ignores(f) || f.path == plainPath(p.ID)
+		if len(seen) == samples && eligible {
 			p.idFields = append(p.idFields, f.path)
 		}
 	}
@@ -236,12 +247,13 @@ func (p *prober) learnID(taken []sample) error {
 	return nil
 }
 
-// learnReplays learns from the retries of two samples how the server responds to a duplicate. Fields
-// that change in a retry do not identify the record, if others remain that do and a counter can show
-// that it was not executed again.
+// learnReplays learns how the server responds to a duplicate. taken holds two ordinary requests, and
+// replays the response to a retry of each. It sets the fields of [conventions] that describe the
+// Location header and such responses, and may narrow p.idFields.
 func (p *prober) learnReplays(taken []sample, replays []response) {
 	p.replayHasFields = len(replays[0].fields) > 0
 	p.location = cmp.Or(taken[0].got.location(), replays[0].location())
+	// Find the prefix that all Location headers share, by cutting back to a "/" or "=" until it fits.
 	p.locationPrefix = p.location
 	for _, other := range []string{taken[1].got.location(), replays[0].location(), replays[1].location()} {
 		for other != "" && !strings.HasPrefix(other, p.locationPrefix) {
@@ -260,14 +272,18 @@ func (p *prober) learnReplays(taken []sample, replays []response) {
 		return true
 	}
 
+	// A field that changes in a retry does not identify the record. It is dropped only if others
+	// remain, and a counter can show that the retry was not executed again.
 	stable := slices.DeleteFunc(slices.Clone(p.idFields), func(path string) bool { return !kept(path, path) })
 	if len(stable) > 0 && p.counter.kind != noCounter {
 		p.idFields = stable
 	}
+	// An ordinary replay, a server error and a response that --success covers need no special rule.
 	if first := replays[0]; first.ok() && len(stable) > 0 || first.status >= 500 || p.success.match(first) {
 		return
 	}
 
+	// The server has another form for duplicates, such as a 409. Find its field with the record's ID.
 	for _, f := range replays[0].fields {
 		if i := slices.IndexFunc(p.idFields, func(id string) bool { return kept(f.path, id) }); i >= 0 {
 			p.duplicate.status, p.duplicate.field, p.duplicate.idField = replays[0].status, f.path, p.idFields[i]

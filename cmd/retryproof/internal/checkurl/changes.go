@@ -45,6 +45,8 @@ func (r *recipe) variants() []variant {
 	path, _, _ := strings.Cut(r.URL, "?")
 	for i, f := range slices.Concat(body, queryFields(r.URL)) {
 		v := variant{name: f.path, field: f, query: i >= len(body), unique: strings.Contains(f.value, uniqueMark)}
+		// A new {unique} value would also change a path that contains it, and so address another
+		// resource.
 		if r.ignores(f) || f.null() || strings.Contains(f.value, keyMark) ||
 			v.unique && strings.Contains(path, uniqueMark) {
 			continue
@@ -73,6 +75,8 @@ func (t *trial) valid(v variant) bool {
 	return v.unique || t.attempt(v.apply(t.request()), "a request with a changed "+v.name).accepted()
 }
 
+// otherBody tests that the server notices an idempotency key that is reused for a different request.
+// It changes one field at a time, and fails if such a request gets the first request's success.
 func otherBody(t *trial) {
 	variants := t.variants()
 	if len(variants) > maxVariants {
@@ -81,15 +85,19 @@ func otherBody(t *trial) {
 		variants = variants[:maxVariants]
 	}
 
+	// First send each change with a new key. If that is rejected, a rejection with a reused key
+	// proves nothing.
 	valid := make([]bool, len(variants))
 	for i, v := range variants {
 		valid[i] = t.valid(v)
 	}
 	t.reset()
 
-	var ignored, shapes, invalid []string
-	var detected []variant
-	var example response
+	var ignored []string   // the changes that the server did not notice
+	var shapes []string    // their fields, in the form that --ignore-field takes
+	var invalid []string   // the changes that it rejects even with a new key
+	var detected []variant // the changes that it rejects only with a reused key
+	var example response   // the response to one of the ignored changes
 	for i, v := range variants {
 		switch got, unnoticed := reuseKey(t, v); {
 		case unnoticed:
@@ -116,7 +124,7 @@ func otherBody(t *trial) {
 		stop(&finding{severity: check.Error, observed: observed, flag: ignoreFlag(shapes)})
 	}
 	if len(detected) > 0 && t.overlaps() {
-		reuseKeyConcurrently(t, detected[0])
+		reuseKeyConcurrently(t, detected[0]) // any detected change will do
 	}
 }
 
@@ -216,6 +224,9 @@ func overlap(t *trial, change func(request) request, counted bool, what string) 
 	t.reset()
 }
 
+// newKey tests that the same body with a new idempotency key is executed as a separate request. If it
+// is not, the result depends on whether the server treats a request field as a unique business ID,
+// such as an order number.
 func newKey(t *trial) {
 	const when = "the same body with a new key"
 
@@ -228,7 +239,8 @@ func newKey(t *trial) {
 		// A response that is stored under the body would now be the second request's.
 		t.replay(r, first, "a retry of the original request after "+when)
 		t.verify(when)
-		overlap(t, request.withNewKey, true, when)
+		const counted = true // both requests must have a side effect
+		overlap(t, request.withNewKey, counted, when)
 		return
 	}
 
@@ -267,7 +279,7 @@ func hasBusinessKey(t *trial, r request) bool {
 // parser rejects, and one with a number set to -1, which only validation rejects.
 func (p *prober) invalidBodies() []string {
 	var bodies []string
-	if !strings.Contains(p.Body, keyMark) {
+	if !strings.Contains(p.Body, keyMark) { // the cut could remove the key
 		bodies = append(bodies, p.Body[:len(p.Body)/2])
 	}
 
@@ -280,6 +292,8 @@ func (p *prober) invalidBodies() []string {
 	return bodies
 }
 
+// corrected tests that a rejected request does not use up its idempotency key. It sends an invalid
+// body twice, which must be rejected both times, and then the valid body with the same key.
 func corrected(t *trial) {
 	const when = "a corrected request with the key of an invalid one"
 

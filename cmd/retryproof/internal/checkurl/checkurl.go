@@ -114,7 +114,10 @@ func (p *prober) run(ctx context.Context) *report {
 	r := &report{URL: p.displayURL(), CountedBy: p.countedBy(), NotTested: []gap{}}
 
 	p.ctx = ctx
-	stopped := catch(p.baseline)
+	stopped := catch(p.baseline) // the error that keeps the remaining experiments from running
+
+	// The baseline can find one defect: a request with a new key was not executed. That is reported
+	// as the result of the experiment "new-key".
 	collapsed, _ := errors.AsType[*finding](stopped)
 	var blocked *gap // set once every further experiment would fail for the same cause
 
@@ -137,7 +140,7 @@ func (p *prober) run(ctx context.Context) *report {
 			case errors.As(err, new(fatalError)):
 				stopped = err
 			case !failed:
-				p.reported = append(p.reported, t.altered...)
+				p.reported = append(p.reported, t.altered...) // later experiments omit these fields
 			case e.Code == codeSameKey || e.Code == codeNewKey:
 				blocked = &gap{What: "fix " + e.Code + " first"}
 			case e.Code == codeConcurrent:

@@ -21,8 +21,9 @@ func refersTo(value, id string) bool {
 	return value == id || strings.Contains(urlSeparators.Replace(value)+"/", "/"+id+"/")
 }
 
-// sameStage reports whether both responses describe a job, or both its result. Those may have
-// different IDs and fields.
+// sameStage reports whether a and b can be compared: both are a 202, which describes a queued job, or
+// neither is. A job and its result may have different IDs and fields. b can always be compared if it
+// has the server's special form for duplicates.
 func sameStage(a, b response) bool {
 	return (a.status == http.StatusAccepted) == (b.status == http.StatusAccepted) || b.duplicate
 }
@@ -74,6 +75,8 @@ func (t *trial) compare(first, got response, when string) {
 		return
 	}
 
+	// A shape is a field's path without array indexes. Each is reported once in the whole check, and
+	// all that differ in this trial share one finding.
 	for _, shape := range t.differences(first, got) {
 		if slices.Contains(t.reported, shape) || slices.Contains(t.altered, shape) {
 			continue
@@ -84,7 +87,8 @@ func (t *trial) compare(first, got response, when string) {
 			t.alteration.observed = fmt.Sprintf("%s returned %s; the first response was %s", when, got, first)
 		}
 
-		// A client that has the body can do without these headers, but not without a field of the same name.
+		// A changed Content-Type or a missing Location header is only a warning, because a client
+		// that has the body can do without them. A body field with the same name is not optional.
 		optional := shape == "Content-Type" || shape == locationField && got.location() == ""
 		if !optional || first.mentions(quoteJSON(shape)) {
 			t.alteration.severity = check.Error
@@ -104,7 +108,8 @@ func (p *prober) differences(first, got response) (shapes []string) {
 	return shapes
 }
 
-// byShape returns the fields of a response that are not ignored, sorted by value.
+// byShape groups the fields of a response, and its Content-Type, by shape: their path without array
+// indexes. Each group is sorted by value. Fields that --ignore-field names are left out.
 func (p *prober) byShape(r response) map[string][]field {
 	mediaType, _, _ := mime.ParseMediaType(r.header.Get("Content-Type"))
 	fields := append(slices.Clone(r.fields), field{shape: "Content-Type", value: mediaType})
@@ -135,7 +140,7 @@ func equalValues(a, b field) bool {
 		return false
 	}
 
-	return slices.ContainsFunc([]time.Duration{1, time.Microsecond, time.Millisecond, time.Second},
+	return slices.ContainsFunc([]time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second},
 		func(unit time.Duration) bool {
 			return s.Truncate(unit).Equal(u) || s.Round(unit).Equal(u) || u.Truncate(unit).Equal(s)
 		})

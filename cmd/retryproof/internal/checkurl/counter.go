@@ -103,6 +103,8 @@ func (p *prober) read(ctx context.Context, unique string) reading {
 	}
 }
 
+// readOnce counts the side effects with --count-command, or else at the --count URL. unique replaces
+// {unique} in those settings. A failure that may be temporary wraps errUnavailable.
 func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
 	fill := strings.NewReplacer(uniqueMark, unique).Replace
 	if p.CountBy == "" {
@@ -125,6 +127,8 @@ func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
 	return reading{total: total}, nil
 }
 
+// readURL fetches the --count URL, which may be relative to the tested one, and counts what selector
+// picks from its JSON body.
 func (p *prober) readURL(ctx context.Context, rawURL, selector string) (reading, error) {
 	at, err := p.target.Parse(rawURL)
 	if err != nil {
@@ -136,7 +140,7 @@ func (p *prober) readURL(ctx context.Context, rawURL, selector string) (reading,
 	case got.status == 0 || got.status >= 500 || got.status == http.StatusTooManyRequests:
 		return reading{}, fmt.Errorf("%w: --count returned %s", errUnavailable, got)
 	case got.status == http.StatusNotFound && strings.Contains(p.Count, uniqueMark):
-		return reading{}, nil
+		return reading{}, nil // a URL for one request's record returns 404 until that exists
 	case got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil:
 		return reading{}, fmt.Errorf("the --count URL returned %s; expected 200 with a JSON body", got)
 	}
@@ -153,7 +157,7 @@ func selectRecords(body any, selector string) (reading, error) {
 				"use --select to choose the one to count",
 				strings.Join(slices.Sorted(maps.Keys(object)), ", "))
 		}
-		body = slices.Collect(maps.Values(object))[0]
+		body = slices.Collect(maps.Values(object))[0] // the only member, as in {"orders": [...]}
 	}
 
 	path, err := jsonpath.Parse(cmp.Or(selector, "$"))
@@ -162,6 +166,7 @@ func selectRecords(body any, selector string) (reading, error) {
 	}
 
 	nodes := []any(path.Select(body))
+	// A path without wildcards or filters selects one value, which must be null, a list or a number.
 	if len(nodes) == 1 && path.Query().Singular() != nil {
 		switch v := nodes[0].(type) {
 		case nil:

@@ -156,7 +156,7 @@ func multipartBody(fields, literals []string, dir string) (string, error) {
 		}
 
 		var filename, contentType string
-		if i < len(fields) {
+		if i < len(fields) { // not one of the literals
 			var err error
 			if value, filename, contentType, err = formValue(value, dir); err != nil {
 				return "", err
@@ -179,6 +179,7 @@ func multipartBody(fields, literals []string, dir string) (string, error) {
 // formValue parses the value of a curl -F field: TEXT, @FILE or <FILE, with optional ;type= and
 // ;filename= parameters.
 func formValue(spec, dir string) (value, filename, contentType string, err error) {
+	// A semicolon that begins no known parameter is part of the value, and so is the first part.
 	var kept []string
 	for _, part := range strings.Split(spec, ";") {
 		if v, ok := strings.CutPrefix(part, "type="); ok && kept != nil {
@@ -199,7 +200,7 @@ func formValue(spec, dir string) (value, filename, contentType string, err error
 	}
 
 	path := strings.Trim(value[1:], `"`)
-	if value[0] == '@' {
+	if value[0] == '@' { // @ uploads a file, whereas < only takes the field's text from it
 		byExtension := mime.TypeByExtension(filepath.Ext(path))
 		filename = cmp.Or(filename, filepath.Base(path))
 		contentType = cmp.Or(contentType, byExtension, "application/octet-stream")

@@ -16,8 +16,8 @@ const maxRuns = 4
 // verifies that the counter (--count or --count-command) is reliable, and repeats the experiment if
 // other traffic or a delay could explain the number.
 func (p *prober) try(e experiment) (*trial, error) {
-	var suspects []*miscount
-	var suspected time.Time // when the first run with a miscount began
+	var suspects []*miscount // the wrong counts of earlier runs, not yet blamed on the server
+	var suspected time.Time  // when the first run with a miscount began
 	for run := 1; ; run++ {
 		t := &trial{prober: p, patient: suspects != nil}
 		began := now()
@@ -29,6 +29,7 @@ func (p *prober) try(e experiment) (*trial, error) {
 
 		var m *miscount
 		if !errors.As(err, &m) {
+			// After a wrong count, one correct run is not enough to pass, so the loop goes on.
 			if err != nil || suspects == nil {
 				return t, t.confirm(err)
 			}
@@ -43,6 +44,7 @@ func (p *prober) try(e experiment) (*trial, error) {
 				return t, err
 			}
 
+			// Extra records that carry this run's {unique} values cannot come from other traffic.
 			attributed := m.excess() && p.counter.kind != byTotal
 			if attributed || reproduced {
 				return t, m.finding()
@@ -98,13 +100,14 @@ func (t *trial) confirm(err error) error {
 	_ = catch(func() { // the defect stands even if its side effects cannot be counted
 		if made, more := t.excess(); more {
 			f.observed += fmt.Sprintf("; side effects: %.4g, expected %d", made, t.want)
-			f.flag = ""
+			f.flag = "" // no --ignore-field can excuse an extra side effect
 			if f.impact != "" {
 				f.impact = paidTwice
 			}
 		}
 	})
 
+	// This impact marks a failed retry. Check that the server still accepts a new request.
 	if f.impact == neverLearns {
 		if err := catch(func() { t.succeed(t.request(), t.shortWait()) }); err != nil {
 			return err
@@ -122,6 +125,7 @@ func (p *prober) checkCounter(m *miscount, recurrence time.Duration) {
 		stop(fatalf("%s, but the count is unreliable, because %s: %s", m.Error(), problem, counterHint))
 	}
 
+	// Check 1: a total must not change while the checker sends nothing.
 	t := &trial{prober: p}
 	t.reset()
 	if p.counter.kind == byTotal {
@@ -138,6 +142,7 @@ func (p *prober) checkCounter(m *miscount, recurrence time.Duration) {
 		}
 	}
 
+	// Check 2: one ordinary request, which t.finish sends, must count as one side effect.
 	before := p.read(p.ctx, p.sample.unique)
 	err := catch(t.finish)
 	if errors.As(err, new(*miscount)) {
@@ -149,8 +154,8 @@ func (p *prober) checkCounter(m *miscount, recurrence time.Duration) {
 		return
 	}
 
-	// A record that is missing from a full page may be on another page, unless this page lists the
-	// newest records.
+	// Check 3: a record that is missing from a full page may be on another page, unless this page
+	// lists the newest records.
 	if after := p.read(p.ctx, ""); after.total <= before.total && !t.listsNewest(after.records) {
 		unreliable("the --count list no longer grows when a record is created")
 	}

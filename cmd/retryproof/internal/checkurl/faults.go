@@ -64,6 +64,9 @@ func failedAfterEffect(t *trial, r request, got response) bool {
 	return made > float64(t.want)+tolerance
 }
 
+// serverError tests retries during and after an outage, which the user's --outage and --repair
+// commands cause and end. A request that finished before the outage, and one that was first sent
+// during it, must each take effect once.
 func serverError(t *trial) {
 	const when = "an outage"
 
@@ -74,16 +77,18 @@ func serverError(t *trial) {
 
 	during, landed, err := duringOutage(t, r, r, earlier)
 	stop(err)
+	ofNew, ofEarlier := during[:2], during[2] // the responses to r, and to the retry of earlier
 	if !landed {
 		t.omit("no request was seen to fail after its side effect",
 			"--count, and an --outage of whatever the handler calls after its write, such as a mail server")
 	}
 
 	t.create(t.request()) // waits for the server to recover
-	if during[2].outcome == rejected {
-		t.failPremature(during[2], "a retry during "+when)
+	if ofEarlier.outcome == rejected {
+		t.failPremature(ofEarlier, "a retry during "+when)
 	}
-	if err := catch(func() { t.agree(earlier, []response{first, during[2]}, when, t.wait()) }); !isExcess(err) {
+	// An extra side effect is no defect yet, because it may be that of r.
+	if err := catch(func() { t.agree(earlier, []response{first, ofEarlier}, when, t.wait()) }); !isExcess(err) {
 		stop(err)
 	}
 
@@ -107,7 +112,7 @@ func serverError(t *trial) {
 	if !last.ok() && t.Wait == 0 {
 		patience = defaultCrashWait - defaultWait // the outage may have left the key locked
 	}
-	t.agree(r, slices.Concat(during[:2], after), when, max(patience, t.quiet()))
+	t.agree(r, slices.Concat(ofNew, after), when, max(patience, t.quiet()))
 
 	if !slices.ContainsFunc(during, func(got response) bool { return !got.ok() }) {
 		stop(errors.New("every request succeeded during the outage: check that --outage breaks the server"))
@@ -130,29 +135,31 @@ const (
 	minKills, maxKills = 3, 8
 )
 
-// serverKilled aims at the moment between a request's side effect and its response. It does not know
-// how long the --restart command takes to act, so each round narrows that down for the next.
+// serverKilled tests that requests take effect once although the server is killed while it handles
+// them. It tries to kill the server between a request's side effect and its response. It does not
+// know how long the --restart command takes to act, so each round sends a batch of requests over a
+// window of time, and the first one that fails shows where to put the next round's window.
 func serverKilled(t *trial) {
 	// These are the times of the first and the last request, relative to the start of the command.
 	from, to := -t.fraction(1.25), time.Duration(0)
 
-	landed := false
+	landed := false // a kill has hit a request between its side effect and its response
 	for kills := 0; kills < minKills || kills < maxKills && !landed && t.counter.kind != noCounter; kills++ {
 		step := (to - from) / killBatch
-		from += step * time.Duration(kills%minKills) / minKills
+		from += step * time.Duration(kills%minKills) / minKills // vary the timing between rounds
 
 		requests, responses, took := restartAmid(t, from, step)
 		interrupted := retryAfterRestart(t, requests, responses)
 		landed = landed || interrupted
 
 		switch lost := slices.IndexFunc(responses, func(got response) bool { return !got.ok() }); {
-		case lost < 0 && to < took/2:
+		case lost < 0 && to < took/2: // all finished before the kill, so try the rest of the command's run
 			from, to = to-step, took
 		case lost < 0: // the server was down only briefly, or dies as the command ends
 			from, to = took-max(2*step, t.latency), took+step/2
-		case lost == 0:
+		case lost == 0: // even the first came too late, so move the window earlier
 			from, to = 2*from-to, from+t.latency
-		default:
+		default: // narrow the window to between the last success and the first failure
 			from, to = from+step*time.Duration(lost-1), from+step*time.Duration(lost)+t.latency
 		}
 	}
@@ -167,7 +174,7 @@ func serverKilled(t *trial) {
 // relative to its start. took is how long the command ran.
 func restartAmid(t *trial, from, step time.Duration) (_ []request, _ []response, took time.Duration) {
 	requests, responses := make([]request, killBatch), make([]response, killBatch)
-	lead := max(-from, 0)
+	lead := max(-from, 0) // how long before the command the first request is sent
 
 	var all errgroup.Group
 	for i := range requests {
@@ -194,14 +201,14 @@ func restartAmid(t *trial, from, step time.Duration) (_ []request, _ []response,
 func retryAfterRestart(t *trial, requests []request, responses []response) (interrupted bool) {
 	const when = "a restart"
 
-	acknowledged := t.want
+	acknowledged := t.want // the side effects that a successful response accounts for
 	for i, r := range requests {
 		t.expect(r)
 		if responses[i].ok() {
 			acknowledged++
 		}
 	}
-	made := t.made(t.ctx)
+	made := t.made(t.ctx) // counted before any retry can add to it
 
 	patience := cmp.Or(t.Wait, defaultCrashWait)
 	for i, r := range requests {
@@ -218,7 +225,8 @@ func retryAfterRestart(t *trial, requests []request, responses []response) (inte
 		case responses[i].ok():
 			t.compare(responses[i], got, "the retry after "+when)
 		default:
-			t.made(t.ctx) // before a duplicate pushes the first record off the page
+			// Counting also remembers the records seen, before later ones push them off the page.
+			t.made(t.ctx)
 		}
 	}
 

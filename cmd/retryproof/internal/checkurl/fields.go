@@ -77,11 +77,12 @@ func jsonFields(text string) []field {
 				key, _ := d.Token()
 				walk(fmt.Sprint(path, ".", key), fmt.Sprint(shape, ".", key))
 			}
-			_, _ = d.Token()
+			_, _ = d.Token() // the closing bracket or brace
 			return
 		}
 
 		end := int(d.InputOffset())
+		// The text since the previous token begins with separators, which are not part of the value.
 		raw := strings.TrimLeft(text[from:end], ":, \t\r\n")
 		f := field{path: strings.TrimPrefix(path, "."), shape: strings.TrimPrefix(shape, "."), value: raw, start: end - len(raw), end: end}
 		f.path, f.shape = cmp.Or(f.path, wholeBody), cmp.Or(f.shape, wholeBody)
@@ -132,16 +133,19 @@ func queryFields(rawURL string) []field {
 
 var partHeader = regexp.MustCompile(`(?is)^.*?\bname="([^"]*)".*?\r\n\r\n`)
 
+// multipartFields returns the named parts of a multipart body, with the position of each part's
+// content.
 func multipartFields(body, boundary string) []field {
 	var fields []field
 	offset, separator := 0, "\r\n--"+boundary
 	for part := range strings.SplitSeq(body, separator) {
 		if m := partHeader.FindStringSubmatch(part); m != nil {
+			header, name := m[0], m[1]
 			fields = append(fields, field{
-				path:  m[1],
-				shape: m[1],
-				value: part[len(m[0]):],
-				start: offset + len(m[0]),
+				path:  name,
+				shape: name,
+				value: part[len(header):],
+				start: offset + len(header),
 				end:   offset + len(part),
 			})
 		}
@@ -152,9 +156,11 @@ func multipartFields(body, boundary string) []field {
 
 var xmlElement = regexp.MustCompile(`<(?:\w+:)?([\w.-]+)[^<>]*>([^<>]+)</`)
 
+// xmlFields returns the XML elements that contain only text, with the position of that text.
 func xmlFields(body string) []field {
 	var fields []field
 	for _, at := range xmlElement.FindAllStringSubmatchIndex(body, -1) {
+		// at[2:4] delimits the element's name, and at[4:6] its text.
 		name, value := body[at[2]:at[3]], body[at[4]:at[5]]
 		if strings.TrimSpace(value) != "" {
 			fields = append(fields, field{path: name, shape: name, value: value, start: at[4], end: at[5]})
@@ -181,6 +187,7 @@ func (f field) changed() string {
 		return other
 	}
 
+	// Change the last digit, or else the last letter, to its neighbor.
 	b := []byte(f.value)
 	at := strings.LastIndexAny(f.value, "0123456789")
 	if at < 0 {
@@ -192,7 +199,7 @@ func (f field) changed() string {
 	switch {
 	case at < 0:
 		return f.value + "x"
-	case strings.IndexByte("9zZ", b[at]) >= 0:
+	case strings.IndexByte("9zZ", b[at]) >= 0: // the next character would not be a digit or letter
 		b[at]--
 	default:
 		b[at]++

@@ -57,6 +57,8 @@ func collide(t *trial, a, b request, when string) (accepted bool, collision stri
 	return true, ""
 }
 
+// keyMissing tests that two different requests without an idempotency key, or with an empty one, are
+// not treated as duplicates. It warns if the server accepts a request without a key at all.
 func keyMissing(t *trial) {
 	accepted, collision := collide(t, t.request().withoutKey(), t.request().withoutKey(), "two requests without a key")
 	if collision == "" {
@@ -71,6 +73,8 @@ func keyMissing(t *trial) {
 	}
 }
 
+// keyLong tests that the server does not truncate idempotency keys. It sends pairs of longer and
+// longer keys that differ only in the last character, until the server rejects a length.
 func keyLong(t *trial) {
 	// The lengths straddle common column sizes. The shortest is a valid UUID.
 	for _, length := range []int{36, 64, 128, 255, 300, 1100} {
@@ -89,18 +93,20 @@ func keyLong(t *trial) {
 
 		// A key that is truncated on write but not on lookup is never found again.
 		when = fmt.Sprintf("a retry with a %d-character key", length)
-		r := t.request().withKey("b" + prefix[1:] + "3")
+		r := t.request().withKey("b" + prefix[1:] + "3") // a third key of that length
 		first := t.create(r)
 		t.replay(r, first, when)
 		t.verify(when)
 	}
 }
 
+// keyCase warns if the server confuses two idempotency keys that differ only in case.
 func keyCase(t *trial) {
 	// Not a UUID, since those are equal in either case.
 	key := "key" + strings.ReplaceAll(uuid.NewString(), "-", "")[:24]
 	a, b := t.request().withKey(key), t.request().withKey(strings.ToUpper(key))
 
+	// If the server rejects an unrelated key in uppercase too, rejecting b would prove nothing.
 	if !t.attempt(t.request().withKey("X"+b.key[1:]), "a request with an uppercase key").accepted() {
 		return
 	}
@@ -112,6 +118,8 @@ func keyCase(t *trial) {
 	}
 }
 
+// keyQuoted warns if the server accepts an idempotency key both with and without quotes, but executes
+// the two forms as separate requests.
 func keyQuoted(t *trial) {
 	const when = "a retry with the quotes removed from its key"
 
@@ -131,6 +139,7 @@ func keyQuoted(t *trial) {
 	}
 }
 
+// keyDoubled warns if the server accepts a request with two different idempotency key headers.
 func keyDoubled(t *trial) {
 	r := t.request()
 	r.header.Add(t.KeyHeader, strings.ReplaceAll(t.Headers[t.KeyHeader], keyMark, uuid.NewString()))

@@ -93,6 +93,8 @@ func (r request) withKey(key string) request {
 
 func (r request) withNewKey() request { return r.withKey(uuid.NewString()) }
 
+// build returns r as an HTTP request, with its placeholders filled in. Its own headers replace the
+// defaults.
 func (r request) build(ctx context.Context, method string) (*http.Request, error) {
 	fill := strings.NewReplacer(uniqueMark, r.unique, keyMark, r.key).Replace
 	built, err := http.NewRequestWithContext(ctx, method, fill(r.url), strings.NewReader(fill(r.body)))
@@ -144,6 +146,9 @@ func (p *prober) retry(r request, patience time.Duration) response {
 	return p.retryWhile(r, patience, response.temporary)
 }
 
+// retryWhile sends r until again reports false for a response, or the duration patience has passed,
+// and returns the last response. It retries at least once, however short patience is. While the
+// server responds with 429, it keeps trying for at least p.wait().
 func (p *prober) retryWhile(r request, patience time.Duration, again func(response) bool) response {
 	began, pause := now(), max(p.latency/2, 20*time.Millisecond)
 	for attempt := 1; ; attempt++ {

@@ -171,6 +171,8 @@ func (c *Command) override(r *recipe) (err error) {
 		r.CountBy = ""
 	}
 
+	// Copy each setting that a flag has given into the recipe. Error messages then name that flag
+	// instead of the file, as they do for a setting that neither has.
 	for field, value := range reflect.ValueOf(flags).Fields() {
 		name, given := field.Tag.Get("yaml"), !value.IsZero()
 		target := reflect.ValueOf(&r.settings).Elem().FieldByIndex(field.Index)

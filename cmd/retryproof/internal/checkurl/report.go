@@ -75,6 +75,9 @@ type result struct {
 // replayUnchanged is the fix for a retry that returns the right record in a different response.
 const replayUnchanged = "store the status, body and Location of the first response, and replay them unchanged"
 
+// newResult builds the result of experiment e from its run t, which ended with err. It reports one
+// finding at most: the one in err, or else the fields that a retry changed, or else the first
+// warning. Any other error makes the experiment inconclusive.
 func newResult(e experiment, t *trial, err error) result {
 	r := result{experiment: e, Outcome: outcomePass, Page: check.Page(e.Code), Notes: t.notes, gaps: t.gaps}
 
@@ -200,6 +203,8 @@ func (r *report) err() error {
 	return nil
 }
 
+// print writes the report in the given format. As text, it omits the results that were already
+// printed as progress.
 func (r *report) print(out cli.Output, format string) error {
 	switch format {
 	case "json":

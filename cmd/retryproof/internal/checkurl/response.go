@@ -108,6 +108,7 @@ func (p *prober) interpret(got *response) {
 	}
 
 	redirect := got.status/100 == 3
+	// A body that is not JSON counts as one field, and so does the Location header.
 	got.fields = jsonFields(string(got.body))
 	if text := strings.TrimSpace(string(got.body)); text != "" && !redirect && !json.Valid(got.body) {
 		got.fields = []field{{path: wholeBody, shape: wholeBody, value: text}}
@@ -130,15 +131,16 @@ func (p *prober) interpret(got *response) {
 		got.outcome = rejected
 	case p.success.match(*got):
 		got.outcome = succeeded
-	case refers && got.status == p.duplicate.status:
+	case refers && got.status == p.duplicate.status: // the server's form for duplicates, such as a 409
 		got.outcome, got.duplicate, got.id = succeeded, true, map[string]string{p.duplicate.idField: original}
 	default:
 		got.outcome = p.defaultOutcome(*got)
 	}
 }
 
-// leadsToRecord reports whether a redirect resembles those of successes, unlike one to a login page or
-// back to the form.
+// leadsToRecord reports whether a redirect to at resembles those of successful requests, unlike one
+// to a login page or back to the form. It must have their common prefix. If their IDs contain a
+// digit, it must also have a digit after that prefix, or else the same length.
 func (p *prober) leadsToRecord(at string) bool {
 	rest, ok := strings.CutPrefix(at, p.locationPrefix)
 	return ok && (hasDigit(rest) || !hasDigit(p.location[len(p.locationPrefix):]) || len(at) == len(p.location))
@@ -146,8 +148,13 @@ func (p *prober) leadsToRecord(at string) bool {
 
 func hasDigit(s string) bool { return strings.ContainsAny(s, "0123456789") }
 
+// defaultOutcome classifies a response that none of the user's rules matches. Once the baseline has
+// shown what a success looks like, a 2xx, 302 or 303 counts as one only if it resembles that.
 func (p *prober) defaultOutcome(got response) outcome {
+	// If a --success rule covers 2xx, a 2xx that it has not matched is no success.
 	positive := got.status < 300 && !p.success.cover2xx() || got.status == http.StatusFound || got.status == http.StatusSeeOther
+	// A 202 is a success only on a server whose ordinary requests get 202. Elsewhere it means "in
+	// progress".
 	accepted, asynchronous := got.status == http.StatusAccepted, p.sample.status == http.StatusAccepted
 
 	switch got.status {
@@ -175,10 +182,14 @@ func (p *prober) resemblesSuccess(got response) bool {
 		return len(got.id) > 0
 	}
 
+	// Ordinary successes are empty. A body then suggests an error, unless replays have one too, or
+	// got is the result of a request that was first accepted with 202.
 	if len(p.sample.fields) == 0 {
 		return len(got.fields) == 0 || p.replayHasFields || !sameStage(p.sample.response, got)
 	}
 
+	// got must have every field of the first ordinary response, and agree with it in at least one. A
+	// field that is ignored or echoes the request counts as agreeing.
 	alike := false
 	for _, f := range p.sample.fields {
 		value, ok := valueAt(got.fields, f.path)

@@ -17,6 +17,8 @@ import (
 
 // This file has the experiments that retry a request.
 
+// sameKey tests that four retries of a finished request return its result, and have no further side
+// effect.
 func sameKey(t *trial) {
 	r := t.request()
 	first := t.create(r)
@@ -28,9 +30,12 @@ func sameKey(t *trial) {
 	}
 
 	if t.duplicate.status >= 400 {
+		// Suggest a rule such as "409 $.order_id". A rule cannot name a header, so for Location it has
+		// only the status.
+		successRule := strings.TrimSuffix(fmt.Sprint(t.duplicate.status, " $.", t.duplicate.field), " $."+locationField)
 		t.warn("a standard HTTP client reports a failure although the order was created",
 			"a retry returns %d with the original record's ID (if clients treat that as success, pass --success %s)",
-			t.duplicate.status, shellQuote(strings.TrimSuffix(fmt.Sprint(t.duplicate.status, " $.", t.duplicate.field), " $."+locationField)))
+			t.duplicate.status, shellQuote(successRule))
 	}
 
 	t.verify("one request and four retries")
@@ -113,6 +118,8 @@ func (t *trial) agree(r request, earlier []response, when string, patience time.
 	t.verify(when)
 }
 
+// concurrent tests that overlapping copies of a request take effect once, and that none gets a final
+// rejection. Five rounds send the copies at the same instant, and two more spread them over time.
 func concurrent(t *trial) {
 	const bursts, copies = 5, 10
 
@@ -204,19 +211,22 @@ func (t *trial) moments(fractions ...float64) []moment {
 	return append(all, moment{"as the response arrived", func(ctx context.Context) { <-ctx.Done() }})
 }
 
+// lostResponse tests that a request takes effect once if its client disconnects and retries. It
+// disconnects in the middle of the body, and then at several points while the server is working.
 func lostResponse(t *trial) {
 	if t.counter.kind == noCounter {
 		t.omit("duplicates after a disconnect cannot be detected without counting records", "--count")
 	}
 	if t.Body != "" {
-		interrupt(t, delivery{truncate: true}, "a disconnect in the middle of the request body", true)
+		const later = true // retry once the server has given up on the first attempt
+		interrupt(t, delivery{truncate: true}, "a disconnect in the middle of the request body", later)
 	}
 
 	for i, m := range t.moments(0, 0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 0.95) {
 		// An immediate retry overlaps the abandoned handler, and a later one sees what it left behind.
 		for j, later := range []bool{false, true} {
 			if later || t.overlaps() {
-				how := delivery{disconnect: m.reached, reset: (i+j)%2 == 1}
+				how := delivery{disconnect: m.reached, reset: (i+j)%2 == 1} // alternate TCP FIN and RST
 				interrupt(t, how, "a disconnect "+m.name, later)
 			}
 		}
@@ -258,7 +268,10 @@ func equivalent(t *trial, change func(request) request, when string, severe bool
 	t.verify(when)
 }
 
+// reordered tests a retry whose body has the same fields in another encoding: a new multipart
+// boundary, or JSON members in reverse order.
 func reordered(t *trial) {
+	const severe = false // a rejection is only a warning
 	equivalent(t, func(r request) request {
 		if strings.Contains(r.body, boundary) { // browsers choose a new one for each attempt
 			const other = "retryproof-0a9b8c7d6e5f4321"
@@ -268,7 +281,7 @@ func reordered(t *trial) {
 
 		r.body = reverseMembers(r.body)
 		return r
-	}, "a retry with the same fields in another encoding", false)
+	}, "a retry with the same fields in another encoding", severe)
 }
 
 // reverseMembers reverses the order of the members of a JSON object and of the objects nested in
@@ -287,6 +300,8 @@ func reverseMembers(text string) string {
 	return "{ " + strings.Join(reversed, ", ") + " }"
 }
 
+// otherHeaders tests that a retry is still recognized if it has new values in the headers that
+// clients and proxies change for each attempt.
 func otherHeaders(t *trial) {
 	id := strings.ReplaceAll(uuid.NewString(), "-", "")
 	changed := headers{
@@ -299,10 +314,13 @@ func otherHeaders(t *trial) {
 		delete(changed, name) // it may be signed, or bound to the session
 	}
 
+	const severe = true // a rejection is a defect
 	equivalent(t, func(r request) request { return r.withHeaders(changed) },
-		"a retry with new tracing and User-Agent headers", true)
+		"a retry with new tracing and User-Agent headers", severe)
 }
 
+// sameCaller tests that a retry is still recognized if it has another credential of the same user,
+// such as a refreshed token.
 func sameCaller(t *trial) {
 	refreshed := func(r request) request { return r.withHeaders(t.SameCaller) }
 	t.control(refreshed, "--same-caller")
@@ -347,6 +365,8 @@ func (t *trial) retryLater(r request, first response, when string) {
 	t.verify(when)
 }
 
+// afterLifetime tests that a retry is not executed again after the server's stored response has
+// expired, which takes as long as --lifetime says.
 func afterLifetime(t *trial) {
 	r := t.request()
 	first := t.create(r)

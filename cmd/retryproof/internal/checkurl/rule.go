@@ -29,6 +29,8 @@ type rules []rule
 
 var statusList = regexp.MustCompile(`^[1-5](\d\d|xx)(\s*,\s*[1-5](\d\d|xx))*(\s+|$)`)
 
+// parseRule parses the text of a [rule]: an optional list of statuses, followed by "contains TEXT", a
+// JSONPath condition or nothing.
 func parseRule(text string) (rule, error) {
 	text = strings.TrimSpace(text)
 	statuses := statusList.FindString(text)
@@ -56,6 +58,8 @@ func parseRule(text string) (rule, error) {
 	return r, nil
 }
 
+// matches reports whether got has one of the rule's statuses, if it lists any, and satisfies its
+// condition on the body.
 func (r rule) matches(got response) bool {
 	status := strconv.Itoa(got.status)
 	listed := slices.Contains(r.statuses, status) || slices.Contains(r.statuses, status[:1]+"xx")

@@ -48,9 +48,9 @@ func separate(t *trial, change func(request) request, flag, when string, strange
 			"or use a --count URL or --count-command that also counts the records that this request creates", when))
 	}
 
-	// The second scope must not have replaced the first one's stored result.
+	// The second request must not have replaced the first one's stored result.
 	t.replay(r, first, "a retry of the original after "+when)
-	if got.accepted() { // and must have stored its own
+	if got.accepted() { // the second request must have a stored result of its own
 		t.replay(change(r), got, "the retry of "+when)
 	}
 	if counted {
@@ -67,6 +67,7 @@ func separate(t *trial, change func(request) request, flag, when string, strange
 func (t *trial) checkDisclosure(r request, first, got response, when string) {
 	const impact = "anyone who learns a key can read another customer's order"
 
+	// A field that repeats the HTTP status may equal a record's ID by chance.
 	reveals := func(f field) bool {
 		return f.value != strconv.Itoa(got.status) &&
 			slices.ContainsFunc(slices.Collect(maps.Values(first.id)), func(id string) bool { return refersTo(f.value, id) })
@@ -94,8 +95,9 @@ func otherURL(t *trial) {
 	separate(t, change, "--other-url", "a request to another URL with the same key", false)
 }
 
-// credentials returns the headers that remove the request's credentials: those that HTTP defines, and
-// those that the user replaces for another caller or session.
+// credentials returns the request's credential headers with empty values, which makes
+// request.withHeaders remove them. They are Authorization, Cookie and the headers that --other-caller
+// or --same-caller replaces.
 func (r *recipe) credentials() headers {
 	found := headers{}
 	for name := range r.OtherCaller.with(r.SameCaller).with(headers{"Authorization": "", "Cookie": ""}) { // order: independent
@@ -106,6 +108,8 @@ func (r *recipe) credentials() headers {
 	return found
 }
 
+// anonymous tests that a retry without credentials neither gets the stored response nor reveals the
+// record. It does not apply if the endpoint accepts requests without credentials.
 func anonymous(t *trial) {
 	const when = "a retry without credentials"
 

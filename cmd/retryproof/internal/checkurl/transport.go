@@ -65,13 +65,15 @@ func (t transport) exchange(ctx context.Context, r *http.Request, how delivery) 
 	return got
 }
 
+// roundTrip opens a connection, writes r to it with the delays or faults in how, and reads the
+// response. If how makes it disconnect, it returns errDisconnected.
 func (t transport) roundTrip(ctx context.Context, r *http.Request, how delivery) (response, error) {
 	var wire bytes.Buffer
 	if err := r.Write(&wire); err != nil {
 		return response{}, err
 	}
 
-	port := cmp.Or(r.URL.Port(), r.URL.Scheme)
+	port := cmp.Or(r.URL.Port(), r.URL.Scheme) // the dialer accepts "http" and "https" as ports
 	raw, err := t.dial(ctx, "tcp", net.JoinHostPort(r.URL.Hostname(), port))
 	if err != nil {
 		return response{}, err
@@ -96,7 +98,7 @@ func (t transport) roundTrip(ctx context.Context, r *http.Request, how delivery)
 
 	// Write errors are ignored, because a server may respond without reading the whole request.
 	switch {
-	case how.truncate:
+	case how.truncate: // leave out the second half of the body
 		_, _ = conn.Write(wire.Next(wire.Len() - int(r.ContentLength/2) - 1))
 		return response{}, errDisconnected
 	case how.beforeLastByte != nil:
@@ -122,6 +124,7 @@ func (t transport) roundTrip(ctx context.Context, r *http.Request, how delivery)
 	return got, err
 }
 
+// readResponse reads the final response to r, skipping any 1xx, and decompresses its body.
 func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
 	for {
 		resp, err := http.ReadResponse(from, r) //nolint:bodyclose // the caller closes the connection

@@ -123,7 +123,9 @@ func (t *trial) reset() {
 // watch includes r's side effects in the observed count. They are recognized by the random value
 // that replaced r's {unique} placeholder. Unlike expect, it does not raise the expected count.
 func (t *trial) watch(r request) {
-	t.seen[r.unique] += 0
+	if _, watched := t.seen[r.unique]; !watched {
+		t.seen[r.unique] = 0
+	}
 	if !slices.Contains(t.unread, r.unique) {
 		t.unread = append(t.unread, r.unique)
 	}
@@ -177,6 +179,7 @@ func (t *trial) verify(when string) {
 
 	var made float64
 	want := float64(t.want)
+	// After a timeout, made holds the last count, which fails the comparison below.
 	t.await(patience, func() bool {
 		made = t.made(t.ctx)
 		return made > want-tolerance
@@ -203,6 +206,7 @@ func (t *trial) excess() (made float64, more bool) {
 	}
 	t.sleep(t.quiet())
 
+	// Count every request again, including those that were already verified.
 	for unique := range t.seen { // order: independent
 		t.watch(request{unique: unique})
 	}
@@ -252,6 +256,7 @@ func (t *trial) checkNew(r request, got response, when string) {
 // checkOwner returns an error if got, the response to r, belongs to another request of this test
 // run: it contains the random value of that request's {unique} placeholder instead of r's.
 func (t *trial) checkOwner(r request, got response, when string) error {
+	// The test works only on a server whose responses echo that value.
 	if !t.sample.mentions(t.sample.unique) || got.mentions(r.unique) {
 		return nil
 	}
@@ -319,10 +324,12 @@ func (t *trial) failPremature(got response, when string) {
 			"(if clients retry after this response, describe it with --in-progress)", when, got)
 }
 
-// overlaps reports whether the trial may send requests that overlap. It may not if those have failed
-// already, because every experiment would then find the same race.
+// overlaps reports whether the trial may send requests that overlap in time. It may not once the
+// experiment "concurrent" has failed, because every other would find the same race. In that case it
+// also lists the omission under "not tested".
 func (t *trial) overlaps() bool {
-	if skipped := (gap{What: "requests that overlap; fix " + codeConcurrent + " first"}); t.racy && !slices.Contains(t.gaps, skipped) {
+	skipped := gap{What: "requests that overlap; fix " + codeConcurrent + " first"}
+	if t.racy && !slices.Contains(t.gaps, skipped) {
 		t.gaps = append(t.gaps, skipped)
 	}
 	return !t.racy

@@ -33,6 +33,8 @@ func (r *recipe) validate(literalFields []string) error {
 	return r.source.Err()
 }
 
+// validateRequest checks and normalizes the URL, the method and the headers, and sets r.target. It
+// records the first problem in r.source.
 func (r *recipe) validateRequest() {
 	if !strings.Contains(r.URL, "://") { // as curl does
 		r.URL = "http://" + r.URL
@@ -61,6 +63,8 @@ func (r *recipe) validateRequest() {
 
 func isWeb(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }
 
+// validateBody builds the body from the multipart fields or reads it from its file, checks it, and
+// supplies a missing Content-Type. It records the first problem in r.source.
 func (r *recipe) validateBody(literalFields []string) {
 	if len(r.Form)+len(literalFields) > 0 {
 		r.source.Require(r.Body == "", "form", "cannot be combined with a request body (--data); use one of them")
@@ -132,6 +136,8 @@ func (r *recipe) placeKey() {
 	r.source.Require(r.OtherBody == "" || !strings.Contains(r.Body, keyMark) || strings.Contains(r.OtherBody, keyMark),
 		"other_body", "must contain the idempotency key placeholder %s, because the main request body does", keyMark)
 
+	// From here on, KeyHeader names the header that carries the key. It is empty if the key is in the
+	// URL or body.
 	r.KeyHeader = ""
 	if !strings.Contains(r.URL+r.Body, keyMark) {
 		for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
@@ -149,6 +155,8 @@ func (r *recipe) contains(mark string) bool {
 	return strings.Contains(strings.Join(parts, " "), mark)
 }
 
+// validateCounter checks and normalizes the settings that count side effects: --count, --select and
+// --count-command. It records the first problem in r.source.
 func (r *recipe) validateCounter() {
 	require := r.source.Require
 
@@ -167,14 +175,17 @@ func (r *recipe) validateCounter() {
 		"count", "%q is not a path or an http or https URL", cli.Redacted(r.Count))
 
 	for _, f := range [][2]string{{"count", r.Count}, {"select", r.Select}, {"count_command", r.CountBy}} {
-		r.source.Check(f[0], checkPlaceholders(f[1]))
-		require(!strings.Contains(f[1], keyMark), f[0],
+		setting, value := f[0], f[1]
+		r.source.Check(setting, checkPlaceholders(value))
+		require(!strings.Contains(value, keyMark), setting,
 			"filtering by %s can hide duplicates when records are counted; filter by %s instead", keyMark, uniqueMark)
-		require(!strings.Contains(f[1], uniqueMark) || r.contains(uniqueMark), f[0],
+		require(!strings.Contains(value, uniqueMark) || r.contains(uniqueMark), setting,
 			"uses %s, but the request does not; put that placeholder in a request field that the server stores", uniqueMark)
 	}
 }
 
+// validateResponses parses the rules of --success, --in-progress and --rejected into r, and rejects a
+// rule that is in two of those lists. It records the first problem in r.source.
 func (r *recipe) validateResponses() {
 	definedIn := map[string]string{}
 	for _, list := range []struct {
@@ -200,6 +211,8 @@ func (r *recipe) validateResponses() {
 	}
 }
 
+// validateExperiments checks the settings that enable or select experiments, and makes --other-url
+// absolute. It records the first problem in r.source.
 func (r *recipe) validateExperiments() {
 	require := r.source.Require
 
@@ -208,6 +221,7 @@ func (r *recipe) validateExperiments() {
 	require(r.Wait >= 0, "wait", "must not be negative")
 	require(r.Lifetime >= 0, "lifetime", "must not be negative")
 
+	// The merged set is as large as both together only if --other-caller replaces no header.
 	onlyAdds := len(r.OtherCaller) > 0 && len(r.Headers.with(r.OtherCaller)) == len(r.Headers)+len(r.OtherCaller)
 	require(!r.repeatsHeaders(r.OtherCaller), "other_caller",
 		"must differ from the main request's headers (-H); pass another user's credential")
