@@ -53,6 +53,7 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	x := exchangeOf(r)
 	claim, _ := retryproof.AttemptFromContext(ctx)
+	// The first attempt may have run in a process with a longer upstream.deadline.
 	firstLease := max(idempotency.FirstTimeout(ctx), x.proxy.config.lease())
 
 	a := &attempt{exchange: x, claim: claim, busyUntil: claim.CreatedAt.Add(firstLease)}
@@ -115,6 +116,8 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 		a.writeUnknown(w, "before_deadline", nil)
 		return false
 	}
+	// Another instance may have resent the request since. This compare-and-set fails if so, and
+	// otherwise keeps the others from resending it until next.
 	reserved, err := a.proxy.state.advanceFrom(ctx, markBusyUntil, string(a.claim.ID), quietSince, next)
 	if !reserved {
 		a.writeUnknown(w, "before_deadline", err)
@@ -134,6 +137,7 @@ var errSendWindow = errors.New("the request was not sent, " +
 // crash after the request arrived.
 func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 	a.sentAt = time.Now()
+	// The request must leave in time for the upstream to use its whole deadline before busyUntil.
 	remaining := a.busyUntil.Sub(a.sentAt) - a.proxy.config.Upstream.Deadline
 	if remaining <= 0 {
 		a.handleError(w, r, errSendWindow)
@@ -204,6 +208,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 	if err != nil {
 		return err
 	}
+	// Put back what was read, so that the client still gets the whole body.
 	resp.Body = struct {
 		io.Reader
 		io.Closer
@@ -227,11 +232,15 @@ func (a *attempt) inspect(resp *http.Response) error {
 			"route", a.text, "location", received.location.Path)
 	}
 
+	// If its lookup finds that a rejected request took effect, checkRejection sets a.found. The error
+	// then makes handleError send that record instead of this response.
 	result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode)
 	if a.found != nil {
 		return errInconclusive
 	}
 
+	// A resend follows a lookup that found nothing, so its rejection cannot be due to the first
+	// attempt.
 	earlierEffectRuledOut := a.claim.Repeat && a.lookup != nil
 	if result == byStatus && earlierEffectRuledOut && isFinalRejection(resp, content) {
 		result = failed
@@ -243,7 +252,7 @@ func (a *attempt) inspect(resp *http.Response) error {
 	case result == unknown:
 		a.found = a.await(resp.Request.Context())
 		if a.found != nil {
-			return errInconclusive
+			return errInconclusive // handleError sends a.found
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
 
@@ -262,8 +271,11 @@ func (a *attempt) inspect(resp *http.Response) error {
 	return nil
 }
 
-// checkRejection returns the outcome of a response that was classified as result. A handler may commit
-// and then fail, so if the route has a lookup, that decides whether a rejected request had an effect.
+// checkRejection returns the outcome of an upstream response with the given status, which [classify]
+// has classified as result. A handler may commit and then fail. So if the response looks like a
+// rejection and the route has a lookup, the lookup decides whether the request had an effect.
+//
+// If the lookup's record should be sent in place of the response, it also sets a.found.
 func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
 	looksRejected := result == rejected || result == byStatus
 	if a.lookup != nil && looksRejected {

@@ -68,6 +68,8 @@ func (p *Proxy) newIdentifier(ctx context.Context) (identifier, error) {
 	return func(*http.Request) (string, error) { return "", nil }, nil
 }
 
+// byHeader identifies the caller by the user ID in the header that caller.header names. Only a
+// trusted proxy may set that header.
 func (p *Proxy) byHeader(r *http.Request) (string, error) {
 	values := r.Header.Values(p.config.Caller.Header)
 	blank := len(values) == 1 && values[0] == ""
@@ -250,6 +252,8 @@ func (p *Proxy) byJWT(ctx context.Context, config jwtSettings) (identifier, erro
 	}, nil
 }
 
+// callerOf builds the caller ID from the claims of a verified token: its issuer, unless any issuer is
+// accepted, followed by the configured claims.
 func (s jwtSettings) callerOf(claims jwt.MapClaims) (string, error) {
 	names := s.Claims
 	if len(names) == 0 {
@@ -307,14 +311,15 @@ func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, err
 	return func(token *jwt.Token) (any, error) {
 		before := failures.Load()
 		key, err := set.Keyfunc(token)
-		_, named := token.Header["kid"]
+		_, named := token.Header["kid"] // the token names its key
 		if named && err == nil {
 			return key, nil
 		}
 
-		// An unknown key may be a new one, unless a reload has just shown that it is not.
+		// An unknown key ID makes Keyfunc reload the set. If that reload failed, the key may be a new
+		// one, so the error must lead to a 503 rather than a 401.
 		unsure := named && (failures.Load() > before || !errors.Is(err, jwkset.ErrKeyNotFound))
-		loaded, _ := set.Storage().KeyReadAll(ctx)
+		loaded, _ := set.Storage().KeyReadAll(ctx) // empty after an error
 		if unsure || len(loaded) == 0 {
 			return nil, errNoKeySet
 		}

@@ -65,6 +65,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err != nil {
 		return err
 	}
+	// Only to report a bad upstream.ca_file, which --check must find too.
 	if _, err := config.newTransport(); err != nil {
 		return err
 	}
@@ -122,6 +123,8 @@ var (
 	notInServices = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 )
 
+// fromFlags builds and validates a configuration from --upstream, --route, --caller and --anonymous,
+// for use without a file. Its errors name those flags instead of the settings.
 func (c *Command) fromFlags() (*Config, error) {
 	if c.Upstream == "" || len(c.Route) == 0 {
 		return nil, cli.Misusef("proxy requires --config FILE, or --upstream and --route")
@@ -138,7 +141,9 @@ func (c *Command) fromFlags() (*Config, error) {
 	config.Store = "sqlite:retryproof-proxy.db"
 	config.Upstream.URL = c.Upstream
 	if u := parseWebURL(c.Upstream); u != nil {
-		config.Upstream.Name = notInServices.ReplaceAllString(u.Host[max(len(u.Host)-58, 0):], "-")
+		// Name the service after the end of the host, in the form that upstream.name allows.
+		const maxName = 58
+		config.Upstream.Name = notInServices.ReplaceAllString(u.Host[max(len(u.Host)-maxName, 0):], "-")
 	}
 
 	kinds := map[string]*string{
@@ -202,6 +207,8 @@ type service struct {
 	operators *server.Tokens
 }
 
+// run opens the database, and serves the proxy and its admin listener until ctx ends. It then drains
+// the requests in progress.
 func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	config := s.config
 	db, err := drivers.Store(ctx, config.Store, slices.Concat(retryproof.Tables(), Tables()), open.MigrateSchema)
@@ -220,6 +227,8 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 	defer proxy.Close()
 
+	// Do not start with a name or key format that would hide the stored keys. Other errors, such as a
+	// database outage, do not stop the start.
 	if err := restore.Checked(ctx, proxy.client); errors.Is(err, retryproof.ErrUnsafeRelease) {
 		return fmt.Errorf("%w\nIn the proxy's configuration, the service proxy.NAME is `name: NAME` under upstream, "+
 			"Unrelated is `others: [NAME]`, and KeyFormat is key_format", err)

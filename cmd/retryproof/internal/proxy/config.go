@@ -206,6 +206,8 @@ func (c *Config) validate() {
 	}
 }
 
+// validateUpstream checks the settings under upstream, and sets c.upstream. It records the first
+// problem in c.source.
 func (c *Config) validateUpstream() {
 	u := c.Upstream
 	require := c.source.Require
@@ -246,6 +248,8 @@ func parseWebURL(text string) *url.URL {
 	return u
 }
 
+// validateServer checks the listeners, TLS and logging, and parses trusted_proxies into c.trusted. It
+// records the first problem in c.source.
 func (c *Config) validateServer() {
 	require := c.source.Require
 
@@ -334,6 +338,9 @@ func (s callerSettings) unverified() bool { return s.Cookie != "" || s.APIKey !=
 // minJWTSecret is the shortest key that RFC 7518, section 3.2, allows for HS256.
 const minJWTSecret = 32
 
+// validateCaller checks the settings that identify a request's user. A caller ID must stay the same
+// across retries, so it rejects headers and claims that hold a credential or describe one token. It
+// records the first problem in c.source.
 func (c *Config) validateCaller() {
 	caller := c.Caller
 	require := c.source.Require

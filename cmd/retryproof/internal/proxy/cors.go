@@ -73,7 +73,11 @@ func (g *grants) get(key grantKey) grant {
 // learn reads the CORS decision from the headers of an upstream response, caches it under key and
 // returns it.
 func (g *grants) learn(key grantKey, response http.Header) grant {
-	learned := grant{response.Get(allowOrigin), response.Get(allowCredentials), time.Now()}
+	learned := grant{
+		origin:      response.Get(allowOrigin),
+		credentials: response.Get(allowCredentials),
+		learned:     time.Now(),
+	}
 	if key.origin == "" || len(key.origin)+len(key.host) > maxGrantBytes {
 		return learned
 	}
@@ -92,6 +96,8 @@ func (g *grants) learn(key grantKey, response http.Header) grant {
 	return learned
 }
 
+// apply adds the upstream's CORS decision to the headers of a response that the proxy has produced.
+// For a denied origin, it adds only Vary.
 func (g grant) apply(response http.Header) {
 	if g.origin != "*" {
 		response.Add("Vary", "Origin")

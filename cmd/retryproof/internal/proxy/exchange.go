@@ -42,6 +42,8 @@ func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKe
 // minSharedKey is the minimum length of an idempotency key where callers share one set of keys.
 const minSharedKey = 16
 
+// serve identifies the caller, and passes the request to the idempotency middleware. Unless the
+// client has its own preference, it asks the middleware to let a duplicate wait for duplicates.wait.
 func (x *exchange) serve() {
 	if err := x.authenticate(); err != nil {
 		x.reject(err)
@@ -56,7 +58,8 @@ func (x *exchange) serve() {
 		x.addedWait = true
 	}
 
-	// The fingerprint covers the query. The upstream receives the original one.
+	// A key that is reused by another caller or on another host must be rejected, not replayed. The
+	// fingerprint covers the query, so add both to it. The upstream still gets the original query.
 	if x.identity != nil {
 		r.URL = new(*r.URL)
 		r.URL.RawQuery = x.identity.Encode() + "&" + r.URL.RawQuery
@@ -68,10 +71,13 @@ func (x *exchange) serve() {
 	x.proxy.protected.ServeHTTP(x, r)
 }
 
-// authenticate sets the caller. The identity in an unverified credential may change between two attempts,
-// and so may that on a route for guests, who sign in and whose sessions expire. A retry must not count as
-// a new request then. Such a request is therefore stored under its key alone, with the identity in its
-// fingerprint, so that the key is rejected under any other identity.
+// authenticate identifies the request's sender, and sets x.caller, under which its idempotency key is
+// stored. A verified user ID on a route that requires one is used as it is.
+//
+// Any other identity may change between two attempts: a cookie or API key is replaced, or a guest
+// signs in. The retry must not count as a new request then. So x.caller is derived from the key
+// alone, and the identity goes into x.identity. That becomes part of the fingerprint, so the key is
+// rejected under any other identity.
 func (x *exchange) authenticate() (err error) {
 	if x.caller, err = x.proxy.identify(x.request); err != nil {
 		return err
@@ -102,6 +108,7 @@ func (x *exchange) authenticate() (err error) {
 	return err
 }
 
+// reject responds with err, an error from [exchange.authenticate], and logs or counts it.
 func (x *exchange) reject(err error) {
 	p := x.proxy
 	problem := idempotency.ProblemOf(err)
@@ -150,8 +157,9 @@ func hostName(host string) string {
 	return url.PathEscape(strings.ToLower((&url.URL{Host: host}).Hostname()))
 }
 
-// WriteHeader implements http.ResponseWriter: it adds CORS headers and sends the status, unless Write
-// will change the response.
+// WriteHeader implements http.ResponseWriter. It adds CORS headers and sends the status. For the
+// middleware's errors "in-progress" and "key-reused", it may hold the status back, so that
+// [exchange.Write] can change the response.
 func (x *exchange) WriteHeader(status int) {
 	if status < http.StatusOK {
 		x.ResponseWriter.WriteHeader(status)
@@ -178,8 +186,10 @@ func (x *exchange) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter. It gives the error for a request in progress the status in
-// duplicates.status, and removes from that for a reused key what may be about another caller's request.
+// Write implements http.ResponseWriter. If WriteHeader has held back an error of the middleware,
+// Write sends a changed one. "in-progress" gets the status in duplicates.status. "key-reused" loses
+// its details, which may describe another caller's request.
+//
 // It relies on the middleware calling WriteHeader first and writing an error body in one call.
 func (x *exchange) Write(body []byte) (int, error) {
 	if !x.held {

@@ -51,6 +51,8 @@ type lookup struct {
 
 var placeholder = regexp.MustCompile(`\{[^{}]*\}`)
 
+// newLookup validates and builds the lookup of the route p: the query that finds a request's outcome
+// at the upstream. at is the path of that setting, for the errors that it records in c.source.
 func (c *Config) newLookup(at string, p pattern, s lookupSettings) *lookup {
 	require := c.source.Require
 
@@ -113,19 +115,21 @@ var container = regexp.MustCompile(`^\$\.(\w+)[.\[]`)
 // response to the proxy's lookup request, and returns it as JSON. It applies the JSONPath in
 // lookup.select and takes the first element of a list. It returns nil for an empty result.
 func (l *lookup) record(value any) ([]byte, error) {
-	// Otherwise a body such as {"error": "timeout"} would pass for an empty list.
+	// The top-level member that lookup.select descends into must exist. Otherwise a body such as
+	// {"error": "timeout"} would pass for an empty list.
 	if m := container.FindStringSubmatch(l.Select); m != nil {
+		member := m[1]
 		object, _ := value.(map[string]any)
-		if _, ok := object[m[1]]; !ok {
+		if _, ok := object[member]; !ok {
 			return nil, fmt.Errorf("the upstream's lookup response has no JSON field %q, "+
-				"which lookup.select refers to", m[1])
+				"which lookup.select refers to", member)
 		}
 	}
 
 	if l.find != nil {
 		value = []any(l.find.Select(value))
 	}
-	for {
+	for { // Select returns a list, and what it has selected may be a list too
 		list, _ := value.([]any)
 		if len(list) == 0 {
 			break
@@ -218,7 +222,7 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 		return nil, "", fmt.Errorf("the lookup request to the upstream returned invalid JSON: %w", err)
 	}
 	if reportsError(value) {
-		none += " with an error"
+		none += " with an error" // a separate form, which must not share the trust in an empty 200
 	}
 
 	record, err := s.lookup.record(value)
@@ -373,8 +377,9 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	return passedAt.After(failedAt.Add(distrustPeriod)), nil
 }
 
-// plausible is like verified, for a request that the upstream has also rejected. A 200 then suffices
-// unless the lookup has failed a test, so that a new route can reject requests before its first success.
+// plausible reports whether to believe the lookup's "no record" response, none, where less proof is
+// needed than for a resend. It accepts what [search.verified] does, and also a 200 from a lookup that
+// has never failed a test. That lets a new route reject requests before its first success.
 func (s search) plausible(ctx context.Context, none absence) bool {
 	verified, _ := s.verified(ctx, none) // false after an error
 	if verified || none.status() != http.StatusOK {
@@ -385,8 +390,9 @@ func (s search) plausible(ctx context.Context, none absence) bool {
 	return err == nil && failedAt.IsZero()
 }
 
-// wasRejected reports whether a lookup has got a 4xx other than its verified form of "no record".
-// Any user can provoke that, and another query would get it too, so no connection waits for one.
+// wasRejected reports whether the upstream rejected the lookup request itself: its response, none, is
+// a 4xx that is not verified to mean "no record". Callers then stop polling. Another query would be
+// rejected too, and any user could otherwise keep connections waiting.
 func (s search) wasRejected(ctx context.Context, none absence) bool {
 	return none.status()/100 == 4 && !s.plausible(ctx, none)
 }
@@ -400,6 +406,8 @@ var errNeedsCaller = fmt.Errorf("%w: the proxy cannot ask the upstream in the ba
 // unknown outcome of a request whose client never retries. Callers' credentials are not stored, so
 // if callers are authenticated, the query needs its own in the route's lookup.headers setting.
 func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (*idempotency.Response, error) {
+	// endpoint is "METHOD /path" or, with upstream.keys_per_host, "METHOD host|forwarded-host/path",
+	// where the forwarded host is optional. See [exchange.endpoint].
 	method, target, _ := strings.Cut(endpoint, " ")
 	slash := max(strings.IndexByte(target, '/'), 0)
 
@@ -414,7 +422,7 @@ func (p *Proxy) recoverInBackground(ctx context.Context, key, endpoint string) (
 
 	host, forwarded, _ := strings.Cut(target[:slash], forwardedMark)
 	from := &http.Request{Host: host, Header: http.Header{}}
-	forwarded, _ = url.PathUnescape(forwarded)
+	forwarded, _ = url.PathUnescape(forwarded) // hostName has escaped it
 	if forwarded != "" {
 		from.Header.Set("X-Forwarded-Host", forwarded)
 	}

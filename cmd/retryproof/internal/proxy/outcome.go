@@ -52,6 +52,8 @@ type rule struct {
 	outcome outcome
 }
 
+// newRule validates and builds one entry of a route's outcomes. at is the path of that setting, for
+// the errors that it records in c.source.
 func (c *Config) newRule(at string, s ruleSettings) rule {
 	r := rule{ruleSettings: s, outcome: outcome(s.Outcome)}
 	r.find = c.source.JSONPath(at+".select", s.Select)
@@ -76,6 +78,8 @@ type upstreamResult struct {
 	opaque   bool // the body is cut off, or in an encoding that the proxy cannot read
 }
 
+// matches reports whether the upstream's response has the rule's status, Location prefix and body
+// condition. A body that cannot be read counts as a match, for which [classify] returns unknown.
 func (r rule) matches(result upstreamResult) bool {
 	locationMatches := result.location != nil && strings.HasPrefix(result.location.Path, r.Location)
 	switch {

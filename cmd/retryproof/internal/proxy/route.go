@@ -24,6 +24,8 @@ type route struct {
 	rules       []rule
 }
 
+// addRoute validates the settings of one route, and appends the route to c.routes. at is the path of
+// those settings, for the errors that it records in c.source.
 func (c *Config) addRoute(at string, s routeSettings) {
 	require := c.source.Require
 
@@ -56,7 +58,9 @@ func (c *Config) addRoute(at string, s routeSettings) {
 	c.routes = append(c.routes, r)
 }
 
-// checkLookupUse rejects a route whose lookup a client could turn against the operator or other users.
+// checkLookupUse rejects a route whose lookup (the upstream query for a request's outcome) is not
+// safe to use: clients could cause unknown outcomes with invented credentials, or the proxy could
+// never test the lookup because it does not know which responses create a record.
 func (c *Config) checkLookupUse(at string, r *route) {
 	// The upstream would reject both the request and its lookup, which proves nothing.
 	c.source.Require(r.anonymous || !c.Caller.unverified(), at,
@@ -90,13 +94,16 @@ var (
 	wildcardSyntax = regexp.MustCompile(`^\{(\w+)(\.\.\.)?\}$`)
 )
 
+// parsePattern parses a route such as "POST /orders/{id}/pay". The wildcard name {key} is reserved
+// for the idempotency key in lookup.path.
 func parsePattern(text string) (pattern, error) {
 	m := patternSyntax.FindStringSubmatch(text)
 	if m == nil {
 		return pattern{}, fmt.Errorf("expected a method and a path, "+
 			"such as POST /orders/{id}/pay, got %q", text)
 	}
-	p := pattern{text: m[1] + " " + m[2], method: m[1]}
+	method, routePath := m[1], m[2]
+	p := pattern{text: method + " " + routePath, method: method}
 
 	switch {
 	case isSafe(p.method):
@@ -106,7 +113,7 @@ func parsePattern(text string) (pattern, error) {
 		return p, fmt.Errorf("expected POST, PUT, PATCH or DELETE, got %s", p.method)
 	}
 
-	parts := splitPath(m[2])
+	parts := splitPath(routePath)
 	for i, part := range parts {
 		wildcard := wildcardSyntax.FindStringSubmatch(part)
 		if wildcard == nil {
@@ -196,6 +203,8 @@ func findRoute(routes []*route, method, escapedPath string) (match, bool) {
 	return match{}, false
 }
 
+// bind matches the segments of a request's path against the route, ignoring the case of literal
+// segments. It returns the wildcards' values, and the path with its literal segments in lowercase.
 func (r *route) bind(parts []string) (match, bool) {
 	var canonical []string
 	values := map[string][]string{}

@@ -107,6 +107,7 @@ func (s *state) local(kind, subject string) time.Time {
 // one. It ignores the cancellation of ctx, because it is also called just after a request has timed
 // out. After an error, [state.flush] tries again.
 func (s *state) advance(ctx context.Context, kind, subject string, at time.Time) error {
+	// Keep the timestamp in memory until the database has it, so that this process honors it anyway.
 	id := markID{kind, subject}
 	s.mu.Lock()
 	if at.After(s.unstored[id]) {
@@ -114,6 +115,7 @@ func (s *state) advance(ctx context.Context, kind, subject string, at time.Time)
 	}
 	s.mu.Unlock()
 
+	// It is no error if the database has a later timestamp, so the boolean result is not needed.
 	if _, err := s.advanceFrom(ctx, kind, subject, at, at); err != nil {
 		return err
 	}
@@ -190,7 +192,7 @@ func (s *state) prune(ctx context.Context) (int, error) {
 	}
 
 	s.mu.Lock()
-	s.pruned = ""
+	s.pruned = "" // after the last page, start again from the first
 	if len(page) == pruneBatch {
 		s.pruned = page[len(page)-1].subject
 	}
