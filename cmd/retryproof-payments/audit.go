@@ -71,6 +71,8 @@ func (c *auditCommand) Run(ctx context.Context, out cli.Output) error {
 	return err
 }
 
+// report builds the command's output from the totals in a, and lists those that contradict each
+// other.
 func report(a repair.AuditReport) auditReport {
 	r := auditReport{
 		AuditReport:   a,
@@ -96,6 +98,7 @@ func report(a repair.AuditReport) auditReport {
 	disagree(a.Credits > r.Payments.Succeeded, "the ledger has %d credits for %d succeeded payments; expected at most one each",
 		a.Credits, r.Payments.Succeeded)
 
+	// The sums are compared only if no event or notification is still waiting to be processed.
 	quiet := a.OutboxWaiting == 0 && a.OutboxDeadLetters == 0 && a.InboxDeadLetters == 0 &&
 		a.NotificationsPending == 0
 	disagree(quiet && a.CreditSum > a.SucceededSum, "merchants were credited more than buyers paid: %d credited, %d charged", a.CreditSum, a.SucceededSum)

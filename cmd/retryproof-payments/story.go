@@ -117,6 +117,8 @@ func (c *storyRunCommand) print(out cli.Output, results []story.Result) error {
 	return err
 }
 
+// play simulates the selected scenario, or all of them. It returns the results, and a message for
+// each scenario that was skipped.
 func (c *storyRunCommand) play() ([]story.Result, []string, error) {
 	if c.Branch == "all" {
 		return story.RunAll(c.Set...)
@@ -127,10 +129,10 @@ func (c *storyRunCommand) play() ([]story.Result, []string, error) {
 
 // suggest adds "did you mean" and the closest scenario ID to the error for an unknown ID.
 func (c *storyRunCommand) suggest(wrong *story.MisuseError) error {
-	nearest, least := "", 1+len(c.Branch)/3
+	nearest, least := "", 1+len(c.Branch)/3 // least is the largest edit distance still accepted
 	for _, b := range append(story.List(), story.Branch{ID: "all"}) {
 		if b.ID == c.Branch {
-			return wrong
+			return wrong // the ID is valid, so the error is about something else
 		}
 		if d := spelling.Distance(c.Branch, b.ID); d <= least {
 			nearest, least = b.ID, d-1 // the first match wins ties

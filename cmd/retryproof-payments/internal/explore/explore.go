@@ -179,7 +179,7 @@ func (c *Command) explore(ctx context.Context, out cli.Output, mutants []sim.Mut
 		})
 	}
 	err := all.Wait()
-	if found.Load() {
+	if found.Load() { // drop the seeds after the first violation, which only some workers may have run
 		results = results[:1+slices.IndexFunc(results, func(r sim.Result) bool { return r.Violation != nil })]
 	}
 	return results, err
@@ -199,6 +199,7 @@ func (c *Command) runSeed(ctx context.Context, w worlds, seed uint64, mutants []
 	return r, err
 }
 
+// report sums up the results of the simulations, which took the given time in total.
 func (c *Command) report(results []sim.Result, took time.Duration) Report {
 	r := Report{
 		Seeds:      len(results),
@@ -280,7 +281,8 @@ func (c *Command) command(seed uint64) string {
 // explain minimizes a failing simulation: it removes injected faults for as long as a guarantee is
 // still violated. It prints the remaining faults and, with --timeline, every event.
 func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) error {
-	s := sim.Shrink(c.plan(r.Seed, mutants), r, 400)
+	const maxRuns = 400 // simulations to spend on minimizing
+	s := sim.Shrink(c.plan(r.Seed, mutants), r, maxRuns)
 	faults, err := s.Faults()
 	if err != nil {
 		return err
@@ -292,7 +294,7 @@ func (c *Command) explain(out cli.Output, r sim.Result, mutants []sim.Mutant) er
 
 	fmt.Fprintf(out.Stdout, "minimized to %d of %d faults that still cause the violation (in %d runs):\n",
 		s.FaultsAfter, s.FaultsBefore, s.Runs)
-	number := map[int]string{}
+	number := map[int]string{} // each fault's label in the timeline, by the number of its event
 	for i, f := range faults {
 		number[f.Event.N] = fmt.Sprintf("%d.", i+1)
 		line := fmt.Sprintf("%s %s: %s", f.Event.Process, f.Event.Op, f.Event.Outcome)
@@ -342,6 +344,7 @@ func (c *Command) exhaust(ctx context.Context, out cli.Output, mutants []sim.Mut
 	if c.Format == "json" {
 		err = out.JSON(r)
 	} else {
+		// e.Calls has two counts for each scenario: without and with a lost response.
 		for i, scenario := range []string{"payment", "refund", "failover"} {
 			fmt.Fprintf(out.Stdout, "%s scenario: %d I/O calls, or %d when a card processor response is lost\n",
 				scenario, e.Calls[2*i], e.Calls[2*i+1])

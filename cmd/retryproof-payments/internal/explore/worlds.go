@@ -37,7 +37,7 @@ func openWorlds(ctx context.Context, url string) (w worlds, err error) {
 			Path:        ":memory:",
 			Tables:      app.Tables(),
 			Migrate:     true,
-			BusyTimeout: -1,
+			BusyTimeout: -1, // do not wait for a lock
 			Readers:     1,
 		})
 	case open.IsPostgres(url):

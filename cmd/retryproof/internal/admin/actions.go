@@ -139,18 +139,21 @@ func (x *submission) await(ctx context.Context, api *adminapi.Client, list []adm
 	defer cancel()
 
 	for i := 0; i < len(list) && ctx.Err() == nil; {
+		// A failed query leaves the action queued, so it is polled again.
 		var current admin.Action
 		if list[i].Status == admin.Queued && api.Get(ctx, "action", url.Values{"id": {list[i].ID}}, &current) == nil {
 			list[i] = current
 		}
 		if list[i].Status == admin.Queued {
-			_ = clock.System().Sleep(ctx, 200*time.Millisecond)
+			_ = clock.System().Sleep(ctx, 200*time.Millisecond) // the loop checks ctx
 		} else {
 			i++
 		}
 	}
 }
 
+// unfinished returns an error that counts the actions in list that have failed, are unconfirmed or
+// are still queued. It returns nil if all are done.
 func unfinished(list []admin.Action) (err error) {
 	count := map[admin.ActionStatus]int{}
 	for _, action := range list {

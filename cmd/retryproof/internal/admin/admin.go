@@ -55,9 +55,11 @@ type Command struct {
 	Console        consoleCommand   `group:"Inspect:" cmd:"" help:"Serve the admin web console on a loopback address."`
 }
 
-// with calls fn with a client of the service's API.
+// with calls fn with a client of the service's admin API. That is the server at --api or, with only
+// --store, a console that runs in this process on that database.
 func (c *Command) with(ctx context.Context, fn func(*adminapi.Client) error) error {
 	if c.API == "" && c.Store != "" {
+		// The console requires a name even for reads. Commands that change anything require --by.
 		local := admin.Config{Authorize: func(*http.Request) (string, error) { return cmp.Or(c.By, "reader"), nil }}
 		return c.serve(ctx, local, func(console http.Handler) error { return fn(adminapi.InProcess(console)) })
 	}

@@ -39,6 +39,8 @@ func (x *bulkCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 	return x.run(ctx, c, out, admin.Command{Kind: admin.Kind(parsed.Selected().Name)})
 }
 
+// run submits command for the IDs on the command line or, with --all, for the items of that list that
+// match the filter.
 func (x *bulkCommand) run(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
 	forcesMany := command.Kind == admin.Retry || command.Kind == admin.Redrive
 	if command.Force && len(x.Targets) != 1 && !forcesMany {
@@ -84,7 +86,9 @@ type item struct {
 	MayDuplicate bool         `json:"may_duplicate"`
 }
 
-// checkDuplicates applies the rule of admin.Command.Duplicates to all matches, which may fill several commands.
+// checkDuplicates returns a usage error if more of the items may cause a duplicate call than the
+// operator has accepted, or if any may and they belong to several operations. The service has the
+// same rule, but applies it to each batch separately.
 func checkDuplicates(items []item, accepted int) error {
 	var operations []string
 	duplicates := 0
@@ -102,6 +106,7 @@ func checkDuplicates(items []item, accepted int) error {
 		return cli.Misusef("%s; select one of the operations %q with --name", problem, operations)
 	}
 	if duplicates > accepted {
+		// The check above has left only one operation.
 		return cli.Misusef("%s; to accept that for %q, add --duplicates %d", problem, operations[0], duplicates)
 	}
 	return nil

@@ -29,6 +29,8 @@ const sharingWarning = `Before the copy's service starts, give it its own broker
 On production's broker, it takes events that production then never handles.
 Your own tables and personal data are unchanged, so scheduled jobs still find real customers.`
 
+// Run shows the unfinished work that a copied database has inherited from production. If --confirm
+// names that database, it discards the work and gives the copy a new installation ID.
 func (x *copiedCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	switch {
 	case c.Store == "" || c.API != "":

@@ -118,6 +118,7 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 		return actions.list(ctx, c, out, "actions", query)
 	}
 
+	// The remaining subcommand is "work", whose argument names the list.
 	if c.Work.Stage == "finished" {
 		return requests.list(ctx, c, out, c.Work.Stage, query)
 	}

@@ -36,7 +36,7 @@ func parseValue(text string, target any) error {
 		}
 		return nil
 	case *float64:
-		if !(*v > 0) || math.IsInf(*v, 1) {
+		if !(*v > 0) || math.IsInf(*v, 1) { // this form also rejects NaN
 			return errors.New("expected a number above 0")
 		}
 	}

@@ -39,6 +39,7 @@ func (f *File) Decode(text []byte, into any) error {
 	return f.Err()
 }
 
+// parse returns the top-level value of a YAML text, which must have exactly one document.
 func parse(text []byte) (*yaml.Node, error) {
 	if len(text) > MaxSize {
 		return nil, fmt.Errorf("the file is larger than %d bytes", MaxSize)
@@ -91,6 +92,7 @@ func (f *File) decode(path string, key, node *yaml.Node, into reflect.Value) {
 	f.report(path, key, err)
 }
 
+// decodeList decodes a YAML list into the slice into. A single value counts as a list of one.
 func (f *File) decodeList(path string, node *yaml.Node, into reflect.Value) error {
 	items := node.Content
 	switch node.Kind {
@@ -107,6 +109,8 @@ func (f *File) decodeList(path string, node *yaml.Node, into reflect.Value) erro
 	return nil
 }
 
+// decodeMapping decodes a YAML mapping into a struct or a map. parent is the mapping's path. The
+// problems of its entries are recorded in f, so an error means only that node is not a mapping.
 func (f *File) decodeMapping(parent string, node *yaml.Node, into reflect.Value) error {
 	if node.Kind != yaml.MappingNode {
 		return errors.New("expected a mapping of names to values")
@@ -135,6 +139,8 @@ func (f *File) decodeMapping(parent string, node *yaml.Node, into reflect.Value)
 	return nil
 }
 
+// decodeField decodes value into the field of the struct into whose tag is key. If there is no such
+// field, the error suggests a name.
 func (f *File) decodeField(path string, key, value *yaml.Node, into reflect.Value) error {
 	var names []string
 	for field, target := range into.Fields() {

@@ -73,6 +73,8 @@ func (f *File) Locate(path string) string {
 	return strings.TrimSuffix(cmp.Or(nearest(f.positions, path), f.name)+": "+path, ": ")
 }
 
+// nearest returns the entry for path or, if there is none, for its closest parent: "a.b[0]", then
+// "a.b", then "a".
 func nearest(byPath map[string]string, path string) string {
 	for path != "" && byPath[path] == "" {
 		path = path[:max(strings.LastIndexAny(path, ".["), 0)]
