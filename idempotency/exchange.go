@@ -59,9 +59,12 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// admit reads the request and reports whether the route should run it. Otherwise it has responded,
-// with an error or to a status check. void is called only for a status check. It must look up x.scope
-// where the route records its keys, void the key if it is unused, and set x.info.
+// admit authenticates and reads the request, and reports whether the route should run it. If not, it
+// has already responded: with an error, or to a status check, which only asks for the outcome of an
+// earlier request.
+//
+// void is called only for a status check. It must look up x.scope where the route records its keys,
+// void (permanently block) the key if it is unused, and set x.info.
 func (x *exchange) admit(void func() error) bool {
 	if err := x.checkNesting(); err != nil {
 		x.fail(err)
@@ -105,7 +108,8 @@ func (x *exchange) checkNesting() error {
 		return nil
 	}
 
-	// A request for another endpoint comes from a handler that has begun its work.
+	// If the outer route only wraps this one, no handler has run, so tell it that its key may be
+	// freed. A request for another endpoint comes from a handler that has begun its work.
 	if nested && fingerprint.Target(outer.r) == fingerprint.Target(x.r) {
 		outer.wrapsRoute.Store(true)
 	}
@@ -161,6 +165,8 @@ func (x *exchange) authenticate(r *http.Request) (string, error) {
 	return caller, nil
 }
 
+// readKey returns the request's idempotency key, from its header or from the function given to
+// [WithKey]. It returns "" if there is none and the route has [OptionalKey].
 func (x *exchange) readKey() (retrytype.Key, error) {
 	if x.options.key == nil {
 		values := x.r.Header.Values(HeaderKey)
@@ -208,6 +214,7 @@ func (x *exchange) readFingerprint() (err error) {
 		return withCode(err, retrytype.CodeInvalid, "the request could not be parsed")
 	}
 
+	// Hash it under each secret, so that it can be compared with records that used any of them.
 	x.input = handlerInput(core.NewKeyring(x.runtime.FingerprintSecrets).Forms(sum))
 	return nil
 }
@@ -259,6 +266,8 @@ func (x *exchange) run(attempt func(context.Context) error) error {
 	return err
 }
 
+// reauthenticate returns an error unless the request still has the same caller. A failed
+// authentication returns an empty caller, so it counts as a change.
 func (x *exchange) reauthenticate() error {
 	if caller, err := x.authenticate(x.request(x.r.Context())); caller != x.scope.Caller {
 		return withCode(err, retrytype.CodeUnauthorized, "the caller changed while the request was waiting")

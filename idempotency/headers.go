@@ -50,6 +50,8 @@ type headerSet struct {
 	exact, prefixes, substrings []string
 }
 
+// newHeaderSet parses patterns of header names. A leading "*" matches the name anywhere, a trailing
+// "*" alone matches it as a prefix, and any other pattern must match exactly.
 func newHeaderSet(patterns ...string) headerSet {
 	var s headerSet
 	for _, pattern := range patterns {

@@ -164,11 +164,14 @@ var (
 		"or the handler already ran for it")
 )
 
+// serve runs the handler once per idempotency key, as the call of a retryproof operation, and sends
+// its response or the stored one.
 func (x *middlewareRequest) serve() {
 	if !x.admit(x.void) {
 		return
 	}
-	if x.keyless() { // there is nothing to claim
+	// A request without a key runs unrecorded. Its handler may still call DerivedKey.
+	if x.keyless() {
 		key := x.middleware.external.KeyFormat.Derive(string(x.randomKey()))
 		ctx := context.WithValue(x.r.Context(), attemptKey{}, &attempt{key: key})
 		x.next.ServeHTTP(x.w, x.request(ctx))
@@ -203,6 +206,7 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	attempt := &attempt{rerun: current.Repeat, key: key}
 	ctx = context.WithValue(ctx, attemptKey{}, attempt)
 
+	// Run the handler, and buffer its response.
 	x.rec = newRecorder(x.w, x.config.MaxResponse)
 	x.rec.mayStream = true
 	x.rec.defaultStatus = func() int { return attempt.defaultStatus(ctx) }
@@ -220,28 +224,30 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 		return storedResponse{}, errReleased
 	}
 
+	// The outcome is final, so the response is stored.
 	x.own = x.toStore(x.rec.response(), result == outcomeFailed)
 	if !x.own.failed {
 		return x.own, nil
 	}
 
 	// On a rerun or an SDK's resend, a status such as 409 or 404 may be due to the first call's
-	// success, so a lookup should confirm it. A decline (402) cannot be due to that. Without a lookup,
-	// a rerun's failure is final only with a reference, so the key stands in for one.
+	// success, so a lookup should confirm the failure. A decline (402) cannot be due to that.
 	failure := x.own.asFailure()
 	if reported := attempt.failure.Load(); reported != nil {
 		failure.Reference = reported.Reference
 	}
-	if attempt.rerun && x.own.Status == http.StatusPaymentRequired {
+	declined := x.own.Status == http.StatusPaymentRequired
+	if attempt.rerun && declined {
+		// Without a lookup, a rerun's failure is final only with a reference. The key stands in for one.
 		failure.Reference = cmp.Or(failure.Reference, key)
 	}
 
 	// A provider that deduplicates gives a resend the outcome of the first send.
 	deduplicates := m.external.Repeat.Window() > 0
-	if !attempt.rerun && x.own.Status == http.StatusPaymentRequired {
+	if !attempt.rerun && declined {
 		failure.Conclusive = deduplicates
 	}
-	if attempt.mayHaveResent(m.external) && x.own.Status != http.StatusPaymentRequired {
+	if attempt.mayHaveResent(m.external) && !declined {
 		return storedResponse{}, &core.MayBeResent{Err: failure}
 	}
 	return storedResponse{}, failure
@@ -314,6 +320,7 @@ func finalResponse(stored storedResponse, err error) (storedResponse, error) {
 func (x *middlewareRequest) respond(stored storedResponse, err error) {
 	if x.rec != nil {
 		switch {
+		// The stored response is the one that this run of the handler produced.
 		case err == nil && bytes.Equal(stored.encode(), x.own.encode()):
 			x.deliverStored(x.rec)
 			return

@@ -63,6 +63,8 @@ func (r *recorder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic(fmt.Sprintf("idempotency: invalid WriteHeader code %d", status)) // as net/http does
 	}
+	// Only the first status counts. A later 5xx is remembered, because it makes a transaction roll
+	// back.
 	if r.status != 0 {
 		r.retracted = r.retracted || status >= http.StatusInternalServerError
 		return
@@ -89,7 +91,7 @@ func (r *recorder) WriteHeader(status int) {
 // Write appends p to the buffered body, and also sends it to the client once streaming has begun. A
 // recorder that may stream stops buffering when the body exceeds the size limit.
 func (r *recorder) Write(p []byte) (int, error) {
-	r.WriteHeader(http.StatusOK)
+	r.WriteHeader(http.StatusOK) // no effect if the status is already set
 	if !bodyAllowed(r.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
@@ -122,6 +124,8 @@ func (r *recorder) record(handle func(http.ResponseWriter)) {
 	}()
 
 	handle(r)
+	// If the handler has not used r, it may have written to a framework's writer directly.
+	// adoptBypassed then takes the status from there.
 	if r.status == 0 && !r.adoptBypassed() {
 		r.WriteHeader(r.defaultStatus())
 	}

@@ -54,6 +54,8 @@ func (x *exchange) writeFinal(response Response) {
 	x.write(response)
 }
 
+// markFinal sets the headers that tell the client that its request's outcome is stored: until when,
+// and whether this response is a replay.
 func (x *exchange) markFinal() {
 	if x.info.Replayed {
 		x.w.Header().Set(HeaderReplayed, "true")

@@ -109,6 +109,8 @@ func (k *routes) operation(op any, in reflect.Type, opts []Option) (*server, *op
 // send, but hundreds as a map or a struct, in each copy of the input.
 const bytesPerObject = 16
 
+// unmarshalBody decodes a JSON request body. It first rejects a body with so many objects that
+// decoding it would take far more memory than maxBody suggests.
 func unmarshalBody(body []byte, maxBody int64, into any) error {
 	limit := max(maxBody, defaultMaxBytes) / bytesPerObject
 	if int64(len(body)) > limit && countObjects(body) > limit {
@@ -125,7 +127,7 @@ func countObjects(text []byte) (n int64) {
 	for i := 0; i < len(text); i++ {
 		switch b := text[i]; {
 		case b == '\\':
-			i++
+			i++ // skip the escaped character, which may be a quote
 		case b == '"':
 			inString = !inString
 		case !inString && b > ' ':
@@ -140,10 +142,14 @@ func countObjects(text []byte) (n int64) {
 }
 
 // ServeHTTP runs the operation for the request, or replays its result.
+//
+// It only wraps the typed functions in closures that share the input and the result. The logic is in
+// [operationCall.serve], which has no type parameters and so is compiled once.
 func (route *Route[In, Out]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{server: route.server, options: route.options, w: w, r: r}
 
-	var in, first In
+	var in In    // this request's input
+	var first In // the stored input of the first request with this key, or else this request's
 	var out Out
 	call := operationCall{
 		describe:   route.Describe,
@@ -193,6 +199,7 @@ type operationCall struct {
 	describe func(context.Context, retrytype.ID) string
 }
 
+// serve decodes the request, runs the operation or replays its result, and sends the response.
 func (c *operationCall) serve(x *exchange) {
 	if !x.admit(c.void) {
 		return
@@ -240,6 +247,7 @@ func (c *operationCall) serve(x *exchange) {
 	}
 }
 
+// respond sends the result of an operation that has succeeded: through Route.Render, or else as JSON.
 func (c *operationCall) respond(x *exchange) {
 	if c.render != nil {
 		x.writeFinal(c.render().orStatus(http.StatusOK))
@@ -255,6 +263,9 @@ func (c *operationCall) respond(x *exchange) {
 	x.writeFinal(jsonResponse(http.StatusOK, json.RawMessage(body)))
 }
 
+// respondToError sends the response for err, the error of Runner.Do. It uses the route's own function
+// for a stored failure, an unknown outcome or a reused key if there is one, and otherwise sends a
+// [Problem].
 func (c *operationCall) respondToError(x *exchange, err error) {
 	code := retrytype.CodeOf(err)
 	failure := core.FailureOf[*retryproof.Failure](err)

@@ -41,7 +41,11 @@ func (s storedResponse) MarshalBinary() ([]byte, error) { return s.encode(), nil
 // UnmarshalBinary reverses MarshalBinary.
 func (s *storedResponse) UnmarshalBinary(data []byte) error {
 	stored, err := httpx.DecodeStored(data)
-	*s = storedResponse{Response{stored.Status, stored.Header, stored.Body}, stored.BodyDropped, stored.Failed}
+	*s = storedResponse{
+		Response:    Response{Status: stored.Status, Header: stored.Header, Body: stored.Body},
+		bodyDropped: stored.BodyDropped,
+		failed:      stored.Failed,
+	}
 	return err
 }
 

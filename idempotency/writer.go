@@ -57,7 +57,7 @@ func (r *recorder) FlushError() error {
 		return fmt.Errorf("idempotency: the underlying writer cannot flush: %w", http.ErrNotSupported)
 	}
 
-	r.WriteHeader(http.StatusOK)
+	r.WriteHeader(http.StatusOK) // no effect if the status is already set
 	r.sniff(nil)
 	r.send()
 	if r.clientErr != nil {

@@ -70,7 +70,9 @@ func (t *Transport) bodyOf(r *http.Request) (replayBody, error) {
 	}
 
 	n := int64(len(text))
-	if r.ContentLength > 0 && n != r.ContentLength && (n <= limit || r.ContentLength <= limit) {
+	// The read stops just past the limit. So if both lengths exceed it, they cannot be compared.
+	bothOverLimit := n > limit && r.ContentLength > limit
+	if r.ContentLength > 0 && n != r.ContentLength && !bothOverLimit {
 		return replayBody{}, notSent(retrytype.CodeInvalid, "the request body does not match Content-Length", nil)
 	}
 	if n <= limit {
@@ -100,6 +102,8 @@ func readProblem(resp *http.Response) idempotency.Problem {
 // peek reads up to limit bytes of a response body. Later reads see the same bytes and error.
 func peek(resp *http.Response, limit int64) ([]byte, error) {
 	head, err := io.ReadAll(io.LimitReader(resp.Body, limit))
+	// MultiReader goes on to the rest of the body after io.EOF, but stops at the error of the first
+	// read.
 	resp.Body = struct {
 		io.Reader
 		io.Closer
@@ -157,7 +161,7 @@ func (b *eofBody) Read(p []byte) (int, error) {
 // callback would otherwise never run. It does not drain while a Read is blocked, since Close must
 // interrupt that Read.
 func (b *eofBody) Close() error {
-	finished := true
+	finished := true // if the lock is taken, a Read is in progress, so do not drain
 	if b.mu.TryLock() {
 		finished = b.finished
 		b.mu.Unlock()

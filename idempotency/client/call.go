@@ -49,7 +49,9 @@ func (c *call) send() (*http.Response, error) {
 			return nil, c.abort(err)
 		}
 
-		resp, err := c.sendOnce(body, c.inDoubt || c.entry.inDoubt > 1)
+		// entry.inDoubt counts this RoundTrip too, so more than 1 means that another is unresolved.
+		earlierMayRun := c.inDoubt || c.entry.inDoubt > 1
+		resp, err := c.sendOnce(body, earlierMayRun)
 		d, wait, status := dispositionRetry, time.Duration(0), 0
 		if err == nil {
 			d, wait = c.classify(resp)
@@ -73,9 +75,12 @@ func (c *call) send() (*http.Response, error) {
 // pause returns the delay before the next attempt, or false if there should be none. It also
 // reports false if the delay would pass the context's deadline, since the last response is more
 // useful to the caller than a timeout.
+//
+// try is the number of attempts so far. d, wait and status describe the last response: what it calls
+// for, its Retry-After delay and its HTTP status.
 func (c *call) pause(try int, d disposition, wait time.Duration, status int) (time.Duration, bool) {
-	wanted := status == http.StatusAccepted && c.config.ReturnAccepted
-	if d != dispositionRetry || try >= c.config.MaxAttempts || wait > c.config.MaxRetryAfter || wanted {
+	returnAccepted := status == http.StatusAccepted && c.config.ReturnAccepted
+	if d != dispositionRetry || try >= c.config.MaxAttempts || wait > c.config.MaxRetryAfter || returnAccepted {
 		return 0, false
 	}
 
@@ -105,7 +110,7 @@ func (c *call) end(d disposition, resp *http.Response, err error) (*http.Respons
 	switch {
 	case resp == nil:
 		return nil, cmp.Or(c.record(d), c.unknownOutcome(err))
-	case !c.complete:
+	case !c.complete: // the caller has yet to read the body
 		resp.Body = &eofBody{ReadCloser: resp.Body, onEOF: func() error { return c.record(c.classifyWithTrailer(d, resp)) }}
 	default:
 		if recordErr := c.record(d); recordErr != nil {
@@ -253,6 +258,7 @@ func leavesDoubt(d disposition, status int) bool {
 // cancellation of the request's context and may take up to Config.AttemptTimeout, so that a final
 // outcome is not lost.
 func (c *call) record(d disposition) error {
+	// Skip the write if this outcome changes nothing, as when it leaves the request in doubt.
 	if c.nextEntry(c.entry, d) == c.entry {
 		return nil
 	}
@@ -260,13 +266,14 @@ func (c *call) record(d disposition) error {
 	defer cancel()
 
 	err := c.config.Journal.Update(ctx, c.entry.Intent, func(stored Entry) Entry {
-		superseded := stored.Key != c.entry.Key || stored.attempt != c.entry.attempt // or pruned
+		// The request has been given a new key since this call began, or its entry was pruned.
+		superseded := stored.Key != c.entry.Key || stored.attempt != c.entry.attempt
 		next := c.nextEntry(stored, d)
 		switch {
 		case superseded || next == stored:
 			return stored
 		case disposable(next):
-			return Entry{}
+			return Entry{} // deletes the entry
 		}
 		next.UpdatedAt = c.config.Clock.Now()
 		return next
@@ -299,6 +306,7 @@ func (c *call) nextEntry(e Entry, d disposition) Entry {
 		return e
 	}
 
+	// This RoundTrip is known to have had no effect, so it no longer counts among those in doubt.
 	if !c.inDoubt {
 		e.inDoubt = max(e.inDoubt-1, 0)
 	}

@@ -86,6 +86,9 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 	return dispositionRejected
 }
 
+// conflictDisposition decides what follows a 409. The client retries while the first request is still
+// running, and treats a voided key or a stored 409 as a permanent failure. Any other 409 settles
+// nothing, so the key is kept.
 func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition {
 	switch {
 	case p.Code == retrytype.CodeInProgress:
@@ -107,7 +110,8 @@ func acceptedDisposition(resp *http.Response) disposition {
 	if state, readable := bodyState(resp); !readable || unfinished(state) {
 		return dispositionRetry
 	}
-	return successDisposition(resp, false)
+	const strict = false // it makes no difference for a stored response
+	return successDisposition(resp, strict)
 }
 
 func unfinished(state string) bool {
@@ -163,8 +167,9 @@ func bodyState(resp *http.Response) (state string, readable bool) {
 	}
 
 	head, err := peek(resp, maxBufferedBytes)
-	text := bytes.TrimPrefix(head, []byte("\ufeff"))
-	if err != nil || len(head) < maxBufferedBytes && len(text) > 0 && !json.Valid(text) {
+	text := bytes.TrimPrefix(head, []byte("\ufeff")) // a byte order mark
+	whole := len(head) < maxBufferedBytes            // the start of a longer body cannot be validated
+	if err != nil || whole && len(text) > 0 && !json.Valid(text) {
 		return "", false
 	}
 	return stateIn(text), true

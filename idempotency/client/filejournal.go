@@ -91,15 +91,16 @@ func (j *fileJournal) Pending(ctx context.Context) ([]Entry, error) {
 // Prune implements [Journal]: it deletes the files of finished requests that were last updated
 // before the given time, and temporary files left by crashes.
 func (j *fileJournal) Prune(ctx context.Context, before time.Time) (int, error) {
-	found, err := j.all(ctx)
+	found, err := j.all(ctx) // unreadable files are reported at the end, and do not stop the others
 	n := 0
 	for _, e := range found {
 		if !prunable(e, before) {
 			continue
 		}
 		lockedErr := j.locked(ctx, fileName(e.Intent), func() error {
-			now, err := readEntry(j.path(e.Intent))
-			if err != nil || now.attempt == 0 || !prunable(now, before) { // changed since the scan
+			current, err := readEntry(j.path(e.Intent))
+			deleted := current.attempt == 0
+			if err != nil || deleted || !prunable(current, before) { // changed since the scan
 				return err
 			}
 			n++
@@ -147,6 +148,7 @@ func (j *fileJournal) path(intent string) string {
 // locked runs work with exclusive access, across processes, to one journal entry's file and its
 // temporary file. name is their name without a suffix.
 func (j *fileJournal) locked(ctx context.Context, name string, work func() error) error {
+	// Entries share a few lock files. The name ends in a hash, so its last byte picks one evenly.
 	n := 0
 	if name != "" {
 		n = int(name[len(name)-1]) % lockFiles

@@ -21,6 +21,8 @@ var lockFileEx = syscall.NewLazyDLL("kernel32.dll").NewProc("LockFileEx")
 // different files with the same name.
 func tryLock(f *os.File) (bool, error) {
 	var from syscall.Overlapped // byte 0
+	// The arguments after the flags are a reserved zero, and the length to lock (1) as two 32-bit
+	// halves.
 	ok, _, err := lockFileEx.Call(f.Fd(), lockExclusive|lockFailImmediately, 0, 1, 0,
 		uintptr(unsafe.Pointer(&from))) //nolint:gosec // required by the Windows API
 	switch {

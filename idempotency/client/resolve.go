@@ -88,7 +88,7 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 		if recordErr := c.record(got.disposition); recordErr != nil {
 			return got, recordErr
 		}
-		if got.Status == 0 {
+		if got.Status == 0 { // no response was received
 			return got, c.unknownOutcome(err)
 		}
 		return got, nil
@@ -129,7 +129,8 @@ func (c *call) resolveOnce() (Resolution, error) {
 	if err != nil {
 		return Resolution{disposition: dispositionRetry}, err
 	}
-	resp, err := c.sendOnce(sent, false)
+	const waitForEarlier = false
+	resp, err := c.sendOnce(sent, waitForEarlier)
 	if err != nil {
 		return Resolution{disposition: dispositionRetry}, err
 	}

@@ -287,6 +287,8 @@ func (t *Transport) newEntry(r *http.Request, body replayBody) (Entry, error) {
 		UpdatedAt:   now,
 	}
 
+	// A request without a name is filed under its key. If it has such a generated name, the
+	// application is resuming an entry from Transport.Pending.
 	if entry.Intent == "" {
 		entry.Intent = anonymousIntent(key)
 	} else if isAnonymous(entry.Intent) {
@@ -330,7 +332,8 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 // Otherwise r must be a retry, or have is returned unchanged with an error. The method, URL or body
 // may differ only if no earlier send can have taken effect, or if r follows a redirect.
 func admit(r *http.Request, have, want Entry) (Entry, error) {
-	differs := !have.fingerprint.Same(want.fingerprint) && r.Response == nil
+	followsRedirect := r.Response != nil
+	differs := !have.fingerprint.Same(want.fingerprint) && !followsRedirect
 	switch {
 	case have.attempt == 0 || have.state == entryReleased:
 		want.attempt = have.attempt + 1
@@ -346,7 +349,7 @@ func admit(r *http.Request, have, want Entry) (Entry, error) {
 		have.fingerprint, have.Method, have.URL = want.fingerprint, want.Method, want.URL
 	}
 
-	have.inDoubt++
+	have.inDoubt++ // this send may take effect, until its response shows otherwise
 	have.UpdatedAt = want.UpdatedAt
 	return have, nil
 }

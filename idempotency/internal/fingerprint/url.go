@@ -43,7 +43,7 @@ func sentPath(r *http.Request) string {
 // middleware has removed. If the path was rewritten in any other way, the rewritten path is used.
 func fullPath(r *http.Request) string {
 	sent, current := sentPath(r), normalizePath(r.URL.EscapedPath())
-	if strings.HasSuffix(sent, current[1:]) {
+	if strings.HasSuffix(sent, current[1:]) { // without the leading slash, which normalizePath may have added
 		return sent
 	}
 	return current
@@ -86,6 +86,7 @@ func AppendQuery(fields []retrytype.Field, u *url.URL) []retrytype.Field {
 // endpoint nor r.Pattern spells out. Any of them may identify a resource. It does not ask the router
 // for its parameters, since the route may run outside it.
 func appendParameters(fields []retrytype.Field, r *http.Request, endpoint string) []retrytype.Field {
+	// The words of the pattern and the endpoint. Each accounts for at most one segment of the path.
 	literals := strings.Split(strings.ReplaceAll(strings.ToLower(r.Pattern+" "+endpoint), " ", "/"), "/")
 	for segment := range strings.SplitSeq(fullPath(r)[1:], "/") {
 		if i := slices.Index(literals, strings.ToLower(segment)); i >= 0 {
