@@ -55,7 +55,8 @@ func New[Tx any](t testing.TB, db store.Transactor[Tx], config ...retryproof.Con
 	return &Env[Tx]{Client: client, env: e}
 }
 
-// newEnvironment also returns the configuration for the environment's client.
+// newEnvironment builds an environment with a manual clock and an in-memory queue. It also returns
+// the configuration for the environment's client, based on the optional element of config.
 func newEnvironment(t testing.TB, config []retryproof.Config) (*environment, retryproof.Config) {
 	t.Helper()
 	if len(config) > 1 {
@@ -155,6 +156,8 @@ func (e *Env[Tx]) Advance(d time.Duration) {
 	e.env.advance(d)
 }
 
+// advance moves the clock forward by d, and stops to run the work that falls due on the way. While
+// stops find nothing that can run, the pause before overdue work is tried again doubles.
 func (e *environment) advance(d time.Duration) {
 	e.t.Helper()
 	if d < 0 {
@@ -195,7 +198,7 @@ func (e *environment) nextStop(end time.Time, pause time.Duration) time.Time {
 		for _, state := range states {
 			err := source.Each(e.t.Context(), state, func(earliest scheduler.Entry) bool {
 				include(earliest.NextAt)
-				return false
+				return false // only the first entry is needed
 			})
 			e.must(err)
 		}

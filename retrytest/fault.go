@@ -67,7 +67,7 @@ func (f fault) garble(r *http.Response, body string) (*http.Response, error) {
 		r.Header, r.ContentLength, body = http.Header{"Content-Type": {contentType}}, int64(len(text)), text
 	}
 
-	var end io.Reader = http.NoBody
+	var end io.Reader = http.NoBody // what a read returns after the body
 	switch {
 	case f == status408:
 		replace(http.StatusRequestTimeout, "text/html", "<h1>Request Timeout</h1>")
@@ -83,12 +83,13 @@ func (f fault) garble(r *http.Response, body string) (*http.Response, error) {
 		replace(http.StatusServiceUnavailable, "application/json", `{"error":{"message":"overloaded"}}`)
 	case f == status504:
 		replace(http.StatusGatewayTimeout, "text/html", "<h1>Gateway Timeout</h1>")
-	case f != bodyTruncated && f != bodyMalformed:
+	case f != bodyTruncated && f != bodyMalformed: // no fault, or one that leaves the response as it is
 	case r.StatusCode >= http.StatusMultipleChoices:
-		return nil, errTimeout // the status of a decline is evidence even without its body
+		// An error status shows the outcome even with a broken body, so lose the whole response.
+		return nil, errTimeout
 	case f == bodyTruncated:
 		body, end = body[:len(body)/2], iotest.ErrReader(io.ErrUnexpectedEOF)
-	default:
+	default: // bodyMalformed
 		replace(r.StatusCode, "text/html", "<h1>Please wait")
 	}
 
@@ -128,6 +129,8 @@ func (p plan) waits() bool {
 // extensions returns every plan that consists of p plus one more fault at a later step. steps are
 // the commits and external calls that running p reached.
 func (p plan) extensions(steps []step) (plans []plan) {
+	// A race with a second replica is tried only as a plan's single fault. Further faults follow only
+	// a basic fault or a transaction conflict.
 	first, extra := 0, races
 	if len(p) > 0 {
 		last := p[len(p)-1]
@@ -142,10 +145,11 @@ func (p plan) extensions(steps []step) (plans []plan) {
 			continue
 		}
 		for _, f := range slices.Concat(basicFaults, step.faults, extra) {
-			plans = append(plans, append(slices.Clone(p), injection{i, step.external, f}))
+			next := injection{step: i, external: step.external, fault: f}
+			plans = append(plans, append(slices.Clone(p), next))
 		}
 		if len(p) == 0 && step.inRequest {
-			plans = append(plans, plan{{i, step.external, clientLeaves}})
+			plans = append(plans, plan{{step: i, external: step.external, fault: clientLeaves}})
 		}
 	}
 	return plans

@@ -45,6 +45,8 @@ func (r response) String() string {
 	return fmt.Sprintf("%d %#.100q", r.status, r.body)
 }
 
+// newIntent builds the request or message under test, with a new random key. It buffers a request's
+// body, so that it can be sent repeatedly.
 func newIntent(c testCase) (i *intent, err error) {
 	key := entropy.Token(entropy.System())
 	if c.Message != nil {
@@ -87,7 +89,8 @@ func (i *intent) deliver(to *replica) (final bool) {
 		return false
 	}
 
-	to.world.fail(i.check(got, len(to.world.plan) > 0))
+	faulted := len(to.world.plan) > 0
+	to.world.fail(i.check(got, faulted)) // a nil error records nothing
 	return true
 }
 
@@ -130,6 +133,7 @@ func (i *intent) serve(to *replica) *httptest.ResponseRecorder {
 	return recorder
 }
 
+// retryable reports whether a client would retry after the response r; see Case.Status.
 func (i *intent) retryable(r *httptest.ResponseRecorder) bool {
 	switch r.Code {
 	case i.wantStatus, http.StatusAccepted:
@@ -142,8 +146,10 @@ func (i *intent) retryable(r *httptest.ResponseRecorder) bool {
 
 // check returns an error if a final response has an unexpected status or, unless
 // Case.AllowDifferentReplay is set, differs from the first final response.
+//
+// faulted reports whether the scenario injects any fault, and only selects the hint.
 func (i *intent) check(got response, faulted bool) error {
-	i.first.CompareAndSwap(nil, &got)
+	i.first.CompareAndSwap(nil, &got) // remember it if it is the first
 
 	hint := "if this response is expected, set Case.Status"
 	if problem, _ := idempotency.ParseProblem([]byte(got.body)); problem.Code == retrytype.CodeKeyReused {

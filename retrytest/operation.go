@@ -78,6 +78,7 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 		}
 	}
 
+	// Without the record, the checks that depend on the operation's settings are skipped.
 	a.record, _ = engine.FindRecord(ctx, r.control.DB, r.control.Name, retrytype.ID(work.ID))
 	if a.record != nil {
 		a.sendsOnce = r.control.Operation(a.record.Name).SendsOnce
@@ -88,8 +89,9 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 	return ctx, func(err error) { r.endCall(a, err, before, w.totals()) }
 }
 
-// denial returns a description of err, and notes it in the report, if it states that the provider
-// did nothing. function is the name of the Operation's function that returned err.
+// denial returns "a Failure" or "NoEffect" if err declares that the provider did nothing, and notes
+// that in the report. It returns "" for any other error, and after a crash. function names the
+// Operation's function that returned err.
 func (r *replica) denial(function string, err error) (text string) {
 	switch {
 	case r.crashed():
@@ -105,12 +107,17 @@ func (r *replica) denial(function string, err error) (text string) {
 	return text
 }
 
-// endCall checks the error of an Operation.Call, given the totals before and after it.
+// endCall runs when an Operation.Call has returned err. before and after are the totals of Case.Count
+// around that call, so a difference means that the provider acted. It fails the test if the call
+// reached its provider without going through the Process, or if it claimed that nothing happened
+// although the provider had acted and a fault hid the response.
 func (r *replica) endCall(a *attempt, err error, before, after Counts) {
 	denial, acted := r.denial("Call", err), !maps.Equal(before, after)
-	keyKept := errors.Is(err, engine.ErrResent)
+	keyKept := errors.Is(err, engine.ErrResent) // the library has noticed a resend, and distrusts NoEffect
 
-	var guessed, bypassed, resent bool
+	var guessed bool  // a fault hid the result of the last external call
+	var bypassed bool // the Call made no external call through the Process
+	var resent bool   // the last external call was a resend, which the provider rejected
 	r.world.locked(func() {
 		r.attempts = slices.DeleteFunc(r.attempts, func(other *attempt) bool { return other == a })
 		a.reached = a.reached || acted || !a.faulted && denial == ""
@@ -119,6 +126,8 @@ func (r *replica) endCall(a *attempt, err error, before, after Counts) {
 			clear(a.requests) // the key may be freed, and then take another input
 		}
 
+		// With retryproof.UpTo, the effects of further calls are allowed, and are left out of the
+		// totals.
 		if a.acted && a.mayCopy() {
 			for name, total := range after {
 				r.world.copies[name] += total - before[name]
@@ -162,7 +171,9 @@ func (r *replica) attemptOf(ctx context.Context) *attempt {
 	return nil
 }
 
-// rejection returns the fault with which the provider rejects a resend to endpoint, if there is one.
+// rejection returns the fault with which the provider rejects a call to endpoint, or "" if it does
+// not. After a simulated resend, the provider rejects every further send by the same run of
+// Operation.Call. If it rejects this one, that is recorded in the attempt and in the report.
 func (r *replica) rejection(ctx context.Context, endpoint string) (f fault) {
 	r.world.locked(func() {
 		if a := r.attemptOf(ctx); a != nil && a.rejecting[endpoint] != "" {
@@ -189,13 +200,17 @@ func (r *replica) track(ctx context.Context, endpoint string, f fault, request f
 		if slices.Contains(resends, f) {
 			a.rejecting[endpoint] = f
 			if a.sendsOnce {
-				f = responseLost // only a resend of the application's own is rejected
+				// With SendsOnce there is no SDK resend to simulate, so only lose the response. If the
+				// application sends again anyway, that send is rejected.
+				f = responseLost
 			}
 		}
 
 		// The application's own resend can also meet a second fault.
 		unsent := f == connectionFails || f == status503
 		a.resent = slices.Contains(resends, f) || unsent && slices.Contains(a.endpoints, endpoint)
+		// A disconnecting client and a racing replica do not hide the provider's response. Other
+		// faults do.
 		a.blind = f != "" && f != clientLeaves && !slices.Contains(races, f)
 		a.faulted = a.faulted || a.blind
 		if request == nil || slices.Contains(a.endpoints, endpoint) {
@@ -208,7 +223,9 @@ func (r *replica) track(ctx context.Context, endpoint string, f fault, request f
 	return f
 }
 
-// checkRequest returns an error if the provider might not recognize a request as a duplicate.
+// checkRequest compares request with the first one that this operation sent to endpoint, and returns
+// an error if the provider might not recognize it as a duplicate. If it is the first, it is only
+// remembered.
 func (a *attempt) checkRequest(w *world, endpoint string, request fields) error {
 	first, repeated := a.requests[endpoint]
 	if !repeated {
@@ -228,8 +245,9 @@ func (a *attempt) checkRequest(w *world, endpoint string, request fields) error 
 	return nil
 }
 
-// unprovable reports whether an operation is unknown through no fault of the application: its call
-// never took effect, it may not be repeated, and finding nothing at the provider is not evidence.
+// unprovable reports whether some operation's outcome has to stay unknown through no fault of the
+// application: its call never took effect, and an empty Lookup does not prove that. It reports false
+// if any Lookup has missed a call that did reach the provider, which is a defect.
 func (w *world) unprovable() (found bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -49,6 +49,8 @@ func (p *Process[Tx]) Call(ctx context.Context, name string, call func() error, 
 	return p.replica.callProvider(ctx, name, call, args)
 }
 
+// callProvider implements [Process.Call]. It runs call, and injects the fault that is planned for it,
+// before or after. args are compared with those of earlier attempts.
 func (r *replica) callProvider(ctx context.Context, name string, call func() error, args []any) error {
 	r.forbidInTransaction(ctx, name)
 
@@ -59,6 +61,7 @@ func (r *replica) callProvider(ctx context.Context, name string, call func() err
 		request.addJSON(fmt.Sprintf("args[%d]", i), data)
 	}
 
+	// After a simulated resend, the provider rejects further sends by the same attempt.
 	if r.rejection(ctx, name) != "" {
 		return errRefused
 	}
@@ -195,7 +198,9 @@ func (r *replica) after(f fault, err, unknown error) error {
 	return err
 }
 
-// beforeCall is before for an external call with the given request, which is nil for a mere read.
+// beforeCall is [replica.before] for an external call. It also compares request, the call's
+// parameters, with those of earlier attempts. request is nil for a GET or HEAD, which is not
+// compared.
 func (r *replica) beforeCall(ctx context.Context, s step, request fields) (fault, error) {
 	f, err := r.before(s, errRefused)
 	if err != nil {
@@ -209,6 +214,8 @@ type transport struct {
 	base    http.RoundTripper
 }
 
+// RoundTrip sends r to the provider, and injects the fault that is planned for this call: before it
+// is sent, in place of its response, or by damaging that response.
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	sent, err := readBody(r.Body)
 	if err != nil {
@@ -227,6 +234,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		t.replica.forbidInTransaction(r.Context(), call.name)
 		request, call.faults = httpFields(r, sent), slices.Concat(httpFaults, resends)
 	}
+	// After a simulated resend, the provider rejects further sends by the same attempt.
 	if f := t.replica.rejection(r.Context(), call.name); f != "" {
 		return reject(r, f)
 	}
@@ -240,6 +248,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	response, received, err := t.send(r)
+	// The provider has acted, but the application sees only the rejection of its SDK's resend.
 	if slices.Contains(resends, f) {
 		return reject(r, f)
 	}
@@ -259,8 +268,9 @@ func (t transport) send(r *http.Request) (*http.Response, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if !traced.Load() { // the provider is an in-memory fake
-		traceSend(r, true)
+	if !traced.Load() { // the provider is an in-memory fake, which reports no send by itself
+		const connected = true
+		traceSend(r, connected)
 	}
 
 	body, err := readBody(response.Body)
@@ -327,6 +337,8 @@ func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
 	return d.replica.update(ctx, d.Transactor, op)
 }
 
+// update runs one of the library's own writes. If it changes the state of an operation, it counts as
+// a commit, and gets the fault that is planned for it.
 func (r *replica) update(ctx context.Context, db store.DB, op store.Op) error {
 	if r.crashed() {
 		return errDetached
@@ -342,6 +354,8 @@ func (r *replica) update(ctx context.Context, db store.DB, op store.Op) error {
 	return r.after(f, db.Update(ctx, op), errUnconfirmed)
 }
 
+// Transact runs fn in a real transaction, with the planned fault injected around its commit. While fn
+// runs, a statement that bypasses the transaction fails the test.
 func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn func(context.Context, Tx) error) error {
 	return d.replica.transact(opts, func(beforeCommit func() error) error {
 		return d.Transactor.Transact(ctx, opts, func(ctx context.Context, tx Tx) error {
@@ -356,7 +370,8 @@ func (d database[Tx]) Transact(ctx context.Context, opts store.TxOptions, fn fun
 	})
 }
 
-// transact injects faults into the transaction that run makes.
+// transact injects the planned fault into one transaction. run must execute that transaction, and
+// call beforeCommit just before it commits. If it never gets that far, no fault is injected.
 func (r *replica) transact(opts store.TxOptions, run func(beforeCommit func() error) error) error {
 	if r.crashed() {
 		return errDetached

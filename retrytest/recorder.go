@@ -62,7 +62,8 @@ func (e *environment) committedInputs(name string) (inputs [][]byte) {
 	return inputs
 }
 
-// inputType returns nil if no operation has that name.
+// inputType returns the input type of the job, operation or saga whose current name is name, or nil
+// if there is none.
 func (e *environment) inputType(name string) reflect.Type {
 	service := e.control
 	for _, source := range service.Scheduler.Sources() {
@@ -81,6 +82,9 @@ func (e *Env[Tx]) Published(types ...string) []retryproof.Event {
 	return e.env.published(types)
 }
 
+// published implements [Env.Published]. The recorder has every event that was passed to Publish, even
+// in a transaction that rolled back. So this runs the relay, and keeps the events that have reached
+// the queue.
 func (e *environment) published(types []string) []retryproof.Event {
 	e.t.Helper()
 	e.drain("relay") // only committed events reach the queue

@@ -219,6 +219,8 @@ func (c testCase) search(ctx context.Context) (passed int, err error) {
 		}
 		passed++
 
+		// Only a scenario in which the client retries promptly leads to further ones: the same faults
+		// with another reaction by the client, and the same faults plus one more.
 		if current.sequel != retriesPromptly {
 			continue
 		}

@@ -81,6 +81,8 @@ func (s *sampler) fill(v reflect.Value, shallow bool) bool {
 		return false
 	}
 
+	// Inside a recursive struct, or a repeated one once the sample is large, leave out further
+	// structs.
 	repeat := slices.Contains(s.path, t) || s.seen[t] && s.structs > maxStructs
 	s.path, s.seen[t] = append(s.path, t), true
 	shallow = shallow || repeat && t.Kind() == reflect.Struct
@@ -90,6 +92,7 @@ func (s *sampler) fill(v reflect.Value, shallow bool) bool {
 	if !v.CanSet() || !encodesItself(v) {
 		return filled
 	}
+	// A type that encodes itself may reject the made-up value. It then needs the user's example.
 	if _, err := roundTrip(v); err == nil && (!v.IsZero() || t.Size() == 0) {
 		return true
 	}
@@ -112,6 +115,8 @@ func encodesItself(v reflect.Value) bool {
 	return false
 }
 
+// fillKind sets v to the sample for its kind, such as the largest value of an unsigned integer. It
+// reports false if there is none, as for a function.
 func (s *sampler) fillKind(v reflect.Value, shallow bool) bool {
 	t := v.Type()
 	switch kind := t.Kind(); {

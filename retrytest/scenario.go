@@ -77,6 +77,9 @@ func runScenario(ctx context.Context, c testCase, seq sequence) ([]step, error) 
 	return w.heal(), nil
 }
 
+// run sends a request and its retries under the planned faults, and checks the effects. Without
+// further faults, it then restarts the process and delivers everything again, which must have no
+// effect. The scenario without any fault ends with a second request, which must take effect.
 func (s *scenario) run(ctx context.Context) error {
 	if err := s.prepareRace(ctx); err != nil {
 		return err
@@ -84,7 +87,7 @@ func (s *scenario) run(ctx context.Context) error {
 	if err := s.sendNew(ctx); err != nil {
 		return err
 	}
-	steps := s.heal()
+	steps := s.heal() // ends the injection of faults
 	if s.sequel == givesUp {
 		return nil
 	}
@@ -96,8 +99,11 @@ func (s *scenario) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.complete(ctx); err != nil || len(s.plan) > 0 {
+	if err := s.complete(ctx); err != nil {
 		return err
+	}
+	if len(s.plan) > 0 {
+		return nil
 	}
 
 	if len(steps) == 0 {
@@ -144,6 +150,9 @@ func (s *scenario) start(ctx context.Context) (*replica, error) {
 	return r, nil
 }
 
+// prepareRace starts a second replica if the planned fault is a concurrent duplicate or a stall. It
+// sets s.race, which the first replica calls at the planned step. That pauses the first replica until
+// the second has handled a duplicate, or for at most lockWait.
 func (s *scenario) prepareRace(ctx context.Context) error {
 	if !s.plan.isRace() {
 		return nil
@@ -189,7 +198,10 @@ func (s *scenario) sendNew(ctx context.Context) (err error) {
 // complete delivers the current request or message until it has a final response and the background
 // work is done, and then checks its effects.
 func (s *scenario) complete(ctx context.Context) error {
-	final, idle := false, false
+	final := false // the client has a final response
+	idle := false  // the client and all background work are done
+
+	// Round 0 is the first delivery, and round 1 an immediate retry. Later rounds let time pass first.
 	for round := 0; round < maxRounds && !idle && s.failed() == nil; round++ {
 		previous := s.beginRound()
 		if s.current.crashed() {
@@ -213,20 +225,20 @@ func (s *scenario) complete(ctx context.Context) error {
 		if clientDone {
 			s.current.runTasks("")
 		}
-		s.racing.Wait()
+		s.racing.Wait() // for the second replica, if a duplicate is racing
 		s.sendWebhooks()
-		s.racing.Wait()
+		s.racing.Wait() // a webhook can start a race too
 
 		idle = clientDone && s.current.idle() && !s.awaitsEffects()
 		if round > 2 && !idle {
-			s.foldRound(previous)
+			s.foldRound(previous) // leave the round out of the report if it only repeated the last
 		}
 	}
 	return s.checkEnd(final, idle)
 }
 
-// awaitsEffects reports whether effects are missing that may follow the end of an operation's wait, as
-// the later steps of a saga do.
+// awaitsEffects reports whether an operation is waiting after a WaitError, and the totals are not yet
+// as expected. The missing effects may follow once the wait ends, as the later steps of a saga do.
 func (s *scenario) awaitsEffects() bool {
 	return s.current.waits() && s.checkCounts(true) != nil
 }
@@ -234,20 +246,24 @@ func (s *scenario) awaitsEffects() bool {
 // checkEnd checks the effects after the last round. final reports whether the client has a final
 // response, and idle whether the background work is done.
 func (s *scenario) checkEnd(final, idle bool) error {
+	// checkCounts either requires every effect, or only rejects duplicated ones.
+	const exactly, atMost = true, false
+
 	switch {
 	case s.failed() != nil:
 		return s.failed()
 	case final && idle:
-		return s.checkCounts(true)
-	case idle:
+		return s.checkCounts(exactly)
+	case idle: // the client has given up
 		return s.checkAllOrNothing()
 	case len(s.plan) > 0 && (s.AllowUnknown || s.unprovable() || s.current.awaitsOperator()):
-		return s.checkCounts(false)
+		return s.checkCounts(atMost) // the fault has left an outcome that may stay unknown
 	case s.awaitsEffects():
-		return cmp.Or(s.checkCounts(false), hinted(errors.New("an operation was still waiting after the last retry"),
+		return cmp.Or(s.checkCounts(atMost), hinted(errors.New("an operation was still waiting after the last retry"),
 			"end its wait with Case.Webhook, or let the fake provider finish when it is called or searched again"))
 	case final && s.current.finishedOperations():
-		return cmp.Or(s.checkCounts(true), hinted(errors.New("an event or message was still unhandled after the last retry"),
+		return cmp.Or(s.checkCounts(exactly), hinted(
+			errors.New("an event or message was still unhandled after the last retry"),
 			"a subscriber keeps failing; the steps show its error"))
 	}
 
@@ -260,10 +276,12 @@ func (s *scenario) checkEnd(final, idle bool) error {
 		hint = "an operation recovers through Repeat, or through a Lookup that finds the call by its key; " +
 			"if the provider supports neither, set Case.AllowUnknown"
 	}
-	return cmp.Or(s.checkCounts(false), hinted(problem, hint))
+	return cmp.Or(s.checkCounts(atMost), hinted(problem, hint))
 }
 
-// restart replaces the crashed replica.
+// restart replaces the crashed replica with a new one. Before the first restart, it lets time pass if
+// the scenario calls for that: simulated downtime, or real time until the next second, so that a
+// request built from time.Now differs from the first.
 func (s *scenario) restart(ctx context.Context) (err error) {
 	if downtime := s.sequel.downtime(); downtime > 0 && !s.waited {
 		s.waited = true
@@ -289,6 +307,7 @@ func (s *scenario) count() Counts {
 	counts := Counts{}
 	maps.Copy(counts, s.Count())
 	s.locked(func() {
+		// Leave out the effects of the extra calls that retryproof.UpTo allows.
 		for name, n := range s.copies {
 			counts[name] -= n
 		}
@@ -331,7 +350,7 @@ func (s *scenario) checkCounts(finished bool) error {
 		"and give each request its own key and event ID"
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		got, want := counts[name]-s.before[name], s.want(name)
-		partial := min(0, want) <= got && got <= max(0, want)
+		partial := min(0, want) <= got && got <= max(0, want) // between 0 and want, which may be negative
 		if got != want && (finished || !partial) {
 			errs = append(errs, fmt.Errorf("the Case.Count total %q changed by %d, want %d", name, got, want))
 		}
@@ -375,8 +394,9 @@ func (r *replica) runTasks(prefix string) {
 	}
 }
 
-// finishedOperations reports whether every operation has finished, or waits for a third party. It makes
-// those that were started for a later time due now.
+// finishedOperations reports whether every operation has finished, or waits for a third party. As a
+// side effect, it makes the operations that were started for a later time due now, so that the next
+// round runs them.
 func (r *replica) finishedOperations() bool {
 	c, finished := r.control, true
 	err := engine.EachUnresolved(r.ctx, c.DB, c.Name, "", scheduler.Cursor{}, func(rec *engine.Record, _ scheduler.Cursor) bool {
@@ -389,8 +409,9 @@ func (r *replica) finishedOperations() bool {
 	return finished && err == nil
 }
 
-// awaitsOperator reports whether there are unfinished operations, and the scenario has taken away
-// the means of recovery that each of them chose.
+// awaitsOperator reports whether there are unfinished operations, and none of them can recover by
+// itself in this scenario. Each has used up its calls, or its window for repeating has passed, or it
+// needs a retry from a client that has given up.
 func (r *replica) awaitsOperator() (awaits bool) {
 	c, sequel := r.control, r.world.sequel
 	err := engine.EachUnresolved(r.ctx, c.DB, c.Name, "", scheduler.Cursor{}, func(rec *engine.Record, _ scheduler.Cursor) bool {

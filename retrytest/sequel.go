@@ -40,10 +40,12 @@ type sequence struct {
 	sequel sequel
 }
 
-// sequels returns the other ways in which a client may react to p, whose scenario reached steps.
+// sequels returns further scenarios with the faults of p, in which the client does not retry
+// promptly: it gives up, or retries on another day. steps are the commits and calls that p's own
+// scenario reached. Only plans with no fault, or with one that is not a race, get any.
 func (c testCase) sequels(p plan, steps []step) (sequences []sequence) {
 	if len(p) == 0 {
-		return []sequence{{p, retriesAfterMidnight}}
+		return []sequence{{plan: p, sequel: retriesAfterMidnight}}
 	}
 	if len(p) > 1 || p.isRace() || p[0].step >= len(steps) {
 		return nil
@@ -51,15 +53,16 @@ func (c testCase) sequels(p plan, steps []step) (sequences []sequence) {
 
 	hit, crashed := steps[p[0].step], p[0].fault == crashAfter
 	if hit.inRequest && !c.ClientAlwaysRetries {
-		sequences = append(sequences, sequence{p, givesUp})
+		sequences = append(sequences, sequence{plan: p, sequel: givesUp})
 	}
 	if crashed {
-		sequences = append(sequences, sequence{p, retriesAfterMidnight})
+		sequences = append(sequences, sequence{plan: p, sequel: retriesAfterMidnight})
 	}
 
+	// A key of Once may rightly expire within a day, and the retry would then run again.
 	keyExpires := slices.ContainsFunc(steps, func(s step) bool { return s.expires })
 	if crashed && hit.external && !keyExpires {
-		sequences = append(sequences, sequence{p, retriesNextDay})
+		sequences = append(sequences, sequence{plan: p, sequel: retriesNextDay})
 	}
 	return sequences
 }
@@ -71,8 +74,9 @@ func beforeMidnight(now time.Time) time.Time {
 	return now.Truncate(day).Add(-4*day - time.Minute)
 }
 
-// checkDate returns an error if a request for rec contains the real date. A test cannot move time.Now
-// to another day, so it moves everything else: today's date then comes from the input or from time.Now.
+// checkDate returns an error if f, a request to a provider for the operation rec, contains today's
+// real date. The test cannot move time.Now to another day, so it has moved its own clock into the
+// past instead. Today's date can then come only from the input, which is fine, or from time.Now.
 func (f fields) checkDate(rec *engine.Record, ignored []string) error {
 	now := time.Now()
 	var dates []string
@@ -83,6 +87,7 @@ func (f fields) checkDate(rec *engine.Record, ignored []string) error {
 		return slices.ContainsFunc(dates, func(date string) bool { return strings.Contains(text, date) })
 	}
 
+	// Accept the date if the input or key has it, as text or as the leading digits of a Unix time.
 	stored := string(rec.Input) + string(rec.Scope.Key)
 	unixPrefix := strconv.FormatInt(now.Unix()/100_000, 10)
 	if hasDate(stored) || strings.Contains(stored, unixPrefix) {
@@ -100,7 +105,8 @@ func (f fields) checkDate(rec *engine.Record, ignored []string) error {
 	return nil
 }
 
-// checkAllOrNothing checks the totals of a request that nothing will work on any more.
+// checkAllOrNothing checks the totals after the client has given up and all background work is done.
+// The request must have had either all of its effects or none.
 func (s *scenario) checkAllOrNothing() error {
 	if err := s.checkCounts(false); err != nil {
 		return err

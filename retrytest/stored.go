@@ -48,6 +48,8 @@ func CheckTypes[Tx any](t testing.TB, client *retryproof.Client[Tx], path string
 	checkTypes(t, unwrap.Control(client), path, others)
 }
 
+// checkTypes implements [CheckTypes]. It collects the stored types by name, from others and from the
+// service's operations, and checks them against the golden file at path.
 func checkTypes(t testing.TB, service *control.Service, path string, others map[string]any) {
 	t.Helper()
 	types, examples := map[string]reflect.Type{}, map[reflect.Type]reflect.Value{}
@@ -58,6 +60,7 @@ func checkTypes(t testing.TB, service *control.Service, path string, others map[
 		}
 		types[name] = reflect.TypeOf(value)
 	}
+	// Non-zero values also serve as examples of the types for which no valid value can be made up.
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		if v := reflect.Indirect(reflect.ValueOf(others[name])); v.IsValid() && !v.IsZero() {
 			examples[v.Type()] = v
@@ -74,7 +77,8 @@ func checkTypes(t testing.TB, service *control.Service, path string, others map[
 		t.Error(errors.New("retrytest: found no stored types; define the operations on the client first"))
 		return
 	}
-	types["service "+core.WithoutRegion(service.Name)] = reflect.TypeFor[struct{}]() // every key is derived from the name
+	// Every key is derived from the service's name. Listing it like a type makes a rename fail the check.
+	types["service "+core.WithoutRegion(service.Name)] = reflect.TypeFor[struct{}]()
 
 	unrecorded, err := checkGolden(path, types, examples)
 	if err != nil {
@@ -97,7 +101,7 @@ func checkGolden(path string, types map[string]reflect.Type, examples map[reflec
 		return nil, err
 	}
 
-	var missing []string
+	var missing []string // the types without a sample of any version
 	for _, name := range slices.Sorted(maps.Keys(types)) {
 		if codec.CheckType(types[name]) != nil && strings.HasSuffix(name, " reply") {
 			continue // the library does not store such a reply
@@ -138,6 +142,7 @@ func checkSamples(text string, types map[string]reflect.Type) (recorded map[stri
 	var hints []string
 
 	for i, line := range strings.Split(text, "\n") {
+		// A line is a type's name, a tab and a sample. One that starts with '#' is a comment.
 		name, sample, _ := strings.Cut(strings.TrimSuffix(line, "\r"), "\t")
 		if name == "" || name[0] == '#' || failed[name] {
 			continue

@@ -42,6 +42,8 @@ type world struct {
 	copies        Counts                // the effects of repeated calls that retryproof.UpTo allows
 }
 
+// newWorld returns the shared state for the scenario s. If s includes downtime, the clock starts just
+// before a midnight in the past, so that the retry comes on another date.
 func newWorld(s sequence) (w *world, err error) {
 	w = &world{
 		sequence:   s,
@@ -95,6 +97,8 @@ type round struct {
 	faulted              bool
 }
 
+// beginRound starts recording a new delivery of the request or message, and returns the record of the
+// previous one.
 func (w *world) beginRound() (previous round) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
