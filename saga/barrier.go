@@ -91,6 +91,7 @@ func resultEraser(service *control.Service) control.Eraser {
 		}
 
 		for _, b := range page {
+			// If the calling saga is in this service, the barrier's key finds its step.
 			step, err := service.IDs.Find(ctx, service.DB, retrytype.ID(b.key))
 			if err != nil {
 				return "", err
@@ -181,6 +182,8 @@ func (p *Participant) Cancel(
 	key string,
 	settle, undo func(ctx context.Context) ([]byte, error),
 ) error {
+	// If the action has never arrived, this inserts its barrier as CANCELLED, and nothing needs
+	// undoing.
 	m, err := p.mark(ctx, key, barrierCancelled)
 	if err != nil || m.state == barrierCancelled {
 		return err
@@ -195,7 +198,7 @@ func (p *Participant) Cancel(
 				return unknownOutcome(err)
 			}
 			from = barrierDone
-		case !core.IsStated[*retryproof.Failure](err):
+		case !core.IsStated[*retryproof.Failure](err): // after a Failure, there is nothing to undo
 			return err
 		}
 	}

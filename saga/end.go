@@ -34,12 +34,16 @@ func OnEnd[T, S any](hook func(ctx context.Context, tx T, saga Record[S]) error)
 
 type endHook func(ctx context.Context, tx any, saga Record[any]) error
 
-// progressOf returns what the end of the step or undo at a position means for its saga.
+// progressOf returns how the saga's status changes when the step or undo at a position ends: whether
+// the saga is being undone, whether nothing follows, and which undo has succeeded or is owed. An undo
+// is owed if it is needed but has not succeeded.
 func progressOf(at step.Position, succeeded bool) engine.SagaProgress {
 	_, more := at.Next(succeeded)
 	progress := engine.SagaProgress{
 		Undoing: at.Undoing() || !succeeded,
-		Last:    !more && !at.Uncommitted(), // such an undo runs beside the others
+		// The undo of a step whose Commit never succeeded runs beside the other undos, so it does not
+		// end their sequence.
+		Last: !more && !at.Uncommitted(),
 	}
 
 	switch {
@@ -47,7 +51,7 @@ func progressOf(at step.Position, succeeded bool) engine.SagaProgress {
 		progress.Undone = at.Step
 	case at.Undoing():
 		progress.Owed = at.Step
-	case at.TookEffect:
+	case at.TookEffect: // the step has failed although its call succeeded
 		progress.Owed = at.OwnUndo(at.Step)
 	}
 	return progress
@@ -73,7 +77,7 @@ func (s *definition) updateStatus(ctx context.Context, tx any, in input, succeed
 	if err != nil {
 		return err
 	}
-	if status == "" || s.onEnd == nil {
+	if status == "" || s.onEnd == nil { // the status is empty unless the saga has just ended
 		return nil
 	}
 
@@ -85,7 +89,7 @@ func (s *definition) updateStatus(ctx context.Context, tx any, in input, succeed
 		Failure:         decodeFailure(in.Position.Failure),
 		CancelRequested: in.Position.CancelRequested,
 	}
-	saga.Scope.Parent = ""
+	saga.Scope.Parent = "" // as the application passed it to Start
 	err = s.onEnd(ctx, tx, saga)
 
 	// In the transaction of a Tx step, a Failure would count as that step's, and undo the saga.

@@ -56,6 +56,8 @@ func (s *definition) newRunner(spec stepSpec) (r *runner, err error) {
 	return r, err
 }
 
+// start starts the step's operation in tx. A Sleep step is scheduled for its wake-up time, unless the
+// saga is being canceled.
 func (r *runner) start(ctx context.Context, tx any, scope retrytype.Scope, in input) (retryproof.StartResult, error) {
 	if r.step.until == nil || in.Position.Stopping() {
 		return r.Start(ctx, tx, scope, in)
@@ -63,7 +65,9 @@ func (r *runner) start(ctx context.Context, tx any, scope retrytype.Scope, in in
 	return r.Start(ctx, tx, scope, in, retryproof.At(r.step.until(in.State)))
 }
 
-// abandonIfDue returns err, the error of a call, or a conclusive failure if AbandonAfter allows that.
+// abandonIfDue returns the error to report for a step's call, which returned err. It changes err only
+// for a step with [Step.AbandonAfter]. A Failure of such a step becomes conclusive, and once the
+// step's time is up, any other error becomes the Failure "abandoned".
 func (r *runner) abandonIfDue(ctx context.Context, at step.Position, err error) error {
 	// The stored plan decides whether the step's own undo follows its failure.
 	mayAbandon := r.step.barrier && at.HasBarrier(r.step.name)
@@ -86,6 +90,9 @@ func (r *runner) abandonIfDue(ctx context.Context, at step.Position, err error) 
 	return &retryproof.Failure{Code: "abandoned", Message: "the step had no outcome in time", Conclusive: true}
 }
 
+// withUndoneKey adds the value for [UndoneKey] to ctx: the provider key of the step that the undo at
+// the position reverses. It returns ctx unchanged if that is not an undo, or if this release lacks
+// the step.
 func (r *runner) withUndoneKey(ctx context.Context, at step.Position) context.Context {
 	undone := at.Undone()
 	if r.saga.operations[undone] == nil {
@@ -97,8 +104,9 @@ func (r *runner) withUndoneKey(ctx context.Context, at step.Position) context.Co
 
 // commit ends a step that has succeeded. write runs the application's Commit, and updates in.State.
 func (r *runner) commit(ctx context.Context, tx any, in input, write func() error) error {
-	// A Tx step that was already running leaves a cancel to the next call, which lost commits may have
-	// put in doubt. Without one, this is the place to stop.
+	// The saga was canceled while this step was running. If a call remains, the cancel is left to
+	// that call's step, because after lost commits the call may already have been made. Otherwise
+	// stop here.
 	if in.Position.Stopping() && !in.Position.CallsRemain() {
 		return canceled()
 	}
@@ -109,7 +117,9 @@ func (r *runner) commit(ctx context.Context, tx any, in input, write func() erro
 	return r.saga.advance(ctx, tx, in, true)
 }
 
-// abort ends a step that has failed, after the application's Abort.
+// abort ends a step or undo that has not succeeded, after the application's Abort. For a step, it
+// stores the failure as the reason why the saga is undone. A nil failure means that the step was
+// canceled.
 func (r *runner) abort(ctx context.Context, tx any, in input, failure *retryproof.Failure) error {
 	if at := &in.Position; !at.Undoing() {
 		cause := cmp.Or(failure, canceled())

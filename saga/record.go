@@ -79,7 +79,9 @@ func (s *Saga[T, S]) Get(ctx context.Context, id retrytype.ID) (Record[S], error
 	return withState(record, state), err
 }
 
-// get returns a record without its State, which it decodes into state.
+// get implements [Saga.Get]. It reads the saga's plan from its root, the record that stands for the
+// whole saga, and then the record of each step that was reached. The saga's state is decoded into
+// state, and the State of the result stays nil.
 func (s *definition) get(ctx context.Context, id retrytype.ID, state any) (Record[any], error) {
 	root, err := s.root.Get(ctx, id)
 	if err != nil {
@@ -88,12 +90,12 @@ func (s *definition) get(ctx context.Context, id retrytype.ID, state any) (Recor
 	if root.State == retrytype.StateVoid {
 		return Record[any]{}, step.ErrLost
 	}
-	if root.Input.Position.Plan == nil {
+	if root.Input.Position.Plan == nil { // the input has expired or was erased
 		return Record[any]{}, step.ErrExpired
 	}
 
 	saga := Record[any]{ID: root.ID, Scope: root.Scope}
-	saga.Scope.Parent = ""
+	saga.Scope.Parent = "" // as the application passed it to Start
 
 	config := extend.Config(s.client)
 	ctx, cancel := config.Clock.WithTimeout(ctx, config.Timeout)
@@ -102,6 +104,8 @@ func (s *definition) get(ctx context.Context, id retrytype.ID, state any) (Recor
 	var latest *engine.Record // the last record that has not expired
 	var optional string       // the undo of the latest step, which has a record only if it is owed
 	ids := map[string]retrytype.ID{}
+	// Survey walks through the plan, and calls this function for the state of each step that it
+	// reaches.
 	status, steps, err := root.Input.Position.Survey(func(name string) (retrytype.State, error) {
 		// This release may lack the step, so its record is read without its operation.
 		ids[name] = unwrap.Control(s.client).IDs.OfStep(root.Scope, step.Operation(s.name, name))
@@ -162,7 +166,8 @@ func decodeFailure(data string) (failure *retryproof.Failure) {
 	return failure
 }
 
-// decodeState decodes the newest state in the record of a step into state.
+// decodeState decodes the saga's latest state from the record of a step into state. That is the
+// step's result if it has succeeded, and otherwise its input.
 func (s *definition) decodeState(record *engine.Record, state any) error {
 	if record.State != retrytype.StateSucceeded {
 		return s.decodeInput(record.Input, state)

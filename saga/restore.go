@@ -31,9 +31,13 @@ func (s *Saga[T, S]) Restore(ctx context.Context, scope retrytype.Scope, state S
 	return s.core.restore(ctx, scope, &state, key, at)
 }
 
+// restore implements [Saga.Restore]. It finds the step that sent key, starts the saga again if the
+// database has lost its root (the record that stands for the whole saga), and then checks that step's
+// record.
 func (s *definition) restore(
 	ctx context.Context, scope retrytype.Scope, state any, key string, at time.Time,
 ) (bool, error) {
+	// Ignore a call that another Region has made.
 	if own, err := unwrap.Control(s.client).MadeCall(ctx, s.id(scope), s.scopeOf(scope, ""), at); !own {
 		return false, err
 	}
@@ -52,6 +56,8 @@ func (s *definition) restore(
 		return false, s.checkForeignKey(ctx, scope, key)
 	}
 
+	// The step must be in the saga's plan: the stored one, or that of this release for a lost saga.
+	// The plan is not known if the root's input has expired.
 	position, known := step.PositionOf(root.Input)
 	if lost {
 		position, known = s.initial(state).Position, true
@@ -75,7 +81,9 @@ func (s *definition) restore(
 	return rebuilt, s.restoreStep(ctx, scope, s.names[i], at)
 }
 
-// restoreStep records the proof of a loss if the database lacks a step's call.
+// restoreStep compares a call that a provider received at the given time with the record of the named
+// step. If that record is missing, or shows no call yet, the database has lost commits, and
+// restoreStep records that.
 func (s *definition) restoreStep(ctx context.Context, saga retrytype.Scope, name string, at time.Time) error {
 	op, scope := s.operations[name], s.scopeOf(saga, name)
 	record, err := op.Get(ctx, op.ID(scope))
@@ -88,7 +96,7 @@ func (s *definition) restoreStep(ctx context.Context, saga retrytype.Scope, name
 		// The record keeps its input, so one that this release cannot decode does no harm.
 		_, err := op.Restore(ctx, scope, record.Input, at)
 		return err
-	case record.State == "":
+	case record.State == "": // the record could not be read
 		return err
 	}
 	return nil

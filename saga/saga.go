@@ -82,7 +82,8 @@ func Define[T, S any](client *retryproof.Client[T], name string, steps ...Step[T
 	return &Saga[T, S]{s}, nil
 }
 
-// define checks the steps and registers their operations. end is for [definition.planEnd].
+// define checks the steps, builds the plan for new sagas and registers an operation for each step and
+// undo. end is the empty step that [definition.planEnd] may add to the plan.
 func define(client *retryproof.Client[any], name string, steps []stepSpec, end stepSpec) (*definition, error) {
 	s := &definition{
 		client:     client,
@@ -91,7 +92,7 @@ func define(client *retryproof.Client[any], name string, steps []stepSpec, end s
 		calls:      map[string]*runner{},
 	}
 
-	var all []stepSpec
+	var all []stepSpec // the steps and their undos
 	for _, each := range steps {
 		if each.onEnd != nil && s.onEnd != nil {
 			return nil, store.Invalid(fmt.Sprintf("saga %q has more than one OnEnd", name))
@@ -110,11 +111,11 @@ func define(client *retryproof.Client[any], name string, steps []stepSpec, end s
 	if len(all) > maxSteps {
 		return nil, store.Invalid(fmt.Sprintf("saga %q has more than %d steps and undos", name, maxSteps))
 	}
-	if len(s.inline) == len(s.plan) {
+	if len(s.inline) == len(s.plan) { // every step would run in the transaction of Start
 		return nil, store.Invalid(fmt.Sprintf("saga %q has no Call or Sleep step; for a transaction, use retryproof.Once", name))
 	}
 	s.planEnd(end)
-	all = append(all, end)
+	all = append(all, end) // even if this plan lacks it, because the sagas of other releases may have it
 
 	for _, each := range all {
 		if err := each.validate(); err != nil {
@@ -132,7 +133,7 @@ func define(client *retryproof.Client[any], name string, steps []stepSpec, end s
 			return nil, s.invalidStep(each, err)
 		}
 		s.operations[each.name] = op
-		if each.write == nil {
+		if each.write == nil { // a Call step
 			s.calls[each.label] = op
 		}
 	}
@@ -143,6 +144,8 @@ func (s *definition) invalidStep(invalid stepSpec, cause error) error {
 	return store.Invalid(fmt.Sprintf("saga %q, step %q: %v", s.name, invalid.name, cause))
 }
 
+// addToPlan appends a step to the plan that new sagas follow, unless it is retired. A Tx step before
+// the first Call or Sleep is marked as inline: it runs in the transaction of Start.
 func (s *definition) addToPlan(next stepSpec) {
 	if next.retired {
 		return
@@ -162,9 +165,9 @@ func (s *definition) addToPlan(next stepSpec) {
 	s.plan = append(s.plan, entry)
 }
 
-// planEnd adds the empty step that follows a last call if every call has an undo. A saga turns
-// only when a step fails, so a cancel during that call needs one. It is always defined, for the sagas
-// of other releases.
+// planEnd appends the empty step end to the plan if the last step is a call and every call has an
+// undo. A saga begins to undo only when a step fails. So if it is canceled during its last call, and
+// that call succeeds, it needs one more step that can fail.
 func (s *definition) planEnd(end stepSpec) {
 	if s.plan[len(s.plan)-1].Calls && !slices.ContainsFunc(s.plan, step.Entry.Irreversible) {
 		s.addToPlan(end)
@@ -203,7 +206,8 @@ func (s *definition) initial(state any) input {
 	return input{State: state, Position: step.Position{Saga: s.name, Plan: s.plan}}
 }
 
-// begin runs in the transaction that stores a saga's root.
+// begin runs the inline steps, and starts the first of the others. It runs in the transaction of
+// Start, which stores the root: the record that stands for the whole saga.
 func (s *definition) begin(ctx context.Context, tx any, in input) error {
 	for _, each := range s.inline {
 		if err := each.write(ctx, tx, in.State); err != nil {
@@ -213,10 +217,12 @@ func (s *definition) begin(ctx context.Context, tx any, in input) error {
 
 	// If a subscriber or a hook starts the saga, a run that the database has lost may have done so earlier.
 	in.Position.StartedAt = core.OriginTime(ctx, extend.Config(s.client).Clock.Now()).UTC()
-	return s.advance(ctx, tx, in, true)
+	const succeeded = true
+	return s.advance(ctx, tx, in, succeeded)
 }
 
-// advance runs in the transaction that ends a step or an undo. It locks the root last, because the
+// advance starts the next step or undo and updates the saga's status, in the transaction that ends
+// the current one. The status is in the root record, which is locked last to avoid a deadlock: the
 // next undo may be ending concurrently, and waiting for the root.
 func (s *definition) advance(ctx context.Context, tx any, in input, succeeded bool) error {
 	if err := s.startNext(ctx, tx, in, succeeded); err != nil {

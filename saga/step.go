@@ -48,6 +48,7 @@ var errNilFunction = errors.New("its function is nil")
 // returns their error. Any other runs in a separate transaction. If it returns a [*retryproof.Failure],
 // that transaction rolls back and the saga is undone. After any other error it is retried.
 func Tx[T, S any](name string, write func(ctx context.Context, tx T, state *S) error) Step[T, S] {
+	// Like every step, this is an operation. Its call does nothing, and its Commit does the writing.
 	op := localOperation[T, S]()
 	op.Commit = func(ctx context.Context, tx T, state S, _ step.Local) (S, error) {
 		err := write(ctx, tx, &state)

@@ -66,6 +66,8 @@ func defineOperation[T, S, Reply any](r *runner, op *Operation[T, S, Reply]) (op
 	return typedOperation[S, Reply, S]{defined}, err
 }
 
+// wrapCall adapts the application's Call function to the stored input of a step. It also provides
+// [UndoneKey], and applies [Step.AbandonAfter] to the error. A nil function stays nil.
 func wrapCall[S, Reply any](
 	r *runner, call func(context.Context, string, S) (Reply, error),
 ) func(context.Context, string, step.Input[S]) (Reply, error) {
