@@ -145,6 +145,9 @@ func (i interceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			return nil, Error(errNoCall)
 		}
 
+		// The method may run several times, or not at all for a replay. out is the result of its last
+		// run, and divert keeps each run's headers and trailers apart until the transaction has
+		// ended.
 		var out connect.AnyResponse
 		response, err := i.server.Serve(ctx, requestOf(call), in.Any(), func(ctx context.Context) rpc.Response {
 			run := rpc.Response{Header: http.Header{}, Trailer: http.Header{}}

@@ -36,6 +36,8 @@ var errNoContext = retrytype.Reject(retrytype.CodePermanent,
 func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) echo.MiddlewareFunc {
 	return middleware(keys.Tx(func(w http.ResponseWriter, r *http.Request, _ T) error {
 		state := runHandler(w, r)
+		// The handler has failed without responding. Leave the error for echo to render after the
+		// rollback.
 		if state.err != nil && !state.response.Committed {
 			deferred.Placeholder(w)
 		}
@@ -101,7 +103,11 @@ func middleware(route http.Handler) echo.MiddlewareFunc {
 	}
 }
 
+// serve runs h, a handler of package idempotency, for echo's request. h reaches next, the echo
+// handler, through the request's context; see [runHandler]. serve returns the error of next if echo
+// still has to render it.
 func serve(c echo.Context, h http.Handler, next echo.HandlerFunc) error {
+	// runHandler replaces the response and the request, so restore them for earlier middleware.
 	defer c.SetResponse(c.Response())
 	defer c.SetRequest(c.Request())
 
@@ -119,6 +125,8 @@ func serve(c echo.Context, h http.Handler, next echo.HandlerFunc) error {
 	return nil
 }
 
+// runHandler runs the echo handler that [serve] has stored in r's context, with w and r as its
+// response and request. The result holds the handler's response and error.
 func runHandler(w http.ResponseWriter, r *http.Request) *request {
 	state, _ := r.Context().Value(requestKey{}).(*request)
 	state.response = echo.NewResponse(w, state.c.Echo())

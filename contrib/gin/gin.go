@@ -53,6 +53,8 @@ var (
 func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.HandlerFunc {
 	route := keys.Tx(func(w http.ResponseWriter, r *http.Request, _ T) error {
 		run, err := runHandlers(w, r)
+		// If the handlers have failed without responding, earlier middleware renders the error after
+		// the rollback.
 		if err != nil && !run.Writer.Written() {
 			deferred.Placeholder(w)
 		} else {
@@ -63,6 +65,8 @@ func Tx[T any](keys *idempotency.Keys[T], opts ...idempotency.TxOption) gin.Hand
 	return middleware(route)
 }
 
+// middleware adapts route, a handler of package idempotency, to gin. For safe methods such as GET it
+// does nothing, so gin goes on to the next handler.
 func middleware(route http.Handler) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		if httpx.SafeMethod(c.Request.Method) {
@@ -140,6 +144,9 @@ func (s *request) use(r *http.Request) (restore func()) {
 	return func() { s.original.Request = previous }
 }
 
+// serve runs h, a handler of package idempotency, for gin's request. If h runs gin's remaining
+// handlers, it does so on a copy of c; see [runHandlers]. serve then copies their values and errors
+// back to c, for earlier middleware.
 func serve(c *gin.Context, h http.Handler) {
 	// gin must not run the remaining handlers itself, even if earlier middleware recovers a panic.
 	defer c.Abort()
@@ -152,7 +159,7 @@ func serve(c *gin.Context, h http.Handler) {
 
 	w := &deferred.Writer{ResponseWriter: c.Writer}
 	h.ServeHTTP(w, r)
-	if w.Withheld {
+	if w.Withheld { // nothing was sent, so earlier middleware can still render the error
 		c.Status(state.lastRun.Writer.Status())
 	} else {
 		c.Writer.WriteHeaderNow()

@@ -48,9 +48,13 @@ func (o *observer) gauges(s admin.Status) []gauge {
 	}
 }
 
+// registerGauges creates the gauges of the service's status, and a callback that reads them from
+// source for each collection. The readings and the instruments are matched by their position in
+// [observer.gauges].
 func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error {
 	var instruments []metric.Int64Observable
 	var observables []metric.Observable
+	// An empty status suffices, because only the names, units and descriptions are used here.
 	for _, g := range o.gauges(admin.Status{}) {
 		instrument, err := meter.Int64ObservableGauge(g.name, metric.WithUnit(g.unit), metric.WithDescription(g.help))
 		if err != nil {

@@ -139,7 +139,8 @@ func (o *observer) labelsOf(s series) metric.MeasurementOption {
 
 // Observe implements retryproof.Observer. It increments the counter retryproof.observations.
 func (o *observer) Observe(step retryproof.Observation) {
-	o.count.Add(context.Background(), 1, o.labelsOf(series{step.Component, step.Name, step.Event, ""}))
+	labels := o.labelsOf(series{component: step.Component, name: step.Name, event: step.Event})
+	o.count.Add(context.Background(), 1, labels)
 }
 
 var (
@@ -170,7 +171,7 @@ func (o *observer) Start(ctx context.Context, work retryproof.Observation) (cont
 		if work.Job && retrytype.OutcomeOf(err) == retrytype.Unknown {
 			outcome, code = "retrying", "retrying"
 		}
-		labels := o.labelsOf(series{work.Component, work.Name, work.Event, outcome})
+		labels := o.labelsOf(series{component: work.Component, name: work.Name, event: work.Event, outcome: outcome})
 		o.duration.Record(ctx, o.client.Clock.Now().Sub(start).Seconds(), labels)
 		if !span.IsRecording() {
 			return

@@ -36,9 +36,11 @@ func resolveMethods(names []string) (map[string]protoreflect.MessageType, error)
 	return responses, nil
 }
 
+// findMethods returns the unary methods that name selects among those linked into the program.
+// "/pkg.Service/Method" selects one, and "/pkg.Service/" all that may have side effects.
 func findMethods(name string) []protoreflect.MethodDescriptor {
 	serviceName, methodName, _ := strings.Cut(strings.TrimPrefix(name, "/"), "/")
-	descriptor, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(serviceName))
+	descriptor, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(serviceName)) // nil if unknown
 	service, ok := descriptor.(protoreflect.ServiceDescriptor)
 	if !ok {
 		return nil

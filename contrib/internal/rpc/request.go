@@ -77,7 +77,7 @@ func sortFields(wire []byte, message protoreflect.MessageDescriptor) {
 	fields := map[protowire.Number][]byte{}
 	for rest := wire; len(rest) > 0; {
 		number, kind, size := protowire.ConsumeField(rest)
-		if size < 0 {
+		if size < 0 { // malformed, so leave the order as it is
 			return
 		}
 		if known := message.Fields().ByNumber(number); known != nil && known.Message() != nil && kind == protowire.BytesType {
@@ -87,6 +87,7 @@ func sortFields(wire []byte, message protoreflect.MessageDescriptor) {
 		fields[number], rest = append(fields[number], rest[:size]...), rest[size:]
 	}
 
+	// fields holds copies, so wire can be overwritten from its start.
 	for _, number := range slices.Sorted(maps.Keys(fields)) {
 		wire = wire[copy(wire, fields[number]):]
 	}

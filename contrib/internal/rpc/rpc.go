@@ -97,7 +97,7 @@ func (s *Server) Serve(ctx context.Context, r Request, input any, method func(co
 		return Response{}, retrytype.Reject(retrytype.CodeInvalid, "the request message cannot be encoded for comparison with its retries", err)
 	}
 
-	var last Response
+	var last Response // of the method's last run; it runs again after a transaction conflict
 	original := proto.Clone(message)
 	attempt := func(ctx context.Context, _ any) (storedResponse, error) {
 		if !proto.Equal(message, original) { // an earlier run modified its request
@@ -114,6 +114,7 @@ func (s *Server) Serve(ctx context.Context, r Request, input any, method func(co
 		retryproof.WithInfo(&info), retryproof.WithIsolation(s.config.Isolation), r.Wait())
 
 	switch {
+	// The client gets the method's own error, unless it would mistake that for the state of its key.
 	case rolledBackByMethod(err) && !slices.ContainsFunc(last.Details, describesKey):
 		return last, nil
 	case err != nil:
@@ -124,6 +125,7 @@ func (s *Server) Serve(ctx context.Context, r Request, input any, method func(co
 		}
 	}
 
+	// Only a request with a key gets the headers that describe its stored result.
 	if len(r.Header(idempotency.HeaderKey)) > 0 {
 		header := ResultHeader(info, nil)
 		maps.Copy(header, last.Header)
@@ -158,6 +160,8 @@ func (s *Server) scope(ctx context.Context, r Request) (retrytype.Scope, error) 
 	return scope, scope.Valid()
 }
 
+// toStore returns the part of a method's response that is stored for replay. If the method has
+// failed, it returns an error that rolls the transaction back.
 func (s *Server) toStore(response Response) (storedResponse, error) {
 	if response.Err != nil {
 		// The method's code must not be mistaken for the key's status. Only a conflict keeps its
