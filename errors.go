@@ -117,6 +117,8 @@ func (e *WaitError) Error() string { return "waiting for " + e.For }
 // publicErrors lets package client, which cannot import this one, use the error types above.
 type publicErrors struct{}
 
+// Stated extracts the outcomes that the application's function has declared through err: a mismatch,
+// a final failure or a wait. An error that it only passed on from another request declares nothing.
 func (publicErrors) Stated(err error) (stated client.Stated) {
 	if mismatch, ok := core.Stated[*MismatchError](err); ok {
 		stated.Mismatch = &client.Mismatch{Reference: mismatch.Reference, Detail: mismatch.Error()}

@@ -85,6 +85,8 @@ type SpanObserver interface {
 	Start(ctx context.Context, work Observation) (_ context.Context, end func(error))
 }
 
+// addObserver registers o, which may be nil, with c. It includes the optional interfaces that o
+// implements: [Propagator] and [SpanObserver].
 func addObserver(c client.API, o Observer) {
 	if o == nil {
 		return

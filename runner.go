@@ -133,7 +133,7 @@ func (r *Runner[Tx, In, Reply, Out]) Unresolved(ctx context.Context, limit int) 
 
 	var records []Record[In]
 	for _, untyped := range found {
-		record, _ := recordOf[In](untyped, nil)
+		record, _ := recordOf[In](untyped, nil) // it only returns the error that it is given
 		records = append(records, record)
 	}
 	return records, err

@@ -181,6 +181,8 @@ type SubscriptionConfig struct {
 // the later messages. next may also return the error of another message.
 type MessageMiddleware func(ctx context.Context, m Message, next func(context.Context) error) error
 
+// internal converts c to the form that package client uses. It copies the slices, so the caller may
+// change them afterwards.
 func (c SubscriptionConfig) internal() client.Subscription {
 	s := client.Subscription{
 		Types:       slices.Clone(c.Types),

@@ -55,6 +55,8 @@ func FingerprintOf(fields ...Field) Fingerprint {
 	parts := make([]string, 0, 24)
 	for v := newest; v >= 1; v-- {
 		parts = parts[:0]
+		// A version gets a hash only if some field begins in it. Without any fields, version 1 gets
+		// one.
 		named := len(fields) == 0
 		for _, f := range fields {
 			if f.since == v || f.since < v && !f.only {
@@ -82,6 +84,8 @@ func (f Fingerprint) Same(other Fingerprint) bool {
 	if f == other {
 		return f.Version() > 0
 	}
+	// A fingerprint may have several forms, one for each secret that it was hashed with. Any pair may
+	// match.
 	for mine := range strings.SplitSeq(string(f), formSeparator) {
 		for theirs := range strings.SplitSeq(string(other), formSeparator) {
 			if Fingerprint(mine).sameForm(Fingerprint(theirs)) {
@@ -92,6 +96,8 @@ func (f Fingerprint) Same(other Fingerprint) bool {
 	return false
 }
 
+// sameForm compares two fingerprints that each have a single form, by their hashes in the newest
+// version that both have. It reports false if they have none in common.
 func (f Fingerprint) sameForm(other Fingerprint) bool {
 	newest, same := 0, false
 	for _, m := range f.versions() {
@@ -122,6 +128,7 @@ type versionedHash struct {
 	hash    string
 }
 
+// versions parses the comma-separated "version=hash" elements of f, and skips invalid ones.
 func (f Fingerprint) versions() []versionedHash {
 	out := make([]versionedHash, 0, 1+strings.Count(string(f), ","))
 	for part := range strings.SplitSeq(string(f), ",") {

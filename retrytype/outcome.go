@@ -188,6 +188,8 @@ func OutcomeOf(err error) Outcome {
 	return Unknown
 }
 
+// outcomeOfAll returns the outcome that all of errs share. It is Unknown if they differ, or if there
+// are none.
 func outcomeOfAll(errs []error) Outcome {
 	if len(errs) == 0 {
 		return Unknown

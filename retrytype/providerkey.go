@@ -31,12 +31,14 @@ func (f KeyFormat) Derive(name string) string {
 	return f.encode(sum[:16])
 }
 
+// encode formats the first 16 bytes of sum as a key. For a UUID, it overwrites the version and
+// variant bits in sum.
 func (f KeyFormat) encode(sum []byte) string {
 	switch f {
 	case KeyCompact:
 		return idEncoding.EncodeToString(sum[:16])
 	case KeyUUID:
-		sum[6], sum[8] = sum[6]&0x0f|0x40, sum[8]&0x3f|0x80
+		sum[6], sum[8] = sum[6]&0x0f|0x40, sum[8]&0x3f|0x80 // version 4, and the variant of RFC 9562
 		return fmt.Sprintf("%x-%x-%x-%x-%x", sum[:4], sum[4:6], sum[6:8], sum[8:10], sum[10:16])
 	}
 	panic("retryproof: invalid KeyFormat; use KeyCompact or KeyUUID")
@@ -52,7 +54,8 @@ func (l InstallationID) ProviderKey(id ID, format KeyFormat) string {
 	}
 	l.mask(hash)
 
-	// A UUID has its version and variant in the upper halves of bytes 6 and 8, so those move to the end.
+	// A UUID has its version and variant in the upper halves of bytes 6 and 8. So that no bit of the
+	// 15-byte hash is lost, those two halves are saved in a 16th byte first.
 	hash = append(hash, hash[6]&0xf0|hash[8]>>4)
 	hash[6], hash[8] = hash[6]&0x0f|0x40, hash[8]&0x0f|0x80
 	return format.encode(hash)
@@ -71,11 +74,13 @@ func (l InstallationID) ParseProviderKey(prefix, key string) (ID, bool) {
 		return "", false
 	}
 
+	// The last byte holds the upper halves of bytes 6 and 8, which ProviderKey has overwritten.
 	hash, moved := raw[:hashBytes], raw[hashBytes]
 	hash[6], hash[8] = hash[6]&0x0f|moved&0xf0, hash[8]&0x0f|moved<<4
 	l.mask(hash)
 
 	id := ID(prefix + "_" + idEncoding.EncodeToString(hash))
+	// Decoding ignores some bits and the position of hyphens, so accept only the exact key.
 	if l.ProviderKey(id, format) != key {
 		return "", false
 	}

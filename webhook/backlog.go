@@ -26,6 +26,8 @@ func Backlog(ctx context.Context, db store.DB, service string) (events int64, ol
 		return 0, time.Time{}, err
 	}
 
+	// Event.At is in the input, which the scan left out. If that cannot be read, the time at which
+	// the record was created stands in for it.
 	whole, err := engine.ReadRecord(ctx, db, first.ID)
 	if err != nil || whole == nil {
 		return events, first.CreatedAt, err

@@ -94,6 +94,7 @@ const maxDrained = 64 << 10
 
 // post sends d to its endpoint in one HTTP request. Only a 2xx status acknowledges it.
 func (p *publisher) post(ctx context.Context, d delivery) error {
+	// A Failure from Config.Endpoint ends the delivery. After any other error, nothing was sent.
 	request, err := p.newRequest(ctx, d)
 	if core.IsStated[*retryproof.Failure](err) {
 		return err
@@ -137,6 +138,7 @@ func (p *publisher) post(ctx context.Context, d delivery) error {
 	}
 }
 
+// newRequest builds the signed request for d, with the current URL and secrets of its endpoint.
 func (p *publisher) newRequest(ctx context.Context, d delivery) (*http.Request, error) {
 	endpoint, err := p.config.Endpoint(ctx, d.Endpoint)
 	if err != nil {
@@ -147,7 +149,7 @@ func (p *publisher) newRequest(ctx context.Context, d delivery) (*http.Request, 
 		return nil, err
 	}
 
-	body, err := json.Marshal(payload{d.Type, d.At, json.RawMessage(d.Body)})
+	body, err := json.Marshal(payload{Type: d.Type, Timestamp: d.At, Data: json.RawMessage(d.Body)})
 	if err != nil {
 		return nil, err
 	}

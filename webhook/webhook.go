@@ -127,7 +127,8 @@ func newPublisher(client *retryproof.Client[any], config Config) (*publisher, er
 		Redact:      delivery.withoutBody,
 	}
 
-	// The record outlives any redelivery of the message that caused it. Writable Regions cannot delete it.
+	// A webhook's key must stay used for as long as the message that caused it may be redelivered. A
+	// service with a Region ("orders@eu") must keep its keys forever, which is the default.
 	if !strings.Contains(extend.Config(client).Service, "@") {
 		settings.TombstoneRetention = extend.Config(client).Retention.Inbox
 	}
@@ -174,6 +175,8 @@ func (p *Publisher[Tx]) Publish(ctx context.Context, tx Tx, e retryproof.Event) 
 	return p.core.publish(ctx, tx, e)
 }
 
+// publish implements [Publisher.Publish]. It fills in the event's defaults, and starts a delivery job
+// whose key is derived from the event, so that a duplicate starts no second one.
 func (p *publisher) publish(ctx context.Context, tx any, e retryproof.Event) error {
 	if e.Group == "" || !json.Valid(e.Body) {
 		return retrytype.Reject(retrytype.CodeInvalid, "webhook: Event.Group must name an endpoint, and Event.Body must be JSON", nil)
@@ -185,6 +188,8 @@ func (p *publisher) publish(ctx context.Context, tx any, e retryproof.Event) err
 	e.Trace = cmp.Or(e.Trace, e.Headers[core.TraceParent], trace[core.TraceParent])
 	e.At = cmp.Or(e.At, now)
 
+	// Inside a subscriber or an operation, derive the ID from that work, so that a rerun gets the same
+	// one. Elsewhere Next returns "", and the ID is random.
 	if e.ID == "" {
 		e.ID = p.eventIDs.Next(ctx, client.Logger, "webhook "+e.Type+" "+e.Group)
 	}
@@ -196,7 +201,7 @@ func (p *publisher) publish(ctx context.Context, tx any, e retryproof.Event) err
 	}
 
 	// The ID is signed as part of a dot-separated string, so it must not contain a dot.
-	service, _, _ := strings.Cut(client.Service, "@")
+	service, _, _ := strings.Cut(client.Service, "@") // without the Region
 	id := retrytype.Derive("msg", string(unwrap.Control(p.client).DB.ID()), service, e.Group, e.Type, e.ID)
 
 	d := delivery{

@@ -126,6 +126,8 @@ type deadline struct {
 
 func (d *deadline) Deadline() (time.Time, bool) { return d.at, true }
 
+// Err returns context.DeadlineExceeded after a virtual timeout. The timeout is implemented as a
+// cancellation with that cause, so the embedded context would report context.Canceled.
 func (d *deadline) Err() error {
 	err := d.Context.Err()
 	if err != nil && errors.Is(context.Cause(d.Context), context.DeadlineExceeded) {

@@ -37,6 +37,8 @@ func (p parcel) outcome() (string, error) {
 	return p.Tracking, nil
 }
 
+// ship orders a parcel, with key as its reference. Until the carrier has collected it, the result is
+// a WaitError instead of a tracking number.
 func (c carrier) ship(ctx context.Context, key string, order Order) (string, error) {
 	body, err := json.Marshal(parcel{Reference: key, Address: order.Address, Metadata: metadata(ctx, key, order)})
 	if err != nil {
@@ -54,6 +56,7 @@ func (c carrier) ship(ctx context.Context, key string, order Order) (string, err
 	return created.outcome()
 }
 
+// find looks up the outcome of the ship call that had the given key.
 func (c carrier) find(ctx context.Context, key string, _ Order) (string, error) {
 	var found []parcel
 	if _, err := c.send(ctx, http.MethodGet, "/parcels?reference="+key, nil, &found); err != nil {
@@ -65,6 +68,7 @@ func (c carrier) find(ctx context.Context, key string, _ Order) (string, error) 
 	return found[0].outcome()
 }
 
+// receivedSince lists the carrier's recent parcels, for the check after a restore.
 func (c carrier) receivedSince(ctx context.Context, since time.Time) ([]received, error) {
 	var found []parcel
 	if _, err := c.send(ctx, http.MethodGet, fmt.Sprint("/parcels?since=", since.Unix()), nil, &found); err != nil {
@@ -73,7 +77,7 @@ func (c carrier) receivedSince(ctx context.Context, since time.Time) ([]received
 
 	var calls []received
 	for _, p := range found {
-		calls = append(calls, received{p.CreatedAt, p.Metadata})
+		calls = append(calls, received{at: p.CreatedAt, metadata: p.Metadata})
 	}
 	return calls, nil
 }

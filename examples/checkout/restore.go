@@ -56,6 +56,8 @@ func (s *shop) check(ctx context.Context, _ bool) error {
 	return nil
 }
 
+// restore rebuilds the checkout that made a call, if the database has lost it. m is the result of
+// [metadata] as the provider has stored it, and at is when the provider received the call.
 func (s *shop) restore(ctx context.Context, m map[string]string, at time.Time) error {
 	if m["checkout"] == "" {
 		return nil // another application shares the account

@@ -15,6 +15,8 @@ CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, cents BIGINT NOT NULL, 
 CREATE TABLE IF NOT EXISTS reorders (day TEXT NOT NULL, item TEXT NOT NULL, units BIGINT NOT NULL);
 INSERT INTO stock VALUES ('tea', 1200, 1000), ('teapot', 4500, 0) ON CONFLICT DO NOTHING`
 
+// reserve takes one unit of the item out of stock. It returns a Failure if none is left at the
+// order's price.
 func reserve(ctx context.Context, tx *sql.Tx, order *Order) error {
 	const take = "UPDATE stock SET units = units - 1 WHERE item = $1 AND cents = $2 AND units > 0 RETURNING units"
 	err := tx.QueryRowContext(ctx, take, order.Item, order.Cents).Scan(new(int64))

@@ -122,6 +122,7 @@ func classify(err error) error {
 	return err
 }
 
+// receivedSince lists Stripe's recent payments and refunds, for the check after a restore.
 func (c cards) receivedSince(ctx context.Context, since time.Time) ([]received, error) {
 	recent := &stripe.RangeQueryParams{GreaterThanOrEqual: since.Unix()}
 	var calls []received
