@@ -251,6 +251,42 @@ func TestJob_CorrectRepublishesLostResult(t *testing.T) {
 	w.want("m1 2026-12-22 USD 3000 1")
 }
 
+// unreadable is a database whose reads fail while down is set.
+type unreadable struct {
+	store.DB
+	down bool
+}
+
+func (db *unreadable) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	if db.down {
+		return nil, store.Unavailable(errors.New("connection reset"))
+	}
+	return db.DB.Read(ctx, keys...)
+}
+
+func TestJob_FailedCorrectKeepsTheTotals(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.sold("e1", "m1", 3000)
+	w.run(10 * time.Second)
+
+	// The new process has not loaded the row when Correct fails.
+	db := &unreadable{DB: w.db}
+	w.db = db
+	w.restart()
+	w.run(time.Second)
+
+	db.down = true
+	if err := w.job.Correct(t.Context(), []total{{"m1", "2026-12-22", "USD", 3000, 1}}); err == nil {
+		t.Fatal("Correct has succeeded without its database")
+	}
+	db.down = false
+
+	w.sold("e2", "m1", 500)
+	w.run(10 * time.Second)
+	w.want("m1 2026-12-22 USD 3500 2")
+}
+
 func TestJob_ReusedIDMarksRecount(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -47,17 +47,20 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	var keys []R
 	for _, r := range rows {
 		var c *cell[R]
-		keys = append(keys, j.program.Tables.empty(r))
-		c, missing = j.cell(keys[len(keys)-1], missing)
+		key := j.program.Tables.empty(r)
+		c, missing = j.cell(key, missing)
+		keys = append(keys, key)
 		cells = append(cells, c)
+	}
+
+	// Nothing may fail before this load. A cell that stayed empty would count later events from zero.
+	if err := j.load(ctx, missing); err != nil {
+		return err
 	}
 
 	// A restore can lose a published result and keep the checkpoint that followed it.
 	shown, err := j.program.Tables.Get(ctx, j.db, j.config.Job, keys)
 	if err != nil {
-		return err
-	}
-	if err := j.load(ctx, missing); err != nil {
 		return err
 	}
 

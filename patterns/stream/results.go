@@ -316,5 +316,6 @@ func (w *Results[R]) writeAll(ctx context.Context, state State[R], now time.Time
 	if err != nil || eachErr != nil {
 		return n, errors.Join(err, eachErr)
 	}
-	return n, write()
+	err = write()
+	return n, err
 }
