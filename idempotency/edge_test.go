@@ -2,6 +2,7 @@ package idempotency_test
 
 import (
 	"context"
+	"errors"
 	"mime/multipart"
 	"net/http"
 	"net/http/httptest"
@@ -163,6 +164,26 @@ func TestResolve_RejectsFieldsItWouldIgnore(t *testing.T) {
 			t.Errorf("%+v: got %v", resolution, err)
 		}
 	}
+}
+
+func TestResolve_ForceOverrulesABrokenSearch(t *testing.T) {
+	t.Parallel()
+	lookup := func(context.Context, string, string) (*idempotency.Response, error) {
+		return nil, errors.New("the search is down")
+	}
+	w := newExternal(t, idempotency.External{Repeat: retryproof.Never(), Lookup: lookup}, withStatus(500))
+	w.send(req{key: "K1"})
+
+	resolution := retryproof.Resolution[idempotency.Response]{State: retrytype.StateSucceeded, Actor: "ann", Reason: "checked"}
+	if err := w.mw.Resolve(t.Context(), w.id(), resolution); retrytype.CodeOf(err) != retrytype.CodeStateChanged {
+		t.Fatalf("without Force: got %v", err)
+	}
+
+	resolution.Force = true
+	if err := w.mw.Resolve(t.Context(), w.id(), resolution); err != nil {
+		t.Fatalf("with Force: got %v", err)
+	}
+	w.wantState(retrytype.StateSucceeded)
 }
 
 func TestMiddleware_FailureAsCauseIsNotFinal(t *testing.T) {

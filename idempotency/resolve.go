@@ -72,6 +72,7 @@ func (m *Middleware) Resolve(
 		State:  resolution.State,
 		Actor:  resolution.Actor,
 		Reason: resolution.Reason,
+		Force:  resolution.Force,
 	}
 	switch resolution.State {
 	case retrytype.StateSucceeded:
