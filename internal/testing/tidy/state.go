@@ -8,7 +8,7 @@ import (
 // movesFile is the only file that may change the state of an operation's record.
 const movesFile = "internal/engine/moves.go"
 
-// findStateAssignments reports assignments to engine.Guard.State in other files.
+// findStateAssignments reports assignments to engine.Record.State in other files.
 func findStateAssignments(r *Repo) {
 	checker := newTypeChecker(r)
 	elsewhere := func(f *File) bool { return production(f) && f.Path != movesFile }
@@ -20,16 +20,16 @@ func findStateAssignments(r *Repo) {
 		}
 		for _, target := range assignment.Lhs {
 			field, ok := target.(*ast.SelectorExpr)
-			if ok && field.Sel.Name == "State" && isGuard(checker.typeOf(f, field.X)) {
-				r.reportAt(f, n.Pos(), "Guard.State is assigned here; add a method to %s", movesFile)
+			if ok && field.Sel.Name == "State" && isRecord(checker.typeOf(f, field.X)) {
+				r.reportAt(f, n.Pos(), "Record.State is assigned here; add a method to %s", movesFile)
 			}
 		}
 	})
 }
 
-func isGuard(t types.Type) bool {
+func isRecord(t types.Type) bool {
 	if pointer, ok := t.(*types.Pointer); ok {
 		t = pointer.Elem()
 	}
-	return t != nil && t.String() == rootModule+"/internal/engine.Guard"
+	return t != nil && t.String() == rootModule+"/internal/engine.Record"
 }
