@@ -144,7 +144,12 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 	}
 
 	var writesBefore, writesAfter, bytesBefore, bytesAfter float64
-	_ = t.pool.QueryRow(t.ctx, selectCost).Scan(&writesBefore, &bytesBefore) // SQLite has no such figures
+	onPostgres := store.servers != nil // SQLite has no such figures
+	if onPostgres {
+		if err := t.pool.QueryRow(t.ctx, selectCost).Scan(&writesBefore, &bytesBefore); err != nil {
+			return nil, err
+		}
+	}
 
 	t.running.Go(func() { load.logProgress(t.ctx, t.duration, s.pid) })
 	// used is the CPU time of the service and its database. busy adds the load generator's: the
@@ -158,7 +163,7 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 		return nil, err
 	}
 
-	if onPostgres := store.servers != nil; onPostgres {
+	if onPostgres {
 		// Wait for the daily totals to catch up, and for idle connections to report their statistics.
 		sleepErr := t.sleep(14 * time.Second)
 		vacuumErr := t.exec("VACUUM FULL")
