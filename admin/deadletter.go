@@ -36,7 +36,8 @@ type DeadLetter struct {
 	Reason   string    `json:"reason"` // the error of the last failed attempt
 	At       time.Time `json:"at"`
 
-	// Message is the complete message, with its headers and its exact body.
+	// Message is the complete message, with its headers and its exact body. It is not bound to a
+	// subscription, so its Scope differs from the one that the handler got.
 	Message retryproof.Message `json:"-"`
 }
 

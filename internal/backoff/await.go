@@ -7,7 +7,7 @@ import (
 	"github.com/retryproof/retryproof/clock"
 )
 
-// The bounds of the interval at which [Await] polls.
+// The bounds of the interval between the polls of a [Wait].
 const (
 	minPoll = 25 * time.Millisecond
 	maxPoll = 500 * time.Millisecond

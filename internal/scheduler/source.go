@@ -147,7 +147,7 @@ func (q *Queue[T]) Retry(ctx context.Context, id string) error {
 	defer q.Signal(q.Names()).Notify()
 	_, err = q.Update(ctx, "retry", row, func(tx *store.Tx, row *T, now time.Time) {
 		// Work that is already due keeps its due time. After a restore, that time shows whether the
-		// work may have run in the lost commits; see [restore.Gate.LostBefore].
+		// work may have run in the lost commits; see [restore.Loss.MayHaveRun].
 		if i := q.Table.item(row); q.holds(row) && i.due.After(now) {
 			i.NextAt = now
 			q.Table.Save(tx, row, now)
