@@ -211,7 +211,7 @@ func (t *Table[T]) Drop(tx *Tx, key ...Value) { tx.drop(t.At(key...)) }
 // Columns maps a table's columns to struct fields, in the function passed to [NewTable]. That one
 // function serves to declare the table, to encode a row and to decode a row.
 type Columns struct {
-	declare *Schema
+	declare *Schema // nil while a row is encoded or decoded, when the methods that declare do nothing
 	read    Row
 	write   Row
 	at      int
@@ -270,7 +270,7 @@ func (c *Columns) ShardKey(p *string) {
 // without reading the row. Call it directly after [Columns.Key].
 func (c *Columns) Sums() {
 	if c.declare != nil {
-		c.Changes()
+		c.Changes() // a counter is a mutable column
 		c.declare.Sums = true
 	}
 }

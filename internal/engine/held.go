@@ -146,8 +146,8 @@ func (rec *Record) LacksCall(at time.Time) bool {
 	return rec.NeverAttempted() || rec.State == Scheduled && at.After(rec.UpdatedAt)
 }
 
-// dueBy returns a due time for rec that is no later than now. An overdue record keeps its time, which
-// shows whether it may have lost attempts.
+// dueBy returns a due time for rec that is no later than now. An overdue record keeps its time.
+// After a restore, that time shows that the record was due, and may have been called, in the lost commits.
 func (rec *Record) dueBy(now time.Time) time.Time {
 	if rec.Due().Before(now) {
 		return rec.Due()
