@@ -27,7 +27,7 @@ import (
 // Command holds the flags of "retryproof proxy", which runs a reverse proxy that deduplicates
 // requests by idempotency key.
 type Command struct {
-	Config string `help:"YAML configuration file; see https://github.com/retryproof/retryproof/blob/main/docs/tools/proxy-config.md." placeholder:"FILE"`
+	Config string `help:"YAML configuration file." placeholder:"FILE"`
 	Check  bool   `help:"Validate the configuration and exit. Neither connects nor listens."`
 	Listen string `placeholder:"HOST:PORT" help:"Address to listen on (default: 127.0.0.1:8088). Overrides --config."`
 	Store  string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database that all instances share: postgres://…, mysql://…, dynamodb://REGION/TABLE, sqlite:PATH or memory. Use file:PATH to read the URL from a file. Overrides --config. Default without --config: sqlite:retryproof-proxy.db."`
@@ -36,6 +36,12 @@ type Command struct {
 	Route     []string `group:"To try it without --config:" sep:"none" placeholder:"ROUTE" help:"Route to deduplicate, such as 'POST /orders/{id}/pay'; repeatable."`
 	Caller    string   `group:"To try it without --config:" placeholder:"KIND:NAME" help:"What identifies a user: cookie:NAME, api-key:HEADER or header:NAME. The last is a user ID set by an authenticating reverse proxy on this host."`
 	Anonymous bool     `group:"To try it without --config:" help:"Accept requests without credentials. Otherwise they get 401."`
+}
+
+// Help returns the text that --help shows below the command's summary.
+func (c *Command) Help() string {
+	return "The settings of the configuration file are described at " +
+		"https://github.com/retryproof/retryproof/blob/main/docs/tools/proxy-config.md"
 }
 
 // Run runs the proxy until ctx is cancelled, then waits up to 20 seconds for in-flight requests to
