@@ -51,7 +51,7 @@ readonly SCENARIOS=github.com/retryproof/retryproof/test/scenarios
 
 groups=go patterns=() go_flags=() wrapper=()
 tags='' filter='' seed=$((RANDOM * 32768 + RANDOM + 1)) seeds=''
-passed=0 failed=0 skipped=0 failed_groups='' left_out=''
+passed=0 failed=0 skipped=0 failed_groups='' left_out='' lint_job=''
 
 usage() { sed -n '2,/^set -/{/^set -/!s/^# \{0,1\}//p;}' scripts/test.sh; }
 selected() { [[ ,$groups, == *,$1,* ]]; }
@@ -172,6 +172,7 @@ test_go() {
   # Several tests build a command, and would otherwise compile its dependencies at the same time as go test.
   # This also compiles the packages without tests. Unlike go build, it links nothing.
   if selected long && [[ ${#patterns[@]} -eq 0 ]]; then go list -export work >/dev/null || status=1; fi
+  if selected lint; then start_lint; fi
 
   if ! selected race; then
     go_test all -short=$short || status=1
@@ -290,7 +291,29 @@ test_vitess() {
 
 test_regions() { random_test regions HoldsOnRegions 16; }
 
-test_lint() { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; }
+# start_lint runs the linters in the background, at the lowest priority. Many tests wait for a timeout or
+# a server, and the linters use that idle time.
+start_lint() {
+  set -m # gives the job a process group, so that cleanup can stop all of it
+  nice -n 19 scripts/lint.sh ${patterns[@]+"${patterns[@]}"} </dev/null >"$tmp/lint" 2>&1 &
+  lint_job=$!
+  set +m
+}
+
+test_lint() {
+  [[ -n $lint_job ]] || { scripts/lint.sh ${patterns[@]+"${patterns[@]}"}; return; }
+
+  local status=0
+  wait "$lint_job" || status=1
+  lint_job=''
+  cat "$tmp/lint"
+  return "$status"
+}
+
+cleanup() {
+  [[ -z $lint_job ]] || kill -- "-$lint_job" 2>/dev/null || true
+  rm -rf "$tmp"
+}
 
 # run_group GROUP also fails a weekly group in which --run has matched nothing.
 run_group() {
@@ -320,7 +343,7 @@ export GOGC=${GOGC:-400} # trades memory for compile and link time
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
-trap 'rm -rf "$tmp"' EXIT
+trap cleanup EXIT
 trap 'exit 130' INT
 
 for group in go versions js flink seeds vitess regions lint; do
