@@ -18,10 +18,13 @@ import (
 //
 // Once an attempt has had an unknown outcome, any error that Retry returns is Unknown: a later
 // failure does not prove that the earlier attempt wrote nothing.
-func Retry(ctx context.Context, c clock.Clock, r entropy.Source, retries int, attempt func() error, onUnknown func()) error {
+func Retry(
+	ctx context.Context, c clock.Clock, r entropy.Source, retries int,
+	attempt func(context.Context) error, onUnknown func(),
+) error {
 	var unknown error
 	for try := 1; ; try++ {
-		err := attempt()
+		err := attempt(ctx)
 		if err == nil {
 			return nil
 		}

@@ -1,6 +1,7 @@
 package backoff_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -29,7 +30,7 @@ func TestRetry_LaterErrorKeepsUnknown(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			calls := 0
-			attempt := func() error {
+			attempt := func(context.Context) error {
 				calls++
 				return test.results[calls-1]
 			}

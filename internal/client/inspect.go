@@ -45,7 +45,7 @@ func (c *Client) recordConflict(ctx context.Context, id retrytype.ID, actor, det
 
 	evidence := engine.NewEvidence(engine.EvidenceConflict, string(retrytype.Derive("note", detail)), actor, detail, c.config.Clock.Now())
 	var added, unconfirmed bool
-	write := func() (err error) {
+	write := func(ctx context.Context) (err error) {
 		added, err = engine.AddConflict(ctx, c.db, c.config.Service, id, evidence)
 		return err
 	}

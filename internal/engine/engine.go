@@ -463,9 +463,8 @@ func (e *Engine) retry(ctx context.Context, id retrytype.ID, call func(context.C
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 
-	try := func() error { return call(ctx) }
 	onUnknown := func() { e.observe(ObservedLostCommit, id) }
-	return backoff.Retry(ctx, e.config.Clock, e.config.Rand, storeRetries, try, onUnknown)
+	return backoff.Retry(ctx, e.config.Clock, e.config.Rand, storeRetries, call, onUnknown)
 }
 
 func (e *Engine) observe(event string, id retrytype.ID) { e.config.Observe(event, id) }

@@ -269,6 +269,6 @@ func move(ctx context.Context, d region.Directory, merchant, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	attempt := func() error { return d.Move(ctx, merchant, to) }
+	attempt := func(ctx context.Context) error { return d.Move(ctx, merchant, to) }
 	return backoff.Retry(ctx, clock.System(), entropy.System(), retries, attempt, func() {})
 }
