@@ -26,7 +26,7 @@ type Config struct {
 	// Table is the DynamoDB table that holds all data. Defaults to "retryproof".
 	Table string
 
-	// Tables lists additional store tables, such as saga.Tables(). The tables of package retryproof
+	// Tables lists additional store tables, such as those of a saga.Participant. The tables of package retryproof
 	// are always included.
 	Tables []*store.Schema
 

@@ -32,7 +32,8 @@ type Config struct {
 	// Features limits the library's tables to those of the listed features. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
+	// Tables lists store tables to include in addition to the library's own, such as saga.Tables()
+	// for a service that uses saga.Participant.
 	Tables []*store.Schema
 
 	// Namespace is the PostgreSQL schema, or the table name prefix for MySQL and SQLite. It must match

@@ -27,7 +27,8 @@ type Config struct {
 	// The tables of other features are neither required nor created. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists store tables to include in addition to the library's own, such as saga.Tables().
+	// Tables lists store tables to include in addition to the library's own, such as saga.Tables()
+	// for a service that uses saga.Participant.
 	Tables []*store.Schema
 
 	// Prefix is prepended to the store's table names. Defaults to "retryproof_".

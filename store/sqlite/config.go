@@ -24,7 +24,7 @@ type Config struct {
 	// The tables of other features are neither required nor created. If nil, all are included.
 	Features []store.Feature
 
-	// Tables lists additional tables, such as saga.Tables().
+	// Tables lists additional tables, such as saga.Tables() for a service that uses saga.Participant.
 	Tables []*store.Schema
 
 	// Prefix is prepended to the store's table names. Defaults to "retryproof_".

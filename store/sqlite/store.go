@@ -58,9 +58,13 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 
 // New returns a store that runs all of its queries on db and opens no connections of its own.
 //
-// Durability and concurrency depend on db's settings; see [Config.DSN] for the recommended ones.
-// New rejects settings with which a crash can corrupt the database, and a pool without a
-// busy_timeout. An in-memory database must be limited to one connection.
+// Durability and concurrency depend on db's settings. For modernc.org/sqlite, open db with
+// [Config.DSN]. For github.com/mattn/go-sqlite3, use
+//
+//	file:app.db?_journal_mode=WAL&_synchronous=FULL&_txlock=immediate
+//
+// New rejects settings with which a crash can corrupt the database or lose a commit, and a pool
+// without a busy_timeout. An in-memory database must be limited to one connection.
 func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
 	if db == nil || config.Path != "" || config.Readers != 0 {
 		return nil, store.Invalid("sqlite: New requires a non-nil *sql.DB; Config.Path and Config.Readers apply only to Open")
@@ -82,12 +86,14 @@ func New(ctx context.Context, db *sql.DB, config Config) (*Store, error) {
 }
 
 // checkHandle returns an error if the application's handle has unsafe settings: an in-memory
-// database with several connections, a journal that a crash can corrupt, or a pool without a busy
+// database with several connections, commits that may not survive a crash, or a pool without a busy
 // timeout.
 func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	const query = `SELECT file = '', journal_mode, synchronous, timeout
 		FROM pragma_database_list, pragma_journal_mode, pragma_synchronous, pragma_busy_timeout
 		WHERE name = 'main'`
+
+	const synchronousFull = 2 // https://www.sqlite.org/pragma.html#pragma_synchronous
 
 	var (
 		inMemory    bool
@@ -100,12 +106,14 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 		return err
 	case inMemory && !singleConn:
 		return store.Invalid("sqlite: an in-memory database requires db.SetMaxOpenConns(1)")
-	case journal == "off", !inMemory && (journal == "memory" || synchronous == 0):
-		return store.Invalid(
-			"sqlite: with the *sql.DB's settings, a crash can corrupt the database; use journal_mode=WAL and synchronous=FULL")
+	case journal == "off", journal == "memory" && !inMemory:
+		return store.Invalid("sqlite: with the *sql.DB's journal_mode, a crash can corrupt the database; use journal_mode=WAL")
+	case synchronous < synchronousFull && !inMemory:
+		return store.Invalid("sqlite: with the *sql.DB's settings, a power failure can lose commits, " +
+			"and their calls would be made again; open it with synchronous=FULL")
 	case busyTimeout == 0 && !singleConn:
 		return store.Invalid("sqlite: the *sql.DB has no busy_timeout, so background work would make your own " +
-			`queries fail; open it with sql.Open("sqlite", sqlite.Config{Path: path}.DSN())`)
+			"queries fail; set one in its data source name, as sqlite.Config.DSN does")
 	}
 	return nil
 }

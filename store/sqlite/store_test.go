@@ -143,7 +143,13 @@ func TestNew_RejectsUnsafeHandles(t *testing.T) {
 	file := "file:" + filepath.Join(t.TempDir(), "store.db")
 	waits := file + "?_pragma=busy_timeout(1000)"
 
-	for _, dsn := range []string{":memory:", file, waits + "&_pragma=synchronous(OFF)", waits + "&_pragma=journal_mode(OFF)"} {
+	for _, dsn := range []string{
+		":memory:",
+		file,
+		waits + "&_pragma=synchronous(OFF)",
+		waits + "&_pragma=synchronous(NORMAL)", // the default of mattn/go-sqlite3
+		waits + "&_pragma=journal_mode(OFF)",
+	} {
 		_, err := sqlite.New(t.Context(), openHandle(t, dsn), sqlite.Config{Migrate: true})
 		wantNotDone(t, err, retrytype.CodeInvalid)
 	}

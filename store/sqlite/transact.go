@@ -11,8 +11,8 @@ import (
 )
 
 // Transact implements [store.Transactor]: it runs f in a transaction and commits if f returns nil.
-// Transactions run one at a time, so they are always serializable. TxOptions.Lock is ignored: a
-// duplicate request waits for the running transaction, for up to [Config.BusyTimeout].
+// Transactions run one at a time, so they are always serializable. TxOptions.Lock is ignored: every
+// transaction waits for the running one, for up to [Config.BusyTimeout].
 //
 // If f calls tx.Commit, the commit takes effect when f returns nil. tx.Rollback makes Transact fail,
 // and COMMIT and ROLLBACK statements are rejected. Calling Update or Transact on the store from f
