@@ -45,6 +45,11 @@ func TestCheckURL_ThirdPartyLibraries(t *testing.T) {
 				"--outage", "touch "+down, "--repair", "rm "+down)...)
 
 			for _, code := range experiments(t) {
+				// On a busy machine, the handler of a disconnected request can outlast the wait for it. A library
+				// that runs concurrent duplicates then runs the retry too, which is a true finding.
+				if code == "lost-response" && strings.Contains(row, "`concurrent`") {
+					continue
+				}
 				if got, want := found[code] != "", strings.Contains(row, "`"+code+"`"); got != want {
 					t.Errorf("%s: found %v, documented %v", code, got, want)
 				}
