@@ -36,7 +36,8 @@ var (
 	lostCallAgain  = newExcuse("failures that an operator called again in lost commits")
 	lostRejection  = newExcuse("rejected requests that were called after the database lost their end")
 	rebuiltInvalid = newExcuse("invalid retries of a rebuilt request, which get key-reused")
-	cachedOutcome  = newExcuse("lost outcomes that the key store replayed before the loss was noticed")
+	cachedOutcome  = newExcuse("lost outcomes that the key store replayed while the loss was unnoticed or denied")
+	suspectedLoss  = newExcuse("work with a SearchLag that waited for its searches, although nothing was lost")
 )
 
 // What operators have decided.

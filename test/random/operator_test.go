@@ -216,6 +216,10 @@ func (w *world) lookedRestored() bool {
 	return silent && w.has(restoreCheck)
 }
 
+// suspectsLoss reports whether the library has had to suspect a loss that did not happen. Work with a
+// SearchLag then ignores the operator's statement, and waits until its searches have settled.
+func (w *world) suspectsLoss() bool { return w.has(switchover) || w.lookedRestored() }
+
 // finishByHand is the operator who ends everything that the library could not.
 func (w *world) finishByHand() {
 	w.cured.Store(true)

@@ -199,8 +199,12 @@ func (v view) checkEffect() *problem {
 	case retrytype.StateFailed:
 		_, stalled := v.world.stalled.Load(v.record.ID) // for longer than the search lag, before its call
 		wasInDoubt := stalled || v.hasReasonToBeUnknown()
-		notReceived := v.searchDecides() && v.count(started) == 0 && wasInDoubt
-		if len(v.effects) == 0 && !expired && !denied && !notReceived {
+		searchEndsIt := v.searchDecides() && v.count(started) == 0
+		switch {
+		case len(v.effects) > 0, expired, denied, searchEndsIt && wasInDoubt:
+		case searchEndsIt && v.world.suspectsLoss() && (v.doubted || v.world.lookedRestored()):
+			v.world.allow(suspectedLoss, v.job)
+		default:
 			return broken(unfounded, "it failed without a decline")
 		}
 	case retrytype.StateVoid:

@@ -285,7 +285,12 @@ func (v view) awaitsLastCall() bool {
 	if v.record.State != retrytype.StateUnknown || v.count(started) == 0 || !v.searchDecides() {
 		return false
 	}
-	return len(v.effects) == 0 && v.usedCalls() >= callsByDeclaredLag-1
+
+	used := v.usedCalls()
+	if v.rejectionInDoubt() { // the library has to count the rejected calls too
+		used = len(v.calls) + v.world.unmadeCalls(v.record.ID)
+	}
+	return len(v.effects) == 0 && used >= callsByDeclaredLag-1
 }
 
 // unmadeCalls returns how many calls the library may have to assume for a record, although they were not made.
