@@ -193,8 +193,9 @@ func (w *world) exchangeAt(at int, j *job, what string, request func(context.Con
 		// A cache speaks for the former primary until its replica has reached the new one, and again
 		// once an operator has stated that nothing was lost.
 		unaware := r.connection.last.Load().database != sentTo.database
-		if w.has(wrongStatement) && w.view(j).count(booked) == 0 {
-			unaware = true
+		if w.has(wrongStatement) {
+			v := w.view(j)
+			unaware = unaware || v.count(booked) == 0 && !v.record.State.Final()
 		}
 		if unaware && w.has(keyStore) && !w.has(strongClaims) && got.status == j.seen().lostOutcome {
 			w.allow(cachedOutcome, j)
