@@ -210,6 +210,10 @@ func (p *provider) sendWithRetries(ctx context.Context, r *replica, request effe
 		return reply, result, err
 	}
 
+	if r.dead.Load() {
+		return reply, result, err // its SDK has died with it
+	}
+
 	// A broken connection often means that the provider is restarting.
 	if p.world.fault(resendingSDK, 30) {
 		p.down.last(100 * time.Millisecond)
