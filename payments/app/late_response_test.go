@@ -13,6 +13,10 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// withPauses lets a test pause the process during a call. A process that runs would mark that call as
+// hung, whenever its goroutine is scheduled, and an operator could then not resolve the payment.
+func withPauses(w *world) { w.deps.DB = failing(w.store, "operation.renew", errDatabase) }
+
 // duringNextCharge delays the next charge until its caller's lease has expired, calls do, and then
 // lets the charge reach the processor.
 func (w *world) duringNextCharge(do func()) {
@@ -45,7 +49,7 @@ func (w *world) wantAlertedConflict(values ...string) {
 // The operator's resolution stays in force, and the charge is recorded as a conflict.
 func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
+	w := newWorld(t, withOperators, withPauses)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.duringNextCharge(func() {
@@ -61,7 +65,7 @@ func TestConflict_RecoveryChargesAfterManualVoid(t *testing.T) {
 
 func TestConflict_PausedRequestChargesAfterManualFailure(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
+	w := newWorld(t, withOperators, withPauses)
 	w.duringNextCharge(func() {
 		w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 			return psp.Charge{}, errNoResponse
