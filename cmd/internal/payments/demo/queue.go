@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/queue"
@@ -23,20 +24,25 @@ const (
 // Queue wraps the broker, with the faults of three hops. The relay loses the acknowledgement of its
 // send, the queue delivers a message twice, and the worker dies between its commit and its
 // acknowledgement.
-func (in *Injector) Queue(q queue.Queue) queue.Queue { return broker{q, in} }
+func (in *Injector) Queue(q queue.Queue) queue.Queue {
+	return &broker{Queue: q, in: in, copies: map[string][]queue.Delivery{}}
+}
 
 type broker struct {
 	queue.Queue
 	in *Injector
+
+	mu     sync.Mutex
+	copies map[string][]queue.Delivery // the duplicates that are yet to be delivered, by subscription
 }
 
 // announced returns the payment whose success m announces, or nil.
-func (b broker) announced(m queue.Message) *payment {
+func (b *broker) announced(m queue.Message) *payment {
 	return b.in.find(strings.TrimSuffix(m.ID, ":SUCCEEDED"))
 }
 
 // credited returns the payment that d has the worker credit, or nil.
-func (b broker) credited(d queue.Delivery) *payment {
+func (b *broker) credited(d queue.Delivery) *payment {
 	if !strings.HasSuffix(d.Subscription, creditSubscription) {
 		return nil
 	}
@@ -45,7 +51,7 @@ func (b broker) credited(d queue.Delivery) *payment {
 
 // Send sends the messages. If one reports the success of a payment that has the fault "relay", its
 // first send is reported as failed, as if the acknowledgement had been lost.
-func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
+func (b *broker) Send(ctx context.Context, messages ...queue.Message) error {
 	for _, m := range messages {
 		b.announced(m).count(hopRelay, "sends")
 	}
@@ -63,32 +69,47 @@ func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 }
 
 // Receive returns the broker's deliveries. If a payment has the fault "queue", its message is
-// duplicated once, provided that the batch has room. The copy gets a special receipt, so that it is
-// never acknowledged to the broker.
-func (b broker) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
-	received, err := b.Queue.Receive(ctx, subscription, limit, wait)
+// delivered once more, in the next batch. The copy gets a special receipt, so that it is never
+// acknowledged to the broker.
+func (b *broker) Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	if d, ok := b.takeCopy(subscription); ok {
+		b.credited(d).count(hopQueue, "deliveries")
+		return []queue.Delivery{d}, nil
+	}
 
-	var deliveries []queue.Delivery
-	room := limit - len(received)
-	for _, d := range received {
+	deliveries, err := b.Queue.Receive(ctx, subscription, limit, wait)
+	for _, d := range deliveries {
 		p := b.credited(d)
 		p.count(hopQueue, "deliveries")
-		deliveries = append(deliveries, d)
-
-		if room > 0 && p.inject(hopQueue) {
-			room--
-			d.Receipt = copyReceipt
-			p.count(hopQueue, "deliveries")
-			deliveries = append(deliveries, d)
+		if p.inject(hopQueue) {
+			b.addCopy(subscription, d)
 		}
 	}
 	return deliveries, err
 }
 
+func (b *broker) addCopy(subscription string, d queue.Delivery) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	d.Receipt = copyReceipt
+	b.copies[subscription] = append(b.copies[subscription], d)
+}
+
+func (b *broker) takeCopy(subscription string) (queue.Delivery, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	waiting := b.copies[subscription]
+	if len(waiting) == 0 {
+		return queue.Delivery{}, false
+	}
+	b.copies[subscription] = waiting[1:]
+	return waiting[0], true
+}
+
 // Ack acknowledges deliveries, except the duplicates that Receive has made up. If a payment has the
 // fault "worker", its message is returned to the queue once instead, as if the worker had crashed
 // after its commit.
-func (b broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+func (b *broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	// A real crash would lose the whole batch, but that may include other visitors' payments.
 	var kept, lost []queue.Delivery
 	for _, d := range withoutCopies(deliveries) {
@@ -113,14 +134,14 @@ func (b broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 	return acknowledged, nil
 }
 
-func (b broker) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
+func (b *broker) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {
 	if isCopy(d) {
 		return nil
 	}
 	return b.Queue.Nack(ctx, d, delay)
 }
 
-func (b broker) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
+func (b *broker) Extend(ctx context.Context, deliveries ...queue.Delivery) (bool, error) {
 	return b.Queue.Extend(ctx, withoutCopies(deliveries)...)
 }
 

@@ -27,6 +27,40 @@ func (l *receiptLog) Nack(_ context.Context, d queue.Delivery, _ time.Duration) 
 	return nil
 }
 
+// backlog is a queue that delivers each of its messages once.
+type backlog struct {
+	queue.Queue
+	waiting []queue.Delivery
+}
+
+func (b *backlog) Receive(_ context.Context, _ string, limit int, _ time.Duration) ([]queue.Delivery, error) {
+	n := min(limit, len(b.waiting))
+	received := b.waiting[:n]
+	b.waiting = b.waiting[n:]
+	return received, nil
+}
+
+// A worker on a busy machine receives one message at a time.
+func TestQueue_DuplicatesAMessageOfAFullBatch(t *testing.T) {
+	t.Parallel()
+	var in Injector
+	in.track("a", []string{hopQueue})
+	message := queue.Message{ID: "a:SUCCEEDED"}
+	q := in.Queue(&backlog{waiting: []queue.Delivery{{Message: message, Subscription: creditSubscription}}})
+
+	var sizes []int
+	for _, subscription := range []string{creditSubscription, "another", creditSubscription, creditSubscription} {
+		batch, err := q.Receive(t.Context(), subscription, 1, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sizes = append(sizes, len(batch))
+	}
+	if got, want := fmt.Sprint(sizes), "[1 0 1 0]"; got != want {
+		t.Errorf("the sizes of the batches: got %s, want %s", got, want)
+	}
+}
+
 func TestQueue_WorkerFaultSparesOtherPayments(t *testing.T) {
 	t.Parallel()
 	var in Injector
