@@ -225,6 +225,23 @@ func TestCallAgain_EndsAHeldStepThatIsRejected(t *testing.T) {
 	}
 }
 
+func TestCallAgain_CallsAnUndoThatFailedAfterTheLoss(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", repeated)), s.call("ship", repeated)}
+		r := s.deploySteps(steps...)
+		r.restore(r.backupBefore("ship"))
+		s.reject("ship", declined)
+		s.reject("refund", declined)
+		r = s.deploySteps(steps...)
+		r.wantAfter(2*time.Hour, saga.UndoFailed, "charge", 0)
+
+		s.reject("refund", nil)
+		r.act(admin.CallAgain, "refund")
+		r.wantAfter(5*time.Minute, saga.Undone, "charge refund", 0)
+	})
+}
+
 func TestRestore_HoldsAnUndoIfALaterCallHasNoLookup(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
