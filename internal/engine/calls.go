@@ -14,8 +14,11 @@ import (
 // no effect, the attempt withdraws itself. A record whose count returns to zero was never in doubt,
 // whatever happened to its lease in the meantime.
 
-// lostCommits stands for the attempts that a restore or failover may have erased.
-const lostCommits = "lost"
+// These stand in Record.countedLeases for the attempts that a restore or failover may have erased.
+const (
+	lostCommits = "lost"
+	grantedLoss = "granted" // a [Grant] has since allowed a call in addition to these attempts
+)
 
 const (
 	// maxCountedLeases is how many of the latest counted attempts can still withdraw.
@@ -49,6 +52,18 @@ func (rec *Record) withdraw(owner string) {
 	}
 	rec.countedLeases = strings.Join(slices.Delete(tokens, i, i+1), " ")
 	rec.Calls--
+}
+
+// grantLost records that a [Grant] allows for the calls that the database may have lost. They still
+// count, but can now be withdrawn only together with their share of the grant.
+func (rec *Record) grantLost() {
+	tokens := strings.Fields(rec.countedLeases)
+	for i, token := range tokens {
+		if token == lostCommits {
+			tokens[i] = grantedLoss
+		}
+	}
+	rec.countedLeases = strings.Join(tokens, " ")
 }
 
 // countsOnly reports whether no attempt but the given one can have called.

@@ -14,13 +14,24 @@ import (
 // marked. An attempt first marks its record, and then reads whether the loss still stands. So one of
 // the two releases the record, however late the claim commits.
 
-// MarkedByLoss reports whether a possible loss of commits holds rec, or has used up one of its calls.
-func (rec *Record) MarkedByLoss() bool { return rec.Held || rec.counts(lostCommits) }
+// MarkedByLoss reports whether a possible loss of commits holds rec, or has added a call to its count.
+func (rec *Record) MarkedByLoss() bool {
+	return rec.Held || rec.counts(lostCommits) || rec.counts(grantedLoss)
+}
 
 // withdrawLost stops counting the calls that the database may have lost.
 func (rec *Record) withdrawLost() {
 	for rec.counts(lostCommits) {
 		rec.withdraw(lostCommits)
+	}
+}
+
+// withdrawGrantedLoss is like withdrawLost, for the calls that a [Grant] has allowed for. The grant
+// shrinks with the count, so that it still allows only one call.
+func (rec *Record) withdrawGrantedLoss() {
+	for rec.counts(grantedLoss) {
+		rec.withdraw(grantedLoss)
+		rec.Granted = max(rec.Granted-1, 0)
 	}
 }
 
@@ -80,6 +91,7 @@ func ReleaseHeld(
 
 		rec.Held = false
 		rec.withdrawLost()
+		rec.withdrawGrantedLoss()
 		if c.uncalled() {
 			rec.unclaim()
 		}

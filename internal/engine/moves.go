@@ -234,12 +234,7 @@ func (rec *Record) addLostCall(at time.Time) {
 // grantCall allows an UNKNOWN or interrupted record one more call than it has had, whatever its
 // Repeat rule says. grant names who allows it, and on what terms.
 func (rec *Record) grantCall(grant Grant) {
-	// Keep the count, but remove the marks of the calls that the database may have lost. The grant
-	// covers those. If they could still be subtracted later, it would allow more than one call.
-	calls := rec.Calls
-	rec.withdrawLost()
-	rec.Calls = calls
-
+	rec.grantLost()
 	rec.becomeUnknown()
 	rec.Granted = rec.Calls + 1
 	rec.Grant = grant

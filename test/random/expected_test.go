@@ -21,13 +21,4 @@ func explain(v violation) *expectedFailure {
 	return nil
 }
 
-var expectedFailures = []expectedFailure{{
-	// Record.grantCall makes the call that a suspected loss has assumed permanent, so that withdrawing it
-	// cannot allow a second call. The record then needs an operator if the provider rejects every call.
-	defect: `nothing-lost does not release work that an operator has called again before it`,
-	rules:  []rule{needlessUnknown},
-	matches: func(v violation) bool {
-		onlyRejected := v.hasCall(callRejected) && !v.hasCall(callReplied, callInDoubt, callMisled)
-		return v.world.has(switchover) && v.doubted && v.calledAgain() > 0 && onlyRejected
-	},
-}}
+var expectedFailures []expectedFailure

@@ -88,6 +88,32 @@ func TestNothingLost_ReturnsTheCopyThatTheLossTook(t *testing.T) {
 	m.After(time.Hour, 2, retrytype.StateSucceeded)
 }
 
+func TestNothingLost_ReleasesWorkThatWasCalledAgain(t *testing.T) {
+	t.Parallel()
+	calledAgain := func(err error) *apptest.Mailer {
+		m := apptest.WatchedMailer(apptest.NewApp(t))
+		m.Send = func() error { return err }
+		m.Must(m.Start("ann"))
+		m.SwitchOver()
+		m.After(time.Hour, 0, retrytype.StateUnknown)
+
+		m.Clock.Advance(time.Hour)
+		m.Submit(admin.CallAgain, admin.Done)
+		m.After(time.Second, 1, retrytype.StateUnknown)
+		stateNothingLost(m.App, admin.Done)
+		return m
+	}
+
+	// No call has had an effect, so the next one is the first, and its failure is final.
+	m := calledAgain(retryproof.NoEffect(nil))
+	m.Send = func() error { return &retryproof.Failure{} }
+	m.After(time.Hour, 2, retrytype.StateFailed)
+
+	// The operator has allowed one call, which may have had an effect.
+	m = calledAgain(apptest.ErrBoom)
+	m.After(time.Hour, 1, retrytype.StateUnknown)
+}
+
 func TestNothingLost_ReleasesWorkThatIsBeingClaimed(t *testing.T) {
 	t.Parallel()
 	for _, before := range []string{"operation.claim", "operation.transition"} {
