@@ -303,9 +303,10 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	inDoubt := c.inDoubt[name]
 	c.mu.Unlock()
 	_, interrupted := w.interrupted.Load(step.ID)
+	held := step.Held || w.claimedRecently(step.ID) // the attempt that its searches allow ends the hold
 	switch {
 	case inDoubt > 0, interrupted, w.has(failover, restores):
-	case step.Held && p.declaresLag && w.suspectsLoss():
+	case held && p.declaresLag && w.suspectsLoss():
 		w.allow(suspectedLoss, c.job)
 	default:
 		w.violate(needlessUnknown, c.job, "no fault explains why the outcome of %s is unknown: %s", name, step.Reason)

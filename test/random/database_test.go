@@ -98,11 +98,16 @@ func (c *connection) Lineage() string {
 // shardedConnection presents a database as sharded.
 type shardedConnection struct{ *connection }
 
+// slowStatement is how long a call to the database may take before it counts as trouble.
+const slowStatement = 500 * time.Millisecond
+
 // use runs f with a connection from the pool, and records whether the replica had trouble with it.
 func (c *connection) use(ctx context.Context, f func(*primary, database) error) (err error) {
 	began := time.Now()
+	c.r.waits.Store(&began, true)
 	defer func() {
-		if isDatabaseError(err) || time.Since(began) > 500*time.Millisecond {
+		c.r.waits.Delete(&began)
+		if isDatabaseError(err) || time.Since(began) > slowStatement {
 			c.r.noteTrouble(began, time.Now())
 		}
 	}()

@@ -50,6 +50,7 @@ type replica struct {
 	claimedAt    sync.Map              // by ID, when its latest claim has committed
 	ownRecovered sync.Map              // see noteRecovery
 	hookFailed   sync.Map              // the IDs whose latest hook has failed, so that a result may still be in memory
+	waits        sync.Map              // its keys point to when each running call to the database began
 	troubles     [][2]time.Time        // when its database was failing or slow, or it was frozen
 }
 
@@ -162,7 +163,7 @@ func (r *replica) stop() {
 		r.world.log("", "%s exits", r)
 
 		// A process that has to exit while its database is away cannot store what it knows.
-		r.exit(r.hadTrouble(time.Now().Add(-3*time.Second), time.Now()))
+		r.exit(r.hadTrouble(time.Now().Add(-3*time.Second), time.Now()) || r.isStalled())
 		r.replace()
 	})
 }
@@ -237,6 +238,16 @@ func (r *replica) hadTrouble(from, to time.Time) bool {
 	return slices.ContainsFunc(r.troubles, func(t [2]time.Time) bool {
 		return !t[0].After(to) && !t[1].Before(from)
 	})
+}
+
+// isStalled reports whether a slow call to the database has yet to return, and so to be noted as trouble.
+func (r *replica) isStalled() bool {
+	for began := range r.waits.Range {
+		if time.Since(*began.(*time.Time)) > slowStatement {
+			return true
+		}
+	}
+	return false
 }
 
 // longestCalmSince returns the longest time without trouble since from. The caller holds r.mu.

@@ -305,6 +305,14 @@ func (w *world) unmadeCalls(id retrytype.ID) int {
 	return calls
 }
 
+// claimedRecently reports whether an attempt at a record may have been running a moment ago.
+func (w *world) claimedRecently(id retrytype.ID) bool {
+	return slices.ContainsFunc(w.replicas(), func(r *replica) bool {
+		at, claimed := r.claimedAt.Load(id)
+		return claimed && time.Since(at.(time.Time)) < 5*time.Second
+	})
+}
+
 // noteAttempt counts the attempts of a record that have been claimed, and have stored no result. It counts
 // them by process, so that a write that is repeated does not stand for the result of a dead one.
 func (w *world) noteAttempt(r *replica, id retrytype.ID, commit string) {
