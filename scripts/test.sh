@@ -49,6 +49,10 @@ readonly RACE_PACKAGES="^github.com/retryproof/retryproof(/($race_dirs))?\$"
 # The long scenarios take several minutes with the detector, so it gets only the short ones.
 readonly SCENARIOS=github.com/retryproof/retryproof/test/scenarios
 
+# go test starts packages in the order given. The randomized test waits for minutes on real servers, so it
+# must not start last.
+readonly RANDOM_TEST=github.com/retryproof/retryproof/test/random
+
 groups=go patterns=() go_flags=() wrapper=()
 tags='' filter='' seed=$((RANDOM * 32768 + RANDOM + 1)) seeds=''
 passed=0 failed=0 skipped=0 failed_groups='' left_out='' lint_job=''
@@ -178,7 +182,8 @@ test_go() {
     go_test all -short=$short || status=1
   elif [[ $(go env CGO_ENABLED) == 1 ]] && have "$(go env CC)"; then
     grep -E "$RACE_PACKAGES" "$tmp/all" >"$tmp/race"
-    grep -vE "$RACE_PACKAGES" "$tmp/all" >"$tmp/rest"
+    grep -xF "$RANDOM_TEST" "$tmp/all" >"$tmp/rest"
+    grep -vE "$RACE_PACKAGES" "$tmp/all" | grep -vxF "$RANDOM_TEST" >>"$tmp/rest"
     grep -xF "$SCENARIOS" "$tmp/all" >"$tmp/scenarios"
     go_test race -short=$short -race || status=1
     go_test scenarios -short -race || status=1
