@@ -50,9 +50,10 @@ var (
 
 // What is left to an operator, or out of order.
 var (
-	spentSearches = newExcuse("operations with a SearchLag that used both extra calls, and needed an operator")
-	sharedClaim   = newExcuse("requests left unknown without a call, by keys.Middleware with strong claims")
-	skippedEvent  = newExcuse("events that left their group's order as dead letters")
+	spentSearches    = newExcuse("operations with a SearchLag that used both extra calls, and needed an operator")
+	sharedClaim      = newExcuse("requests left unknown without a call, by keys.Middleware with strong claims")
+	abandonedWebhook = newExcuse("successes that only a webhook reported, whose Commit failed at every delivery")
+	skippedEvent     = newExcuse("events that left their group's order as dead letters")
 )
 
 // An excusedJob is one use of an excuse.

@@ -54,6 +54,8 @@ type facts struct {
 	stalledCall  bool      // a call has ignored its timeout
 	delayedSends int       // sends that have yet to reach the provider
 
+	successRejected bool // a webhook has reported its success, but the shop's Commit failed
+
 	searchFailedAt time.Time // most recently
 	canceledAt     time.Time // when Job.Cancel returned
 

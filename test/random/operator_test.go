@@ -278,6 +278,9 @@ func (w *world) finishUnknown(views []view, round int) {
 		if v.searchDecides() && !v.mayShowOldDecline() && !v.recoverable() {
 			w.allow(spentSearches, v.job)
 		}
+		if v.provider.maxCalls > 0 && v.successRejected && !v.recoverable() {
+			w.allow(abandonedWebhook, v.job)
+		}
 		if v.lostSharedClaim() && len(v.calls) == 0 {
 			w.allow(sharedClaim, v.job)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -411,7 +412,7 @@ func (p *provider) accept(request effect) *effect {
 func (p *provider) sendWebhook(e *effect) {
 	w := p.world
 
-	// Like a real provider, it delivers again until the shop has acknowledged.
+	// Like a real provider, it delivers again if the shop has not acknowledged, but not forever.
 	for range 5 {
 		conclusive := !time.Now().Before(e.readyAt)
 		report := retryproof.Report[*receipt]{Source: "webhook"}
@@ -423,6 +424,10 @@ func (p *provider) sendWebhook(e *effect) {
 		var err error
 		responded := w.onReplicaAt(w.ownerOf(string(e.attempt.ID)), func(r *replica) {
 			result, err = r.runners[p].Report(background, ref, report)
+			_, commitFailed := r.hookFailed.Load(e.attempt.ID)
+			if report.Err == nil && err != nil && (commitFailed || errors.Is(err, engine.ErrUnreadable)) {
+				e.job.note(func(f *facts) { f.successRejected = true })
+			}
 		})
 		w.log(e.job.Job, "webhook: %s (%v)", result, err)
 

@@ -231,6 +231,9 @@ func (v view) recoverable() bool {
 	if v.api == viaMiddleware || !v.giveUpAt.IsZero() || w.has(switchover, failover, restores) {
 		return false
 	}
+	if p.maxCalls > 0 && v.successRejected { // a copy would be a certain duplicate
+		return false
+	}
 	if p.maxCalls > 0 {
 		used := len(slices.DeleteFunc(slices.Clone(v.calls), func(c call) bool { return c.result == callRejected }))
 		return used < p.maxCalls && !w.has(kills, gracefulStops, poisonEvents, downtime, challenges)
