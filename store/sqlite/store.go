@@ -107,16 +107,20 @@ func checkHandle(ctx context.Context, db *sql.DB, singleConn bool) error {
 	case inMemory && !singleConn:
 		return store.Invalid("sqlite: an in-memory database requires db.SetMaxOpenConns(1)")
 	case journal == "off", journal == "memory" && !inMemory:
-		return store.Invalid("sqlite: with the *sql.DB's journal_mode, a crash can corrupt the database; use journal_mode=WAL")
+		return store.Invalid("sqlite: with the *sql.DB's journal_mode, a crash can corrupt the database; " + dsnHint)
 	case synchronous < synchronousFull && !inMemory:
 		return store.Invalid("sqlite: with the *sql.DB's settings, a power failure can lose commits, " +
-			"and their calls would be made again; open it with synchronous=FULL")
+			"and their calls would be made again; " + dsnHint)
 	case busyTimeout == 0 && !singleConn:
 		return store.Invalid("sqlite: the *sql.DB has no busy_timeout, so background work would make your own " +
-			"queries fail; set one in its data source name, as sqlite.Config.DSN does")
+			"queries fail; " + dsnHint)
 	}
 	return nil
 }
+
+// dsnHint names both drivers, because each silently ignores the other's parameters.
+const dsnHint = "open it with sqlite.Config.DSN for modernc.org/sqlite, " +
+	"or with ?_journal_mode=WAL&_synchronous=FULL&_txlock=immediate for mattn/go-sqlite3"
 
 // newStore returns a store without connections, which [Open] or [New] then supplies.
 func newStore(config Config) *Store {
