@@ -212,6 +212,14 @@ func (rec *Record) unclaim() {
 	rec.Granted = 0
 	rec.clearDoubt()
 
+	// A grant on a first call requires a lookup, which only an earlier failure makes necessary.
+	if rec.Grant == GrantRepeat {
+		rec.Grant = ""
+		if rec.pastFailures != "" {
+			rec.Grant = GrantCopy
+		}
+	}
+
 	// The client of Do does not expect an effect, such as a charge, days later. So the first call gets
 	// the same deadline as a repeated one.
 	needsDeadline := rec.API == APIDo && rec.Repeat.Window > 0

@@ -114,6 +114,20 @@ func TestNothingLost_ReleasesWorkThatWasCalledAgain(t *testing.T) {
 	m.After(time.Hour, 1, retrytype.StateUnknown)
 }
 
+func TestNothingLost_ReleasesARepetitionWithoutASearch(t *testing.T) {
+	t.Parallel()
+	s := newSearchable(t, retryproof.Within(apptest.Month), 0)
+	s.callErr, s.searchErr = retryproof.NoEffect(nil), apptest.ErrBoom
+	s.Must(s.Start("ann"))
+	s.SwitchOver()
+	s.After(time.Second, 1, retrytype.StateUnknown)
+
+	s.Submit(admin.CallAgain, admin.Done)
+	stateNothingLost(s.App, admin.Done)
+	s.callErr = nil
+	s.runFor(time.Hour, 2, retrytype.StateSucceeded)
+}
+
 func TestNothingLost_ReleasesWorkThatIsBeingClaimed(t *testing.T) {
 	t.Parallel()
 	for _, before := range []string{"operation.claim", "operation.transition"} {
