@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/saga"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -242,6 +244,51 @@ func TestCallAgain_CallsAnUndoThatFailedAfterTheLoss(t *testing.T) {
 	})
 }
 
+func TestCallAgain_HoldsTheWorkThatALostUndoMayHaveStarted(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		var payout atomic.Pointer[retryproof.Runner[store.DB, order, string, string]]
+		var broken atomic.Bool
+		credit := saga.Tx("credit", func(ctx context.Context, tx store.DB, o *order) error {
+			if broken.Load() {
+				return declined
+			}
+			_, err := payout.Load().Start(ctx, tx, retrytype.Scope{Key: "credit"}, *o)
+			return err
+		})
+
+		var payouts atomic.Int64
+		deploy := func() *replica {
+			r := s.deploySteps(s.write("reserve", 1).Undo(credit), s.call("ship", repeated))
+			op, err := retryproof.Define(r.client, "payout", retryproof.Operation[store.DB, order, string, string]{
+				Repeat: retryproof.Never(),
+				Call: func(context.Context, string, order) (string, error) {
+					payouts.Add(1)
+					return "paid", nil
+				},
+			})
+			s.must(err)
+			payout.Store(op)
+			return r
+		}
+
+		r := deploy()
+		backup := r.backupBefore("ship")
+		s.reject("ship", declined)
+		r.wantAfter(5*time.Minute, saga.Undone, "", 1)
+
+		r.restore(backup)
+		broken.Store(true)
+		r = deploy()
+		r.wantAfter(10*time.Minute, saga.UndoFailed, "", 1)
+
+		broken.Store(false)
+		r.act(admin.CallAgain, "credit")
+		r.wantAfter(10*time.Minute, saga.Undone, "", 1)
+		check(s.T, "payouts", payouts.Load(), 1)
+	})
+}
+
 func TestRestore_HoldsAnUndoIfALaterCallHasNoLookup(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
@@ -335,6 +382,32 @@ func TestCallAgain_DoesNotRefundWhileTheShipmentCannotBeSearched(t *testing.T) {
 
 		r.act(admin.CallAgain, "refund")
 		r.wantAfter(5*time.Minute, saga.Undoing, "charge ship", 1)
+	})
+}
+
+func TestCallAgain_SearchesForTheShipmentBeforeAResolvedRefund(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		ship := s.call("ship", func(op *operation) {
+			op.Lookup = func(context.Context, string, order) (string, error) { return "", context.DeadlineExceeded }
+		})
+		steps := []step{s.reserve(), s.call("charge").Undo(s.call("refund", withoutLookup)), s.write("pack", 0), ship}
+		r := s.deploySteps(steps...)
+		backup := r.backupBefore("pack")
+		r.wantAfter(3*time.Minute, saga.Completed, "charge ship", 1)
+
+		r.restore(backup)
+		r = s.deploySteps(steps...)
+		r.wantAfter(5*time.Minute, saga.Running, "charge ship", 1)
+		giveUp := admin.Command{Kind: admin.Resolve, Outcome: retrytype.StateFailed, Force: true}
+		r.wantAction(giveUp, string(r.request("pack").ID), admin.Done)
+		r.wantAfter(5*time.Minute, saga.Undoing, "charge ship", 1)
+		r.resolve("refund", retrytype.StateVoid)
+		s.pass(5 * time.Minute)
+
+		r.act(admin.CallAgain, "refund")
+		s.pass(10 * time.Minute)
+		check(s.T, "the key of a refund", s.keyOf("refund"), "")
 	})
 }
 

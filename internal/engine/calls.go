@@ -174,6 +174,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		callEnds = micro(callEnds.Add(e.callTimeout()))
 	}
 
+	requested := e.reopenedSinceLoss(rec)
 	firstDue := rec.firstDue()
 	rec.UpdatedAt, rec.Age = micro(now), 0
 
@@ -225,6 +226,9 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	}
 
 	rec.Held = e.holds(*rec, now)
+	if rec.Held && requested && !e.provider.UnsafeAfterLoss(rec) {
+		rec.grantCall(rec.Grant)
+	}
 	if e.searchGrantsCall(rec, now) {
 		rec.grantCall(GrantSearch)
 	}
@@ -235,6 +239,14 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		// If this release sends no key, the provider cannot recognize a repetition of this call.
 		rec.Repeat.Window = min(rec.Repeat.Window, e.config.Repeat.Window)
 	}
+}
+
+// reopenedSinceLoss reports whether rec waits for a call that an operator has requested, after a failure
+// that is newer than every loss of commits. The undo of an older saga is then still in doubt, but holding
+// it would only make the operator repeat the request.
+func (e *Engine) reopenedSinceLoss(rec *Record) bool {
+	reopened := rec.State == Scheduled && rec.Grant != "" && rec.pastFailures != ""
+	return reopened && !e.LossFor(rec).MayHaveRun(rec.UpdatedAt)
 }
 
 // callsNow reports whether the attempt that is claiming rec may repeat a call whose outcome is
