@@ -57,6 +57,10 @@ while IFS= read -r directory; do
     grep -vxF "$(sed -n 's/^module //p' go.mod)" || true)
   [[ ${#edits[@]} -eq 0 ]] || (cd "$tmp/tree/$directory" && go mod edit "${edits[@]}")
   tags+=("$(tag_name "$directory")")
+
+  # Otherwise a build at the tag downloads this module and changes go.work.sum, so its version gets "+dirty".
+  module=$(sed -n 's/^module //p' "$directory/go.mod")
+  (cd "$tmp/tree" && go work edit "-replace=$module@$version=$directory")
 done < <(scripts/each-module.sh | grep -vE '^\./(examples|test)$') # no other module requires these
 
 cd "$tmp/tree"
