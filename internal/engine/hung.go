@@ -22,6 +22,10 @@ const (
 	// A mark lasts long enough for two of its renewals to fail.
 	hungMarkEvery = 5 * time.Second
 	hungMarkLasts = 3 * hungMarkEvery
+
+	// hungMarkRetry is the pause after a mark has failed. A record may have no mark at that point, and
+	// two empty searches that are a second apart may be enough to end it.
+	hungMarkRetry = 200 * time.Millisecond
 )
 
 // CallHangs reports whether a call of rec is still running after its timeout.
@@ -45,12 +49,19 @@ func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string)
 		}
 
 		logAt := c.Now().Add(hungMarkEvery)
-		for pause := hungAfter; worker.WaitFor(running, c, pause); pause = hungMarkEvery {
+		pause := hungAfter
+		for worker.WaitFor(running, c, pause) {
+			pause = hungMarkEvery
+			attrs := []any{"id", id}
+
 			if !isJob { // a job needs no evidence to run again
-				r.markHung(core.WithShardKey(running, shardKey), id)
+				if err := r.markHung(core.WithShardKey(running, shardKey), id); err != nil {
+					pause = hungMarkRetry
+					attrs = append(attrs, "error", err)
+				}
 			}
 			if now := c.Now(); now.After(logAt) {
-				r.Engine.limited(&r.Engine.logs.hangs).Error(hungMessage, "id", id)
+				r.Engine.limited(&r.Engine.logs.hangs).Error(hungMessage, attrs...)
 				logAt = now.Add(time.Minute)
 			}
 		}
@@ -62,7 +73,7 @@ const hungMessage = "a call ignores its context and is still running after its t
 
 // markHung records that a call of the unfinished record id is still running after its timeout. The
 // mark expires unless it is renewed, and restarts the series of empty lookups.
-func (r *Resolver) markHung(ctx context.Context, id retrytype.ID) {
+func (r *Resolver) markHung(ctx context.Context, id retrytype.ID) error {
 	ctx, cancel := r.Queue.Clock.WithTimeout(ctx, hungMarkEvery)
 	defer cancel()
 
@@ -82,6 +93,6 @@ func (r *Resolver) markHung(ctx context.Context, id retrytype.ID) {
 		return true, nil
 	}
 
-	// After an error, the next mark may still be in time.
-	_, _ = update(ctx, r.Records, opOn("operation.renew", id, now), id, nil, mark)
+	_, err := update(ctx, r.Records, opOn("operation.renew", id, now), id, nil, mark)
+	return err
 }

@@ -59,6 +59,8 @@ type connection struct {
 	slots  chan struct{} // limits the concurrent use of the memory store
 	size   int           // of the pool; zero if it has no limit
 	last   atomic.Pointer[primary]
+
+	dropped spell // it has recently dropped a renewal
 }
 
 var errConnection = errors.New("connection reset")
@@ -169,6 +171,9 @@ func (c *connection) Update(ctx context.Context, op store.Op) error {
 	if w.has(smallWrites) {
 		op.Decide = limitSize(op.Decide)
 	}
+	if op.Name == "operation.renew" && c.dropsRenewal() {
+		return store.Unavailable(errConnection)
+	}
 	if !c.toVitess() && w.fault(lateCommits, 2) { // a transaction there cannot stand for every update
 		return c.commitLate(ctx, store.TxOptions{Name: op.Name}, func(ctx context.Context, tx store.DB) error {
 			return tx.Update(ctx, op)
@@ -186,6 +191,16 @@ func (c *connection) Update(ctx context.Context, op store.Op) error {
 		}
 		return c.acknowledge(ctx, op.Name, watched, err)
 	})
+}
+
+// dropsRenewal reports whether to fail a write that says that a call is still running. A single such
+// failure must do no harm, so it does not count as trouble.
+func (c *connection) dropsRenewal() bool {
+	if c.dropped.active() || !c.r.world.fault(stalledCalls, 50) {
+		return false
+	}
+	c.dropped.last(time.Minute)
+	return true
 }
 
 func (w *world) noteHeartbeat(sentAt time.Time) {

@@ -333,8 +333,8 @@ func (p plan) hasConflict() bool {
 		// No check can find a call that reaches the provider after it.
 	case p.has(wrongStatement) && p.has(restores, restoreCheck, viaMiddleware, sagas):
 		// Only a declared lag protects work from a wrong statement, and these have calls without one.
-	case p.has(stalledCalls) && p.has(freezes, databaseOutages, disconnects, slowDatabase, failover, restores):
-		// A stalled call is known only while its process can write to the call's record.
+	case p.has(stalledCalls) && p.has(freezes, disconnects, slowDatabase, failover, restores):
+		// A stalled call is known only if its process can write to the call's record whenever the others can.
 	case p.has(stalledCalls) && p.has(shortWindow):
 		// The call would outlast the provider's memory of its key.
 	case p.has(oneShard) && p.has(periodicJobs):

@@ -167,6 +167,40 @@ func TestSearchLag_WaitsForACallThatHangsInAnotherReplica(t *testing.T) {
 	}
 }
 
+func TestSearchLag_ShortLagWaitsForAHungCallWhoseMarkFails(t *testing.T) {
+	t.Parallel()
+	const timeout = 10 * time.Second
+	for _, outage := range []time.Duration{time.Second, 26 * time.Second} {
+		t.Run(outage.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var bank searchableBank
+				first, second := twoReplicas(t, bank.configure, func(op *apptest.MailOperation) {
+					declareLag(op, time.Second)
+					op.Timeout = timeout
+					op.Call = func(ctx context.Context, key, to string) (string, error) {
+						apptest.Elapse(90 * time.Second) // the SDK takes no context
+						return bank.pay(ctx, key, to)
+					}
+				})
+
+				// The database fails just when the call outlasts its timeout.
+				downAt := time.Now().Add(timeout)
+				failBetween(first, downAt, downAt.Add(outage))
+				failBetween(second, downAt, downAt.Add(outage))
+
+				first.Background()
+				second.Background()
+				go func() { _, _ = first.Op.Do(t.Context(), apptest.Scope, "ann") }()
+				first.Pass(3 * time.Minute)
+
+				apptest.Equal(t, "transfers", bank.transfers.Load(), 1)
+				wantState(first, retrytype.StateSucceeded)
+			})
+		})
+	}
+}
+
 func failBetween(m *apptest.Mailer, from, until time.Time) {
 	m.Database.Intercept = func(_ string, call func() error) error {
 		if now := time.Now(); now.After(from) && now.Before(until) {
