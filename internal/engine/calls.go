@@ -246,7 +246,14 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 // it would only make the operator repeat the request.
 func (e *Engine) reopenedSinceLoss(rec *Record) bool {
 	reopened := rec.State == Scheduled && rec.Grant != "" && rec.pastFailures != ""
-	return reopened && !e.LossFor(rec).MayHaveRun(rec.UpdatedAt)
+	if !reopened {
+		return false
+	}
+
+	// An older request is updated too when an operator rules the loss out, but it stays due from before
+	// the loss. It must be held again if that operator is proved wrong.
+	loss := e.LossFor(rec)
+	return !loss.MayHaveRun(rec.UpdatedAt) && !loss.MayHaveRun(rec.Due())
 }
 
 // callsNow reports whether the attempt that is claiming rec may repeat a call whose outcome is

@@ -116,6 +116,33 @@ func TestNothingLost_IsRevokedByALaterLookup(t *testing.T) {
 	m.WantEvent("operation held")
 }
 
+func TestNothingLost_HoldsARequestedCallAgainOnceItIsRevoked(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t), func(op *apptest.MailOperation) { op.Abort = nil })
+	m.Send = func() error { return &retryproof.Failure{Code: "declined", Conclusive: true} }
+	m.Must(m.Start("ann"))
+	m.After(0, 1, retrytype.StateFailed)
+
+	// The operator's request survives the failover, but the call that follows it does not.
+	m.Send = func() error { return nil }
+	m.Submit(admin.CallAgain, admin.Done)
+	var payouts int
+	witness := apptest.Counted(m.App, "payout", &payouts, apptest.IntOperation{})
+	scope := retrytype.Scope{Key: "payout"}
+	m.Must(m.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+		_, err := witness.Start(ctx, tx, scope, 1)
+		return err
+	}))
+	loseProgress(m.App, admin.NothingLost)
+	m.After(time.Minute, 2, retrytype.StateUnknown)
+
+	// A webhook proves the loss before the released record has its turn.
+	stateNothingLost(m.App, admin.Done)
+	report := retryproof.Report[int]{Source: "webhook", Reply: 1}
+	m.Must(apptest.ErrOf(witness.Report(t.Context(), witness.ID(scope), report)))
+	m.After(time.Minute, 2, retrytype.StateUnknown)
+}
+
 func TestNothingLost_DoesNotRepeatAPayoutThatAChargeStartsAgain(t *testing.T) {
 	t.Parallel()
 	var bank searchableBank
