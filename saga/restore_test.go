@@ -244,6 +244,46 @@ func TestCallAgain_CallsAnUndoThatFailedAfterTheLoss(t *testing.T) {
 	})
 }
 
+func TestCallAgain_NeedsForceIfTheLookupOfAnUndoInDoubtShowsItsEarlierFailure(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		var wasDeclined atomic.Bool
+		refund := s.call("refund", func(op *operation) {
+			call, lookup := op.Call, op.Lookup
+			op.Call = func(ctx context.Context, key string, o order) (string, error) {
+				reply, err := call(ctx, key, o)
+				wasDeclined.Store(err != nil)
+				return reply, err
+			}
+			op.Lookup = func(ctx context.Context, key string, o order) (string, error) {
+				if wasDeclined.Load() {
+					return "", declined
+				}
+				return lookup(ctx, key, o)
+			}
+		})
+
+		steps := []step{s.reserve(), s.call("charge").Undo(refund), s.call("ship", repeated)}
+		r := s.deploySteps(steps...)
+		r.restore(r.backupBefore("ship"))
+		s.reject("ship", declined)
+		s.reject("refund", declined)
+		r = s.deploySteps(steps...)
+		r.wantAfter(10*time.Minute, saga.Undoing, "charge", 1)
+		r.act(admin.CallAgain, "refund")
+		r.wantAfter(10*time.Minute, saga.UndoFailed, "charge", 0)
+
+		s.reject("refund", nil)
+		r.act(admin.CallAgain, "refund")
+		s.pass(10 * time.Minute)
+		check(s.T, "stage", r.request("refund").Stage, "retrying")
+
+		forced := admin.Command{Kind: admin.CallAgain, Force: true}
+		r.wantAction(forced, string(r.request("refund").ID), admin.Done)
+		r.wantAfter(10*time.Minute, saga.Undone, "charge refund", 0)
+	})
+}
+
 func TestCallAgain_HoldsTheWorkThatALostUndoMayHaveStarted(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s *shop) {
