@@ -163,6 +163,7 @@ func (w *world) checkEndedCheckouts() {
 // whether only a debt remains that the operator has to settle by hand.
 func (w *world) payDebts(c *checkout, record saga.Record[basket]) (settled bool) {
 	c.rejectsRefund.Store(false)
+	c.rejectsRelease.Store(false)
 	listed := must(w.console().Work(background, "failed", admin.Filter{Limit: 500})).Items
 
 	for _, step := range record.Steps {

@@ -85,6 +85,7 @@ var (
 	coolingOff      = newFeature("cooling-off")  // checkouts sleep before they ship
 	sagaCancels     = newFeature("saga-cancels")
 	rejectedUndos   = newFeature("rejected-undos")
+	creditNotes     = newFeature("credit-notes") // an undo starts a call, and may be rejected after a loss
 	webhooks        = newFeature("webhooks")
 	declines        = newFeature("declines")
 	challenges      = newFeature("challenges") // the provider waits for the buyer
@@ -211,6 +212,7 @@ var needs = map[feature][]feature{
 	coolingOff:    {sagas},
 	sagaCancels:   {sagas},
 	rejectedUndos: {sagas},
+	creditNotes:   {sagas},
 	brokenCommit:  {sagas},
 
 	forcing:        {blunders},

@@ -32,6 +32,7 @@ type replica struct {
 	runners    map[*provider]runner
 	email      *retryproof.Job[store.DB, order]
 	checkout   *saga.Saga[store.DB, basket]
+	credit     *retryproof.Runner[store.DB, string, string, string]
 	routes     *http.ServeMux
 	closePool  func() error
 

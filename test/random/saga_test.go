@@ -38,6 +38,7 @@ type checkout struct {
 	reordered       atomic.Bool            // an operator may have had an undo called after the later ones
 	refundDismissed atomic.Bool            // an operator has settled its refund by hand
 	rejectsRefund   atomic.Bool            // until an operator fixes the cause
+	rejectsRelease  atomic.Bool            // the same
 	denied          atomic.Bool            // an operator may have ended a step
 	misjudged       atomic.Pointer[excuse] // why the library had to accept a wrong decision
 	declined        sync.Map               // the steps whose partner has stored a rejection under their key
@@ -48,6 +49,7 @@ type checkout struct {
 	mu         sync.Mutex
 	calls      []stepEffect // those that have reached a partner, with or without an effect
 	effects    []stepEffect
+	credits    []stepEffect
 	inDoubt    map[string]int // by step, the calls that a fault has left without an outcome
 	vanishedAt time.Time      // when the database last lost every trace of it
 }
@@ -106,6 +108,9 @@ func (c *checkout) rejects(step string) bool {
 	if step == "refund" {
 		return c.rejectsRefund.Load()
 	}
+	if step == "release" {
+		return c.rejectsRelease.Load()
+	}
 	return c.rejectsAt == step && !c.relented.Load()
 }
 
@@ -116,6 +121,10 @@ func (c *checkout) effectsOf(step string) []stepEffect {
 }
 
 func (r *replica) defineCheckout() {
+	if r.world.has(creditNotes) {
+		r.defineCredit()
+	}
+
 	steps := []checkoutStep{
 		r.localStep("reserve").Undo(r.localStep("release")),
 		r.callStep("charge").Undo(r.callStep("refund")),
@@ -143,8 +152,12 @@ func (r *replica) localStep(name string) checkoutStep {
 		if err := r.writeStep(ctx, tx, name, b); err != nil {
 			return err
 		}
-		if r.world.checkoutOf(*b).rejects(name) {
+		c := r.world.checkoutOf(*b)
+		if c.rejects(name) {
 			return &retryproof.Failure{Code: "rejected"}
+		}
+		if name == "release" && r.world.has(creditNotes) {
+			return r.startCredit(ctx, tx, c)
 		}
 		return nil
 	})
@@ -285,6 +298,9 @@ func (w *world) rewindCheckouts() {
 	for _, c := range w.checkouts {
 		if w.chance(70) {
 			c.relented.Store(true)
+		}
+		if w.sometimes(creditNotes, 50) {
+			c.rejectsRelease.Store(true)
 		}
 		if len(w.readRowsOf(c.job)) == 0 {
 			c.mu.Lock()

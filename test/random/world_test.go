@@ -171,6 +171,7 @@ func (w *world) run() {
 	w.retryEverything()
 	w.finishByHand()
 	w.checkOutcomes()
+	w.checkCredits()
 	w.countExcuses()
 
 	w.checkPeriodicJob()
