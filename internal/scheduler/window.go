@@ -70,9 +70,9 @@ func (w *window) start(now time.Time) {
 
 func (w *window) pauseUntil(t time.Time) { w.nextAt = latest(w.nextAt, t) }
 
-// succeed updates the latency estimates after a successful call, and raises the concurrency limit
-// w.size unless the provider seems saturated. took is the call's duration, and running is the
-// number of concurrent attempts, including this one.
+// succeed updates the latency estimates after a successful call. It raises the concurrency limit
+// w.size unless the provider seems saturated, and lowers it if calls are about to time out. took is
+// the call's duration, and running is the number of concurrent attempts, including this one.
 func (w *window) succeed(took time.Duration, running int, l limits, now time.Time) {
 	if w.succeededAt.IsZero() {
 		w.latency, w.unloaded = took, took
@@ -85,9 +85,18 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 	w.latency += (took - w.latency) / 8
 	w.succeededAt = now
 
-	// Calls that queue at the provider get slower with every worker, until they time out. And a
-	// success in a mostly empty window does not show that a larger one would work.
-	queueing := took > max(2*w.unloaded, l.callTimeout/8)
+	// Calls that queue at the provider get slower with every worker, until they time out. The delay is
+	// compared with the slack and not with w.unloaded, which is too high if other replicas have kept the
+	// provider busy from the start.
+	delay, slack := took-w.unloaded, l.callTimeout-w.unloaded
+	if delay > slack/2 { // give back what the window has gained, to make room for those replicas
+		floor := min(w.size, l.newWindow().size)
+		w.size = max(w.size-1, floor)
+		return
+	}
+
+	// A success in a mostly empty window does not show that a larger one would work.
+	queueing := delay > slack/8
 	inUse := float64(running) >= w.size/2
 	if queueing || !inUse {
 		return

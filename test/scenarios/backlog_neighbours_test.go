@@ -33,6 +33,23 @@ func withEachRepeat(t *testing.T, f func(t *testing.T, repeat func(*apptest.Mail
 	}
 }
 
+// twoAtATime makes a provider that handles five calls per second, and queues the others. late counts
+// the calls that time out.
+func twoAtATime(late *atomic.Int64) func(*apptest.MailOperation) {
+	slots := make(chan struct{}, 2)
+	return func(op *apptest.MailOperation) {
+		op.Call = func(ctx context.Context, _, _ string) (string, error) {
+			slots <- struct{}{}
+			apptest.Elapse(400 * time.Millisecond)
+			<-slots
+			if ctx.Err() != nil {
+				late.Add(1)
+			}
+			return "", ctx.Err()
+		}
+	}
+}
+
 func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it needs a large backlog; set -short=false")
@@ -40,27 +57,37 @@ func TestBacklog_DoesNotOverloadProvider(t *testing.T) {
 
 	withEachRepeat(t, func(t *testing.T, repeat func(*apptest.MailOperation)) {
 		var late atomic.Int64
-		slots, db := make(chan struct{}, 2), memory.New()
-		twoAtATime := func(op *apptest.MailOperation) {
-			op.Call = func(ctx context.Context, _, _ string) (string, error) {
-				slots <- struct{}{}
-				apptest.Elapse(400 * time.Millisecond)
-				<-slots
-				if ctx.Err() != nil {
-					late.Add(1)
-				}
-				return "", ctx.Err()
-			}
-		}
+		narrow, db := twoAtATime(&late), memory.New()
 
-		w := newWorker(t, db, &provider{}, repeat, twoAtATime)
+		w := newWorker(t, db, &provider{}, repeat, narrow)
 		w.start(500, "a", "")
 		w.run()
-		newWorker(t, db, &provider{}, repeat, twoAtATime).run()
+		newWorker(t, db, &provider{}, repeat, narrow).run()
 
 		apptest.Elapse(105 * time.Second)
 		apptest.Equal(t, "timeouts", late.Load(), 0)
 		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 500)
+	})
+}
+
+func TestBacklog_ReplicasThatJoinLaterDoNotOverloadProvider(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var late atomic.Int64
+		narrow, db := twoAtATime(&late), memory.New()
+
+		// A later replica never sees how fast a call is that does not queue behind those of the others.
+		w := newWorker(t, db, &provider{}, narrow)
+		w.start(400, "a", "")
+		w.run()
+		for range 2 {
+			apptest.Elapse(10 * time.Second)
+			newWorker(t, db, &provider{}, narrow).run()
+		}
+
+		apptest.Elapse(65 * time.Second)
+		apptest.Equal(t, "timeouts", late.Load(), 0)
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 400)
 	})
 }
 
