@@ -34,6 +34,7 @@ func (w *world) planBacklog() {
 	p := oneOf(w, w.providers...)
 	tenants := oneOf(w, 1, 40)
 	delay := oneOf(w, 0, 5*time.Second)
+	p.manyTenants = tenants > 1
 
 	var jobs []*job
 	for i := range oneOf(w, 20, 40, 120) {

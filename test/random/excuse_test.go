@@ -4,6 +4,7 @@ package random
 // it calls world.allow, so that a run can report how often it has relied on each.
 
 import (
+	"context"
 	"slices"
 
 	"github.com/retryproof/retryproof/retrytype"
@@ -52,6 +53,8 @@ var (
 var (
 	spentSearches    = newExcuse("operations with a SearchLag that used both extra calls, and needed an operator")
 	sharedClaim      = newExcuse("requests left unknown without a call, by keys.Middleware with strong claims")
+	firstCalls       = newExcuse("calls that timed out behind the first calls of several replicas, for many tenants")
+	stalledRequest   = newExcuse("requests left unknown without a call, by keys.Middleware stalling across a switchover")
 	abandonedWebhook = newExcuse("successes that only a webhook reported, whose Commit failed at every delivery")
 	skippedEvent     = newExcuse("events that left their group's order as dead letters")
 )
@@ -111,4 +114,22 @@ func (v view) excuse() excuse {
 		return uncheckedDecision
 	}
 	return uncountedCopy
+}
+
+// firstCallsPerReplica is how many calls a replica may make before any has returned: its first window,
+// the reserved workers, and one call per second for further tenants.
+const firstCallsPerReplica = 8 + 4 + 10
+
+// hasOnlyFirstCalls reports whether the replicas could have filled the provider's queue before they
+// knew anything about its capacity.
+func (p *provider) hasOnlyFirstCalls() bool {
+	limit := int64(len(p.world.slots)) * firstCallsPerReplica
+	return p.manyTenants && p.window > 0 && p.background.Load() <= limit
+}
+
+// allowIfEnded is allow for a call of j, if ctx shows that it has timed out.
+func (w *world) allowIfEnded(ctx context.Context, reason excuse, j *job) {
+	if ctx.Err() != nil {
+		w.allow(reason, j)
+	}
 }

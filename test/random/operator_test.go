@@ -284,6 +284,9 @@ func (w *world) finishUnknown(views []view, round int) {
 		if v.lostSharedClaim() && len(v.calls) == 0 {
 			w.allow(sharedClaim, v.job)
 		}
+		if v.stalledAcrossSwitchover() && !v.hasCall(callInDoubt, callMisled, callReplied) {
+			w.allow(stalledRequest, v.job)
+		}
 		if round < 8 && w.sometimes(blunders, 20) {
 			w.actors.Go(func() { w.blunder(v) })
 			continue

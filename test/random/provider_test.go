@@ -31,6 +31,8 @@ type provider struct {
 	latency    time.Duration
 	settings   operationSettings
 
+	manyTenants bool // a backlog of theirs is planned
+
 	down       spell
 	searchDown spell
 	background atomic.Int64 // the calls that have or wait for a worker, except those of clients' requests
@@ -75,7 +77,7 @@ func (w *world) newProvider(name string) *provider {
 		p.workers = make(chan struct{}, oneOf(w, 2, 4))
 
 		// At best, a timeout leaves room for 50 calls in the provider's queue. A backlog can fill that,
-		// but the first calls of three replicas cannot.
+		// but the first calls of three replicas cannot, unless it has many tenants.
 		timeout := cmp.Or(p.settings.timeout, w.settings.client.Timeout, 10*time.Second)
 		p.latency = min(timeout/25, 500*time.Millisecond)
 	}
@@ -354,6 +356,10 @@ func (p *provider) process(ctx context.Context, r *replica, request effect) (*ef
 		rounds := int(p.background.Load())/cap(p.workers) + 1
 		if time.Duration(rounds)*p.latency > timeout*9/10 {
 			late = callOverloaded
+		}
+		if late == callOverloaded && p.hasOnlyFirstCalls() {
+			late = callInDoubt
+			defer w.allowIfEnded(ctx, firstCalls, request.job)
 		}
 		if request.job.api == viaStart || request.attempt.Repeat {
 			p.background.Add(1)

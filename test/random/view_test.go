@@ -191,7 +191,15 @@ func (v view) hasReasonToBeUnknown() bool {
 	if v.record.Held && v.world.lookedRestored() && v.world.has(failover, restores) {
 		return true
 	}
-	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.rejectionInDoubt() || v.lostSharedClaim()
+	keptKey := v.lostSharedClaim() || v.stalledAcrossSwitchover()
+	return interrupted || mayBeLost || v.hasCall(callInDoubt, callMisled) || v.rejectionInDoubt() || keptKey
+}
+
+// stalledAcrossSwitchover reports whether a handler's attempt lost its lease around a switchover. Until
+// that is known to have lost nothing, a retry may have run the handler, so the key cannot be freed.
+func (v view) stalledAcrossSwitchover() bool {
+	_, stalled := v.world.stalled.Load(v.record.ID)
+	return stalled && v.api == viaMiddleware && v.world.has(switchover) && v.doubted
 }
 
 // lostSharedClaim reports whether a database fault kept a handler's attempt from freeing its key before
