@@ -85,18 +85,21 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 	w.latency += (took - w.latency) / 8
 	w.succeededAt = now
 
-	// Calls that queue at the provider get slower with every worker, until they time out. The delay is
-	// compared with the slack and not with w.unloaded, which is too high if other replicas have kept the
-	// provider busy from the start.
-	delay, slack := took-w.unloaded, l.callTimeout-w.unloaded
-	if delay > slack/2 { // give back what the window has gained, to make room for those replicas
+	// Calls that queue at the provider get slower with every worker, until they time out. Growth stops
+	// when they take twice as long, or sooner for slow calls: w.unloaded is too high if other replicas
+	// have kept the provider busy from the start.
+	harmless := l.callTimeout / 8
+	allowedDelay := min(w.unloaded, harmless)
+	queueing := took > max(w.unloaded+allowedDelay, harmless)
+
+	// Before queued calls time out, the window gives back what it has gained.
+	if queueing && took > l.callTimeout*3/4 {
 		floor := min(w.size, l.newWindow().size)
 		w.size = max(w.size-1, floor)
 		return
 	}
 
 	// A success in a mostly empty window does not show that a larger one would work.
-	queueing := delay > slack/8
 	inUse := float64(running) >= w.size/2
 	if queueing || !inUse {
 		return

@@ -91,6 +91,26 @@ func TestBacklog_ReplicasThatJoinLaterDoNotOverloadProvider(t *testing.T) {
 	})
 }
 
+func TestBacklog_SlowProviderKeepsItsWorkersAfterAFastReply(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		w := newWorker(t, memory.New(), &provider{}, func(op *apptest.MailOperation) {
+			op.Call = func(context.Context, string, string) (string, error) {
+				if calls.Add(1) != 250 {
+					apptest.Elapse(6 * time.Second) // most of the timeout, at any concurrency
+				}
+				return "", nil
+			}
+		})
+		w.start(600, "a", "")
+		w.run()
+
+		apptest.Elapse(75 * time.Second)
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 600)
+	})
+}
+
 func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
