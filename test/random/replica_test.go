@@ -158,13 +158,15 @@ func (r *replica) stop() {
 
 	r.world.actors.Go(func() {
 		<-r.returned
+		runEnded := time.Now()
 		for r.requests.Load() > 0 {
 			time.Sleep(50 * time.Millisecond)
 		}
 		r.world.log("", "%s exits", r)
 
-		// A process that has to exit while its database is away cannot store what it knows.
-		r.exit(r.hadTrouble(time.Now().Add(-3*time.Second), time.Now()) || r.isStalled())
+		// A process that has to end Run while its database is away cannot store what it knows, even if a
+		// stalled request then keeps it alive.
+		r.exit(r.hadTrouble(runEnded.Add(-3*time.Second), time.Now()) || r.isStalled())
 		r.replace()
 	})
 }
