@@ -110,11 +110,13 @@ func (w *world) sinceLatestEffect(root *job) time.Duration {
 // success of others. SubscriptionConfig.MaxAttempts spares a subscriber that, but Outbox.MaxAttempts does not spare the
 // relay. The event may belong to a job that already has a dead letter, since some jobs publish two.
 func (w *world) needsOtherEvents() bool {
-	if w.cured.Load() {
-		return false
-	}
 	return slices.ContainsFunc(w.jobs(), func(j *job) bool {
-		return j.poison == brokerRejects || j.poison != "" && !w.settings.quiet
+		// An event that is handled again fails for good if the work that it starts has since failed.
+		if j.afterEvent != nil && j.seen().redrivenLate {
+			return !w.settings.quiet
+		}
+		poisoned := j.poison == brokerRejects || j.poison != "" && !w.settings.quiet
+		return poisoned && !w.cured.Load()
 	})
 }
 

@@ -226,7 +226,7 @@ func (w *world) neglect() {
 
 // skipTo stops the shop until the world has the given age.
 func (w *world) skipTo(age time.Duration) {
-	time.Sleep(2 * time.Minute) // duplicates that are still queued would become too old to judge
+	w.drainEvents()
 	w.checkEndedCheckouts()
 	w.observe() // learns the IDs of records before they become tombstones, which are not listed
 	w.killAll()
@@ -236,6 +236,20 @@ func (w *world) skipTo(age time.Duration) {
 
 	// Requests may arrive before or after the expired records are pruned.
 	time.Sleep(oneOf(w, 0, 10*time.Second))
+}
+
+// drainEvents waits for the events and duplicates that are still queued, which would become too old to
+// judge. A job that might have needed an operator can succeed meanwhile, and publish more.
+func (w *world) drainEvents() {
+	for range 3 {
+		time.Sleep(2 * time.Minute)
+		letters := w.deadLetters()
+		waits := func(v view) bool { return v.waitsFor(letters, time.Hour) != "" }
+		if !slices.ContainsFunc(w.observe(), waits) {
+			return
+		}
+		w.awaitRecovery()
+	}
 }
 
 func (w *world) close() {
