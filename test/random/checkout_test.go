@@ -96,7 +96,7 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) admin
 	p, calls := w.partners[name]
 	happened := len(c.effectsOf(name)) > 0
 
-	var wrong bool
+	var wrong, overrulesReply bool
 	switch {
 	case action.Outcome == retrytype.StateSucceeded:
 		action.Reply = fmt.Appendf(nil, "%q", name)
@@ -109,6 +109,7 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) admin
 	case action.Kind == admin.Resolve:
 		step, _ := w.console().Request(background, retrytype.ID(action.Targets[0])) // it may be lost
 		wrong = happened && !step.ReplySaved
+		overrulesReply = happened && step.ReplySaved
 		c.denied.Store(true)
 	case action.Kind == admin.Cancel:
 		c.denied.Store(true)
@@ -134,6 +135,9 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) admin
 	}
 	if action.Kind == admin.Resolve && happened != (action.Outcome == retrytype.StateSucceeded) {
 		w.overruled.Store(retrytype.ID(action.Targets[0]), true)
+	}
+	if overrulesReply && w.hasConflict(retrytype.ID(action.Targets[0])) {
+		c.unbooked.Store(name, true)
 	}
 	searchMayFail := w.has(serverErrors, failingSearch)
 	switch {
@@ -384,13 +388,18 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			}
 		}
 
+		_, unbooked := c.unbooked.Load(step)
+		hasUndo := step == "charge"
+
 		switch {
 		case effects == written[step]:
 		case c.misjudged.Load() != nil:
 			w.allow(*c.misjudged.Load(), c.job)
 		case effects > 1:
 			w.violate(doubled, c.job, "%s has %d effects", step, effects)
-		case step == "refund" && effects == 1 && c.refundDismissed.Load():
+		case effects == 1 && step == "refund" && c.refundDismissed.Load():
+			w.allow(overruledReply, c.job)
+		case effects == 1 && unbooked && !hasUndo && !isUndo(step):
 			w.allow(overruledReply, c.job)
 		case step == "insure" && w.has(failover, restores) && written[step] == 0:
 			// The old release may have rebuilt the saga, or a refund has shown that it is over.
