@@ -136,8 +136,8 @@ func (w *world) decideStep(c *checkout, name string, action admin.Command) admin
 	if action.Kind == admin.Resolve && happened != (action.Outcome == retrytype.StateSucceeded) {
 		w.overruled.Store(retrytype.ID(action.Targets[0]), true)
 	}
-	if overrulesReply && w.hasConflict(retrytype.ID(action.Targets[0])) {
-		c.unbooked.Store(name, true)
+	if overrulesReply {
+		c.unbooked.Store(name, retrytype.ID(action.Targets[0]))
 	}
 	searchMayFail := w.has(serverErrors, failingSearch)
 	switch {
@@ -388,7 +388,8 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			}
 		}
 
-		_, unbooked := c.unbooked.Load(step)
+		id, overruled := c.unbooked.Load(step)
+		isListed := overruled && w.hasConflict(id.(retrytype.ID))
 		hasUndo := step == "charge"
 
 		switch {
@@ -399,7 +400,7 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			w.violate(doubled, c.job, "%s has %d effects", step, effects)
 		case effects == 1 && step == "refund" && c.refundDismissed.Load():
 			w.allow(overruledReply, c.job)
-		case effects == 1 && unbooked && !hasUndo && !isUndo(step):
+		case effects == 1 && isListed && !hasUndo && !isUndo(step):
 			w.allow(overruledReply, c.job)
 		case step == "insure" && w.has(failover, restores) && written[step] == 0:
 			// The old release may have rebuilt the saga, or a refund has shown that it is over.

@@ -387,6 +387,9 @@ func (w *world) retryEverything() {
 		if v.parent != nil || len(v.responses) == 0 || v.excused() {
 			continue
 		}
+		if v.probe { // it may be weeks younger than the world, so its key has another age
+			continue
+		}
 		w.actors.Go(func() {
 			turns <- struct{}{}
 			defer func() { <-turns }()

@@ -42,7 +42,7 @@ type checkout struct {
 	denied          atomic.Bool            // an operator may have ended a step
 	misjudged       atomic.Pointer[excuse] // why the library had to accept a wrong decision
 	declined        sync.Map               // the steps whose partner has stored a rejection under their key
-	unbooked        sync.Map               // those whose success an operator has overruled, with a conflict
+	unbooked        sync.Map               // by step, its ID if an operator has overruled its saved reply
 	paused          map[string]bool        // the steps that may have waited for their last call
 	settled         bool                   // an operator has ended its undos, after a wrong decision
 	checked         bool                   // it has ended, and the oracle has judged it
