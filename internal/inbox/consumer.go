@@ -80,7 +80,7 @@ var ErrUnknownType error = &retrytype.Error{
 	Outcome: retrytype.NotDone,
 	Code:    retrytype.CodePermanent,
 	Message: "unknown message type",
-	Hint:    "redrive the message after deploying a release that handles its type",
+	Hint:    "redrive the message after deploying a release that handles its type, or discard it if none should",
 }
 
 // Source is the receiving side of a [queue.Queue].
