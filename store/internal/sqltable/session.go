@@ -202,14 +202,14 @@ func (d *DB) table(t *store.Schema) *statements {
 	names, name := Names(t.Columns), d.Name(t)
 	marks := make([]string, len(names))
 	for i := range marks {
-		marks[i] = fmt.Sprintf("%s%d", d.Mark, i+1)
+		marks[i] = d.param(i + 1)
 	}
 	// equal returns the condition that matches the primary key, with parameters numbered after
 	// from.
 	equal := func(from int) string {
 		same := make([]string, t.Key)
 		for i := range same {
-			same[i] = fmt.Sprintf("%s = %s%d", names[i], d.Mark, from+i+1)
+			same[i] = names[i] + " = " + d.param(from+i+1)
 		}
 		return strings.Join(same, " AND ")
 	}
@@ -230,7 +230,7 @@ func (d *DB) table(t *store.Schema) *statements {
 	// An UPDATE takes the mutable columns and then the key. check also takes the expected version,
 	// which it compares with the last column.
 	s.update = fmt.Sprintf("UPDATE %s SET %s WHERE %s", name, strings.Join(set, ", "), equal(len(set)))
-	s.check = fmt.Sprintf("%s AND %s = %s%d", s.update, names[len(names)-1], d.Mark, len(set)+t.Key+1)
+	s.check = fmt.Sprintf("%s AND %s = %s", s.update, names[len(names)-1], d.param(len(set)+t.Key+1))
 	s.add = fmt.Sprintf("%s ON CONFLICT (%s) DO UPDATE SET %s",
 		s.insert, strings.Join(names[:t.Key], ", "), strings.Join(sums, ", "))
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/retryproof/retryproof"
@@ -17,9 +18,8 @@ type Dialect struct {
 	// Types maps each kind of store value to its SQL column type.
 	Types map[store.Kind]string
 
-	// Mark is the prefix of a numbered SQL parameter: "$" for $1 in PostgreSQL, or "?" for ?1 in
-	// SQLite.
-	Mark string
+	// NumberedParams writes a statement's parameters as $1, $2 and so on, instead of ?.
+	NumberedParams bool
 
 	// Prefix is prepended to table names, for example "retryproof.".
 	Prefix string
@@ -39,6 +39,7 @@ type Dialect struct {
 
 	// PrefersPrimaryKey is set if the planner may scan the primary key for "a = ? ORDER BY a, id", as
 	// PostgreSQL's does when most rows share one value. With a range, only the index has that order.
+	// The range uses its argument twice, so it needs NumberedParams.
 	PrefersPrimaryKey bool
 
 	// Uninterruptible ignores cancellation inside transactions. SQLite needs this because
@@ -60,6 +61,18 @@ func WithLibraryTables(extra []*store.Schema) []*store.Schema {
 
 // Name returns the qualified name of t.
 func (d Dialect) Name(t *store.Schema) string { return d.Prefix + t.Name }
+
+// param returns the placeholder for a statement's nth argument, counting from 1. Unless the dialect
+// has NumberedParams, a statement must use each argument once and in order.
+//
+// SQLite also accepts ?1, but it treats that as a name and searches a list for it. The time to bind
+// a row then grows with the square of its number of columns.
+func (d Dialect) param(n int) string {
+	if d.NumberedParams {
+		return "$" + strconv.Itoa(n)
+	}
+	return "?"
+}
 
 // IndexName returns the SQL name for an index of t. It includes the prefix and table name to be
 // unique, but no dot, because CREATE INDEX rejects qualified names.
@@ -220,22 +233,22 @@ func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store
 		where = append(where, order[0]+" IS NOT NULL")
 	}
 	for i, v := range l.Prefix {
-		condition := "%s = %s%d"
+		condition := "%s = %s"
 		endsPrefix := l.Index != "" && i == len(l.Prefix)-1
 		// If only the primary key remains to sort by, the planner may scan that instead of the
 		// index. Writing the equality as a range prevents it.
 		if d.PrefersPrimaryKey && endsPrefix && slices.Equal(order[i+1:], Order(l.Table, "")) {
-			condition = "%s BETWEEN %s%d AND %[2]s%[3]d"
+			condition = "%s BETWEEN %s AND %[2]s"
 		}
 		args = append(args, v)
-		where = append(where, fmt.Sprintf(condition, order[i], d.Mark, len(args)))
+		where = append(where, fmt.Sprintf(condition, order[i], d.param(len(args))))
 	}
 
 	if n := len(l.Prefix); len(l.After) > n { // The first n columns are fixed by the prefix.
 		marks := make([]string, 0, len(l.After))
 		for _, v := range l.After[n:] {
 			args = append(args, v)
-			marks = append(marks, fmt.Sprintf("%s%d", d.Mark, len(args)))
+			marks = append(marks, d.param(len(args)))
 		}
 		cursor := strings.Join(order[n:len(l.After)], ", ")
 		where = append(where, fmt.Sprintf("(%s) > (%s)", cursor, strings.Join(marks, ", ")))
@@ -254,8 +267,8 @@ func (d *DB) ListQuery(l store.List, columns []string) (sql string, args []store
 
 	columns = limitBlobs(l, columns)
 	args = append(args, store.N(l.Limit))
-	sql = fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s%d",
+	sql = fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %s",
 		strings.Join(columns, ", "), d.Name(l.Table), strings.Join(where, " AND "),
-		strings.Join(order, ", "), d.Mark, len(args))
+		strings.Join(order, ", "), d.param(len(args)))
 	return sql, args
 }
