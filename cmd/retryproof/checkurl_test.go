@@ -105,7 +105,11 @@ func startKillable(t *testing.T, command ...string) (url, kill string) {
 			args := slices.Concat([]string{"-c", `echo $$ >pid; exec "$0" "$@"`}, command, []string{"--listen", address})
 			process := exec.CommandContext(ctx, "sh", args...)
 			process.Dir, process.Env = dir, append(os.Environ(), asCommand+"=1")
-			if output, err := process.CombinedOutput(); ctx.Err() == nil && process.ProcessState.ExitCode() >= 0 {
+			output, err := process.CombinedOutput()
+
+			// ProcessState is nil if the shell could not be started.
+			killed := process.ProcessState != nil && process.ProcessState.ExitCode() < 0
+			if ctx.Err() == nil && !killed {
 				t.Errorf("the server exited without being killed: %v: %s", err, output)
 				return
 			}
