@@ -127,7 +127,9 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 		Timeout:     s.Timeout,
 		Clock:       c.config.Clock,
 		Logger:      c.config.Logger.With("subscription", name),
-		Ignored:     func(ctx context.Context, all []queue.Delivery) []queue.Delivery { return c.ignored(ctx, s, all) },
+		Ignored: func(ctx context.Context, all []queue.Delivery) ([]queue.Delivery, error) {
+			return c.ignored(ctx, s, all)
+		},
 		Observe: func(event string, d queue.Delivery) {
 			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
 		},
@@ -208,24 +210,26 @@ func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled in
 
 // ignored returns the deliveries that can be acknowledged without handling, because neither s nor a
 // newer release of it subscribes to their types. If the stored subscriptions cannot be read, it
-// returns none.
-func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) (others []queue.Delivery) {
+// returns the error with the deliveries that s does not want, since a newer release may.
+func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) ([]queue.Delivery, error) {
+	var others []queue.Delivery
 	for _, d := range all {
 		if !s.Types.Has(d.Type) {
 			others = append(others, d)
 		}
 	}
 	if others == nil {
-		return nil
+		return nil, nil
 	}
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 	stored, err := c.local.Subscriptions(ctx)
 	if err != nil {
-		return nil // a newer release may want any of them
+		return others, err
 	}
-	return slices.DeleteFunc(others, func(d queue.Delivery) bool { return stored.Added(s.consumer, s.Types, d.Type) })
+	wantedByNewer := func(d queue.Delivery) bool { return stored.Added(s.consumer, s.Types, d.Type) }
+	return slices.DeleteFunc(others, wantedByNewer), nil
 }
 
 // afterSubscribing wraps a background task so that it first creates all of the client's

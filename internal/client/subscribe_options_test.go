@@ -77,6 +77,34 @@ func TestTypes_RemovedTypeIsSkippedImmediately(t *testing.T) {
 	})
 }
 
+func TestTypes_OutageUsesNoAttemptOfOtherType(t *testing.T) {
+	apptest.EachQueue(t, func(old *apptest.App) {
+		// The database's queue stores other types only while an earlier release wants them.
+		old.Must(old.Subscribe("billing", countingByType))
+		old.Drain()
+		a := old.Redeploy()
+		config := retryproof.SubscriptionConfig{Types: []string{"placed", "paid"}, MaxAttempts: 1}
+		a.Must(a.Subscribe("billing", countingByType, config))
+		a.Drain()
+		a.Must(a.PublishInTx(nil, ofTypes("placed", "viewed", "paid")...))
+		a.WantStep("relay", 3)
+
+		a.Database.Intercept = func(name string, call func() error) error {
+			if name == "read" {
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+		a.DrainFor(10 * time.Second)
+		a.Database.Intercept = nil
+		a.WantBalance("placed", 1)
+
+		a.DrainFor(time.Minute)
+		a.WantBalance("paid", 1)
+		apptest.Equal(a, "stats", a.Stats(), control.Stats{})
+	})
+}
+
 func TestMessage_ScopeIdentifiesMessageAndSubscription(t *testing.T) {
 	apptest.EachQueue(t, func(old *apptest.App) {
 		calls := map[retrytype.Scope]int{}

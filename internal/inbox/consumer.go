@@ -117,8 +117,9 @@ type Config struct {
 	Gate   *scheduler.Gate
 	Budget *budget.Budget
 
-	// Ignored returns those of the deliveries that are acknowledged without being handled.
-	Ignored func(context.Context, []queue.Delivery) []queue.Delivery
+	// Ignored returns those of the deliveries that are acknowledged without being handled. With an
+	// error, it returns those that it could not decide on. They go back to the queue.
+	Ignored func(context.Context, []queue.Delivery) ([]queue.Delivery, error)
 
 	Clock   clock.Clock
 	Logger  *slog.Logger

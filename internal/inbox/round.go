@@ -32,7 +32,8 @@ type round struct {
 	settled        int
 	errs           []error
 
-	recorded map[string]store.Key // by receipt, the row that shows a message as handled
+	recorded  map[string]store.Key // by receipt, the row that shows a message as handled
+	undecided map[string]error     // by receipt, why it is not known whether a message is ignored
 }
 
 var errLate = errors.New("the message's visibility timeout expired before it was acknowledged")
@@ -51,12 +52,7 @@ func (r *round) run(ctx context.Context) {
 		defer r.extendEvery(ctx, r.features.Visibility/3)()
 	}
 
-	for _, d := range r.config.Ignored(ctx, r.pending) {
-		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool {
-			return other.Receipt == d.Receipt
-		})
-		r.succeed(ctx, d)
-	}
+	r.skipIgnored(ctx)
 
 	release, err := r.awaitConnection(ctx)
 	if err == nil {
@@ -73,11 +69,35 @@ func (r *round) run(ctx context.Context) {
 		switch n := r.batchable(); {
 		case paused || expiring || worker.Stopping(ctx):
 			r.nack(ctx, r.take(1)[0], 0)
+		case r.undecided[r.pending[0].Receipt] != nil:
+			d := r.take(1)[0]
+			r.retryLater(ctx, d, r.undecided[d.Receipt])
 		case n > 1:
 			r.deliverBatch(ctx, n)
 		default:
 			r.deliver(ctx, r.take(1)[0])
 		}
+	}
+}
+
+// skipIgnored acknowledges the pending messages that no release handles. If that cannot be
+// determined, it marks them as undecided, so that the outage uses up none of their attempts. They stay
+// pending until their turn, because a FIFO queue takes a group's messages back in order.
+func (r *round) skipIgnored(ctx context.Context) {
+	ignored, err := r.config.Ignored(ctx, r.pending)
+	if err != nil {
+		r.undecided = map[string]error{}
+		for _, d := range ignored {
+			r.undecided[d.Receipt] = err
+		}
+		return
+	}
+
+	for _, d := range ignored {
+		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool {
+			return other.Receipt == d.Receipt
+		})
+		r.succeed(ctx, d)
 	}
 }
 
@@ -118,7 +138,7 @@ func (r *round) batchable() int {
 	n := 0
 	for ; n < limit; n++ {
 		d := r.pending[n]
-		runsAlone := d.Attempt > 1 || d.Receipt == r.suspect || r.isHung(d)
+		runsAlone := d.Attempt > 1 || d.Receipt == r.suspect || r.isHung(d) || r.undecided[d.Receipt] != nil
 		if runsAlone {
 			break
 		}

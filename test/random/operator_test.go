@@ -201,11 +201,7 @@ func (w *world) redriveAll() {
 		status := w.act(redrive)
 
 		// A subscriber that handles an event again may fail, as when it starts work that has since ended.
-		handledBefore := seen.redrivenLate && w.view(j).eventsHandled()
-
-		// A message can also use up its attempts before any process has found that no release wants its type.
-		unwanted := letter.Type == taxed && strings.HasPrefix(letter.Subscription, shipping)
-		if status == admin.Failed && (handledBefore || unwanted) {
+		if status == admin.Failed && seen.redrivenLate && w.view(j).eventsHandled() {
 			w.act(command(admin.Discard, letter.ID))
 		}
 	}
