@@ -291,7 +291,7 @@ func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) re
 
 		timeout := e.config.Deadline
 		if !first {
-			timeout = e.config.RecoveryTimeout / 2 // the rest is for a lookup
+			timeout = e.repeatTimeout()
 		}
 		var cancel context.CancelFunc
 		ctx, cancel = c.WithTimeout(ctx, timeout)
@@ -307,6 +307,10 @@ func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) re
 	}
 	return r
 }
+
+// repeatTimeout returns how long a repeated call may take in the background. The rest of the attempt's
+// time is for a lookup.
+func (e *Engine) repeatTimeout() time.Duration { return e.config.RecoveryTimeout / 2 }
 
 func reasonOf(f Finding, err error) Reason {
 	switch {

@@ -130,7 +130,7 @@ func (e *Engine) lag() time.Duration { return cmp.Or(e.config.SearchLag, Default
 
 // callTimeout returns the longest time that this release gives one call.
 func (e *Engine) callTimeout() time.Duration {
-	return max(e.config.Deadline, e.config.RecoveryTimeout/2)
+	return max(e.config.Deadline, e.repeatTimeout())
 }
 
 // lostUntil returns when the last call of rec that the database may have lost must have ended, or

@@ -196,7 +196,7 @@ func (l *load) recordSuccess(r report, now time.Time) {
 			h.window = l.newWindow()
 		}
 		h.breaker.succeed(now)
-		h.window.succeed(now.Sub(r.began), h.running, l.limits, now)
+		h.window.succeed(r, h.running, l.limits, now)
 	}
 }
 

@@ -17,6 +17,9 @@ type Result struct {
 	// Succeeded reports that the destination has handled a call.
 	Succeeded bool
 
+	// Timeout is how long the call was allowed to take, if that is longer than [Queue.CallTimeout].
+	Timeout time.Duration
+
 	// Cause is the error of a call that the destination has not handled.
 	Cause error
 

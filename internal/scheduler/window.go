@@ -71,9 +71,11 @@ func (w *window) start(now time.Time) {
 func (w *window) pauseUntil(t time.Time) { w.nextAt = latest(w.nextAt, t) }
 
 // succeed updates the latency estimates after a successful call. It raises the concurrency limit
-// w.size unless the provider seems saturated, and lowers it if calls are about to time out. took is
-// the call's duration, and running is the number of concurrent attempts, including this one.
-func (w *window) succeed(took time.Duration, running int, l limits, now time.Time) {
+// w.size unless the provider seems saturated, and lowers it if calls are about to time out. running
+// is the number of concurrent attempts, including this one.
+func (w *window) succeed(r report, running int, l limits, now time.Time) {
+	took := now.Sub(r.began)
+	timeout := max(l.callTimeout, r.Timeout)
 	if w.succeededAt.IsZero() {
 		w.latency, w.unloaded = took, took
 	}
@@ -89,11 +91,12 @@ func (w *window) succeed(took time.Duration, running int, l limits, now time.Tim
 	// when they take twice as long, or sooner for slow calls: w.unloaded is too high if other replicas
 	// have kept the provider busy from the start.
 	harmless := l.callTimeout / 8
-	allowedDelay := min(w.unloaded, harmless)
+	allowedDelay := min(w.unloaded, timeout/8)
 	queueing := took > max(w.unloaded+allowedDelay, harmless)
 
-	// Before queued calls time out, the window gives back what it has gained.
-	if queueing && took > l.callTimeout*3/4 {
+	// Before queued calls time out, the window gives back what it has gained. A queue delays every
+	// call, so the average must be high too. Otherwise this call is merely one of the slower ones.
+	if queueing && min(took, w.latency) > timeout*3/4 {
 		floor := min(w.size, l.newWindow().size)
 		w.size = max(w.size-1, floor)
 		return

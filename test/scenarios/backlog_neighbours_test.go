@@ -111,6 +111,51 @@ func TestBacklog_SlowProviderKeepsItsWorkersAfterAFastReply(t *testing.T) {
 	})
 }
 
+// varyingLatency makes a provider whose calls take from fastest to slowest, at any concurrency.
+func varyingLatency(fastest, slowest time.Duration) func(*apptest.MailOperation) {
+	var calls atomic.Int64
+	return func(op *apptest.MailOperation) {
+		op.Call = func(context.Context, string, string) (string, error) {
+			percent := time.Duration(calls.Add(1) * 37 % 101)
+			apptest.Elapse(fastest + (slowest-fastest)*percent/100)
+			return "", nil
+		}
+	}
+}
+
+func TestBacklog_SomeSlowCallsDoNotCostWorkers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorker(t, memory.New(), &provider{}, varyingLatency(5*time.Second, 9*time.Second))
+		w.start(600, "a", "")
+		w.run()
+
+		apptest.Elapse(2 * time.Minute) // eight workers would need nine minutes
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 600)
+	})
+}
+
+func TestBacklog_RepeatedCallsAreSlowOnlyForTheirOwnTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := memory.New()
+		patient := func(op *apptest.MailOperation) { op.Recovery.Timeout = 5 * time.Minute }
+		api := newWorker(t, db, &provider{}, patient, func(op *apptest.MailOperation) {
+			op.Call = func(context.Context, string, string) (string, error) { return "", apptest.ErrBoom }
+		})
+		for range 600 {
+			api.keys++
+			scope := retrytype.Scope{Caller: "a", Key: retrytype.Key(fmt.Sprint(api.keys))}
+			_, err := api.op.Do(t.Context(), scope, "")
+			apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeUnknown)
+		}
+
+		newWorker(t, db, &provider{}, patient, varyingLatency(20*time.Second, 35*time.Second)).run()
+		apptest.Elapse(7 * time.Minute) // eight workers would need 34 minutes
+		apptest.Equal(t, "succeeded", api.count("a", retrytype.StateSucceeded), 600)
+	})
+}
+
 func TestBacklog_HealthyWorkPassesBadNeighbours(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
