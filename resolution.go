@@ -24,6 +24,10 @@ type Report[Reply any] struct {
 	// it.
 	Reply Reply
 	Err   error
+
+	// Checked states that the caller has already matched Reply to the request's input, as returned by
+	// [Runner.Get]. Operation.CheckReply is then not called, which saves reading that input again.
+	Checked bool
 }
 
 // ReportResult describes what [Runner.Report] did with a reported outcome.
@@ -66,6 +70,7 @@ func (r *Runner[Tx, In, Reply, Out]) Report(ctx context.Context, id ID, report R
 		Detail:  report.Detail,
 		Reply:   &report.Reply,
 		Err:     report.Err,
+		Checked: report.Checked,
 	})
 	return ReportResult(result), err
 }

@@ -205,6 +205,7 @@ func (o *Operation) Report(
 		return "", err
 	}
 
+	report.Checked = true // the reply was built above from the processor's own record
 	result, err := o.Runner.Report(ctx, id, report)
 	justSucceeded := result == retryproof.ReportApplied && report.Err == nil
 	if justSucceeded && wasChallenged {

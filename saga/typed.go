@@ -143,6 +143,7 @@ func (o typedOperation[S, Reply, Out]) Report(
 		Detail:  report.Detail,
 		Reply:   reply,
 		Err:     report.Err,
+		Checked: report.Checked,
 	})
 }
 

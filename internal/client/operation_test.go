@@ -237,6 +237,25 @@ func TestReport_AppliesOnceAndRecordsConflicts(t *testing.T) {
 	u.WantConflicts(1)
 }
 
+func TestReport_RunsCheckReplyUnlessChecked(t *testing.T) {
+	t.Parallel()
+	u := apptest.NewUnknown(t, func(op *apptest.TopUpOperation) {
+		op.CheckReply = func(int, string) error { return apptest.ErrBoom }
+	})
+
+	for _, rejected := range []retryproof.Report[string]{
+		{Source: "webhook", Reply: "ch_1"},
+		{Source: "webhook", Reply: "", Checked: true},
+	} {
+		_, err := u.Op.Report(t.Context(), u.ID, rejected)
+		u.WantError(err, retrytype.NotDone, retrytype.CodeInvalid)
+	}
+
+	_, err := u.Op.Report(t.Context(), u.ID, retryproof.Report[string]{Source: "webhook", Reply: "ch_1", Checked: true})
+	u.Must(err)
+	u.WantSucceeded(1)
+}
+
 func TestResolve_FinishesUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for state, code := range map[retrytype.State]retrytype.Code{

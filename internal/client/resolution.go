@@ -108,6 +108,7 @@ type Report struct {
 	Actor, Detail string
 	Reply         any
 	Err           error
+	Checked       bool
 }
 
 // Report implements retryproof.Runner.Report. It returns a retryproof.ReportResult.
@@ -131,10 +132,16 @@ func (r *Runner) Report(ctx context.Context, id retrytype.ID, report Report) (st
 // returns the text of a retryproof.ReportResult. A report with an EventID is recorded in the inbox,
 // so that its redelivery changes nothing.
 func (r *Runner) report(ctx context.Context, id retrytype.ID, report Report) (string, error) {
-	if report.Err == nil {
-		if err := r.checkReplyFor(ctx, id, report.Reply); err != nil {
-			return "", err
-		}
+	var err error
+	switch {
+	case report.Err != nil: // there is no reply
+	case report.Checked:
+		err = r.checkReply(nil, report.Reply)
+	default:
+		err = r.checkReplyFor(ctx, id, report.Reply)
+	}
+	if err != nil {
+		return "", err
 	}
 
 	// finding hands back a report.Err that is not final, and such a report is still passed on. Without

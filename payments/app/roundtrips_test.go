@@ -62,6 +62,20 @@ func TestPayment_TwoDatabaseCallsAndOnePerReplay(t *testing.T) {
 	w.wantCharges(1)
 }
 
+func TestWebhook_ReadsFinishedPaymentOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	system, calls := w.counting()
+	w.system = system
+	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
+	calls.take()
+
+	wantWebhook(t, w.post(w.webhooks()[0]), "late")
+	if got, want := calls.take(), "read operations "+opTransition; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // BenchmarkPayment measures one payment from its request to its notification, in memory.
 func BenchmarkPayment(b *testing.B) {
 	w := newWorld(b)
