@@ -14,6 +14,10 @@ func TestManifest_KeepsTheFieldsOfANewerRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	if changed, err := apply(m, func(*Manifest) error { return nil }); changed != nil || err != nil {
+		t.Errorf("without a change: got %v, %v; want no row to write", changed, err)
+	}
+
 	m.add(release("shop", "main", "pay"), time.Unix(0, 0), true)
 	written, err := m.encode()
 	if err != nil {

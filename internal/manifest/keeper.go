@@ -298,18 +298,14 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 // settled reports whether the service's other programs have had time to start since this process did.
 func (k *Keeper) settled(now time.Time) bool { return now.Sub(k.StartedAt) >= RenewEvery }
 
-// apply lets change modify m. It returns the row to store, or nil if m is as before.
+// apply lets change modify m. It returns the row to store, or nil if that is what m was decoded from.
 func apply(m *Manifest, change func(*Manifest) error) (changed *row, _ error) {
-	before, err := m.encode()
-	if err != nil {
-		return nil, err
-	}
 	if err := change(m); err != nil {
 		return nil, err
 	}
 
 	after, err := m.encode()
-	if err != nil || *after == *before {
+	if err != nil || after.content == m.decodedFrom {
 		return nil, err
 	}
 	return after, nil

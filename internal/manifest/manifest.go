@@ -9,7 +9,6 @@ package manifest
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -88,7 +87,8 @@ type Manifest struct {
 	RunAt      time.Time         `json:"run_at,omitzero"` // when a process last ran background tasks
 	Entries    []*Entry          `json:"queues,omitempty"`
 
-	newer newerFields
+	newer       newerFields
+	decodedFrom string // the content of its row, as this release would write it
 }
 
 // Entry is a queue in a [Manifest].
@@ -219,18 +219,18 @@ func Tables() []*store.Schema { return []*store.Schema{table.Schema} }
 
 // decode returns an empty manifest if stored is nil.
 func decode(service string, stored *row) (*Manifest, error) {
-	m := &Manifest{Service: service}
+	m := &Manifest{Service: service, decodedFrom: "{}"}
 	if stored == nil {
 		return m, nil
 	}
-	if err := json.Unmarshal([]byte(stored.content), m); err != nil {
+	if err := m.unmarshal(stored.content); err != nil {
 		return nil, fmt.Errorf("decode the manifest of service %q: %w", service, err)
 	}
 	return m, nil
 }
 
 func (m *Manifest) encode() (*row, error) {
-	content, err := json.Marshal(m)
+	content, err := m.marshal()
 	return &row{service: m.Service, content: string(content)}, err
 }
 
