@@ -75,7 +75,6 @@ func (w *window) pauseUntil(t time.Time) { w.nextAt = latest(w.nextAt, t) }
 // is the number of concurrent attempts, including this one.
 func (w *window) succeed(r report, running int, l limits, now time.Time) {
 	took := now.Sub(r.began)
-	timeout := max(l.callTimeout, r.Timeout)
 	if w.succeededAt.IsZero() {
 		w.latency, w.unloaded = took, took
 	}
@@ -86,6 +85,13 @@ func (w *window) succeed(r report, running int, l limits, now time.Time) {
 	}
 	w.latency += (took - w.latency) / 8
 	w.succeededAt = now
+
+	// A repeated call has more time than a request, but must not delay requests until they time out.
+	// Its own timeout applies only if the provider is too slow for them anyway.
+	timeout := l.callTimeout
+	if w.unloaded > timeout*3/4 {
+		timeout = max(timeout, r.Timeout)
+	}
 
 	// Calls that queue at the provider get slower with every worker, until they time out. Growth stops
 	// when they take twice as long, or sooner for slow calls: w.unloaded is too high if other replicas

@@ -135,24 +135,58 @@ func TestBacklog_SomeSlowCallsDoNotCostWorkers(t *testing.T) {
 	})
 }
 
+// recoverRequests runs a worker on n requests whose first call had an unknown outcome. Their repeated
+// calls may take much longer than a request's.
+func recoverRequests(t *testing.T, n int, configure func(*apptest.MailOperation)) *worker {
+	t.Helper()
+	db := memory.New()
+	patient := func(op *apptest.MailOperation) { op.Recovery.Timeout = 5 * time.Minute }
+	api := newWorker(t, db, &provider{}, patient, func(op *apptest.MailOperation) {
+		op.Call = func(context.Context, string, string) (string, error) { return "", apptest.ErrBoom }
+	})
+	for range n {
+		api.keys++
+		scope := retrytype.Scope{Caller: "a", Key: retrytype.Key(fmt.Sprint(api.keys))}
+		_, err := api.op.Do(t.Context(), scope, "")
+		apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeUnknown)
+	}
+
+	newWorker(t, db, &provider{}, patient, configure).run()
+	return api
+}
+
 func TestBacklog_RepeatedCallsAreSlowOnlyForTheirOwnTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := memory.New()
-		patient := func(op *apptest.MailOperation) { op.Recovery.Timeout = 5 * time.Minute }
-		api := newWorker(t, db, &provider{}, patient, func(op *apptest.MailOperation) {
-			op.Call = func(context.Context, string, string) (string, error) { return "", apptest.ErrBoom }
-		})
-		for range 600 {
-			api.keys++
-			scope := retrytype.Scope{Caller: "a", Key: retrytype.Key(fmt.Sprint(api.keys))}
-			_, err := api.op.Do(t.Context(), scope, "")
-			apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeUnknown)
-		}
-
-		newWorker(t, db, &provider{}, patient, varyingLatency(20*time.Second, 35*time.Second)).run()
+		w := recoverRequests(t, 600, varyingLatency(20*time.Second, 35*time.Second))
 		apptest.Elapse(7 * time.Minute) // eight workers would need 34 minutes
-		apptest.Equal(t, "succeeded", api.count("a", retrytype.StateSucceeded), 600)
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 600)
+	})
+}
+
+func TestBacklog_RepeatedCallsLeaveTimeForRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var running, tooSlow atomic.Int64
+		w := recoverRequests(t, 1000, func(op *apptest.MailOperation) {
+			op.Call = func(context.Context, string, string) (string, error) {
+				latency := max(6*time.Second, time.Duration(running.Add(1))*150*time.Millisecond)
+				defer running.Add(-1)
+				if latency > 10*time.Second { // a request would time out now
+					tooSlow.Add(1)
+				}
+				apptest.Elapse(latency)
+				return "", nil
+			}
+		})
+
+		apptest.Elapse(7 * time.Minute)
+		apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), 1000)
+
+		// The window overshoots whenever it doubles, so about 310 do. With all workers, over 800 would.
+		if n := tooSlow.Load(); n > 400 {
+			t.Errorf("%d of 1,000 calls took longer than a request may, want at most 400", n)
+		}
 	})
 }
 
