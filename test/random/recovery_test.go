@@ -22,6 +22,13 @@ func (w *world) recoveryBound() time.Duration {
 	if w.has(poisonEvents) && w.settings.maxAttempts == 0 && !w.cured.Load() {
 		bound += 30 * time.Minute
 	}
+
+	// So does each event that an operator has forced to be handled again, if that fails for good.
+	for _, j := range w.jobs() {
+		if j.mayFailAgain() && w.settings.maxAttempts == 0 {
+			bound += 15 * time.Minute
+		}
+	}
 	return bound
 }
 
@@ -106,13 +113,16 @@ func (w *world) sinceLatestEffect(root *job) time.Duration {
 	return since
 }
 
+// mayFailAgain reports whether the job's event starts work and may be handled twice. The second time
+// fails for good if that work has since failed.
+func (j *job) mayFailAgain() bool { return j.afterEvent != nil && j.seen().redrivenLate }
+
 // needsOtherEvents reports whether the library can tell a poison event from an outage only by the
 // success of others. SubscriptionConfig.MaxAttempts spares a subscriber that, but Outbox.MaxAttempts does not spare the
 // relay. The event may belong to a job that already has a dead letter, since some jobs publish two.
 func (w *world) needsOtherEvents() bool {
 	return slices.ContainsFunc(w.jobs(), func(j *job) bool {
-		// An event that is handled again fails for good if the work that it starts has since failed.
-		if j.afterEvent != nil && j.seen().redrivenLate {
+		if j.mayFailAgain() {
 			return !w.settings.quiet
 		}
 		poisoned := j.poison == brokerRejects || j.poison != "" && !w.settings.quiet
