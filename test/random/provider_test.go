@@ -424,6 +424,7 @@ func (p *provider) sendWebhook(e *effect) {
 		report := retryproof.Report[*receipt]{Source: "webhook"}
 		report.Reply, report.Err = e.reply()
 		report.EventID = fmt.Sprint(e.receipt.Reference, report.Err)
+		report.Checked = w.chance(30) // the reply is that of the job's own effect
 
 		ref := oneOf(w, e.attempt.ID, retrytype.ID(e.key))
 		var result retryproof.ReportResult
