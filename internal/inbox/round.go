@@ -81,7 +81,8 @@ func (r *round) run(ctx context.Context) {
 }
 
 // skipIgnored acknowledges the pending messages that no release handles. If that cannot be
-// determined, it marks them as undecided, so that the outage uses up none of their attempts. They stay
+// determined, it marks them as undecided, and they go back to the queue without a failure. Like any
+// redelivery, one that later reaches the handler counts its first delivery as an attempt. They stay
 // pending until their turn, because a FIFO queue takes a group's messages back in order.
 func (r *round) skipIgnored(ctx context.Context) {
 	ignored, err := r.config.Ignored(ctx, r.pending)
