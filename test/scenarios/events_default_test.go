@@ -16,8 +16,8 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// countCalls counts the store calls by name.
-func countCalls(a *apptest.App) map[string]int64 {
+// countCalls counts the store calls by name. Each call of takeCalls returns the counts since the last.
+func countCalls(a *apptest.App) (takeCalls func() map[string]int64) {
 	calls := map[string]int64{}
 	a.Database.Intercept = func(name string, call func() error) error {
 		a.Mu.Lock()
@@ -25,18 +25,26 @@ func countCalls(a *apptest.App) map[string]int64 {
 		a.Mu.Unlock()
 		return call()
 	}
-	return calls
+
+	return func() map[string]int64 {
+		a.Mu.Lock()
+		defer a.Mu.Unlock()
+		taken := calls
+		calls = map[string]int64{}
+		return taken
+	}
 }
 
 func TestSubscribe_EachMessageHasItsOwnTransaction(t *testing.T) {
 	t.Parallel()
 	a := apptest.NewApp(t)
-	calls := countCalls(a)
+	takeCalls := countCalls(a)
 	a.Must(a.Subscribe("billing", counting("ann")))
 	a.Must(a.PublishInTx(nil, numbered(500, "")...))
 	a.Drain()
 
 	a.WantBalance("ann", 500)
+	calls := takeCalls()
 	apptest.Equal(t, "transactions", calls["inbox.apply"], 500)
 	a.AtMost("receives and acknowledgements", calls["queue.receive"]+calls["queue.ack"], 30)
 }
@@ -117,7 +125,7 @@ func TestRun_IdleClientMakesFewCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := apptest.NewApp(t, apptest.SystemClock)
-		calls := countCalls(a)
+		takeCalls := countCalls(a)
 		for i := range 35 {
 			a.Must(a.Subscribe("s"+strconv.Itoa(i), counting("ann")))
 			a.Must(apptest.ErrOf(retryproof.Define(a.Client, "op"+strconv.Itoa(i), retryproof.Operation[store.DB, int, int, int]{
@@ -128,9 +136,10 @@ func TestRun_IdleClientMakesFewCalls(t *testing.T) {
 		a.Background()
 		a.Pass(10 * time.Second)
 
-		clear(calls)
+		takeCalls()
 		a.Database.Lists.Store(0)
 		a.Pass(10 * time.Minute)
+		calls := takeCalls()
 		a.AtMost("heartbeats", calls["queue.subscribe"], 10)
 		total := a.Database.Lists.Load()
 		for _, n := range calls {
