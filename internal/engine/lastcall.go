@@ -27,12 +27,48 @@ func (e *Engine) lastCallAt(rec *Record) time.Time {
 		return time.Time{}
 	}
 
-	// The doubt about a call lasts until the end of its lease.
-	calledAt := rec.DoubtUntil.Add(-scheduler.Lease(e.config.RecoveryTimeout))
+	calledAt := e.calledAt(rec)
 	if e.successes.latest(rec.Destination).After(calledAt) {
 		return calledAt.Add(shortLastCallPause)
 	}
 	return calledAt.Add(longLastCallPause)
+}
+
+// calledAt returns when the latest doubtful call of rec began. The doubt lasts until the end of its lease.
+func (e *Engine) calledAt(rec *Record) time.Time {
+	return rec.DoubtUntil.Add(-scheduler.Lease(e.config.RecoveryTimeout))
+}
+
+// limitLastCallPause shortens the pause between two attempts at rec while it waits for its last
+// call. This process or another may see a success at any time, so an attempt follows the end of
+// the short pause, and others follow at that interval.
+func (e *Engine) limitLastCallPause(rec *Record, pause time.Duration, now time.Time) time.Duration {
+	untilLastCall := e.lastCallAt(rec).Sub(now)
+	if untilLastCall <= 0 {
+		return pause
+	}
+
+	untilShortPauseEnds := e.calledAt(rec).Add(shortLastCallPause).Sub(now)
+	if untilShortPauseEnds > 0 {
+		return min(pause, untilShortPauseEnds)
+	}
+	return min(pause, untilLastCall, shortLastCallPause)
+}
+
+// lacksSuccessFor reports whether this process would withhold the last call of rec only because it
+// has seen no success. Another replica may have seen one.
+func (e *Engine) lacksSuccessFor(rec *Record, now time.Time) bool {
+	switch {
+	case !now.Before(e.lastCallAt(rec)):
+		return false
+	case rec.Calls < rec.Granted: // an operator has requested a call
+		return false
+	case rec.GivesUp(now), rec.CancelRequested, rec.UnconfirmedFailure != nil: // the attempt may end it
+		return false
+	case !e.awaitsSettledSearch(rec, now), !e.wouldSettle(rec, now):
+		return false
+	}
+	return now.Sub(e.calledAt(rec)) >= shortLastCallPause
 }
 
 // successes holds, for each destination, when this process began the latest call that it handled.

@@ -373,10 +373,7 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		// Search again when that would settle, and back off from that time on.
 		untilSettled := rec.settlesAt(e.facts(rec, r.search)).Sub(now)
 		pause = min(pause, max(untilSettled.Abs(), time.Second))
-
-		if untilLastCall := e.lastCallAt(rec).Sub(now); untilLastCall > 0 {
-			pause = min(pause, untilLastCall, shortLastCallPause) // a success elsewhere may shorten the wait
-		}
+		pause = e.limitLastCallPause(rec, pause, now)
 	}
 	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))

@@ -263,3 +263,32 @@ func TestSearchLag_OutageThatOutlastsTheWindowNeedsNoOperator(t *testing.T) {
 		})
 	}
 }
+
+func TestSearchLag_SuccessOfAnotherReplicaShortensTheLastPause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const payouts = 4
+		db, b := memory.New(), &bank{upAt: time.Now().Add(2 * time.Minute)}
+		searchable := func(op *apptest.MailOperation) {
+			declareLag(op, 10*time.Second)
+			op.Lookup = func(context.Context, string, string) (string, error) {
+				return "", retryproof.ErrNotAtProvider
+			}
+		}
+
+		// This replica sees only the outage, which uses up the first call and an extra one of each payout.
+		first := newWorker(t, db, &provider{}, b.configure, searchable).run()
+		first.start(payouts, "a", "")
+		apptest.Elapse(time.Until(b.upAt))
+		apptest.Equal(t, "calls in doubt", b.inDoubt.Load(), 2*payouts)
+
+		// This one has a request succeed. It polls less often, so the other finds due work first.
+		pollLessOften := func(op *apptest.MailOperation) { op.Recovery.Interval = 3 * time.Second }
+		second := newWorker(t, db, &provider{}, b.configure, searchable, pollLessOften).run()
+		_, err := second.op.Do(t.Context(), retrytype.Scope{Caller: "b", Key: "request"}, "")
+		apptest.Equal(t, "error", err, nil)
+
+		apptest.Elapse(3 * time.Minute)
+		apptest.Equal(t, "paid", b.paid.Load(), payouts+1)
+	})
+}
