@@ -88,8 +88,8 @@ type Resolution[Reply any] struct {
 	Reason string // the evidence for the decision; required, at most 1,000 bytes
 
 	// Force accepts the decision although Operation.Lookup cannot confirm it, and says so in the audit
-	// trail. Use it if the search is broken. It overrules neither an outcome that Lookup finds, nor
-	// the wait after the last call.
+	// trail. Use it if the search is broken, or to replace a reply for which Operation.Commit keeps
+	// failing. It overrules neither an outcome that a new Lookup finds, nor the wait after the last call.
 	Force bool
 }
 
@@ -98,7 +98,8 @@ type Resolution[Reply any] struct {
 // a conflict is recorded for review. If the same Actor repeats a resolution, Resolve changes
 // nothing and returns nil. If the operation is UNKNOWN only because Commit keeps failing after the
 // provider reported success, resolving it as VOID is rejected, and resolving it as FAILED records a
-// conflict.
+// conflict. SUCCEEDED then requires Force if the provider's reply is saved or there is a Lookup, and no
+// new Lookup is made.
 //
 // The decision is checked against the record and, if there is one, a new Operation.Lookup. FAILED and VOID
 // are accepted only one search lag after the last call; see Operation.SearchLag.

@@ -67,6 +67,52 @@ func TestResolve_FailingSavedSuccessOpensConflict(t *testing.T) {
 	apptest.Equal(t, "conflicts", u.Stats().Conflicts, 1)
 }
 
+func TestResolve_MistakenSuccessDoesNotReplaceProvidersReply(t *testing.T) {
+	t.Parallel()
+	sources := map[string]func(*apptest.TopUp){
+		"call": func(u *apptest.TopUp) { u.WantUnknown(u.Do()) },
+		"late lookup": func(u *apptest.TopUp) {
+			u.WantUnknown(u.DoWith(apptest.ErrBoom))
+			u.Clock.Advance(time.Hour)
+			_, _ = u.Step("recover:top-up")
+		},
+		"webhook": func(u *apptest.TopUp) {
+			u.WantUnknown(u.DoWith(apptest.ErrBoom))
+			_, _ = u.Op.Report(u.Context(), u.ID, retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})
+		},
+	}
+	for source, reportSuccess := range sources {
+		t.Run(source, func(t *testing.T) {
+			t.Parallel()
+			u := apptest.NewTopUp(apptest.NewApp(t), apptest.NeverRepeat)
+			u.LookupErr = nil
+			u.CommitErr = apptest.ErrBoom
+			reportSuccess(u)
+			u.CommitErr = nil
+
+			mistake := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_other", Actor: "olga", Reason: "checked"}
+			u.WantError(u.Op.Resolve(t.Context(), u.ID, mistake), retrytype.NotDone, retrytype.CodeStateChanged)
+
+			u.RecoverAfter(time.Hour, 1)
+			u.WantSucceeded(1)
+		})
+	}
+}
+
+func TestResolve_ForceReplacesSavedReply(t *testing.T) {
+	t.Parallel()
+	u := apptest.NewTopUp(apptest.NewApp(t))
+	u.CommitErr = apptest.ErrBoom
+	u.WantUnknown(u.Do())
+	u.CommitErr = nil
+
+	corrected := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_2", Actor: "olga", Reason: "checked", Force: true}
+	u.Must(u.Op.Resolve(t.Context(), u.ID, corrected))
+	receipt, err := u.Op.Do(t.Context(), apptest.Scope, 10)
+	u.Must(err)
+	apptest.Equal(t, "result", receipt, "receipt ch_2")
+}
+
 func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
 	t.Parallel()
 	for _, state := range []retrytype.State{retrytype.StateSucceeded, retrytype.StateVoid} {

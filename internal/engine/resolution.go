@@ -18,7 +18,7 @@ type Resolution struct {
 	// DecidedAt is when the operator submitted it. They cannot have known of anything later.
 	DecidedAt time.Time
 
-	// Force accepts it although the provider's search cannot confirm it.
+	// Force accepts it although the provider's search cannot confirm it, or it replaces a reply.
 	Force bool
 }
 
@@ -238,6 +238,8 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	switch {
 	case resolution.DecidedAt.Add(e.config.Margin).Before(rec.CreatedAt):
 		return stateChanged("the call was made after this action was submitted", "check the provider again")
+	case resolution.State == Succeeded && !resolution.Force && e.canGetReply(rec):
+		return errReplacesReply
 	case rec.hasOutcome():
 		return resolution.checkAgainstSaved(rec, e.facts(rec, found.search), e.config.Clock.Now())
 	case e.provider.RolledBack != nil: // there is no provider
@@ -252,6 +254,16 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	}
 	return e.checkNoEffect(rec, resolution, found)
 }
+
+// canGetReply reports whether rec has succeeded, and recovery can give Commit the provider's own
+// reply. An operator's reply may then be a mistake that was submitted before the success was known.
+func (e *Engine) canGetReply(rec *Record) bool {
+	return rec.SavedState == Succeeded && (rec.SavedReply != nil || e.provider.Lookup != nil)
+}
+
+var errReplacesReply = stateChanged(
+	"the provider has reported a success, and only Operation.Commit has failed",
+	"fix Operation.Commit, or force the action to record your reply instead of the provider's")
 
 // checkAgainstSaved returns an error if the resolution contradicts the outcome that the provider
 // has already reported, which is saved in rec because its Commit or Abort keeps failing.
