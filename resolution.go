@@ -98,8 +98,7 @@ type Resolution[Reply any] struct {
 // a conflict is recorded for review. If the same Actor repeats a resolution, Resolve changes
 // nothing and returns nil. If the operation is UNKNOWN only because Commit keeps failing after the
 // provider reported success, resolving it as VOID is rejected, and resolving it as FAILED records a
-// conflict. SUCCEEDED then requires Force if the provider's reply is saved or there is a Lookup, and no
-// new Lookup is made.
+// conflict. If the provider's reply is saved, SUCCEEDED replaces it unchecked, and so requires Force.
 //
 // The decision is checked against the record and, if there is one, a new Operation.Lookup. FAILED and VOID
 // are accepted only one search lag after the last call; see Operation.SearchLag.

@@ -120,7 +120,8 @@ type Command struct {
 
 	// Force accepts a risk for which the action would otherwise fail, and is marked in the audit log:
 	//
-	//   - Resolve or CallAgain, of one target: the provider's search is broken; see retryproof.Resolution.Force.
+	//   - Resolve or CallAgain, of one target: the provider's search is broken, or a saved reply must be
+	//     replaced; see retryproof.Resolution.Force.
 	//   - Cancel, of one step that keeps failing: its saga is undone, except for a call without an undo.
 	//   - Retry: the work runs before its scheduled time.
 	//   - Redrive: the message is older than retryproof.Config.Retention.Inbox, and may be handled twice.

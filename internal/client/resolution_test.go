@@ -93,7 +93,8 @@ func TestResolve_MistakenSuccessDoesNotReplaceProvidersReply(t *testing.T) {
 			mistake := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_other", Actor: "olga", Reason: "checked"}
 			u.WantError(u.Op.Resolve(t.Context(), u.ID, mistake), retrytype.NotDone, retrytype.CodeStateChanged)
 
-			u.RecoverAfter(time.Hour, 1)
+			u.Clock.Advance(time.Hour)
+			u.Drain()
 			u.WantSucceeded(1)
 		})
 	}

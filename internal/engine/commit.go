@@ -67,7 +67,7 @@ func recoverHook(err *error) {
 
 var errHalted = errors.New("the operation's Commit function must not commit or roll back the transaction " +
 	"that it is given, but did, so its writes may be partly saved; check them and fix the function, " +
-	"then use 'retryproof admin retry' to resume the operation or 'retryproof admin resolve' to set its outcome")
+	"then use 'retryproof admin retry' to resume the operation or 'retryproof admin resolve --force' to set its outcome")
 
 // halt handles an application's Commit function that wrongly committed or rolled back its
 // transaction. It opens a [Conflict] for an operator and sets Record.Halted, so that neither

@@ -46,7 +46,7 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 		return notUnknown(rec)
 	}
 
-	found, err := r.searchForOperator(ctx, rec)
+	found, err := r.searchForOperator(ctx, rec, resolution)
 	if err != nil {
 		return err
 	}
@@ -142,16 +142,17 @@ func (r Resolution) checkApplied(rec *Record) error {
 }
 
 // searchForOperator looks up the outcome of rec at the provider, to check an operator's resolution
-// against it. It returns an empty result if there is no lookup, or the outcome is already known. It
-// adds what it finds to rec and to the stored record, so that empty lookups add up to evidence even
-// while recovery is paused.
-func (r *Resolver) searchForOperator(ctx context.Context, rec *Record) (result, error) {
+// against it. It returns an empty result if there is no lookup, or the record already has what the
+// check needs. It adds what it finds to rec and to the stored record, so that empty lookups add up to
+// evidence even while recovery is paused.
+func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolution Resolution) (result, error) {
 	e := r.Engine
 	// Refresh what this process knows about lost commits, which the checks of the resolution use.
 	if _, err := r.Queue.Restore.ReadLoss(ctx); err != nil {
 		return result{}, err
 	}
-	if e.provider.Lookup == nil || rec.hasOutcome() {
+	lacksReply := resolution.offersReply(rec) && rec.SavedReply == nil
+	if e.provider.Lookup == nil || rec.hasOutcome() && !lacksReply {
 		return result{}, nil
 	}
 
@@ -238,9 +239,9 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	switch {
 	case resolution.DecidedAt.Add(e.config.Margin).Before(rec.CreatedAt):
 		return stateChanged("the call was made after this action was submitted", "check the provider again")
-	case resolution.State == Succeeded && !resolution.Force && e.canGetReply(rec):
+	case resolution.offersReply(rec) && rec.SavedReply != nil:
 		return errReplacesReply
-	case rec.hasOutcome():
+	case rec.hasOutcome() && !resolution.offersReply(rec):
 		return resolution.checkAgainstSaved(rec, e.facts(rec, found.search), e.config.Clock.Now())
 	case e.provider.RolledBack != nil: // there is no provider
 		return nil
@@ -255,15 +256,16 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	return e.checkNoEffect(rec, resolution, found)
 }
 
-// canGetReply reports whether rec has succeeded, and recovery can give Commit the provider's own
-// reply. An operator's reply may then be a mistake that was submitted before the success was known.
-func (e *Engine) canGetReply(rec *Record) bool {
-	return rec.SavedState == Succeeded && (rec.SavedReply != nil || e.provider.Lookup != nil)
+// offersReply reports whether r brings an unforced reply for rec, whose success the provider has
+// already reported. It may be a mistake that was submitted before the success was known, so it must not
+// replace a saved reply. If none is saved, it is checked against a search as usual.
+func (r Resolution) offersReply(rec *Record) bool {
+	return r.State == Succeeded && !r.Force && rec.SavedState == Succeeded
 }
 
 var errReplacesReply = stateChanged(
-	"the provider has reported a success, and only Operation.Commit has failed",
-	"fix Operation.Commit, or force the action to record your reply instead of the provider's")
+	"the provider's reply is saved, and only Operation.Commit has failed",
+	"fix Operation.Commit and retry the operation, or force the action to record your reply instead")
 
 // checkAgainstSaved returns an error if the resolution contradicts the outcome that the provider
 // has already reported, which is saved in rec because its Commit or Abort keeps failing.

@@ -33,6 +33,7 @@ func TestStrongClaims_UncommittedOutcomeFollowsMainDatabase(t *testing.T) {
 		u.Clock.Advance(2 * time.Minute) // the search lag
 
 		resolution := retryproof.Resolution[string]{State: state, Reply: "ch_1", Actor: "olga", Reason: "checked"}
+		resolution.Force = state == retrytype.StateSucceeded // it replaces the saved reply
 		u.Must(u.Op.Resolve(t.Context(), u.ID, resolution))
 
 		var info retryproof.Info

@@ -38,7 +38,7 @@ func (x *actionCommand) Run(ctx context.Context, c *Command, parsed *kong.Contex
 
 // override holds the flag of the actions that are checked with the provider's search.
 type override struct {
-	Force bool `help:"Act although the service's search cannot confirm it, after you have checked at the provider. It takes one ID, and is marked in the audit log."`
+	Force bool `help:"Act although the service cannot confirm it, after you have checked at the provider. It takes one ID, and is marked in the audit log."`
 }
 
 type callAgainCommand struct {
