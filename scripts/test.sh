@@ -96,6 +96,19 @@ parse_arguments() {
   if [[ $groups =~ long|versions|${WEEKLY_GROUPS//,/|} ]]; then tags=integration; fi
 }
 
+# compile_faster turns off debug information and inlining, unless GOFLAGS has its own -gcflags. That saves
+# a third of the time for our packages and the largest clients. The other dependencies keep the default
+# flags, so that the demo and the tests share them in the build cache.
+compile_faster() {
+  local owner
+  GOFLAGS=$(go env GOFLAGS)
+  [[ $GOFLAGS != *-gcflags* ]] || return 0
+  for owner in retryproof aws jackc redis twmb ugorji; do
+    GOFLAGS+=" '-gcflags=github.com/$owner/...=-dwarf=false -l'"
+  done
+  export GOFLAGS
+}
+
 # start_services ARG... reruns this script under services.sh if a selected group needs it.
 start_services() {
   local list=''
@@ -345,6 +358,7 @@ summary() {
 
 parse_arguments "$@"
 export GOGC=${GOGC:-400} # trades memory for compile and link time
+selected seeds || compile_faster # thousands of seeds take much longer to run than to compile
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
