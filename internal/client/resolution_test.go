@@ -114,6 +114,39 @@ func TestResolve_ForceReplacesSavedReply(t *testing.T) {
 	apptest.Equal(t, "result", receipt, "receipt ch_2")
 }
 
+func TestResolve_ForceNeedsAReleaseThatCanSearch(t *testing.T) {
+	t.Parallel()
+	type (
+		order        struct{ Amount int }
+		orderWithTip struct{ Amount, Tip int }
+	)
+	a := apptest.NewApp(t)
+	newer, older := defineSearchable[orderWithTip](a), defineSearchable[order](a.Replica())
+	_, err := newer.Do(t.Context(), apptest.Scope, orderWithTip{Amount: 30, Tip: 3})
+	a.WantError(err, retrytype.Unknown, retrytype.CodeUnknown)
+	a.Clock.Advance(time.Hour)
+
+	id := newer.ID(apptest.Scope)
+	mistake := retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "olga", Reason: "checked", Force: true}
+	a.WantError(older.Resolve(t.Context(), id, mistake), retrytype.NotDone, retrytype.CodeStateChanged)
+	a.WantError(newer.Resolve(t.Context(), id, mistake), retrytype.NotDone, retrytype.CodeStateChanged)
+
+	record, err := newer.Get(t.Context(), id)
+	a.Must(err)
+	apptest.Equal(t, "state", record.State, retrytype.StateSucceeded)
+}
+
+// defineSearchable defines an operation whose call takes effect, but loses its reply.
+func defineSearchable[In any](a *apptest.App) *retryproof.Runner[store.DB, In, string, string] {
+	op, err := retryproof.Define(a.Client, "charge", retryproof.Operation[store.DB, In, string, string]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, In) (string, error) { return "", apptest.ErrBoom },
+		Lookup: func(context.Context, string, In) (string, error) { return "ch_1", nil },
+	})
+	a.Must(err)
+	return op
+}
+
 func TestResolve_AcceptsPendingOperationAfterCrash(t *testing.T) {
 	t.Parallel()
 	for _, state := range []retrytype.State{retrytype.StateSucceeded, retrytype.StateVoid} {

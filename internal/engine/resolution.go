@@ -163,6 +163,9 @@ func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolutio
 	if errors.Is(found.err, errors.ErrUnsupported) { // this request has no search, rather than a broken one
 		return result{}, nil
 	}
+	if errors.Is(found.err, ErrUnreadable) { // the search may work in another release, so force must not skip it
+		return result{}, stateChanged(found.err.Error(), "try again when a release that can read it is running")
+	}
 
 	lostUntil := e.lostUntil(rec)
 	learn := func(rec *Record) {
