@@ -315,6 +315,8 @@ func (e *Engine) checkSuccess(rec *Record, resolution Resolution, found result) 
 		return nil
 	case !found.search.empty:
 		return searchFailed(found)
+	case rec.SavedState == Succeeded:
+		return stateChanged("the provider has reported a success, but its search does not show it", "try again later; "+forceHint)
 	case rec.Effect(facts) == EffectPossible:
 		return tooEarly("the provider's search does not show the call yet", rec.settlesAt(facts), e.config.Clock.Now())
 	}
