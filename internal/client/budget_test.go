@@ -15,6 +15,7 @@ import (
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -286,5 +287,74 @@ func TestBudget_TransactionsLeaveAConnectionForReadsOutsideThem(t *testing.T) {
 		}
 		requests.Wait()
 		apptest.Equal(t, "failed requests", failed.Load(), 0)
+	})
+}
+
+func TestBudget_FailedStepOfASagaNeedsNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 4), takes: 10 * time.Millisecond}
+		client, err := retryproof.New[store.DB](pool, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+		apptest.Equal(t, "error", err, nil)
+
+		var refunds atomic.Int64
+		charge := saga.Operation[store.DB, int, string]{
+			Repeat: retryproof.Never(),
+			Call:   func(context.Context, string, int) (string, error) { return "ch_1", nil },
+		}
+		refund := charge
+		refund.Call = func(context.Context, string, int) (string, error) { return fmt.Sprint(refunds.Add(1)), nil }
+		reserve := func(context.Context, store.DB, *int) error { return &retryproof.Failure{Code: "sold-out"} }
+		checkout, err := saga.Define(client, "checkout",
+			saga.Call("charge", charge).Undo(saga.Call("refund", refund)),
+			saga.Tx("reserve", reserve),
+		)
+		apptest.Equal(t, "error", err, nil)
+
+		const orders = 10
+		for i := range orders {
+			scope := retrytype.Scope{Caller: "ann", Key: retrytype.Key(fmt.Sprint(i))}
+			apptest.Equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+				_, err := checkout.Start(ctx, tx, scope, i)
+				return err
+			}), nil)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		apptest.Equal(t, "error", client.Run(ctx), nil)
+		apptest.Equal(t, "refunds", refunds.Load(), orders)
+	})
+}
+
+func TestBudget_ResolutionInATaskNeedsNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 3)}
+		client, err := retryproof.New[store.DB](pool, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+		apptest.Equal(t, "error", err, nil)
+		mail, err := retryproof.Define(client, "mail", apptest.MailOperation{
+			Repeat: retryproof.Never(),
+			Call:   func(context.Context, string, string) (string, error) { return "", apptest.ErrBoom },
+			Lookup: func(context.Context, string, string) (string, error) { return "sent", nil },
+			Commit: func(context.Context, store.DB, string, string) (string, error) { return "booked", nil },
+		})
+		apptest.Equal(t, "error", err, nil)
+		_, err = mail.Do(t.Context(), apptest.Scope, "ann")
+		apptest.Equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.Unknown)
+
+		// The lookup refutes this resolution, and its reply is committed instead.
+		id := mail.ID(apptest.Scope)
+		void := func(ctx context.Context) (int, error) {
+			return 0, mail.Resolve(ctx, id, retryproof.Resolution[string]{State: retrytype.StateVoid, Actor: "bot", Reason: "old"})
+		}
+		apptest.Equal(t, "error", extend.AddTask(client, extend.Task{Name: "void", RunOnce: void}), nil)
+		tasks := extend.Tasks(client)
+		_, err = tasks[len(tasks)-1].RunOnce(t.Context())
+		apptest.Equal(t, "code", retrytype.CodeOf(err), retrytype.CodeStateChanged)
+
+		record, err := mail.Get(t.Context(), id)
+		apptest.Equal(t, "error", err, nil)
+		apptest.Equal(t, "state", record.State, retrytype.StateSucceeded)
 	})
 }

@@ -126,6 +126,10 @@ func (e *Engine) storeFound(ctx context.Context, id retrytype.ID, found result) 
 		return
 	}
 	a := &attempt{id: id, owner: "lookup", until: e.config.Clock.Now(), shardKey: core.ShardKey(ctx)}
+
+	// As in recovery, the write gets none of the caller's values. A task's would make it wait for a
+	// second background connection.
+	ctx = core.WithShardKey(core.WithValuesOf(ctx), a.shardKey)
 	_, _ = e.storeOrKeep(ctx, a, found) // the caller returns the rejection in any case
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -134,15 +135,8 @@ func isHookError(err error) bool {
 // r.Source is empty for an outcome that the library has inferred, such as an expiry. If the
 // application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
-	// The wait ends with the attempt's lease, or when a shutdown runs out of time. Exceeding the budget
-	// is better than an unknown outcome.
-	if a.request == nil && r.Commit != nil {
-		maxWait := a.until.Sub(e.config.Clock.Now())
-		release, err := e.config.AwaitConnection(e.config.CallContext(), maxWait)
-		if err == nil {
-			defer release()
-		}
-	}
+	release := e.awaitConnection(a, r)
+	defer release()
 
 	params := r.transition(a.id, a.owner, e.config.Clock.Now())
 	params.Complete = e.completion(a)
@@ -189,6 +183,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	if rolledBack && commitWasOnlyEffect {
 		r.Finding, r.err = e.provider.RolledBack(err)
 		r.sent = false
+		release() // the step's Abort waits for a connection too, and this may be the only one
 		return e.writeResult(ctx, a, r)
 	}
 
@@ -217,6 +212,23 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		return e.postpone(ctx, a, &refuted)
 	}
 	return stored{TransitionResult: out}, nil
+}
+
+// awaitConnection waits until a background attempt may run the application's transaction for r.
+// release may be called more than once.
+func (e *Engine) awaitConnection(a *attempt, r *result) (release func()) {
+	if a.request != nil || r.Commit == nil {
+		return func() {}
+	}
+
+	// The wait ends with the attempt's lease, or when a shutdown runs out of time. Exceeding the budget
+	// is better than an unknown outcome.
+	maxWait := a.until.Sub(e.config.Clock.Now())
+	release, err := e.config.AwaitConnection(e.config.CallContext(), maxWait)
+	if err != nil {
+		return func() {}
+	}
+	return sync.OnceFunc(release)
 }
 
 // saveReply handles an outcome whose Commit or Abort has failed with cause. It stores the
