@@ -27,8 +27,14 @@ func (g *Gate) RequireCheck(check func(ctx context.Context, lost bool) error) {
 		Idle:    time.Second,
 		Timeout: checkTimeout,
 		Drain:   g.recordStop,
+
+		// Without heartbeats, the next process would take a long shutdown for a loss.
+		KeepAlive: g.keepAlive,
 	})
 }
+
+// keepAlive writes a heartbeat if one is due.
+func (g *Gate) keepAlive(ctx context.Context) { g.look(ctx) }
 
 // RequiresCheck reports whether [Gate.RequireCheck] was called.
 func (g *Gate) RequiresCheck() bool {

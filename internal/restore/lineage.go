@@ -162,10 +162,10 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 func (g *Gate) TrustFailovers() {
 	g.lossless.Store(true)
 	step := func(ctx context.Context) (int, error) {
-		g.look(ctx) // writes a heartbeat if one is due
+		g.keepAlive(ctx)
 		return 0, nil
 	}
-	g.Tasks.Add(worker.Loop{Name: "heartbeat", Step: step, Idle: time.Second})
+	g.Tasks.Add(worker.Loop{Name: "heartbeat", Step: step, Idle: time.Second, KeepAlive: g.keepAlive})
 }
 
 // sawLosslessFailover reports whether s comes from a standby that the deployment has declared

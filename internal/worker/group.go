@@ -125,6 +125,8 @@ func (g *Group) shutDown(run *groupRun) {
 	limit, cancel := run.config.Clock.WithTimeout(context.WithoutCancel(run.steps), timeout)
 	defer cancel()
 
+	stopKeepAlive := g.keepAlive(run)
+
 	run.running.waitUpTo(limit, stepGrace)
 	run.cancelSteps()
 
@@ -138,6 +140,7 @@ func (g *Group) shutDown(run *groupRun) {
 	if !run.running.waitUpTo(context.Background(), cancelGrace) {
 		run.config.Logger.Error("stopping without waiting for background work that was canceled and has not returned")
 	}
+	stopKeepAlive()
 
 	drains := waitGroup{clock: run.config.Clock}
 	for _, l := range g.Loops() {
@@ -146,6 +149,30 @@ func (g *Group) shutDown(run *groupRun) {
 		}
 	}
 	drains.wait()
+}
+
+// keepAlive calls every Loop.KeepAlive once a second, until stop is called. stop waits for a call in
+// progress, because canceling it would look like a failure of the database.
+func (g *Group) keepAlive(run *groupRun) (stop func()) {
+	c := run.config.Clock
+	ctx := context.WithoutCancel(run.steps)
+	waiting, cancel := WithCancel(ctx, c)
+
+	ticker := waitGroup{clock: c}
+	ticker.start(func() {
+		for WaitFor(waiting, c, time.Second) {
+			for _, l := range g.Loops() {
+				if l.KeepAlive != nil {
+					l.KeepAlive(ctx)
+				}
+			}
+		}
+	})
+
+	return func() {
+		cancel()
+		ticker.wait()
+	}
 }
 
 // Abort makes [Group.Run] shut down and return err.

@@ -68,6 +68,10 @@ type Loop struct {
 	// Wake, if set, interrupts the pause between calls of Step when it is notified of new work.
 	Wake *Signal
 
+	// KeepAlive, if set, is called every second while a shutdown waits for steps and calls. It must
+	// limit its own time.
+	KeepAlive func(ctx context.Context)
+
 	// Drain, if set, is called when all loops of a [Group] have stopped. It must limit its own time.
 	// ctx ends with Config.ShutdownTimeout.
 	Drain func(ctx context.Context)

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // slowMailer starts an operation with a timeout of one minute, whose call is send.
@@ -160,4 +161,42 @@ func TestRequireCheck_RequestRunsItUnlessTheTaskDoes(t *testing.T) {
 	a.Clock.Advance(time.Minute)
 	a.Must(restore.Checked(t.Context(), a.Client))
 	apptest.Equal(t, "checks without the task", checks, 2)
+}
+
+func TestRequireCheck_LongShutdownIsNoLoss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		boot := func(a *apptest.App, send func(context.Context, string, string) (string, error)) *apptest.Mailer {
+			restore.RequireCheck(a.Client, func(context.Context, bool) error { return nil })
+			return apptest.NewMailer(a, func(op *apptest.MailOperation) {
+				op.Repeat, op.Timeout, op.Call = retryproof.Within(apptest.Month), 5*time.Minute, send
+			})
+		}
+
+		// The only replica stops during a repeated call, which fails after three minutes.
+		var calls atomic.Int64
+		m := boot(apptest.NewApp(t, apptest.SystemClock), func(context.Context, string, string) (string, error) {
+			if calls.Add(1) > 1 {
+				apptest.Elapse(3 * time.Minute)
+			}
+			return "", apptest.ErrBoom
+		})
+
+		// The database is also away for a moment.
+		outage := time.Now().Add(30 * time.Second)
+		m.Database.Intercept = func(_ string, call func() error) error {
+			if time.Since(outage).Abs() < 1200*time.Millisecond {
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+		m.WantError(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")), retrytype.Unknown, retrytype.CodeUnknown)
+		apptest.Equal(t, "minutes to stop", int(runAndStop(m).Minutes()), 2)
+
+		// After a possible loss, the request would be held for an operator.
+		next := boot(m.Replica(apptest.SystemClock), func(context.Context, string, string) (string, error) { return "sent", nil })
+		next.Background()
+		next.Pass(10 * time.Minute)
+		apptest.Equal(t, "state", storedState(next), retrytype.StateSucceeded)
+	})
 }
