@@ -24,6 +24,7 @@ func newExcuse(reason excuse) excuse {
 var (
 	allowedCopy  = newExcuse("copies that Repeat allows")
 	copyResponse = newExcuse("responses of such a copy from keys.Middleware, while the database was down")
+	streamedCopy = newExcuse("responses of such a copy that keys.Middleware had streamed")
 	repeatedJob  = newExcuse("emails that a job has sent twice")
 )
 
@@ -57,6 +58,7 @@ var (
 	stalledRequest   = newExcuse("requests left unknown without a call, by keys.Middleware stalling across a switchover")
 	abandonedWebhook = newExcuse("successes that only a webhook reported, whose Commit failed at every delivery")
 	skippedEvent     = newExcuse("events that left their group's order as dead letters")
+	sharedRate       = newExcuse("healthy jobs that were slow because they shared a Rate with many tenants")
 )
 
 // An excusedJob is one use of an excuse.

@@ -292,6 +292,13 @@ func (v view) hasValue(r response, value string) bool {
 		v.world.allow(copyResponse, v.job)
 		return true
 	}
+
+	// A response above MaxResponse reaches its client before the library learns of another copy's.
+	copied := v.api == viaMiddleware && v.acceptsCopies() && len(v.effects) > 1
+	if copied && v.world.settings.keys.MaxResponse > 0 && v.isBooking(r.value) {
+		v.world.allow(streamedCopy, v.job)
+		return true
+	}
 	return false
 }
 

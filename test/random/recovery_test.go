@@ -311,8 +311,19 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 	}
 
 	took := time.Since(began)
-	if took > bound {
+	switch {
+	case took <= bound:
+	case took <= 2*bound && w.sharesRateWithCrowd(last.provider):
+		w.allow(sharedRate, last)
+	default:
 		w.violate(slow, last, "%d healthy jobs took %v or more, beside %s", len(jobs), took, w.neighbour)
+		return false
 	}
-	return took <= bound
+	return true
+}
+
+// sharesRateWithCrowd reports whether healthy work competes for a configured rate with more tenants than
+// one scan of the queue reads. It then gets about every fourth turn, and the gaps vary.
+func (w *world) sharesRateWithCrowd(p *provider) bool {
+	return w.neighbour.tenants >= 100 && p.settings.recovery.Rate > 0
 }
