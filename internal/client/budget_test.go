@@ -358,3 +358,37 @@ func TestBudget_ResolutionInATaskNeedsNoSecondConnection(t *testing.T) {
 		apptest.Equal(t, "state", record.State, retrytype.StateSucceeded)
 	})
 }
+
+func TestBudget_WrappedTaskNeedsNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := newPooledClient(t, 3) // background work gets one connection
+		var handled atomic.Int64
+		apptest.Equal(t, "error", client.Subscribe("mail", func(context.Context, store.DB, retryproof.Message) error {
+			handled.Add(1)
+			return nil
+		}), nil)
+		apptest.Equal(t, "error", client.Transact(t.Context(), func(ctx context.Context, tx store.DB) error {
+			return client.Publish(ctx, tx, retryproof.Event{})
+		}), nil)
+
+		// The application runs the library's tasks inside one of its own, for example to time them.
+		library := extend.Tasks(client)
+		runAll := func(ctx context.Context) (int, error) {
+			for _, task := range library {
+				if _, err := task.RunOnce(ctx); err != nil {
+					return 0, err
+				}
+			}
+			return 0, nil
+		}
+		apptest.Equal(t, "error", extend.AddTask(client, extend.Task{Name: "all", RunOnce: runAll}), nil)
+
+		tasks := extend.Tasks(client)
+		for range 3 {
+			_, err := tasks[len(tasks)-1].RunOnce(t.Context())
+			apptest.Equal(t, "error", err, nil)
+		}
+		apptest.Equal(t, "handled", handled.Load(), 1)
+	})
+}

@@ -180,9 +180,15 @@ func (c *Client) Tasks() []Task {
 
 	var tasks []Task
 	for _, l := range c.tasks.Loops() {
+		runOnce := func(ctx context.Context) (int, error) {
+			// The caller may itself be an application's task. This loop takes its own background
+			// connections, and would otherwise wait for a second one in that task's name.
+			ctx = context.WithValue(ctx, taskKey{}, nil)
+			return worker.Once(ctx, c.config.Clock, l.Step)
+		}
 		tasks = append(tasks, Task{
 			Name:        l.Name,
-			RunOnce:     func(ctx context.Context) (int, error) { return worker.Once(ctx, c.config.Clock, l.Step) },
+			RunOnce:     runOnce,
 			Drain:       true,
 			Interval:    l.Idle,
 			Timeout:     l.Timeout,
