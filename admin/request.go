@@ -42,6 +42,7 @@ type Request struct {
 	Early bool `json:"early,omitempty"`
 
 	// Outcomes lists the states that [Resolve] can record now, unless a lookup contradicts them.
+	// If the provider's own reply is already saved, SUCCEEDED replaces it, and so needs Command.Force.
 	Outcomes []retrytype.State `json:"outcomes,omitempty"`
 
 	// TooEarlyUntil is set while the last call may still take effect, or not be visible at the provider.

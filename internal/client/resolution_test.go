@@ -100,6 +100,25 @@ func TestResolve_MistakenSuccessDoesNotReplaceProvidersReply(t *testing.T) {
 	}
 }
 
+func TestResolve_SuccessNeedsForceIfProviderContradictsItself(t *testing.T) {
+	t.Parallel()
+	u := apptest.NewTopUp(apptest.NewApp(t), apptest.NeverRepeat)
+	u.WantUnknown(u.DoWith(apptest.ErrBoom))
+
+	// A webhook reports a success, which Commit rejects. The search then shows a decline.
+	u.CommitErr = apptest.ErrBoom
+	_, _ = u.Op.Report(u.Context(), u.ID, retryproof.Report[string]{Source: "webhook", Reply: "ch_1"})
+	u.CommitErr, u.LookupErr = nil, &retryproof.Failure{Code: "declined"}
+
+	success := retryproof.Resolution[string]{State: retrytype.StateSucceeded, Reply: "ch_1", Actor: "olga", Reason: "checked"}
+	u.WantError(u.Op.Resolve(t.Context(), u.ID, success), retrytype.NotDone, retrytype.CodeStateChanged)
+	apptest.Equal(t, "conflicts", u.Stats().Conflicts, 1)
+
+	success.Force = true
+	u.Must(u.Op.Resolve(t.Context(), u.ID, success))
+	u.WantBalance("ann", 10)
+}
+
 func TestResolve_ForceReplacesSavedReply(t *testing.T) {
 	t.Parallel()
 	u := apptest.NewTopUp(apptest.NewApp(t))

@@ -246,10 +246,18 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	switch {
 	case resolution.DecidedAt.Add(e.config.Margin).Before(rec.CreatedAt):
 		return stateChanged("the call was made after this action was submitted", "check the provider again")
-	case resolution.offersReply(rec) && rec.SavedReply != nil:
-		return errReplacesReply
-	case rec.hasOutcome() && !resolution.offersReply(rec):
+	case resolution.offersReply(rec):
+		return e.checkOfferedReply(rec, resolution, found)
+	case rec.hasOutcome():
 		return resolution.checkAgainstSaved(rec, e.facts(rec, found.search), e.config.Clock.Now())
+	}
+	return e.checkAgainstSearch(rec, resolution, found)
+}
+
+// checkAgainstSearch returns an error unless found, the lookup made for a resolution of rec, allows
+// that resolution.
+func (e *Engine) checkAgainstSearch(rec *Record, resolution Resolution, found result) error {
+	switch {
 	case e.provider.RolledBack != nil: // there is no provider
 		return nil
 	case found.conclusive():
@@ -263,16 +271,26 @@ func (e *Engine) checkResolution(rec *Record, resolution Resolution, found resul
 	return e.checkNoEffect(rec, resolution, found)
 }
 
-// offersReply reports whether r brings an unforced reply for rec, whose success the provider has
-// already reported. It may be a mistake that was submitted before the success was known, so it must not
-// replace a saved reply. If none is saved, it is checked against a search as usual.
+// offersReply reports whether r is an unforced SUCCEEDED for an operation whose success the provider
+// has already reported. Such a resolution adds nothing but the operator's version of the reply.
 func (r Resolution) offersReply(rec *Record) bool {
 	return r.State == Succeeded && !r.Force && rec.SavedState == Succeeded
 }
 
-var errReplacesReply = stateChanged(
-	"the provider's reply is saved, and only Operation.Commit has failed",
-	"fix Operation.Commit and retry the operation, or force the action to record your reply instead")
+// checkOfferedReply checks an operator's reply for an operation whose success the provider has
+// already reported. The operator may have submitted a wrong reply before that report arrived, so the
+// provider's own reply takes precedence.
+func (e *Engine) checkOfferedReply(rec *Record, resolution Resolution, found result) error {
+	if rec.SavedReply != nil {
+		return stateChanged("the provider's reply is saved, and only Operation.Commit has failed",
+			"fix Operation.Commit and retry the operation, or force the action to record your reply instead")
+	}
+	if found.conclusive() && found.State != Succeeded {
+		return stateChanged("the provider has reported a success, but its "+found.String(),
+			"settle this conflict at the provider, then force the action")
+	}
+	return e.checkAgainstSearch(rec, resolution, found)
+}
 
 // checkAgainstSaved returns an error if the resolution contradicts the outcome that the provider
 // has already reported, which is saved in rec because its Commit or Abort keeps failing.
