@@ -44,12 +44,15 @@ type deviceAction struct {
 // isDevice validates a device ID. Commas are rejected because a proxy may join two header lines
 // with one, which would produce a different ID.
 func isDevice(s string) bool {
+	if s == "" || len(s) > maxDevice {
+		return false
+	}
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] > '~' || s[i] == ',' {
 			return false
 		}
 	}
-	return s != "" && len(s) <= maxDevice && isSegment(s)
+	return isSegment(s)
 }
 
 // readDevice parses the Device-Id and Device-Action headers. It returns an error unless both appear
