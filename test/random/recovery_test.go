@@ -313,7 +313,7 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 	took := time.Since(began)
 	switch {
 	case took <= bound:
-	case took <= 2*bound && w.sharesRateWithCrowd(last.provider):
+	case took <= 2*bound && w.sharesRateWithCrowd(last.provider, began):
 		w.allow(sharedRate, last)
 	default:
 		w.violate(slow, last, "%d healthy jobs took %v or more, beside %s", len(jobs), took, w.neighbour)
@@ -322,8 +322,18 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 	return true
 }
 
-// sharesRateWithCrowd reports whether healthy work competes for a configured rate with more tenants than
-// one scan of the queue reads. It then gets about every fourth turn, and the gaps vary.
-func (w *world) sharesRateWithCrowd(p *provider) bool {
-	return w.neighbour.tenants >= 100 && p.settings.recovery.Rate > 0
+// sharesRateWithCrowd reports whether healthy work that began at the given time had to share a configured
+// rate with a neighbour of more tenants than one scan of the queue reads. It then gets about every fourth
+// turn, and the gaps vary. A neighbour whose jobs had all finished by then is no excuse.
+func (w *world) sharesRateWithCrowd(p *provider, began time.Time) bool {
+	if w.neighbour.tenants < 100 || p.settings.recovery.Rate == 0 {
+		return false
+	}
+	return slices.ContainsFunc(w.neighbour.jobs, func(j *job) bool {
+		record := w.view(j).record
+		if record.State == "" { // it has finished and been pruned
+			return false
+		}
+		return !record.State.Final() || record.FinishedAt.After(began)
+	})
 }
