@@ -121,14 +121,20 @@ func (g *Gate) runCheck(ctx context.Context) error {
 // recordStop marks the last heartbeat, so that the silence that follows is not taken for a loss. The
 // next process still runs the check, because a backup may have been taken during that silence.
 func (g *Gate) recordStop(ctx context.Context) {
+	const notRecorded = "cannot record the shutdown; the next start may take it for a loss of commits"
+
 	ctx = context.WithoutCancel(ctx)
 	v := g.look(ctx)
-	if v.failed || !g.passed(v) {
+	if v.failed {
+		g.Logger.Warn(notRecorded, "error", "the database is unavailable")
+		return
+	}
+	if !g.passed(v) {
 		return
 	}
 
 	g.stopped.Store(true)
 	if err := g.write(ctx, heartbeatOnly); err != nil {
-		g.Logger.Warn("cannot record the shutdown; the next start may take it for a loss of commits", "error", err)
+		g.Logger.Warn(notRecorded, "error", err)
 	}
 }

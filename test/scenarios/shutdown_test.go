@@ -200,3 +200,24 @@ func TestRequireCheck_LongShutdownIsNoLoss(t *testing.T) {
 		apptest.Equal(t, "state", storedState(next), retrytype.StateSucceeded)
 	})
 }
+
+func TestRequireCheck_WarnsOfAShutdownThatItCannotRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := apptest.NewApp(t, apptest.SystemClock)
+		restore.RequireCheck(a.Client, func(context.Context, bool) error { return nil })
+
+		outage := time.Now().Add(10 * time.Second)
+		a.Database.Intercept = func(_ string, call func() error) error {
+			if time.Now().After(outage) {
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		a.Must(a.Client.Run(ctx))
+		a.WantLog("cannot record the shutdown")
+	})
+}
