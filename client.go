@@ -71,7 +71,8 @@ func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db.(store.Transactor[T
 
 // Run performs the client's background work until ctx is canceled: it relays events, handles
 // subscriptions, recovers operations and deletes expired rows. Call it in every replica, after defining
-// the operations and subscriptions. One that is added later runs too, but until then it looks removed.
+// the operations and subscriptions. An operation or subscription that is defined after Run has started
+// runs too, but until then the check for renamed code treats it as removed; see [ErrUnsafeRelease].
 //
 // Failed steps are logged and retried. On cancellation, Run starts no more calls and gives back the
 // work that it has claimed but not begun. Running calls may use their timeout and store their results,
@@ -105,8 +106,9 @@ func CheckExternalCall(ctx context.Context) error { return client.CheckExternalC
 // OnBehalfOf returns a copy of ctx whose events, jobs, operations and sagas count as caused by caller,
 // so that a search for that caller or an erasure finds them. It changes no ID and no scheduling.
 //
-// A request with a Scope.Caller passes that on by itself. Use OnBehalfOf where there is none, as in
-// [Client.Transact] and [Client.Every], or to replace it, as when staff act for a customer.
+// Work that a request starts inherits the request's Scope.Caller automatically. Use OnBehalfOf where
+// there is no such caller, as in [Client.Transact] and [Client.Every]. Also use it to name another
+// caller, as when staff act for a customer.
 func OnBehalfOf(ctx context.Context, caller string) context.Context {
 	return client.OnBehalfOf(ctx, caller)
 }

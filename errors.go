@@ -38,10 +38,13 @@ func Invalid(message string) error { return retrytype.Reject(retrytype.CodeInval
 // its last request, as after a 429. If no earlier call is in doubt, [Runner.Do] frees the
 // idempotency key and returns the error, and a started operation is retried.
 //
-// Most SDKs send again by themselves and return only their last error. So the key is kept, and the
-// outcome is unknown, if the call was seen to make an earlier HTTP request. With [Within], the same
-// holds if none was made with the call's context. Operation.SendsOnce lifts both precautions, unless
-// a request got no response.
+// Most SDKs retry by themselves and return only their last error, which can hide an earlier request
+// that took effect. So in two cases the key is kept and the outcome is unknown, despite NoEffect:
+//   - The library saw Call make an earlier HTTP request.
+//   - The operation uses [Within], and Call made no HTTP request with its context, so the library
+//     could not watch for retries.
+//
+// Operation.SendsOnce lifts both precautions, unless an HTTP request got no response.
 //
 // The error's outcome is [retrytype.NotDone]. If cause is an [retrytype.Error] with that outcome, clients see its code
 // and message; otherwise the code is [retrytype.CodeUnavailable]. cause may be nil.
@@ -65,9 +68,10 @@ func Throttled(retryAfter time.Duration) error {
 // with the same idempotency key returns it. [retrytype.OutcomeOf] reports it as [retrytype.NotDone] (nothing took
 // effect), and [retrytype.CodeOf] as [retrytype.CodeFailed].
 //
-// It also ends a job or a webhook, dead-letters a subscriber's message, and skips one time of a schedule.
-// That takes the function's own Failure, which may be wrapped. One that it passes on from a call to the
-// library is about another request, and counts as a plain error.
+// A Failure also ends a job or a webhook, dead-letters a subscriber's message, and skips one time of a
+// schedule. For that, the application's function must create the Failure itself, and may wrap it. A
+// Failure that the function passes on from a call to the library is about another request, and counts
+// as a plain error.
 type Failure struct {
 	Code      string `json:"code,omitempty"`      // the provider's reason, such as "insufficient_funds"
 	Message   string `json:"message,omitempty"`   // a description that is safe to show to the client
@@ -118,7 +122,8 @@ func (e *WaitError) Error() string { return "waiting for " + e.For }
 type publicErrors struct{}
 
 // Stated extracts the outcomes that the application's function has declared through err: a mismatch,
-// a final failure or a wait. An error that it only passed on from another request declares nothing.
+// a final failure or a wait. If the function only passed on the error of another request, such as that
+// of an inner Once, it has declared nothing.
 func (publicErrors) Stated(err error) (stated client.Stated) {
 	if mismatch, ok := core.Stated[*MismatchError](err); ok {
 		stated.Mismatch = &client.Mismatch{Reference: mismatch.Reference, Detail: mismatch.Error()}

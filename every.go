@@ -60,8 +60,9 @@ type Schedule interface {
 	Next(t time.Time) time.Time
 }
 
-// Daily returns a schedule with one time on each calendar day in loc. If daylight saving repeats that
-// time, the first one counts. If it skips that time, the moment at which the clocks change counts.
+// Daily returns a schedule that is due at hour:minute on each calendar day in loc. If a daylight saving
+// change repeats that time, only its first occurrence is due. If the change skips that time, the
+// schedule is due at the moment when the clocks change.
 //
 // [Client.Every] reports invalid arguments.
 func Daily(hour, minute int, loc *time.Location) Schedule {

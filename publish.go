@@ -27,10 +27,13 @@ type Event struct {
 // nil for the one that ctx carries.
 //
 // In a subscriber, in [Once] and in an operation's Prepare, Commit or Abort, an event's default ID is
-// derived from that work and the event's place among those of its type. If the database loses the
-// transaction, its rerun thus publishes duplicates that subscribers recognize. Elsewhere the ID is random.
-// Set Event.ID if you publish several events of one type, such as one per account: in a rerun with
-// another account, their places would shift. The client logs one warning if you do not.
+// derived from that work, and from the event's position among the events of its type. If the database
+// loses the transaction and the work runs again, the events get the same IDs, so a subscriber that
+// remembers them drops them as duplicates. Elsewhere the default ID is random.
+//
+// Set Event.ID if you publish several events of one type, such as one per account. Otherwise a rerun
+// that finds another account could shift the events' positions, and so their IDs. The client logs one
+// warning if you do not.
 //
 // Events of one group from concurrent transactions stay in order only if each transaction first
 // locks a common row, such as that of the purchase that the events are about. Jobs and operations that

@@ -121,7 +121,7 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 // RetryNow makes the next recovery attempt of an UNKNOWN operation due immediately, skipping its
 // backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
 // is running, and [ErrNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
-// It also returns the latter if an attempt could neither repeat the call nor look it up.
+// It also returns CodeStateChanged if a recovery attempt could neither repeat the call nor look it up.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
 	return r.core.RetryNow(ctx, id, actor)
 }

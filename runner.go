@@ -50,8 +50,10 @@ func (r *Runner[Tx, In, Reply, Out]) Void(ctx context.Context, scope Scope) (out
 
 // ID computes the ID of the request with the given scope, whether or not it has run yet.
 //
-// Work that was started inside a request has its own ID, which needs scope.Parent. Without that, the
-// result is the enclosing request's ID, which the methods of r accept for their work in that request.
+// An operation that was started inside another request, with that request's scope, has a separate ID.
+// To compute it, set scope.Parent to the ID of the enclosing request. Without Parent, the result is the
+// enclosing request's ID. Methods such as [Runner.Get] accept that ID too, and use it to find the
+// operation of r that was started inside that request.
 func (r *Runner[Tx, In, Reply, Out]) ID(scope Scope) ID {
 	return r.core.ID(scope)
 }

@@ -46,6 +46,7 @@ func (a *activity) Observe(o retryproof.Observation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
+	// The events "applied" and "duplicate" are about messages, and the others about requests.
 	switch o.Event {
 	case engine.ObservedFirst, "applied":
 		a.minute(now).Handled++

@@ -55,10 +55,12 @@ func Open(ctx context.Context, db store.DB, service string) (*Admin, error) {
 		return nil, err
 	}
 
+	// A client on a sharded database must have a ShardKey. Any rule will do, because the tool makes
+	// no requests.
 	config := retryproof.Config{
 		Service:  service,
 		Logger:   slog.New(slog.DiscardHandler),
-		Topology: retryproof.TopologyConfig{ShardKey: retryproof.ShardByCaller()}, // the tool makes no requests
+		Topology: retryproof.TopologyConfig{ShardKey: retryproof.ShardByCaller()},
 	}
 	c, err := retryproof.New(store.Portable(db), config)
 	if err != nil {

@@ -34,7 +34,8 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	r.Reason = reasonFor(rec, stage, failure.Code)
 
 	adviseCall(r, rec, now)
-	// An operator may already have had this call made again, in commits that the database has lost.
+	// If rec failed before the database lost commits, an operator may already have requested another
+	// call in those commits. That call may have succeeded, so a further one could be a duplicate.
 	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(a.service.Scheduler.Restore.LossEnd()) {
 		r.MayDuplicate = true
 	}
@@ -46,6 +47,7 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 		r.Early = rec.Early(now)
 	}
 
+	// Offer at most one action that ends the work: Cancel, Resolve or DismissFailure.
 	at, _ := positionOf(rec) // zero unless rec belongs to a saga
 	switch {
 	case rec.CancelableJob():
@@ -67,7 +69,10 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 // it may cause a duplicate and whether it needs a separate decision, or else why it is not possible.
 func adviseCall(r *Request, rec *engine.Record, now time.Time) {
 	stage := rec.Stage(now)
+	// stalled means that an operator has already requested a call, but the attempts have failed to make
+	// it, perhaps because the provider's search is broken. The operator can then still force it.
 	stalled := rec.RequestedCallStalled(now)
+	// These calls must be decided one by one, so a command with several targets rejects them.
 	if rec.CallAgainIfHeld || rec.CancelRequested || undoesUncommittedStep(rec) || stalled {
 		r.OneAtATime = append(r.OneAtATime, CallAgain)
 	}
@@ -82,6 +87,7 @@ func adviseCall(r *Request, rec *engine.Record, now time.Time) {
 		return
 	}
 
+	// Explain why the call is impossible, unless the operator only has to wait.
 	rejection, ok := errors.AsType[*retrytype.Error](err)
 	tooEarly := ok && rejection.RetryAfter > 0
 	if needsOperator(stage) && !tooEarly {
@@ -144,7 +150,7 @@ func (a *Admin) retryHelps(rec *engine.Record) bool {
 	switch {
 	case rec.State.Final(), rec.Leased(now, 0), !rec.Due().After(now): // ended, running or already due
 		return false
-	case rec.Held && rec.OnlySearches(now):
+	case rec.Held && rec.OnlySearches(now): // held after lost commits, and an attempt could only search
 		return false
 	case rec.State == engine.Scheduled, rec.Calls < rec.Granted: // a call is allowed, and yet to be made
 		return true
@@ -153,6 +159,8 @@ func (a *Admin) retryHelps(rec *engine.Record) bool {
 	case op != nil && op.Lookup != nil:
 		return true
 	}
+	// Otherwise offer it if another attempt is planned, unless the operation is still waiting after a
+	// retryproof.WaitError.
 	return !rec.Idle() && !rec.Waiting(now)
 }
 

@@ -47,8 +47,8 @@ func (a *Admin) checkBatch(ctx context.Context, c Command) error {
 }
 
 // findTarget reads the operation with the given ID, and returns what [Admin.checkBatch] needs to know
-// about it. If there is none, it returns the zero target and no error, because that action fails by
-// itself later.
+// about it. If there is no such operation, it returns the zero target and no error, because the action
+// on that ID fails when it runs.
 func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
@@ -59,7 +59,8 @@ func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 	}
 
 	t := targetOf(a.requestOfOperation(g))
-	// Count it even if another call is not allowed yet. It may be allowed when the action runs.
+	// targetOf marks a possible duplicate only if another call is allowed now. Mark it in any case,
+	// because the call may be allowed by the time the action runs.
 	if g.MayDuplicate(a.now()) {
 		t.mayDuplicate = true
 	}

@@ -83,7 +83,8 @@ func DetachCopy(ctx context.Context, db store.DB, actor, reason string) (retryty
 		}
 	}
 
-	// The ID changes last. Work that an interruption leaves behind then keeps its provider's key.
+	// Replace the installation ID last, because the keys sent to providers are derived from it. If this
+	// function is interrupted, the operations that it has not discarded yet still have their old keys.
 	var renewed store.Instance
 	err = core.RecordCopy(ctx, db, func() error {
 		if err := discardInherited(ctx, db, actor, reason); err != nil {

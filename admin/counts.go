@@ -84,7 +84,8 @@ func (s *Status) addDelayed(rec *engine.Record, jobs backlogs, now time.Time) {
 
 // addRetrying updates s.OldestRetryingAt if rec is a job that is being retried.
 func (s *Status) addRetrying(rec *engine.Record, now time.Time) {
-	// A job counts during its next attempt too, or each slow one would reset the alert.
+	// A job that has failed before also counts while its next attempt is running. Otherwise it would drop
+	// out of OldestRetryingAt during each slow attempt, and an alert on that field would reset.
 	stage := rec.Stage(now)
 	runsAgain := stage == scheduler.Running && rec.LastError() != ""
 	if rec.Job && (stage == scheduler.Retrying || runsAgain) {
@@ -109,8 +110,9 @@ type backlog struct {
 
 type backlogs map[receiver]backlog
 
-// add records an unfinished job under its receiver: since when it is due, and whether it has failed
-// recently.
+// add counts the unfinished job rec in the backlog of its receiver, which is the job's destination or
+// else its tenant. The backlog keeps the earliest due time of its overdue jobs, and the number of its
+// jobs that have failed recently.
 func (all backlogs) add(rec *engine.Record, now time.Time) {
 	to := receiver{job: rec.Name, name: cmp.Or(rec.Destination, rec.Scope.Caller, rec.Tenant)}
 	b := all[to]

@@ -17,8 +17,9 @@ const (
 	maxSummaryField = 70
 )
 
-// inputOf returns the application's part of a stored input. It is never decoded into the application's
-// type, which would decrypt it.
+// inputOf returns the application's part of a stored input. That is all of it, except in a saga, whose
+// input also holds its list of steps. The input is never decoded into the application's type, because
+// that would decrypt any encrypted fields.
 func inputOf(rec *engine.Record) []byte {
 	if _, ofSaga := positionOf(rec); !ofSaga {
 		return rec.Input

@@ -86,7 +86,8 @@ func (c cursor) encode() string {
 	return base64.RawURLEncoding.EncodeToString(data)
 }
 
-// withStoredName lets f select a renamed operation or subscription by any of its names.
+// withStoredName replaces f.Name with the name under which the rows of that operation or subscription
+// are stored. The two differ after a rename, and a filter may then use either name.
 func (a *Admin) withStoredName(ctx context.Context, kind string, f Filter) (_ Filter, err error) {
 	f.Name, err = a.service.StoredName(ctx, kind, f.Name)
 	return f, err
@@ -131,8 +132,9 @@ func (p *pager[T]) continueAt(at cursor) {
 	p.Next = at.encode()
 }
 
-// skip records that rows were left out. If the cursor for the next page is already set, it encodes
-// that again, so that later pages report the omission too.
+// skip records that the scan has left out some rows; see Page.Skipped. The cursor for the next page
+// carries that flag, so that later pages report the omission too. If the cursor is already set, skip
+// therefore encodes it again.
 func (p *pager[T]) skip() {
 	p.Skipped = true
 	if p.Next != "" {

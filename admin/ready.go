@@ -12,6 +12,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
+// ready is the probe behind [Admin.ReadyHandler]. It returns an error if this release is unsafe to run,
+// or if the database does not accept a write within 2 seconds. A conflict with another writer passes.
 func (a *Admin) ready(ctx context.Context) error {
 	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -29,6 +29,7 @@ func (r Request) Format(f fmt.State, verb rune) {
 // JSON keeps the key, because operators need it. slog's JSON handler therefore shows the key of a
 // Request or [Saga] inside a slice or a struct of your own. Log the value itself, or its [Page].
 func (r Request) LogValue() slog.Value {
+	// The outer Saga field hides that of the embedded request, so that the saga's key is redacted too.
 	logged := struct {
 		redactedRequest
 		Saga any `json:"saga,omitempty"`

@@ -217,7 +217,8 @@ func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Eviden
 	return history, err
 }
 
-// otherRequest returns work that has no record, such as a message.
+// otherRequest returns work that has no record, such as a message, or CodeNotFound. The ID of such work
+// contains a slash, because it begins with the ID of its queue.
 func (a *Admin) otherRequest(ctx context.Context, id retrytype.ID) (Request, error) {
 	if strings.Contains(string(id), "/") {
 		return a.findWork(ctx, string(id))
@@ -298,6 +299,7 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 		}
 	}
 
+	// On the first page, search the queues of messages and other work without a record.
 	if q.After == "" {
 		skipped, err := a.eachWork(ctx, "", func(r Request, input []byte) bool {
 			if q.matches(r) {

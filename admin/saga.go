@@ -153,8 +153,9 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 	return nil
 }
 
-// positionOf returns where rec belongs in its saga. A client can make any input look like that of a
-// step, so the record's scope must agree.
+// positionOf returns where rec belongs in its saga, or false if it is not part of a saga. The position
+// is stored in the record's input. A client could send an input that only looks like a step's, so
+// positionOf first checks that the record has the scope that a saga would have given it.
 func positionOf(rec *engine.Record) (step.Position, bool) {
 	if rec.Scope != step.Scope(rec.Scope, rec.Name) {
 		return step.Position{}, false
@@ -162,6 +163,8 @@ func positionOf(rec *engine.Record) (step.Position, bool) {
 	return step.PositionOf(rec.Input)
 }
 
+// undoesUncommittedStep reports whether rec is the undo of a saga's step whose Commit never succeeded.
+// The undo's input then lacks whatever that Commit would have added.
 func undoesUncommittedStep(rec *engine.Record) bool {
 	at, _ := positionOf(rec)
 	return at.Uncommitted()

@@ -12,8 +12,10 @@ import (
 
 // search returns the work in any stage that matches f.Contains, with each page sorted newest first.
 //
-// The pages follow the primary key, the only order that has every record and that a change of stage
-// does not disturb. That order is random, so the first page also has the [Admin.likelyMatches].
+// It scans the records by primary key, because only that order includes every record and stays the
+// same when a record changes its stage. That order is random, so the wanted record could be on any
+// page. If more pages follow, the first page therefore also has the [Admin.likelyMatches]. Work without
+// a record, such as messages, is searched only for the first page.
 func (a *Admin) search(ctx context.Context, f Filter) (Page[Request], error) {
 	f.Name, f.Contains = "", strings.TrimSpace(f.Contains)
 	if f.Contains == "" {
@@ -107,7 +109,8 @@ func (a *Admin) offerRecord(p *pager[Request], rec *engine.Record) bool {
 	return offerRequest(p, a.requestOfOperation(rec), inputOf(rec), at, callers...)
 }
 
-// addMessages adds the matches among the work that has no record.
+// addMessages adds to the page the matches among the work that has no record, such as messages. Later
+// pages do not continue this search, so if it is incomplete, the page is marked as Skipped.
 func (a *Admin) addMessages(ctx context.Context, p *pager[Request]) error {
 	messages := &pager[Request]{filter: p.filter}
 	skipped, err := a.eachWork(ctx, "", func(r Request, input []byte) bool {
@@ -120,8 +123,11 @@ func (a *Admin) addMessages(ctx context.Context, p *pager[Request]) error {
 	return err
 }
 
-// likelyMatches searches the records that an operator most often wants: the one with that ID, that
-// caller's, the latest to finish, and the front of each queue.
+// likelyMatches searches for f.Contains among the records that an operator most often wants:
+//   - the record whose ID is the search text,
+//   - the records whose caller is the search text,
+//   - the operations that finished most recently, and
+//   - the operations at the front of each queue.
 func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) {
 	// Each source gets a separate pager, so that one with many matches does not crowd out the others.
 	exact, err := newPager[Request](f)

@@ -87,8 +87,8 @@ var titles = map[string]string{
 	"error":        "Error",
 }
 
-// KindOf returns the word for what a queue holds. A job is stored as an operation, so only a process
-// that defines it can tell them apart.
+// KindOf returns the word for what a queue holds, such as "job" or "operation". A job is stored as an
+// operation, so the result is "job" only if this process defines that job.
 func (v *view) KindOf(q *control.Queue) string {
 	op := v.admin.service.Operation(q.Name)
 	if q.Kind == operationKind && op != nil && op.Job {
@@ -138,8 +138,9 @@ func (v *view) After(cursor string) string {
 	return v.Page + "?" + query.Encode()
 }
 
-// ReplyFields names the fields of an operation's reply, or is "" if this process does not know them.
-// The form suggests no values, because any that the operator overlooked would be booked.
+// ReplyFields lists the field names of an operation's reply, for the form in which an operator enters
+// that reply. It returns "" if this process does not know them. The form has no example values, because
+// a value that the operator forgot to replace would be committed as the provider's.
 func (v *view) ReplyFields(operation string) string {
 	if op := v.admin.service.Operation(operation); op != nil {
 		return strings.Join(op.ReplyFields(), ", ")
@@ -147,7 +148,8 @@ func (v *view) ReplyFields(operation string) string {
 	return ""
 }
 
-// Indent returns text indented if it is JSON, and unchanged otherwise.
+// Indent returns text indented if it is JSON, and unchanged otherwise. It also returns JSON unchanged
+// if indenting would make it more than eight times as long.
 func (*view) Indent(text string) string {
 	var out bytes.Buffer
 	if json.Indent(&out, []byte(text), "", "  ") != nil || out.Len() > 8*len(text) { // deep nesting

@@ -55,8 +55,9 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 	return r, nil
 }
 
-// eachWork calls f for the work of one queue, or of all if queueID is empty, until f returns false.
-// It leaves operations out. skipped reports a queue that is too long, or that this process cannot read.
+// eachWork calls f for each piece of work that is not an operation, such as a message, until f returns
+// false. It reads the queue queueID, or all queues if that is empty. skipped reports that some work may
+// have been left out, because a queue is too long or this process cannot read it.
 func (a *Admin) eachWork(
 	ctx context.Context, queueID string, f func(r Request, input []byte) bool,
 ) (skipped bool, _ error) {
@@ -166,8 +167,9 @@ func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage sche
 		case !rec.Idle() || !needsOperator(stage):
 			return scheduler.Passed // in another stage; the survey passes over a limited number of these
 		default:
-			// Work that waits for an operator must all be listed, so this row must not count toward
-			// that limit. Only advance the cursor: without any text, the row is never added.
+			// This row is in another stage too, but it is stored among the work that waits for an operator.
+			// All of that work must be listed, so the row must not count toward the survey's limit.
+			// Offering it without any text to match only advances the cursor.
 			more = p.offer(r, cursorAt(at))
 		}
 		if !more {
@@ -236,7 +238,9 @@ func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID stri
 	return err
 }
 
-// matches reports whether work other than an operation has the key in its ID, and belongs to the caller.
+// matches reports whether r, which is work other than an operation, satisfies the search. Its ID must
+// contain q.Key, and it must belong to q.Caller if that is set. Such work has no endpoint, so a search
+// for an endpoint never matches.
 func (q Search) matches(r Request) bool {
 	id := strings.TrimPrefix(string(r.ID), r.Queue)
 	return q.Endpoint == "" && optional(q.Caller, r.Caller) &&

@@ -40,7 +40,8 @@ func callContenders(measure func(setUpFunc) workload) []*contender {
 }
 
 // storage returns a workload that measures the bytes that a finished request occupies in tables and
-// indexes, without the application's row. It first calls each function in after.
+// indexes, without the application's row. The functions in after, such as pruning, run after the
+// requests and before the measurement.
 func storage(setUp setUpFunc, after ...func(*trial) error) workload {
 	return func(t *trial) ([]float64, error) {
 		do, err := setUp(t)

@@ -52,7 +52,10 @@ func (e e2e) onPostgres(t *trial) ([]float64, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := pgxpool.ParseConfig(t.direct) // the delay proxy's CPU time would count
+
+	// Bypass the delay proxy. It runs in this process, so its CPU time would count towards the
+	// baseline.
+	config, err := pgxpool.ParseConfig(t.direct)
 	if err != nil {
 		return nil, err
 	}
@@ -79,8 +82,9 @@ func (e e2e) onPostgres(t *trial) ([]float64, error) {
 	return e.run(t, store)
 }
 
-// selectCost returns the rows that the service has written, and the size of the tables and indexes
-// whose rows never expire. The size includes the operations of notifications, which do.
+// selectCost returns the number of rows that the service has written, and the size of the tables and
+// indexes whose rows never expire. As an exception, the size includes the operation records of
+// notifications, although those expire.
 const selectCost = `SELECT sum(n_tup_ins + n_tup_upd + n_tup_del),
 	sum(pg_total_relation_size(relid)) FILTER (WHERE relname !~ '^(inbox|outbox|hop_|ledger_ch|stream_ids)')
 	FROM pg_stat_user_tables WHERE schemaname = 'retryproof'`
@@ -189,8 +193,9 @@ func (e e2e) run(t *trial, store e2eStore) ([]float64, error) {
 	}, nil
 }
 
-// startService starts a payment service that calls the stubs. It uses its embedded NATS server, so
-// that the CPU time includes the broker. With -latency it uses the external one, behind the proxy.
+// startService starts a payment service that calls the stub card processor and push provider. The
+// service uses its embedded NATS server, so that its CPU time includes the broker. With -latency, it
+// uses the external NATS server instead, behind the delay proxy.
 func (t *traffic) startService(in *trial, store string) (service, error) {
 	dir, err := in.tempDir()
 	if err != nil {

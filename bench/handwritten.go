@@ -252,7 +252,9 @@ func rawKafka(t *trial) (sendFunc, error) {
 	}
 	t.cleanup(client.Close)
 
-	t.repeat(func() error { // autocommit covers only the records of earlier polls
+	// The client commits offsets automatically. That is safe, because it commits only the records of
+	// earlier polls, which have already been applied.
+	t.repeat(func() error {
 		fetches := client.PollRecords(t.ctx, rawBatch)
 		if err := fetches.Err(); err != nil {
 			return err

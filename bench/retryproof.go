@@ -90,7 +90,8 @@ func retryproofPipeline(t *trial, b broker) (publishFunc, error) {
 		t.cleanup(func() { q.Close() })
 		config.Queue = q
 	case viaKafka:
-		// A topic that the driver creates would sync every write, unlike those of the other contenders.
+		// Create the topic here, as for the other contenders. If the library's Kafka driver created
+		// it, the topic would sync every write to disk, and the comparison would be unfair.
 		if err := t.createTopic(kafkaPartitions); err != nil {
 			return nil, err
 		}

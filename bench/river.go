@@ -75,8 +75,9 @@ type callJob struct {
 // Kind implements river.JobArgs.
 func (callJob) Kind() string { return "call" }
 
-// riverCall runs each request as a job that completes in the transaction of its INSERT. The request
-// waits on a channel, which is the fastest way, but works only within one process.
+// riverCall runs each request as a River job. The job calls the provider, and then inserts its row and
+// marks itself complete in one transaction. The request waits for the job on a channel, which is the
+// fastest way, but works only within one process.
 func riverCall(t *trial) (requestFunc, error) {
 	var waiting sync.Map
 	client, err := startRiver(t, time.Millisecond, func(ctx context.Context, job *river.Job[callJob]) error {

@@ -32,7 +32,10 @@ func requests(setUp setUpFunc) workload {
 		if err != nil {
 			return nil, err
 		}
-		for range 2 { // the row is deleted in between, so a second execution would leave an extra one
+
+		// Send the same request twice, and empty the table before each. If the retry ran again, it
+		// would leave an extra row, which awaitApplied detects below.
+		for range 2 {
 			if err := t.exec("DELETE FROM applied"); err != nil {
 				return nil, err
 			}

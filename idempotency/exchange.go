@@ -108,8 +108,9 @@ func (x *exchange) checkNesting() error {
 		return nil
 	}
 
-	// If the outer route only wraps this one, no handler has run, so tell it that its key may be
-	// freed. A request for another endpoint comes from a handler that has begun its work.
+	// If both routes see the same method and path, the outer route only wraps this one, and no handler
+	// has run. Tell the outer route, so that it may free its key. If they differ, the request comes from
+	// a handler that has already begun its work.
 	if nested && fingerprint.Target(outer.r) == fingerprint.Target(x.r) {
 		outer.wrapsRoute.Store(true)
 	}
@@ -276,8 +277,8 @@ func (x *exchange) reauthenticate() error {
 }
 
 // withCode wraps an error from an application's callback in a rejection with the given code and
-// message. An error that already has a code is returned unchanged, unless the client would take
-// that code for the state of its key.
+// message. An error that already has a code is returned unchanged. The exception is a code such as
+// "in-progress" or "void", which the client would misread as the state of its own idempotency key.
 func withCode(err error, code retrytype.Code, message string) error {
 	if isForClient(err) {
 		return err
@@ -285,7 +286,9 @@ func withCode(err error, code retrytype.Code, message string) error {
 	return retrytype.Reject(code, message, err)
 }
 
-// isForClient reports whether err, an error of the application, has a code and message to send.
+// isForClient reports whether err, an error of the application, has a code and message to send to the
+// client. A code that describes an idempotency key, such as "void", does not qualify. In the
+// application's error, it is about another key than the client's.
 func isForClient(err error) bool {
 	code := retrytype.CodeOf(err)
 	return code != "" && !core.DescribesKey(code)

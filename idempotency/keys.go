@@ -74,7 +74,8 @@ const (
 // of the [retryproof.Client] that stores the keys. A Keys is safe for concurrent use.
 type Keys[Tx any] struct{ routes routeMaker }
 
-// routeMaker is routes as a Keys holds it, so that importers compile nothing that its fields mention.
+// routeMaker holds the methods of routes. A Keys refers to routes through this interface, so that
+// packages that use Keys do not compile the generic types in the fields of routes again.
 type routeMaker interface {
 	tx(txHandler, []TxOption) http.Handler
 	txMiddleware([]TxOption) func(http.Handler) http.Handler

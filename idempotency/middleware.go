@@ -112,7 +112,7 @@ func (k *routes) middleware(name string, external External, opts []Option) (*Mid
 	op := retryproof.Operation[any, handlerInput, storedResponse, storedResponse]{
 		Call:      m.call,
 		Repeat:    external.Repeat,
-		SendsOnce: true, // call marks the rejections for which this does not hold
+		SendsOnce: true, // if the handler's SDK may have resent, m.call returns core.MayBeResent
 		KeyFormat: external.KeyFormat,
 	}
 	if external.Lookup != nil {
@@ -230,19 +230,22 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 		return x.own, nil
 	}
 
-	// On a rerun or an SDK's resend, a status such as 409 or 404 may be due to the first call's
-	// success, so a lookup should confirm the failure. A decline (402) cannot be due to that.
+	// The handler has failed. But on a rerun, or after its SDK has resent the call, a status such as 409
+	// or 404 may only mean that the first call succeeded. A lookup should then confirm the failure. An
+	// earlier success cannot cause a decline (402), so declines are treated separately below.
 	failure := x.own.asFailure()
 	if reported := attempt.failure.Load(); reported != nil {
 		failure.Reference = reported.Reference
 	}
 	declined := x.own.Status == http.StatusPaymentRequired
 	if attempt.rerun && declined {
-		// Without a lookup, a rerun's failure is final only with a reference. The key stands in for one.
+		// If there is no Lookup, the failure of a rerun is final only if it has a Reference. Use the key
+		// as the reference if the handler reported none.
 		failure.Reference = cmp.Or(failure.Reference, key)
 	}
 
-	// A provider that deduplicates gives a resend the outcome of the first send.
+	// On a first run, a decline needs no confirmation if the provider deduplicates. Even if the SDK has
+	// resent the call, that provider responds to the resend with the outcome of the first send.
 	deduplicates := m.external.Repeat.Window() > 0
 	if !attempt.rerun && declined {
 		failure.Conclusive = deduplicates
@@ -355,8 +358,9 @@ func (x *middlewareRequest) responseAgreesWith(err error) bool {
 		return false
 	}
 
-	// The outcome is unknown. A 5xx makes the client retry, as it should. A redirect is passed on if
-	// it is itself the only reason for doubt, because it may lead to a login page.
+	// The outcome is unknown. A 5xx makes the client retry, as it should. A redirect (300 to 303) is sent
+	// too, but only if the outcome is unknown merely because of that status. Such a redirect may lead to
+	// a login page, which the client needs to reach.
 	status := x.rec.status
 	if status >= http.StatusInternalServerError {
 		return true

@@ -70,8 +70,9 @@ func (x *exchange) pending(err error) bool {
 	return retrytype.CodeOf(err) == retrytype.CodeUnknown && x.info.State != ""
 }
 
-// accepted reports whether the operation is pending and will stay on record. Otherwise 202 Accepted
-// would promise work that may never finish.
+// accepted reports whether the client may get 202 Accepted for err: the operation's outcome is unknown,
+// and its record will be kept. It reports false if an earlier attempt may still free the key. Only a
+// retry would then run the request, so a 202 would promise work that may never finish.
 func (x *exchange) accepted(err error) bool {
 	return x.pending(err) && !errors.Is(err, core.ErrNotAccepted)
 }

@@ -120,7 +120,8 @@ func unmarshalBody(body []byte, maxBody int64, into any) error {
 	return json.Unmarshal(body, into)
 }
 
-// countObjects counts the objects in JSON text, and the null elements, which can become structs too.
+// countObjects counts the objects in JSON text without decoding it. It also counts each null in an
+// array, because decoding into a slice of structs allocates a whole struct for it.
 func countObjects(text []byte) (n int64) {
 	var previous byte // the last one outside strings and white space
 	inString := false
@@ -131,6 +132,7 @@ func countObjects(text []byte) (n int64) {
 		case b == '"':
 			inString = !inString
 		case !inString && b > ' ':
+			// Outside strings, 'n' occurs only in null. After a colon, that null is a member's value.
 			nullElement := b == 'n' && previous != ':'
 			if b == '{' || nullElement {
 				n++
@@ -220,8 +222,9 @@ func (c *operationCall) serve(x *exchange) {
 		problem := ProblemOf(rejection)
 		denied := problem.Code == retrytype.CodeUnauthorized || problem.Code == retrytype.CodeForbidden
 
-		// An input with its own fingerprint cannot be compared until decode succeeds, so Do would
-		// report "key-reused". After an error such as 503, the next retry can still get the replay.
+		// If the input computes its own fingerprint, Do cannot compare a request that decode has rejected
+		// with the first one, and would report "key-reused". So send a transient error, such as 503,
+		// directly. The client then retries, and gets the replay once decode succeeds.
 		transient := problem.RetryAfter > 0
 		mustRetry := transient && x.options.ownFingerprint
 		if denied || mustRetry {

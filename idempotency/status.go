@@ -32,9 +32,9 @@ func WithStatusCheck() Option {
 	return optionFunc(func(o *options) { o.statusCheck = true })
 }
 
-// cutStatusParameter returns the request that the status check r asks about, so that both have the
-// same endpoint and key whatever the route's options read. If r is not a status check, it returns r
-// and false.
+// cutStatusParameter reports whether r is a status check. If so, it returns a copy of r without the
+// query parameter "idempotency=resolve". The check then gets the same endpoint and key as the original
+// request, even if the route derives them from the URL.
 func cutStatusParameter(r *http.Request) (*http.Request, bool) {
 	if !strings.Contains(r.URL.RawQuery, statusParameter) {
 		return r, false
@@ -52,7 +52,8 @@ func cutStatusParameter(r *http.Request) (*http.Request, bool) {
 	return original, len(others) < len(all)
 }
 
-// checkStatus responds to a status check with the state that void stores in x.info.
+// checkStatus responds to a status check with the final state of the original request, or else with an
+// error. void looks up the idempotency key, blocks it if it is unused, and stores its state in x.info.
 func (x *exchange) checkStatus(void func() error) {
 	var err error
 	switch {

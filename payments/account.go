@@ -74,8 +74,9 @@ func BindAccount(ctx context.Context, db store.DB, processor AccountPSP) error {
 	return bind(ctx, db, given)
 }
 
-// checkReads returns an error that names every list that the credentials may not read. The check for
-// lost commits could never finish without them. Other errors are ignored, because an outage ends.
+// checkReads returns an error that names every list that the credentials may not read. After a restore
+// or a failover, the service needs those lists to find the charges, refunds and disputes that the
+// database has lost. Errors other than a denied permission are ignored, because they may be temporary.
 func checkReads(ctx context.Context, lister Lister) error {
 	ctx, cancel := context.WithTimeout(ctx, accountTimeout) //nolint:forbidigo // start-up is not simulated
 	defer cancel()
@@ -87,7 +88,8 @@ func checkReads(ctx context.Context, lister Lister) error {
 		}
 	}
 
-	from := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC) // any interval needs the permission
+	// The results are not used, so the interval is arbitrary. Only the permission is tested.
+	from := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 	to := from.Add(time.Second)
 	_, _, err := lister.List(ctx, from, to, "", 1)
 	note("PaymentIntents", err)
@@ -212,7 +214,8 @@ func bind(ctx context.Context, db store.DB, given psp.Account) (err error) {
 		return nil
 	}
 
-	// A read-only database must not stop the start. Without this row, the next one verifies again.
+	// A read-only database must not stop the start. If this row is not written, the next process to
+	// start verifies the credentials again.
 	_, _ = store.Identify(ctx, db, identityCredential+given.Credential, "verified")
 	return nil
 }

@@ -117,7 +117,8 @@ func (s *System) DisputeMovement(ctx context.Context, d psp.Dispute) (Movement, 
 }
 
 // isExternal reports whether a refund was made outside this service, for example in the processor's
-// dashboard. Its Reference lacks the database ID prefix that this service puts on its own refunds.
+// dashboard. Such a refund's Reference lacks the database ID prefix that this service puts on its own
+// refunds.
 func isExternal(r psp.Refund) bool {
 	_, _, ours := retrytype.CutInstallation(r.Reference)
 	return r.ID != "" && !ours
@@ -238,7 +239,8 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 		return s.book(ctx, m, source)
 	}
 
-	// If the payment is unresolved or lost, the charge resolves or rebuilds it.
+	// Adjustments can be recorded only on a successful payment. So first apply the charge's outcome,
+	// which finishes an unresolved payment and rebuilds a payment that the database has lost.
 	if _, err := s.Charges.Apply(ctx, m.charge, "lookup"); err != nil {
 		return 0, err
 	}
@@ -343,14 +345,17 @@ func (s *System) applyAdjustment(ctx context.Context, tx *store.Tx, payment *Pay
 	if a.RefundID != "" {
 		refund := RefundsTable.Get(tx, store.S(a.RefundID))
 		if refund == nil || refund.State != retrytype.StateSucceeded {
-			return ErrNotReadable // the database has failed over since reversalOf
+			// The caller saw this refund as successful. If the row now disagrees, the database has
+			// failed over since then.
+			return ErrNotReadable
 		}
 		refund.FailureCode = a.Reason
 		refund.UpdatedAt = a.CreatedAt
 		RefundsTable.Put(tx, refund)
 
-		// On the buyer's device, this replaces the refund's own notification. A refund has one such
-		// message, whatever reference the processor gives its reversal.
+		// On the buyer's device, this replaces the refund's own notification. The message's ID is
+		// derived from this service's refund ID, so the buyer gets one message even if the processor
+		// reports the reversal under several references.
 		id := retrytype.Derive(RefAdjustment, string(a.RefundID), a.Type)
 		n := s.notification(string(id), a.Type, "Refund returned by your bank", event)
 		n.Since = a.CreatedAt

@@ -28,7 +28,8 @@ func (s *System) Cancel(ctx context.Context, p Payment) (Payment, error) {
 	if err != nil {
 		return p, err
 	}
-	// Recovery cancels the charge, unless a 3-D Secure challenge is open. CheckChallenge does it then.
+	// Background recovery cancels the charge at the processor, so wake it up. If a 3-D Secure challenge
+	// is open (ClientSecret is set), CheckChallenge below cancels the charge instead.
 	if first && p.ClientSecret == "" {
 		// An error is harmless, because this call only skips recovery's backoff.
 		_ = s.Charges.Runner.RetryNow(ctx, p.ID, "cancellation")
@@ -74,11 +75,13 @@ const (
 	searchLag = time.Hour // the longest that Stripe documents
 )
 
-// neverCreated reports whether the payment is canceled and its charge is absent from the processor's
-// list of charges, which unlike its search is strongly consistent. After an error, or too many pages,
-// it reports false. Call it only once the idempotency key cannot run again, because until then
-// absence proves nothing. If the processor still completes the charge later, its webhook or
-// reconciliation opens a conflict.
+// neverCreated reports whether the payment is canceled and the processor has no charge for it. It reads
+// the processor's list of charges, because the list is strongly consistent and the search is not. It
+// reports false after an error, or if the list has more than listPages pages.
+//
+// Call it only when the processor can no longer execute a request with the payment's idempotency key.
+// Until then, a missing charge could still appear. If the processor still completes the charge later,
+// its webhook or reconciliation opens a conflict.
 func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 	canceled, _ := s.cancelRequested(ctx, id)
 	if !canceled || s.deps.Lister == nil {
@@ -131,8 +134,9 @@ type afterRestoreKey struct{}
 
 // chargeAfterRestore repeats a payment's charge call after the database has lost commits, which may
 // have included the payment's cancellation. It therefore never charges the card. If an earlier call
-// reached the processor, it returns that outcome. Otherwise it uses up the idempotency key and
-// cancels the payment. The context value tells chargeUnlessCanceled to do so.
+// reached the processor, it returns that outcome. Otherwise it uses up the idempotency key and cancels
+// the payment. The afterRestoreKey context value selects this behavior in chargeUnlessCanceled, which
+// makes the call.
 func (s *System) chargeAfterRestore(ctx context.Context, key string, t Transfer) (string, error) {
 	ref, err := s.Charges.call(context.WithValue(ctx, afterRestoreKey{}, true), key, t)
 	if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
@@ -150,8 +154,9 @@ func (s *System) chargeUnlessCanceled(
 	id retrytype.ID,
 	r psp.ChargeRequest,
 ) (_ psp.Charge, err error) {
-	// After a restore, a cancellation may have been lost, so assume one. Otherwise only an attempt
-	// that comes later than the original request can find one.
+	// After a restore, the database may have lost a cancellation, so treat the payment as canceled.
+	// Otherwise look for a cancellation in the database, but only in a later attempt: the original
+	// request's own attempt has only just created the payment.
 	afterRestore := ctx.Value(afterRestoreKey{}) != nil
 	r.Unconfirmed = afterRestore
 	if attempt, _ := retryproof.AttemptFromContext(ctx); attempt.Later && !afterRestore {

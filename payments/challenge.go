@@ -145,7 +145,8 @@ func (s *System) setChallenge(ctx context.Context, id retrytype.ID, chargeID, se
 	return s.deps.DB.Update(ctx, store.Op{Name: "payments.challenge", Now: s.deps.Clock.Now(), Decide: decide})
 }
 
-// hasOpenChallenge reports whether stored is a payment that waits for a 3-D Secure challenge.
+// hasOpenChallenge reports whether stored is a payment that waits for a 3-D Secure challenge. An open
+// challenge makes the operation wait, so the payment's row is read only if stored.WaitUntil is set.
 func (o *Operation) hasOpenChallenge(ctx context.Context, stored retryproof.Record[Transfer]) (bool, error) {
 	if o != o.s.Charges || stored.WaitUntil.IsZero() {
 		return false, nil

@@ -106,7 +106,9 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 		if old.ClientSecret != "" && o.State != retrytype.StateSucceeded {
 			return errChallengeOpen
 		}
-		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
+
+		// Keep the row's creation time. a.CreatedAt is later if the first call was postponed.
+		row.CreatedAt = old.CreatedAt
 		row.Refunded = old.Refunded
 		row.Disputed = old.Disputed
 		row.CancelRequested = old.CancelRequested

@@ -21,10 +21,13 @@ import (
 // reasonCorrected is the reason in the event of a success that was first recorded as a failure.
 const reasonCorrected = "corrected"
 
-// Correct makes the finished payment or refund id agree with listed, its outcome in one of the
-// processor's lists, and reports whether it changed anything. It first confirms that outcome with a
-// search, and leaves ambiguous records alone. Each correction opens a conflict in the name of actor,
-// because an order may have been shipped or refunded on the wrong outcome.
+// Correct changes the recorded outcome of the finished payment or refund id if the processor
+// contradicts it, and reports whether it changed anything. listed is the outcome that the processor's
+// list of charges or refunds shows. Correct first confirms that outcome with a search at the processor,
+// and changes nothing if the search is ambiguous.
+//
+// Each correction opens a conflict in the name of actor, because an order may have been shipped or
+// refunded on the wrong outcome.
 //
 // For a refund that has failed, it corrects only the processor's ID. [System.RefundMovement] then
 // returns the reversal.
@@ -96,12 +99,16 @@ func CurrentOutcome(ctx context.Context, db store.DB, operation string, id retry
 
 // isCorrectedTo reports whether [Operation.Correct] has already replaced the outcome in stored, the
 // library's record, with the one that the processor reports in r. A correction changes only the
-// payment's or refund's row. So it looks for a row that agrees with r although stored does not.
+// payment's or refund's row. So if the row agrees with r and stored does not, the row has been
+// corrected.
 func (o *Operation) isCorrectedTo(ctx context.Context, stored retryproof.Record[Transfer], r Record) (bool, error) {
 	if !stored.State.Final() || !r.State.Final() {
 		return false, nil
 	}
-	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
+
+	// stored.Reference was escaped twice, by this service and then by the library. Undo the library's
+	// escaping, so that it can be compared with r.Ref.
+	ref, _ := retrytype.UnescapeID(stored.Reference)
 	if stored.State == r.State && ref == r.Ref {
 		return false, nil
 	}
@@ -152,7 +159,8 @@ func (r recorded) refutedBy(actual Outcome) bool {
 	case !r.State.Final(), !actual.State.Final():
 		return false
 	case r.State != retrytype.StateSucceeded:
-		// A recorded failure is wrong if the money moved, unless the bank has returned that refund.
+		// A recorded failure is wrong if the processor shows a success. The exception is a refund that
+		// the bank has returned, which the processor's outcome shows as a success with a failure code.
 		returned := r.transfer.RefundID != "" && actual.Code != ""
 		return succeeded && !returned
 	case r.Ref != actual.Ref:
@@ -165,10 +173,13 @@ func (r recorded) refutedBy(actual Outcome) bool {
 	return r.transfer.RefundID == "" && !succeeded
 }
 
-// actualOutcome searches the processor for the true outcome of was, a payment or refund that may be
-// recorded wrongly. It returns the zero value unless exactly one matching record is found, ignoring
-// failed ones if there are several. Before it returns a failure for a payment that is recorded as
-// successful, it cancels the charge, so that the buyer cannot still complete it.
+// actualOutcome searches the processor for the true outcome of a payment or refund that may be recorded
+// wrongly. The parameter was holds the recorded outcome. If the search finds several records, the
+// failed ones are ignored. The result is the zero value unless exactly one record remains and it
+// matches the request.
+//
+// Before it returns a failure for a payment that is recorded as successful, it cancels the charge, so
+// that the buyer cannot still complete it.
 func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, error) {
 	found, err := o.Find(ctx, was.transfer)
 	if err != nil && !errs.IsNotFound(err) {
@@ -187,7 +198,9 @@ func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, e
 		return actual, nil
 	}
 
-	// The operator may have named a charge that was made by hand, which no search finds.
+	// An operator may have resolved this payment with the ID of a charge that was made outside this
+	// service. Such a charge has no Reference, so the search above cannot find it. If that charge has
+	// succeeded, the recorded success stands.
 	named, err := o.s.deps.PSP.Retrieve(ctx, was.Ref)
 	if err != nil && !errs.IsNotFound(err) {
 		return Outcome{}, err
@@ -204,9 +217,10 @@ func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, e
 	return actual, nil
 }
 
-// correctRefund marks the refund was as successful, under the processor's ID in actual. If it was
-// already recorded as successful, only that ID changes. Otherwise its amount is also deducted from
-// the payment and the order, and the success is posted and published.
+// correctRefund marks a refund as successful, under the processor's ID in actual. The parameter was
+// holds the refund as it is recorded now. If the refund was already recorded as successful, only that
+// ID changes. Otherwise its amount is also deducted from the payment and the order, and the success is
+// posted and published.
 func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorded, actual Outcome) error {
 	t := was.transfer
 	r := RefundsTable.Get(tx, store.S(t.RefundID))
@@ -217,7 +231,8 @@ func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorde
 		return nil
 	}
 
-	// The money has moved, so the payment's remaining amount is no limit.
+	// The processor has already made this refund, so record it even if it exceeds the payment's
+	// remaining amount.
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
 	p.Refunded += t.Amount
 	PaymentsTable.Put(tx, p)
@@ -227,9 +242,9 @@ func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorde
 	return o.bookMissedSuccess(ctx, tx, t)
 }
 
-// correctPayment replaces the recorded outcome of the payment was with actual, the processor's. If
-// the state is the same, only the row changes. A success that has really failed is reversed in the
-// name of actor. A failure that has really succeeded is posted and published.
+// correctPayment replaces a payment's recorded outcome (was) with the processor's outcome (actual). If
+// the state is the same, only the row changes. A success that has really failed is reversed in the name
+// of actor. A failure that has really succeeded is posted and published.
 func (o *Operation) correctPayment(
 	ctx context.Context,
 	tx *store.Tx,
@@ -255,6 +270,8 @@ func (o *Operation) correctPayment(
 	return o.bookMissedSuccess(ctx, tx, t)
 }
 
+// bookMissedSuccess posts and publishes the success of a payment or refund that was wrongly recorded as
+// failed or voided. The event is marked as a correction.
 func (o *Operation) bookMissedSuccess(ctx context.Context, tx *store.Tx, t Transfer) error {
 	event := t.succeededAt(o.s.deps.Clock.Now())
 	event.Reason = reasonCorrected
@@ -288,7 +305,8 @@ func (s *System) reversePayment(ctx context.Context, tx *store.Tx, t Transfer, a
 	event := t.succeededAt(now)
 	event.AdjustmentID, event.Reason = a.ID, a.Reason
 
-	// The credit may still be in the queue. If it is not, posting it again changes nothing.
+	// Post the merchant's credit before taking it back, because the message that would post it may
+	// still be in the queue. If the credit is already posted, posting it again changes nothing.
 	merchant := MerchantAccount(t.MerchantID)
 	if err := post(tx, event.id(), accountTransit, merchant, t.Amount, t.Currency, now); err != nil {
 		return err

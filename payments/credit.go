@@ -26,12 +26,15 @@ const (
 	// creditBatch is the maximum number of merchant credits that share a database transaction.
 	creditBatch = 32
 
-	// creditAttempts limits the attempts at a message, except in an outage. By default, one about an
-	// invented payment could block its merchant's messages for a day.
+	// creditAttempts limits the attempts at a message, except in an outage. With the library's default,
+	// a forged message about a payment that does not exist could block its merchant's messages for a
+	// day.
 	creditAttempts = 20
 
-	// lateSuccess is the age from which a request is posted in its own commit. Package repair looks
-	// for lost events by creation time and only once, so it may already have passed an older request.
+	// lateSuccess is the age from which a payment or refund changes the merchant's balance in the same
+	// transaction that records its success, rather than through the queue. Package repair checks each
+	// request for a lost event only once, in order of creation, so it may already have passed a request
+	// that succeeds late.
 	lateSuccess = 5 * time.Minute
 )
 
@@ -61,8 +64,13 @@ func (s *System) aroundCredit(
 	ours := m.Source == "" || m.Source == string(s.deps.DB.ID())
 	if informational(m.Type) && ours {
 		var event eventBody
-		if json.Unmarshal(m.Body, &event) == nil { // a failed refund can leave an order paid twice
-			event.DuplicateOf = "" // only a success may have this field, and this body is unverified
+
+		// Review the event even though it moves no money: a failed refund can leave an order paid
+		// twice.
+		if json.Unmarshal(m.Body, &event) == nil {
+			// Only the event of a success may set DuplicateOf. This body is not verified, so ignore the
+			// field.
+			event.DuplicateOf = ""
 			if err := s.reviewEvent(ctx, event); err != nil {
 				return err
 			}
@@ -236,8 +244,9 @@ func (s *System) outdated(ctx context.Context, n notify.Message) bool {
 }
 
 // ReplayEvent credits or debits the merchant for a successful payment or refund without the queue,
-// unless the ledger already has that entry, and reports whether it did. Before that write, it calls
-// missed with the event's time.
+// unless the ledger already has that entry, and reports whether it did. It makes up for an event that
+// the queue has lost, or whose effect the database has lost. Before it writes, it calls missed with the
+// event's time, so that the caller can schedule a recount of that day's totals.
 func (o *Operation) ReplayEvent(
 	ctx context.Context,
 	id retrytype.ID,

@@ -30,11 +30,13 @@ var customers = store.NewTable("customers", func(r *customer, c *store.Columns) 
 	store.Text(c, "merchant_id", &r.merchant)
 })
 
-// customerHash ignores padding, because the processor may.
+// customerHash returns the key of a customer's row. It ignores whitespace around the ID, because the
+// processor may ignore it too.
 func customerHash(id string) retrytype.ID { return retrytype.Derive("cus", strings.TrimSpace(id)) }
 
-// refreshCustomer copies the owner of a new payment's customer from the processor. A retry skips
-// that, so that it gets its result even in an outage.
+// refreshCustomer looks up at the processor which merchant owns t's customer, and stores the result for
+// checkCustomer. It does nothing if the payment already exists, so that a retry gets its result even
+// while the processor is down.
 func (s *System) refreshCustomer(ctx context.Context, t Transfer) error {
 	processor, ok := s.deps.PSP.(CustomerPSP)
 	if t.Customer == "" || !ok {

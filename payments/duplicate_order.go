@@ -32,9 +32,9 @@ func (s *System) checkOrderWindow(ctx context.Context, t Transfer) error {
 }
 
 // orderIsTaken tries to reserve the order of payment t in Deps.Window, and reports whether another
-// payment has already reserved it. It releases that reservation instead if the other payment has
-// failed, is fully refunded or is not in the database (a payment in flight always is). On an error
-// it reports false.
+// payment has already reserved it. A reservation does not count if its payment has failed, is fully
+// refunded or is not in the database (a payment in flight always has a row). orderIsTaken releases such
+// a reservation and tries again. On an error it reports false, so the payment goes ahead.
 func (s *System) orderIsTaken(ctx context.Context, t Transfer) bool {
 	orders := window.Window{DB: s.deps.Window, Clock: s.deps.Clock, Observe: s.observeWindow}
 	slot := window.Entry{
@@ -70,9 +70,10 @@ func (p Payment) isUnpaid() bool {
 	return p.State == retrytype.StateFailed || p.State == retrytype.StateVoid
 }
 
-// flagDuplicateOrder flags the payment id for an operator to review, because the payment first had
-// already paid its order. It does nothing if first is empty, or if either has ended without a charge:
-// the operator would then refund the order's only one.
+// flagDuplicateOrder flags the payment id for an operator to review, because its order was already paid
+// by another payment, whose ID is first. It does nothing if first is empty. It also does nothing if
+// either payment has ended without a charge, because the operator would then refund the order's only
+// charge.
 func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID) error {
 	if first == "" {
 		return nil

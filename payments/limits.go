@@ -20,8 +20,8 @@ const (
 	// maxLimited is the most callers that one rate limiter tracks in memory.
 	maxLimited = 100_000
 
-	// cardTestingAlert is how many of a merchant's payments, less its successful ones, are declined
-	// in limitWindow before an alert.
+	// cardTestingAlert is the number of a merchant's declined payments within limitWindow that raises
+	// an alert. Each successful payment offsets one decline.
 	cardTestingAlert = 50
 )
 
@@ -121,10 +121,13 @@ func (a *allowance) use(caller string, now time.Time, n int) {
 // separator, because names contain no control characters.
 func (t Transfer) declineKey() string { return t.caller() + "\n" + t.namedBuyer() }
 
-// ReserveAttempt reserves one of the declines that Config.MaxDeclines allows t's buyer, so that
-// concurrent requests cannot test more stolen cards than consecutive ones. Call release when the request
-// has ended. It waits briefly for the buyer's other requests, and then returns CodeRateLimited. A retry
-// is never limited.
+// ReserveAttempt limits the testing of stolen cards. Config.MaxDeclines allows each buyer a number of
+// declines, and ReserveAttempt reserves one of them for the request t. Otherwise a buyer could exceed
+// the limit by sending many requests concurrently. Call release when the request has ended.
+//
+// If the buyer's running requests have reserved all remaining declines, it waits up to a fifth of
+// Config.Deadline for one of those requests to end. If no decline is available, it returns
+// CodeRateLimited. A retry of a recorded payment is never limited.
 func (s *System) ReserveAttempt(ctx context.Context, t Transfer) (release func(), _ error) {
 	const poll = 10 * time.Millisecond
 
@@ -204,7 +207,8 @@ func (s *System) countDecline(t Transfer, charge psp.Charge) {
 	}
 }
 
-// countPassed takes back the decline that the challenge of t was counted as.
+// countPassed returns one token each to the buyer and the merchant of t, after the buyer has passed a
+// 3-D Secure challenge. countDecline took those tokens when the challenge began.
 func (s *System) countPassed(t Transfer) {
 	s.limits.declines.use(t.declineKey(), s.deps.Clock.Now(), -1)
 	s.limits.merchantDeclines.use(t.MerchantID, s.deps.Clock.Now(), -1)

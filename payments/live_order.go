@@ -88,7 +88,8 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 		return nil
 	}
 
-	// When a payment first joins its order, the row is probably absent, and GetFresh saves the read.
+	// A merchant's payment is first added to its order when it is PENDING, and a buyer's when it
+	// succeeds. The order's row is then probably absent, and GetFresh saves a read by assuming so.
 	get := liveOrders.Get
 	if state == retrytype.StatePending || !t.ByMerchant {
 		get = liveOrders.GetFresh
@@ -160,7 +161,9 @@ func (s *System) paysOrder(holder orderHolder, p *Payment) bool {
 		return false
 	}
 
-	// A pending refund may have succeeded in lost commits. If it fails, the order is reviewed again.
+	// p.Refunded includes pending refunds, and holder.Unrefunded ignores them. If the database may have
+	// lost commits, a pending refund may in fact have succeeded, so assume that it has. If that refund
+	// fails later, its event causes another review of the order.
 	if s.lost(p.CreatedAt) && p.Refunded >= p.Amount {
 		return false
 	}
@@ -179,6 +182,8 @@ func refundOrder(tx *store.Tx, refund Transfer) error {
 	if i := holders.index(refund.PaymentID); i >= 0 {
 		holders[i].Unrefunded -= refund.Amount
 	} else {
+		// The payment is not listed, for example because it was fully refunded and one of its refunds
+		// is now reversed. Add it with the resulting amount.
 		holders = append(holders, orderHolder{Payment: refund.PaymentID, Unrefunded: -refund.Amount})
 	}
 	putHolders(tx, refund, holders)

@@ -142,7 +142,8 @@ func (r Reader) Payments(ctx context.Context, q Query) ([]Payment, error) {
 		if q.MerchantID != "" {
 			list.Prefix = append(list.Prefix, store.S(q.MerchantID))
 		}
-		// In the index, created_at does not follow this prefix, so times and cursors cannot apply.
+		// With this prefix, the index is sorted by merchant or caller before time. So clear the query:
+		// its time range and cursor cannot be applied.
 		q = Query{}
 	case q.Key != "":
 		list.Index = "keys"

@@ -105,7 +105,8 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcom
 	row.CreatedAt = a.CreatedAt
 	row.UpdatedAt = s.deps.Clock.Now()
 	if old != nil {
-		row.CreatedAt = old.CreatedAt // the attempt's is later if the first call was postponed
+		// Keep the row's creation time. a.CreatedAt is later if the first call was postponed.
+		row.CreatedAt = old.CreatedAt
 	}
 	RefundsTable.Put(tx, &row)
 	if o.State == retrytype.StateSucceeded {

@@ -20,8 +20,9 @@ const replySeparator = "\x00"
 // The caller must have matched the processor's record to the request.
 func VerifiedReply(ref string) string { return ref + replySeparator }
 
-// success returns the reply for a successful record: the processor's ID, and whether a refund was
-// returned. The commit then books both, so the refund never appears to have reached the buyer.
+// success returns the operation's reply for a successful record. The reply holds the processor's ID.
+// For a refund that the bank has already returned, the bank's reason follows. The commit then books the
+// refund and its reversal together, so the refund never appears to have reached the buyer.
 func (r Record) success() string {
 	if !r.returned {
 		return VerifiedReply(r.Ref)

@@ -56,8 +56,9 @@ func (s *System) lost(t time.Time) bool { return restore.MayHaveLost(s.Charges.R
 // everLost reports whether the database may have lost commits at any time.
 func (s *System) everLost() bool { return s.lost(time.Time{}) }
 
-// successOf returns the event of a success that was recorded at the given time. If that may repeat a lost
-// commit, the event is dated when the request began, like that of a rebuilt request.
+// successOf returns the event of a success that was recorded at the given time. If the database may
+// have lost commits since the request began, the same success may have been recorded before. The event
+// is then dated at began, as the event of a rebuilt request is dated at that request's start.
 func (s *System) successOf(t Transfer, began, at time.Time) eventBody {
 	if s.lost(began) {
 		at = began
@@ -68,10 +69,10 @@ func (s *System) successOf(t Transfer, began, at time.Time) eventBody {
 // RecordAction links the sequence number of a device to the payment t, and reports false if another
 // payment has it.
 //
-// Package sequence keeps only the latest entry for each [sequence.Write].Subject, so the number
-// itself is the Subject and its entry is never replaced. With one entry per device, a number whose
-// payment was deleted would hide earlier numbers. With one per payment, a number could have two
-// payments.
+// Package sequence keeps only the latest entry for each [sequence.Write].Subject. The sequence number
+// itself is used as the Subject, so every number keeps its own entry. If the device were the Subject,
+// only its latest number would remain, and no earlier payment could be found once that number's payment
+// was deleted. If the payment were the Subject, two payments could have the same number.
 func (s *System) RecordAction(ctx context.Context, t Transfer) (bool, error) {
 	got, err := sequence.In(s.deps.DB).Apply(ctx, sequence.Write{
 		CounterID: DeviceCounter(t.Buyer, t.Device),

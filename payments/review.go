@@ -15,13 +15,16 @@ import (
 // key, so that key can run again, and a rebuilt request cannot be rejected. A review opens a conflict
 // for what has slipped through.
 
-// delayedRequest is how long after a loss a voided refund and its replacement may both still arrive.
+// delayedRequest is how long after a loss of commits a delayed refund request may still arrive. If the
+// database has lost the void of that request's key, both the request and its replacement can run.
 const delayedRequest = 24 * time.Hour
 
 // Review opens a conflict if the order of a payment is paid twice, if its refunds exceed it, or if one
 // of them may have been made twice. Call it after a loss of commits. It is safe to repeat.
 func (s *System) Review(ctx context.Context, id retrytype.ID) error {
-	if err := restore.Checked(ctx, s.client); err != nil { // a refund may be yet to be rebuilt
+	// Do not review until the database has been checked for lost commits, because that check may still
+	// rebuild a refund of this payment.
+	if err := restore.Checked(ctx, s.client); err != nil {
 		return err
 	}
 	p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
@@ -45,7 +48,9 @@ func (s *System) reviewEvent(ctx context.Context, e eventBody) error {
 	id := e.PaymentID
 	switch {
 	case e.DuplicateOf != "":
-		if err := restore.Checked(ctx, s.client); err != nil { // the loss may not be known yet
+		// The database may have lost commits without this process knowing yet. Return an error until
+		// the check for lost commits has passed.
+		if err := restore.Checked(ctx, s.client); err != nil {
 			return err
 		}
 		id = e.DuplicateOf
@@ -98,9 +103,9 @@ func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
 }
 
 // reviewRefunds opens conflicts for the refunds of p that lost commits may have let through. Refunds
-// that were rebuilt from the processor's records may exceed the payment. A caller may also have
-// voided a refund and sent a replacement. If the database has lost that void, both can run, so each
-// newer refund that follows such a candidate is flagged.
+// that were rebuilt from the processor's records may exceed the payment. A caller may also have voided
+// a refund and sent a replacement. If the database has lost that void, both requests can run. So once
+// one refund could be half of such a pair, every newer refund that follows it is flagged.
 func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 	if p.Refunded == 0 {
 		return nil
@@ -119,7 +124,8 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 	// Rebuilt refunds are not compared with each other. They were made before the loss, when the
 	// database still rejected every voided key, so all of them were intended.
 	//
-	// Amounts prove nothing, because a refund may be voided in order to correct its amount.
+	// Refunds with different amounts are flagged too, because a caller may void a refund in order to
+	// correct its amount.
 	var earlier retrytype.ID
 	if len(rebuilt) > 0 {
 		earlier = rebuilt[len(rebuilt)-1].ID

@@ -168,9 +168,10 @@ func ChargeRecord(c psp.Charge) Record {
 	return r
 }
 
-// RefundRecord returns the Record of a refund. One whose funds were returned has succeeded, and its
-// return is an [Adjustment]. The merchant thus gets the same events whenever the service looks, also
-// after a restore has lost the success.
+// RefundRecord returns the Record of a refund. If the bank has returned the funds, the processor shows
+// the refund as failed, but the Record shows it as successful, and the return is booked separately as
+// an [Adjustment]. The merchant thus gets the same two events whether the service first sees the refund
+// before or after its return. That also holds if a restore has lost the refund's success.
 func RefundRecord(r psp.Refund) Record {
 	out := Record{
 		Outcome:   Outcome{State: stateOf(r.State), Ref: r.ID, Code: r.FailureCode},

@@ -21,7 +21,8 @@ const eventSkew = 24 * time.Hour
 // to the broker must not be enough to move money.
 //
 // It runs before the message's transaction, so that a batch of credits locks no payment. That is safe
-// because the compared fields never change, and a reversal posts the credit before taking it back.
+// because the compared fields never change, and because a correction that reverses the payment
+// meanwhile posts the credit itself before taking it back. The message then moves no money.
 func (s *System) verifyEvent(ctx context.Context, e eventBody) error {
 	p, err := namedRow(ctx, s, PaymentsTable, e.PaymentID)
 	if err != nil {
@@ -104,9 +105,10 @@ func (e eventBody) contradicts(field string) error {
 // namedRowsKey is the context key of the rows that preloadNamedRows has read.
 type namedRowsKey struct{}
 
-// preloadNamedRows reads the payments and refunds that a batch of messages names. A merchant's messages
-// are handled in order, so a read for each would limit them to one per round trip to the database.
-// Errors are left to [namedRow], which reads whatever is missing.
+// preloadNamedRows reads the payments and refunds that a batch of messages names. It returns a context
+// that carries those rows for [namedRow]. A merchant's messages are handled in order, so a separate
+// read for each message would limit them to one per round trip to the database. Errors are ignored
+// here, because namedRow reads any row that was not preloaded.
 func (s *System) preloadNamedRows(ctx context.Context, batch []retryproof.Message) context.Context {
 	var keys []store.Key
 	add := func(table *store.Schema, id retrytype.ID) {
@@ -147,7 +149,9 @@ func checkNamedID(id retrytype.ID) error {
 	return nil
 }
 
-// namedRow returns the payment or refund that a message names, or the error for that message.
+// namedRow returns the payment or refund whose ID a queue message contains. It uses the row that
+// preloadNamedRows has put in ctx, if there is one, and otherwise reads the database. Its error is
+// meant to be returned from the message's handler.
 func namedRow[T any](ctx context.Context, s *System, table *store.Table[T], id retrytype.ID) (*T, error) {
 	if err := checkNamedID(id); err != nil {
 		return nil, err

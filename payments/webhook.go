@@ -37,7 +37,9 @@ const (
 // ApplyWebhook applies a webhook event with a valid signature to its payment or refund. It returns
 // a result such as "applied" or "duplicate". After an error, the processor must resend the event.
 func (s *System) ApplyWebhook(ctx context.Context, event psp.WebhookEvent) (string, error) {
-	if event.Foreign { // its reference could match by accident or by intent, so it is not evidence
+	// The event comes from another processor account or mode. Its reference could match one of this
+	// service's payments, by accident or on purpose, so it must not be applied.
+	if event.Foreign {
 		return webhookOtherAccount, nil
 	}
 
@@ -184,7 +186,9 @@ func (o *Operation) Report(
 	switch {
 	case corrected:
 		return webhookLate, nil
-	case stored.State == retrytype.StateVoid: // it may have no input, and any success is a conflict
+	// A key that was voided before its request arrived has no stored input to compare with. Report the
+	// outcome unverified: any success conflicts with the void.
+	case stored.State == retrytype.StateVoid:
 		report.Reply, report.Err = reported.reply()
 	case !stored.State.Final():
 		report.Reply, report.Err = o.decide(ctx, stored.Input, reported)
@@ -232,7 +236,9 @@ func (o *Operation) isExpectedChange(
 	stored retryproof.Record[Transfer],
 	r Record,
 ) (bool, error) {
-	ref, _ := retrytype.UnescapeID(stored.Reference) // the library escapes it a second time
+	// stored.Reference was escaped twice, by this service and then by the library. Undo the library's
+	// escaping, so that it can be compared with r.Ref.
+	ref, _ := retrytype.UnescapeID(stored.Reference)
 	outcomeDiffers := r.State.Final() && r.State != stored.State
 	switch {
 	case ref != r.Ref || !outcomeDiffers:
@@ -243,8 +249,9 @@ func (o *Operation) isExpectedChange(
 		return true, nil
 	}
 
-	// r reports a successful refund that is not stored as one. Either the event is old and the
-	// refund has failed since, or an operator has recorded the wrong outcome.
+	// r reports a successful refund that is not stored as one. Either the event is old and the refund
+	// has failed since, or an operator has recorded the wrong outcome. The refund's current state tells
+	// which: a failure code means that it has failed since, which is expected.
 	current, err := o.retrieve(ctx, r.Ref)
 	if err != nil {
 		return false, errs.Unavailable("the card processor is unavailable", err)

@@ -19,13 +19,16 @@ import (
 // Start, Cancel, Reschedule, Void, Resolve and RetryNow, except to check itself and to the hooks of an
 // operation. Call it once in every replica, before [retryproof.Client.Run].
 //
-// check must pass the provider's recent requests to [Request]. It runs with lost set after a
-// failover or a restore, once the calls in flight have ended, and after a minute without any replica.
-// A process also runs it when it starts and after a database outage, but then only that process waits,
-// and only until it sees another replica's heartbeat, a write every two seconds.
+// check must pass the provider's recent requests to [Request]. It runs with lost set after a failover
+// or a restore, once the calls in flight have ended. It also runs with lost set after a minute in which
+// no replica was running.
 //
-// The task "check" runs it. If that task has had no recent turn, as in an AWS Lambda function, the
-// request that needs the check runs it.
+// In addition, a process runs check when it starts and after a database outage. In those two cases
+// only that process waits, and only until it sees another replica's heartbeat, a write every two
+// seconds.
+//
+// The background task "check" calls check. If that task has not run recently, as in an AWS Lambda
+// function, the request that needs the check calls it instead.
 func RequireCheck[Tx any](c *retryproof.Client[Tx], check func(ctx context.Context, lost bool) error) {
 	unwrap.Client(c).RequireCheck(check)
 }
@@ -49,9 +52,10 @@ func Checked[Tx any](ctx context.Context, c *retryproof.Client[Tx]) error {
 //
 // scope is the Attempt.Scope of the call. Keep its Parent too: the enclosing request may also be lost.
 //
-// It reports false if the request has a record. A SCHEDULED one that lacks this call becomes UNKNOWN.
-// That, like a missing record, proves a loss of commits, which an operator then cannot rule out.
-// It ignores the requests of another Region, and is safe to repeat.
+// Request reports false if the request already has a record. If that record is SCHEDULED and does not
+// show this call, it becomes UNKNOWN. Such a record, like a missing one, proves that commits were
+// lost, and an operator can then no longer state that nothing was lost.
+// Request ignores the requests of another Region, and is safe to repeat.
 func Request[Tx, In, Reply, Out any](
 	ctx context.Context, r *retryproof.Runner[Tx, In, Reply, Out],
 	scope retrytype.Scope, in In, createdAt time.Time,

@@ -82,7 +82,9 @@ func newEnvironment(t testing.TB, config []retryproof.Config) (*environment, ret
 	return e, settings
 }
 
-// attach takes over the background work of a client.
+// attach connects a client to the environment. From then on, the client's background tasks run only
+// when the test runs them, and the recorder sees what the client starts and publishes. It also turns
+// off the manifest, the check for names that have changed between releases.
 func (e *environment) attach(service *control.Service, tasks func() []extend.Task) {
 	e.control, e.tasks = service, tasks
 	service.Manifest.Off = true
@@ -132,12 +134,14 @@ func (e *environment) drain(prefix string) (worked bool) {
 // runEachTask gives each task one turn, and returns the names of those that had work.
 func (e *environment) runEachTask(prefix string) (busy []string) {
 	for _, task := range e.tasks() {
-		// Pruning covers all services, so by this clock it would delete the rows of other tests.
+		// Skip pruning. It covers all services in the database, and this test's clock may be far ahead,
+		// so it would delete the rows of other tests.
 		if strings.HasPrefix(task.Name, "prune") || !strings.HasPrefix(task.Name, prefix) {
 			continue
 		}
 
-		delivered := e.recorder.Stats().Delivered // a subscriber does not count a message that fails
+		// A subscriber's task leaves failed messages out of n, so also watch the number of deliveries.
+		delivered := e.recorder.Stats().Delivered
 		n, err := task.RunOnce(e.t.Context())
 		if err != nil {
 			e.recorder.fail(task.Name, err)
@@ -156,8 +160,9 @@ func (e *Env[Tx]) Advance(d time.Duration) {
 	e.env.advance(d)
 }
 
-// advance moves the clock forward by d, and stops to run the work that falls due on the way. While
-// stops find nothing that can run, the pause before overdue work is tried again doubles.
+// advance moves the clock forward by d, and stops to run the work that falls due on the way. Work can
+// be due and still unable to run, as behind a circuit breaker. It is then tried again after a pause,
+// which doubles from a second up to a minute for as long as nothing runs.
 func (e *environment) advance(d time.Duration) {
 	e.t.Helper()
 	if d < 0 {
@@ -229,8 +234,9 @@ func (c *manualClock) moveTo(t time.Time) {
 	}
 }
 
-// Sleep skips d, as for a rate limit. It also pauses briefly, because the caller may be backing off
-// from a real transaction.
+// Sleep moves the clock forward by d instead of waiting, so that a rate limit does not slow the test.
+// It also sleeps for up to 10 ms of real time, because the caller may be waiting for a real database
+// transaction to end.
 func (c *manualClock) Sleep(ctx context.Context, d time.Duration) error {
 	c.moveTo(c.Now().Add(d))
 	return c.Clock.Sleep(ctx, min(d, 10*time.Millisecond))

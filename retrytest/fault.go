@@ -120,8 +120,10 @@ type plan []injection
 
 func (p plan) isRace() bool { return len(p) > 0 && slices.Contains(races, p[0].fault) }
 
-// waits reports whether real time should pass before the first restart, which exposes a request
-// that is built from time.Now. One plan for the handler and one for each external call suffice.
+// waits reports whether real time should pass before the scenario's first restart. If the application
+// builds a request from time.Now, its retry then differs and the test fails. Waiting is slow, so only
+// two kinds of plan do it. The plan without faults covers the handler's input, and a single crash after
+// an external call covers that call's request.
 func (p plan) waits() bool {
 	return len(p) == 0 || len(p) == 1 && p[0].external && p[0].fault == crashAfter
 }
@@ -148,6 +150,7 @@ func (p plan) extensions(steps []step) (plans []plan) {
 			next := injection{step: i, external: step.external, fault: f}
 			plans = append(plans, append(slices.Clone(p), next))
 		}
+		// A disconnect is also tried only as a single fault, and needs a client that is waiting.
 		if len(p) == 0 && step.inRequest {
 			plans = append(plans, plan{{step: i, external: step.external, fault: clientLeaves}})
 		}

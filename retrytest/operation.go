@@ -46,10 +46,12 @@ type attempt struct {
 	rejecting map[string]fault // the endpoints that reject every further send
 }
 
-// mayCopy reports whether the operation has chosen retryproof.UpTo.
+// mayCopy reports whether the operation uses retryproof.UpTo, and so accepts duplicate effects.
 func (a *attempt) mayCopy() bool { return a.record != nil && a.record.Repeat.Calls > 0 }
 
-// needsSameRequest reports whether the provider must recognize a request that is built from the input.
+// needsSameRequest reports whether a repeated Call must build the same request from the stored input.
+// That holds for retryproof.Within, which relies on the provider to recognize the duplicate. A handler
+// under idempotency.Middleware is exempt, because its stored input is only a fingerprint.
 func (a *attempt) needsSameRequest() bool {
 	return a.record != nil && a.record.Repeat.Window > 0 && a.record.API != engine.APIMiddleware
 }
@@ -57,7 +59,9 @@ func (a *attempt) needsSameRequest() bool {
 // Observe implements retryproof.Observer.
 func (*replica) Observe(retryproof.Observation) {}
 
-// Start implements retryproof.SpanObserver, to watch each Operation.Call and Operation.Lookup.
+// Start implements retryproof.SpanObserver, to watch each Operation.Call and Operation.Lookup. For a
+// Lookup, it records whether the search ended without an outcome. For a Call, it takes the totals of
+// Case.Count before and after, so that [replica.endCall] can tell whether the provider acted.
 func (r *replica) Start(ctx context.Context, work retryproof.Observation) (context.Context, func(error)) {
 	if work.Component != "operation" || work.Event != "call" && work.Event != "lookup" {
 		return ctx, func(error) {}
@@ -120,10 +124,13 @@ func (r *replica) endCall(a *attempt, err error, before, after Counts) {
 	var resent bool   // the last external call was a resend, which the provider rejected
 	r.world.locked(func() {
 		r.attempts = slices.DeleteFunc(r.attempts, func(other *attempt) bool { return other == a })
+		// The call has reached the provider if a total has changed. It also has if no fault hit it, and it
+		// returned neither a Failure nor NoEffect.
 		a.reached = a.reached || acted || !a.faulted && denial == ""
 		a.notFound, guessed, bypassed = false, a.blind, a.firstStep == len(r.world.round.steps)
 		if denial != "" && !keyKept {
-			clear(a.requests) // the key may be freed, and then take another input
+			// The key may now be freed and used with another input, so later requests may differ.
+			clear(a.requests)
 		}
 
 		// With retryproof.UpTo, the effects of further calls are allowed, and are left out of the
@@ -163,7 +170,8 @@ func (r *replica) endCall(a *attempt, err error, before, after Counts) {
 func (r *replica) attemptOf(ctx context.Context) *attempt {
 	current, known := retryproof.AttemptFromContext(ctx)
 	for _, a := range slices.Backward(r.attempts) {
-		// If Call drops its context, the latest is right unless calls are concurrent.
+		// If Call did not pass its context on, ctx identifies no attempt. Use the latest attempt, which
+		// is the right one unless several Calls are running concurrently.
 		if !known || a.work.ID == string(current.ID) {
 			return a
 		}
@@ -206,13 +214,15 @@ func (r *replica) track(ctx context.Context, endpoint string, f fault, request f
 			}
 		}
 
-		// The application's own resend can also meet a second fault.
+		// This send counts as a rejected resend if the fault simulates an SDK's resend. It also counts if
+		// the application itself calls the endpoint again, and a fault keeps the provider from acting.
 		unsent := f == connectionFails || f == status503
 		a.resent = slices.Contains(resends, f) || unsent && slices.Contains(a.endpoints, endpoint)
 		// A disconnecting client and a racing replica do not hide the provider's response. Other
 		// faults do.
 		a.blind = f != "" && f != clientLeaves && !slices.Contains(races, f)
 		a.faulted = a.faulted || a.blind
+		// Compare only the first request that this run of Call sends to each endpoint.
 		if request == nil || slices.Contains(a.endpoints, endpoint) {
 			return
 		}

@@ -337,8 +337,9 @@ func (d database[Tx]) Update(ctx context.Context, op store.Op) error {
 	return d.replica.update(ctx, d.Transactor, op)
 }
 
-// update runs one of the library's own writes. If it changes the state of an operation, it counts as
-// a commit, and gets the fault that is planned for it.
+// update runs one of the library's own writes. A write that changes the state of an operation counts as
+// a commit, and gets the fault that is planned for it. Other writes, including "operation.retry", are
+// bookkeeping and get no faults.
 func (r *replica) update(ctx context.Context, db store.DB, op store.Op) error {
 	if r.crashed() {
 		return errDetached
@@ -377,7 +378,9 @@ func (r *replica) transact(opts store.TxOptions, run func(beforeCommit func() er
 		return errDetached
 	}
 
-	// A driver may run fn several times for one commit, and on another goroutine.
+	// A driver may run the transaction's function several times for one commit, so OnceValue makes the
+	// commit count as one step. It may also run it on another goroutine, so a channel passes the fault
+	// back.
 	injected := make(chan fault, 1)
 	beforeCommit := sync.OnceValue(func() error {
 		commit := step{name: commitName(opts.Name), faults: []fault{conflict}, expires: opts.Name == "once"}

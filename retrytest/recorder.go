@@ -55,8 +55,10 @@ func (e *environment) committedInputs(name string) (inputs [][]byte) {
 	for _, start := range e.recorder.startsOf(name) {
 		record, err := engine.ReadRecord(e.t.Context(), e.control.DB, start.id)
 		e.must(err)
+		// A start has committed if its record exists. Use the input that the recorder saw, because the
+		// stored one may have been redacted.
 		if record != nil {
-			inputs = append(inputs, start.input) // the record may have been redacted
+			inputs = append(inputs, start.input)
 		}
 	}
 	return inputs
@@ -93,7 +95,8 @@ func (e *environment) published(types []string) []retryproof.Event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// A transaction that is retried publishes the same events again, and its last run counts.
+	// Match each sent message with one recorded event. A retried transaction publishes the same events
+	// again, and only its last run has committed, so go through the events from newest to oldest.
 	var events []retryproof.Event
 	unmatched := slices.Clone(r.sent)
 	for _, event := range slices.Backward(r.events) {
@@ -140,6 +143,8 @@ type recordedStart struct {
 	input []byte
 }
 
+// Started records that the named job, operation or saga was started, in a transaction that may still
+// roll back. It keeps one entry for each ID: a later start replaces an earlier one.
 func (r *recorder) Started(name string, id retrytype.ID, input []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

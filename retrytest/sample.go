@@ -81,8 +81,8 @@ func (s *sampler) fill(v reflect.Value, shallow bool) bool {
 		return false
 	}
 
-	// Inside a recursive struct, or a repeated one once the sample is large, leave out further
-	// structs.
+	// Keep the sample finite and small. A struct is filled without its nested structs if it is inside
+	// a value of its own type, or if that type has occurred before and the sample exceeds maxStructs.
 	repeat := slices.Contains(s.path, t) || s.seen[t] && s.structs > maxStructs
 	s.path, s.seen[t] = append(s.path, t), true
 	shallow = shallow || repeat && t.Kind() == reflect.Struct

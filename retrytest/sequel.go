@@ -51,6 +51,7 @@ func (c testCase) sequels(p plan, steps []step) (sequences []sequence) {
 		return nil
 	}
 
+	// The plan has one fault, and hit is the step at which it occurs.
 	hit, crashed := steps[p[0].step], p[0].fault == crashAfter
 	if hit.inRequest && !c.ClientAlwaysRetries {
 		sequences = append(sequences, sequence{plan: p, sequel: givesUp})
@@ -67,8 +68,9 @@ func (c testCase) sequels(p plan, steps []step) (sequences []sequence) {
 	return sequences
 }
 
-// beforeMidnight returns when a scenario with a downtime begins. That is long enough ago that its
-// dates differ from the real one in every zone.
+// beforeMidnight returns the simulated start time of a scenario with a downtime: one minute before
+// midnight UTC, so that the retry comes on another date. That midnight is four days ago, so that the
+// scenario's dates differ from today's real date in every time zone.
 func beforeMidnight(now time.Time) time.Time {
 	const day = 24 * time.Hour
 	return now.Truncate(day).Add(-4*day - time.Minute)
@@ -87,7 +89,8 @@ func (f fields) checkDate(rec *engine.Record, ignored []string) error {
 		return slices.ContainsFunc(dates, func(date string) bool { return strings.Contains(text, date) })
 	}
 
-	// Accept the date if the input or key has it, as text or as the leading digits of a Unix time.
+	// Accept the date if the input or key has it, as text or as a Unix time. Dropping the last five
+	// digits of the current Unix time leaves a prefix that stays the same for about a day.
 	stored := string(rec.Input) + string(rec.Scope.Key)
 	unixPrefix := strconv.FormatInt(now.Unix()/100_000, 10)
 	if hasDate(stored) || strings.Contains(stored, unixPrefix) {

@@ -27,7 +27,9 @@ func (r *replica) waits() bool {
 	return slices.ContainsFunc(r.unknownOperations(), func(rec engine.Record) bool { return !rec.WaitUntil.IsZero() })
 }
 
-// sendWebhooks delivers the webhook of each call that has lacked an outcome, even if it has one by now.
+// sendWebhooks delivers Case.Webhook for each operation that has been UNKNOWN in this or an earlier
+// round, and then runs the background tasks. It includes operations that have finished since, so the
+// application also receives late and duplicate webhooks.
 func (s *scenario) sendWebhooks() {
 	if s.Webhook == nil {
 		return

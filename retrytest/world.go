@@ -108,8 +108,9 @@ func (w *world) beginRound() (previous round) {
 
 const repeatLine = "further retries take the same steps"
 
-// foldRound drops the current round from the report and from the search for further faults, if it
-// only repeated the previous one.
+// foldRound checks whether the current round took the same steps as the previous one, with no fault in
+// either. If so, it replaces the round's lines in the failure report with repeatLine. It also marks the
+// round's steps as repeated, so that no further scenario injects faults into them.
 func (w *world) foldRound(previous round) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -55,8 +55,9 @@ func FingerprintOf(fields ...Field) Fingerprint {
 	parts := make([]string, 0, 24)
 	for v := newest; v >= 1; v-- {
 		parts = parts[:0]
-		// A version gets a hash only if some field begins in it. Without any fields, version 1 gets
-		// one.
+		// Version v covers the fields that were added in v, and those of earlier versions unless
+		// [Field.Only] restricts them. It gets a hash only if some field was added in v (named). A
+		// fingerprint without any fields gets a hash for version 1.
 		named := len(fields) == 0
 		for _, f := range fields {
 			if f.since == v || f.since < v && !f.only {
@@ -113,7 +114,7 @@ func (f Fingerprint) sameForm(other Fingerprint) bool {
 // Version returns the newest version for which f holds a hash, or 0 if f is empty or malformed.
 func (f Fingerprint) Version() int {
 	f = f.firstForm()
-	if only, ok := parseVersion(string(f)); ok {
+	if only, ok := parseVersion(string(f)); ok { // f holds a single version
 		return only.version
 	}
 	newest := 0

@@ -75,7 +75,7 @@ func KeyFromHeader(values []string) (Key, error) {
 	}
 	v := strings.Trim(values[0], " \t")
 	if len(v) > 2*MaxKeyBytes+2 { // too long even if it is quoted and every byte escaped
-		return ParseKey(v)
+		return ParseKey(v) // returns the error for a key that is too long
 	}
 	if strings.HasPrefix(v, `"`) {
 		if !quotedString.MatchString(v) {

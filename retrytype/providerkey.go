@@ -90,7 +90,8 @@ func (l InstallationID) ParseProviderKey(prefix, key string) (ID, bool) {
 // hashBytes is the size of the hash in a [RequestID].
 const hashBytes = requestDigits * 5 / 8
 
-// mask makes a hash specific to the installation. A second call restores it.
+// mask XORs hash, in place, with bytes derived from the installation ID, so that two installations send
+// different provider keys for the same request. A second call restores the original hash.
 func (l InstallationID) mask(hash []byte) {
 	pad := sha256.Sum256([]byte(l.Name("provider key")))
 	subtle.XORBytes(hash, hash, pad[:])

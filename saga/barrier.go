@@ -82,7 +82,8 @@ func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
 	return &Participant{db: client.DB(), clock: extend.Config(client).Clock}
 }
 
-// resultEraser deletes the results of a caller's actions. The barriers remain, and still stop a retry.
+// resultEraser returns the function that deletes the stored results of a caller's actions when an
+// operator erases that caller. The barrier rows remain, so a retry still does not run an action again.
 func resultEraser(service *control.Service) control.Eraser {
 	return func(ctx context.Context, caller, cursor string, report *control.Erasure) (string, error) {
 		page, next, err := engine.RowsOfCaller(ctx, service.DB, barriers, caller, cursor)

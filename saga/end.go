@@ -17,8 +17,9 @@ import (
 // saga.Status is [Completed], [Undone] or [UndoFailed], and saga.Steps is nil. After UndoFailed, hook
 // runs once more, with Undone, if the owed undos succeed within Config.Retention.Operations.
 //
-// A job that hook starts is started in both runs, unless it has [retryproof.OncePer] with saga.Scope.
-// An operation with that scope also has one record; add saga.Status to its key to get two.
+// If hook runs twice, a job that it starts is started twice, unless the job has [retryproof.OncePer]
+// with saga.Scope. An operation that it starts with saga.Scope is started only once. To start one in
+// each run, add saga.Status to the scope's key.
 //
 // If hook returns an error, the transaction rolls back and is retried, without another call. It cannot
 // fail the saga.
@@ -92,7 +93,8 @@ func (s *definition) updateStatus(ctx context.Context, tx any, in input, succeed
 	saga.Scope.Parent = "" // as the application passed it to Start
 	err = s.onEnd(ctx, tx, saga)
 
-	// In the transaction of a Tx step, a Failure would count as that step's, and undo the saga.
+	// Return only the text of a Failure. The hook may be running in the transaction of a Tx step,
+	// where a Failure would count as the failure of that step, and undo the saga.
 	if failure, ok := errors.AsType[*retryproof.Failure](err); ok {
 		return fmt.Errorf("saga %q: OnEnd: %s", s.name, failure.Error())
 	}

@@ -69,13 +69,15 @@ func (r *runner) start(ctx context.Context, tx any, scope retrytype.Scope, in in
 // for a step with [Step.AbandonAfter]. A Failure of such a step becomes conclusive, and once the
 // step's time is up, any other error becomes the Failure "abandoned".
 func (r *runner) abandonIfDue(ctx context.Context, at step.Position, err error) error {
-	// The stored plan decides whether the step's own undo follows its failure.
+	// A step may be abandoned only if its own undo follows its failure. That depends on the plan that
+	// was stored when the saga began, so both that plan and this release must have AbandonAfter.
 	mayAbandon := r.step.barrier && at.HasBarrier(r.step.name)
 	if err == nil || !mayAbandon {
 		return err
 	}
 
-	// The undo covers every earlier call, so a failure needs no confirmation.
+	// The step's undo reverses any earlier call that took effect. So there is no need to confirm that
+	// the Failure also applies to those calls.
 	if failure, ok := core.Stated[*retryproof.Failure](err); ok {
 		conclusive := *failure
 		conclusive.Conclusive = true
@@ -104,9 +106,9 @@ func (r *runner) withUndoneKey(ctx context.Context, at step.Position) context.Co
 
 // commit ends a step that has succeeded. write runs the application's Commit, and updates in.State.
 func (r *runner) commit(ctx context.Context, tx any, in input, write func() error) error {
-	// The saga was canceled while this step was running. If a call remains, the cancel is left to
-	// that call's step, because after lost commits the call may already have been made. Otherwise
-	// stop here.
+	// If the saga was canceled while this step was running, and neither this step nor a later one
+	// calls a provider, fail this step now. If such a call remains, go on: after lost commits, a later
+	// call may already have been made, so the step of that call must handle the cancel.
 	if in.Position.Stopping() && !in.Position.CallsRemain() {
 		return canceled()
 	}

@@ -66,7 +66,8 @@ func (s *definition) restore(
 		return false, s.reportLost(ctx, scope, key, "the rebuilt saga lacks that step")
 	}
 
-	// A step can run before its root, so a root without an attempt must not count as proof of a loss.
+	// If the root record exists, check only the step. A step can run before the root's own attempt, so
+	// s.root.Restore could mistake a root without an attempt for proof of a loss.
 	if !lost {
 		return false, s.restoreStep(ctx, scope, s.names[i], at)
 	}
@@ -90,10 +91,12 @@ func (s *definition) restoreStep(ctx context.Context, saga retrytype.Scope, name
 
 	switch {
 	case retrytype.CodeOf(err) == retrytype.CodeNotFound:
-		// Its input depends on the steps before it, so the saga must reach it by itself.
+		// The step's record cannot be rebuilt here, because its input depends on the steps before it.
+		// Only record the loss, and let the saga reach the step again.
 		return unwrap.Control(s.client).Scheduler.Restore.FoundLost(ctx, at)
 	case record.State == retrytype.StateScheduled:
-		// The record keeps its input, so one that this release cannot decode does no harm.
+		// The record shows no call yet. Restore keeps the stored input, so it does not matter if Get
+		// has failed to decode that input.
 		_, err := op.Restore(ctx, scope, record.Input, at)
 		return err
 	case record.State == "": // the record could not be read

@@ -190,7 +190,9 @@ func (s *Saga[T, S]) Start(ctx context.Context, tx T, scope retrytype.Scope, sta
 }
 
 func (s *definition) start(ctx context.Context, tx any, scope retrytype.Scope, state any) (retryproof.StartResult, error) {
-	if scope.Parent != "" { // the children of two steps would be the same saga
+	// Each record of a saga replaces Scope.Parent with a value of its own. Two scopes that differ only
+	// in Parent, such as those from two steps of another saga, would therefore be the same saga.
+	if scope.Parent != "" {
 		return retryproof.StartResult{}, store.Invalid(
 			"saga: Scope.Parent must be empty; inside an operation, make a key from Attempt.ID")
 	}
@@ -215,7 +217,8 @@ func (s *definition) begin(ctx context.Context, tx any, in input) error {
 		}
 	}
 
-	// If a subscriber or a hook starts the saga, a run that the database has lost may have done so earlier.
+	// If a subscriber or a hook starts the saga, this may be its second run, after the database has
+	// lost the first. So date the saga from the earliest time at which that code may have run.
 	in.Position.StartedAt = core.OriginTime(ctx, extend.Config(s.client).Clock.Now()).UTC()
 	const succeeded = true
 	return s.advance(ctx, tx, in, succeeded)
@@ -246,7 +249,8 @@ func (s *definition) startNext(ctx context.Context, tx any, in input, succeeded 
 	in.Position = next
 	_, err := op.start(ctx, tx, s.scopeOf(attempt.Scope, next.Step), in)
 
-	// When an operator calls a failed undo again, the next one may have ended long ago.
+	// If an operator has called a failed undo again, the undo after it may have ended long ago.
+	// Starting that one again then fails with CodeStateChanged, and there is nothing left to do.
 	if next.Undoing() && retrytype.CodeOf(err) == retrytype.CodeStateChanged {
 		return nil
 	}

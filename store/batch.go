@@ -44,7 +44,9 @@ func (b *batch) decide(tx *Tx) error {
 	// Committed reads the written rows after Run has returned, so Run must not recycle tx.
 	tx.retained = true
 	b.tx = tx
-	tx.invalid = nil // An invalid write in the last update must not fail the batch.
+	// If the last update made an invalid write, that error is already in b.errs. Clear it from tx, or
+	// Run would fail the whole batch with it.
+	tx.invalid = nil
 	return nil
 }
 
@@ -68,10 +70,12 @@ func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 	return tx.try(op)
 }
 
-// Speculate runs the batch against cached rows without reading the database, and returns the writes
-// to commit. included[i] reports whether they include those of update i. An update is included only
-// if it succeeds and writes every row that it read, because only the version check of a write can
-// detect a stale cached row.
+// Speculate runs the batch against recent, the cache of rows that this process wrote, without reading
+// the database. It returns the writes to commit. included[i] reports whether they include the writes of
+// update i.
+//
+// A cached row may be stale, and only the version check of a write can detect that. So an update is
+// included only if it succeeds and also inserts or updates every row that it read.
 func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
 	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
 	included = make([]bool, len(b.ops))

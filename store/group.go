@@ -70,7 +70,9 @@ func (g *group) Update(ctx context.Context, op Op) error {
 		return Unavailable(context.Cause(ctx))
 	}
 
-	if op.SkipLocked { // the other updates must not take its locked rows for absent
+	// SkipLocked makes locked rows look absent. In a shared transaction they would look absent to the
+	// other updates too, so op runs alone.
+	if op.SkipLocked {
 		return g.DB.Update(ctx, op)
 	}
 

@@ -61,10 +61,13 @@ func LoadID(ctx context.Context, db DB, instance *Instance, r rand.Source) error
 	return err
 }
 
-// ReplaceID gives a copy of a database a new installation ID, and reads that into instance. Unfinished
-// calls would be repeated with other keys, so use admin.DetachCopy, which ends them first.
+// ReplaceID gives a copy of a database a new installation ID, and reads that ID into instance.
+//
+// The keys sent to providers are derived from the ID, so an unfinished call would be repeated with a
+// different key. Use admin.DetachCopy instead, which first ends those calls.
 func ReplaceID(ctx context.Context, db DB, instance *Instance) error {
-	// The rows are immutable. If the process stops after deleting them, the next one generates the ID.
+	// The rows are immutable, so they are deleted here and LoadID inserts them again. If this process
+	// stops in between, the next process that opens the database generates the ID.
 	err := db.Update(ctx, Op{Decide: func(tx *Tx) error {
 		identities.Delete(tx, S(installationName))
 		identities.Delete(tx, S(formatName))
@@ -76,8 +79,8 @@ func ReplaceID(ctx context.Context, db DB, instance *Instance) error {
 	return LoadID(ctx, db, instance, nil)
 }
 
-// storeID gives a new database the generated ID, unless another process is first. It returns the
-// ID that is stored.
+// storeID stores generated as the installation ID of a new database, together with the format version,
+// unless another process has already stored an ID. It returns the ID that is stored.
 func storeID(ctx context.Context, db DB, generated string) (string, error) {
 	id, err := UpdateResult(ctx, db, time.Time{}, func(tx *Tx) (string, error) {
 		if known := identities.Get(tx, S(installationName)); known != nil {
@@ -91,7 +94,8 @@ func storeID(ctx context.Context, db DB, generated string) (string, error) {
 		return "", err
 	}
 
-	if id != generated { // The process that was first may be another version.
+	// Another process stored its ID first. It may run a version of the library with another format.
+	if id != generated {
 		return id, CheckFormat(ctx, db)
 	}
 	return id, nil
@@ -107,7 +111,8 @@ func CheckFormat(ctx context.Context, db DB) error {
 
 // readID returns the installation ID, or "" for a new database, and checks the format version.
 func readID(ctx context.Context, db DB) (string, error) {
-	// The ID is read first: once it exists, so does the version that was committed with it.
+	// The ID and the format version are committed together, but read separately. Reading the ID first
+	// ensures that a concurrent commit cannot make the version look missing.
 	id, err := Identity(ctx, db, installationName)
 	if err != nil || id == "" {
 		return "", err

@@ -40,8 +40,8 @@ func (t *Table[T]) EndedBy(end func(tx *Tx, t *Table[T], v *T, now time.Time) bo
 	return t
 }
 
-// Disposable lets the database itself delete expired rows, as DynamoDB's TTL does, which may take
-// days. The predicate is selects the rows that it may delete.
+// Disposable lets the database itself delete expired rows, as DynamoDB's TTL does, which may take days.
+// The argument is a predicate that reports whether the database may delete a given row.
 //
 // Such a database omits these rows from [Expiry.Index], so [Prune], its keep argument and
 // [Table.EndedBy] do not apply to them. Call [Table.Expires] before Disposable.

@@ -86,7 +86,8 @@ func (tx *Tx) run(ctx context.Context, s Session, op Op) error {
 
 	misses := readMiss(op.Reads)
 
-	// Locked rows are cached as absent here, so the loop below does not wait for them.
+	// With SkipLocked, first fetch op.Reads without waiting for locks. A row that another transaction
+	// has locked is cached as absent, so the loop below does not fetch it again and wait for it.
 	if s, ok := s.(skipper); ok && op.SkipLocked {
 		if err := tx.read(ctx, s.ReadUnlocked, misses); err != nil {
 			return err

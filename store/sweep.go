@@ -52,7 +52,8 @@ func sweep(
 		return nil, nil
 	}
 
-	// decided is separate from changed, because Decide may still be running after ctx is canceled.
+	// Decide writes to decided rather than to the result changed. If ctx is canceled, Decide may still
+	// be running on another goroutine when sweep returns, and the two would race.
 	var decided []Key
 	op := Op{Now: now, Reads: keys, Wait: ShortWait, SkipLocked: true}
 	op.Decide = func(tx *Tx) error {

@@ -257,9 +257,11 @@ func (c *Columns) ChangesRarely() {
 // takes no space. Such columns cannot be part of the primary key.
 func (c *Columns) Optional() { c.optional = true }
 
-// ShardKey declares the column by which a sharded database keeps a row with the application's rows.
-// Call it before [Columns.Changes]. If *p is empty in a new row, a driver that shards stores the key of
-// the transaction. Otherwise the column is then NULL, and takes no space.
+// ShardKey maps *p to the column shard_key. A sharded database uses that column to keep the row on the
+// same shard as the application's rows. Call ShardKey before [Columns.Changes].
+//
+// If *p is empty in a new row, a driver that shards stores the transaction's shard key instead. With
+// other drivers an empty *p is stored as NULL, which takes no space.
 func (c *Columns) ShardKey(p *string) {
 	defer func(before bool) { c.optional = before }(c.optional)
 	c.optional = true

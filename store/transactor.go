@@ -106,6 +106,7 @@ func (p portable) Transact(ctx context.Context, opts TxOptions, f func(context.C
 	})
 }
 
+// Unwrap returns the wrapped database, so that the library can find the driver's optional methods.
 func (p portable) Unwrap() any { return p.DB }
 
 func (portable) Within(tx *Tx) DB { return rowTx{tx} }

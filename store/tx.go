@@ -103,7 +103,8 @@ func (tx *Tx) fresh(k Key) Row {
 		return tx.get(k)
 	}
 
-	// A row that this process wrote recently probably exists, so use that instead of assuming.
+	// Record the row as assumed absent, unless tx.cached has it. A row in that cache was written
+	// recently by this process and probably exists, so get returns the cached row instead.
 	if tx.cached == nil || tx.cached(k) == nil {
 		tx.newCell(&k, state{known: true, assumed: true})
 	}
@@ -129,7 +130,8 @@ func (tx *Tx) cell(k Key) *cell {
 		}
 		c = tx.found(k, row)
 	}
-	// Record the reads that may be wrong, so that the caller can check that a write verifies them.
+	// A cached row may be stale, and a row that is assumed to be absent may exist. Record such reads,
+	// so that batch.Speculate and Tx.try can check that a write will verify each of them.
 	if tx.cached != nil {
 		tx.cachedReads = append(tx.cachedReads, c)
 	}
@@ -284,8 +286,8 @@ func (tx *Tx) try(op Op) (misses readMiss, err error) {
 	if !op.Now.IsZero() {
 		tx.newest = max(tx.newest, op.Now.UnixMicro())
 	}
-	// Reading an unfetched row stops Decide with a readMiss panic, which becomes the result misses.
-	// A panic without a miss is passed on after the rollback.
+	// Reading an unfetched row stops Decide with a readMiss panic. Recover it, and return its keys as
+	// misses. Any other panic is raised again after the rollback, unless Decide also missed a row.
 	defer func() {
 		panicked := recover()
 		if keys, ok := panicked.(readMiss); ok {

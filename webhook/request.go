@@ -103,7 +103,8 @@ func (p *publisher) post(ctx context.Context, d delivery) error {
 		return retryproof.NoEffect(err)
 	}
 
-	// Not through a Client, which would follow redirects: the 200 of a login page is no acknowledgement.
+	// Use the transport directly, because an http.Client would follow redirects. After a redirect to a
+	// login page, that page's 200 would be mistaken for an acknowledgement.
 	response, err := p.config.Transport.RoundTrip(request)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return retryproof.NoEffect(err)
@@ -129,7 +130,8 @@ func (p *publisher) post(ctx context.Context, d delivery) error {
 		return fmt.Errorf("%s: %w", message, retryproof.Throttled(retryAfter))
 	}
 
-	// The receiver may have handled the event before it, or a gateway in front of it, failed.
+	// The outcome is unknown. The receiver may have handled the event before the error occurred,
+	// whether the error came from the receiver or from a gateway in front of it.
 	return &retrytype.Error{
 		Outcome:    retrytype.Unknown,
 		Code:       retrytype.CodeUnknown,

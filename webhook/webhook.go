@@ -66,7 +66,8 @@ type Config struct {
 // use, and any number of processes may share a database.
 type Publisher[Tx any] struct{ core publisherAPI }
 
-// publisherAPI is a publisher as a Publisher holds it, so that importers compile nothing that its fields mention.
+// publisherAPI is the interface through which a Publisher holds its publisher. It hides the publisher's
+// fields, so that importing packages do not compile the generic types of those fields.
 type publisherAPI interface {
 	publish(ctx context.Context, tx any, e retryproof.Event) error
 }
@@ -91,7 +92,7 @@ type delivery struct {
 	Trace    string    `json:"trace,omitempty"`
 }
 
-// Fingerprint covers only the ID, because that is all by which a receiver recognizes a duplicate.
+// Fingerprint covers only the ID, because a receiver recognizes a duplicate by the ID alone.
 func (d delivery) Fingerprint() retrytype.Fingerprint {
 	return retrytype.FingerprintOf(retrytype.Text("id", d.ID))
 }
@@ -162,8 +163,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// maxAttempts returns enough attempts to outlast GiveUpAfter: a job's usual 20, and one for each of
-// its longest pauses. The limit ends an event that an operator sends again after its deadline.
+// maxAttempts returns enough attempts to outlast GiveUpAfter: a job's usual 20, plus one for every 10
+// hours, which is the longest delay between attempts. Normally the GiveUpAfter deadline ends the
+// retries first. This limit ends them if an operator sends an event again after its deadline.
 func (c Config) maxAttempts() int { return 20 + int(c.GiveUpAfter/(10*time.Hour)) }
 
 // Publish stores an event in tx, and retryproof.Client.Run delivers it if tx commits. The event's Group

@@ -70,11 +70,13 @@ var cells = slices.Concat(
 // contenders are the columns of the summary.
 var contenders = []string{"retryproof", "River", "River, careful", "DBOS", "DBOS, careful"}
 
-// contest returns one row of the results for each library, under the faults d and against a
-// provider with the features o. Where it can make a difference, it adds "careful" variants of River
-// and DBOS, which wait for the provider's search to catch up or never repeat a call. They assume
-// the same search lag as retryproof, which is zero for a provider without a search.
+// contest returns one row of the results for each library, under the faults d and against a provider
+// with the features o. Where it can make a difference, it adds "careful" variants of River and DBOS.
+// If the provider has a search, they wait as long as retryproof does for that search to catch up.
+// Otherwise they never repeat a call.
 func contest(d *drill, o offer) []cell {
+	// trueLag is the longest time from sending a request until the provider's search shows its effect.
+	// lag is what the application declares to the libraries, and is zero without a search.
 	trueLag := d.lateBy + o.searchLag
 	var lag time.Duration
 	if o.hasSearch {
@@ -88,7 +90,8 @@ func contest(d *drill, o offer) []cell {
 		{s, "DBOS", dbosLibrary{}},
 	}
 
-	// Keys that outlast the lag, or a search that is never behind, leave nothing to wait for.
+	// Careful variants would add nothing if the provider remembers idempotency keys for longer than
+	// trueLag, or if its search shows every call immediately.
 	if o.keyLifetime > trueLag || (o.hasSearch && trueLag == 0) {
 		return rows
 	}
@@ -99,8 +102,9 @@ func contest(d *drill, o offer) []cell {
 	)
 }
 
-// care is what an application adds to a peer, for a call that may have been made already. With the
-// zero value it only passes a key and searches first, to be idempotent as the peers require.
+// care is what an application adds to River or DBOS, for a call that may have been made already. With
+// the zero value, the application only passes an idempotency key and searches before each call. That
+// makes its jobs as idempotent as it can, which both libraries require.
 type care struct {
 	lag         time.Duration // wait this long before searching
 	neverRepeat bool          // fail, and leave the call to an operator

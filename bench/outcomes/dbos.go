@@ -56,8 +56,9 @@ func (l dbosLibrary) call(ctx dbos.Context, api providerClient, number int) (str
 		return "", err
 	}
 
-	// Recovery reruns a step immediately, whatever its retry options. A careful workflow notices that
-	// by checkpointing the process in which it began.
+	// After a crash, DBOS reruns a step immediately, whatever its retry options. A careful workflow
+	// has to detect that itself. Its first step stores the process ID, and DBOS replays that result on
+	// recovery. So a different ID means that the workflow began in another process.
 	recovered := false
 	if l.care != (care{}) {
 		first, err := dbos.RunAsStep(ctx, func(context.Context) (int, error) { return os.Getpid(), nil })

@@ -84,9 +84,9 @@ var (
 )
 
 // amongDropped returns a function that chooses what happens to each call's first request: one in 20
-// gets the fate f, and one in 40 is dropped without effect. A worker sees the same error for both,
-// so neither always calling again nor never doing so is correct. The remainders are arbitrary, but
-// never select the same call.
+// gets the fate f, and one in 40 is dropped without effect. A worker sees the same error in both
+// cases. A library that always calls again can therefore double some calls, and one that never does
+// leaves others unmade. The remainders 7 and 13 are arbitrary, but never select the same call.
 func amongDropped(f fate) func(int) fate {
 	return func(number int) fate {
 		switch {
@@ -113,7 +113,10 @@ func (t *trial) injectAfter(ctx context.Context, calls int, inject fault) error 
 	if err != nil {
 		return fmt.Errorf("waiting for %d calls: %w", calls, err)
 	}
-	time.Sleep(latency(calls)) // or else the fault would always come just after an effect
+
+	// The wait above ends just after a call has taken effect. Sleep for a varying time, so that the
+	// fault does not always come at that point of a call.
+	time.Sleep(latency(calls))
 
 	made := t.made()
 	if made == t.drill.calls {
@@ -148,7 +151,8 @@ func (t *trial) outlastKeys(ctx context.Context) error {
 
 // failOver cuts replication, lets the primary commit for a while, and replaces it with the standby.
 func (t *trial) failOver(ctx context.Context) error {
-	// No library could recover a call whose enqueuing was lost.
+	// First wait until the standby has every enqueued call. If the failover lost a call's record
+	// entirely, no library could recover it.
 	replayed := fmt.Sprintf("pg_last_wal_replay_lsn() >= '%s'", t.enqueuedAt)
 	if err := t.await(ctx, t.standby.holds(ctx, replayed)); err != nil {
 		return fmt.Errorf("waiting for the standby: %w", err)

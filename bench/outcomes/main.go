@@ -137,8 +137,9 @@ func compare(only string, runs, parallel int) error {
 	return errors.Join(errors.Join(errs...), ctx.Err())
 }
 
-// plan returns the index in cells of each trial. Long drills come first, so that the command does
-// not end with a wait for a few trials. Contenders stay side by side, and so run under the same load.
+// plan returns the trials to run, as indexes into cells. Each cell that matches pattern appears runs
+// times. Long drills come first, so that the command does not end with a wait for a few trials. The
+// contenders of a scenario stay next to each other, so that they run under the same load.
 func plan(pattern *regexp.Regexp, runs int) []int {
 	var selected []int
 	for index, c := range cells {

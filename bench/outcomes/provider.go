@@ -94,7 +94,9 @@ func (p *provider) start() error {
 	return nil
 }
 
-// outage first returns errors that say nothing about the effect, and then refuses connections.
+// outage makes the provider unavailable in two phases, each of which lasts for downtime. It first
+// responds with status 500, from which a worker cannot tell whether its call took effect. It then
+// refuses connections. Afterwards, the provider starts again.
 func (p *provider) outage() error {
 	p.setHealth(allFails)
 	time.Sleep(downtime)
@@ -165,8 +167,9 @@ func (p *provider) receive(key string, number int) fate {
 	return f
 }
 
-// latency is 1 to 3 seconds. It varies so that the workers do not move in step, and is long so that
-// a fault finds them in a call even on a busy machine.
+// latency returns how long the provider takes to respond to call number n, which is 1 to 3 seconds. It
+// varies with n, so that the workers do not move in step. It is long, so that a fault finds the
+// workers in the middle of a call even on a busy machine.
 func latency(n int) time.Duration { return time.Duration(1000+n*773%2000) * time.Millisecond }
 
 // apply records one effect of the call, unless the provider still remembers its idempotency key.
@@ -234,7 +237,9 @@ func (c providerClient) search(ctx context.Context, key string) error {
 	return c.send(ctx, http.MethodGet, key)
 }
 
-// callUnlessFound is the body of a job or step, as idempotent as the provider allows.
+// callUnlessFound is the body of a River job or a DBOS step. If the provider has a search, it makes
+// the call only if the search does not find an earlier one. That is as idempotent as the provider
+// allows.
 func (c providerClient) callUnlessFound(ctx context.Context, key string, number int) error {
 	if c.offer.hasSearch {
 		if err := c.search(ctx, key); !errors.Is(err, errNotFound) {

@@ -115,8 +115,9 @@ func (l retryproofLibrary) enqueue(ctx context.Context, pool *pgxpool.Pool, call
 	}, nil
 }
 
-// scopeOf gives each call a caller. A single caller would not get the reserved workers, and so have
-// fewer calls interrupted.
+// scopeOf returns the idempotency scope of a call, with a different caller for each call. The library
+// reserves a few workers for callers that have nothing running. With a single caller, those workers
+// would stay idle, so a fault would interrupt fewer calls than with the other libraries.
 func scopeOf(number int) retrytype.Scope {
 	name := strconv.Itoa(number)
 	return retrytype.Scope{Caller: name, Key: retrytype.Key(name)}

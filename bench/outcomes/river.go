@@ -54,8 +54,9 @@ func (w *riverWorker) Work(ctx context.Context, job *river.Job[callArgs]) error 
 		return err
 	}
 
-	// River completes jobs in batches, so a kill would also repeat those that had just finished.
-	// If this fails, returning nil leaves it to River, which retries the write and not the call.
+	// Mark the job complete now. River would do that later, in a batch, so a kill would also repeat
+	// the jobs that had just finished. If this write fails, Work still returns nil. River then
+	// completes the job itself, and retries only that write, not the call.
 	_ = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
 		_, err := river.JobCompleteTx[*riverpgxv5.Driver](ctx, tx, job)
 		return err

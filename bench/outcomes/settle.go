@@ -25,8 +25,10 @@ type outcome struct {
 	took    time.Duration // from the start of the workers until the tally last changed
 }
 
-// settle restarts the workers once, and counts the calls when they have had time to recover.
-// The restart waits for the library to be idle, because it is not meant to be another fault.
+// settle returns the outcome of a trial whose faults are over. Because a library may recover some
+// calls only at startup, it restarts the workers once, and counts the calls when they have had time to
+// recover. The restart is not meant to be another fault, so settle first waits until the library has
+// finished or has made no progress for maxIdle.
 func settle(
 	ctx context.Context, began time.Time, maxIdle time.Duration,
 	read func() (tally, error), restart func() error,

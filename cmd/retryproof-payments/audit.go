@@ -108,7 +108,8 @@ func report(a repair.AuditReport) auditReport {
 	disagree(a.Debits > r.Refunds, "the ledger has %d debits for %d succeeded refunds; expected at most one each", a.Debits, r.Refunds)
 	disagree(quiet && a.DebitSum > a.RefundedSum, "merchants were debited more than buyers got back: %d debited, %d refunded", a.DebitSum, a.RefundedSum)
 
-	// There may be fewer: notifications expire, and the payments of a shop have none.
+	// There may be fewer notifications than ledger entries, because notifications expire, and a shop's
+	// payments have none. Only more notifications than entries is an error.
 	intents := a.NotificationsPending + a.NotificationsSent + a.NotificationsRejected
 	disagree(intents > a.Credits+a.Debits, "%d notifications for %d credits and %d debits in the ledger; expected at most one each",
 		intents, a.Credits, a.Debits)

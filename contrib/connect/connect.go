@@ -111,7 +111,8 @@ func Scope(ctx context.Context, caller string) (retrytype.Scope, error) {
 // google.rpc.ErrorInfo is the [retrytype.Code]. Errors that call for a retry with the same key are
 // UNAVAILABLE and have a google.rpc.RetryInfo. It returns nil and RPC errors unchanged.
 func Error(err error) error {
-	// A provider's status that is only the cause of an unknown outcome must not reach the client.
+	// Pass an RPC error through only if it has no retryproof code. An error with such a code may wrap a
+	// provider's RPC error as the cause of an unknown outcome, and that must not reach the client.
 	if err == nil || errors.As(err, new(*connect.Error)) && retrytype.CodeOf(err) == "" {
 		return err
 	}

@@ -73,7 +73,9 @@ func Caller(caller func(c echo.Context) (string, error)) func(*http.Request) (st
 			return "", errNoContext
 		}
 
-		// A function that verifies a signature reads the body, and must restore it on this request.
+		// Make r the echo context's request. If caller reads the body, for example to verify a
+		// signature, it must put the body back on r, which is the request that package idempotency goes
+		// on to read.
 		state.c.SetRequest(r)
 		return caller(state.c)
 	}

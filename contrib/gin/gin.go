@@ -90,7 +90,9 @@ func Middleware(m *idempotency.Middleware) gin.HandlerFunc {
 	route := m.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		run, _ := runHandlers(w, r) // the status reflects the error
 
-		// Without an explicit status, package idempotency chooses one that agrees with idempotency.Report.
+		// gin's status defaults to 200, so a 200 may mean that the handlers have set none. Leave it
+		// unwritten, so that package idempotency can choose a status that agrees with
+		// idempotency.Report.
 		if run.Writer.Status() != http.StatusOK {
 			run.Writer.WriteHeaderNow()
 		}
@@ -121,7 +123,9 @@ func Caller(router *gin.Engine, caller func(c *gin.Context) (string, error)) fun
 			return "", errNoContext
 		}
 
-		// A function that verifies a signature reads the body, and must restore it on this request.
+		// Make r the gin context's request while caller runs. If caller reads the body, for example to
+		// verify a signature, it must put the body back on r, which is the request that package
+		// idempotency goes on to read.
 		defer state.use(r)()
 		return caller(state.original)
 	}
@@ -179,7 +183,9 @@ func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 	run.Request = r
 	run.Writer = newWriter(w, state.original.Writer.Status())
 
-	// Earlier middleware may have bound a repository to the original, as in db.WithContext(c).
+	// Earlier middleware may have bound a repository to the original gin.Context, as in
+	// db.WithContext(c). Set r on that context too, so that the repository sees r's context, which
+	// carries any transaction.
 	defer state.use(r)()
 
 	state.lastRun = run
@@ -205,7 +211,8 @@ func runHandlers(w http.ResponseWriter, r *http.Request) (*gin.Context, error) {
 // that every run of the remaining handlers starts from the same state. gin never reuses the copy
 // for another request, so a goroutine that keeps it cannot reach another request's transaction.
 func fork(c *gin.Context) *gin.Context {
-	// This is *run = *c. The mutex that go vet would object to is not held between handlers.
+	// This is *run = *c, written with reflection because go vet objects to copying the mutex in a
+	// gin.Context. The copy is safe, because that mutex is not held between handlers.
 	run := new(gin.Context)
 	reflect.ValueOf(run).Elem().Set(reflect.ValueOf(c).Elem())
 

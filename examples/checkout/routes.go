@@ -127,7 +127,8 @@ func (s *shop) findCheckout(r *http.Request) (none saga.Record[Order], _ error) 
 	return record, nil
 }
 
-// receivePickup ends the wait of the step "ship".
+// receivePickup handles the carrier's webhook for a collected parcel. It reports the tracking number to
+// the step "ship", which has been waiting for it.
 func (s *shop) receivePickup(w http.ResponseWriter, r *http.Request) {
 	parcel, err := s.carrier.verify(r)
 	if err != nil {

@@ -49,7 +49,9 @@ func (c *call) send() (*http.Response, error) {
 			return nil, c.abort(err)
 		}
 
-		// entry.inDoubt counts this RoundTrip too, so more than 1 means that another is unresolved.
+		// An earlier send may still be running at the server if an attempt of this RoundTrip has an
+		// unknown outcome, or if another RoundTrip with this key is unresolved. entry.inDoubt counts the
+		// unresolved RoundTrips, including this one.
 		earlierMayRun := c.inDoubt || c.entry.inDoubt > 1
 		resp, err := c.sendOnce(body, earlierMayRun)
 		d, wait, status := dispositionRetry, time.Duration(0), 0
@@ -328,6 +330,8 @@ func (c *call) recordError(d disposition, err error) error {
 		Err:     err,
 	}
 
+	// A rejection, or a failure that the server has not stored, applies only to the last send. It shows
+	// that the request had no effect only if no other send may have taken effect (onlySend).
 	switch onlySend := !c.inDoubt && c.entry.inDoubt <= 1; {
 	case d == dispositionDone:
 		out.Outcome = retrytype.Done
@@ -349,6 +353,7 @@ func (c *call) classifyWithTrailer(d disposition, resp *http.Response) dispositi
 		return d
 	}
 
+	// dispositionOf ignores trailers, so pass it a copy whose header marks the response as stored.
 	replay := *resp
 	replay.Header, replay.Body = resp.Header.Clone(), http.NoBody
 	replay.Header.Set(idempotency.HeaderReplayed, "true")

@@ -101,8 +101,9 @@ func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition
 	return dispositionKeep
 }
 
-// acceptedDisposition decides whether a 202 is final. A stored one is, because a retry would only
-// replay it. But some servers also mark a progress report as replayed, so the body can overrule that.
+// acceptedDisposition decides whether a 202 is final. A 202 that the server has stored is final, because
+// a retry would only replay it. But some servers also mark a progress report as replayed, so the client
+// still retries if the body has an unfinished state or is unreadable.
 func acceptedDisposition(resp *http.Response) disposition {
 	if !markedStored(resp.Header) {
 		return dispositionRetry
@@ -158,8 +159,9 @@ func markedStored(h http.Header) bool {
 		h.Get(headerStripeReplayed) == "true"
 }
 
-// bodyState returns the "state" member of a JSON response without consuming the body. It reports
-// false if the body is declared as JSON but is malformed or truncated.
+// bodyState returns the "state" member of a JSON response without consuming the body. The state is ""
+// for a body that is empty, compressed or not JSON. readable is false only if the body is declared as
+// JSON but is malformed or truncated.
 func bodyState(resp *http.Response) (state string, readable bool) {
 	empty := resp.Body == nil || resp.Body == http.NoBody
 	if empty || len(httpx.Codings(resp.Header)) > 0 || !httpx.IsJSON(httpx.MediaType(resp.Header)) {

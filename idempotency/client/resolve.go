@@ -73,7 +73,9 @@ func (t *Transport) Resolve(ctx context.Context, intent string, query *http.Requ
 		}
 	}
 
-	// A final response decides the outcome of every send with this key. Any other leaves it unknown.
+	// stored is set because a final response to the query decides the outcome of every send with this
+	// key, as a stored response does. inDoubt is set because any other response leaves that outcome
+	// unknown.
 	c := &call{Transport: t, request: query, body: body, entry: entry, stored: true, inDoubt: true}
 	for try := 1; ; try++ {
 		got, err := c.resolveOnce()

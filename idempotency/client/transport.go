@@ -326,11 +326,13 @@ func (t *Transport) open(r *http.Request, body replayBody) (Entry, error) {
 	return entry, mismatch
 }
 
-// admit returns the journal entry have, updated for a send of r. want is the entry built from r; it
-// replaces have if there is none, or if that request ended without effect.
+// admit returns the journal entry to store before r is sent. have is the entry that the journal holds
+// under r's name, and want is a new entry built from r. If there is no stored entry (have.attempt is
+// zero), or its request ended without effect, the result is want.
 //
-// Otherwise r must be a retry, or have is returned unchanged with an error. The method, URL or body
-// may differ only if no earlier send can have taken effect, or if r follows a redirect.
+// Otherwise r must be a retry of the stored request, and keeps its key. If r is not a retry, admit
+// returns have unchanged, with an error. A retry's method, URL or body may differ only if no earlier
+// send can have taken effect, or if r follows a redirect.
 func admit(r *http.Request, have, want Entry) (Entry, error) {
 	followsRedirect := r.Response != nil
 	differs := !have.fingerprint.Same(want.fingerprint) && !followsRedirect

@@ -63,12 +63,13 @@ func (b *Budget) Acquire(ctx context.Context, user string, maxWait time.Duration
 		return func() {}, nil
 	}
 
-	// One user leaves a connection to the others, unless it would then have only one itself.
+	// One user may hold all connections but one, which is left for the other users. With a limit of two
+	// or less, a user may hold them all.
 	return b.acquire(ctx, user, max(2, b.Limit-1), maxWait)
 }
 
-// AcquireLong is like [Budget.Acquire], for a user whose transactions may take minutes. That leaves a
-// connection to the others even if there are only two.
+// AcquireLong is like [Budget.Acquire], for a user whose transactions may take minutes. Such a user
+// leaves one connection to the others even if the limit is only two.
 func (b *Budget) AcquireLong(ctx context.Context, user string, maxWait time.Duration) (release func(), _ error) {
 	if b == nil {
 		return func() {}, nil
@@ -82,9 +83,9 @@ type allTransactions struct{ pool any }
 // anyone is the user of those transactions, which are served in the order of their arrival.
 const anyone = ""
 
-// Begin waits until a transaction, of a request or in the background, can begin and leave one connection
-// of the pool free. Transactions whose code also queries the pool would otherwise wait for each other.
-// release may be called more than once.
+// Begin waits until a transaction, of a request or in the background, can begin and still leave one
+// connection of the pool free. Code in a transaction may also query the pool directly. If transactions
+// held every connection, such queries would wait for each other. release may be called more than once.
 func (b *Budget) Begin(ctx context.Context) (release func(), _ error) {
 	size := b.Size()
 	if size <= 2 { // the pool has no limit, or no connection to spare

@@ -16,7 +16,8 @@ const unlimitedPoolBudget = 16
 // transactions take none from a pool.
 func (c *Client) newBudget() *budget.Budget {
 	db, pooled := core.As[store.Pooled](c.db)
-	portable := c.transactor.Accepts((*store.Tx)(nil)) // such transactions perform no I/O
+	// If the client's transaction type is *store.Tx (store.Portable), its functions perform no I/O.
+	portable := c.transactor.Accepts((*store.Tx)(nil))
 	if !pooled || portable {
 		return nil
 	}

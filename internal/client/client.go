@@ -154,7 +154,9 @@ func (c *Client) AddTask(t Task) error {
 	loop.Name = t.Name
 	loop.Step = t.RunOnce
 	loop.Concurrency = t.Concurrency
-	if t.Loop.Step == nil { // a client's own tasks take their connections themselves
+	// t.Loop.Step is set if the task came from [Client.Tasks]. Such a task acquires its background
+	// connections itself. Only the application's own tasks need the wrapper t.step.
+	if t.Loop.Step == nil {
 		loop.Step = t.step
 	}
 	loop.Idle = cmp.Or(t.Interval, time.Second)
@@ -163,10 +165,13 @@ func (c *Client) AddTask(t Task) error {
 	return nil
 }
 
-// step runs one of the application's tasks.
+// step runs one of the application's tasks once. It puts the task's name in ctx, so that the task's
+// transactions count as background work; see [Client.acquireForTask].
 func (t Task) step(ctx context.Context) (int, error) {
 	n, err := t.RunOnce(context.WithValue(ctx, taskKey{}, t.Name))
-	if !t.Drain { // a count that never reaches zero would make the loop spin
+	// The loop runs again immediately after a count above zero. Without Drain, the count may never
+	// reach zero, so it is discarded.
+	if !t.Drain {
 		return 0, err
 	}
 	return n, err

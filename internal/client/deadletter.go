@@ -57,11 +57,11 @@ func (c *Client) deadEvents(ctx context.Context, after *control.DeadLetter, limi
 
 var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 
-// redrive retries a dead letter, with another body unless that is nil.
-// If subscription is empty, the dead letter is an unsent event, and
-// returns to the outbox. Otherwise the subscription's handler runs immediately, and the message
-// remains a dead letter if the handler fails. It returns [retrytype.CodeNotFound] if there is no such
-// dead letter, or this client has no such subscription. It must not be called in a transaction.
+// redrive retries a dead letter. A non-nil body is used instead of the stored one. If subscription is
+// empty, the dead letter is an unsent event, and returns to the outbox. Otherwise the subscription's
+// handler runs immediately, and the message remains a dead letter if the handler fails. redrive returns
+// [retrytype.CodeNotFound] if there is no such dead letter, or this client has no such subscription.
+// It must not be called in a transaction.
 //
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
 // not a duplicate. One that is older than Config.Retention.Inbox is rejected, unless force is set.
@@ -94,8 +94,9 @@ func (c *Client) redriveEvent(ctx context.Context, id string, body []byte, force
 		return errNoDeadLetter
 	}
 
-	// A send that failed may have arrived. Subscribers cannot make this check, because they see the
-	// time of the new send.
+	// A send that failed may still have reached the subscribers. If their inbox rows have expired
+	// since, they would handle the event twice. They cannot check its age themselves, because they see
+	// the time of the new send.
 	message := newMessage(letter.Message(), letter.Attempts)
 	if !force && c.predatesInbox(firstPublished(message)) {
 		return errTooOld

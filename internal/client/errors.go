@@ -56,19 +56,23 @@ func (f *Failure) clone() *Failure {
 	return &copied
 }
 
-// NoEffect implements retryproof.NoEffect.
+// NoEffect implements retryproof.NoEffect. It marks cause as the error of a call that did nothing. If
+// cause is a rejection (a retrytype.Error with the outcome NotDone), it keeps its code, unless that is
+// CodeFailed. Any other cause gets CodeUnavailable.
 func NoEffect(cause error) error {
 	isRejection := core.IsStated[*retrytype.Error](cause) && retrytype.OutcomeOf(cause) == retrytype.NotDone
 
-	// The code of a Failure would tell clients that the key is used up.
+	// CodeFailed would tell clients that the idempotency key is used up.
 	if !isRejection || retrytype.CodeOf(cause) == retrytype.CodeFailed {
 		cause = retrytype.Reject(retrytype.CodeUnavailable, "the provider did not accept the request", cause)
 	}
 	return &core.NoEffect{Err: cause}
 }
 
-// asInner marks err, which a library function is about to return, so that an enclosing
-// Operation.Call cannot pass it off as the outcome of its own call. Other errors keep their identity.
+// asInner prepares err for being returned by a library function, such as Once or Runner.Do. That
+// function may have been called inside an Operation.Call, which may return err in turn. A Failure,
+// MismatchError, WaitError or NoEffect would then count as the outcome of the outer call, so asInner
+// wraps those in a core.Inner. It returns other errors unchanged.
 func (c *Client) asInner(err error) error {
 	if c.config.Errors.Stated(err) != (Stated{}) || core.IsStated[*core.NoEffect](err) {
 		return &core.Inner{Err: err}

@@ -54,7 +54,8 @@ func (c *Client) Every(name string, p Periodic) error {
 
 		opts := store.TxOptions{Name: periodic.Kind}
 		err = c.transactWithRetry(ctx, opts, func(ctx context.Context, tx any) error {
-			// This comes first, so that even a function that commits tx itself is not repeated.
+			// Record the run before calling the job's function. Even if that function commits tx
+			// itself, the record then commits too, and the run is not repeated.
 			if err := advance(ctx, c.transactor.Within(tx)); err != nil {
 				return err
 			}
@@ -64,7 +65,8 @@ func (c *Client) Every(name string, p Periodic) error {
 			return err
 		}
 
-		// This comes before the commit, so that a crash cannot make the skip a silent one.
+		// A Failure is not retried, so skip this scheduled time. Log before committing the skip, so
+		// that a crash in between cannot leave a skip without a log line.
 		c.config.Logger.Error("a scheduled job has returned a Failure; skipping this time",
 			periodic.Kind, name, "due", due, "error", err)
 		return c.transactWithRetry(ctx, opts, func(ctx context.Context, tx any) error {
@@ -79,8 +81,8 @@ func (c *Client) Every(name string, p Periodic) error {
 	}
 	c.jobs = append(c.jobs, job)
 
-	// Have the new name compared with earlier releases before its task does any work. The comparison
-	// waits for c.mu, so it includes what is added below.
+	// Make the manifest compare the new name with earlier releases before the job's task does any
+	// work. The comparison waits for c.mu, so it also sees the queue that is added below.
 	c.manifest.Changed()
 	job.Add(c.control.Scheduler)
 	return nil

@@ -54,7 +54,8 @@ func (b *batchCall) run(ctx context.Context) error {
 		m := newMessage(d.Message, d.Attempt)
 		m.SentAt, m.Consumer = d.SentAt, b.identity
 
-		// Types that no release wants were filtered out by Client.ignored. A newer one may want this.
+		// Client.ignored has already removed the types that no release subscribes to. So if this
+		// release does not handle the type, a newer release may.
 		if !b.Types.Has(m.Type) {
 			return inbox.ErrUnknownType
 		}
@@ -89,7 +90,8 @@ func (b *batchCall) run(ctx context.Context) error {
 
 	if b.Preload != nil {
 		if len(b.messages) > 1 {
-			b.batch.Current.Store(nil) // any of them may cause a failure, which then splits the batch
+			// Preload works on all messages, so blame none of them. A failure then splits the batch.
+			b.batch.Current.Store(nil)
 		}
 		ctx = b.Preload(ctx, b.messages)
 	}
@@ -138,7 +140,9 @@ func (b *batchCall) enter(ctx context.Context, i int) error {
 	})
 	end(err)
 
-	// Middleware may discard the error of its own message, but not that of the batch.
+	// A message that runs alone gets whatever result its middleware returns. In a larger batch, the
+	// transaction belongs to other messages too, so its error (inner) counts even if this message's
+	// middleware has discarded it.
 	rejectedByMiddleware := !called && err != nil
 	if len(b.messages) == 1 || rejectedByMiddleware {
 		return err
@@ -202,7 +206,9 @@ func (b *batchCall) commit(ctx context.Context) error {
 		b.batch.First = first
 		b.batch.Overhead = c.config.Clock.Now().Sub(opts.Now) - handling
 
-		// The acknowledgement can check only the records on the message's own shard.
+		// The database's queue checks that these inbox rows exist when it acknowledges the messages.
+		// It can read only the shard of the queued message, which the header names. So omit the rows
+		// if the handler's transaction had another shard key.
 		m := b.messages[0]
 		if m.ShardKey == m.Headers[core.ShardKeyHeader] || !c.control.Scheduler.Sharded() {
 			b.batch.Records = records
@@ -251,7 +257,8 @@ func (b *batchCall) tooOld(m core.Message) bool {
 		return false
 	}
 
-	// A dead letter may be a later copy of a message that was handled when it was first sent.
+	// Only a redrive sets FallbackID. A dead letter may be a later copy of a message that was handled
+	// when it was first published, so that earlier time counts too.
 	redriven := b.batch.FallbackID != ""
 	if redriven && b.client.predatesInbox(firstPublished(m)) {
 		return true

@@ -32,8 +32,9 @@ func withEnclosing(ctx context.Context, scope retrytype.Scope, id retrytype.ID, 
 	return context.WithValue(ctx, enclosingKey{scope}, enclosing{id, operation})
 }
 
-// withParent sets scope.Parent if ctx is inside another operation's request with that scope. An email
-// that is started with the scope of its order thus gets a separate record.
+// withParent sets scope.Parent if ctx is inside a request that has the same scope but belongs to
+// another operation. For example, an order's Commit may start an email with the order's scope. The
+// parent gives the email a record of its own, instead of a collision with the order's record.
 func withParent(ctx context.Context, scope retrytype.Scope, operation string) retrytype.Scope {
 	request, inside := ctx.Value(enclosingKey{scope}).(enclosing)
 	if inside && request.operation != operation {

@@ -42,7 +42,8 @@ func (c *Client) DefineJob(name string, job Job) (RunnerAPI, error) {
 	return c.Define(name, c.operationOf(job))
 }
 
-// operationOf returns the operation that a job is.
+// operationOf converts a job to the operation that implements it. The operation's call runs the job's
+// function, and its Abort runs OnFailure, unless the job was canceled.
 func (c *Client) operationOf(job Job) Operation {
 	timeout := cmp.Or(job.Timeout, time.Minute)
 	op := Operation{
@@ -77,8 +78,9 @@ func (c *Client) operationOf(job Job) Operation {
 	return op
 }
 
-// jobError converts the error of a job's function to that of a call. A job has no Lookup, so none of
-// its errors may wait for evidence.
+// jobError converts the error of a job's function to the error of an operation's call. A job has no
+// Lookup, so nothing could later confirm an outcome. A Failure is therefore marked as conclusive. A
+// WaitError or MismatchError is wrapped, so that it counts as an ordinary error.
 func (c *Client) jobError(err error) error {
 	stated := c.config.Errors.Stated(err)
 	if stated.Failure != nil {

@@ -37,9 +37,10 @@ func (r *Runner) scopeOf(ctx context.Context, item StartItem) (_ retrytype.Scope
 	return retrytype.Scope{Endpoint: c.keylessEndpoint() + shardKey, Key: c.newJobKey(ctx)}, true, nil
 }
 
-// keylessEndpoint begins the endpoint of a job without a key, and the shard key follows. Work that is
-// started with the job's scope thus stays in its Region and on its shard. The scope has no caller,
-// which would displace the inherited callers and tenant.
+// keylessEndpoint returns the prefix of Scope.Endpoint for a job that was started without a key. The
+// shard key is appended to it. Work that is started with the job's scope thus stays in the job's
+// Region and on its shard. The shard key is not put in Scope.Caller, because a caller would replace
+// the callers and the tenant that the job inherits from the code that starts it.
 func (c *Client) keylessEndpoint() string { return "service:" + c.config.Service + "/job:" }
 
 // jobKeys holds the random part of the keys of one transaction's jobs.

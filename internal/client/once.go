@@ -160,7 +160,8 @@ func (o *onceCall) run(ctx context.Context, fn encodingFunc) (*engine.Record, er
 			o.client.config.Logger.Error("cannot record an unknown outcome after a Once function ended its own transaction; a retry may run twice", "id", o.id, "error", blockErr)
 		}
 	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
-		// The key's lock may be held by another duplicate while the first request has already committed.
+		// Another transaction holds the key's lock. That may be just another duplicate, while the
+		// first request has already committed, so look for its result.
 		return o.readBack(ctx, errInProgress)
 	case retrytype.CodeOf(err) == retrytype.CodeUnknown:
 		o.observe(engine.ObservedLostCommit)
@@ -198,7 +199,8 @@ func (o *onceCall) transact(ctx context.Context, fn encodingFunc) (*engine.Recor
 		// publish the same IDs, and a new use of the expired key different ones.
 		name := []string{string(o.id), core.Canonical(row.Fingerprint), generation(now, c.config.Retention.Results)}
 		origin := &core.Origin{Name: name, Tenant: cmp.Or(o.scope.Caller, core.OriginTenant(ctx))}
-		if since := core.OriginTime(ctx, now); since.Before(now) { // it is nested in older work
+		// If this Once runs inside older work, such as a subscriber, it inherits that work's age.
+		if since := core.OriginTime(ctx, now); since.Before(now) {
 			origin.Since = since
 		}
 		ctx = core.WithCallers(ctx, row.CausedBy)

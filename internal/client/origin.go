@@ -48,14 +48,17 @@ func (r *Runner) originOf(rec *engine.Record, state retrytype.State) *core.Origi
 		origin.Name = append(origin.Name, generation(rec.CreatedAt, config.Retention.Operations+r.op.TombstoneRetention))
 	}
 
-	// A record that is claimed but still SCHEDULED has passed GiveUpAt. No earlier run of this Abort
-	// was lost: had the record been due before a loss, the claim would have made it UNKNOWN.
+	// If a record is claimed but still SCHEDULED, it has passed GiveUpAt or its saga was canceled, and
+	// this hook is its Abort. That Abort cannot have run before in lost commits: if the record had been
+	// due before a loss, the claim would have made it UNKNOWN. So the hook dates from the claim.
 	givingUp := rec.State == engine.Scheduled && rec.Owner != ""
 	if givingUp {
 		origin.Since = rec.UpdatedAt
 	}
 
-	// An operator may be wrong that nothing was lost, so the work that this hook starts is as old as rec.
+	// DueBeforeLoss is set if rec was due before a failover, and an operator has stated that the
+	// failover lost nothing. The operator may be wrong, and the hook may have run before. So the work
+	// that it starts dates from that due time.
 	origin.Since = cmp.Or(rec.DueBeforeLoss, origin.Since)
 	return origin
 }
@@ -95,7 +98,9 @@ func firstPublished(m core.Message) time.Time {
 	return t
 }
 
-// setOriginHeader records when e was first published, unless its time shows that.
+// setOriginHeader stores the time at which e was first published in the header core.OriginHeader. It
+// omits the header if [firstPublished] would get the same time from e.At, which is sent as "ce-time"
+// unless the application has set that header.
 func setOriginHeader(e *core.Event, published time.Time) {
 	delete(e.Headers, core.OriginHeader) // it may have been copied from a message
 	if !e.At.Equal(published) || e.Headers["ce-time"] != "" {

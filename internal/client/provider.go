@@ -59,8 +59,9 @@ func (r *Runner) provider() engine.Provider {
 			return r.failed("", &Failure{Code: "not-received", Message: "the request did not reach the provider"})
 		},
 
-		// A restore can bring back a payment of Runner.Do that the buyer has since made in another way.
-		// Started work is still wanted, unless it is a step of a saga that has changed direction.
+		// A restore can bring back a payment of Runner.Do that the buyer has since made in another
+		// way, so repeating it is unsafe. Work from Runner.Start is still wanted after a restore,
+		// unless it belongs to a saga that may have switched between running and undoing its steps.
 		UnsafeAfterLoss: func(rec *engine.Record) bool {
 			if rec.API == engine.APIStart {
 				return r.mayHaveTurned(rec)
@@ -131,8 +132,9 @@ func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engi
 		return engine.Finding{}, &core.NoEffect{Err: err}
 	}
 
-	// A restore can bring back a payment that the buyer has since canceled. Its call is repeated only
-	// through CallAfterRestore or at an operator's request. Started work is still wanted.
+	// A restore can bring back a payment of Runner.Do that the buyer has since canceled. Its call is
+	// therefore repeated only through CallAfterRestore or at an operator's request. Work from
+	// Runner.Start is still wanted after a restore, so it may use the ordinary Call.
 	call := r.op.Call
 	grantedByOperator := rec.Calls <= rec.GrantedByOperator()
 	afterLoss := repeat && !grantedByOperator && r.predatesLoss(&rec)
@@ -193,7 +195,8 @@ func (r *Runner) finding(source string, reply any, err error) (engine.Finding, e
 		return r.failed(source, stated.Failure), nil
 	}
 	if stated.WaitUntil != nil {
-		// The time is also what records that the provider has the call.
+		// A non-zero WaitUntil also records that the provider has received the call. So if the
+		// WaitError has no time, use the current one.
 		f.WaitUntil = cmp.Or(*stated.WaitUntil, r.client.config.Clock.Now())
 	}
 	if err != nil {
@@ -273,7 +276,8 @@ func (r *Runner) commitStep(original any) (step commitFunc, save func() []byte) 
 				return nil, err
 			}
 		}
-		if data != nil { // what cannot be encoded may hold connections, or never end
+		// Copy only a reply that could be encoded. Any other may hold connections, or be cyclic.
+		if data != nil {
 			reply = codec.Clone(reply)
 		}
 
@@ -327,7 +331,8 @@ func (r *Runner) hook(state retrytype.State, fn func(ctx context.Context, tx, in
 		ctx = r.withSaga(ctx, &rec)
 		ctx = core.WithOrigin(ctx, r.originOf(&rec, state))
 		ctx = r.client.route(ctx, rec.Scope) // the caller may have had only an ID
-		ctx = restore.PastGate(ctx)          // the check itself runs hooks
+		// The check of restore.RequireCheck runs hooks itself, so a hook must not wait for that check.
+		ctx = restore.PastGate(ctx)
 		return fn(withAttempt(r.withTrace(ctx, rec), rec, state, false), tx, in)
 	}
 }

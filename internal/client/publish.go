@@ -44,9 +44,10 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 		e.Headers = c.headersOf(ctx, e)
 		core.CallersOf(ctx).AddTo(e.Headers)
 
-		// The scheduler shares its workers fairly among tenants, and takes an event's group for the
-		// tenant of the work that a subscriber starts. Without a group, each event would count as a
-		// new tenant, so pass on the publisher's.
+		// The scheduler shares its workers fairly among tenants. When a subscriber starts work, the
+		// event's group serves as the tenant of that work. An event without a group gets its own ID as
+		// the group, and would count as a new tenant each time. So send the publisher's tenant in a
+		// header.
 		if tenant := core.OriginTenant(ctx); e.Group == "" && tenant != "" {
 			e.Headers[core.TenantHeader] = hashTenant(tenant)
 		}
@@ -147,7 +148,9 @@ func (c *Client) addRelays() {
 	c.control.Scheduler.EachShard("relay", c.wakeRelay, func(shard *scheduler.Scheduler) {
 		config, idle := shared, c.config.Outbox.pollInterval()
 		config.Wake, config.Backlog = shard.Signal("outbox", c.config.Service), new(worker.Signal)
-		if shard.Shard == "" { // a commit does not say which shard it was on
+		// c.unsent lists the groups that this process has published to, but not their shards. So only
+		// the relay of an unsharded database can use it.
+		if shard.Shard == "" {
 			config.Shortlist = &c.unsent
 		}
 

@@ -57,8 +57,9 @@ func checkStrongClaims(config Config) error {
 		"this one can lose a claim, or grant it in two Regions")
 }
 
-// checkFinished returns an error if the service left work behind before it named a Region, since
-// no process would run it.
+// checkFinished runs when a service first starts with a Region in its name. It returns an error if
+// unfinished events, operations or dead letters are stored under the name without the Region, because
+// no process would run them any more.
 func (c *Client) checkFinished(ctx context.Context) error {
 	name := core.WithoutRegion(c.config.Service)
 
@@ -89,8 +90,10 @@ func (c *Client) shared(scope retrytype.Scope) bool {
 	return c.region != "" && !c.isInternal(scope)
 }
 
-// isInternal reports whether no client can bring a scope to another Region. Only one Region handles the
-// message of a Message.Scope, and only one has a given Config.Service.
+// isInternal reports whether scope is made by the service itself, so that no client's retry can bring
+// it to another Region. That is true of a Message.Scope, because only one Region handles a message. It
+// is also true of an endpoint that begins with "service:" + Config.Service + "/", because only one
+// Region has that name.
 func (c *Client) isInternal(scope retrytype.Scope) bool {
 	return c.ofMessage(scope) || strings.HasPrefix(scope.Endpoint, "service:"+c.config.Service+"/")
 }
@@ -161,8 +164,9 @@ func (c *Client) reserve(ctx context.Context, id retrytype.ID, scope retrytype.S
 	return nil
 }
 
-// madeCall reports whether a call that a provider received at the given time belongs to this Region.
-// Another Region's record may be missing or stale because of the lag, which proves no loss.
+// madeCall reports whether this Region made the call that a provider received for the request id at
+// the given time. The check for lost commits ignores the calls of other Regions. Their records may be
+// missing or stale here because of replication lag, which does not prove a loss.
 func (c *Client) madeCall(ctx context.Context, id retrytype.ID, scope retrytype.Scope, at time.Time) (bool, error) {
 	if c.region == "" {
 		return true, nil
@@ -212,8 +216,9 @@ func (c *Client) pruneOwnKeys(ctx context.Context, db store.DB, now time.Time) (
 	})
 }
 
-// reserve is like Client.reserve, but accepts another Region's key if its record has replicated here
-// and is final, SCHEDULED or a job. A duplicate only reads such a record, and never takes it over.
+// reserve is like [Client.reserve], with one exception. It accepts a key that belongs to another
+// Region if the key's record has replicated here, and is final, is SCHEDULED or is that of a job. That
+// is safe because a duplicate request only reads such a record, and never takes it over.
 func (r *Runner) reserve(ctx context.Context, request engine.Request) error {
 	err := r.client.reserve(ctx, request.RecordID, request.Scope)
 	if err == nil {

@@ -84,7 +84,8 @@ func (c *Client) renewManifest(ctx context.Context) error {
 		return err
 	}
 
-	// A program that has started Run first may be about to define the name that seems to be missing.
+	// Wait a second and compare again before giving up. A program may call Run before it has defined
+	// all of its operations, so a name that seems to be missing may be about to appear.
 	if c.config.Clock.Sleep(ctx, time.Second) != nil {
 		return err
 	}
@@ -144,7 +145,9 @@ func (c *Client) describe() manifest.Release {
 		release.Homes = "strong claims"
 	}
 
-	c.mu.Lock() // a Define or Subscribe in progress has announced a change, and must be included
+	// Define and Subscribe call manifest.Changed before they add their queue, and hold c.mu for both.
+	// Taking c.mu ensures that the comparison which they have triggered includes that queue.
+	c.mu.Lock()
 	sources := c.control.Sources()
 	c.mu.Unlock()
 
@@ -170,7 +173,8 @@ func (c *Client) describeQueue(kind, name string) manifest.Queue {
 	return q
 }
 
-// sampleKey returns the provider's key for a fixed request. It changes with the way keys are derived.
+// sampleKey returns the provider's key for a fixed, made-up request. The manifest stores it, to detect
+// a release that would derive different keys for the same requests.
 func (r *Runner) sampleKey() string {
 	return r.providerKey(r.ID(retrytype.Scope{Caller: "sample", Key: "sample"}))
 }

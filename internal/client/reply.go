@@ -48,7 +48,9 @@ func (r *Runner) checkReplyFor(ctx context.Context, id retrytype.ID, reply any) 
 		return err
 	case g == nil:
 		return engine.ErrNotFound
-	case g.State.Final(): // the reply can only open a conflict, and the input may be redacted
+	// The outcome is already stored, so the reply can at most open a conflict. Do not compare it with
+	// the input, which may have been redacted by now.
+	case g.State.Final():
 		return r.checkReply(nil, reply)
 	}
 	return r.checkReply(g.Input, reply)

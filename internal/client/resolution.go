@@ -144,8 +144,9 @@ func (r *Runner) report(ctx context.Context, id retrytype.ID, report Report) (st
 		return "", err
 	}
 
-	// finding hands back a report.Err that is not final, and such a report is still passed on. Without
-	// report.Err, an error means that the reply cannot be encoded.
+	// If report.Err is not a final outcome, finding returns it as err. That is no reason to stop, and
+	// the engine still gets the report. Without report.Err, err means that the reply cannot be
+	// encoded.
 	f, err := r.finding(report.Source, report.Reply, report.Err)
 	if err != nil && report.Err == nil {
 		return "", err
@@ -193,7 +194,8 @@ func (r *Runner) Resolve(ctx context.Context, id retrytype.ID, resolution Resolu
 	return r.resolveAsOf(ctx, id, resolution, r.client.config.Clock.Now())
 }
 
-// resolveAsOf is [Runner.Resolve] for a decision that may have waited in a queue.
+// resolveAsOf is [Runner.Resolve] for a decision that an operator made at decidedAt. That is in the
+// past if the decision has waited in the queue of operator actions.
 func (r *Runner) resolveAsOf(
 	ctx context.Context, id retrytype.ID, resolution Resolution, decidedAt time.Time,
 ) error {

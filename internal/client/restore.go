@@ -111,8 +111,10 @@ func (r *Runner) MayHaveLost(began time.Time) bool {
 	return r.client.control.Scheduler.Restore.PredatesLoss(began)
 }
 
-// hasLostCall reports whether rec lacks a call that the provider received at the given time. A provider
-// may list rejected calls too, by its own clock, so a later time alone does not prove a loss.
+// hasLostCall reports whether the database has lost a call of rec that the provider received at the
+// given time. That is certain if rec shows no attempt at all. If rec shows only rejected attempts, a
+// call after the last of them is not enough: the provider may list rejected calls too, and its clock
+// may differ. A loss of commits since the last update of rec must then be known as well.
 func (r *Runner) hasLostCall(rec *engine.Record, at time.Time) bool {
 	return rec.NeverAttempted() || rec.LacksCall(at) && r.MayHaveLost(rec.UpdatedAt)
 }

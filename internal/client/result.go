@@ -49,8 +49,9 @@ func (r *Runner) result(ctx context.Context, d engine.Decision, out any, info *c
 		d.Action = engine.NotFinal
 	}
 
-	// A slow attempt may yet free the key, and then nothing would finish the request. ErrNotAccepted
-	// makes HTTP routes send 503 instead of 202, so that the client keeps retrying.
+	// An earlier attempt may still be running, and may yet end without an effect and free the key.
+	// Recovery would then not finish the request, and only a retry would. ErrNotAccepted makes HTTP
+	// routes send 503 instead of 202, so that the client keeps retrying.
 	if d.Action == engine.NotFinal && r.engine.MayBeFreed(d.Record) {
 		d.Cause = errors.Join(d.Cause, core.ErrNotAccepted)
 	}

@@ -45,7 +45,9 @@ func (c *Client) Define(name string, op Operation) (RunnerAPI, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.region != "" && op.TombstoneRetention > 0 { // another Region's DELETE could remove the key's next request
+	// Once a tombstone is deleted, its key can be used again. A DELETE that replicates from another
+	// Region could then remove the record of the new request.
+	if c.region != "" && op.TombstoneRetention > 0 {
 		return nil, invalid("Operation.TombstoneRetention cannot be used in a service with a Region")
 	}
 
@@ -71,8 +73,8 @@ func (c *Client) Define(name string, op Operation) (RunnerAPI, error) {
 
 	c.control.Register(stored, r.controls())
 
-	// Have the new name compared with earlier releases before its task does any work. The comparison
-	// waits for c.mu, so it includes what is added below.
+	// Make the manifest compare the new name with earlier releases before the operation's tasks do any
+	// work. The comparison waits for c.mu, so it also sees the queue that is added below.
 	c.manifest.Changed()
 	c.tasks.Add(r.engine.ResultsTask("results:" + name))
 	r.resolver.Add("recover:"+name, op.Recovery.Interval)
@@ -128,8 +130,9 @@ func (r *Runner) build() {
 		r.records.Retention = c.config.Retention.Operations
 	}
 
-	// A short, renewed lease speeds up the takeover after a crash. An inline operation (an HTTP
-	// handler) is leased for its whole timeout: a proxy's upstream may work on after the proxy dies.
+	// A short, renewed lease speeds up the takeover after a crash. An inline operation, whose call is
+	// an HTTP handler, is instead leased for its whole timeout. If that handler is a proxy, the
+	// upstream server may keep working on the request after the proxy has died.
 	if !c.control.IsInline(r.label) {
 		r.records.Lease = scheduler.Lease
 	}
@@ -311,10 +314,10 @@ func (r *Runner) setInput(ctx context.Context, request *engine.Request, in any, 
 	return nil
 }
 
-// replayOrReject handles an HTTP request whose input has failed validation. If its key is unused,
-// it returns options.Rejection. Otherwise it responds as to any duplicate: what was valid at first
-// may no longer be, often because of the operation itself, and rejecting a retry would invite a new
-// key.
+// replayOrReject handles an HTTP request whose input has failed validation. If its key is unused, it
+// returns options.Rejection. Otherwise it responds as to any duplicate. An input that was valid in the
+// first request may be invalid in a retry, often because the operation itself has changed the data. A
+// rejection would invite the client to send the request again with a new key.
 func (r *Runner) replayOrReject(ctx context.Context, out any, info *core.Info, options core.Options) error {
 	ctx, cancel := r.client.bound(ctx)
 	defer cancel()
@@ -330,8 +333,9 @@ func (r *Runner) replayOrReject(ctx context.Context, out any, info *core.Info, o
 		return options.Rejection
 	}
 
-	// An input that defines its own fingerprint cannot be compared now. The mismatch still tells the
-	// client how the first request ended.
+	// Only the HTTP request's fingerprint is available, because there is no valid input. If the record
+	// has the fingerprint from the input's own Fingerprint method, the two never match. The response
+	// to a mismatch still tells the client how the first request ended.
 	d := r.engine.Status(engine.Snapshot{Record: rec})
 	forms := r.client.keyring.Forms(options.Fingerprint)
 	switch {
@@ -386,8 +390,10 @@ func (r *Runner) Void(ctx context.Context, scope retrytype.Scope, out any, info 
 	return r.result(ctx, d, out, info)
 }
 
-// fingerprintOf returns the forms of a request's fingerprint. ofRequest, if set, is that of the HTTP
-// request, and is the one that is stored. The input's own still matches a record from [Runner.Restore].
+// fingerprintOf returns the fingerprint of the input in, with one form for each configured secret; see
+// core.Keyring.Forms. ofRequest, if set, is the fingerprint of the HTTP request from which in was
+// decoded. It comes first in the result, and so is the one that is stored. The input's fingerprint is
+// still included, to match a record that [Runner.Restore] has rebuilt from the input alone.
 func (r *Runner) fingerprintOf(in any, ofRequest retrytype.Fingerprint) (retrytype.Fingerprint, error) {
 	f, err := fingerprintOf(in)
 	if err != nil {

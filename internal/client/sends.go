@@ -69,14 +69,17 @@ func (s sends) lacksResponse() bool { return s.responses < s.written }
 // whatever the last response says. That is a request without a response or, unless the operation
 // declares SendsOnce, any request before the last try.
 func (s sends) seenInDoubt() bool {
-	if s.lacksResponse() { // whatever the operation declares: net/http itself resends some requests
+	// This counts even with SendsOnce, because net/http itself resends some requests.
+	if s.lacksResponse() {
 		return true
 	}
 	return s.earlier > 0 && !s.once
 }
 
-// mayHideResend reports whether to allow for sends that could not be seen. That is affordable only
-// with Within, where repeating the call ends the doubt.
+// mayHideResend reports whether to assume that the SDK may have resent a request unobserved. That is
+// possible if no HTTP try was seen at all, and the operation does not declare SendsOnce. The
+// assumption makes the outcome unknown, so it is made only with a Repeat of Within, where repeating
+// the call reveals the outcome.
 func (s sends) mayHideResend() bool {
 	return s.tries == 0 && !s.once && s.repeat.Window() > 0
 }

@@ -71,8 +71,9 @@ func (r *MessageRule) declaration() string {
 	return "ShardByJSONField(" + strings.Join(quoted, ", ") + ")"
 }
 
-// keyOf returns the shard key of m, or an error that dead-letters it. With a default key, the handler
-// would succeed only for the tenants that happen to share its shard.
+// keyOf returns the shard key of m. If m has no valid key, it returns an error that dead-letters m.
+// Falling back to a default key would hide the problem: the handler would succeed, but only for the
+// tenants that happen to be on the default key's shard.
 func (r *MessageRule) keyOf(m core.Message) (string, error) {
 	key := m.Headers[r.Header]
 	if r.Header == "" {
@@ -222,5 +223,6 @@ func cutShardPrefix(m *core.Message) {
 	}
 }
 
-// shardPrefix has a fixed length, so that the limit on IDs is the same for every tenant.
+// shardPrefix returns the prefix that ties an ID or a group to a shard key. It is a hash of fixed
+// length, so that the limit on the length of IDs is the same for every tenant.
 func shardPrefix(key string) string { return string(retrytype.Derive("s", key)[:23]) + "." }

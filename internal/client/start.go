@@ -166,7 +166,8 @@ func (r *Runner) scheduleAll(ctx context.Context, tx any, batch []engine.BeginPa
 	results := make([]StartResult, len(batch))
 	position, err := records.Schedule(ctx, batch, results)
 	if err != nil {
-		if anyPrepared { // its writes must not commit without the records
+		// The writes of a Prepare that has run must not commit without the operations' records.
+		if anyPrepared {
 			c.forceRollback(ctx, err)
 		}
 		return nil, position, c.failedHook(ctx, err)
@@ -205,11 +206,13 @@ func (r *Runner) logDroppedInputs(results []StartResult) {
 	}
 }
 
-// checkStartable returns an error if the settings keep the scheduler from making the first call.
+// checkStartable returns an error if the client's configuration does not allow background work to be
+// started with scope.
 func (r *Runner) checkStartable(scope retrytype.Scope) error {
 	c := r.client
 
-	// The scheduler takes no strong claim, so something else must tie the scope to one Region.
+	// With StrongClaims, Do claims its key in the key store that all Regions share. The scheduler does
+	// not, so something else must keep two Regions from running the same scope.
 	hasOneRegion := c.region != "" || c.isInternal(scope)
 	if c.config.Topology.StrongClaims && !hasOneRegion {
 		return invalid("with StrongClaims, Start requires a Region in Config.Service, or the scope of a message")
@@ -324,8 +327,9 @@ type ownTransaction interface {
 	Atomically(ctx context.Context, f func() error) error
 }
 
-// failedHook returns err or, if that is from Operation.Prepare or Abort, their error. The operation
-// is unchanged, but the function may have made some of its writes, so a transaction of the client rolls back.
+// failedHook returns err unchanged, unless it comes from Operation.Prepare or Abort. In that case it
+// returns the hook's own error, and forces the client's transaction in ctx to roll back. The
+// operation's record is unchanged, but the hook may have made some of its writes.
 func (c *Client) failedHook(ctx context.Context, err error) error {
 	hook, ok := errors.AsType[*engine.HookError](err)
 	if !ok {

@@ -25,8 +25,8 @@ func (r *Runner) position(rec *engine.Record) (step.Position, bool) {
 }
 
 // withSaga marks ctx as inside the request of the saga to which the step rec belongs. A job that is
-// started with the saga's scope then gets a separate record, the same whichever step starts it. For
-// a record that is not a step, it returns ctx.
+// started with the saga's scope then gets a separate record, whose ID does not depend on which step
+// starts the job. If rec is not a step, withSaga returns ctx.
 func (r *Runner) withSaga(ctx context.Context, rec *engine.Record) context.Context {
 	at, ok := r.position(rec)
 	if !ok {
@@ -50,8 +50,8 @@ func (r *Runner) localOutcome(err error) (engine.Finding, error) {
 	return engine.Finding{}, err
 }
 
-// isUndo reports whether rec is an undo. Its Abort only moves on to the next undo, so its failure
-// still needs an operator.
+// isUndo reports whether rec is the undo of a saga's step. An undo must succeed: when it fails, its
+// Abort only starts the next undo, so an operator still has to deal with the failure.
 func (r *Runner) isUndo(rec *engine.Record) bool {
 	at, _ := r.position(rec)
 	return at.Undoing()
@@ -156,7 +156,8 @@ func (c *Client) reportLostSaga(ctx context.Context, saga string, scope retrytyp
 		return err
 	}
 
-	// Without a root, the client's retry would start the saga as new, and make every call again.
+	// Store a VOID root record, unless the saga still has its root. Without a root, the client's retry
+	// would start the saga as new, and make every call again.
 	now := c.config.Clock.Now()
 	_, err := c.records(saga).InsertRecord(ctx, engine.BeginParams{
 		Scope:    step.Scope(scope, saga),
@@ -168,23 +169,31 @@ func (c *Client) reportLostSaga(ctx context.Context, saga string, scope retrytyp
 	return err
 }
 
-// mayHaveTurned reports whether the database may have lost commits in which the saga of rec changed
-// direction, between running its steps and undoing them, and no Lookup could reveal that. For
-// example, rec ships an order that may have been refunded.
+// mayHaveTurned reports whether the saga of rec may have changed direction in commits that the
+// database has lost, with no Lookup that could reveal the change. A saga's two directions are running
+// its steps and undoing them. For example, rec ships an order, but the lost commits may have refunded
+// it. The engine then normally holds rec instead of making its call.
 func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
-	// No search can decide this, so an operator's statement that nothing was lost always counts.
+	// An operator can state that a failover lost no commits. Engine.LossFor ignores that statement for
+	// an operation with a SearchLag, whose lookups decide instead. This function is about calls that
+	// have no Lookup, so it uses Restore.Loss, which honors the statement.
 	at, ok := r.position(rec)
 	if !ok || !r.client.control.Scheduler.Restore.Loss().MayHaveRun(at.StartedAt) {
 		return false
 	}
 
-	// If rec undoes the saga because a provider rejected a step, the lost run cannot have passed that
-	// step either. It may have passed a Tx step, a canceled one, or one with a barrier, which can be
-	// abandoned.
+	// If a provider has rejected a step, the saga cannot have gone past that step in the lost commits
+	// either, so undoing is the only possible direction. That is the case if:
+	//   - rec is an undo, and at.Failed names the step that failed;
+	//   - that step is a call, because a Tx step may succeed in one run and fail in the next;
+	//   - it has no barrier (saga.Step.AbandonAfter), which lets a step fail just for being slow; and
+	//   - it was not failed by a cancel.
 	rejected := at.Undoing() && at.IsCall(at.Failed) && !at.HasBarrier(at.Failed) && !at.Canceled
 	if rejected {
 		return false
 	}
+	// Look for a call in the opposite direction that has no Lookup. If rec is itself an undo, the
+	// variable undo is a forward step; see step.Position.Opposite.
 	for _, name := range at.Opposite() {
 		undo := r.client.control.Operation(step.Operation(at.Saga, name))
 		if undo != nil && !undo.Local && undo.Lookup == nil {
@@ -197,10 +206,10 @@ func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
 // recallSaga asks the providers which way a saga went before the database lost commits. Without
 // this, a restore could revive a checkout that was refunded, and ship it unpaid.
 //
-// It looks up the calls of the opposite direction: the undos if rec is a step, and the skipped
-// steps if rec is an undo. If none was made, it returns an empty finding, and the attempt at rec
-// may go on. Otherwise it returns rec's own outcome if its provider has one. Failing that, a step
-// normally fails, and an undo gets a conflict.
+// It looks up the calls of the opposite direction: the undos if rec is a step, and the skipped steps
+// if rec is an undo. If none was made, it returns an empty finding, and the attempt at rec may go on.
+// Otherwise the saga may have changed direction. recallSaga then returns the outcome of rec's call, if
+// its provider has one. If not, a step normally fails, and an undo gets a conflict for an operator.
 func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Finding, error) {
 	at, inDoubt := r.positionBeforeLoss(&rec)
 	if !inDoubt {
@@ -212,7 +221,7 @@ func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Find
 		return engine.Finding{}, nil
 	}
 
-	// The step may have had its own outcome before the saga turned.
+	// The call of rec may have had an outcome before the saga changed direction.
 	if r.op.Lookup != nil {
 		f, err := r.lookup(ctx, rec)
 		if !errors.Is(err, engine.ErrNotAtProvider) {
@@ -228,8 +237,8 @@ func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Find
 		return engine.Finding{Source: "lookup", State: engine.Unknown, Mismatch: detail}, nil
 	}
 
-	// A Sleep or Tx step has no Lookup, but a later call shows that it had succeeded. The saga must reach
-	// that call again, to record and undo it.
+	// A Sleep or Tx step has no Lookup. But if a provider has the call of a later step, this step had
+	// succeeded. Let it run again, because the saga must reach that later call to record and undo it.
 	if r.isLocal() {
 		later, err := r.findLaterCall(ctx, rec, at)
 		if later != "" || err != nil {
@@ -257,9 +266,12 @@ func (r *Runner) checkNotPassed(ctx context.Context, rec engine.Record) error {
 	return nil
 }
 
-// findLaterCall returns the first step after at that its provider knows, or "".
+// findLaterCall looks up the calls of the steps that follow the position at. It returns the name of
+// the first step whose provider has its call, or "".
 func (r *Runner) findLaterCall(ctx context.Context, rec engine.Record, at step.Position) (string, error) {
-	at.Failed = at.Step // search as the undos would after its failure
+	// Pretend that this step has failed. The opposite direction is then forward, so findOpposite looks
+	// up the later steps.
+	at.Failed = at.Step
 	return r.findOpposite(ctx, rec, at)
 }
 
@@ -295,8 +307,10 @@ func (r *Runner) findOpposite(ctx context.Context, rec engine.Record, at step.Po
 		case f.State == engine.Succeeded, f.Mismatch != "", !f.WaitUntil.IsZero():
 			return name, nil
 		case f.State == engine.Failed && !at.Undoing():
-			// The undo was attempted, and an operator may have settled it by hand. But some lookups
-			// also fail a call that they cannot find, which must not end a step that may have succeeded.
+			// A failed undo was at least attempted, and an operator may have completed it by hand, so
+			// it counts as found. But some lookups also return a Failure for a call that they cannot
+			// find. A Failure without a Reference is therefore too weak to end rec, if rec is a call
+			// that may have succeeded and has no Lookup to show that.
 			if f.Reference == "" && r.op.Lookup == nil && !r.isLocal() {
 				return "", fmt.Errorf("the lookup of step %q returned a Failure without a Reference", name)
 			}

@@ -51,8 +51,10 @@ func (r *Runner) cancelAction(ctx context.Context, a *control.Action) error {
 	switch {
 	case at.TooLateToCancel():
 		return r.cancelLateStep(ctx, rec, a)
+	// An unfinished step: cancel the whole saga, through its root record.
 	case at.Forward() && !rec.State.Final():
 		id = c.control.IDs.OfStep(rec.Scope, at.Saga)
+	// Only a saga's root has a status. Any other record is canceled like an ordinary operation.
 	case rec.SagaStatus == "":
 		return r.resolver.Cancel(ctx, r.records, id, a.Actor, a.Reason)
 	}
@@ -61,8 +63,9 @@ func (r *Runner) cancelAction(ctx context.Context, a *control.Action) error {
 	})
 }
 
-// cancelLateStep rejects the cancel of a step that follows a call without an undo. An operator can
-// force it for a step that keeps failing, which nothing else would end.
+// cancelLateStep handles an operator's request to cancel a step that follows a call without an undo.
+// That call cannot be reversed, so the request is normally rejected as too late. The operator can
+// force it if the step keeps failing, because nothing else would end that step.
 func (r *Runner) cancelLateStep(ctx context.Context, rec *engine.Record, a *control.Action) error {
 	tooLate := &step.TooLateError{Status: step.Running}
 	if rec.Stage(r.client.config.Clock.Now()) != scheduler.Retrying {
@@ -84,7 +87,8 @@ func (r *Runner) requestCancel(ctx context.Context, tx any, id retrytype.ID, act
 		return err
 	}
 
-	// The root is not locked, because a step that is ending locks it after its own record.
+	// Read the root without locking it. A step that is ending locks its own record and then the root,
+	// so locking them here in the other order could deadlock.
 	root, err := engine.FindRecord(ctx, records.DB, c.config.Service, id)
 	switch {
 	case err != nil:
@@ -120,7 +124,9 @@ func (r *Runner) requestCancel(ctx context.Context, tx any, id retrytype.ID, act
 	return &step.TooLateError{Status: step.Completed}
 }
 
-// stopStep ends a canceled step in tx if it can. Otherwise the step's next attempt acts on the request.
+// stopStep ends the step rec in tx, after a request to cancel has been stored in it. That is possible
+// only if the step is SCHEDULED and this process defines it. Otherwise the step's next attempt acts on
+// the request.
 func (c *Client) stopStep(ctx context.Context, tx any, rec *engine.Record, actor, reason string) error {
 	runner := c.runner(rec.Name)
 	if runner == nil || rec.State != engine.Scheduled {
@@ -145,7 +151,9 @@ func (r *Runner) voidIfUncalled(ctx context.Context, tx any, rec *engine.Record,
 	err = r.resolver.Cancel(ctx, records, rec.ID, actor, reason)
 
 	_, fromAbort := errors.AsType[*engine.HookError](err)
-	if !fromAbort && retrytype.CodeOf(err) == retrytype.CodeStateChanged { // commits may be lost
+	// The step is SCHEDULED, but its call may have been made in commits that the database has lost.
+	// Wake the scheduler, so that the step's next attempt handles the cancel.
+	if !fromAbort && retrytype.CodeOf(err) == retrytype.CodeStateChanged {
 		r.client.wakeAfterCommit(ctx, r.resolver.Queue.Wake())
 		return nil
 	}

@@ -138,8 +138,8 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 		return err
 	}
 
-	// Have the new name compared with earlier releases before its task does any work. The comparison
-	// waits for c.mu, so it includes what is added below.
+	// Make the manifest compare the new name with earlier releases before the subscription's task does
+	// any work. The comparison waits for c.mu, so it also sees the queue that is added below.
 	c.manifest.Changed()
 	if len(c.consumers) == 0 {
 		c.addQueueTasks()
@@ -188,8 +188,9 @@ func (c *Client) addQueueTasks() {
 	})
 }
 
-// pollQueue wakes the subscriptions that have messages in the database. If the service has switched
-// to a broker, it handles them itself. Replicas that have not switched yet may add more.
+// pollQueue wakes the subscriptions that have messages in the database's queue. If the service has
+// switched to a broker, their tasks no longer read that queue, so pollQueue handles the messages
+// itself and returns their number. Replicas that have not switched yet may keep adding messages.
 func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled int, _ error) {
 	bounded, cancel := c.bound(ctx)
 	defer cancel()
@@ -209,8 +210,9 @@ func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled in
 }
 
 // ignored returns the deliveries that can be acknowledged without handling, because neither s nor a
-// newer release of it subscribes to their types. If the stored subscriptions cannot be read, it
-// returns the error with the deliveries that s does not want, since a newer release may.
+// newer release of s subscribes to their types. If the stored subscriptions cannot be read, it is
+// unknown what a newer release wants. ignored then returns the error, together with all deliveries
+// that s does not want.
 func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) ([]queue.Delivery, error) {
 	var others []queue.Delivery
 	for _, d := range all {
@@ -301,8 +303,9 @@ func (c *Client) register(ctx context.Context, all map[string]*subscription) err
 	})
 }
 
-// reportReplaced records a conflict for each subscription that last read another topic. The broker
-// deletes a topic's offsets with it, so only the database can tell.
+// reportReplaced records a conflict for each named subscription whose stored topic ID differs from
+// topic. The broker's topic was then recreated or replaced, and unhandled events may be lost. A broker
+// deletes a topic's offsets together with the topic, so only the ID in the database can show that.
 func (c *Client) reportReplaced(ctx context.Context, names []string, topic string) error {
 	stored, err := c.local.Subscriptions(ctx)
 	for _, name := range names {
@@ -334,8 +337,8 @@ func (c *Client) unsubscribe(ctx context.Context, name string) error {
 	return c.manifest.Remove(ctx, manifest.Subscription, name)
 }
 
-// checkSubscriptions marks this client's subscriptions as live, and records a conflict for each
-// stored one that is not.
+// checkSubscriptions records that this client's subscriptions still have a consumer. It then opens a
+// conflict for each stored subscription that no process has consumed recently.
 func (c *Client) checkSubscriptions(ctx context.Context) (int, error) {
 	all := c.subscriptions()
 	if err := c.manifest.Check(ctx); err != nil {

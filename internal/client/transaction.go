@@ -39,8 +39,8 @@ func (c *Client) Transact(ctx context.Context, fn TxFunc) error {
 
 	err := c.transactWithRetry(ctx, store.TxOptions{Name: "transact"}, fn)
 
-	// Done comes from another request that fn has made, such as a Once whose result has expired. The
-	// caller must not take it for a commit of this transaction.
+	// An error with the outcome Done comes from another request that fn has made, such as a Once whose
+	// result has expired. Wrap it, or the caller would conclude that this transaction has committed.
 	if err != nil && retrytype.OutcomeOf(err) == retrytype.Done {
 		err = rolledBack(err)
 	}
@@ -73,7 +73,9 @@ func (c *Client) orContextTx(ctx context.Context, tx any) (any, error) {
 func (c *Client) wakeAfterCommit(ctx context.Context, task *worker.Signal) {
 	if state, ok := ctx.Value(txStateKey{c.db.ID()}).(*txState); ok {
 		state.wake.Add(task)
-	} else { // the application commits itself, probably soon
+	} else {
+		// The application began this transaction itself, so its commit cannot be observed. It probably
+		// follows soon, so wake the task now and have it poll again shortly.
 		task.Expect(2 * time.Millisecond)
 		task.Notify()
 	}
@@ -105,15 +107,17 @@ func (c *Client) transactWithRetry(ctx context.Context, opts store.TxOptions, fn
 	}
 
 	delays := backoff.Doubling{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
-	timed := !opts.Now.IsZero() // an operation's update carries its own time
+	// If the caller has set opts.Now, as an operation's update does, every attempt keeps that time.
+	timed := !opts.Now.IsZero()
 	for attempt := 1; ; attempt++ {
 		if !timed {
 			opts.Now = c.config.Clock.Now()
 		}
 		err := c.transact(ctx, opts, fn)
 
-		// Inside a transaction, Runner.Start fails rather than wait for the check of RequireCheck,
-		// which may need its connection. The rollback has freed that, so wait now and run fn again.
+		// The database may be awaiting the check of RequireCheck. Runner.Start then fails instead of
+		// waiting inside a transaction, because the check may need that transaction's connection. The
+		// rollback has now freed the connection, so wait for the check here and run fn again.
 		awaitsCheck := errors.Is(err, restore.ErrUnchecked) && !errors.Is(err, store.ErrEnded)
 		if awaitsCheck && c.Checked(ctx) == nil {
 			err = c.transact(ctx, opts, fn)
@@ -165,7 +169,9 @@ func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) 
 
 	var keys jobKeys
 	return c.transactor.Transact(ctx, opts, func(ctx context.Context, tx any) error {
-		if c.budget != nil { // the store takes the connection back from a function that ignores its deadline
+		// If fn ignores its deadline, the store takes the connection back without waiting for fn. So
+		// give up this transaction's place in the pool as soon as ctx ends.
+		if c.budget != nil {
 			defer context.AfterFunc(ctx, leave)() //nolint:forbidigo // The simulator has no pool.
 		}
 

@@ -86,7 +86,9 @@ func (c *canonicalizer) value(v reflect.Value) any {
 	if random {
 		return c.plaintext(v)
 	}
-	if c.depth > 0 && !isUnmarshaler(v.Type()) { // such as a mask for logs, which is not what is encrypted
+	// Inside an encrypted value (c.depth > 0), do not trust a marshal method that has no matching
+	// unmarshal method. It may only print a mask for logs, which is not the data that is encrypted.
+	if c.depth > 0 && !isUnmarshaler(v.Type()) {
 		return c.plaintext(v)
 	}
 	return c.leaf(inUTC(data))
@@ -172,6 +174,8 @@ func (c *canonicalizer) fields(v reflect.Value) map[string]any {
 	return members
 }
 
+// leaf returns the copy of a value that is not taken apart any further. That is v itself, or nil if
+// only plaintext is wanted and v is outside every value with a random encoding.
 func (c *canonicalizer) leaf(v any) any {
 	if c.onlyPlaintext && c.depth == 0 {
 		return nil

@@ -73,15 +73,18 @@ func EncodeFrom(pointer any) (data []byte, err error) {
 	return data, nil
 }
 
-// encodeJSON returns the stored JSON for the value that pointer points to. If the type alone cannot
-// show that the JSON decodes to the same value, it decodes it to check. It then also lists any
-// fields that are explicitly zero, such as a pointer to 0; see [marked].
+// encodeJSON returns the stored JSON for the value that pointer points to. Some types, such as those
+// with pointers or marshal methods, may not survive a round trip. For those, encodeJSON decodes the
+// JSON again as a check, and lists any fields that are explicitly zero, such as a pointer to 0; see
+// [marked].
 func encodeJSON(pointer any) ([]byte, error) {
 	data, err := marshal(pointer)
 	if err != nil {
 		return nil, err
 	}
-	if len(data) > MaxBytes { // the checks below would take several times as much memory
+	// The caller rejects data of this size. Skip the checks below, which would take several times as
+	// much memory.
+	if len(data) > MaxBytes {
 		return data, nil
 	}
 
@@ -115,7 +118,8 @@ func marshal(v any) ([]byte, error) {
 }
 
 // Decode reverses [Encode]. Stored data outlives the type that wrote it, so Decode fails if T cannot
-// hold all of it, other than fields that had their type's zero value. A pointer to zero is not one.
+// hold all of the data. It may drop only the fields that had their type's zero value. A pointer to
+// zero is not a zero value, so it must be kept.
 func Decode[T any](data []byte) (v T, err error) {
 	err = DecodeInto(data, &v)
 	return v, err

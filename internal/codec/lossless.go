@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// checkLossless returns an error if v, which was decoded from stored, lacks a non-zero part of it.
-// It compares stored with again, a new encoding of v, which also covers custom marshalers and
-// narrowed numbers.
+// checkLossless returns an error if decoding the JSON stored into v has dropped or changed a non-zero
+// value. again is a new encoding of v. Comparing the two encodings also detects losses in custom
+// marshalers, and numbers that a narrower type has rounded.
 func checkLossless(stored, again []byte, v any) error {
 	if bytes.Equal(stored, again) || !json.Valid(again) {
 		return nil

@@ -93,6 +93,9 @@ func checkMethodsUsed(t reflect.Type, addressable bool) error {
 	asBinary, binaryIsRandom := probe(t, marshalBinary)
 	asJSON, jsonIsRandom := probe(t, marshal)
 	switch {
+	// t has MarshalBinary, which encoding/json never calls. That is harmless in three cases: the JSON
+	// is random (encrypted) too, t has a JSON form and its binary form is not random, or both forms
+	// are the same bytes.
 	case isMarshaler(t) && jsonIsRandom:
 	case isMarshaler(t) && !binaryIsRandom: // it offers both forms, as a UUID does
 	case asBinary != nil && bytes.Equal(asBinary, asJSON):
@@ -103,7 +106,9 @@ func checkMethodsUsed(t reflect.Type, addressable bool) error {
 	return nil
 }
 
-// checkComparable returns an error if t has a random encoding, and holds more than data.
+// checkComparable returns an error if two values of type t could not be compared. A type with a random
+// encoding is compared by its Fingerprint method, or else by its fields in memory. Those fields must
+// then be plain data; see [isData].
 func checkComparable(t reflect.Type, encode encoder) error {
 	if implements[fingerprinter](t) || isData(t, map[reflect.Type]bool{}) || !isRandom(t, encode) {
 		return nil
@@ -139,10 +144,10 @@ func isData(t reflect.Type, visited map[reflect.Type]bool) bool {
 	return isScalar(t)
 }
 
-// checkPlaintext returns an error if an encrypted value in original does not come back the same in
-// decoded. data is the JSON of original; if a second encoding equals it, nothing is encrypted.
-// checkLossless cannot see such a loss. The error names no path, which could be part of the
-// plaintext.
+// checkPlaintext returns an error if a value that encrypts itself has another plaintext in decoded
+// than in original. checkLossless cannot detect that, because it skips ciphertexts. data is the JSON
+// of original. If a second encoding equals data, nothing is encrypted, and there is nothing to check.
+// The error does not name the path of the value, because a path could reveal part of the plaintext.
 func checkPlaintext(data []byte, original, decoded any) error {
 	again, err := marshal(original)
 	if err != nil || bytes.Equal(data, again) {
@@ -171,8 +176,10 @@ func checkPlaintext(data []byte, original, decoded any) error {
 // ciphertext replaces a part of stored JSON that cannot be compared with another encoding.
 type ciphertext struct{}
 
-// maskRandom returns stored, the generic JSON from which v was decoded, with a [ciphertext] for each
-// value that has a random encoding. All of it is masked, because it may name a key that has been rotated.
+// maskRandom prepares stored JSON for a comparison with a new encoding of v, which was decoded from
+// it. It returns stored with a [ciphertext] in place of each value that has a random encoding. The
+// whole value is replaced, because even its constant parts may differ, such as the ID of an encryption
+// key that has since been rotated.
 func maskRandom(stored any, v reflect.Value) any {
 	if marshalsItself(v) {
 		if _, random, _ := encodeTwice(v, marshal); random && isUnmarshaler(v.Type()) {

@@ -10,7 +10,9 @@ import (
 )
 
 // marked is the stored form of a value that has explicit zeros: fields that are set although their
-// JSON is zero, such as a pointer to 0. They look like the plain zeros that a reader may drop.
+// JSON is zero, such as a pointer to 0. [Decode] lets a later release drop a stored field that is
+// zero, because that normally means "not set". An explicit zero carries information, but its JSON
+// looks the same, so it is listed separately.
 //
 // Zeros is a tree of the names of those fields, such as {"lines":{"discount":0}}. It has neither
 // indexes nor map keys, which a client could choose, and so is no larger than the value.
@@ -31,18 +33,23 @@ func Plain(data []byte) []byte {
 }
 
 // mark returns the stored form of the JSON data. decoded points to the value that data decodes to.
-// If that value has explicit zeros, such as a pointer to 0, the stored form is a [marked] that
-// lists them. So it is if data itself looks like one. Otherwise it is data.
+//
+// The stored form is normally data itself. If the value has explicit zeros, such as a pointer to 0,
+// mark wraps data in a [marked] that lists them. In JSON they look like unset fields, which [Decode]
+// may drop. The list makes Decode fail instead, if a later release's type cannot hold them.
 func mark(data []byte, decoded any) ([]byte, error) {
 	var fields fieldTree
 	fields.add(reflect.ValueOf(decoded))
-	if !fields.hasZero && !isMarked(data) { // a map can have any key
+	// data may itself begin like a marked value, if it is a map with the key "$zeros". It must then be
+	// wrapped even without explicit zeros, or Decode would mistake it for the wrapper.
+	if !fields.hasZero && !isMarked(data) {
 		return data, nil
 	}
 	return marshal(marked{Zeros: fields.zeros(), Value: data})
 }
 
-// decodeMarked reverses mark. It fails if the value that pointer points to lacks an explicit zero.
+// decodeMarked reverses mark, and decodes the wrapped JSON into pointer. It fails if the decoded value
+// has lost one of the listed explicit zeros, as when that field has been removed from the type.
 func decodeMarked(data []byte, pointer any) error {
 	var m marked
 	if err := json.Unmarshal(data, &m); err != nil {
@@ -112,7 +119,9 @@ func (n *fieldTree) add(v reflect.Value) (zero bool) {
 	return v.IsZero() || isZero(v.Interface()) // the latter for a json.Number
 }
 
-// addMarshaler is add for a value that encodes itself. Only its output shows the fields of a struct.
+// addMarshaler is [fieldTree.add] for a value with its own marshal method. Its Go fields may differ
+// from its JSON, so the fields are read from the method's output. If that output is random, as with
+// encryption, or the type declares no fields, n is marked as open: it accepts any explicit zero.
 func (n *fieldTree) addMarshaler(v reflect.Value) (zero bool) {
 	data, random, _ := encodeTwice(v, marshal) // decodeJSON has encoded this value
 	if random {
@@ -158,7 +167,8 @@ func (n *fieldTree) field(name string) *fieldTree {
 	return n.fields[name]
 }
 
-// note records whether a value of one of n's fields is zero, and returns that.
+// note records that field, a child of n, is set. If its JSON is zero, the field is an explicit zero.
+// n.hasZero is set if there is an explicit zero in or below field. note returns zero unchanged.
 func (n *fieldTree) note(field *fieldTree, zero bool) bool {
 	field.hasZero = field.hasZero || zero
 	n.hasZero = n.hasZero || field.hasZero

@@ -74,8 +74,8 @@ func (s *Service) checkDefined(operation string) error {
 		"define it until its requests are finished or canceled", operation)
 }
 
-// checkRunnable returns an error if an action needs an operation that no running process defines. Even
-// canceling needs it, since Abort may have a reservation to release.
+// checkRunnable returns an error if an action needs an operation that no running process defines.
+// Even a cancel needs the operation's code, because its Abort may have a reservation to release.
 func (s *Service) checkRunnable(a *Action) error {
 	isQueueID := strings.Contains(a.Name, "/")
 	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve}, a.Kind) {

@@ -30,7 +30,9 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 	}
 
 	err := run()
-	a.unsure = err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid // it may follow partial work
+	// Any error other than invalid input may have come after run did part of its work. The action is
+	// then stored as Unconfirmed instead of Failed.
+	a.unsure = err != nil && retrytype.CodeOf(err) != retrytype.CodeInvalid
 	s.saveEnded(ctx, a, "", err)
 	return err
 }
@@ -39,7 +41,8 @@ func (s *Service) Audit(ctx context.Context, a *Action, run func() error) error 
 // audit record. The outcome is in a.Status and a.Detail. An error means that the action has not
 // run.
 func (s *Service) applyDirectly(ctx context.Context, a *Action) error {
-	// A database that was loaded from a dump may reject every write until then, even that of a.
+	// A database that was loaded from a dump may reject every write until the restore is recorded. So
+	// record it before storing the action, which is a write too.
 	if a.Kind == Restored {
 		if err := core.RecordRestore(ctx, s.DB); err != nil {
 			return err
@@ -58,7 +61,8 @@ func (s *Service) applyDirectly(ctx context.Context, a *Action) error {
 	return nil
 }
 
-// saveBegun stores a as Unconfirmed, which it remains after a crash.
+// saveBegun stores the action a with the status Unconfirmed, before it runs. If the process crashes,
+// the audit log thus shows that the action may have taken effect.
 func (s *Service) saveBegun(ctx context.Context, a *Action) error {
 	a.end(Unconfirmed, "running, or interrupted")
 	return s.save(ctx, *a)

@@ -29,9 +29,11 @@ func (s *Service) AddEraser(table *store.Schema, erase Eraser) {
 	s.erasers[table.Name] = erase
 }
 
-// nextEraser returns the first table that the report does not cover yet, or a nil Eraser.
+// nextEraser returns the name and the Eraser of the first table that the report does not cover yet.
+// The Eraser is nil if all tables are done.
 //
-// The tables are in the order in which work moves through them, so that it cannot slip past.
+// The tables are visited in the order in which work moves through them: outbox, inbox, operations.
+// Work that moves on during the erasure thus arrives in a table that has yet to be searched.
 func (s *Service) nextEraser(report *Erasure) (string, Eraser) {
 	for _, table := range slices.Concat(outbox.Tables(), inbox.Tables()) {
 		holdsMessages := columnOf(table, "headers") >= 0
@@ -109,7 +111,9 @@ func (s *Service) eraseRecords(ctx context.Context, caller, cursor string, repor
 		}
 
 		report.Erased++
-		if rec.UpdatedAt.After(report.StartedAt) { // what its end has started may be behind the cursor
+		// This operation has ended during the erasure. Its Commit or Abort may have started more work,
+		// in rows that the scan has already passed, so the report asks the operator to erase again.
+		if rec.UpdatedAt.After(report.StartedAt) {
 			report.Raced = true
 		}
 	}

@@ -18,14 +18,15 @@ const (
 	releaseTime = runTimeout / 6
 )
 
-// noticeMove prepares a Moved action, in which an operator states that the database was loaded from
-// a dump with every commit. It makes sure that this reload is recorded first. No replica may have
-// seen it yet, and an action covers only what was noticed before it.
+// noticeMove prepares a Moved action, in which an operator states that the database was loaded from a
+// dump with every commit. The statement covers only a reload that was recorded before it, and no
+// replica may have noticed this reload yet. So noticeMove records the reload first.
 func (s *Service) noticeMove(ctx context.Context) error {
 	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 
-	// If the database accepts writes already, RecordRestore would look like a second reload.
+	// A reloaded database may reject writes with CodeMisconfigured until RecordRestore is called. Call
+	// it only in that case. If writes already succeed, the call would look like a second reload.
 	err := s.Manifest.Probe(ctx)
 	if retrytype.CodeOf(err) == retrytype.CodeMisconfigured {
 		err = core.RecordRestore(ctx, s.DB)
@@ -38,8 +39,10 @@ func (s *Service) noticeMove(ctx context.Context) error {
 	return err
 }
 
-// releaseHeld rules out the latest loss of commits, and releases the operations that it holds. It
-// continues from a.cursor, which is empty afterwards if the scan is complete.
+// releaseHeld carries out a NothingLost or Moved action. It records the operator's statement that the
+// database has lost no commits, and lets the operations that were held for that loss continue. One
+// call examines a limited number of operations. It resumes from a.cursor, and leaves that empty once
+// the scan is complete.
 func (s *Service) releaseHeld(ctx context.Context, a *Action) error {
 	loss, err := s.Scheduler.Restore.RuleOutLoss(ctx, a.CreatedAt, a.Kind == Moved)
 	if err != nil {

@@ -80,7 +80,8 @@ func (q *Queue) Find(ctx context.Context, id string) (scheduler.Entry, error) {
 	return restage(e), err
 }
 
-// restage shows failed work as retrying even when it is due, as it is throughout an outage.
+// restage returns e with the state Retrying if the work has been attempted before and is not running.
+// Such work would otherwise show as waiting whenever it is due, as it is throughout an outage.
 func restage(e scheduler.Entry) scheduler.Entry {
 	if e.State != scheduler.Running && e.Attempts+len(e.History) > 0 {
 		e.State = scheduler.Retrying
@@ -106,7 +107,7 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 		return all[id]
 	}
 	for _, entry := range stored.Entries {
-		// Looking a queue up adds it to all.
+		// The call adds the queue to the map all.
 		queue(entry.Kind, entry.Name)
 	}
 	for _, source := range s.Sources() {
@@ -118,7 +119,8 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 		return nil, err
 	}
 
-	// A release that did not declare a rename has left a queue under the new name.
+	// A release that renamed a queue without RenamedFrom has left an entry under the new name. Hide
+	// that entry if the rename has been declared since, and the entry has no work.
 	queues := slices.SortedFunc(maps.Values(all), func(a, b *Queue) int { return strings.Compare(a.ID, b.ID) })
 	leftOver := func(q *Queue) bool { return stored.StoredName(q.Kind, q.Name) != q.Name && q.knownEmpty(ctx) }
 	queues = slices.DeleteFunc(queues, leftOver)
@@ -179,7 +181,9 @@ func (s *Service) StoredName(ctx context.Context, kind, name string) (string, er
 	return stored.StoredName(kind, name), nil
 }
 
-// Locate splits a target into its queue, or nil, and the ID of the work in it, if it names any.
+// Locate finds the queue that target names. target is a Queue.ID, optionally followed by a slash and
+// the ID of an item in that queue. Locate returns the queue, or nil if none matches, and the item's
+// ID, or "" if target names the whole queue.
 func (s *Service) Locate(ctx context.Context, target string) (_ *Queue, id string, err error) {
 	queues, err := s.Queues(ctx)
 	if err != nil {

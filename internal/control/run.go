@@ -50,9 +50,9 @@ func (s *Service) AddTask() {
 	s.actions.Add("admin", pollInterval)
 }
 
-// skipPoll reports whether to skip this poll for queued actions. If each query is billed and this
-// process has no other queue, it skips all but one a minute. The process could then only erase
-// data, which is not urgent.
+// skipPoll reports whether to skip this poll for queued actions. It skips all but one poll a minute if
+// the database bills each query, and this process runs no queue but that of the actions. Such a
+// process could only carry out erasures, which are not urgent.
 func (s *Service) skipPoll() bool {
 	_, metered := core.As[store.Metered](s.DB)
 	if !metered || len(s.Scheduler.Sources()) > 1 {
@@ -63,10 +63,10 @@ func (s *Service) skipPoll() bool {
 	return s.polls.Add(1)%pollsPerMinute != 0
 }
 
-// Submit assigns an ID to an operator action that the caller has validated, and stores it. One whose
-// operation or queue does not exist is stored as Failed. One that needs no queue
-// is applied directly. Any other is queued and, if run is set and this process can, executed once.
-// Submit updates *a with the result.
+// Submit assigns an ID to an operator action that the caller has validated, and stores it. If the
+// action's operation or queue does not exist, it is stored as Failed. An action that needs no queue is
+// applied directly. Any other action is queued. If run is set and this process has the code that the
+// action needs, Submit also executes it once. Submit updates *a with the result.
 func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 	if a.Kind == Moved {
 		if err := s.noticeMove(ctx); err != nil {
@@ -116,7 +116,9 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	defer cancel()
 
 	wholeQueue := a.Kind == Pause || a.Kind == Resume
-	if !wholeQueue { // the search for an operation needs every shard
+	// Look for an operation's record with the target as its ID. Pause and Resume apply to a whole
+	// queue, so they skip this search, which needs every shard to be available.
+	if !wholeQueue {
 		rec, err := s.IDs.Find(ctx, s.DB, retrytype.ID(a.Target))
 		if rec != nil && rec.API != engine.APIOnce {
 			a.Target = string(rec.ID)
@@ -138,7 +140,9 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 	q, id, err := s.Locate(ctx, target)
 	namesQueue := id == ""
 	suitsAction := !onlyForOperations && wholeQueue == namesQueue
-	skipsChecks := q != nil && q.Kind == "operation" && !namesQueue // those need the operation's own ID
+	// A target such as operation/NAME/ID would reach an operation through its queue, and bypass the
+	// checks that apply to operations. The operator must use the operation's own ID.
+	skipsChecks := q != nil && q.Kind == "operation" && !namesQueue
 	if q == nil || !suitsAction || skipsChecks {
 		a.end(Failed, "target not found; use an ID from one of the lists, or a queue such as operation/NAME")
 	} else {
@@ -155,8 +159,8 @@ func (s *Service) identify(a *Action) {
 	a.service, a.CreatedAt = s.Name, now
 }
 
-// save stores a new or audited action. A queued one is stored only once, because it may be
-// running by the time the update is repeated.
+// save stores an action. An action with the status Queued is only inserted, and never overwrites its
+// row. The store may repeat this update, and by then a worker may be running the action.
 func (s *Service) save(ctx context.Context, a Action) error {
 	ctx, cancel := s.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
@@ -275,16 +279,21 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return err
 	}
 
-	defer func() { // the action is stored, so a panic would recur in every replica
+	// Turn a panic into an error. The action would otherwise stay queued, and panic again in every
+	// replica that picks it up.
+	defer func() {
 		if value := recover(); value != nil {
 			err = errors.New("panic: " + clip.Panic(value))
 		}
 	}()
 
-	if a.Kind == Erase { // repeating it after a restore is what the operator wants
+	// The next two cases skip checkNotRevived, which rejects actions that a restore may have brought
+	// back. An erasure should run again after a restore. NothingLost and Moved make their own check:
+	// they reject a loss that is newer than the action.
+	if a.Kind == Erase {
 		return s.erase(ctx, a)
 	}
-	if a.Kind == NothingLost || a.Kind == Moved { // it rejects a loss that is newer than itself
+	if a.Kind == NothingLost || a.Kind == Moved {
 		return s.releaseHeld(ctx, a)
 	}
 	if err := s.checkNotRevived(ctx, a); err != nil {
@@ -306,8 +315,9 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	return s.Redrive(ctx, a.Name, letter, nil, a.Force)
 }
 
-// checkNotRevived returns an error if the database may have lost the end of a queued action. The
-// operator may have seen it fail, and decided otherwise since.
+// checkNotRevived returns an error if a restore or failover may have brought back a queued action that
+// had already ended. The operator may have seen the action fail, and made another decision since, so
+// it must not run again. An action that its submitter is still running (a.fresh) is exempt.
 func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 	if a.fresh {
 		return nil
@@ -325,9 +335,9 @@ func (s *Service) checkNotRevived(ctx context.Context, a *Action) error {
 	return errors.New("the database may have lost commits since this action was submitted; check its target and submit it again")
 }
 
-// retry carries out an operator's Retry action, which makes an operation's next attempt due now.
-// Work that the application has scheduled for later needs a.Force. If the attempt could only look
-// the outcome up, a.Detail says so, lest the operator take it for another call.
+// retry carries out an operator's Retry action, which makes an operation's next attempt due now. Work
+// that the application has scheduled for later needs a.Force. If the attempt can only look the outcome
+// up, a.Detail says so, so that the operator does not expect another call.
 func (s *Service) retry(ctx context.Context, op *Operation, a *Action) error {
 	id := retrytype.ID(a.Target)
 	rec, err := engine.FindRecord(ctx, s.DB, s.Name, id)

@@ -28,7 +28,9 @@ func HashCaller(caller string) int64 {
 	return int64(binary.BigEndian.Uint64(sum[:]) >> 4)
 }
 
-// Then returns the callers of work that c has caused, and that has its own caller unless that is empty.
+// Then returns the Callers for a new piece of work that was caused by work with the callers c. caller
+// is the new work's own caller. It becomes Latest, and the start of the chain is kept as First. If
+// caller is empty, the new work inherits c unchanged.
 func (c Callers) Then(caller string) Callers {
 	if caller == "" {
 		return c

@@ -25,8 +25,10 @@ func InTransaction(ctx context.Context) bool {
 
 type hiddenKey struct{}
 
-// HideFromPool marks ctx as that of a transaction that recovery may have to run without the request.
-// Wrappers of the store still see the values of ctx, but the hooks of a connection pool do not.
+// HideFromPool marks ctx so that [ForPool] hides its values from the hooks of the application's
+// connection pool. Wrappers of the store still see them. It is for the transactions of an operation,
+// which recovery may have to run later without the request's context. They must therefore not depend
+// on a connection that was set up from that context.
 func HideFromPool(ctx context.Context) context.Context {
 	return context.WithValue(ctx, hiddenKey{}, true)
 }

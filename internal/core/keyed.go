@@ -96,8 +96,9 @@ func StoredForm(f retrytype.Fingerprint) retrytype.Fingerprint {
 	return retrytype.Fingerprint(first)
 }
 
-// Canonical returns the part of a stored fingerprint that all retries share, which is its newest version.
-// The others may depend on spelling, such as the order of a JSON object's fields.
+// Canonical returns the part of a stored fingerprint that is the same for all retries of a request. A
+// fingerprint is a comma-separated list of hashes, one for each version, and this is the first and
+// newest. Older versions may depend on spelling, such as the order of a JSON object's fields.
 func Canonical(stored retrytype.Fingerprint) string {
 	newest, _, _ := strings.Cut(string(stored), ",")
 	return newest
@@ -125,7 +126,8 @@ func Either(a, b retrytype.Fingerprint) retrytype.Fingerprint { return a + formS
 // shortHashLength is the number of base32 digits (40 bits) that [Shorten] keeps of each hash.
 const shortHashLength = 8
 
-// Shorten truncates the hashes in f, for a record that only decides which error a retry gets.
+// Shorten truncates the hashes in f, to save space in a record whose result has expired. A retry of
+// such a record never runs, so the fingerprint only decides which error the retry gets.
 func Shorten(f retrytype.Fingerprint) retrytype.Fingerprint {
 	return retrytype.Fingerprint(longHash.ReplaceAllStringFunc(string(f), func(hash string) string {
 		return hash[:shortHashLength]

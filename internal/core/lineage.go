@@ -8,8 +8,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Lineage returns the result of db's method Lineage, which changes when the database may have lost
-// commits, or "" if it has none.
+// Lineage returns the driver's lineage of db: a string that changes when the database may have
+// lost commits, as in a failover. It returns "" if the driver has no method Lineage.
 func Lineage(db any) string {
 	if db, ok := As[interface{ Lineage() string }](db); ok {
 		return db.Lineage()
@@ -38,8 +38,9 @@ const ReloadAdvice = "run 'retryproof admin restored' if this is a backup that r
 	"'retryproof admin copied' if it is a copy for staging or development, " +
 	"or 'retryproof admin moved' if it was moved with every commit"
 
-// RecordCopy calls detach, which makes db another installation. A driver that rejects writes after the
-// load of a dump accepts those of detach.
+// RecordCopy calls detach, a function that gives the copied database db its own installation ID. Some
+// drivers reject all writes after a dump has been loaded. For those, detach runs through the driver's
+// method RecordCopy, which allows its writes.
 func RecordCopy(ctx context.Context, db any, detach func() error) error {
 	type sealed interface {
 		RecordCopy(context.Context, func() error) error
@@ -50,8 +51,8 @@ func RecordCopy(ctx context.Context, db any, detach func() error) error {
 	return detach()
 }
 
-// RecordRestore calls db's method RecordRestore, if it has one. Such a driver cannot tell by itself when
-// a restore is complete.
+// RecordRestore tells the driver of db that a restore is complete. Only the drivers that cannot detect
+// this themselves have a method RecordRestore. For the others, it does nothing.
 func RecordRestore(ctx context.Context, db any) error {
 	if db, ok := As[interface{ RecordRestore(context.Context) error }](db); ok {
 		return db.RecordRestore(ctx)
@@ -66,7 +67,8 @@ type pinnedLineage struct {
 	lineage string
 }
 
-// PinLineage returns a context for work that is about to be read from db; see [CheckLineage].
+// PinLineage returns a copy of ctx that remembers the current [Lineage] of db. Call it before reading
+// work from db, so that [CheckLineage] can detect a failover after that read.
 func PinLineage(ctx context.Context, db any) context.Context {
 	return context.WithValue(ctx, lineageKey{}, pinnedLineage{db: db, lineage: Lineage(db)})
 }

@@ -25,9 +25,10 @@ type Inner struct{ Err error }
 func (e *Inner) Error() string { return e.Err.Error() }
 func (e *Inner) Unwrap() error { return e.Err }
 
-// Stated finds an error of type T that the author of an external call returned about that call. It
-// is like errors.AsType, but looks neither inside an error of the library, which is about another
-// request, nor inside joined errors, since one step's outcome is not that of the others.
+// Stated finds an error of type T, such as a Failure, with which the application describes the outcome
+// of its own external call. It is like errors.AsType, with two exceptions. It does not look inside an
+// error of the library, which is about another request. Nor does it look inside several joined errors,
+// because the outcome of one part of a call is not the outcome of the whole call.
 func Stated[T error](err error) (T, bool) {
 	for err != nil {
 		if found, ok := err.(T); ok { //nolint:errorlint // each wrapped error is examined separately
@@ -59,8 +60,9 @@ func IsStated[T error](err error) bool {
 	return ok
 }
 
-// FailureOf returns the T, a *retryproof.Failure, in err if err has CodeFailed. One that is only the
-// cause of an error with another code is ignored.
+// FailureOf returns the *retryproof.Failure in err if err has CodeFailed, and otherwise nil. It thus
+// ignores a Failure that is only the cause of an error with another code. T must be
+// *retryproof.Failure, which this package cannot import.
 func FailureOf[T error](err error) (failure T) {
 	if retrytype.CodeOf(err) == retrytype.CodeFailed {
 		failure, _ = errors.AsType[T](err)

@@ -26,19 +26,22 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 	switch {
 	case errors.Is(r.err, ErrUnreadable):
 		return alert("unreadable", ErrUnreadable.Error()+"; deploy one that can")
-	case rec.Job && !isHookError(r.err): // it ends by itself
+	case rec.Job && !isHookError(r.err):
+		// A job gives up after its last attempt, so it needs no operator.
 		return nil
 	case rec.State == Scheduled && rec.Tries >= alertAfterRejections:
 		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", rec.Tries))
 	case rec.State == Scheduled, rec.Waiting(r.at), r.unstarted:
 		return nil
-	case rec.CallHangs(r.at) && r.sent: // the mark may be that of the call which has just ended
+	case rec.CallHangs(r.at) && r.sent:
+		// The mark of a hung call may come from this attempt's own call, which has just ended.
 		return nil
 	case rec.CallHangs(r.at):
 		return alert("hung", "a call is still running after its timeout")
 	case rec.Held && !e.searchDecides(rec), rec.Halted, r.Mismatch != "": // these have separate alerts
 		return nil
-	case r.search.empty && !r.sent && e.awaitsSettledSearch(rec, r.at): // it needs only time
+	case r.search.empty && !r.sent && e.awaitsSettledSearch(rec, r.at):
+		// The lookups only have to stay empty until the search lag has passed.
 		return nil
 	case next.Equal(scheduler.Never):
 		return alert("", rec.Explain())
@@ -48,11 +51,13 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 
 	detail := fmt.Sprintf("unresolved after %d recovery attempts", rec.Tries)
 	switch {
-	case e.searchDecides(rec) && r.sent && !rec.deduplicated(rec.Repeat, r.at): // its searches have yet to begin
+	case e.searchDecides(rec) && r.sent && !rec.deduplicated(rec.Repeat, r.at):
+		// This attempt has just called. The lookups that can decide the outcome have yet to begin.
 		return nil
 	case e.mayEndByItself(rec, r.at):
 		return alert("overdue", detail)
-	case e.searchDecides(rec) && r.at.Before(rec.VisibleAt(e.facts(rec, r.search))): // its last call may show up
+	case e.searchDecides(rec) && r.at.Before(rec.VisibleAt(e.facts(rec, r.search))):
+		// The last call may still appear in a lookup.
 		return nil
 	}
 	return alert("", detail)

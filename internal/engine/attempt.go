@@ -25,8 +25,8 @@ type Provider struct {
 	// time and showed none.
 	ProveLoss func(ctx context.Context, id retrytype.ID, dueAt time.Time) error
 
-	// UnsafeAfterLoss reports that rec must not be repeated, because the database may have lost its
-	// end. It performs no I/O.
+	// UnsafeAfterLoss reports that the call of rec must not be repeated, because the database may have
+	// lost the end of the operation, or its saga's change of direction. It performs no I/O.
 	UnsafeAfterLoss func(rec *Record) bool
 
 	// InDoubtSince reports whether rec is part of larger work that may have lost progress, and when that
@@ -128,7 +128,8 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, rec Record, call Call)
 		rec.CallingUntil = time.Time{} // this attempt knows the fate of its own call
 	}
 
-	// A request's panic goes on to its server, after the record has been marked.
+	// If a request's call panics, record that its outcome is unknown. The panic then continues up to
+	// the request's server.
 	returned := false
 	defer func() {
 		if !returned && a.request != nil {
@@ -178,11 +179,13 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 		}
 	}
 
-	// After lost commits, a saga may already have gone the other way. Find that out before calling.
+	// In commits that the database has lost, the saga of this step may already have changed direction,
+	// for example by running its undos. Find that out before calling.
 	if rec.State == Unknown && rec.SavedReply == nil {
 		f, err := withoutPanic(func() (Finding, error) { return e.provider.Recall(ctx, rec) })
 		if err != nil || f.State != "" {
-			// The step's own searches count only once those for its saga work.
+			// The search below is not marked as empty, so it restarts the step's series of empty
+			// lookups. Those count only once the lookups for its saga work.
 			return result{Finding: f, err: err, search: search{at: e.config.Clock.Now()}}
 		}
 	}
@@ -229,7 +232,8 @@ var errLostCallHidden = errors.New("the database may have lost a call; waiting u
 // operator has reopened the record (rec.Grant), it first looks the outcome up. If a failure may be
 // the response to an SDK's own retry, it checks that failure with a lookup.
 func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Call) result {
-	// An operator has reopened a failure. It may have been recorded by mistake, or been reversed since.
+	// An operator has requested another call of a failed operation. Look it up first: the failure may
+	// have been recorded by mistake, or the provider may have reversed it since.
 	if rec.Grant != "" {
 		found, mayCall := e.lookUpBeforeCall(ctx, rec, rec.Grant == GrantForced)
 		stillFailed := found.State == Failed || errors.Is(found.err, errPastFailure)
@@ -237,7 +241,8 @@ func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Cal
 			return found
 		}
 
-		// The database may have lost the same request and its call, which a search need not show yet.
+		// The database may have lost an earlier such request of an operator, together with its call.
+		// Wait until a lookup would show that call.
 		searched := !found.search.at.IsZero()
 		if searched && found.search.at.Before(e.LostCallVisibleAt(time.Time{})) {
 			return result{err: errLostCallHidden}
@@ -276,8 +281,9 @@ func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) re
 		return result{unstarted: true}
 	}
 
-	// Even then the repetition may never come. An inline call needs the client's retry, and a short
-	// window can close during the trouble that has delayed this call.
+	// Even if the provider deduplicates, the call may never be repeated. An inline call is repeated
+	// only if the client retries. And a short deduplication window can close during the trouble that
+	// has delayed this call.
 	mayNotBeRepeated := e.config.Inline || rec.Repeat.Window < time.Hour
 	if shortOfTime && first && mayNotBeRepeated {
 		return result{unstarted: true}
@@ -330,7 +336,8 @@ var errClocksDiffer = errors.New("the call was not repeated, because its window 
 
 // repeat repeats a call that the provider deduplicates, and falls back to a lookup.
 func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) result {
-	// If this clock is the wrong one, the provider may have forgotten the key. If the other is, a later
+	// Do not call if the deduplication window has closed by the clock of a replica that is ahead. If
+	// that clock is right, the provider may have forgotten the key. If that clock is wrong, a later
 	// attempt makes the call.
 	latest := e.config.Clock.Now().Add(e.config.ClockLead())
 	if !rec.deduplicated(rec.Repeat, latest) {
@@ -423,7 +430,9 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call
 		return r
 	}
 
-	// The provider may only object to a duplicate, unless it has no trace of the first call.
+	// The call has failed, but the provider may merely have rejected it as a duplicate. So the failure
+	// is final only if the lookups show that no earlier call arrived, and the SDK has not resent this
+	// one.
 	if neverArrived && !r.Resent {
 		return r
 	}

@@ -34,7 +34,9 @@ func (e *Evidence) dropQuote() { e.Detail, e.quotedAt = "", time.Time{} }
 // detail, which may quote personal data. Any other entry is deleted. It reports that it has changed
 // the row.
 func clearQuote(tx *store.Tx, t *store.Table[Evidence], e *Evidence, _ time.Time) bool {
-	if e.Kind != EvidenceConflict { // it has no quote, so it is due because it expires
+	if e.Kind != EvidenceConflict {
+		// Only conflicts quote a provider. Any other entry is due because it expires, as its record
+		// leaves no tombstone.
 		t.Delete(tx, store.S(e.RecordID), store.S(e.Name))
 		return true
 	}

@@ -37,6 +37,7 @@ func RowsOfCaller[T any](
 	hash := store.N(core.HashCaller(caller))
 	indexes := []string{CallerIndex.Name, OriginIndex.Name}
 	current, after, _ := strings.Cut(cursor, ":")
+	// A cursor in the second index means that the first index has been read to its end.
 	if current == OriginIndex.Name {
 		indexes = indexes[1:]
 	}

@@ -54,8 +54,9 @@ func (rec *Record) withdraw(owner string) {
 	rec.Calls--
 }
 
-// grantLost records that a [Grant] allows for the calls that the database may have lost. They still
-// count, but can now be withdrawn only together with their share of the grant.
+// grantLost records that a [Grant] has allowed a call in addition to those that the database may have
+// lost. It relabels the lost calls, which stay counted. If the loss is ruled out later,
+// [Record.withdrawGrantedLoss] then reduces the grant along with the count.
 func (rec *Record) grantLost() {
 	tokens := strings.Fields(rec.countedLeases)
 	for i, token := range tokens {
@@ -107,9 +108,10 @@ const (
 	GrantSearch Grant = "search" // by a settled search, if the operation declares its lag
 )
 
-// grantLapsed reports whether the permission for one more call of rec (its [Grant]) no longer
-// applies. A grant that relies on deduplication lapses with the window of r. Any other lapses once
-// the provider is known to have a call, and one from empty lookups also when the saga is canceled.
+// grantLapsed reports whether the permission for one more call of rec (its [Grant]) no longer applies.
+// A grant that relies on deduplication lapses when the window of r closes. Any other grant lapses once
+// the provider is known to have a call. A grant that rests on empty lookups also lapses when the saga
+// is canceled.
 func (rec *Record) grantLapsed(r Repeat, now time.Time) bool {
 	if rec.Grant == GrantSearch && rec.CancelRequested {
 		return true
@@ -158,7 +160,8 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		lost = true
 	}
 
-	// An attempt that gives its claim back leaves the old due time, but has counted this loss already.
+	// Do not count the same loss twice. An earlier attempt may have counted it and then ended without
+	// doing anything, which leaves the record with its due time from before the loss.
 	if strings.HasSuffix(rec.countedLeases, lostCommits) && !e.LossFor(rec).MayHaveRun(rec.UpdatedAt) {
 		lost = false
 	}
@@ -210,7 +213,8 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		rec.CreatedAt, rec.Reason = firstDue, ReasonLostCommits
 		rec.count(lostCommits)
 	case lost && !rec.deduplicated(rec.Repeat, now) && rec.repeatable(rec.Repeat, now):
-		rec.count(lostCommits) // the next call that it is allowed may have been made
+		// The record is allowed another call, and the lost commits may include that call.
+		rec.count(lostCommits)
 	}
 	if interrupted {
 		rec.Reason = ReasonInterrupted
@@ -241,17 +245,21 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	}
 }
 
-// reopenedSinceLoss reports whether rec waits for a call that an operator has requested, after a failure
-// that is newer than every loss of commits. The undo of an older saga is then still in doubt, but holding
-// it would only make the operator repeat the request.
+// reopenedSinceLoss reports whether an operator has requested another call of the failed record rec,
+// and has done so after the latest loss of commits.
+//
+// [Engine.claim] holds such a record only if Provider.UnsafeAfterLoss applies. If rec is the undo of a
+// saga from before the loss, it is still in doubt. But holding it would only make the operator repeat
+// the request.
 func (e *Engine) reopenedSinceLoss(rec *Record) bool {
 	reopened := rec.State == Scheduled && rec.Grant != "" && rec.pastFailures != ""
 	if !reopened {
 		return false
 	}
 
-	// An older request is updated too when an operator rules the loss out, but it stays due from before
-	// the loss. It must be held again if that operator is proved wrong.
+	// UpdatedAt alone does not date the request, because it also changes when an operator rules the
+	// loss out. A request from before the loss keeps its old due time. That record must be held again
+	// if the loss turns out to be real.
 	loss := e.LossFor(rec)
 	return !loss.MayHaveRun(rec.UpdatedAt) && !loss.MayHaveRun(rec.Due())
 }
@@ -273,7 +281,9 @@ func (e *Engine) callsNow(rec *Record, now time.Time, byRequest, interrupted boo
 	case granted && rec.Grant == GrantRepeat, granted && rec.Grant == GrantForced:
 		return true
 	case rec.deduplicated(repeat, now):
-		// Each call that makes several sends starts the lag again, so its failure would never be confirmed.
+		// The SDK has resent the last call, and the provider has rejected it. If one more empty lookup
+		// would confirm that failure, do the lookup instead of calling. Each call that is resent
+		// restarts the search lag, so more calls could keep the failure from ever being confirmed.
 		confirmsFailure := rec.Reason == ReasonResent && rec.UnconfirmedFailure != nil && e.wouldSettle(rec, now)
 		return !confirmsFailure
 	case hasSearch && rec.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(rec, now):

@@ -41,8 +41,9 @@ var claims = store.NewTable("operation_claims", func(r *claimRow, c *store.Colum
 	c.Time("prune_at", &r.prune)
 }, store.Index{Name: "prune", By: []string{"prune_at"}}).Expires(store.Expiry{Index: "prune"}).EndedBy(pruneClaim)
 
-// pruneClaim deletes a claim whose prune time has passed. One that is still in progress was
-// abandoned, since its lease ended long ago. A completed one may expire slightly after that time.
+// pruneClaim deletes a claim whose prune time has passed, and reports whether it did. A claim that is
+// still in progress was abandoned, since its lease ended long ago. A completed claim may expire
+// slightly after its prune time, and is kept until then.
 func pruneClaim(tx *store.Tx, t *store.Table[claimRow], r *claimRow, now time.Time) bool {
 	expired := r.claim.State == InProgress || r.claim.Expired(now)
 	if expired {

@@ -43,7 +43,9 @@ func EndInherited(ctx context.Context, db store.DB, keys []store.Key, action *Ev
 		return db.Update(ctx, op)
 	}
 
-	for range 2 { // a PENDING record needs two moves
+	for range 2 {
+		// There are two passes, because a PENDING record becomes UNKNOWN in the first and VOID in the
+		// second.
 		for batch := range slices.Chunk(keys, ScanPage) {
 			if err := store.InParts(batch, end); err != nil {
 				return err
@@ -61,7 +63,8 @@ func (c *change) endInherited(action *Evidence) {
 		return
 	}
 
-	// No status describes a saga that was abandoned halfway. Without one, it cannot be canceled either.
+	// No status describes a saga that was abandoned halfway, so clear the status. That also keeps the
+	// saga from being canceled.
 	rec := &c.row.record
 	if rec.SagaIsOpen() {
 		rec.SagaStatus, rec.owedUndos = "", ""

@@ -24,14 +24,16 @@ func (c *change) leavesDebt(s TransitionParams) bool {
 	return unsuccessful && c.MustSucceed != nil && c.MustSucceed(&c.row.record)
 }
 
-// keepIfOwed suspends the pruning of a debt.
+// keepIfOwed keeps the row from being pruned if its work still has to be done, like a failed refund;
+// see [Debt].
 func (r *recordRow) keepIfOwed() {
 	if r.record.Owed() {
 		r.prune = time.Time{}
 	}
 }
 
-// settleIfOwed ends a debt, and lets the record expire like the rest of its saga.
+// settleIfOwed records that an operator has done the owed work of the row by hand; see [Debt]. The
+// record can then expire like the rest of its saga.
 func (r *recordRow) settleIfOwed() {
 	if r.record.Owed() {
 		r.record.Debt = DebtSettled

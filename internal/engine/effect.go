@@ -64,13 +64,14 @@ func (rec *Record) providerHasIt() bool {
 	return replied || rec.Listed || rec.Contested
 }
 
-// VisibleAt returns when every doubtful call of rec must be visible at the provider. Before that, neither
-// a search nor an operator can know that there is none.
+// VisibleAt returns the time by which the provider must show every call of rec that may have taken
+// effect. Before that time, neither a lookup nor an operator can know that no call has arrived.
 func (rec *Record) VisibleAt(facts Facts) time.Time {
 	return latest(rec.CreatedAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil).Add(facts.Lag)
 }
 
-// settlesAt returns when an empty search is settled, if the searches until then are empty too.
+// settlesAt returns the time from which an empty lookup shows that no call of rec has taken effect,
+// provided that the lookups until then are empty too.
 func (rec *Record) settlesAt(facts Facts) time.Time {
 	return latest(rec.VisibleAt(facts), rec.EmptySince.Add(facts.Lag))
 }
@@ -80,15 +81,16 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 // lag returns the search lag that was in force for the first call of rec.
 func (rec *Record) lag() time.Duration { return cmp.Or(rec.SearchLag, DefaultSearchLag) }
 
-// addDoubt records a call that may have taken effect, and was running until the given time. What
-// was learned before that call says nothing about it.
+// addDoubt records a call that may have taken effect, and was running until the given time. It discards
+// the earlier empty lookups and any unconfirmed failure, because they are no evidence about this call.
 func (rec *Record) addDoubt(until time.Time) {
 	rec.DoubtUntil = latest(rec.DoubtUntil, micro(until))
 	rec.EmptySince = time.Time{}
 	rec.UnconfirmedFailure = nil
 }
 
-// addLostDoubt is addDoubt for Facts.LostUntil. It does nothing if rec allows for that loss already.
+// addLostDoubt records that the database may have lost a call of rec that ran until lostUntil; see
+// [Record.addDoubt]. It does nothing if rec already allows for a call that ended that late.
 func (rec *Record) addLostDoubt(lostUntil time.Time) {
 	if lostUntil.After(rec.DoubtUntil) {
 		rec.addDoubt(lostUntil)

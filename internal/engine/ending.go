@@ -78,7 +78,8 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	record.addWait(end.WaitUntil)
 	record.saveReply(end.SavedState, end.SavedReply)
 
-	// The last attempt to withdraw from an inline call stays counted, which lets it free the key; see
+	// An inline call needs the client's request, so the scheduler cannot make it. If no counted call is
+	// left, count this attempt again: only a counted attempt can free the key. See
 	// [Engine.withdrewLast].
 	if record.Calls == 0 && record.API == APIMiddleware && !c.row.record.Contested {
 		record.Reason = ReasonInterrupted
@@ -97,7 +98,9 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		record.unclaim()
 	}
 
-	// Only NoEffect starts this deadline. After a shutdown or a bad release, the job has not run yet.
+	// A job that keeps returning NoEffect expires after jobNoEffectLimit, counted from the first time.
+	// An attempt that made no call, as during a shutdown or in a bad release, does not start that
+	// period, because the job has not run yet.
 	noEffect := uncalled && core.IsStated[*core.NoEffect](end.Cause)
 	if record.Job && noEffect && record.FirstCallBy.IsZero() {
 		record.FirstCallBy = record.UpdatedAt.Add(jobNoEffectLimit)

@@ -96,9 +96,9 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		return d, err
 	}
 
-	// The request will not call, so withdraw the call that its own write has counted. That write
-	// may still be on its way, or recovery has taken the record over. A result that cannot be
-	// stored now is kept for later.
+	// In two cases, the record may count a call that the request will not make. The request's write was
+	// not acknowledged and may still commit, or recovery has taken the record over. Withdraw that call
+	// from the count. If the database fails now, storeOrKeep tries again later.
 	mayStillClaim := d.Action == Busy && a.unconfirmed
 	overtaken := d.Action == NotFinal && d.Record.counts(a.owner)
 	if mayStillClaim || overtaken {
@@ -120,7 +120,8 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 // respondTo returns the response to a request whose attempt has been stored.
 func (e *Engine) respondTo(ctx context.Context, a *attempt, out stored) (Decision, error) {
 	switch {
-	case out.freed && a.unconfirmed: // a delayed copy of its claim may still arrive
+	case out.freed && a.unconfirmed:
+		// The key is free, but an unacknowledged write of this request may still reach the database.
 		return Decision{}, perhapsRecorded(nil)
 	case out.freed && out.cause != nil:
 		return Decision{}, out.cause
@@ -151,7 +152,8 @@ func (e *Engine) fromRecord(ctx context.Context, a *attempt) (Decision, error) {
 
 	d := Next(snapshot, a.owner, a.request.Fingerprint, e.config.Clock.Now(), e.policy)
 	switch d.Action {
-	case Run, Takeover, Abandon, Broken: // another owner is between two writes
+	case Run, Takeover, Abandon, Broken:
+		// The new owner is between two of its writes, so have the client retry shortly.
 		d.Action = Busy
 		d.RetryAfter = time.Second
 		d.CompleteKey = false
@@ -373,9 +375,9 @@ func (e *Engine) read(ctx context.Context, a *attempt, snapshot *Snapshot) error
 	})
 }
 
-// giveUp ends a request after a store error. If one of the request's writes may have committed,
-// giveUp gives that claim back, so that it cannot become unknown. The returned error still reports an
-// unknown outcome, because a delayed write may commit after the undo.
+// giveUp ends a request after a store error. If one of the request's writes may have committed, giveUp
+// records that the request made no call, so that the operation does not become UNKNOWN. The returned
+// error still reports an unknown outcome, because a delayed write may commit after that.
 func (e *Engine) giveUp(ctx context.Context, a *attempt, err error) error {
 	if !a.unconfirmed {
 		return unavailable(err)

@@ -80,8 +80,9 @@ func (e Eraser) Erase(ctx context.Context, rec *Record, now time.Time) (kept str
 	return "", EraseRow(ctx, e.KeyStore, claims, dropResult, store.S(claim))
 }
 
-// parentMayReplay reports whether rec has run inside work that may have another attempt. Without the
-// result of rec, that attempt could never get past it.
+// parentMayReplay reports whether rec has run inside another operation, its parent, which may be
+// attempted again. That attempt would need the stored result of rec to continue, so the result must not
+// be erased yet.
 func (e Eraser) parentMayReplay(ctx context.Context, rec *Record) (bool, error) {
 	if rec.Scope.Parent == "" || rec.API == APIStart {
 		return false, nil

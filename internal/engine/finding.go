@@ -143,8 +143,12 @@ func (e *Engine) Report(
 	return out, nil
 }
 
-// rememberSuccess stores that the provider has reported a success whose Commit has failed, so that
-// no copy or VOID follows. The reply is not kept: it may be the cause, and would hide that of a lookup.
+// rememberSuccess stores that the provider has reported a success, after the application's Commit has
+// failed for that report. This keeps the operation from being voided or called again at the risk of a
+// duplicate.
+//
+// The reported reply is not stored. It may be what made Commit fail, and recovery would keep using it
+// instead of getting a reply from a lookup.
 func (e *Engine) rememberSuccess(ctx context.Context, id retrytype.ID) {
 	learn := func(rec *Record) {
 		if rec.SavedState == "" {

@@ -43,7 +43,8 @@ func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err erro
 			return false, nil
 		}
 
-		// Another Region could prune the row just as a retry replaces it, and so delete the retry's.
+		// With Regions, the RELEASED record is kept forever. Otherwise one Region could prune the row
+		// just as a retry replaces it in another, and so delete the new record.
 		hasRegions := strings.Contains(r.Service, "@")
 		if hasRegions {
 			l.Until = time.Time{}
@@ -55,7 +56,9 @@ func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err erro
 	})
 }
 
-// noteRejection stores that the attempt l.Owner had no effect, although its key is not free yet.
+// noteRejection stores that the call of the attempt l.Owner had no effect, after Operation.Abort has
+// failed and kept the key from being freed. Any process can then free the key later; see
+// [Resolver.freeIfRejected].
 func (r Records) noteRejection(ctx context.Context, l ReleaseParams) error {
 	op := opOn("operation.rejected", l.RecordID, l.Now)
 	_, err := update(ctx, r, op, l.RecordID, nil, func(c *change) (bool, error) {

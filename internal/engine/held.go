@@ -26,8 +26,8 @@ func (rec *Record) withdrawLost() {
 	}
 }
 
-// withdrawGrantedLoss is like withdrawLost, for the calls that a [Grant] has allowed for. The grant
-// shrinks with the count, so that it still allows only one call.
+// withdrawGrantedLoss stops counting the possibly lost calls on top of which a [Grant] has allowed
+// another call. It lowers rec.Granted by the same number, so that the grant still allows only one call.
 func (rec *Record) withdrawGrantedLoss() {
 	for rec.counts(grantedLoss) {
 		rec.withdraw(grantedLoss)
@@ -60,7 +60,8 @@ func (e *Engine) holds(rec Record, now time.Time) bool {
 	// not come after GiveUpAt.
 	tooLate := neverCalled && rec.tooLateForFirstCall(now)
 
-	// Nor must it defeat a cancel. A call with an undo is made, since that settles it without an operator.
+	// A first call must not follow a request to cancel either, if it cannot be undone. A call that has
+	// an undo is repeated, because that resolves the step without an operator.
 	defeatsCancel := neverCalled && rec.CancelRequested && e.provider.Irreversible(&rec)
 	return tooLate || defeatsCancel || e.provider.UnsafeAfterLoss(&rec)
 }
@@ -82,7 +83,8 @@ func ReleaseHeld(
 			return false, nil
 		}
 
-		// Its searches decide. They may have backed off while another step of its saga held it.
+		// The record's lookups decide whether it was called, so only make it due. Its attempts may have
+		// backed off while another step of its saga held it.
 		if rec.SearchLag > 0 {
 			rec.NextAt = rec.dueBy(action.At)
 			c.put()
@@ -152,8 +154,9 @@ func heldAdvice(loss restore.Loss, rec Record) string {
 // NeverAttempted reports whether rec was started, and shows no attempt since.
 func (rec *Record) NeverAttempted() bool { return rec.State == Scheduled && rec.ChangedBy == "" }
 
-// LacksCall reports whether rec waits for its first call, and none of its rejected attempts explains a
-// call that the provider received at the given time.
+// LacksCall reports whether rec fails to account for a call that the provider received at the given
+// time. That is so if rec still waits for its first call, and either has had no attempt or was last
+// updated before that time. Otherwise the call may be one that the provider rejected.
 func (rec *Record) LacksCall(at time.Time) bool {
 	return rec.NeverAttempted() || rec.State == Scheduled && at.After(rec.UpdatedAt)
 }

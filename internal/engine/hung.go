@@ -34,9 +34,10 @@ func (rec *Record) CallHangs(now time.Time) bool { return now.Before(rec.HungUnt
 var errCallHangs = stateChanged("a call is still running after its timeout, and may yet take effect",
 	"wait for it, or stop the process that logs this ID")
 
-// watchCall watches for a call of rec that keeps running after call, its context, has ended. Until
-// stop is called, it then logs that periodically and marks the record, so that no replica takes an
-// empty lookup as proof that the call had no effect.
+// watchCall watches for a call of rec that ignores its timeout. The parameter call is the context of
+// that call. From shortly after that context ends until stop is called, watchCall periodically logs an
+// error and marks the record. The mark keeps every replica from treating an empty lookup as proof that
+// the call had no effect.
 func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string) (stop func()) {
 	c := r.Queue.Clock
 	id, isJob := rec.ID, rec.Job

@@ -52,8 +52,9 @@ func (ids IDs) OfStep(saga retrytype.Scope, operation string) retrytype.ID {
 	return ids.Child(step.Scope(saga, operation).Parent, operation)
 }
 
-// OfProviderKey returns the IDs, one per prefix, of which at most one is that of the record with this
-// [Record.ProviderKey]. It returns nil if key has another form.
+// OfProviderKey converts a [Record.ProviderKey] back to the IDs that its record may have. The key does
+// not show the prefix of the ID, so there is one candidate for each prefix. At most one of them is
+// right. It returns nil if key is not in the format of a provider key.
 func (ids IDs) OfProviderKey(installation retrytype.InstallationID, key string) []retrytype.ID {
 	var candidates []retrytype.ID
 	for _, prefix := range append(slices.Sorted(maps.Keys(ids.Prefixes)), defaultPrefix) {
@@ -134,7 +135,8 @@ func (r Records) takenByOtherOperation(row *recordRow) bool {
 const tagMarks = "!#&*+=^~"
 
 // tagOf returns what a tombstone keeps of its operation's name: three characters of a hash, which fit
-// in the padding of a PostgreSQL row. No call depends on it, since a tombstone stops every operation.
+// in the padding of a PostgreSQL row. A hash collision cannot cause a second call, because a tombstone
+// blocks its key for every operation.
 func tagOf(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	mark := tagMarks[int(sum[0])%len(tagMarks)]

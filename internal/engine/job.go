@@ -39,5 +39,7 @@ func (rec *Record) JobBeganAt() time.Time {
 	if rec.FirstCallBy.IsZero() {
 		return rec.CreatedAt
 	}
-	return rec.FirstCallBy.Add(-jobNoEffectLimit) // each NoEffect has moved CreatedAt
+	// CreatedAt is reset by each attempt that follows a NoEffect. FirstCallBy was set only once, to
+	// jobNoEffectLimit after the first NoEffect.
+	return rec.FirstCallBy.Add(-jobNoEffectLimit)
 }

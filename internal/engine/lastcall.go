@@ -19,9 +19,11 @@ const (
 	longLastCallPause  = time.Hour
 )
 
-// lastCallAt returns the earliest time of the last extra call that empty lookups can allow rec (see
-// maxSearchGrants), or zero if its next call is not that one. The wait keeps an outage from using
-// up that call, so it is shorter if the destination has since handled another call.
+// lastCallAt returns the earliest time at which rec may make its last extra call. Empty lookups can
+// allow a record up to maxSearchGrants extra calls. lastCallAt returns zero unless exactly one is left.
+//
+// The wait keeps an outage from using up that call. It is shorter if the destination has handled some
+// other call since the previous call of rec.
 func (e *Engine) lastCallAt(rec *Record) time.Time {
 	if rec.SearchGrants != maxSearchGrants-1 {
 		return time.Time{}
@@ -34,14 +36,16 @@ func (e *Engine) lastCallAt(rec *Record) time.Time {
 	return calledAt.Add(longLastCallPause)
 }
 
-// calledAt returns when the latest doubtful call of rec began. The doubt lasts until the end of its lease.
+// calledAt estimates when the latest call of rec began that may have taken effect. rec.DoubtUntil is
+// normally the end of the lease for that call, so calledAt subtracts the length of a lease.
 func (e *Engine) calledAt(rec *Record) time.Time {
 	return rec.DoubtUntil.Add(-scheduler.Lease(e.config.RecoveryTimeout))
 }
 
-// limitLastCallPause shortens the pause between two attempts at rec while it waits for its last
-// call. This process or another may see a success at any time, so an attempt follows the end of
-// the short pause, and others follow at that interval.
+// limitLastCallPause shortens the pause between two attempts at rec while rec waits for its last extra
+// call; see [Engine.lastCallAt]. That wait drops to shortLastCallPause as soon as a process sees the
+// destination handle another call, which can happen at any time. So one attempt is due when
+// shortLastCallPause ends, and further attempts follow at that interval.
 func (e *Engine) limitLastCallPause(rec *Record, pause time.Duration, now time.Time) time.Duration {
 	untilLastCall := e.lastCallAt(rec).Sub(now)
 	if untilLastCall <= 0 {
@@ -55,8 +59,9 @@ func (e *Engine) limitLastCallPause(rec *Record, pause time.Duration, now time.T
 	return min(pause, untilLastCall, shortLastCallPause)
 }
 
-// lacksSuccessFor reports whether this process would withhold the last call of rec only because it
-// has seen no success. Another replica may have seen one.
+// lacksSuccessFor reports whether this process would delay the last extra call of rec only because it
+// has not seen the destination handle another call; see [Engine.lastCallAt]. Another replica may have
+// seen such a success, and could then make the call now.
 func (e *Engine) lacksSuccessFor(rec *Record, now time.Time) bool {
 	switch {
 	case !now.Before(e.lastCallAt(rec)):

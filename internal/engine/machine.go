@@ -209,6 +209,8 @@ func Next(snapshot Snapshot, owner string, fingerprint retrytype.Fingerprint, no
 	return pendingRecord(d, owner, now, p)
 }
 
+// matches reports whether a request has the fingerprint that rec stores. A tombstone keeps only a
+// shortened fingerprint.
 func (rec *Record) matches(request retrytype.Fingerprint) bool {
 	return rec.Fingerprint.Same(request) || rec.Tombstone() && rec.Fingerprint.Same(core.Shorten(request))
 }

@@ -68,7 +68,9 @@ func checkRecord(after *Record) error {
 	return nil
 }
 
-// checkOnce returns an error unless a key of Once, which is written in its last state, may replace before.
+// checkOnce returns an error unless the record of a retryproof.Once call may replace before, which may
+// be nil. Such a record is written in its final state, and must not replace an operation that holds the
+// key.
 func checkOnce(before *Record) error {
 	if before == nil || before.API == APIOnce || before.State == Released {
 		return nil
@@ -204,7 +206,8 @@ func (rec *Record) takeOver(a TakeOverParams) bool {
 	return true
 }
 
-// unclaim returns a record that was never called to the state SCHEDULED.
+// unclaim returns a record to the state SCHEDULED, once it is known that none of its calls has taken
+// effect. Its next call counts as the first.
 func (rec *Record) unclaim() {
 	rec.State = Scheduled
 	rec.Reason = ""
@@ -212,7 +215,8 @@ func (rec *Record) unclaim() {
 	rec.Granted = 0
 	rec.clearDoubt()
 
-	// A grant on a first call requires a lookup, which only an earlier failure makes necessary.
+	// If a SCHEDULED record has a grant, its attempt looks the outcome up before it calls. That is
+	// needed only if the record has failed before, so otherwise drop a GrantRepeat.
 	if rec.Grant == GrantRepeat {
 		rec.Grant = ""
 		if rec.pastFailures != "" {
@@ -228,8 +232,9 @@ func (rec *Record) unclaim() {
 	}
 }
 
-// addLostCall counts a call that the provider received at the given time, and makes the record due.
-// It may not have been due yet, if a Reschedule to an earlier time was lost too.
+// addLostCall records that the provider received a call at the given time, which the database has lost.
+// It makes the record UNKNOWN and due. The record may not have been due yet, if the database
+// has also lost a Reschedule to an earlier time.
 func (rec *Record) addLostCall(at time.Time) {
 	rec.State = Unknown
 	rec.Reason = ReasonLostCommits
@@ -290,13 +295,17 @@ func (rec *Record) move(s TransitionParams) {
 	rec.Reference, rec.Result = s.Reference, s.Result
 	rec.Finish()
 
-	// The provider may show this failure for as long as it keeps the key.
+	// If an operator has the call made again, a lookup may still return this failure, for as long as
+	// the provider keeps the key. Keep its reference, so that it is not mistaken for the new call's
+	// outcome.
 	mayBeReopened := s.To != Succeeded && rec.API != APIDo
 	if mayBeReopened && rec.Calls > 0 && !s.Unseen {
 		rec.addPastFailure(s.Reference)
 	}
 
-	// A second success is no conflict if the application or an operator has accepted a copy.
+	// A finished record keeps its count of calls in two cases. It has succeeded after several calls,
+	// and the application or an operator has accepted duplicates: a second success is then not a
+	// conflict. Or nothing shows what its calls without a success have done.
 	acceptsCopies := rec.Repeat.Calls > 0 || rec.Grant == GrantCopy || rec.Grant == GrantForced
 	mayHaveCopies := s.To == Succeeded && acceptsCopies && rec.Calls != 1
 	mayHaveEffect := s.To != Succeeded && s.Unverified
@@ -330,8 +339,8 @@ func (rec *Record) move(s TransitionParams) {
 		return
 	}
 
-	// These fields are kept only for a failure that an operator might call again, under the same
-	// rules. A failed Do never is, because its client has moved on.
+	// The fields below are needed only to repeat a failed call under its original rules, if an operator
+	// requests that. A failed request of Do is never called again, because its client has moved on.
 	if s.To != Failed || rec.API == APIDo {
 		rec.Version = 0
 		rec.Prepared = false
@@ -340,7 +349,8 @@ func (rec *Record) move(s TransitionParams) {
 		return
 	}
 
-	// For a failure, s.Commit runs Operation.Abort. That of a job only informs the application.
+	// For a failure, s.Commit runs Operation.Abort, which undoes the operation. A job's hook only
+	// informs the application, so a job does not count as aborted.
 	rec.Aborted = s.Commit != nil && !rec.Job
 	rec.NeedsReview = rec.API == APIStart && !rec.Aborted && !s.Manual
 }

@@ -88,8 +88,9 @@ func (rec *Record) checkCopy(now time.Time) error {
 	return nil
 }
 
-// RequestedCallStalled reports whether attempts have failed to make the call that an operator has
-// requested. It may be waiting for a broken search, so the operator can still force it.
+// RequestedCallStalled reports whether an operator has requested another call, and the attempts since
+// have not made it. The lookup that precedes the call may be broken, so the operator may repeat the
+// request with force.
 func (rec *Record) RequestedCallStalled(now time.Time) bool {
 	return rec.Grant == GrantCopy && rec.Stage(now) == scheduler.Retrying
 }
@@ -105,10 +106,12 @@ func (rec *Record) MayHaveBeenReopened(lossEnd time.Time) bool {
 	return rec.Reopenable() && rec.UpdatedAt.Before(lossEnd)
 }
 
-// CallAgain has the call of an unknown or failed operation made once more, with the same key. It
-// adds action to the audit trail, and does nothing if that has it already. It reports whether the
-// call may be a duplicate. seen is the record when the action was submitted. force has the call
-// made even if the provider's search fails.
+// CallAgain schedules one more call of an unknown or failed operation, with the same key, at an
+// operator's request. It adds action to the audit trail, and does nothing if the trail already has that
+// action. It reports whether the call may be a duplicate.
+//
+// seen is the record as it was when the action was submitted. If force is set, the call is made even if
+// the lookup before it fails.
 func CallAgain(ctx context.Context, db store.DB, service string, seen *Record, action *Evidence, force bool) (bool, error) {
 	return act(ctx, db, service, "operation.again", seen, action, func(row *recordRow) (bool, error) {
 		rec, now := &row.record, action.At

@@ -45,8 +45,9 @@ func (rec *Record) Explain() string {
 	return reasonTexts[rec.Reason]
 }
 
-// LastError returns the error of the latest attempt. It omits the rejection of an earlier call, which
-// would suggest that a later, unrecorded one had no effect either.
+// LastError returns the latest error of the record's attempts. It returns "" if the record is idle
+// after a call that was interrupted or lost. The stored error then belongs to an earlier call, and its
+// rejection would wrongly suggest that the later call had no effect either.
 func (rec *Record) LastError() string {
 	unrecorded := rec.Reason == ReasonInterrupted || rec.Reason == ReasonLostCommits
 	if unrecorded && rec.Idle() {

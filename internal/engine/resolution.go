@@ -77,9 +77,12 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	return nil
 }
 
-// allowForLostCall returns the record id, after making it UNKNOWN if it still shows no call but was due
-// before a loss of commits. Recovery does the same, but may then call at once. An operator who has paused
-// the queue to prevent that call must still be able to end the work.
+// allowForLostCall returns the record with the given ID. If the record shows no call but was due before
+// the database lost commits, allowForLostCall first makes it UNKNOWN, so that an operator can resolve
+// it.
+//
+// Recovery makes the same change, but may then call the provider immediately. An operator who has
+// paused the queue to prevent that call must still be able to end the work.
 func (r *Resolver) allowForLostCall(ctx context.Context, id retrytype.ID) (*Record, error) {
 	loss, err := r.Queue.Restore.ReadLoss(ctx)
 	if err != nil {
@@ -101,7 +104,8 @@ func (r *Resolver) allowForLostCall(ctx context.Context, id retrytype.ID) (*Reco
 			return nil, err
 		}
 
-		// Claim a copy as recovery would, and give back the call that the claim may allow.
+		// Run recovery's claim on a copy of the row, which counts the call that may have been lost. The
+		// claim may also count a new call for its owner. No call follows here, so withdraw that one.
 		const owner = "operator"
 		claimed := *c.row
 		claimed.record.Owner = owner
@@ -127,8 +131,8 @@ func (e *Engine) storeFound(ctx context.Context, id retrytype.ID, found result) 
 	}
 	a := &attempt{id: id, owner: "lookup", until: e.config.Clock.Now(), shardKey: core.ShardKey(ctx)}
 
-	// As in recovery, the write gets none of the caller's values. A task's would make it wait for a
-	// second background connection.
+	// As in recovery, the write gets none of the values in the caller's context. With the values of a
+	// background task, it would wait for a second background connection.
 	ctx = core.WithShardKey(core.WithValuesOf(ctx), a.shardKey)
 	_, _ = e.storeOrKeep(ctx, a, found) // the caller returns the rejection in any case
 }
@@ -187,7 +191,9 @@ func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolutio
 	return found, nil
 }
 
-// checkLaterSteps rejects a resolution that would undo a saga whose lost commits may have completed it.
+// checkLaterSteps returns an error if resolving the saga step rec as FAILED or VOID could undo a saga
+// that has in fact gone on. That is possible if the database has lost the commits of later steps. The
+// check is skipped if the resolution is forced, or the provider has reported the step's outcome.
 func (e *Engine) checkLaterSteps(rec *Record, resolution Resolution, found result) error {
 	if resolution.State == Succeeded || resolution.Force || rec.hasOutcome() || found.conclusive() {
 		return nil
@@ -303,8 +309,9 @@ func (r Resolution) checkAgainstSaved(rec *Record, facts Facts, now time.Time) e
 			"fix Operation.Abort")
 	}
 
-	// FAILED is for an operator who knows of the success. An earlier decision may rest on a look at the
-	// provider from before the call, and Commit may have failed only once.
+	// An operator may overrule a reported success with FAILED, but only knowingly. If they decided
+	// before the call had to be visible, they may have checked the provider too early. Commit may also
+	// have failed only once, and succeed when it is retried.
 	visibleAt := rec.VisibleAt(facts)
 	if rec.savedSuccessRefutes(r.State) && r.DecidedAt.Before(visibleAt) {
 		return tooEarly("the provider has just reported a success, and Operation.Commit is being retried", visibleAt, now)

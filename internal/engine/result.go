@@ -101,10 +101,11 @@ func (e *Engine) withdrewLast(a *attempt, rec *Record) bool {
 // needs the request itself, or the claim that only a request takes.
 func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.StrongClaims }
 
-// mayFreeKey reports whether a request without an effect should try to free its key. After a takeover
-// it must not, because the earlier attempt may have called. While the database awaits its check
-// (r.gated), the record may be the only trace of a lost call, so it stays if the scheduler can finish
-// it.
+// mayFreeKey reports whether a request that had no effect should try to free its key. After a takeover
+// it must not, because the earlier attempt may have called.
+//
+// While the database awaits its check for lost commits (r.gated), the record may be the only trace of a
+// lost call. The key is then freed only if the scheduler could not finish the operation.
 func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 	if a.inherited {
 		return false
@@ -112,8 +113,9 @@ func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 	return e.needsRequest() || !r.gated
 }
 
-// MayBeFreed reports whether an attempt that has lost its lease could still free the key of rec. It
-// does so if its process has survived, and its call has had no effect.
+// MayBeFreed reports whether an attempt that has lost its lease could still free the key of rec. That
+// attempt frees the key if its process has survived, and its call has had no effect. The operation
+// would then never finish, so the client has to keep retrying.
 func (e *Engine) MayBeFreed(rec *Record) bool {
 	if rec == nil || rec.providerHasIt() {
 		return false
@@ -183,7 +185,9 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	if rolledBack && commitWasOnlyEffect {
 		r.Finding, r.err = e.provider.RolledBack(err)
 		r.sent = false
-		release() // the step's Abort waits for a connection too, and this may be the only one
+		// Release the connection first. The write below may run the step's Abort, which waits for a
+		// connection too, and the budget may have only one.
+		release()
 		return e.writeResult(ctx, a, r)
 	}
 
@@ -350,16 +354,18 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 
 	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
 	if r.sent && e.jobIsOver(rec, now) {
-		return now // that attempt gives up
+		// The job has had its last call. The next attempt records that it has given up.
+		return now
 	}
 
 	stuck := rec.State == Unknown && !e.canAdvance(rec, rec.Repeat, now)
 	if stuck && !needsOtherProcess {
 		if rec.Waiting(now) {
-			return rec.WaitUntil.Add(waitGrace) // that attempt alerts if there is still no outcome
+			return rec.WaitUntil.Add(waitGrace) // the next attempt alerts if there is still no outcome
 		}
 		if rec.CallHangs(now) {
-			return rec.HungUntil // the same, if the call has ended or its process has stopped
+			// The next attempt alerts if the hung call has ended or its process has stopped.
+			return rec.HungUntil
 		}
 		return scheduler.Never
 	}
@@ -368,7 +374,9 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 	switch {
 	case a.request != nil: // a client wants the outcome, so recovery starts immediately
 		pause = 0
-	case r.sent && rec.Calls == 1: // the backoff from earlier rejections could outlast the window
+	case r.sent && rec.Calls == 1:
+		// This was the first call that may have taken effect. A backoff that has grown with earlier
+		// rejections could outlast the provider's deduplication window.
 		pause = retryPause.Min
 	case needsOtherProcess:
 		pause = min(pause, recheckPause)
@@ -382,7 +390,8 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		pause = time.Duration(float64(rec.copyPause()) * (1 + jitter/10))
 	}
 	if r.search.empty && e.awaitsSettledSearch(rec, now) {
-		// Search again when that would settle, and back off from that time on.
+		// Look the outcome up again when the lookups will have been empty for a whole search lag. If
+		// that time has passed, untilSettled is negative, and the pause grows with the time since.
 		untilSettled := rec.settlesAt(e.facts(rec, r.search)).Sub(now)
 		pause = min(pause, max(untilSettled.Abs(), time.Second))
 		pause = e.limitLastCallPause(rec, pause, now)

@@ -52,7 +52,8 @@ type SagaProgress struct {
 // this one row, rather than from the records of the undos.
 func (r Records) AdvanceSaga(ctx context.Context, root retrytype.ID, p SagaProgress, now time.Time) (string, error) {
 	return update(ctx, r, opOn("saga.advance", root, now), root, nil, func(c *change) (string, error) {
-		if c.row == nil || c.row.record.SagaStatus == "" { // an undo was owed beyond the retention
+		if c.row == nil || c.row.record.SagaStatus == "" {
+			// The root has expired. That happens if an undo stayed owed for longer than the retention.
 			return "", nil
 		}
 
@@ -107,15 +108,16 @@ func (rec *Record) SagaIsOpen() bool {
 	return rec.SagaStatus == step.Running || rec.SagaStatus == step.Undoing
 }
 
-// listedAsSaga reports whether rec is a root that has had its own attempt. The scheduler's index then
-// lists it by its status, under the name [sagasOf].
+// listedAsSaga reports whether rec is the root record of a saga, and has itself reached a final state.
+// The saga's steps may still be running. The scheduler's index then lists rec by the saga's status,
+// under the name [sagasOf].
 func (rec *Record) listedAsSaga() bool { return rec.SagaStatus != "" && rec.State.Final() }
 
 // sagasOf is like [failedOf] for a service's sagas.
 func sagasOf(service string) string { return service + " sagas" }
 
-// newestFirst returns a due time that never comes, and that sorts before those of earlier times. The
-// index can only be read forward.
+// newestFirst maps t to a due time in the distant future, such that a later t gives an earlier result.
+// The scheduler's index can only be read forward, so this makes it list the newest sagas first.
 func newestFirst(t time.Time) time.Time { return scheduler.Never.Add(-t.Sub(time.Unix(0, 0))) }
 
 // EachSaga calls f for the root of each of the service's sagas with a status, newest first, until f

@@ -93,7 +93,8 @@ func (r Records) updateBatch(
 ) (int, error) {
 	op := store.Op{Name: "operation.start", Now: batch[0].Now}
 
-	// One row is assumed to be absent. In a batch, a single duplicate would waste all the inserts.
+	// A single item is inserted without a read, on the assumption that its key is unused. The rows of a
+	// batch are read first, because one duplicate would otherwise waste all the inserts.
 	if len(batch) > 1 {
 		for _, b := range batch {
 			if b.Keyless {
@@ -184,8 +185,8 @@ func (rec *Record) hasOtherInput(fingerprint retrytype.Fingerprint) bool {
 	return !rec.matches(fingerprint) && mismatchOf(rec.Fingerprint, fingerprint) == Mismatch
 }
 
-// heldByRequest reports whether rec is a client's unfinished request, as from a release in which a
-// job was still an operation.
+// heldByRequest reports whether rec is an unfinished request of Do. A job can find such a record under
+// its key if an earlier release defined it as an operation.
 func (rec *Record) heldByRequest() bool { return rec.API == APIDo && !rec.State.Final() }
 
 // adoptIfRebuilt handles a Start whose record was rebuilt from the provider's call, after the

@@ -37,7 +37,9 @@ func (e *Engine) lookUp(ctx context.Context, rec Record, r result) result {
 			"hint", "return retryproof.ErrNotAtProvider if the search has worked and found nothing")
 	}
 
-	// Such a search does not count as empty either: one that returns its first match hides the new call.
+	// The lookup may have found the failure of a call from before an operator requested the current
+	// one. That is not the outcome. It does not count as an empty lookup either, because a lookup that
+	// returns only its first match would hide the new call.
 	if rec.mayBePastFailure(f) {
 		f, err = Finding{}, errPastFailure
 	}
@@ -143,19 +145,21 @@ func (e *Engine) lostUntil(rec *Record) time.Time {
 	return micro(end.Add(max(rec.Timeout, e.callTimeout())))
 }
 
-// LostCallVisibleAt returns when a search must show a call whose whole record the database has lost.
-// began is when its saga started.
+// LostCallVisibleAt returns the time by which a lookup must show a call whose whole record the database
+// has lost. began is when the call's saga started, or zero to allow for any loss.
 func (e *Engine) LostCallVisibleAt(began time.Time) time.Time {
 	lost := Record{CreatedAt: began, SearchLag: e.config.SearchLag}
 	return lost.VisibleAt(e.facts(&lost, search{}))
 }
 
-// settled reports whether s is an empty search that is settled.
+// settled reports whether the lookup s shows that no call of rec has taken effect. That requires that s
+// found nothing, and that the lookups have been empty for a whole search lag; see [Record.Effect].
 func (e *Engine) settled(rec *Record, s search) bool {
 	return rec.Effect(e.facts(rec, s)) == EffectUnseen
 }
 
-// wouldSettle reports whether one more empty search, beginning now, would be settled.
+// wouldSettle reports whether one more empty lookup, beginning now, would show that no call of rec has
+// taken effect.
 func (e *Engine) wouldSettle(rec *Record, now time.Time) bool {
 	return e.provider.Lookup != nil && e.settled(rec, search{at: now, empty: true})
 }
@@ -207,6 +211,7 @@ func (e *Engine) searchGrantsCall(rec *Record, now time.Time) bool {
 		return false
 	}
 
-	// A provider's search may work while its calls do not.
+	// A provider's lookups may work while its calls fail. So the scheduler's circuit breaker must also
+	// allow the call.
 	return rec.MayCallExtra
 }

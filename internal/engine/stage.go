@@ -62,8 +62,9 @@ func (rec *Record) OnlySearches(now time.Time) bool {
 	return rec.State == Unknown && !commitsAgain && !rec.repeatable(rec.Repeat, now)
 }
 
-// Outcomes returns the resolutions of an unfinished record that its stored evidence does not rule out,
-// and when that list grows, if it will. A lookup may still reject them. margin is Config.Margin.
+// Outcomes returns the final states that an operator may choose for the unfinished record rec, as far
+// as its stored evidence shows. A lookup may still reject them. moreAt is when more states become
+// possible, or zero if none will. margin is Config.Margin.
 func (rec *Record) Outcomes(now time.Time, margin time.Duration) (outcomes []retrytype.State, moreAt time.Time) {
 	all := []retrytype.State{Succeeded, Failed, Void}
 	facts := Facts{Lag: rec.lag() + margin}
@@ -118,7 +119,8 @@ const (
 )
 
 // Each calls f for the operations that finished after since and no later than until, newest first,
-// until f returns false. If it has read too many rows, it returns the value of until that continues.
+// until f returns false. It stops early if it has read too many rows. It then returns the time to pass
+// as until in the next call, and otherwise the zero time.
 func (r Finished) Each(ctx context.Context, since, until time.Time, f func(*Record) bool) (time.Time, error) {
 	if err := r.addStoredRetentions(ctx); err != nil {
 		return time.Time{}, err
@@ -191,7 +193,8 @@ func (r Finished) window(
 	return found, read, nil
 }
 
-// retentionOf returns how long after its end a row is pruned, or 0 if it is not one to list.
+// retentionOf returns the time between the end of a row's operation and its pruning. It returns 0
+// unless the row is a finished operation of r.Service.
 func (r Finished) retentionOf(row *recordRow) time.Duration {
 	rec := &row.record
 	finishedCall := rec.State.Final() && rec.API != APIOnce
@@ -213,7 +216,9 @@ func (r *Finished) addStoredRetentions(ctx context.Context) error {
 		}
 
 		read++
-		if row.record.API != APIOnce { // those expire sooner, so they tend to come first
+		if row.record.API != APIOnce {
+			// Keys of Once do not count toward the sample. They expire sooner than operations, so they
+			// tend to fill the start of the index.
 			operations++
 		}
 		return operations < ScanPage && read < maxFinishedRows

@@ -18,9 +18,9 @@ import (
 // LossFor returns the losses of commits that rec has to allow for. It performs no I/O.
 func (e *Engine) LossFor(rec *Record) restore.Loss { return e.heeded(e.provider.Loss(), rec) }
 
-// heeded returns the loss of commits that rec has to allow for. That is normally loss itself. But
-// work with a declared search lag ignores an operator's statement that nothing was lost, because
-// its lookups can show whether a call was.
+// heeded returns the loss of commits that rec has to allow for. That is normally loss itself. But work
+// with a declared search lag ignores an operator's statement that nothing was lost, because its lookups
+// can show whether a call was made.
 func (e *Engine) heeded(loss restore.Loss, rec *Record) restore.Loss {
 	lag := rec.SearchLag
 	if rec.State == Scheduled { // the release that makes the first call sets the rules
@@ -42,15 +42,19 @@ func (r *Resolver) lostBefore(ctx context.Context, db store.DB) (time.Time, erro
 	return r.Engine.heeded(loss, &Record{State: Scheduled}).RestoredAt(), nil
 }
 
-// reliesOnStatement reports whether only an operator says that work which was due at t has not run.
+// reliesOnStatement reports whether work that was due at t falls into a possible loss of commits that
+// an operator has ruled out. Only that operator's statement then shows that the work has not run.
 func (e *Engine) reliesOnStatement(t time.Time) bool {
 	loss := e.provider.Loss()
 	return !loss.MayHaveRun(t) && loss.WithoutStatements().MayHaveRun(t)
 }
 
-// refuteStatement checks an operator's statement that the database has lost no commits, if only
-// that statement says that rec was never called. It looks the call up, and reports true with the
-// result if the provider has it. A failure does not count, and neither does a lookup that fails.
+// refuteStatement tests an operator's statement that the database has lost no commits. It applies only
+// if that statement is the sole reason to believe that rec was never called. It looks the call up, and
+// returns the result and true if the provider has the call.
+//
+// It reports false if the lookup fails. It also reports false if the lookup returns the outcome FAILED,
+// because some lookups return that for a call that they cannot find.
 func (e *Engine) refuteStatement(ctx context.Context, a *attempt, rec Record) (result, bool) {
 	uncalled := rec.State == Scheduled || rec.countsOnly(a.owner)
 	if rec.DueBeforeLoss.IsZero() || !uncalled || rec.Grant != "" {
@@ -81,7 +85,7 @@ func (s *TransitionParams) uncalledSince(rec Record) time.Time {
 		return rec.firstDue()
 	}
 
-	// No loss has touched the usual record.
+	// Usually no loss of commits has affected the record, so its count of calls is complete.
 	if !rec.MarkedByLoss() && rec.DueBeforeLoss.IsZero() {
 		return time.Time{}
 	}
@@ -95,8 +99,9 @@ func (s *TransitionParams) uncalledSince(rec Record) time.Time {
 	return cmp.Or(rec.DueBeforeLoss, rec.CreatedAt)
 }
 
-// accepted reports whether the provider has accepted a call of rec. A failure does not show that, because
-// some lookups fail a call that they cannot find.
+// accepted reports whether the provider has accepted a call of rec: it has reported a success, or that
+// it has yet to decide. The outcome FAILED does not count, because some lookups return that for a call
+// that they cannot find.
 func (rec *Record) accepted() bool {
 	return rec.State == Succeeded || rec.SavedState == Succeeded || !rec.WaitUntil.IsZero()
 }

@@ -66,8 +66,9 @@ func (e *Engine) announce(rec *Record, note *Evidence) {
 	case EvidenceAlert:
 		e.observe(ObservedStuck, id)
 
-		// An alert with its own name reports an obstacle. The work goes on when that is gone, so
-		// an operator who did it by hand would double it.
+		// An alert without a name of its own asks for a manual resolution. A named alert reports an
+		// obstacle, and the work continues once that is gone. An operator who did such work by hand
+		// would cause a duplicate.
 		message := "operation is stuck; manual resolution required"
 		logger := e.config.Logger
 		if note.Name != EvidenceAlert {

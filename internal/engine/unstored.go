@@ -157,20 +157,23 @@ func (e *Engine) keep(a *attempt, r result) {
 	e.unstored.add(&keptResult{attempt: *a, result: r, label: label})
 	e.unstored.wake.Notify()
 
-	// Without a shutdown to come, this is the only chance to name the reply.
+	// A shutdown logs the replies that it could not store; see [Engine.drain]. That may not happen if
+	// the background tasks are not running or are already stopping, so log the reply now.
 	mayMissDrain := !e.config.TasksRun() || e.config.Stopping(context.Background())
 	if mayMissDrain && r.decisive() {
 		e.config.Logger.Warn("a reply waits for the database, and is lost if the process stops first", label.attrs()...)
 	}
 
-	// Whatever has run a background attempt also runs the other tasks.
+	// Only a request may need to start a writer. A process that runs background attempts also runs the
+	// task that stores results.
 	if a.request != nil {
 		e.ensureWriter()
 	}
 }
 
-// ensureWriter starts a writer for the waiting results, unless they have one. No other process can
-// store them, and this one may only serve requests.
+// ensureWriter starts a goroutine that stores the waiting results, unless that goroutine or the
+// background tasks are already running. The results exist only in this process, which may serve
+// requests without ever running those tasks.
 func (e *Engine) ensureWriter() {
 	if e.needsWriter() && e.unstored.writing.CompareAndSwap(false, true) {
 		e.config.Clock.Go(e.writeAlone)

@@ -77,8 +77,9 @@ func (s *Streak) add(f Failure, now time.Time) {
 	}
 	s.lastAt = now
 
-	// An item that was failing while others succeeded is a bad one. On a quiet night, the retries of
-	// such items are the only attempts.
+	// Do not count an item that was already failing when another one succeeded, because the fault lies
+	// with that item. When traffic is low, the retries of such items may be the only attempts, and
+	// would raise a false alert.
 	if f.FirstTriedAt.Before(s.succeededAt) {
 		return
 	}

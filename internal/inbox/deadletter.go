@@ -70,7 +70,9 @@ func (r *round) end(f *failure, now time.Time, cause error) {
 	// newer release that handles it.
 	permanent := isPermanent(cause) && (!unknownType || policy.Exhausted(f.Tries))
 
-	// A limit that the application has set holds even if no other message shows that the handler works.
+	// policy.GivesUp normally needs the success of another message as evidence that this message is at
+	// fault. If the application has set MaxAttempts, that limit applies without such evidence, except
+	// in an outage.
 	_, ofDatabase := errors.AsType[*TransactionError](cause)
 	outage := ofDatabase || poison.IsOutage(cause)
 	overLimit := policy.MaxAttempts > 0 && policy.Exhausted(f.Tries) && !outage

@@ -211,6 +211,8 @@ func (w Work) release(ctx context.Context, id, deadReason string) error {
 		return err
 	}
 
-	_ = w.Queued.Retry(ctx, position) // it only saves the wait for the redelivery
+	// If the message is in the database's queue, make it due there too. An error is harmless: the
+	// change above then takes effect at the message's next redelivery.
+	_ = w.Queued.Retry(ctx, position)
 	return nil
 }

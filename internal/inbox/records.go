@@ -204,8 +204,8 @@ func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) (
 			return nil, err
 		}
 
-		// letter is nil if it was discarded meanwhile. List it anyway, because the caller takes a
-		// short page for the last one.
+		// letter is nil if it was discarded meanwhile. List it anyway, because the caller treats a
+		// page with fewer than limit entries as the last page.
 		page = append(page, *cmp.Or(letter, &row.DeadLetter))
 	}
 	return page, nil

@@ -47,7 +47,8 @@ func (r *round) startWindow() time.Duration {
 
 // run handles each pending message, or returns it to the queue.
 func (r *round) run(ctx context.Context) {
-	// Up to 80% of the visibility timeout, which is the default, a handler needs no extension.
+	// A handler whose timeout is at most 80% of the visibility timeout, as it is by default, ends in
+	// time. With a longer timeout, keep extending the messages' visibility.
 	if r.features.ExtendsVisibility && r.config.Timeout > r.features.Visibility/5*4 {
 		defer r.extendEvery(ctx, r.features.Visibility/3)()
 	}
@@ -80,10 +81,12 @@ func (r *round) run(ctx context.Context) {
 	}
 }
 
-// skipIgnored acknowledges the pending messages that no release handles. If that cannot be
-// determined, it marks them as undecided, and they go back to the queue without a failure. Like any
-// redelivery, one that later reaches the handler counts its first delivery as an attempt. They stay
-// pending until their turn, because a FIFO queue takes a group's messages back in order.
+// skipIgnored acknowledges the pending messages whose types no release handles.
+//
+// If that cannot be determined, it marks those messages as undecided, and [round.run] returns them to
+// the queue without recording a failure. They stay in r.pending until then, because a FIFO queue must
+// get a group's messages back in order. If such a message later reaches the handler, this delivery
+// counts as an attempt, as for any redelivered message.
 func (r *round) skipIgnored(ctx context.Context) {
 	ignored, err := r.config.Ignored(ctx, r.pending)
 	if err != nil {
@@ -223,7 +226,9 @@ func (r *round) deliver(ctx context.Context, d queue.Delivery) {
 	}
 
 	cause := errStillHung
-	if !r.isHung(d) { // each attempt would leak another connection
+	// Do not call the handler while an abandoned call for this message is still running. Each further
+	// call could hang too, and hold another database connection.
+	if !r.isHung(d) {
 		cause = r.attempt(ctx, &Batch{Deliveries: []queue.Delivery{d}})
 	}
 	if cause != nil {
@@ -265,7 +270,9 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 
 	err := r.ack(ctx, d)
 	if errors.Is(err, errLate) {
-		r.fail(ctx, d, err) // a message that is always late would block its group forever
+		// The acknowledgement came after the visibility timeout. Count that as a failed attempt, or a
+		// message that is always late would block its group forever.
+		r.fail(ctx, d, err)
 	} else if err != nil {
 		r.keepEnding(d, err)
 	}

@@ -25,8 +25,9 @@ type ending struct {
 	cause    error
 }
 
-// apply ends the attempt in the message's row, if that still shows it as running. It may be called
-// more than once, and after later attempts have begun.
+// apply records the end of the attempt e in the message's failure row f, if f still shows that attempt
+// as running. In any case it resets the count of consecutive crashes. It may be called more than once,
+// and after later attempts have begun.
 func (e *ending) apply(f *failure) {
 	f.crashes = 0 // another replica may have counted this attempt as a crash
 	if f.Owner != "" && f.Until.Equal(e.leaseEnd) {

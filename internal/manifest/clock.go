@@ -12,6 +12,7 @@ type lead struct {
 	seenAt time.Time // by this one
 }
 
+// at returns how far the other clock was ahead, or zero if that observation is older than liveFor.
 func (l lead) at(now time.Time) time.Duration {
 	if now.Sub(l.seenAt).Abs() >= liveFor {
 		return 0

@@ -61,7 +61,8 @@ func compare(r, accepted Release, own *Manifest, others []*Manifest) error {
 	return compareQueues(r, accepted, elsewhere)
 }
 
-// compareKeys returns an error if r would derive or place a request's key otherwise than m.
+// compareKeys returns an error if the release r would give a request another ID, provider key, shard
+// or Region than the releases in the manifest m did. A retry could then run a second time.
 func compareKeys(r Release, m *Manifest) error {
 	if m.established() && !maps.Equal(r.IDPrefixes, m.IDPrefixes) {
 		return Unsafe("request IDs differ from those of earlier releases. Restore `IDPrefixes: %#v` in Config",
@@ -124,14 +125,17 @@ func ShardField(rule string) string {
 // differ reports whether both values are set, and are not the same.
 func differ(a, b string) bool { return a != "" && b != "" && a != b }
 
-// compareServices returns an error if the new service r may be one of the others renamed.
+// compareServices returns an error if the service of r, which is new to the database, may be an
+// existing service under a new name. That is suspected if the same program has run one of the others,
+// unless the two are declared unrelated or the other has no records, subscriptions or schedules.
 func compareServices(r Release, others []*Manifest) error {
 	service := core.WithoutRegion(r.Service)
 	var former, labels []string
 	for _, other := range others {
 		name := core.WithoutRegion(other.Service)
 
-		// Either side may declare it, since either may be the first to start on a new database.
+		// Either service may declare the two unrelated, because either may start first on a new
+		// database.
 		declared := declaresService(r.Unrelated, name) || declaresService(other.Unrelated, service)
 		used := !slices.Contains(r.unused, Service+" "+other.Service)
 		if !declared && used && slices.Contains(other.Programs, r.Program) {
@@ -152,7 +156,8 @@ func declaresService(unrelated []string, name string) bool {
 	return slices.Contains(unrelated, Service+" "+name) || slices.Contains(unrelated, anyService)
 }
 
-// compareQueues returns an error if an operation or subscription that is new in r may be one in m renamed.
+// compareQueues returns an error if an operation, subscription or schedule that is new in the release
+// r may be an entry of the manifest m under a new name. accepted is as in [compare].
 func compareQueues(r, accepted Release, m *Manifest) error {
 	var problems []error
 	for _, q := range r.Queues {
@@ -207,9 +212,10 @@ func dropped(r, accepted Release, m *Manifest, now time.Time) (names []string) {
 			continue
 		}
 
-		// The release that r replaces does not count, since it is about to stop. But if an earlier
-		// release has already declared the operation unrelated and it still runs, the same program
-		// runs it in another role, such as a worker beside a web server.
+		// Decide whether any process will keep running the operation. The release that r replaces does
+		// not count, because it is about to stop. Another program does count. So does the same program
+		// in another role, such as a worker beside a web server. The sign of such a role is that the
+		// operation still runs although an earlier release has already declared it unrelated.
 		otherProgram := slices.ContainsFunc(entry.Programs, func(p string) bool { return p != r.Program })
 		otherRole := slices.Contains(m.Unrelated, entry.label())
 		staysRunning := (otherProgram || otherRole) && m.Runs(entry.Kind, entry.Name, now)

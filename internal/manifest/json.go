@@ -79,7 +79,8 @@ func (m *Manifest) marshal() ([]byte, error) {
 	return json.Marshal(members)
 }
 
-// find sets n to the members of the JSON object data that known, which was decoded from it, lacks.
+// find sets n to the members of the JSON object data that this release does not know. known is the
+// struct that was decoded from data. A member is unknown if encoding known again does not produce it.
 func (n *newerFields) find(data []byte, known any) error {
 	if err := json.Unmarshal(data, n); err != nil {
 		return err

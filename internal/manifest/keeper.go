@@ -80,8 +80,9 @@ type pass struct {
 	at    time.Time
 }
 
-// use reports whether the release has passed, and whether the caller should compare it again. Only one
-// caller in each period repeats a comparison, so that the others do not wait for a database that is down.
+// use reports whether the release has passed a comparison (valid), and whether the caller should
+// compare it now (due). When a valid result gets too old, use restarts its period immediately. Only
+// one caller thus repeats the comparison, and the others do not wait for a database that is down.
 func (p *pass) use(now time.Time) (valid, due bool) {
 	if p.valid && now.Sub(p.at) < recheckAfter {
 		return true, false
@@ -144,7 +145,9 @@ func (k *Keeper) CheckWithin(ctx context.Context, tx store.DB) error {
 	var due bool
 	now := k.Clock.Now()
 	k.update(func(s *state) {
-		if !s.stored.valid { // otherwise Check or Renew is in use, and repeats the comparison
+		// Once Check or Renew has stored the release, those two repeat the comparison when it is due.
+		// Until then, CheckWithin keeps its own result in s.compared.
+		if !s.stored.valid {
 			_, due = s.compared.use(now)
 		}
 	})
@@ -288,6 +291,8 @@ func (k *Keeper) register(ctx context.Context, release, accepted Release, runnin
 
 	// The update compares again, because another release may be starting too.
 	err = k.edit(ctx, merge)
+	// If the stored manifest already has all of the release's names, the write would only have renewed
+	// them. Its failure then need not fail a request.
 	onlyRenewalFailed := covered && !errors.Is(err, ErrUnsafe)
 	if onlyRenewalFailed && !running {
 		return own, nil // a read-only database can still replay results

@@ -185,8 +185,8 @@ func (m *Manifest) StoredName(kind, name string) string {
 	return name
 }
 
-// retire records that a program has removed the queues that no process defines any more, so that its
-// next addition is not taken for a rename.
+// retire removes program from each entry that no process has defined for liveFor. The program then no
+// longer counts as having had that queue, so a queue that it adds later is not mistaken for a rename.
 func (m *Manifest) retire(program string, now time.Time) {
 	for _, entry := range m.Entries {
 		if now.Sub(entry.SeenAt) >= liveFor {

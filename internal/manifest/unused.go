@@ -16,10 +16,10 @@ type suspect struct {
 	operation Queue // zero if the name is the service's
 }
 
-// suspects lists the names that r's program had in earlier releases and lacks now, and that may be
-// dropped if they have no records: its operations and, on a first start, whole services.
-// Subscriptions and schedules may never be, since two releases would both handle the next message
-// or time.
+// suspects lists the names that r's program had in earlier releases and lacks now, and that are safe
+// to rename if they have no records. Those are its operations and, on a service's first start, whole
+// services. A subscription or schedule is never safe to rename, nor is a service that has one: during
+// the deploy, both releases would handle the next message or scheduled time.
 func suspects(r Release, own *Manifest, others []*Manifest) (found []suspect) {
 	for _, entry := range own.Entries {
 		if entry.Kind == Operation && !r.defines(entry.Queue) && slices.Contains(entry.Programs, r.Program) {
@@ -54,7 +54,8 @@ func (k *Keeper) findUnused(
 	defer cancel()
 
 	for _, s := range suspects(r, own, others) {
-		// Every request to a rejected release gets here, and must not repeat the search.
+		// Skip a name that is already known to have records. While a release is rejected, every
+		// request runs this function, and must not repeat the search.
 		if k.isUsed(s.label) {
 			continue
 		}

@@ -410,7 +410,9 @@ func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration)
 	q.Signal(d.Subscription).Expect(max(delay, rescanPause))
 	_, err = q.settle(ctx, "queue.nack", append(later, head), func(tx *store.Tx, row *Row) {
 		row.retries.NextAt, row.receipt = due, ""
-		if row.Seq != head.Seq { // it was never handled, and waits only for the head
+		// A later message of the group never reached the handler, so its delivery is not counted. It
+		// needs no delay of its own, because it cannot be received before d.
+		if row.Seq != head.Seq {
 			row.Attempts, row.retries.NextAt = row.Attempts-1, time.Time{}
 		}
 		queued.Put(tx, row)

@@ -97,6 +97,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 		if err != nil {
 			return nil, err
 		}
+		// This relay has leased some of the slots. Drop the candidates in the other slots, and exclude
+		// those slots from the second scan.
 		if len(mine) > 0 {
 			for slot := range s.exclude {
 				leasedByOther := !slices.Contains(mine, slot) && inSlot(candidates, slot)
@@ -116,7 +118,8 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 		}
 
 		// Other relays hold every slot that this scan reached. Scan again without the leased slots.
-		// That scan passes over their rows, so it cannot tell which groups are empty.
+		// The next scan skips their rows, so it must not update the shortlist of groups that have
+		// events: it could not tell which groups are empty.
 		c.shortlist = nil
 		if s.exclude, err = r.heldSlots(ctx, c.Now); err != nil {
 			return nil, err

@@ -105,7 +105,9 @@ func (s *scan) first(
 	}
 
 	shortlist.Scanned(search)
-	if len(rows) > 0 { // their groups are now listed, so [scan.confirm] need not repeat a slow scan
+	// The shortlist now has the groups of these rows. Fetch it again, so that [scan.confirm] can read
+	// only those groups instead of repeating a slow scan.
+	if len(rows) > 0 {
 		s.groups, s.narrow = shortlist.Places(ctx, search.Ended)
 		s.groups = start.order(s.groups)
 	}
@@ -192,7 +194,9 @@ func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop fu
 			s.end = Cursor{Slot: row.Slot, Group: row.Group, More: true}
 
 			switch {
-			case s.exclude[row.Slot]: // leased by another relay; at most one page, so not counted
+			// Another relay has leased this slot. The row does not count as skipped, because the next
+			// query jumps past the slot, which thus costs at most one page.
+			case s.exclude[row.Slot]:
 			case row.Group == blocked || row.retries.NextAt.After(s.now):
 				blocked = row.Group
 				s.skipped++
@@ -223,8 +227,9 @@ func (s *scan) collect(ctx context.Context, prefix, after []store.Value, stop fu
 }
 
 // confirm repeats the scan that found candidates, so that no event is sent before an earlier one of
-// its ordering group. A scan is not a snapshot, so the first may have missed such an earlier event,
-// but the second cannot. confirm returns each group's rows up to its last candidate.
+// its ordering group. A scan is not a snapshot, so the first scan may have missed an earlier event
+// that committed while it ran. The second scan begins after that commit, and sees the event. confirm
+// returns each group's rows up to its last candidate.
 func (s *scan) confirm(ctx context.Context, start Cursor, candidates []Row) ([]Row, error) {
 	last := make(map[string]int64, len(candidates))
 	for _, row := range candidates {

@@ -55,7 +55,9 @@ func lanesOf(batch []Row) []*lane {
 		switch {
 		case group[0].retries.NextAt.IsZero(): // it has never failed
 			fresh.rows = append(fresh.rows, group...)
-		case group[0].Attempts <= 1: // it has failed only in outages, which are not counted
+		// Attempts includes the coming send, but not the sends that failed in an outage. So 1 means
+		// that the event has failed only in outages.
+		case group[0].Attempts <= 1:
 			joint.rows = append(joint.rows, group...)
 		default:
 			lanes = append(lanes, &lane{rows: group, retry: true})

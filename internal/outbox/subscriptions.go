@@ -55,8 +55,8 @@ func (s Subscriptions) index(name string, types Types) int {
 	return slices.IndexFunc(s[name], func(d Definition) bool { return slices.Equal(d.Types, types) })
 }
 
-// Added reports whether a release that is newer than the one with the types own wants messages of
-// the type other.
+// Added reports whether a newer release of the named subscription wants messages of the type other.
+// own holds the types that this release subscribes to, which identify its definition.
 func (s Subscriptions) Added(name string, own Types, other string) bool {
 	// Definitions are in the order in which they first ran. If own is not among them, all count as
 	// newer.

@@ -91,8 +91,9 @@ func (j *Job) FailingSince(t time.Time) bool {
 	return p.failing() && !p.triedAt.After(t)
 }
 
-// ranAhead reports whether a replica has run the job at a time that is still in the future. The job then
-// waits for that time. Moving it back would commit some times twice.
+// ranAhead reports whether a replica whose clock is ahead has run the job at a time that is still in
+// the future. The job then waits until that time. Resetting the job to the present instead would commit
+// some scheduled times twice.
 func (j *Job) ranAhead(p *plan) bool {
 	latest := j.scheduler.Clock.Now().Add(j.scheduler.Skew + time.Minute)
 	return p.last.due.After(latest) || p.triedAt.After(latest)
@@ -135,7 +136,8 @@ func (j *Job) prepare(ctx context.Context) error {
 		return nil // the next attempt chooses its time anyway
 	}
 
-	// The plan is never postponed here, because a release with an earlier time may still be running.
+	// Move the plan only to an earlier time. Another release may still be running, and its schedule may
+	// need the time that is stored.
 	next, err := j.Times.next(p.last, p.next, j.addedAt)
 	if err != nil || !next.Before(p.next) {
 		return err
@@ -149,7 +151,9 @@ func (j *Job) prepare(ctx context.Context) error {
 	return err
 }
 
-// create plans the first time after the job was added, even if the database has been down since.
+// create stores the job's plan, the row with its next time, unless that row exists. The first time is
+// counted from when this process added the job rather than from now, so that no time is missed if the
+// database has been down since.
 func (j *Job) create(ctx context.Context) error {
 	first, err := j.Times.After(j.addedAt)
 	if err != nil {

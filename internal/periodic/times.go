@@ -92,7 +92,8 @@ func (times Times) next(last run, planned, addedAt time.Time) (time.Time, error)
 		return time.Time{}, err
 	}
 
-	// A daily run does not stand for its month.
+	// The schedule's period has grown, as from daily to monthly. The last daily run does not count as
+	// that month's run, so no time is skipped.
 	if last.period < period {
 		return times.After(last.due)
 	}
@@ -102,7 +103,8 @@ func (times Times) next(last run, planned, addedAt time.Time) (time.Time, error)
 		return next, err
 	}
 
-	// A monthly job that becomes a daily one has not missed the days before that deploy.
+	// The schedule's period has shrunk, as from monthly to daily. The days before that deploy were not
+	// missed, so do not catch up on them.
 	first, err := times.first(planned, addedAt)
 	if err != nil {
 		return time.Time{}, err
@@ -133,8 +135,10 @@ func (times Times) first(planned, addedAt time.Time) (time.Time, error) {
 	return times.After(planned)
 }
 
-// includes reports whether t can be a time of this schedule. The time after t minus a second is then
-// t itself or, for a relative schedule such as "an hour from now", has moved by that second.
+// includes reports whether t can be a time of this schedule. It compares the next time after t with the
+// next time after one second earlier. With a fixed schedule, the two differ only if a scheduled time
+// falls in that second. With a relative schedule such as "an hour from now", they always differ, so any
+// t is accepted.
 func (times Times) includes(t time.Time) (bool, error) {
 	next, err := times.After(t)
 	if err != nil {
@@ -144,9 +148,9 @@ func (times Times) includes(t time.Time) (bool, error) {
 	return !earlier.Equal(next), err
 }
 
-// following returns the time to run after last. If last belongs to another schedule, it takes the
-// place of this schedule's time in the same period. Otherwise moving a job from 02:00 to 03:00 would
-// run it twice on one day.
+// following returns the time to run after last. If last was run under another schedule, it counts as
+// this schedule's run for the same period, such as the same day. Otherwise moving a job from 02:00 to
+// 03:00 would run it twice on one day.
 func (times Times) following(last time.Time) (time.Time, error) {
 	first, second, err := times.twoAfter(last)
 	if err != nil || first.Equal(scheduler.Never) {
@@ -206,8 +210,9 @@ func samePeriod(t, first, second time.Time) bool {
 	}
 }
 
-// catchUp returns the oldest of the latest limit times from next to now, and the number of times before
-// it. next must not be after now.
+// catchUp chooses the scheduled time to run when all those from next to now are overdue. It keeps at
+// most limit of them, the most recent ones. It returns the oldest time that it keeps, and the number of
+// earlier times that it skips. next must not be after now.
 func (times Times) catchUp(next, now time.Time, limit int) (oldest run, skipped int, err error) {
 	var kept []time.Time
 	for !next.After(now) {

@@ -28,7 +28,8 @@ func (g *Gate) RequireCheck(check func(ctx context.Context, lost bool) error) {
 		Timeout: checkTimeout,
 		Drain:   g.recordStop,
 
-		// Without heartbeats, the next process would take a long shutdown for a loss.
+		// Keep writing heartbeats during a shutdown. Otherwise the next process would mistake a long
+		// shutdown for a loss of commits.
 		KeepAlive: g.keepAlive,
 	})
 }
@@ -118,8 +119,9 @@ func (g *Gate) runCheck(ctx context.Context) error {
 	return g.write(ctx, func(s *State) { s.reopen(v.state.closedAt, now) })
 }
 
-// recordStop marks the last heartbeat, so that the silence that follows is not taken for a loss. The
-// next process still runs the check, because a backup may have been taken during that silence.
+// recordStop runs at shutdown, and writes a last heartbeat that is marked as a clean stop. The next
+// process then does not mistake the lack of heartbeats for a loss of commits. It still runs the
+// application's check, because the database may be a backup that was taken after the stop.
 func (g *Gate) recordStop(ctx context.Context) {
 	const notRecorded = "cannot record the shutdown; the next start may take it for a loss of commits"
 

@@ -123,7 +123,9 @@ func (g *Gate) admits(v view) bool {
 	return g.Veto == nil || !g.Veto()
 }
 
-// passed reports whether v calls for no check.
+// passed reports whether work may proceed without a check for lost commits, according to v. This
+// process must trust the database, no check may be due, and the driver must have seen no failover since
+// v was read.
 func (g *Gate) passed(v view) bool { return v.trusted && !v.state.closed() && g.Current(v.state) }
 
 func (g *Gate) sharded() bool { return core.Shards(g.DB) != nil }

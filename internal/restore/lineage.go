@@ -19,7 +19,8 @@ func (g *Gate) lineage() string { return core.Lineage(g.DB) }
 // Current reports whether the driver has seen no failover since s was read.
 func (g *Gate) Current(s State) bool { return !g.outdates(g.lineage(), s) }
 
-// outdates reports whether s has yet to record the change to the lineage that the driver reports.
+// outdates reports whether the stored state s has yet to record a failover. lineage is the value that
+// the driver reports now, which changes with each failover. It is empty if the driver cannot tell.
 func (g *Gate) outdates(lineage string, s State) bool {
 	if lineage == "" {
 		return false
@@ -27,8 +28,9 @@ func (g *Gate) outdates(lineage string, s State) bool {
 	return lineage != s.lineage || g.lacksKnownFailover(s)
 }
 
-// lacksKnownFailover reports whether s is from a former primary that has returned without the commits of
-// its successor. It has its old lineage, so only a process that has used the successor can tell.
+// lacksKnownFailover reports whether s lacks a failover that this process has already read about. That
+// happens if a former primary comes back without the commits of its successor. The former primary still
+// reports the lineage that it has stored, so only a process that has used the successor can notice.
 func (g *Gate) lacksKnownFailover(s State) bool {
 	known := g.latest.Load()
 	return known != nil && known.lineage != s.lineage && s.recordedAt.Before(known.recordedAt)
@@ -58,8 +60,10 @@ func (g *Gate) Observe(ctx context.Context, found State) (State, error) {
 	return g.read(ctx)
 }
 
-// RecordLineage stores a new lineage without waiting for work. Every later backup then has it, and work
-// that becomes due long after a failover does not count as lost in it.
+// RecordLineage stores the driver's lineage, a value that changes with a failover, if it has changed.
+// It is called even while there is no work, so that a failover is recorded soon after it happens. Every
+// later backup then has the new lineage, and work that becomes due long after the failover does not
+// count as possibly lost.
 func (g *Gate) RecordLineage(ctx context.Context) error {
 	known := g.latest.Load()
 	if known != nil && g.Current(*known) {
@@ -69,9 +73,9 @@ func (g *Gate) RecordLineage(ctx context.Context) error {
 	return err
 }
 
-// Prepare makes sure that the database has a lineage before it accepts work. Otherwise a standby could
-// have the service's first work but no lineage, and its promotion would look like a first start.
-// Only the first successful call performs I/O.
+// Prepare makes sure that the database has stored a lineage, the value by which a failover is detected,
+// before it accepts work. Otherwise a standby could have the service's first work but no lineage, and
+// its promotion would look like a first start. Only the first successful call performs I/O.
 func (g *Gate) Prepare(ctx context.Context) error {
 	if g.isPrepared() {
 		return nil
@@ -80,7 +84,8 @@ func (g *Gate) Prepare(ctx context.Context) error {
 	ctx, cancel := g.Clock.WithTimeout(core.WithValuesOf(ctx), storeTimeout)
 	defer cancel()
 
-	// A later lineage is left to the tasks, so that a read-only database can still replay results.
+	// Store only the first lineage here. The background tasks record any change, so that a read-only
+	// database can still replay results.
 	found, err := g.Row.Read(ctx, g.DB)
 	if err == nil && found.lineage == "" {
 		_, err = g.Observe(ctx, found)
@@ -147,7 +152,9 @@ func (g *Gate) followLineage(s *State, lineage string, now time.Time) {
 	previous := cmp.Or(s.lineage, g.knownLineage())
 	failedOver := previous != "" && previous != lineage
 	switch {
-	case lineage == s.lineage: // a former primary; a slow clock must not leave it outdated
+	case lineage == s.lineage:
+		// A former primary has come back; see [Gate.lacksKnownFailover]. Date the loss no earlier than
+		// the one that this process knows of. With a slow clock, s would otherwise still look outdated.
 		s.lose(lossPossible, later(now, g.Loss().recordedAt))
 	case core.Reloaded(previous, lineage):
 		s.lose(lossReloaded, now)
@@ -168,9 +175,12 @@ func (g *Gate) TrustFailovers() {
 	g.Tasks.Add(worker.Loop{Name: "heartbeat", Step: step, Idle: time.Second, KeepAlive: g.keepAlive})
 }
 
-// sawLosslessFailover reports whether s comes from a standby that the deployment has declared
-// lossless. A point-in-time recovery changes the lineage too. So this process must have been watching
-// the former primary, and the new one must have a recent heartbeat and all those that it saw there.
+// sawLosslessFailover reports whether s comes from a failover that has lost nothing. The deployment
+// must have declared its failovers lossless.
+//
+// That is not enough, because a point-in-time recovery looks like a failover too. So this process must
+// have read from the former primary recently. And the new primary must have a recent heartbeat, as well
+// as every heartbeat that this process saw on the former one.
 func (g *Gate) sawLosslessFailover(s *State, now time.Time) bool {
 	if !g.lossless.Load() {
 		return false

@@ -80,10 +80,12 @@ func (l Loss) Reloaded() bool { return l.status == lossReloaded }
 
 // notice records a new loss of commits with the given status.
 //
-// An operator can rule out only the latest loss, so the end of the previous one is kept in
-// certainAt, and its work stays held. A loss that was only possible, such as a failover, merges
-// with the new one instead, unless that is a reload of the tables: a complete move is no evidence
-// about the failover.
+// An operator can rule out only the latest loss. So if the previous loss still stands, its end is kept
+// in certainAt, and its work stays held.
+//
+// The exception is a previous loss that was only possible, such as a failover. It merges with the new
+// loss, and the two stand or are ruled out together. It does not merge with a reload of the tables: an
+// operator who confirms that all data was moved has said nothing about the failover.
 func (l *Loss) notice(status lossStatus, now time.Time) {
 	stands := l.status != "" && l.status != lossRuledOut
 	merges := l.status == lossPossible && status != lossReloaded
@@ -101,16 +103,18 @@ func (l *Loss) notice(status lossStatus, now time.Time) {
 func (g *Gate) MarkRestored(ctx context.Context) error {
 	now := g.Clock.Now()
 	return g.write(ctx, func(row *State) {
-		g.followLineage(row, g.lineage(), now) // or the restore would later count as a second loss
+		// Record any change of lineage now. Otherwise it would be noticed later, and the same restore
+		// would count as a second loss.
+		g.followLineage(row, g.lineage(), now)
 		row.lose(lossReported, now)
 	})
 }
 
 // FoundLost records the proof that the database has lost commits: it lacks a call that began at t.
 //
-// That normally requires a new run of the application's check. But a check that became due recently
-// is not restarted, since it may be the caller. One that is due because heartbeats had stopped is
-// restarted, because it has not waited for the calls in flight.
+// That normally requires a new run of the application's check. But a check that became due recently is
+// not restarted, since that check may be what is calling FoundLost. A check that is due because
+// heartbeats had stopped is restarted, because it has not waited for the calls in flight.
 func (g *Gate) FoundLost(ctx context.Context, t time.Time) error {
 	if g.Loss().status == lossProven && g.PredatesLoss(t) {
 		return nil
@@ -125,7 +129,8 @@ func (g *Gate) FoundLost(ctx context.Context, t time.Time) error {
 		return err
 	}
 
-	_, err = g.ReadLoss(ctx) // the hooks of the rebuilt request run next
+	// Refresh this process's copy of the loss, because the hooks of the rebuilt request run next.
+	_, err = g.ReadLoss(ctx)
 	return err
 }
 
@@ -149,9 +154,9 @@ func (s *State) prove(t, now time.Time) {
 	}
 }
 
-// Prove records that the provider has a call of the record id, which was due at t and showed none. If
-// that falls into a loss which was only possible, no operator can rule the loss out any more. If one
-// already has, the loss stands again.
+// Prove records evidence of lost commits: the provider has a call for the record id, although that
+// record, which was due at t, showed no call. If t falls into a loss that was only possible, no
+// operator can rule that loss out any more. If an operator has already done so, the loss applies again.
 func (g *Gate) Prove(ctx context.Context, id retrytype.ID, t time.Time) error {
 	loss, err := g.ReadLoss(ctx)
 	if err != nil || !loss.needsProof(t) {
@@ -197,7 +202,8 @@ func (l Loss) needsProof(t time.Time) bool {
 //
 // It returns the loss as it is stored afterwards, or an error if that still stands.
 func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time, moved bool) (Loss, error) {
-	// The statement itself may have come back with a backup. ReadLoss records such a restore first.
+	// This request may be an old one that a restore has brought back. ReadLoss records such a restore
+	// first, so that the old statement cannot rule it out.
 	if _, err := g.ReadLoss(ctx); err != nil {
 		return Loss{}, err
 	}
@@ -239,7 +245,8 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time, moved bool) 
 	}
 }
 
-// proof returns the error that rejects a statement about a proven loss.
+// proof returns the error for an operator who states that nothing was lost, although the loss is
+// proven. The error names the evidence.
 func (l Loss) proof() error {
 	evidence := "the provider had a call that the database lacked, or the heartbeat counter went back"
 	if l.provenBy != "" {

@@ -44,7 +44,8 @@ func (s *State) lose(status lossStatus, now time.Time) {
 	s.restoredAt, s.closedAt = now, now
 }
 
-// unwatched reports whether the database is open although its heartbeats stopped some time ago.
+// unwatched reports whether the heartbeats stopped more than maxSilence ago, and no check for lost
+// commits is due yet. The database may then be a restored backup.
 func (s *State) unwatched(now time.Time) bool {
 	silent := s.beats > 0 && now.Sub(s.beatAt) > maxSilence
 	return silent && !s.closed()
@@ -102,7 +103,8 @@ func (g *Gate) read(ctx context.Context) (State, error) {
 	return g.Observe(ctx, found)
 }
 
-// peek is like read, but writes nothing: only the result shows a new failover. db may be a transaction.
+// peek is like read, but writes nothing. If the driver has seen a new failover, peek applies it only to
+// the state that it returns. db may be a transaction.
 func (g *Gate) peek(ctx context.Context, db store.DB) (State, error) {
 	if g.sharded() {
 		db = g.DB // the state is not on the transaction's shard

@@ -43,7 +43,9 @@ func (v view) outdated(now time.Time) bool {
 // rewound reports whether s, which was read after v, lacks heartbeats that v has.
 func (v view) rewound(s State) bool { return s.beats < v.state.beats }
 
-// expectsTrust reports whether the process lacks only trust, which the next heartbeat may bring.
+// expectsTrust reports whether it is worth waiting for another replica's heartbeat, which would let
+// this process trust the database without running the check. That is so if the database itself needs no
+// check, and the process has waited for less than two heartbeat intervals.
 func (v view) expectsTrust(now time.Time) bool {
 	if v.trusted || v.state.closed() {
 		return false
@@ -82,12 +84,14 @@ func (g *Gate) look(ctx context.Context) view {
 		return g.changeView(func(v *view) {
 			v.failed = true
 
-			// A loss is certain even if it could not be recorded. And a driver rejects the heartbeat as
-			// misconfigured while a dump is loaded.
+			// Stop trusting the database if the heartbeat counter went back, even though that loss
+			// could not be recorded. Do the same after CodeMisconfigured, with which a driver rejects
+			// the heartbeat while a dump is being loaded.
 			lost := last.rewound(found) || retrytype.CodeOf(err) == retrytype.CodeMisconfigured
 
-			// The write may fail until an operator acts. If each failure renewed the doubt, requests would
-			// wait for a heartbeat all that time.
+			// Call doubt only once, because it restarts the period in which requests wait for a
+			// heartbeat. The write may keep failing until an operator acts, and requests would wait all
+			// that time.
 			if lost && v.trusted {
 				v.doubt(now)
 			}
@@ -98,8 +102,9 @@ func (g *Gate) look(ctx context.Context) view {
 		v.state, v.readAt = stored, now
 		v.hasRead, v.failed = true, false
 
-		// Only a process that trusts the database writes periodic heartbeats, so a new one vouches for
-		// it. That does not hold after a gap in this process's reads: the heartbeat may predate a loss.
+		// Only a process that trusts the database writes periodic heartbeats, so a new heartbeat lets
+		// this process trust it too. That does not hold after a gap in this process's reads: the
+		// heartbeat may predate a loss.
 		if last.rewound(found) || last.outdated(now) {
 			v.doubt(now)
 		} else if found.beats > last.state.beats {

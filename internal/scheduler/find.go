@@ -36,7 +36,8 @@ func (f flow) lane(retry bool) int64 {
 	return lane
 }
 
-// groupOf returns the last lane of a lane's group, which also identifies the group.
+// groupOf returns the highest lane of lane's group, which is the new work or the retries of one
+// destination; see [flow.lane]. That number also identifies the group.
 func groupOf(lane int64) int64 { return lane | (1<<tenantBits - 1) }
 
 const (
@@ -68,10 +69,11 @@ type sample struct {
 	contended bool // it omits rows that another replica may be claiming
 }
 
-// find returns a sample of the queue's due rows. While scans are slow, it reads only the rows that
-// this process knows of (the shortlist). Otherwise it scans, from where the last scan stopped. If
-// that has skipped the only work that can start, it scans again, because a caller without
-// Client.Run stops as soon as nothing starts.
+// find returns a sample of the queue's due rows. While scans are slow, it reads only the rows that this
+// process knows of (the shortlist). Otherwise it scans the index, from where the last scan stopped.
+//
+// Such a scan may skip the only work that can start, so find then scans a second time. It cannot leave
+// that to the next call: a caller without Client.Run stops as soon as nothing starts.
 func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
 	if keys, ok := q.shortlist.Places(ctx, now); ok {
 		return q.lookUp(ctx, keys, now)
@@ -310,7 +312,9 @@ func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
 	return c
 }
 
-// admitsOthers reports whether work like row could start if it were another tenant's, and had just arrived.
+// admitsOthers reports whether the destination of row has room for another tenant's work. It asks the
+// policy about a copy of row that has just become due and belongs to an idle tenant. If even that could
+// not start, a scan can skip the destination.
 func (q *Queue[T]) admitsOthers(row *T, now time.Time) bool {
 	c := q.candidate(row, now)
 	c.tenant = "\x00" // stands for a tenant that has nothing running
@@ -339,7 +343,9 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.load.copyFor([]candidate{c})
-	if c.retry { // rejected calls that now wait for a probe must not hide the lookups behind them
+	if c.retry {
+		// First calls that were rejected may be waiting for the circuit breaker. Read past them, or
+		// they would hide the lookups behind them, which need not wait.
 		return c.stake == FirstCall && l.stakeAt(c, now).After(now)
 	}
 	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)

@@ -86,10 +86,10 @@ func (q *Queue[T]) logTakeover(row *T, now time.Time) {
 		q.Table.Kind, q.Name, "id", q.Table.id(row), "attempt", item.Tries)
 }
 
-// isolate runs before the attempt c at a row that may be crashing its process. Until end is called,
-// or for maxIsolation, the process starts no calls that cannot simply be repeated (see [Stake]),
-// since a crash would leave their outcomes unknown. isolate waits for those that are running, for
-// up to a third of the lease.
+// isolate runs before the attempt c at a row that may be crashing its process. A crash would leave
+// other calls with unknown outcomes, which matters if they cannot simply be repeated; see [Stake]. So
+// the process starts no such calls until end is called, or for at most maxIsolation. isolate also waits
+// for such calls that are already running, for up to a third of the lease.
 func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
 	process := &q.root().inFlight
 	now := q.Clock.Now()
@@ -119,6 +119,7 @@ func (f *inFlight) hasStakeBesides(c candidate) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	// f.staked includes c itself if c has a stake.
 	if c.stake != NoStake {
 		return f.staked > 1
 	}

@@ -63,7 +63,8 @@ func (i *Item) leaseOwner() string {
 	return i.Owner
 }
 
-// Extend moves the end of the lease, and with it the attempt that follows if this one never ends.
+// Extend moves the end of the lease to until. It also moves NextAt, when the row is retried if this
+// attempt never ends, so that the backoff after the lease stays the same.
 func (i *Item) Extend(until time.Time) {
 	i.NextAt, i.Until = until.Add(max(0, i.NextAt.Sub(i.Until))), until
 }

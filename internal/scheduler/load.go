@@ -163,8 +163,11 @@ type report struct {
 func (r report) throttled() bool { return retrytype.CodeOf(r.Cause) == retrytype.CodeRateLimited }
 func (r report) timedOut() bool  { return errors.Is(r.Cause, context.DeadlineExceeded) }
 
-// probePause returns the pauses between probes that may fail like r. A call that hangs is harmful,
-// because it holds a worker. Lookups wait for these too, so [doubts] has the pauses for a [Stake].
+// probePause returns the backoff between the probes of a breaker that failures like r have opened. It
+// is longer after a timeout, because a call that hangs holds a worker.
+//
+// This backoff also delays lookups. So the much longer pauses for calls that cannot simply be repeated
+// are kept separately, in [doubts].
 func (r report) probePause() backoff.Doubling {
 	if r.timedOut() {
 		return harmfulPause

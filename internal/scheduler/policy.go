@@ -75,7 +75,9 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 		}
 
 		if c.stake >= ExtraCall && planned.stakeAt(c, now).After(now) {
-			c.stake = NoStake // the attempt goes ahead without its call
+			// The circuit breaker withholds the extra call. The attempt still starts, because it has
+			// other things to do, such as a lookup.
+			c.stake = NoStake
 		}
 		if !planned.hasWorker(c, now) {
 			continue
@@ -156,7 +158,8 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 	return fresh, retries
 }
 
-// prefersNewest reports whether c should go before the older work of its flow.
+// prefersNewest reports whether c should go before older work of the same tenant and destination. That
+// applies to new work while calls are failing, because the older items may be the cause.
 func (l *load) prefersNewest(c candidate, now time.Time) bool {
 	f, d := l.flows[c.flow], l.destinations[c.destination]
 	failing := f.breaker.prefersNewest(now) || d.breaker.prefersNewest(now) || len(l.rationedBy(c)) > 0

@@ -50,7 +50,9 @@ func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
 			if q.vacate(s) {
 				q.record(s.report(result))
 				q.release(c)
-			} else if result.Succeeded { // its timeout has been counted, but was no outage
+			} else if result.Succeeded {
+				// abandonHung has already freed the worker, and counted the attempt as timed out.
+				// Record the late success too, because it shows that the destination works.
 				q.record(s.report(result))
 			}
 		}()
@@ -78,7 +80,8 @@ func (q *Queue[T]) release(c candidate) {
 	}
 }
 
-// Record passes on the result of a call for a row that was made outside the queue, at the time began.
+// Record tells the queue's policy the result of a call that was made outside the queue, such as by a
+// request. row identifies the tenant and the destination, and began is when the call started.
 func (q *Queue[T]) Record(row *T, began time.Time, result Result) {
 	_, work := q.Table.Describe(row)
 	q.record(report{Result: result, flow: work.flow(), began: began})

@@ -22,7 +22,8 @@ func (s *Scheduler) Sharded() bool { return core.Shards(s.DB) != nil }
 // root returns the scheduler of the whole database.
 func (s *Scheduler) root() *Scheduler { return cmp.Or(s.whole, s) }
 
-// recordLineage records a failover without waiting for work. A shard reports none.
+// recordLineage stores that the database has failed over, if it has, even while there is no work; see
+// [restore.Gate.RecordLineage]. It does nothing on a shard, because shards report no failovers.
 func (s *Scheduler) recordLineage(ctx context.Context) error {
 	if s.Shard != "" {
 		return nil
@@ -76,8 +77,8 @@ func (s *Scheduler) EachShard(task string, wake *worker.Signal, add func(shard *
 	}})
 }
 
-// AddTask adds a task to the client. That of a shard has the shard's name appended, and does nothing
-// once resharding has replaced the shard.
+// AddTask adds a background task to the client. If s belongs to a shard, the task gets the shard's name
+// appended, and does nothing once resharding has replaced that shard.
 func (s *Scheduler) AddTask(l worker.Loop) {
 	if s.Shard != "" {
 		step := l.Step

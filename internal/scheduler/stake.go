@@ -79,16 +79,18 @@ func (d *doubts) probeAt(promising bool) time.Time {
 	return d.lastAt.Add(stakePause.After(d.probes + 1))
 }
 
-// finalAt returns the time of the next [FinalCall]. It is later than that of other probes, so that those
-// come from work that has a call to spare, for as long as there is any.
+// finalAt returns the earliest time at which work may use its last allowed call, a [FinalCall], as a
+// probe. The pause is twice the length of the outage so far, within the limits of finalPause. That is
+// longer than for other probes, so work that has calls to spare probes first.
 func (d *doubts) finalAt() time.Time {
 	outage := d.lastAt.Sub(d.firstAt)
 	return d.lastAt.Add(min(max(2*outage, finalPause.Min), finalPause.Max))
 }
 
-// isPromising reports whether c may succeed where the calls of h, a tenant or a destination, have
-// ended with unknown outcomes. c must be new work that has arrived since. If several tenants are
-// failing at h, c must also come from one that is not.
+// isPromising reports whether c is a good probe for h, a tenant or a destination whose recent calls
+// have ended with unknown outcomes. c must be a first attempt that became due after the breaker opened,
+// and after the work of any promising probe that has failed. If several tenants are failing at h, c
+// must also come from a tenant that is not.
 func (l *load) isPromising(c candidate, h *health) bool {
 	d := &h.breaker.doubts
 	if c.retry || !c.due.After(d.newSince) {
@@ -97,10 +99,12 @@ func (l *load) isPromising(c candidate, h *health) bool {
 	return !d.flows.several() || l.flows[c.flow].breaker.doubts.count == 0
 }
 
-// rationedBy returns the states of c's tenant and of its destination, as far as they limit c to
-// occasional probes because too many calls have ended with unknown outcomes. That applies only to a
-// call that cannot simply be repeated; see [Stake]. The failing tenants of a destination share its
-// probes. The others join them once the failures are widespread.
+// rationedBy returns the states whose breakers limit c to occasional probes, because too many calls
+// have ended with unknown outcomes. The result has the state of c's tenant, of its destination, both or
+// neither. Only a call that cannot simply be repeated is limited; see [Stake].
+//
+// A destination's breaker at first limits only the tenants that have had such a call. It limits all
+// tenants once the failures are widespread.
 func (l *load) rationedBy(c candidate) (by []*health) {
 	if c.stake == NoStake {
 		return nil
@@ -142,7 +146,9 @@ func (l *load) stakeAt(c candidate, now time.Time) time.Time {
 func (l *load) recordDoubt(r report, now time.Time) {
 	own, dest := l.track(r.flow)
 	c := candidate{flow: r.flow, due: r.due, retry: r.retry}
-	for _, h := range []*health{dest, own} { // isPromising must not see this failure in own
+	for _, h := range []*health{dest, own} {
+		// The destination goes first, because isPromising reads the tenant's count of such calls, which
+		// must not include this one yet.
 		h.breaker.doubts.add(r, l.isPromising(c, h), now)
 	}
 }

@@ -54,9 +54,11 @@ const (
 	Stop
 )
 
-// Survey is like [Table.Unfinished], but visits the idle work of all queues first, then their retries,
-// and their backlogs last. It leaves each such part of a queue once f has passed [MaxListed] of its
-// rows, and returns the names of the queues in which it did.
+// Survey is like [Table.Unfinished], but starts with the work that is most likely to need an operator.
+// It visits the idle work of all queues first, then their retries, and their backlogs last.
+//
+// It skips the rest of such a part of a queue once f has returned [Passed] for [MaxListed] of its rows.
+// truncated names the queues in which that has happened.
 func (t *Table[T]) Survey(
 	ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) Visit,
 ) (truncated []string, err error) {

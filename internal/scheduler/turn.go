@@ -68,8 +68,8 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 		return false
 	}
 
-	// A short wait for Queue.Rate is part of the turn, so that a caller who stops at the first empty
-	// turn still works off a backlog.
+	// If Queue.Rate allows the next call within a second, sleep here instead of returning. Some callers
+	// stop as soon as RunOnce starts nothing, and they would leave a backlog behind.
 	wait := q.rateAt.Sub(q.Clock.Now())
 	if wait > time.Second {
 		q.wake.Expect(wait)

@@ -86,8 +86,9 @@ func (w *window) succeed(r report, running int, l limits, now time.Time) {
 	w.latency += (took - w.latency) / 8
 	w.succeededAt = now
 
-	// A repeated call has more time than a request, but must not delay requests until they time out.
-	// Its own timeout applies only if the provider is too slow for them anyway.
+	// A repeated call may have a longer timeout (r.Timeout) than a request's call. Size the window for
+	// the shorter one, so that background work does not make requests time out. Use the longer one only
+	// if the provider is too slow for requests even without load.
 	timeout := l.callTimeout
 	if w.unloaded > timeout*3/4 {
 		timeout = max(timeout, r.Timeout)
@@ -131,7 +132,8 @@ func (w *window) slowDown(r report, now time.Time) {
 		w.throttledAt = now
 		w.pauseUntil(now.Add(paceSlack))
 
-	// Calls that began together fail together, so each of them takes away one worker at most.
+	// Calls that began together fail together, so each failure lowers the size by at most one, and by
+	// no more than the factor shrink. It does not take the size below one.
 	case r.throttled(), r.timedOut():
 		w.size = max(w.size-1, w.size*shrink, min(w.size, 1))
 	}

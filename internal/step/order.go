@@ -14,7 +14,8 @@ func (p Position) Undoing() bool { return p.Failed != "" }
 func (p Position) Next(succeeded bool) (Position, bool) {
 	var remaining []string
 	switch {
-	case p.Uncommitted(): // the other undos have not waited for it
+	case p.Uncommitted():
+		// This undo runs beside the sequence of the other undos, so nothing follows it.
 	case p.Undoing(): // a failed undo does not stop the remaining ones
 		undos := p.undosAfter(p.Failed)
 		remaining = undos[slices.Index(undos, p.Step)+1:]
@@ -56,8 +57,9 @@ func (p Position) undosAfter(failed string) []string {
 	return undos
 }
 
-// OwnUndo returns the undo that is owed if the named step fails although its call has succeeded, or "".
-// With a barrier, that undo is among [Position.undosAfter] instead.
+// OwnUndo returns the undo to run if the named step fails although its call has succeeded, or "" if
+// there is none. It also returns "" for a step with Entry.Barrier, whose undo runs after any failure
+// and so is among [Position.undosAfter].
 func (p Position) OwnUndo(name string) string {
 	i := p.index(name)
 	if i < 0 || !p.Plan[i].Calls || p.Plan[i].Barrier {
@@ -78,13 +80,17 @@ func (p Position) Needed() []string {
 	return append(p.StepsAfter(p.Step), p.undosAfter(last)...)
 }
 
-// Opposite returns the steps to look for at their providers after lost commits. An effect of one
-// shows that the saga had already gone the other way. For a step, they are the undos that would
-// follow its failure. For an undo, they are the steps that were skipped.
+// Opposite returns the steps to look for at their providers after the database has lost commits. If one
+// of them has taken effect, the saga had already gone in the other direction than p shows. If p is a
+// step, they are the undos that would follow its failure. If p is an undo, they are the steps that were
+// skipped.
 //
-// After a cancel, they also include the canceled step itself, unless it has a barrier.
+// After a cancel, they also include the canceled step itself. The exception is a step with
+// Entry.Barrier, which is undone whether or not it took effect.
 func (p Position) Opposite() []string {
-	if p.Canceled && !p.HasBarrier(p.Failed) { // a loss that is noticed later may hide that step's own call
+	if p.Canceled && !p.HasBarrier(p.Failed) {
+		// The canceled step seemed to have made no call, but a loss that was noticed later may hide
+		// one.
 		return append([]string{p.Failed}, p.StepsAfter(p.Failed)...)
 	}
 	if p.Undoing() {
@@ -116,7 +122,8 @@ func (p Position) Undone() string {
 	return ""
 }
 
-// HasBarrier reports whether the named step had a barrier when the saga began.
+// HasBarrier reports whether the undo of the named step is safe whether or not that step has taken
+// effect, according to the plan with which the saga began.
 func (p Position) HasBarrier(name string) bool {
 	i := p.index(name)
 	return i >= 0 && p.Plan[i].Barrier

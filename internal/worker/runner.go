@@ -76,7 +76,8 @@ func (s *slots) release() {
 	s.free++
 }
 
-// turn calls the step once. If that finds work there may be more, so it starts a helper.
+// turn calls the loop's step once, within Loop.Timeout, and reports its result. If the step has found
+// work there may be more, so turn may start another goroutine that calls it; see [runner.startHelper].
 func (r *runner) turn() (int, error) {
 	ctx := r.attach(r.steps)
 	if r.Timeout > 0 {

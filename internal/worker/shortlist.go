@@ -54,7 +54,8 @@ func (t *timings) add(d time.Duration) {
 	t[0] = d
 }
 
-// cost ignores the queries that something else has delayed. It is zero until there are enough.
+// cost returns the shortest of the recent durations, so that a query that was delayed by something else
+// does not count. It is zero until every element of t has been filled.
 func (t *timings) cost() time.Duration { return slices.Min(t[:]) }
 
 // Announce notes that this process is about to commit the work id in place, such as a row or an
@@ -94,7 +95,9 @@ func (s *Shortlist[Place]) entry(place Place) *shortlisted[Place] {
 // false, and the step must scan.
 func (s *Shortlist[Place]) Places(ctx context.Context, now time.Time) ([]Place, bool) {
 	r, _ := ctx.Value(runnerKey{}).(*runner)
-	if s == nil || r == nil || r.Wake == nil { // as in Once, no later turn could make up for the scan
+	if s == nil || r == nil || r.Wake == nil {
+		// Without a loop that can be woken, as under [Once], no later step would make up for a skipped
+		// scan.
 		return nil, false
 	}
 	s.mu.Lock()
@@ -109,8 +112,9 @@ func (s *Shortlist[Place]) Places(ctx context.Context, now time.Time) ([]Place, 
 		return nil, false
 	}
 
-	// A scan is also slow if the database is distant or busy, or if it returns many rows. Lookups help
-	// only if it takes longer than that explains.
+	// A scan is also slow if the database is distant or busy, or if it returns many rows, and lookups
+	// would then be no faster. explained estimates that part of a scan's time from the cost of a
+	// lookup. Use lookups only if scans take longer than that, and the list is not full.
 	const margin, rowsPerLookup = 3, 4
 	explained := time.Duration(margin+len(s.entries)/rowsPerLookup) * s.lookups.cost()
 	if len(s.entries) == maxShortlist || s.scans.cost() <= explained {

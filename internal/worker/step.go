@@ -28,13 +28,15 @@ func Go(ctx context.Context, f func(context.Context) error) {
 	})
 }
 
+// callEnded reports the error, if any, of a function that a step has started with [Go].
 func (r *runner) callEnded(err error) {
 	if err == nil {
 		return
 	}
 	r.report(0, err)
 
-	// A passive loop would otherwise count as failing until it next has work.
+	// Wake the loop, so that a step without an error can follow. A Loop.Passive loop would otherwise
+	// count as failing until it next has work.
 	r.Wake.Notify()
 }
 

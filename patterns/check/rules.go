@@ -39,7 +39,9 @@ func (b *builder) retention() {
 	b.require(CodeRetryHorizon, Error, guard, "≥", horizon,
 		"a late retry is executed as a new request; store each request permanently, with a unique constraint on caller and idempotency key")
 
-	// The stricter rule is worth reporting only if the guard expires and has passed the first rule.
+	// The last retry can start some time after it arrives (lastStart), so the key must be retained
+	// until then too. Skip that stricter rule if keys never expire, or if the rule above has already
+	// failed.
 	if memory := guard.total(); memory != deadline.Forever && deadline.CheckRetention(memory, horizon.total()) == nil {
 		b.require(CodeGuardMemory, Error, guard, "≥", lastStart,
 			"a retry can arrive just before its idempotency key expires but start afterwards, so the request is executed twice")
@@ -56,9 +58,10 @@ func (b *builder) offset() sum {
 	return setting("server.clock_offset (assumed)", max(s.Margin, time.Second))
 }
 
-// beforeStamp returns the longest delay between a client sending a request and its arrival time
-// being recorded. Depending on the configuration, that is Server.WaitBeforeStamp, or
-// Server.WaitBeforeQueue with or without Server.ShedAfter.
+// beforeStamp returns the longest delay between a client sending a request and its arrival time being
+// recorded. That is normally Server.WaitBeforeStamp, called total below. The settings for parts of
+// that delay, Server.WaitBeforeQueue and Server.ShedAfter, can replace a total that is missing or that
+// disagrees with them.
 func (b *builder) beforeStamp() sum {
 	s := b.c.Server
 	total, beforeQueue := s.WaitBeforeStamp, s.WaitBeforeQueue // 0 if not stated
@@ -68,8 +71,9 @@ func (b *builder) beforeStamp() sum {
 	case s.Stamp == "pickup" && s.ShedAfter > 0:
 		parts := queue.plus(setting("server.shed_after", s.ShedAfter))
 
-		// Load shedding bounds the wait. Use that bound if the total is not stated, if the bound is
-		// tighter, or if the total is less than its own first part and so must be wrong.
+		// With load shedding, the delay is at most the sum of the two parts. Use that sum if total is
+		// not stated. If beforeQueue is stated, also use the sum if it is smaller than total, or if
+		// total is less than beforeQueue, because total includes that wait and so must be wrong.
 		if total == 0 || beforeQueue > 0 && (parts.total() < total || total < beforeQueue) {
 			return parts
 		}
@@ -116,7 +120,9 @@ func (b *builder) server() {
 
 	if s.BalancerTimeout > 0 {
 		running := b.deadline
-		if wait := b.beforeStamp(); s.Stamp != "balancer" && wait.unstated() == nil { // the balancer's timeout starts earlier
+		// The load balancer's timeout starts when the request reaches the balancer. If the server
+		// records the arrival time, its deadline starts later, so add that delay if it is stated.
+		if wait := b.beforeStamp(); s.Stamp != "balancer" && wait.unstated() == nil {
 			running = running.plus(wait)
 		}
 		b.require(CodeBalancerTimeout, Warn, setting("server.balancer_timeout", s.BalancerTimeout), ">", running,
@@ -143,7 +149,9 @@ func (b *builder) call() sum {
 	return setting("psp.timeout", p.Timeout)
 }
 
-// requireCallEnds checks that a provider call ends within a lease, unless it is cancelled then.
+// requireCallEnds checks that a provider call ends before a lease does, by requiring "lease op end",
+// where end is the latest time at which the call can end. If PSP.CutOff is "lease", calls are
+// cancelled when the lease expires, so the rule always passes.
 func (b *builder) requireCallEnds(code string, lease sum, op string, end sum, impact string) {
 	if b.c.PSP.CutOff != "lease" {
 		b.require(code, Error, lease, op, end, impact)
@@ -153,9 +161,10 @@ func (b *builder) requireCallEnds(code string, lease sum, op string, end sum, im
 	b.pass(code, "psp.cut_off = lease", "provider calls are cancelled after "+field+", "+value)
 }
 
-// psp checks the rules about calls to the external provider: they must end within their lease, and be
-// retried only while the provider retains their key. If a resolver (background recovery) is
-// configured, it checks the same for that, and its share of the provider's rate limit.
+// psp checks the rules about calls to the external provider. A call must end within its lease, and be
+// retried only while the provider retains its idempotency key. If a resolver (background recovery) is
+// configured, the same rules apply to the resolver's calls, which should also use at most half of the
+// provider's rate limit.
 func (b *builder) psp() {
 	p, r := b.c.PSP, b.c.Resolver
 	if p == nil {
@@ -191,7 +200,8 @@ func (b *builder) psp() {
 	}
 }
 
-// duplicates returns the severity of duplicate messages, which an inbox makes harmless.
+// duplicates returns the severity for a rule whose violation causes duplicate messages. It is only a
+// warning if the consumer has an inbox, which skips the duplicates.
 func (b *builder) duplicates() Severity {
 	if b.c.Inbox != nil {
 		return Warn

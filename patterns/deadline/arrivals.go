@@ -258,7 +258,9 @@ func (h Header) values(line string) ([]string, func(string) (time.Time, error)) 
 	switch {
 	case h.Parse != nil:
 		return []string{line}, h.Parse
-	case h.Name == HeaderTraceID: // splitting at commas would let a client's Root override Self
+	// A trace ID line is not split at commas. The load balancer's Self field must override the
+	// client's Root field, and parseTraceID can apply that rule only if it sees the whole line.
+	case h.Name == HeaderTraceID:
 		return []string{line}, parseTraceID
 	}
 	return strings.Split(line, ","), ParseRequestStart

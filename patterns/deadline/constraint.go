@@ -35,7 +35,8 @@ func CheckTimeouts(deadline, wait, offset, clientTimeout time.Duration) error {
 	switch {
 	case deadline <= 0 || wait < 0 || offset < 0 || clientTimeout <= 0:
 		return errors.New("deadline: deadline and clientTimeout must be positive; wait and offset must not be negative")
-	case deadline >= clientTimeout || offset >= clientTimeout-deadline-wait: // a sum could overflow
+	// This is deadline + wait + offset >= clientTimeout, rearranged because the sum could overflow.
+	case deadline >= clientTimeout || offset >= clientTimeout-deadline-wait:
 		return fmt.Errorf("deadline: deadline %s + wait %s + clock offset %s ≥ client timeout %s, "+
 			"so a request can start after its client has given up",
 			FormatDuration(deadline), FormatDuration(wait), FormatDuration(offset), FormatDuration(clientTimeout))

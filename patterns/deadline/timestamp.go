@@ -110,7 +110,9 @@ func ParseRequestStart(value string) (time.Time, error) {
 		return time.Time{}, errRequestStart
 	}
 
-	missing := 16 - len(whole) // digits needed for microsecond precision
+	// A Unix time in microseconds has 16 digits. One in milliseconds lacks 3 of them, and one in
+	// seconds lacks 6. The missing digits are taken from the fraction, padded with zeros.
+	missing := 16 - len(whole)
 	if missing != 0 && missing != 3 && missing != 6 {
 		return time.Time{}, errRequestStart
 	}

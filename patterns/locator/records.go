@@ -151,7 +151,8 @@ func (r Records) Get(ctx context.Context, n Name) (*Record, error) {
 
 // List returns the items at a place, in byte order of their IDs.
 func (r Records) List(ctx context.Context, l List) ([]Record, error) {
-	if l.Place == "" { // would match tombstones
+	// Deleted items are stored with an empty place, and must not be listed.
+	if l.Place == "" {
 		return nil, nil
 	}
 

@@ -126,14 +126,17 @@ func (n *notifier) eraseDevices(ctx context.Context, recipient, _ string, report
 		report.Erased++
 	}
 
-	if len(own) == maxDevices { // concurrent registrations can exceed the limit
+	// devicesOf returns at most maxDevices rows. Concurrent registrations can leave a recipient with
+	// more devices than that, so a full page may not be the last.
+	if len(own) == maxDevices {
 		return "more", nil
 	}
 	return "", nil
 }
 
-// register stores a device and removes earlier registrations of its address, so that a previous
-// user's messages do not appear on it.
+// register stores a device and removes earlier registrations of its address, so that a previous user's
+// messages do not appear on it. If the recipient already has maxDevices other devices, it also removes
+// the least recently registered one.
 func register(ctx context.Context, db store.DB, d Device) error {
 	evicted, err := devices.Rows(ctx, db, store.List{
 		Index:  "addresses",

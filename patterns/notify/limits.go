@@ -54,17 +54,19 @@ func (c Cap) validate() error {
 	return nil
 }
 
-// isLimited reports whether the window or the cap applies to m.
+// isLimited reports whether m is subject to deduplication (Config.Dedup) or to the limit on messages
+// per recipient (Config.Cap).
 func (n *notifier) isLimited(m Message) bool { return m.DedupKey != "" || n.config.Cap.DB != nil }
 
 // admit applies Config.Dedup and Config.Cap to a message. It returns routes, the ways to reach the
 // recipient, or a rejection if the message is outdated, a duplicate or over the cap.
 //
-// It runs after the transaction of Add has committed, so a rollback counts toward no limit. Each
-// entry carries the event's ID, so after a crash the same event passes again and is not counted
-// twice.
+// admit runs after the transaction of Add has committed, so a message that was rolled back counts
+// toward neither limit. Both limits record the ID of the event that they have admitted. If admit runs
+// again after a crash, the same event therefore passes again and is not counted twice.
 func (n *notifier) admit(ctx context.Context, in input, routes []route) outcome {
-	// An outdated message will not be sent, so it must not take the place of its successor.
+	// Reject an outdated message before it is counted. It will not be sent, so it must not cause a
+	// newer message to be dropped as a duplicate or as over the cap.
 	if n.isLimited(in.Message) && n.isOutdated(ctx, in.Message) {
 		return n.reject(in, reasonOutdated)
 	}
@@ -79,7 +81,8 @@ func (n *notifier) admit(ctx context.Context, in input, routes []route) outcome 
 		Length:  n.config.Dedup.Window,
 	}
 
-	// Enter returns the messages that fill the window. This window has room for only one.
+	// Enter returns nil if it admits the message, and otherwise the IDs of the messages that have used
+	// up the limit. The limit here is the default of one, so others[0] is the original.
 	if others := recent.Enter(ctx, original); others != nil {
 		n.observe("duplicate", in)
 		return outcome{Rejected: "it is a duplicate of " + others[0]}
@@ -103,7 +106,10 @@ func (n *notifier) admit(ctx context.Context, in input, routes []route) outcome 
 
 func (n *notifier) isClientDB(db store.DB) bool { return db != nil && db.ID() == n.db.ID() }
 
-// windowKey is a hash, because a cache may be shared with other installations.
+// windowKey returns the key under which a recipient's recent messages are recorded: for Config.Dedup
+// if dedupKey is set, and for Config.Cap otherwise. The key is a hash that includes the database's ID,
+// because the records may be in a cache that other installations share. The service's "@region" suffix
+// is left out.
 func (n *notifier) windowKey(recipient, dedupKey string) string {
 	service, _, _ := strings.Cut(n.service, "@")
 	return string(retrytype.Derive("ntf", string(n.db.ID()), service, n.name, recipient, dedupKey))

@@ -78,7 +78,8 @@ type Key struct {
 	Source string `json:"source,omitempty"`
 }
 
-// id identifies the notification among those of its recipient.
+// id identifies the notification among those of its recipient. It is the event's ID, or a hash if
+// there is a Source or the event's ID is too long for an idempotency key.
 func (k Key) id() string {
 	if k.Source == "" && len(k.EventID) <= retrytype.MaxKeyBytes {
 		return k.EventID
@@ -123,7 +124,9 @@ type Notifier[Tx any] struct {
 	core notifierAPI
 }
 
-// notifierAPI is a notifier as a Notifier holds it, so that importers compile nothing that its fields mention.
+// notifierAPI lists the methods of notifier that the generic [Notifier] calls. Holding an interface
+// instead of a *notifier speeds up builds: a package that imports Notifier does not have to compile
+// the generic types in notifier's fields.
 type notifierAPI interface {
 	add(ctx context.Context, tx any, m Message) error
 	hasDevices() bool
@@ -235,12 +238,15 @@ func (n *notifier) add(ctx context.Context, tx any, m Message) error {
 		return store.Invalid("notify: Message.DedupKey requires Config.Dedup")
 	}
 
-	// Date the operation from Since, so that after a restore it counts as possibly sent already.
+	// m.Since is when the message may first have been added. Backdate the operation to that time. If a
+	// database restore has lost the record of an earlier send, the message is then treated as possibly
+	// sent already.
 	if !m.Since.IsZero() {
 		ctx = core.WithOrigin(ctx, &core.Origin{Since: core.OriginTime(ctx, m.Since)})
 	}
 
-	// With one direct channel there is nothing to find, which saves two transactions.
+	// If the only channel is direct and no limit applies, the route is already known. Setting it here
+	// skips the operation that finds the routes, which saves two transactions.
 	in := input{Message: m}
 	if len(n.direct) == 1 && !n.hasDevices() && !n.isLimited(m) {
 		in.Route = n.direct[0]

@@ -28,13 +28,15 @@ type route struct {
 	Device   string `json:"device,omitempty"` // empty for a direct channel
 }
 
-// input is what an operation sends. Without a route, it stands for all of the recipient's.
+// input is the input of a notifier's operations: a message, and the route by which to send it. If
+// Route is zero, the operation first finds all of the recipient's routes.
 type input struct {
 	Message
 	Route route `json:"route,omitzero"`
 }
 
-// Fingerprint ignores the text, which a deploy may change between two deliveries of an event.
+// Fingerprint decides whether two inputs with the same key are the same notification. It covers only
+// the notification's ID, because a deploy may change the text between two deliveries of an event.
 func (in input) Fingerprint() retrytype.Fingerprint {
 	return retrytype.FingerprintOf(retrytype.Text("id", in.id()))
 }
@@ -64,13 +66,15 @@ const (
 
 	reasonOutdated = "the message is outdated"
 
-	// maxCopies sends span three minutes, so the last one outlasts a shorter outage.
+	// maxCopies limits the sends of an AtLeastOnce message whose copies are all displayed. The sends
+	// span three minutes, so the last one comes after any shorter outage has ended.
 	maxCopies = 3
 
-	// maxSearchedCalls is high, because each call follows a search that has found no earlier one.
+	// maxSearchedCalls limits the sends of a message with the Lookup policy. It can be high, because a
+	// message is sent again only after a search has not found it at the provider.
 	maxSearchedCalls = 100
 
-	// always is the window of a call that only reads.
+	// always is a practically unlimited retry period, for a call that is always safe to repeat.
 	always = 100 * 365 * 24 * time.Hour
 )
 
@@ -86,7 +90,9 @@ func (n *notifier) defineOperations() error {
 		op.Timeout = n.config.Timeout
 		op.Recovery.Concurrency = cmp.Or(n.config.Concurrency, op.Recovery.Concurrency)
 		op.Recovery.Unchecked = true
-		if !strings.Contains(n.service, "@") { // a service named "name@region" cannot delete records
+		// A service that runs in several Regions is named "name@region". It must keep its records
+		// forever, so Define would reject a TombstoneRetention.
+		if !strings.Contains(n.service, "@") {
 			op.TombstoneRetention = n.config.Retention
 		}
 
@@ -109,10 +115,10 @@ func (n *notifier) defineOperations() error {
 	return errors.Join(errs...)
 }
 
-// runnerFor selects the operation for a message. One without a route (a provider and device) goes to
-// the operation that finds its routes. Otherwise the channel's policy decides, except that an
-// AtLeastOnce message whose copies replace each other on the device is resent without a limit on
-// copies.
+// runnerFor selects the operation for a message. A message without a route (a provider and device)
+// goes to the operation that finds its routes. Otherwise the channel's policy decides. The exception
+// is an AtLeastOnce message whose copies replace each other on the device: it goes to n.replacing,
+// which does not limit the number of copies.
 func (n *notifier) runnerFor(in input) *runner {
 	if in.Route == (route{}) {
 		return n.fanOut
@@ -183,7 +189,9 @@ func (n *notifier) startEach(ctx context.Context, tx any, in input, found outcom
 // because nothing was sent. For an unknown outcome, the channel's Policy decides.
 func (n *notifier) send(ctx context.Context, _ string, in input) (outcome, error) {
 	channel, configured := n.config.Channels[in.Route.Provider]
-	if !configured { // in a rolling deploy, another replica may have it
+	// During a rolling deploy, another replica may already have this channel, so let the send be
+	// retried.
+	if !configured {
 		return outcome{}, retryproof.NoEffect(fmt.Errorf("notify: channel %q is not configured", in.Route.Provider))
 	}
 	if n.isOutdated(ctx, in.Message) {
@@ -227,9 +235,12 @@ func (n *notifier) isOutdated(ctx context.Context, m Message) bool {
 	return n.config.Outdated != nil && n.config.Outdated(ctx, m)
 }
 
-// messageID returns the ID that providers receive.
+// messageID returns the Notification.ID that the provider receives, which is the same on every
+// attempt. Its prefix is the database's ID, so that it differs between installations.
 func (n *notifier) messageID(in input) string {
-	// A search must not find the message to another recipient or device.
+	// One event can notify several recipients and devices. If the provider can be searched by ID, each
+	// of those messages needs a separate ID. Otherwise a search could find another recipient's or
+	// device's message, and this one would count as sent.
 	if _, searchable := n.config.Channels[in.Route.Provider].Provider.(Finder); searchable {
 		own := retrytype.Derive("ntf", n.name, in.To, in.id(), in.Route.Device)
 		return n.db.ID().Name(string(own))

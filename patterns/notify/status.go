@@ -67,12 +67,14 @@ func NewReader[Tx any](client *retryproof.Client[Tx], name string) Reader {
 	}
 }
 
-// scope is that of the operation that [Notifier.Add] starts.
+// scope returns the idempotency scope (endpoint, caller and key) of the operation that [Notifier.Add]
+// starts for the notification k. The recipient takes the role of the caller.
 func (r Reader) scope(k Key) retrytype.Scope {
 	return retrytype.Scope{Endpoint: "service:" + r.service + "/" + r.name, Caller: k.To, Key: retrytype.Key(k.id())}
 }
 
-// routeScope is that of the operation for one of a notification's routes.
+// routeScope returns the idempotency scope of the operation that sends the notification k by one
+// route, that is, to one device or through one direct channel.
 func (r Reader) routeScope(k Key, to route) retrytype.Scope {
 	scope := r.scope(k)
 	scope.Endpoint += ":device"
@@ -80,20 +82,25 @@ func (r Reader) routeScope(k Key, to route) retrytype.Scope {
 	return scope
 }
 
+// idOf returns the ID of the operation with the given scope. The ID does not depend on the service's
+// "@region" suffix.
 func (r Reader) idOf(scope retrytype.Scope) retrytype.ID {
 	service, _, _ := strings.Cut(r.service, "@")
 	return retrytype.RequestID("op", service, scope)
 }
 
-// KeyOf returns the key of the notification that an operation's scope stands for. It reports true for
-// one operation of each notification.
+// KeyOf returns the key of the notification that an operation belongs to, given the operation's scope.
+// It reports true only for the operation that [Notifier.Add] started, and false for the per-device
+// operations and unrelated ones. A scan of all operations therefore finds each notification once.
 func (r Reader) KeyOf(scope retrytype.Scope) (Key, bool) {
 	k := Key{To: scope.Caller, EventID: string(scope.Key)}
 	return k, scope.Endpoint == r.scope(k).Endpoint
 }
 
-// Get returns the status of a notification, or [retryproof.ErrNotFound]. Once its results have expired
-// or been erased, one that was dropped, or whose recipient was gone, counts as sent.
+// Get returns the status of a notification, or [retryproof.ErrNotFound].
+//
+// If a notification was dropped or its recipient was gone, only the stored result of its operation
+// records that. Once the result has expired or been erased, Get reports such a notification as sent.
 func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 	status, found, err := r.read(ctx, r.scope(k))
 	if err == nil && status == nil {

@@ -147,7 +147,8 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 	case r != nil && (r.Amount != l.Amount || r.Currency != l.Currency) && amountMatters(l, r):
 		report(AmountMismatch, "amounts differ: %s (%s) at the provider, %s (%s) locally",
 			amount(r), formatState(r), amount(l), l.State)
-		return out // an entry with another amount is not evidence
+		// With another amount, the provider's entry proves nothing about the outcome of l.
+		return out
 	case !l.State.Final():
 		if kind, detail := compareUnknown(l, r, successes, complete); kind != "" {
 			report(kind, "%s", detail)
@@ -164,9 +165,11 @@ func compareOne(l *Entry, theirs []*Entry, late time.Duration, complete bool) []
 	return out
 }
 
-// compareUnknown compares the local entry l, whose outcome is not final, with the provider's entry
-// r and returns the kind of difference and its description. Both are empty if the operation
-// succeeded more than once at the provider.
+// compareUnknown compares the local entry l, whose outcome is not final, with the provider's entry r
+// and returns the kind of difference and its description. Both are empty if the operation succeeded
+// more than once at the provider. successes is the number of successful entries at the provider.
+// complete reports whether all of the provider's entries for l were listed; only then does a failure
+// resolve the outcome.
 func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 	switch failed := r != nil && r.State == retrytype.StateFailed; {
 	case successes == 1 || failed && complete:
@@ -184,7 +187,9 @@ func compareUnknown(l, r *Entry, successes int, complete bool) (Kind, string) {
 }
 
 // compareFinal compares the final local entry l with the provider's entry r, which may be nil, and
-// returns the kind of difference and its description. Both are empty if it finds no difference.
+// returns the kind of difference and its description. Both are empty if it finds no difference. If
+// complete is false, some of the provider's entries for l may not have been listed. A local success
+// is then no difference if r is nil, or is unsuccessful and has a different provider ID than l.
 func compareFinal(l, r *Entry, complete bool) (Kind, string) {
 	succeeded := r != nil && r.State == retrytype.StateSucceeded
 	switch {

@@ -40,7 +40,8 @@ func Tables() []*store.Schema { return []*store.Schema{days.Schema} }
 
 const dayLength = 24 * time.Hour
 
-// schedule makes the day due an hour after it ends, when its requests have finished.
+// schedule stores day as the next one to reconcile. The reconciliation is due an hour after that day
+// ends, so that the day's last requests have time to finish.
 func (p *progress) schedule(tx *store.Tx, day, now time.Time) {
 	p.day, p.Item = day, scheduler.Item{NextAt: day.Add(dayLength + time.Hour)}
 	days.Save(tx, p, now)
@@ -60,7 +61,8 @@ func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, 
 		Concurrency: 1,
 	}
 
-	// Create the row that tracks the progress. This is repeated, because a restore may remove it.
+	// The scheduler calls Check before each poll for work. It creates the service's progress row if
+	// that is missing: on the first run, or after a database restore has removed it.
 	q.Check = func(ctx context.Context) error {
 		ctx, cancel := q.Clock.WithTimeout(ctx, extend.Config(client).Timeout)
 		defer cancel()

@@ -123,14 +123,17 @@ func Run(ctx context.Context, ours Ledger, theirs Remote, from, to time.Time, co
 	}
 
 	var relevant []Entry
-	for _, t := range remote { // second pass: Get may have added references
+	// Keep the provider's entries that are in the period or match a local entry. This needs a second
+	// loop, because the loop above may add references to known.
+	for _, t := range remote {
 		if inside(t) || known[t.Reference] {
 			relevant = append(relevant, t)
 		}
 	}
 	r.Local, r.Remote = len(local), len(relevant)
 
-	// The full slack was listed only around local records inside the period.
+	// The provider's entries were listed for the period plus slack on each side. That counts as a
+	// complete list only for a local entry inside the period.
 	r.Differences = append(r.Differences, compare(local, relevant, late, func(e *Entry) bool { return inside(*e) })...)
 	if config.Settle {
 		r.settle(ctx, ours)

@@ -66,7 +66,8 @@ func (d Directory) Remove(ctx context.Context, name string) error {
 		return err
 	}
 
-	// The last Region takes every caller's assignment with it. Any other must have no callers left.
+	// Removing the last Region deletes every caller's home assignment. Any other Region can be removed
+	// only if it is no caller's home.
 	last := len(all) == 1 && all[0].Name == name
 
 	err = d.EachCaller(ctx, func(caller, home string) error {

@@ -113,20 +113,24 @@ func (f Fence) Update(ctx context.Context, op store.Op) error {
 func (f Fence) Admit(tx *store.Tx, caller string) error {
 	p, err := f.checkHome(tx, caller)
 	if err == nil {
-		p.commits++ // A driver may release the locks of an update that writes nothing.
+		// Change the row, so that it stays locked against a concurrent move until tx commits. Reading
+		// it is not enough, because a driver may release the locks of an update that writes nothing.
+		p.commits++
 		callerHomes.Put(tx, p)
 	}
 	return err
 }
 
-// HomeKey returns the key of the row that [Fence.Admit] reads, so that an update can fetch those of
-// many callers together.
+// HomeKey returns the key of the row that stores the home Region of caller, which [Fence.Admit] reads.
+// An update can list these keys in advance, to fetch the rows of many callers together.
 func (Fence) HomeKey(caller string) store.Key { return callerHomes.At(store.S(caller)) }
 
-// Region returns f.Here, for retryproof.New.
+// Region returns the name of this Region. If Config.Service names a Region, retryproof.New checks that
+// it is the same one.
 func (f Fence) Region() string { return f.Here }
 
-// HomesID returns a digest of f.Homes, for retryproof.New.
+// HomesID returns a digest of f.Homes. The retryproof client records it with its service, to detect
+// processes that would assign a new caller to different Regions.
 func (f Fence) HomesID() string {
 	return string(retrytype.Derive("homes", fmt.Sprintf("%q %q", slices.Sorted(slices.Values(f.Homes.Regions)), f.Homes.Table)))
 }
@@ -134,10 +138,11 @@ func (f Fence) HomesID() string {
 // Unwrap returns f.DB, so that the library can still detect its failovers and replication.
 func (f Fence) Unwrap() any { return f.DB }
 
-// checkHome returns the row that stores the home Region of caller, a user or account. It also
-// returns an error if the home is not this Region or the caller is being moved. It inserts the row
-// if it is missing: databases cannot lock an absent row, so [Fence.Leave] would otherwise not
-// conflict with concurrent writers.
+// checkHome returns the row that stores the home Region of caller, a user or account. It also returns
+// an error if the home is not this Region or the caller is being moved.
+//
+// If a caller of this Region has no row yet, checkHome inserts one. Databases cannot lock an absent
+// row, so without it a concurrent [Fence.Leave] would not conflict with this write.
 func (f Fence) checkHome(tx *store.Tx, caller string) (*homeRow, error) {
 	p := callerHomes.Get(tx, store.S(caller))
 	if p == nil {
@@ -170,7 +175,8 @@ func (f Fence) Leave(ctx context.Context, caller, to string) error {
 	}
 
 	return updateHome(ctx, f.DB, "region.leave", caller, func(tx *store.Tx) error {
-		// checkHome returns the row even with an error, which a move in progress causes.
+		// checkHome fails if a move is in progress, but still returns the row. The row shows whether
+		// that move is the one requested here.
 		p, err := f.checkHome(tx, caller)
 		if p.home == f.Here && p.next == to {
 			return nil // a retry of a committed Leave

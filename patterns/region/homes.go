@@ -10,7 +10,8 @@ import (
 // every Region serves every caller.
 //
 // Two Regions with different Homes could both accept a new caller. If Config.Service names a Region,
-// requests therefore fail unless Homes is as that service first used it. To populate a new Region, move callers.
+// Homes must therefore stay the same as when that service first used it, or requests fail. To populate
+// a new Region, move callers to it instead of changing Homes.
 type Homes struct {
 	// Regions lists the Regions across which callers (users or accounts) are distributed by a hash
 	// of their IDs. Defaults to none.

@@ -237,7 +237,8 @@ func (r *Router) routeToHome(w http.ResponseWriter, in *http.Request, home strin
 // request that was already forwarded once is rejected, so that it cannot loop.
 func (r *Router) forwardTo(w http.ResponseWriter, in *http.Request, to *url.URL) {
 	if in.Header.Get(headerForwarded) != "" {
-		// Clients of a forwarding service know only one address and could not follow a redirect.
+		// The client gets a retryable error rather than a redirect. When requests are forwarded,
+		// clients know only one address and could not follow a redirect.
 		writeProblem(w, retrytype.CodeUnavailable,
 			"forwarded to a Region that is not, or no longer, the caller's home; this request did not run")
 		return

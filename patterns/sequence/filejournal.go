@@ -59,7 +59,9 @@ func (j *FileJournal) Advance(ctx context.Context, id CounterID, from, to int64)
 	if err != nil {
 		return false, err
 	}
-	if slices.Max(append(taken, 0)) > to { // another process may have issued this number already
+	// Another process may have issued the number to, advanced further and removed that number's file.
+	// Creating the file again then succeeds, so check that no higher number exists.
+	if slices.Max(append(taken, 0)) > to {
 		return false, nil
 	}
 

@@ -196,9 +196,9 @@ func (p checkpoint) put(tx *store.Tx, previous Tag) error {
 // and keep the deletion.
 func (j *Job[R, E]) Fence(tx *store.Tx) error { return j.last.check(tx, j.last.tag) }
 
-// isHeld reports whether another process still holds the job's lease, whose stored expiry is to. A
-// lease that has not been renewed for Config.Lease counts as expired, even if its holder's clock
-// was far ahead.
+// isHeld reports whether another process still holds the job's lease, whose stored expiry is to. If
+// this process has seen the same expiry for longer than Config.Lease, the lease counts as expired.
+// Otherwise a holder whose clock was far ahead could block the job for a long time.
 func (j *Job[R, E]) isHeld(to, now time.Time) bool {
 	if !to.Equal(j.foreignLease) {
 		j.foreignLease, j.foreignLeaseSeenAt = to, now
@@ -310,7 +310,7 @@ func (j *Job[R, E]) save(ctx context.Context, now time.Time) error {
 		return j.confirm(ctx)
 	}
 
-	// Publish every changed result again, in case a failover has lost an earlier write.
+	// Queue again the changed results that were already written, in case a failover lost that write.
 	for _, c := range j.unsaved {
 		if c.published {
 			j.changed(c)
@@ -415,7 +415,8 @@ func (j *Job[R, E]) commit(ctx context.Context, next checkpoint, added []*chunk,
 	})
 }
 
-// publish writes the results that have waited for the checkpoint next, in its transaction.
+// publish writes to the results table, in the transaction of the checkpoint next, the changed results
+// that Config.PublishOnCheckpoint has held back.
 func (j *Job[R, E]) publish(tx *store.Tx, next checkpoint) error {
 	if len(j.unwritten) == 0 {
 		return nil
@@ -424,7 +425,8 @@ func (j *Job[R, E]) publish(tx *store.Tx, next checkpoint) error {
 		return err
 	}
 
-	// The checkpoint includes these rows. A tag from before its barrier makes a restore skip them.
+	// Restoring the checkpoint rolls back the rows whose tag is next.tag or higher. These rows are
+	// part of the checkpoint and must stay, so they get a lower tag.
 	for _, c := range j.unwritten {
 		j.program.Tables.results.Put(tx, &result[R]{c.job, c.row, next.tag - 1})
 	}

@@ -259,9 +259,10 @@ func (j *Job[R, E]) RunOnce(ctx context.Context) (int, error) {
 // standby.
 func (j *Job[R, E]) Running() bool { return j.running }
 
-// handleError makes the next RunOnce restart from the last checkpoint, unless err left the stored
-// state unchanged and a plain retry can succeed. After a transaction that was too large, it also
-// halves the number of events per checkpoint.
+// handleError decides how the job continues after err. If err left the stored state unchanged and a
+// plain retry can succeed, the job keeps its state in memory. Otherwise handleError clears j.running,
+// which makes the next RunOnce restart from the last checkpoint. After a transaction that was too
+// large, it also halves the number of events per checkpoint.
 func (j *Job[R, E]) handleError(err error) {
 	switch {
 	case err == nil:
@@ -306,7 +307,9 @@ func (j *Job[R, E]) count(ctx context.Context, now time.Time, events []Event[E],
 		return err
 	}
 
-	// An event after ahead has a wrong clock, and one at or before late is too old to deduplicate.
+	// ahead and late are cutoffs for event times. An event later than ahead comes from a wrong clock,
+	// and must not advance the watermark. An event at or before late is too old to deduplicate,
+	// because the IDs of events that old are not kept.
 	ahead, late := now.Add(j.config.ClockSkew), j.watermark.Add(-j.config.Horizon)
 	for i := range events {
 		e, t := &events[i], j.touched[i]

@@ -53,12 +53,14 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 		cells = append(cells, c)
 	}
 
-	// Nothing may fail before this load. A cell that stayed empty would count later events from zero.
+	// j.cell has cached an empty entry for each row in missing. Fill those entries before any other
+	// step can fail and return. An entry that stayed empty would count later events from zero.
 	if err := j.load(ctx, missing); err != nil {
 		return err
 	}
 
-	// A restore can lose a published result and keep the checkpoint that followed it.
+	// Also read the rows that readers currently see. They can differ from those in memory, because a
+	// database restore can lose a write to the results table but keep the checkpoint that followed it.
 	shown, err := j.program.Tables.Get(ctx, j.db, j.config.Job, keys)
 	if err != nil {
 		return err
@@ -67,7 +69,9 @@ func (j *Job[R, E]) Correct(ctx context.Context, rows []R) error {
 	until := j.config.Clock.Now().Add(-indexLag)
 	for i, c := range cells {
 		if c.recount.After(until) {
-			continue // the recount may have missed the late event
+			// The row was marked less than indexLag ago, so the application's recomputed value may not
+			// include the late event yet.
+			continue
 		}
 
 		// Write the row if it differs in memory or for readers, or to clear its mark.

@@ -214,9 +214,10 @@ type State[R comparable] interface {
 // Start and before any write, and again after an error. The zero Tag means that there is no
 // checkpoint.
 //
-// The cost is proportional to the writes since that Barrier call. All rows are rewritten only if
-// the table may be missing some: when the database has no record of the call, for example because
-// it is empty, or when a later writer has since started a checkpoint of its own.
+// The cost is normally proportional to the writes since that Barrier call. In two cases the table may
+// lack some of the checkpoint's rows, so Restore writes all of them. One is that the database has no
+// record of the Barrier call, for example because it is empty. The other is that a later writer has
+// since started a checkpoint.
 func (w *Results[R]) Restore(
 	ctx context.Context,
 	checkpoint Tag,
@@ -237,8 +238,9 @@ func (w *Results[R]) Restore(
 		}
 	}
 
-	// Page through the rows written since the checkpoint, in tag order. Those with a tag of at least
-	// mine are this writer's own, and need no rollback.
+	// Page through the rows written since the checkpoint, in tag order. The variable mine is the
+	// lowest tag of this writer's generation. Rows with that tag or a higher one were written by this
+	// writer, and need no rollback.
 	t := w.tables.results
 	l := store.List{
 		Index:  "tags",
@@ -290,8 +292,8 @@ func (w *Results[R]) Restore(
 
 		last := page[len(page)-1]
 
-		// The cursor is the job, the tag, and the rest of the row's key, which begins with the job
-		// too.
+		// The index is ordered by job, tag and the rest of the row's primary key. The primary key
+		// begins with the job too, so [1:] leaves that column out.
 		l.After = append([]store.Value{store.S(w.job), store.N(last.tag)}, w.tables.key(w.job, last.row)[1:]...)
 	}
 }

@@ -96,8 +96,8 @@ func Tables() []*store.Schema { return []*store.Schema{windows.Schema} }
 // e.Key. It then returns their IDs, oldest first. A retry of an admitted request is not counted
 // again.
 func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
-	// The function returns the new list of admitted requests, or nil to leave it as it is. It may run
-	// more than once.
+	// The callback gets the requests that are currently admitted. It returns the new list, or nil to
+	// leave the list unchanged. It runs again after a conflict, so it first resets others.
 	err := w.change(ctx, "window.enter", e.Key, func(in []slot, now time.Time) []slot {
 		others = nil
 		if slices.ContainsFunc(in, func(p slot) bool { return p.Request == e.Request }) {

@@ -78,7 +78,8 @@ func (w *statusWriter) WriteHeader(status int) {
 // Unwrap supports http.ResponseController.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// outcome returns the result for the audit log. After a server error, the request may have taken effect.
+// outcome returns the result for the audit log. A 4xx status becomes an error that means that the
+// request had no effect. A 5xx status becomes a plain error, because the request may have taken effect.
 func (w *statusWriter) outcome() error {
 	switch {
 	case w.status >= http.StatusInternalServerError:

@@ -118,7 +118,8 @@ func (s *Server) authorizedPayment(r *http.Request) (payments.Payment, principal
 		p, err = payments.Payment{}, payments.ErrPaymentNotFound
 	}
 	if errs.IsNotFound(err) {
-		// Check both before and after the read, which may be the first to reach a new primary.
+		// Report the payment as not found only if the database passed its check both before and after
+		// the read. The read itself may be the first to reach a new primary after a failover.
 		err = cmp.Or(unchecked, restore.Checked(r.Context(), s.client), err)
 	}
 	return p, who, err

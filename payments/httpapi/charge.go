@@ -49,8 +49,9 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 		return t, err
 	}
 
-	// Record the action before the claim. Otherwise recovery could charge a payment that is not
-	// the device's last action. An action without a payment is harmless.
+	// Store the device's sequence number before the idempotency key is claimed. Otherwise a crash in
+	// between could leave a payment that recovery charges, but that GET /devices/{device}/last-action
+	// does not show. A stored number without a payment is harmless.
 	t.Device, t.DeviceAction = device.device, device.number
 	return t, s.recordAction(r.Context(), t)
 }
@@ -58,7 +59,10 @@ func (s *Server) decodePayment(r *http.Request, scope retrytype.Scope, body []by
 // releaseKey is the context key of the function that ends a request's reservation.
 type releaseKey struct{}
 
-// releasing ends the reservation that [Server.decodePayment] makes once next has responded.
+// releasing wraps the handler of POST /payments. That handler's [Server.decodePayment] reserves one
+// attempt in the buyer's limit on declines, and stores the function that releases it through a pointer
+// in the request's context. releasing provides that pointer, and calls the function after next has
+// responded.
 func releasing(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		release := func() {}

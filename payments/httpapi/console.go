@@ -166,7 +166,8 @@ func readPeriod(input url.Values) (from, to time.Time, err error) {
 // with the processor's records. With settle=true, it also resolves unknown outcomes from those
 // records. It succeeds even if some could not be resolved; the report has their errors.
 func (s *Server) reconcilePeriod(ctx context.Context, actor string, input url.Values) (any, error) {
-	// readPeriod rejects any field that it does not know, so an invalid value is left for it to find.
+	// Remove settle from input only if its value is valid. Otherwise it stays, and readPeriod rejects
+	// it as an unknown field.
 	settle := input.Get("settle")
 	if settle == "true" || settle == "false" {
 		input.Del("settle")

@@ -63,8 +63,9 @@ func (s *Server) hops(ctx context.Context, p payments.Payment) ([]Hop, error) {
 		return nil, err
 	}
 
-	// These steps happen once to every payment, so only their repetitions are stored, and the first
-	// is inferred. An amount of 0 marks a key that was voided before any request arrived.
+	// Every payment takes each of these steps once, so the stored counters hold only the repetitions.
+	// The first occurrence is inferred from the payment's state, and added below. An amount of 0 marks
+	// a key that was voided before any request arrived.
 	first := map[string]struct {
 		counter string
 		done    bool

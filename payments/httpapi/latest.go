@@ -57,10 +57,12 @@ func (b paymentsByTime) page(ctx context.Context, now time.Time, cursor string) 
 // probeRows is the limit of each read.
 const probeRows = 2 * maxFound
 
-// before returns the newest payments created before until, in Unix microseconds: more than maxFound,
-// or all that exist. They are not sorted. An index can only be read from old to new, so it bisects
-// the time until the range that ends at until fits in one read, and then continues below that range.
-// That takes at most 64 reads.
+// before returns the newest payments created before until, in Unix microseconds: more than maxFound, or
+// all that exist. They are not sorted.
+//
+// An index can only be read from old to new, and a read returns at most probeRows rows. So the function
+// halves the time range, keeping the newer half, until one read returns all of that range. If it needs
+// more payments, it continues with the time before that range. That takes at most 64 reads.
 func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Payment, error) {
 	oldest, err := b.read(ctx, 0, "", until)
 	if err != nil || len(oldest) < probeRows {
@@ -87,8 +89,9 @@ func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Pa
 	return found, nil
 }
 
-// read returns the oldest payments created in [from, until), in Unix microseconds, up to probeRows.
-// If afterID is set, those of the microsecond from start after that ID.
+// read returns the oldest payments created in [from, until), in Unix microseconds, up to probeRows. If
+// afterID is set, the payments created exactly at from are included only if their ID sorts after
+// afterID.
 func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, until int64) ([]*payments.Payment, error) {
 	list := store.List{Index: "created", Limit: probeRows}
 	if b.caller != payments.AnyCaller {

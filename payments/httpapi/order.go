@@ -141,11 +141,11 @@ func isSegment(name string) bool {
 	return name != "." && name != ".." && !strings.ContainsAny(name, `/\%`)
 }
 
-// ParseOrder parses and validates the body of POST /payments. merchant is the authenticated
-// merchant that sent it, or "" for a buyer. Unknown members, such as a
-// client timestamp, are ignored, except for processor options such as capture_method. Each known
-// member must appear once and have the right type. An empty merchants list allows any merchant.
-// Errors have CodeInvalid.
+// ParseOrder parses and validates the body of POST /payments. merchant is the authenticated merchant
+// that sent it, or "" for a buyer. Unknown members, such as a client timestamp, are ignored, except for
+// processor options such as capture_method. Each known member must appear once and have the right type.
+// An empty merchants list allows any merchant. Errors have CodeInvalid, or CodeForbidden if a
+// merchant's order names another merchant.
 //
 // The amount must consist of digits only. 3000.0, 3e3, "3000" and -0 are rejected, so that the
 // fingerprinted amount is exactly the amount sent to the processor.
@@ -203,7 +203,8 @@ const (
 	fieldToken  = "confirmation_token"
 )
 
-// methodField returns the name of the member that names the order's card.
+// methodField returns which JSON member identifies the order's card: confirmation_token if the request
+// has one, and otherwise payment_method. It rejects a request that has both.
 func methodField(members []idempotency.Member) (string, error) {
 	hasToken := slices.ContainsFunc(members, func(m idempotency.Member) bool {
 		return foldName(m.Name) == foldName(fieldToken) && string(m.Value) != "null"

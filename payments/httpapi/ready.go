@@ -73,7 +73,9 @@ func (s *Server) ready(r *http.Request) (any, error) {
 	return nil, err
 }
 
-// awaitsOnlyCheck reports whether a successful check would end err, an error of restore.Checked.
+// awaitsOnlyCheck reports whether err, an error from restore.Checked, means only that the check for
+// lost commits has not finished. It reports false for the two causes that the check cannot fix: another
+// database has replaced this one, or this release is unsafe to run.
 func (s *Server) awaitsOnlyCheck(err error) bool {
 	superseded := s.deps.Superseded != nil && s.deps.Superseded()
 	return !superseded && !errors.Is(err, retryproof.ErrUnsafeRelease)
@@ -118,7 +120,8 @@ func (s *Server) checkEvents(ctx context.Context, now time.Time) error {
 		return nil
 	}
 
-	// Another process may have sent the events since.
+	// This process's last send failed, but another process may have sent those events since. So report
+	// a problem only if the outbox still has an old event, or cannot be read.
 	stats, err := admin.New(s.client).Stats(ctx)
 	if err != nil || stats.OutboxEvents > 0 && now.Sub(stats.OldestEventAt) >= stalledAfter {
 		return retrytype.Reject(retrytype.CodeUnavailable, impact+"events cannot be sent to the queue", err)

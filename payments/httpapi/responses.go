@@ -38,7 +38,8 @@ var jsonType, noStore = []string{"application/json"}, []string{"no-store"}
 // needs the processor, the payment is returned and marked as unchecked. A VOID payment gets an error
 // instead: the lost commits may include its charge, and the caller would pay again.
 func (s *Server) showPayment(r *http.Request) (any, error) {
-	// Check both before and after the read, which may be the first to reach a new primary.
+	// Call restore.Checked both before and after reading the payment, because that read may be the
+	// first to reach a new primary after a failover.
 	before := restore.Checked(r.Context(), s.client)
 	p, who, err := s.authorizedPayment(r)
 	if err != nil {

@@ -82,8 +82,10 @@ const catchAll = "/"
 // error to write as problem details.
 type endpoint func(*http.Request) (any, error)
 
-// checked withholds the response of an endpoint that would be incomplete if the database had lost commits.
-// The endpoint's own read may be the first to reach a new primary, so the check is repeated after it.
+// checked wraps an endpoint whose response would be incomplete if the database had lost commits. While
+// the database awaits its check for lost commits, a successful or not-found response is replaced with
+// the error from restore.Checked. That function is called both before and after the endpoint, whose own
+// read may be the first to reach a new primary after a failover.
 func (s *Server) checked(e endpoint) endpoint {
 	return func(r *http.Request) (any, error) {
 		before := restore.Checked(r.Context(), s.client)

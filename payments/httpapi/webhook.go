@@ -46,7 +46,8 @@ func (s *Server) webhook(r *http.Request) (any, error) {
 	return map[string]string{"result": result}, nil
 }
 
-// logDroppedWebhook logs why a webhook was not applied. A wrong clock, secret or account drops them all.
+// logDroppedWebhook logs why a webhook was not applied. The log is rate-limited, because a wrong clock,
+// secret or account causes every webhook to be dropped.
 func (s *Server) logDroppedWebhook(result string, err error) {
 	if s.webhookLog.allow(s.deps.Clock.Now()) {
 		s.deps.Logger.Warn("processor webhook dropped (this log line is rate-limited)", "result", result, "error", err)
@@ -88,7 +89,8 @@ func (s *Server) readWebhook(r *http.Request) ([]byte, error) {
 		}
 	}
 
-	// The buffer grows with the bytes that arrive, because Content-Length costs the sender nothing.
+	// Grow the buffer as bytes arrive. Sizing it from Content-Length would let a sender use up memory
+	// without sending any data.
 	body, rest := new(bytes.Buffer), http.MaxBytesReader(nil, r.Body, maxWebhookBytes)
 	_, err := io.CopyN(body, rest, smallWebhookBytes)
 

@@ -73,8 +73,10 @@ func Tables() []*store.Schema {
 }
 
 // Post writes in tx the entry, dated at, that moves p.Amount from the account from to p.Account. Only
-// the latter may be a merchant's. Repeating an entry has no effect. Another one with the same Ref, a
-// missing field or one longer than retrytype.MaxIDBytes is an error with outcome NotDone and CodeInvalid.
+// p.Account may be a merchant's account. Repeating an entry has no effect.
+//
+// It returns an error with outcome NotDone and CodeInvalid if a different entry has the same Ref, if a
+// field is missing, or if a field is longer than retrytype.MaxIDBytes.
 func Post(tx *store.Tx, from string, p Posting, at time.Time) error {
 	if slices.Contains([]string{from, p.Account, p.Currency, p.Ref}, "") || p.Amount == 0 || p.Amount == math.MinInt64 ||
 		from == p.Account || keepsBalance(from) {
@@ -118,7 +120,8 @@ func Balance(ctx context.Context, db store.DB, account, currency string) (int64,
 	return balance.Amount, nil
 }
 
-// Each calls f for every entry's posting to its second account, ordered by ref.
+// Each calls f for every journal entry, ordered by ref. f gets the [Posting] that was passed to [Post],
+// and not the opposite posting to the account from.
 func Each(ctx context.Context, db store.DB, f func(Posting)) error {
 	return postings.Each(ctx, db, store.List{}, func(l *line) bool { f(l.Posting); return true })
 }

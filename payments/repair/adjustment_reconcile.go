@@ -66,7 +66,8 @@ func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (p
 		}
 	}
 
-	// A refund may fail long after its day was reconciled, and a wrong ID would hide the reversal.
+	// A refund may fail long after its day was reconciled. Its reversal is booked only if the stored
+	// refund has the processor's ID, so first correct that ID in case it was recorded wrongly.
 	if r.settle && refund.State == psp.Failed && r.owns(record) {
 		if _, err := r.refunds.Correct(ctx, record.LocalID(), record.Outcome, r.actor); err != nil {
 			return payments.Movement{}, err

@@ -135,6 +135,8 @@ func (r auditor) auditAmounts(ctx context.Context, report *AuditReport) error {
 		report.AdjustmentSum += adjustment.Amount
 		switch {
 		case adjustment.Type == payments.EventReversed:
+			// A reversed payment is no longer SUCCEEDED, but it still counts toward SucceededSum,
+			// because its credit remains in the ledger.
 			report.SucceededSum -= adjustment.Amount
 		case adjustment.IsDispute():
 			disputed[adjustment.PaymentID] -= adjustment.Amount

@@ -138,8 +138,9 @@ func (o *operation) AfterCall(ctx context.Context, lost bool) {
 	}
 }
 
-// check is the check that the database must pass before the service takes payments; see
-// [restore.RequireCheck]. lost reports that commits are known to be lost.
+// check compares the database with the processor, in case the database has lost commits. It must
+// succeed before the service takes payments; see [restore.RequireCheck]. lost reports that commits are
+// known to be lost.
 //
 // It rebuilds the charges and refunds that the database lacks. It also records recent adjustments,
 // such as refunds made in the processor's dashboard, because the processor does not resend a
@@ -166,8 +167,9 @@ func (s *Service) check(ctx context.Context, lost bool) error {
 		return err
 	}
 
-	// A lost dispute is like one whose webhook is late, and cannot make money move twice. So payments
-	// do not wait for it. Later passes try again, and so does the daily reconciliation.
+	// A failure to check the disputes does not hold back payments. A lost dispute cannot make money
+	// move twice, and has the same effect as a dispute whose webhook is late. CompareOnce tries again
+	// from s.disputesFrom, and the daily reconciliation checks disputes too.
 	s.disputesFrom.CompareAndSwap(nil, &from)
 	if err := s.compareDisputes(ctx); err != nil {
 		s.deps.Logger.Warn("cannot check for lost disputes yet; payments go on", "error", err)
@@ -234,8 +236,10 @@ func (s *Service) checked(ctx context.Context) bool {
 
 // compare lists the processor's new charges and refunds once, and rebuilds the lost ones.
 //
-// The start of a pass is committed before anything is listed, and its progress is saved only if the row
-// still shows that start. So if a failover loses a request that was already seen, it also loses the pass.
+// A failover during a pass could lose a request that the pass has already found in the database. The
+// pass must then not be saved, or later passes would skip that request. So the start time is committed
+// before anything is listed, and the progress is saved only if the row still has that start time. A
+// failover that loses an earlier request loses the start time too.
 func (s *Service) compare(ctx context.Context) error {
 	now := s.deps.Clock.Now()
 	pass, err := s.update(ctx, func(c *comparison) { c.startedAt = cmp.Or(c.startedAt, now) })
@@ -251,7 +255,9 @@ func (s *Service) compare(ctx context.Context) error {
 		return err
 	}
 
-	if newest.After(pass.startedAt) { // either clock may be ahead
+	// The next pass resumes near the newest listed charge, but not later than this pass's start. The
+	// two times come from the processor's clock and from ours, and either clock may be ahead.
+	if newest.After(pass.startedAt) {
 		newest = pass.startedAt
 	}
 	_, err = s.update(ctx, func(c *comparison) {
@@ -271,9 +277,10 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// repairLoss repairs what follows from lost commits, if loss records any. It applies the events of
-// the lost period again and schedules a recount of its daily totals. Republishing the events would
-// not work, because the queue would drop them as duplicates.
+// repairLoss repairs the events and totals of a period whose commits the database has lost. It does
+// nothing unless loss, the stored progress of the comparison, shows such a period. It applies the
+// events of the lost period again and schedules a recount of its daily totals. Republishing the events
+// would not work, because the queue would drop them as duplicates.
 //
 // Each call repeats that until replayAfterLoss has passed. It then also records missing
 // adjustments, flags payments that may have been made or refunded twice, and clears the loss.

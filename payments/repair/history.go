@@ -13,8 +13,8 @@ import (
 )
 
 // Whether a payment is a duplicate depends on the payments and refunds before it. But the processor
-// lists its newest records first, and sends webhooks in any order. So the first lost payment that
-// turns up has the whole period rebuilt in its original order.
+// lists its newest records first, and sends webhooks in any order. So when the first lost payment is
+// found, the whole period is rebuilt in its original order.
 
 // A step applies one of the processor's records.
 type step struct {
@@ -43,7 +43,8 @@ func (s *Service) rebuildInOrder(ctx context.Context, lost payments.Record, sour
 
 	steps, err := s.history(ctx, c.from, source)
 	if err != nil {
-		// Reporting the loss makes other requests wait until the period has been rebuilt.
+		// The processor's records could not be listed. Report the loss of commits, unless it is already
+		// known, so that other requests wait until the period has been rebuilt.
 		runner := s.charges.Runner
 		if !restore.MayHaveLost(runner, lost.CreatedAt) {
 			err = errors.Join(err, restore.ReportLost(context.WithoutCancel(ctx), runner, lost.CreatedAt))
@@ -94,9 +95,11 @@ func (s *Service) history(ctx context.Context, from time.Time, source string) ([
 		return nil, err
 	}
 
-	// The lists are newest first, and their times are whole seconds. Reversing before the stable
-	// sort puts the refunds of one second before its charges, and each refund rebuilds its own
-	// charge. An order that was paid, refunded and paid again is thus never taken for a duplicate.
+	// Sort the steps oldest first. The processor's times are whole seconds, so steps can tie. Its lists
+	// are newest first, and reversing them before the stable sort breaks ties in two ways: records of
+	// one kind keep their original order, and refunds come before charges. Applying a refund first
+	// rebuilds the charge that it refunds. So if an order was paid, refunded and paid again within one
+	// second, the second payment is not treated as a duplicate.
 	slices.Reverse(steps)
 	slices.SortStableFunc(steps, func(a, b step) int { return a.at.Compare(b.at) })
 	return steps, nil

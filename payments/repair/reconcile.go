@@ -138,7 +138,8 @@ func (s *Service) reconcileLedger(
 	return unposted, nil
 }
 
-// entry completes one side's entry for a payment or refund.
+// entry returns e, a payment or refund from the database or the processor, with its amount formatted
+// for display.
 func (s *Service) entry(e reconcile.Entry) reconcile.Entry {
 	e.Formatted = s.deps.Currencies.Format(e.Amount, e.Currency)
 	return e
@@ -181,7 +182,10 @@ func (b *remoteBook) List(
 			if !madeByService {
 				continue
 			}
-			r.State = retrytype.StateSucceeded // matches the row; the reversal is a separate adjustment
+
+			// This service made the refund, and the bank has returned it. The refund's row stays
+			// SUCCEEDED and the reversal is a separate adjustment, so report the same state as the row.
+			r.State = retrytype.StateSucceeded
 		}
 		entries = append(entries, b.s.entry(reconcile.Entry{
 			Reference: id, // empty for a record created outside the service, such as in the dashboard
@@ -258,7 +262,8 @@ func (b localBook) Settle(ctx context.Context, reference string, remote reconcil
 	detail := fmt.Sprintf("the processor lists %s with state %s and amount %s, created %s",
 		remote.Ref, remote.State, remote.Formatted, remote.At.UTC().Format(time.RFC3339))
 
-	// The list is the processor's own statement, so unlike an operator's it needs no search to confirm it.
+	// The outcome comes from the processor's own list, so the reply is marked as verified. Unlike an ID
+	// that an operator enters, it needs no further check at the processor.
 	report := retryproof.Report[string]{
 		Source: "reconciliation",
 		Actor:  b.actor,

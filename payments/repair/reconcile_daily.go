@@ -50,7 +50,8 @@ func (s *Service) bookAdjustments(ctx context.Context, actor string, from, to ti
 	return s.booking(actor).reconcile(ctx, from, to)
 }
 
-// booking returns a run that records missing adjustments, and whose report is not needed.
+// booking returns an adjustmentRun that records missing adjustments, such as disputes, in the name of
+// actor. It is for callers that do not read the run's report.
 func (s *Service) booking(actor string) adjustmentRun {
 	return adjustmentRun{
 		Service:   s,

@@ -154,8 +154,9 @@ func (s *Service) localRefunds(
 	}), err
 }
 
-// eachPage calls f for each page of the processor's records created in [from, to), until the first error.
-// It retries the later pages, so that one failed call does not waste a long listing.
+// eachPage calls f for each page of the processor's records created in [from, to), until the first
+// error. If a page other than the first cannot be read, it retries up to five times with backoff, so
+// that one failed call does not waste a long listing.
 func eachPage[T any](
 	ctx context.Context,
 	s *Service,

@@ -16,9 +16,10 @@ import (
 // ended another refund of the payment and sent t in its place. That refund now looks unfinished, so
 // settleReplaced examines each unfinished refund that never reached the processor.
 //
-// If its amount and t's together exceed what is refundable, it must have ended, or t would have
-// been rejected. It is marked as failed, which releases its amount. Otherwise there is no way to
-// tell, so it gets a conflict, which keeps an operator from sending it.
+// If the unfinished refund and t together exceed the refundable amount, the unfinished one must have
+// ended, because t would otherwise have been rejected. It is marked as failed, which releases its
+// amount. If both fit, there is no way to tell whether it had ended. It then gets a conflict, which
+// keeps an operator from sending it to the processor.
 func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, source string) error {
 	open, left, err := s.openRefundsBeside(ctx, t)
 	if err != nil {
@@ -51,8 +52,9 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 	return nil
 }
 
-// openRefundsBeside returns the other unfinished refunds of t's payment, and the amount that t and the
-// finished ones leave for them.
+// openRefundsBeside returns the other unfinished refunds of t's payment, and the amount that is left
+// for them to refund. That is the payment's amount, less t, the successful refunds and any refunds made
+// outside this service, plus reversed refunds.
 func (s *Service) openRefundsBeside(
 	ctx context.Context,
 	t payments.Transfer,

@@ -42,7 +42,10 @@ func (o *operation) rebuildLost(ctx context.Context, page []payments.Record, sou
 		if rows[i] != nil {
 			continue
 		}
-		if _, err := o.Apply(ctx, r, source); err != nil { // a voided key has no row either
+
+		// Call Apply rather than Rebuild, because a missing row does not prove a loss: a voided
+		// idempotency key has no row either. Apply rebuilds only if the request has no record at all.
+		if _, err := o.Apply(ctx, r, source); err != nil {
 			return err
 		}
 	}
@@ -63,8 +66,9 @@ func (o *operation) rebuildSince(ctx context.Context, from time.Time) (newest ti
 }
 
 // Rebuild implements [payments.Restorer]. It recreates a lost payment or refund from the copy of the
-// request in the processor's record r. If that is impossible, it notes the loss in the
-// missing_records table, unless r failed, and flags it for an operator if money moved.
+// request in the processor's record r. If that is impossible, it calls recordMissing. That notes the
+// loss in the missing_records table unless the charge or refund has failed, and flags it for an
+// operator if money moved.
 func (o *operation) Rebuild(ctx context.Context, r payments.Record, source string) (bool, error) {
 	if o.s.deps.Lister == nil {
 		return false, o.recordMissing(ctx, r, source,
@@ -239,12 +243,14 @@ func (o *operation) BeforeClaim(ctx context.Context, scope retrytype.Scope, t pa
 	ctx, cancel := o.s.deps.Clock.WithTimeout(ctx, o.s.config.Deadline)
 	defer cancel()
 
-	// Usually nothing is missing. Then err is nil, and so is notChecked(err).
+	// Continue only if this request is known to be missing. Usually it is not: err is nil, notChecked
+	// returns nil, and the request proceeds.
 	if err := o.checkMissing(ctx, t.ID()); !errors.Is(err, errMissingRecord) {
 		return notChecked(err)
 	}
 
-	// A search is enough: a record that is too new to be indexed is still deduplicated.
+	// The processor's search can lag, but that is safe here. If a record is too new to be found, the
+	// processor still has its idempotency key, and will deduplicate the request.
 	found, err := o.Find(ctx, t)
 	if err != nil {
 		return notChecked(err)

@@ -48,12 +48,14 @@ func (a *auditor) inProgress(t *transfer) bool {
 // as an alert to an operator or a record of how its outcome was resolved.
 func (t *transfer) has(kind string) bool { return slices.Contains(t.evidence, kind) }
 
-// alerted reports whether an operator knows that t needs attention. Held work shares one alert.
+// alerted reports whether an operator knows that t needs attention. Work that is held after a loss of
+// commits needs no alert of its own, because one alert covers all of it.
 func (t *transfer) alerted() bool { return t.held || t.has(engine.EvidenceAlert) }
 
-// unprovable reports whether the payment or refund t is right to stay UNKNOWN because no retry can
-// establish its outcome: the payment processor never executed it, and either replays an error for
-// its idempotency key or may have expired that key. A refund from before lost commits is not retried.
+// unprovable reports whether the payment or refund t is right to stay UNKNOWN, because no retry can
+// establish its outcome. That requires that the payment processor never executed t, and one of these:
+// the processor replays an error for t's idempotency key; the processor may have expired that key; or
+// t is a refund from before the database lost commits, which the service does not retry.
 func (a *auditor) unprovable(t *transfer) bool {
 	if t == nil || len(t.executions) > 0 || t.state != retrytype.StateUnknown {
 		return false
@@ -88,9 +90,10 @@ func (a *auditor) checkFinal() {
 	}
 }
 
-// checkOrder checks order i at the end of a simulation. The merchant must have been told of its
-// success once if it was charged, and otherwise never. The buyer's result must agree, and no refund
-// may have been made without a request. [auditor.attribute] has checked the amount.
+// checkOrder checks order i at the end of a simulation. If the order was charged, exactly one of its
+// payments must have been announced or credited to the merchant, and otherwise none. The result that
+// the buyer received must agree with the charges, and no refund may have been made without a request.
+// [auditor.attribute] has already checked the amount.
 func (a *auditor) checkOrder(i *Intent) {
 	fulfilled := 0
 	for _, t := range a.transfers {

@@ -59,9 +59,11 @@ func (a *auditor) arrived(p *Process, id string) {
 	history.handlers = append(history.handlers, p)
 }
 
-// served records process p's response to a request for operation id. If the response reports the
-// operation as not executed and no other request for it is in progress, it is a violation if the
-// operation has already executed, or executes before the client retries.
+// served records process p's response to a request for operation id. A response that reports the
+// operation as not executed is a promise. It is a violation if the operation had executed before the
+// request began, or if it executes before the client retries; [auditor.executed] checks the latter.
+// The promise is not checked while another request for the operation is in progress, or if a failover
+// has lost the operation's row.
 func (a *auditor) served(p *Process, id string, r Reply) {
 	if id == "" {
 		return

@@ -72,8 +72,9 @@ func (a *auditor) notificationWritten(row *Access, n Notification) {
 	}
 }
 
-// pushed audits a notification that the push provider has accepted. It may be sent again only by a
-// new attempt, while it is not marked as sent, and must then replace the first copy.
+// pushed audits a notification that the push provider has accepted. Each push needs its own attempt,
+// which must have started before the notification was marked as sent. A repeated push must replace the
+// first copy on the buyer's screen.
 func (a *auditor) pushed(n push.Notification) {
 	t := a.transfer(n.ID)
 	t.pushes++
@@ -94,7 +95,10 @@ func (a *auditor) pushed(n push.Notification) {
 			shown++
 		}
 	}
-	if shown > 1 && t.pushes > 1 { // two refunds can have the same text
+
+	// Two different refunds can have the same text. Identical notifications are therefore a violation
+	// only if this one was pushed more than once.
+	if shown > 1 && t.pushes > 1 {
 		a.violate(ViolationStacked, "payment or refund %s has %d identical notifications on the buyer's screen", t.id, shown)
 	}
 }

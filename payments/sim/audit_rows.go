@@ -92,7 +92,8 @@ func (a *auditor) mirrorOperation(t *transfer, row store.Row) {
 	t.due = a.dueAt(row)
 }
 
-// dueAt returns when the next attempt at an unfinished operation may begin.
+// dueAt returns when the next attempt at an unfinished operation may begin. That is its scheduled
+// time, but not before its lease and the clock skew margin have expired.
 func (a *auditor) dueAt(row store.Row) time.Time {
 	margin := cmp.Or(a.w.options.Config.Margin, time.Second)
 	due := timeColumn(operationsTable, row, "next_attempt_at")
@@ -114,7 +115,8 @@ func (a *auditor) transitioned(row *Access) {
 	becameFinal := t.state.Final() && t.settledAs == ""
 	existed := row.Old != nil && stateOf(operationsTable, row.Old) != "RELEASED"
 	if becameFinal && existed {
-		// Only an attempt that finishes its own PENDING operation needs no explanation.
+		// No audit trail row is needed if the attempt that holds the lease finishes a PENDING
+		// operation. Every other way to finish an existing operation needs one.
 		byOwner := Column(operationsTable, row.New, "changed_by") == Column(operationsTable, row.Old, "lease_owner")
 		t.needsEvidence = !byOwner || stateOf(operationsTable, row.Old) != "PENDING"
 	}
@@ -153,9 +155,9 @@ func (a *auditor) anyHeld() bool {
 	return slices.ContainsFunc(a.unfinished, func(t *transfer) bool { return t.held })
 }
 
-// failover resets the auditor's copy of the database to match the promoted replica, which lacks the
-// commits made after the given time. A payment that became final in a lost commit may be reported
-// as processing again, but never with a different result.
+// failover resets the auditor's copy of the database after a failover or a restore has lost the
+// commits made after the given time. A payment that became final in a lost commit may be reported as
+// processing again, but never with a different result.
 func (a *auditor) failover(after time.Duration) {
 	for _, t := range a.transfers {
 		if t.settledAt > after {
@@ -172,12 +174,16 @@ func (a *auditor) failover(after time.Duration) {
 		a.mirror(stored.Key, stored.Row)
 	}
 
-	for _, t := range a.transfers { // a voided key that was lost cannot be rebuilt, but checkOrder still applies
+	// The service cannot rebuild a voided key whose row was lost, so the auditor no longer holds it to
+	// that promise. [auditor.checkOrder] still checks the order.
+	for _, t := range a.transfers {
 		t.reportedVoid = t.reportedVoid && t.state != ""
 	}
 	for _, history := range a.responses { // order: entries are independent
 		if t := a.byID[history.id]; history.final != "" && (t == nil || t.settledAs == "") {
-			// The final state was lost, so no retry counts as having begun after it.
+			// The final state was lost, so a retry may see an unfinished state again. Moving finalAt
+			// into the far future makes [auditor.checkConsistent] allow that. If the lost row was
+			// VOID, the key may even run after all, so that result is discarded.
 			history.finalAt = math.MaxInt64
 			if history.final == "VOID" && t != nil && t.state == "" {
 				history.final = ""
@@ -187,6 +193,9 @@ func (a *auditor) failover(after time.Duration) {
 	for id, r := range a.requests { // order: entries are independent
 		t := a.byID[id]
 		r.rowLost = t == nil || t.state == ""
-		r.reportedNotDone = r.reportedNotDone && !a.w.homeFailed // only a Region failure excuses it
+
+		// A Region failure cancels an earlier promise that the operation was not executed. A restore
+		// does not.
+		r.reportedNotDone = r.reportedNotDone && !a.w.homeFailed
 	}
 }

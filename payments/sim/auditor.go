@@ -267,7 +267,9 @@ func (a *auditor) checkRefunds(action emulator.Action) {
 	}
 }
 
-// sent checks that an event is published only after its transaction has committed.
+// sent audits an event that is being sent to the queue. The success or failure that it reports must be
+// committed, unless a failover or a restore has since lost that commit. Events about adjustments, such
+// as disputes, are not checked.
 func (a *auditor) sent(m queue.Message) {
 	if isAdjustment(m.ID) {
 		return

@@ -100,7 +100,9 @@ func (w *World) playChallenge(secret string) {
 // auditCharges passes the payment processor's new charges to the auditor. With probability
 // Behavior.Adjust, it starts a task that disputes or refunds each of them.
 func (w *World) auditCharges() {
-	for _, charge := range w.core.Charges() { // a challenge can add one in the middle
+	// Scan the whole list, not only its end. It is ordered by when each payment was created, so a
+	// charge that waited for a 3-D Secure challenge can appear in the middle.
+	for _, charge := range w.core.Charges() {
 		if slices.Contains(w.audit.transfer(charge.Reference).executions, charge.ID) {
 			continue
 		}
@@ -162,7 +164,8 @@ func (w *World) cardholdersActive() bool {
 }
 
 // reconcile schedules a reconciliation of the ledger with the payment processor's records, in a new
-// process after the given delay. *done becomes true when it has finished.
+// process after the given delay. *done becomes true when the reconciliation has finished or was
+// skipped.
 func (w *World) reconcile(after time.Duration) (done *bool) {
 	done = new(bool)
 	w.After(after, func() {
@@ -197,7 +200,9 @@ func (w *World) reconcile(after time.Duration) (done *bool) {
 func (w *World) checkBalances() {
 	undelivered := func(e emulator.WebhookRecord) bool { return e.Delivered == 0 }
 	if w.adjusted && (w.homeFailed || slices.ContainsFunc(w.core.Webhooks(), undelivered)) {
-		partition := w.options.Partition // It can continue after random faults have stopped.
+		// A network partition can continue after random faults have stopped, so the reconciliation
+		// waits for its end.
+		partition := w.options.Partition
 		done := w.reconcile(max(0, partition.From+partition.For-w.now))
 		for limit := w.now + 10*time.Minute; !*done && w.now < limit; {
 			w.Run(w.now + time.Second)

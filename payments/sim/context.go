@@ -45,7 +45,10 @@ func (c *simContext) Value(key any) any {
 	if key == (contextKey{}) {
 		return c
 	}
-	if c.isOver() || c.standard != nil { // context.Cause uses Value and must not reach the parent
+
+	// context.Cause calls Value to find the nearest cancelable context. It must find c's own standard
+	// context. If it reached the parent, it would report the parent's cause instead of c's.
+	if c.isOver() || c.standard != nil {
 		return c.std().Value(key)
 	}
 	return c.Context.Value(key)
@@ -201,8 +204,9 @@ func waitable(ctx context.Context) *simContext {
 		return c
 	}
 
-	// Every simContext has a deadline. So either context.WithoutCancel has detached ctx from c, or
-	// a wrapper only hides the deadline.
+	// ctx has no deadline, although it derives from c and every simContext has one. If ctx has no Done
+	// channel either, context.WithoutCancel has detached it from c. Otherwise a wrapper only hides the
+	// deadline, and c can still cancel ctx.
 	if ctx.Done() == nil {
 		return nil
 	}

@@ -52,7 +52,8 @@ func (c *coroutine) work() {
 		t.ended = true
 		t.process.tasks = remove(t.process.tasks, t)
 
-		// The code that a kill unwinds may replace the panic's value.
+		// A kill unwinds the task with a panic. The task's deferred functions may replace that panic's
+		// value, so recover from any panic if the process is dead.
 		if t.process.dead {
 			_ = recover()
 		}

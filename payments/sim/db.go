@@ -266,8 +266,9 @@ func (d *DB) commitLate(op store.Op, c *remoteCall) {
 		for _, lock := range locks {
 			d.w.locks = remove(d.w.locks, lock)
 		}
-		// Only a queued update of a live process decides again. The others commit the writes that
-		// were computed above.
+		// In mode lateQueued, op.Decide runs again and sees the current rows, provided that its
+		// process is still alive. In every other case, the writes that were computed above are
+		// committed.
 		if c.lateMode != lateQueued || d.p.dead {
 			op.Decide = applyIfUnchanged(rows)
 		}
@@ -278,7 +279,9 @@ func (d *DB) commitLate(op store.Op, c *remoteCall) {
 // applyIfUnchanged returns an update function that applies the writes recorded in rows. It fails
 // with a conflict if a row that was read has changed since.
 func applyIfUnchanged(rows []Access) func(*store.Tx) error {
-	var once sync.Once // a rerun of the function must use the same keys, or it would never finish
+	// The driver may run the function again. The rows are renumbered only once, because new sequence
+	// numbers would give each run new keys, and the update would never finish.
+	var once sync.Once
 	return func(tx *store.Tx) error {
 		once.Do(func() { rows = renumber(tx, rows) })
 

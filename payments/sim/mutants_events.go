@@ -120,8 +120,10 @@ func onQueue(change func(*queue.Features)) func(*Plan) {
 		change(&features)
 		p.Queue, p.Log, p.Regions = queuememory.Config{Features: &features}, nil, nil
 
-		// Adjustments start a reconciliation. It would not find the postings that trustQueue has
-		// renamed, and would apply their events again without any fault of the queue.
+		// Disable adjustments, such as disputes, because they start a reconciliation. The mutants that
+		// use this plan rename ledger postings (see trustQueue). The reconciliation would not find
+		// those postings and would apply their events again, so the duplicate would not be the queue's
+		// fault.
 		p.Behavior.Adjust = 0
 	}
 }
@@ -201,7 +203,8 @@ func notifyOnEveryDelivery(in *Incarnation) {
 			return
 		}
 
-		// After a lock conflict, this delivery merely behaves correctly.
+		// The error can be ignored. After a lock conflict, the bug is just not injected for this
+		// delivery.
 		_ = in.conn.commit(store.Op{Decide: func(tx *store.Tx) error {
 			tx.SetRow(created.Key, created.Row)
 			return nil

@@ -49,13 +49,15 @@ func newOperation(op store.Op) store.Row {
 	return rows[0]
 }
 
-// hidePending removes PENDING payments and refunds from the list of those that are due for recovery.
+// hidePending implements Options.SkipPending. It removes PENDING payments and refunds from the list of
+// operations that are due for recovery. Notifications stay in the list, because no client retries
+// them.
 func hidePending(l store.List, rows []store.Row) []store.Row {
 	if l.Table != operationsTable || l.Index != "due" || l.Prefix == nil {
 		return rows
 	}
 	return slices.DeleteFunc(slices.Clone(rows), func(row store.Row) bool {
-		_, isNotification := NotificationOf(l.Table, row) // no client retries that
+		_, isNotification := NotificationOf(l.Table, row)
 		return !isNotification && stateOf(operationsTable, row) == "PENDING"
 	})
 }
@@ -147,7 +149,8 @@ func recordAfterCall(in *Incarnation) {
 				return slices.DeleteFunc(writes, holdBack)
 			}
 
-			// A transition to UNKNOWN writes only the operation, so add its payment.
+			// A transition to UNKNOWN writes only the operation's row. Add the payment's row, which
+			// was held back and would otherwise be missing.
 			for _, w := range writes {
 				key := paymentsTable.At(w.Key.At[0])
 				if w.Key.Table == operationsTable && stateOf(operationsTable, w.Row) == "UNKNOWN" && unwritten[key] != nil {
@@ -217,8 +220,10 @@ func forgetOnTakeover(in *Incarnation) {
 		return
 	}
 
+	// hidden is the ID of the payment that the current transaction must not see. retry is set if that
+	// transaction belongs to a payment request, and not to a status check.
 	var hidden store.Value
-	retry := false // as opposed to a status check
+	retry := false
 	in.filter(RowFilter{
 		Begin: func(op store.Op) {
 			retry = op.Name == opTakeover || stateOf(operationsTable, newOperation(op)) == "PENDING"

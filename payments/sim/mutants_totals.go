@@ -33,6 +33,7 @@ func lateOrders(p *Plan) {
 // totals that it wrote after its last checkpoint, so it fails to roll them back.
 func skipFlush(func() time.Time) RowFilter {
 	return RowFilter{List: func(l store.List, rows []store.Row) []store.Row {
+		// The job finds the totals to roll back through the index "tags".
 		if l.Index == "tags" {
 			return nil
 		}
@@ -40,10 +41,10 @@ func skipFlush(func() time.Time) RowFilter {
 	}}
 }
 
-// tagByCompletion injects a deliberate bug: it makes the daily totals job tag each total with too
-// old a checkpoint number, so that a restart misses totals that it should roll back. It uses the
-// last checkpoint known to be complete, which is one behind: a checkpoint counts as complete only
-// once the next one starts.
+// tagByCompletion injects a deliberate bug into the daily totals job. The job tags each total with a
+// checkpoint number, by which a restart finds the totals to roll back. This filter lowers the tag to
+// the last checkpoint known to be complete, so the restart misses some totals. That checkpoint is one
+// behind, because a checkpoint counts as complete only once the next one starts.
 func tagByCompletion(func() time.Time) RowFilter {
 	var last, complete int64
 	return RowFilter{Write: func(_ string, writes []store.Write) []store.Write {

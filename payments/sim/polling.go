@@ -141,8 +141,8 @@ func (w *World) wakeRole(role string) {
 	}
 }
 
-// awaitWork blocks a node's background loop until it should poll again, which is at least pause
-// from now.
+// awaitWork blocks a node's background loop until it should poll again: when work is due, or else
+// after a random idle time. It waits at least pause.
 func (w *World) awaitWork(n *Node, p *Process, pause time.Duration) {
 	maxIdle := cmp.Or(w.options.MaxIdle, time.Minute)
 	n.notBefore, n.notAfter = w.now+pause, w.now+w.upTo(maxIdle)
@@ -189,7 +189,9 @@ func (n *Node) Step() func(context.Context) (int, error) {
 // because a write failed. It retries until that succeeds. The simulator cannot see whether there
 // are any, but with none the task makes no database call.
 func (w *World) storeResults(n *Node) {
-	const first, afterError = 250 * time.Millisecond, 1250 * time.Millisecond // longer than a result backs off
+	// The service backs off before it tries to store a result again. These pauses, before the first
+	// try and after a failed one, are meant to outlast that backoff.
+	const first, afterError = 250 * time.Millisecond, 1250 * time.Millisecond
 
 	step, p := n.System.StoreResultsOnce, n.p
 	w.Go(p, first, func() {
@@ -204,7 +206,8 @@ func (w *World) storeResults(n *Node) {
 }
 
 // startLoop starts the node's background loop, which calls the function from [Node.Step] repeatedly
-// until the process dies.
+// until the process dies. If work is due but a step completes none, the loop backs off: up to a second
+// after an error, and otherwise up to two minutes.
 func (w *World) startLoop(n *Node) {
 	const shortest, afterError, longest = 50 * time.Millisecond, time.Second, 2 * time.Minute
 

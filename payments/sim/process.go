@@ -91,8 +91,9 @@ func (p *Process) trueTime(shown time.Time) time.Duration {
 	return time.Duration(float64(shown.Sub(Epoch)-p.offset) / (1 + p.drift))
 }
 
-// clockNow returns the time on the process's clock. It works in a dead process too, because
-// unwinding a caller that holds a mutex would block the deferred calls of the other tasks.
+// clockNow returns the time on the process's clock. Unlike Sleep, it does not unwind the calling task
+// if the process is dead. The caller may hold a mutex, and unwinding could leave it locked, which
+// would block the deferred calls of the process's other tasks.
 func (p *Process) clockNow() time.Time {
 	n := p.scheduler.now
 	return Epoch.Add((n + time.Duration(float64(n)*p.drift) + p.offset).Truncate(clock.Precision))

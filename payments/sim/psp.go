@@ -24,7 +24,8 @@ type faultyPSP struct {
 const pspTimeout = 30 * time.Second
 
 // callPSP sends one request to the payment processor, with fault injection, and waits for the
-// response. do is the processor's work.
+// response. do is the processor's work. It runs in the processor's own process, so it takes effect
+// even if the caller crashes or stops waiting. It runs twice if the network duplicates the request.
 func callPSP[T any](x *link, ctx context.Context, op, subject string, do func() (T, error)) (T, error) {
 	w, p := x.w, x.p
 	c := x.enter("psp", op, subject)
@@ -74,7 +75,10 @@ func callPSP[T any](x *link, ctx context.Context, op, subject string, do func() 
 func (s faultyPSP) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge, error) {
 	w := s.w
 	w.backUpIfDue()
-	if !r.Unconfirmed { // that request cannot charge, and may precede the one that does
+
+	// An unconfirmed request only uses up the idempotency key, to cancel a payment. The auditor does
+	// not count it as a call, because it cannot charge the card and may precede the request that does.
+	if !r.Unconfirmed {
 		w.audit.called(s.p, OpPSPCharge, w.audit.transfer(r.Reference))
 	}
 	return callPSP(s.link, ctx, OpPSPCharge, r.Reference, func() (psp.Charge, error) {

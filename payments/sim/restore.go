@@ -20,8 +20,9 @@ type Restore struct {
 	Cold bool
 }
 
-// drawRestore gives one plan in 6 a restore. It disables what relies on data that cannot be rebuilt, such
-// as voided keys, and the delays that exceed a call's deadline.
+// drawRestore adds a database restore to one plan in 6, unless the plan has two Regions. It then
+// disables the settings that rely on data that cannot be rebuilt after a restore, such as voided
+// idempotency keys. It also disables or shortens the delays that would exceed a call's deadline.
 func (p *Plan) drawRestore(r dice) {
 	if !r.oneIn(6) || p.Regions != nil {
 		return
@@ -111,9 +112,10 @@ func (w *World) compareUntilQuiet(restoredAt time.Duration) {
 	})
 }
 
-// Lineage returns a value that changes when the database is restored while the processes keep
-// running, which is how the service notices the restore. It is empty, like that of a driver that
-// cannot tell, if there is no restore or the service is stopped for it.
+// Lineage returns a value that changes when the database is restored while the processes keep running,
+// which is how the service notices the restore. It returns "" if the simulation has no restore, or
+// stops the service for it (Restore.Cold). The service then sees a driver that cannot detect a
+// restore.
 func (d *DB) Lineage() string {
 	switch r := d.w.options.Restore; {
 	case r.AtCharge == 0 || r.Cold:

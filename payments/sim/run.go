@@ -99,10 +99,15 @@ func Run(p Plan) (Result, error) {
 	if p.needsSingleRegion() {
 		p.Regions = nil
 	}
-	if p.Regions != nil || len(p.Mutants) > 0 { // a mutant's filter would hide the lineage
+
+	// A restore needs a single Region. It also cannot be combined with mutants: a mutant's row filter
+	// would hide [DB.Lineage], by which the service notices the restore.
+	if p.Regions != nil || len(p.Mutants) > 0 {
 		p.Restore = Restore{}
 	}
-	if len(p.Mutants) > 0 { // mutants select processes by role
+
+	// Mutants select processes by role, but with Serve the API nodes would do the work of every role.
+	if len(p.Mutants) > 0 {
 		p.Serve = false
 	}
 
@@ -133,7 +138,10 @@ func Run(p Plan) (Result, error) {
 	for w.now < p.FaultsFor && *left > 0 && w.audit.violation == nil {
 		w.Run(w.now + checkInterval)
 	}
-	if p.Serve { // the buyers have left work behind, which a shutdown may or may not interrupt
+
+	// The buyers have left background work behind. Run for a random time longer, so that the shutdown
+	// of App.Run interrupts that work in some simulations but not in others.
+	if p.Serve {
 		w.Run(min(w.now+w.upTo(20*time.Second), p.FaultsFor))
 	}
 	faultyCalls := w.calls
@@ -177,7 +185,9 @@ func (w *World) drain(timeout time.Duration, active *int) {
 		w.Run(w.now + step)
 		step = min(2*step, 32*time.Second)
 
-		// Held work keeps its reservation, so the books are final only once an operator has ended it.
+		// After a loss of commits, the service may hold payments and refunds instead of retrying them.
+		// They keep what they have reserved, such as a refund's amount. The ledger is therefore final
+		// only once an operator has resolved them.
 		if !w.hasOperator && w.audit.anyHeld() {
 			w.startOperator()
 		}

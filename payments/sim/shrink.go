@@ -45,7 +45,9 @@ func Shrink(p Plan, failed Result, maxRuns int) Shrunk {
 		same(q)
 	}
 
-	// Suppress ever smaller runs of faults. A success removes them from Hits, so at stays put.
+	// Try to suppress groups of consecutive faults, and halve the group size after each pass. If the
+	// simulation still fails without a group, those faults disappear from s.Result.Hits. The next
+	// group then starts at the same index, so at does not advance.
 	for piece := len(s.Result.Hits); piece >= 1; piece /= 2 {
 		for at := 0; at < len(s.Result.Hits); {
 			q = s.Plan
@@ -115,12 +117,16 @@ func firstDifference(faulty, without []Event) (Fault, bool) {
 	if at == len(faulty) {
 		return Fault{}, false
 	}
+
+	// If the first event that differs is itself a failure, or the other trace has ended, it marks the
+	// fault. Otherwise the fault may only have delayed the event that the other trace has here, so
+	// look for that event later in the faulty trace.
 	here := faulty[at]
 	if at == len(without) || here.Outcome != OutcomeOK && here.Outcome != OutcomeArrived {
 		return Fault{Event: here}, true
 	}
 	missed := without[at]
-	for _, e := range faulty[at:] { // the event may only have been delayed
+	for _, e := range faulty[at:] {
 		if e.Process == missed.Process && e.Op == missed.Op && e.Outcome == missed.Outcome && e.Subject == missed.Subject {
 			return Fault{Event: e, Late: e.At - missed.At}, true
 		}

@@ -44,7 +44,8 @@ func (w *World) configureTotals(n *Node, deps *payments.Deps, config *app.Config
 		deps.DB = &redeliveringDB{DB: deps.DB, w: w}
 	}
 	if w.options.Totals.Zones {
-		// The recount that follows a change of zone would hide the job's own mistakes.
+		// After a change of time zone, the job would recount its totals, which would also repair the
+		// mistakes that the simulation looks for. So drop the writes that request a recount.
 		deps.DB = RowFilter{Write: func(_ string, writes []store.Write) []store.Write {
 			return slices.DeleteFunc(writes, func(w store.Write) bool { return w.Key.Table == recountsTable })
 		}}.Wrap(deps.DB)

@@ -79,10 +79,10 @@ type Options struct {
 	Partition Partition
 	// NoWebhooks disables the processor's webhooks.
 	NoWebhooks bool
-	// ListRecords lets the service list the payment processor's charges and refunds, as "retryproof
-	// serve" does. The service then attaches an encrypted copy of each request to its call to the
-	// processor, for use after a database restore. It also checks the processor before it voids
-	// (blocks) an unused idempotency key.
+	// ListRecords lets the service list the payment processor's charges and refunds, as
+	// "retryproof-payments serve" does. The service then attaches an encrypted copy of each request
+	// to its call to the processor, for use after a database restore. It also checks the processor
+	// before it voids (blocks) an unused idempotency key.
 	ListRecords bool
 
 	// KeepTrace keeps the trace's events in addition to its hash.
@@ -206,7 +206,9 @@ func NewWorld(o Options) (*World, error) {
 		return nil, err
 	}
 
-	// A database keeps its backup key between runs, so creating it must not be part of the trace.
+	// Create the key that encrypts the service's copies of requests now, outside the trace. Otherwise
+	// the service would create it on first use, and the trace would depend on whether an earlier run
+	// had left a key in the database.
 	if o.ListRecords && o.Regions == nil {
 		if err := repair.Initialize(background, w.home, Epoch); err != nil {
 			return nil, err

@@ -116,7 +116,8 @@ func (j *Job) followExternal(ctx context.Context) (int, error) {
 		return 0, err
 	}
 
-	// The external job drops events that are far behind the others, and their day may have had its recount.
+	// The external job drops events that are much older than the others that it has seen. Their day may
+	// already have been recounted, so schedule another recount.
 	if now.Sub(oldest) > time.Hour {
 		if err := j.MarkStale(ctx, oldest); err != nil {
 			return 0, err

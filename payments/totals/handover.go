@@ -50,9 +50,13 @@ func (j *Job) fillFromPreviousJob(ctx context.Context, list []Total, merchant, a
 		return nil, err
 	}
 	if cursor != nil {
+		// If no day awaits a recount, there is no gap to fill.
 		if cursor.staleAt.IsZero() {
 			return list, nil
 		}
+
+		// The days before cursor.next have been recounted. The bound is exclusive, so use the day
+		// before.
 		after = max(after, cursor.next.Add(-dayLength).Format(time.DateOnly))
 	}
 

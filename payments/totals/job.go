@@ -66,8 +66,8 @@ type Job struct {
 	recountedAt time.Time // when this process last looked for days to recount
 }
 
-// streamJob is a stream.Job. As a field, that generic type would be compiled again in every package that
-// can reach a Job.
+// streamJob holds the methods of stream.Job that a Job uses. If Job had a field of that generic type
+// instead, the type would be compiled again in every package that can reach a Job.
 type streamJob interface {
 	RunOnce(context.Context) (int, error)
 	Running() bool

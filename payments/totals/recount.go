@@ -209,13 +209,15 @@ func (j *Job) markChangedDays(ctx context.Context) error {
 const recountBudget = 10 * time.Second
 
 // recountOpenDays recounts the days that were marked as stale and have not ended yet. before is the
-// cursor as the caller read it. The days stay stale, for another recount soon, if a total was still
-// receiving postings, or if an external job's total was overridden, because new postings do not
-// update that override.
+// cursor as the caller read it. The days stay stale, and are recounted again soon, if a total was still
+// receiving postings. They also stay stale if an external job's total had to be overridden with a
+// correction, because new postings do not update a correction.
 func (j *Job) recountOpenDays(ctx context.Context, before Recount) error {
 	began := j.clock.Now()
 
-	// An external job can start at any time, and then deletes what the built-in job has counted.
+	// Keep recounting while an open day may have postings from before the built-in job's last
+	// checkpoint (inheritedAt). The external job can start at any time, and then deletes the totals
+	// that the built-in job has counted for that day.
 	again := before.next.Before(before.inheritedAt.Add(dayFirst))
 	for day := before.next; day.Before(before.markedAt.Add(dayFirst)); day = day.Add(dayLength) {
 		result, err := j.Recount(ctx, day.Format(time.DateOnly))
@@ -231,7 +233,9 @@ func (j *Job) recountOpenDays(ctx context.Context, before Recount) error {
 		switch {
 		case *r != before: // it was marked again meanwhile
 		case again:
-			r.staleAt = now.Add(10 * now.Sub(began)) // use at most a tenth of the time
+			// Wait ten times as long as this recount took, so that recounts use at most a tenth of the
+			// time.
+			r.staleAt = now.Add(10 * now.Sub(began))
 		default:
 			r.staleAt, r.cleanAt = time.Time{}, now
 		}
@@ -254,7 +258,7 @@ var zones = store.NewTable("totals_zones", func(z *merchantZone, c *store.Column
 })
 
 // syncZones stores each merchant's configured time zone, when the process takes over the job and then
-// hourly. A new zone moves postings between days, so all of that merchant's days are marked as stale first.
+// hourly. A new zone moves postings between days, so a recount of all days is scheduled first.
 func (j *Job) syncZones(ctx context.Context) error {
 	now := j.clock.Now()
 	if now.Sub(j.zonesAt) < time.Hour {
@@ -307,8 +311,8 @@ func (j *Job) markAll(ctx context.Context) error {
 }
 
 // markRecounting sets Total.Recounting on those totals in list that may mix postings from two time
-// zones. That is so if the merchant's configured zone is not stored yet, or if the day awaits the
-// recount that follows a change of zone.
+// zones. A total may do so if the merchant's configured zone is not stored yet, or if the day awaits
+// the recount that follows a change of zone.
 func (j *Job) markRecounting(ctx context.Context, merchant string, list []Total) error {
 	z, err := zones.Find(ctx, j.db, store.S(merchant))
 	if z == nil {
@@ -349,7 +353,9 @@ func (j *Job) Recount(ctx context.Context, day string) (result Result, err error
 		return result, err
 	}
 
-	// Read the feed after the sums: each summed posting is then in the totals or still in the feed.
+	// Totals that still have postings waiting in the ledger's feed are skipped, because they would
+	// differ from the sums. Read the feed after computing the sums. Every summed posting is then either
+	// in the stored totals already, or found in the feed.
 	changing, err := j.changing(ctx)
 	if err != nil {
 		return result, err
@@ -377,7 +383,8 @@ func (j *Job) Recount(ctx context.Context, day string) (result Result, err error
 		}
 	}
 
-	// On an open day, an external job is often merely a few seconds behind.
+	// Do not log differences for a day that has not ended if an external job computes the totals. That
+	// job is often just a few seconds behind the ledger.
 	if j.config.External && !ended {
 		return result, nil
 	}

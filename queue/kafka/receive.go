@@ -155,6 +155,7 @@ func (m *member) release(partitions map[string][]int32) map[int32]*partition {
 // releases them.
 func (m *member) Close() {
 	defer m.cancel()
+	// If the broker does not respond in time, abort the client's requests so that Close can return.
 	defer time.AfterFunc(broker.RequestTimeout, m.cancel).Stop()
 	m.client.Close()
 }

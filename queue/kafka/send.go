@@ -52,7 +52,9 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 // succeeded. It buffers all records before it sends any: when one fails, the client then fails
 // every buffered record of that partition, so no later message of the same group is stored.
 func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
-	// Unsent records expire early, which leaves time to report them as NotDone.
+	// The client fails the records that it has not sent when the context unsent ends, after three
+	// quarters of the remaining time. Those failures arrive before ctx ends, so the records can be
+	// reported as NotDone (not stored) instead of Unknown.
 	deadline, _ := ctx.Deadline() // Send always sets one.
 	unsent, cancel := context.WithTimeout(ctx, time.Until(deadline)*3/4)
 	defer cancel()
@@ -66,7 +68,8 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 		client.Produce(unsent, records[i], func(_ *kgo.Record, err error) { results <- result{i, err} })
 	}
 	if len(results) > 0 {
-		// A metadata error failed some records. Flushing now could store later ones of their groups.
+		// Nothing has been flushed, so a result this early is a failure, caused by a metadata error.
+		// Fail the whole batch: flushing now could store a later message of a failed record's group.
 		batch.Set(batch.Valid, broker.Unavailable("Kafka topic is unavailable", (<-results).err))
 		return false
 	}

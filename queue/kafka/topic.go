@@ -35,7 +35,9 @@ const (
 	maxMessageBytes = "max.message.bytes"
 )
 
-// findTopic verifies the topic, creating it first if it is missing and Config.Partitions is set.
+// findTopic verifies the topic, creating it first if it is missing and Config.Partitions is set. It
+// records the topic's ID and size limit in q, and logs a warning if a power failure could lose
+// acknowledged messages.
 func (q *Queue) findTopic(ctx context.Context) error {
 	t, settings, err := q.await(ctx, false)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {

@@ -81,12 +81,15 @@ func (m *member) run(ctx context.Context) {
 				gone = append(gone, id)
 			}
 		}
-		// Receive returns the error. A nil one clears the error of an earlier round.
+		// Report makes the application's next Receive return the error. Reporting nil clears the error
+		// of an earlier round.
 		if err := m.sync(ctx, true, gone); ctx.Err() == nil {
 			m.receiver.Report(err)
 		}
 
-		// The second round follows immediately, to replace a crashed predecessor without delay.
+		// The first round has no members to ping, because it is the first to load their list. The
+		// second round therefore follows immediately, so that the partitions of a crashed process are
+		// taken over without delay.
 		if !first && !broker.Sleep(ctx, syncInterval, nil) {
 			return
 		}
@@ -146,7 +149,8 @@ func (m *member) sync(ctx context.Context, reload bool, gone []string) error {
 	if m.left {
 		return broker.ErrClosed
 	}
-	// Close lists this process in gone. That makes this call the last one.
+	// Close leaves the subscription by listing this process in gone. Later calls must fail, because
+	// they would add the process to the subscription again.
 	m.left = slices.Contains(gone, m.id)
 
 	for ; ; reload = true {
@@ -174,7 +178,8 @@ func (m *member) reload(ctx context.Context) error {
 			"stream", m.q.cfg.Stream, "subscription", m.key)
 	}
 
-	// If the server is full, the stored state does not show this member's partitions; see update.
+	// While JetStream's storage is full, update cannot save the partitions that this process has taken
+	// over. The stored owners are then out of date, so they are no reason to stop a reader.
 	_, unsaved := m.q.unsaved.Load(m.key)
 	reconnects := m.q.nc.Stats().Reconnects
 	for i, r := range m.readers {
@@ -195,7 +200,8 @@ func (m *member) reload(ctx context.Context) error {
 // starts reading the partitions that this process has gained.
 func (m *member) update(ctx context.Context, gone []string) error {
 	next := m.state.rebalance(m.id, gone)
-	// Stop a reader that loses its partition before taking its checkpoint, so that this is final.
+	// Copy each reader's checkpoint into next. If this process is giving up the partition, stop the
+	// reader first, so that its checkpoint cannot change after it has been copied.
 	for i, r := range m.readers {
 		p := &next.Partitions[i]
 		if p.Owner != m.id {

@@ -163,7 +163,8 @@ func (r *reader) consume(ctx context.Context) error {
 func (r *reader) checkStream(ctx context.Context) error {
 	stream, err := r.q.stream(ctx)
 	if err != nil || !stream.CachedInfo().Created.Equal(r.created) {
-		return cmp.Or(err, errOutOfSync) // the member replaces the readers of a recreated stream
+		// If the stream was recreated, member.reload notices that too, and this reader is replaced.
+		return cmp.Or(err, errOutOfSync)
 	}
 	if lost, err := r.lastRead.lostFrom(ctx, stream); !lost {
 		return err
@@ -191,7 +192,9 @@ func (r *reader) checkpoint(limit int) (string, landmark) {
 // until that request is complete.
 //
 // A request ends after pullMessages messages or the given number of bytes, or with a status message
-// from the server. drain returns errOutOfSync if messages may have been lost on the way.
+// from the server. That status reports how many of the requested messages the server did not send. If
+// the number differs from the number still expected, messages were lost on the way. drain returns
+// errOutOfSync whenever messages may have been lost.
 func (r *reader) drain(ctx context.Context, inbox <-chan *natsgo.Msg, bytes int) error {
 	timeout := time.NewTimer(pullExpiry + 3*time.Second)
 	defer timeout.Stop()

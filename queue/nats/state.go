@@ -46,7 +46,8 @@ type landmark struct {
 // lostFrom reports whether the stream has lost its newest messages, including the one that l
 // identifies. An old message that was purged after its acknowledgement does not count as lost.
 func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
-	// A zero Sequence means that nothing has been read. One beyond the stream's end was lost.
+	// A zero Sequence means that nothing has been read, so nothing is lost. A Sequence beyond the
+	// stream's last one means that the message is lost.
 	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
 		return l.Sequence > last, nil
 	}
@@ -100,7 +101,8 @@ func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 		return s, err
 	}
 
-	// The stream is read second, so a valid checkpoint cannot be beyond its end.
+	// Read the stream after the state. In the other order, another process could meanwhile save a
+	// checkpoint beyond the end that was read here, and the stream would wrongly appear truncated.
 	stream, err := q.stream(ctx)
 	if err != nil {
 		return s, err

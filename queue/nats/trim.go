@@ -40,8 +40,9 @@ func (q *Queue) trim(ctx context.Context) error {
 	}
 	first := stream.CachedInfo().State.FirstSeq
 
-	// keep is the first sequence that must stay. Each step below can only lower it, and floors has
-	// its final value for each partition.
+	// keep is the first sequence that must stay. It begins at the start of the deduplication window,
+	// and is lowered for other applications' consumers. floors lowers it further for each partition,
+	// to the first message that a subscription has not acknowledged.
 	keep, err := q.windowStart(ctx, stream)
 	if err != nil || keep <= first {
 		return err
@@ -152,7 +153,8 @@ func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, kee
 			states[key] = s
 		}
 	}
-	// Progress that could not be saved, because the storage is full, is newer than the stored one.
+	// q.unsaved holds the states that could not be saved because the storage is full. They are newer
+	// than the stored states, so they replace them.
 	for key, s := range q.unsaved.Range {
 		states[key.(string)] = s.(state)
 	}

@@ -75,7 +75,7 @@ func (r *run) groupBatch() (batch []queue.Delivery, left int) {
 
 	for ; left > 0; r.pause() { // a driver that prefetches may start with a partial batch
 		batch = r.receiveWithin(r.tr.Patience)
-		// An empty result counts as one, so that the loop ends.
+		// If nothing arrives, still decrement left, so that the loop cannot run forever.
 		left -= max(len(batch), 1)
 		if len(batch) >= 3 {
 			return batch, left

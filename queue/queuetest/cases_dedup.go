@@ -40,7 +40,8 @@ func dedupWindowIsFixed(r *run) {
 	r.needs(!r.f.DedupExtends && !r.f.DedupEndsAtAck, "a deduplication window of fixed length")
 	const id = "m1"
 	m := message(id, "g")
-	// The broker starts the window at some time between first and accepted.
+	// The broker starts the window at some time during the send. first and accepted are the times just
+	// before and after that send, and so the earliest and latest possible start.
 	first := r.elapsed()
 	r.send(m)
 	accepted := r.elapsed()
@@ -100,8 +101,8 @@ func dedupWindowExtends(r *run) {
 }
 
 // quietWithin calls Receive once and asserts that it returns nothing, because a duplicate must have
-// been dropped. It asserts nothing if Receive began at or after until, the time since the driver
-// was opened at which the deduplication window may have ended.
+// been dropped. until is the earliest time at which the deduplication window can end, measured from
+// when the driver was opened. If Receive began at or after until, a delivery is not an error.
 func (r *run) quietWithin(until time.Duration) {
 	r.Helper()
 	if ds := r.receive(10); len(ds) > 0 && r.polledAt < until {

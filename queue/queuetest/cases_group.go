@@ -201,7 +201,9 @@ func (r *run) workOnce(ctx context.Context, c *orderChecker) {
 		}
 		// The last character of the ID picks the messages to nack.
 		again := d.Attempt == 1 && d.ID[len(d.ID)-1]%4 == 0
-		c.end(d, !again) // before the call that releases the group
+		// Tell c before calling Ack or Nack. Either call lets another receiver get the group's next
+		// delivery, which c would report as a violation if the group were still marked busy.
+		c.end(d, !again)
 		if again {
 			nacked[d.Group] = true
 			err = r.q.Nack(ctx, d, 0)

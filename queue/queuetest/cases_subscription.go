@@ -29,7 +29,9 @@ func (r *run) sendBatch(messages []queue.Message) {
 // second holds one message unacknowledged, the first must still get all 21. r.subscribe also
 // switches the subscription that the test receives from.
 func subscriptionEachReceivesAll(r *run) {
-	first, second := r.subscription, "orders_billing" // a careless encoding would merge the names
+	// The first subscription is named "orders/billing". A driver that simply replaced '/' with '_'
+	// would confuse it with the second.
+	first, second := r.subscription, "orders_billing"
 	if r.tr.SingleSubscription {
 		if err := r.q.Subscribe(r.Context(), second); retrytype.CodeOf(err) != retrytype.CodeInvalid {
 			r.Errorf("second Subscribe on a driver that supports only one subscription: got %v, want error code %q",

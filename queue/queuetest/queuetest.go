@@ -112,8 +112,9 @@ func (c testCase) test(t testing.TB, tr Traits, open Open) {
 	}
 }
 
-// finishes runs the test case once. It returns false if the machine was too slow or a call timed
-// out, in which case the caller repeats it.
+// finishes runs the test case once. It returns false if the machine was too slow or a call timed out,
+// in which case the caller repeats it. A case can abort by panicking with tooSlow. finishes recovers
+// from that panic, and then also returns false.
 func (c testCase) finishes(r *run) bool {
 	defer func() {
 		if p := recover(); p != nil && p != (tooSlow{}) {

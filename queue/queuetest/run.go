@@ -62,8 +62,9 @@ func (r *run) startOver(why string) {
 // caused the failure.
 func (r *run) Errorf(format string, args ...any) {
 	r.Helper()
-	// A case with short timeouts (r.tr.short) is unreliable if the machine paused for over an
-	// eighth of one. startOver then panics to repeat it, unless this is the last repetition.
+	// r.short is set if the case relies on short timeouts, whose length is based on r.tr.short. If the
+	// machine has stalled for over an eighth of r.tr.short, a timeout may have expired between two
+	// steps. startOver then panics to repeat the case, unless this is the last repetition.
 	if r.short {
 		r.elapsed() // include the failed step in r.stall
 		if r.stall > r.tr.short/8 {
@@ -251,7 +252,9 @@ func (r *run) ackStale(ds ...queue.Delivery) {
 	r.wantCurrent("Ack with a stale receipt", r.q.Ack, false, ds...)
 }
 
-// wantCurrent asserts that call, which is Ack or Extend, returns want and no error.
+// wantCurrent asserts that call, which is Ack or Extend, returns want and no error for ds. Those
+// methods return true if all receipts are current, and false if one is stale. what names the call in
+// the failure message.
 func (r *run) wantCurrent(what string, call func(context.Context, ...queue.Delivery) (bool, error), want bool, ds ...queue.Delivery) {
 	r.Helper()
 	if got, err := call(r.Context(), ds...); got != want || err != nil {
@@ -280,8 +283,9 @@ func (r *run) next(id string) queue.Delivery {
 	return r.nextAt(0, id)
 }
 
-// nextAfterTimeout is like next for the redelivery of what the last Receive returned. It must not
-// arrive before the visibility timeout.
+// nextAfterTimeout waits for the redelivery of the message that the last Receive returned, and returns
+// it. It asserts that the delivery has the given ID, and does not arrive before the visibility timeout
+// has passed.
 func (r *run) nextAfterTimeout(id string) queue.Delivery {
 	r.Helper()
 	return r.nextAt(r.polledAt+r.f.Visibility, id)

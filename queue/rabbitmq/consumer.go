@@ -68,8 +68,8 @@ func (m *member) consume(ctx context.Context, i int) (err error) {
 			return err
 		}
 
-		// The counts are the only message of the progress queue. The Nack requeues it for the next
-		// reader.
+		// The saved delivery counts are the only message in the partition's progress queue. Read that
+		// message and put it back with a Nack, so that the partition's next consumer can read it too.
 		record, found, err := ch.Get(m.topology.progress(i), false)
 		if found {
 			_ = json.Unmarshal(record.Body, &c.restored) // a corrupt record only resets the counts
@@ -125,7 +125,9 @@ func (c *consumer) add(d amqp.Delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !d.Redelivered {
-		c.restored = nil // requeued messages come first, so the remaining counts are obsolete
+		// RabbitMQ delivers requeued messages before new ones. Once a new message arrives, no more
+		// redeliveries will follow, so the remaining counts are obsolete.
+		c.restored = nil
 	}
 	e.Attempt = c.restored[digest]
 	delete(c.restored, digest)

@@ -81,8 +81,8 @@ func (l *link) connect(ctx context.Context) (*amqp.Connection, error) {
 // open returns a new AMQP channel on which setup has succeeded. The AMQP library ignores contexts,
 // so setup may still be running when open returns an error; the channel is closed afterwards.
 func (l *link) open(ctx context.Context, setup func(*amqp.Channel) error) (*amqp.Channel, error) {
-	// opened is unbuffered, so the goroutine knows whether the caller took the channel or it must
-	// close it.
+	// opened is unbuffered, so a send on it succeeds only if the caller takes the AMQP channel. If the
+	// caller has given up, the goroutine closes that AMQP channel instead of leaking it.
 	opened, failed := make(chan *amqp.Channel), make(chan error, 1)
 	go func() {
 		var ch *amqp.Channel

@@ -72,6 +72,8 @@ func (m *member) run(ctx context.Context) {
 	}
 }
 
+// logLoss logs that one of the subscription's queues was deleted, and makes the next call of register
+// declare the queues again.
 func (m *member) logLoss(detail string) {
 	m.declared = false
 	m.q.cfg.Logger.Error("queue was deleted, so its messages are lost; recreating it", "subscription", m.topology, "detail", detail)
@@ -140,7 +142,8 @@ func (m *member) balance(ctx context.Context) error {
 	share := (partitions + processes - 1) / processes
 
 	for i, c := range m.consumers {
-		// A count of zero means that the queue was recreated, which the server does not always signal.
+		// If RabbitMQ counts no consumer although this process should be one, the queue was recreated.
+		// The server does not always signal that.
 		if c.ch.IsClosed() || counts[i] == 0 || len(m.consumers) > share {
 			c.partition.Release()
 			discard(c.ch)
@@ -164,7 +167,9 @@ func (m *member) balance(ctx context.Context) error {
 // consumes. It skips that while the server blocks publishers.
 func (m *member) Save(ctx context.Context) error {
 	if m.q.out.blocked.Load() {
-		return nil // only consuming can clear the server's resource alarm, so it must not wait
+		// The server blocks publishers while it is low on memory or disk, and only consuming messages
+		// relieves that. Receive can wait for Save, so Save must neither wait nor fail.
+		return nil
 	}
 	m.mu.Lock()
 	consumers := maps.Clone(m.consumers)

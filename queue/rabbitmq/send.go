@@ -81,7 +81,9 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 		}
 	}
 
-	// The server returns an unroutable message before it confirms it. Its group identifies it.
+	// The server sends back a message that no queue accepts before it confirms that message, so the
+	// returns for all confirmed messages have arrived by now. Each message here has a different group,
+	// so the group header shows which one was returned.
 	for len(p.returned) > 0 {
 		group, _ := (<-p.returned).Headers[binding.Prefix+"partitionkey"].(string)
 		batch.Results[byGroup[group]] = broker.Unavailable(
@@ -91,7 +93,9 @@ func (q *Queue) publish(ctx context.Context, batch *broker.Batch, encoded []amqp
 	if reusable {
 		q.recycle(p)
 	} else {
-		discard(p.ch) // a late return must not be attributed to another message
+		// The server may still send back an unconfirmed message on this channel. A later Send that
+		// reused the channel would attribute that failure to one of its own messages.
+		discard(p.ch)
 	}
 }
 
@@ -102,9 +106,10 @@ type publisher struct {
 	closed   chan *amqp.Error
 }
 
-// unconfirmed returns the error for a message that RabbitMQ did not confirm. The outcome is
-// normally Unknown. The error is a permanent rejection if the server closed the channel with
-// PRECONDITION_FAILED and only is true, meaning that no other message was in flight to cause it.
+// unconfirmed returns the error for a message that RabbitMQ did not confirm. The outcome is normally
+// Unknown. The parameter only is true if no other message was in flight on the channel. If the server
+// then closed the channel with PRECONDITION_FAILED, this message must be the cause, so the error is a
+// permanent rejection.
 func (p *publisher) unconfirmed(cause error, only bool) error {
 	if len(p.closed) > 0 {
 		reason := <-p.closed

@@ -91,8 +91,8 @@ func declareExchange(ch *amqp.Channel, name, kind string, args amqp.Table) error
 // It modifies args.
 func declareQueue(ch *amqp.Channel, name string, args amqp.Table) error {
 	args[amqp.QueueTypeArg] = amqp.QueueTypeQuorum
-	// RabbitMQ 4 drops a message after 20 deliveries by default. Without any limit, it may requeue
-	// messages at the back.
+	// RabbitMQ 4 drops a message after 20 deliveries by default. The limit is set very high instead of
+	// being disabled, because a queue without a limit may requeue messages at the back, out of order.
 	args["x-delivery-limit"] = int32(math.MaxInt32)
 	_, err := ch.QueueDeclare(name, true, false, false, false, args)
 	return err

@@ -65,7 +65,8 @@ func encode(m queue.Message) envelope {
 		delete(headers, "ce-partitionkey")
 	}
 
-	// The headers that other tools look for get attributes first.
+	// Give attributes first to the headers that other tools look for, and then to the rest in order of
+	// their names. One attribute is reserved for the JSON of the headers that are left over.
 	names := []string{"ce-specversion", "ce-id", "ce-source", "ce-type", "traceparent", "content-type"}
 	for _, name := range append(names, slices.Sorted(maps.Keys(headers))...) {
 		// SQS rejects empty values and restricts dots in names.
@@ -109,7 +110,9 @@ func decode(m types.Message) queue.Delivery {
 		d.SentAt = time.UnixMilli(millis).UTC()
 	}
 
-	// With content-based deduplication the ID is a hash of the body, which distinct events can share.
+	// Use SQS's deduplication ID as the default event ID, unless it is the SHA-256 of the body (64 hex
+	// digits). SQS generates that hash for content-based deduplication, and distinct events with equal
+	// bodies would share it.
 	if id := m.Attributes["MessageDeduplicationId"]; len(id) != 64 || id != fmt.Sprintf("%x", sha256.Sum256(d.Body)) {
 		d.ID = id
 	}

@@ -81,7 +81,9 @@ func (q *Queue) receive(ctx context.Context, subscription string, limit int, wai
 		l := &lease{receipt: d.Receipt, url: url, until: now.Add(q.cfg.Visibility)}
 		if previous := last[d.Group]; previous != nil {
 			previous.next = l // A Nack of the earlier message also returns this one.
-			// SQS also counts the receives in which a message only waited behind a failing one.
+			// This message is behind another one of its group. SQS raises its receive count even when
+			// it only waits behind a failing message, so cap the count. Otherwise a healthy message
+			// could be dead-lettered for the other one's failures.
 			d.Attempt = min(d.Attempt, 2)
 		}
 		last[d.Group], q.leases[d.Receipt] = l, l
@@ -224,7 +226,9 @@ func inBatches(ctx context.Context, leases []*lease, request func(context.Contex
 			for _, f := range failed {
 				current = false
 				if cause := entryError(f.Code, f.Message, f.SenderFault); retrytype.CodeOf(cause) != retrytype.CodePermanent {
-					err = cause // anything but a stale receipt
+					// CodePermanent means that the receipt is stale, which is reported through
+					// current. Any other failure is an error.
+					err = cause
 				}
 			}
 			if err != nil {

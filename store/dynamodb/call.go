@@ -55,6 +55,8 @@ type attemptTracker struct {
 	maybeApplied bool
 }
 
+// IsErrorRetryable implements aws.Retryer. The SDK calls it after a failed attempt, so it also records
+// whether that attempt may have been applied.
 func (w *attemptTracker) IsErrorRetryable(err error) bool {
 	w.maybeApplied = w.unknown(err)
 	return w.Retryer.IsErrorRetryable(err)
@@ -142,7 +144,9 @@ func (tx *transaction) explain(reasons []types.CancellationReason, err error) er
 		return errFull
 	}
 
-	// A conflicting transaction may be a duplicate of this request, whose result must be replayed.
+	// Report the application's failed condition only if no action met a conflict (busy). The
+	// conflicting transaction may be a duplicate of this request. The caller must then retry, so that
+	// it replays the duplicate's result instead of failing.
 	if failed != nil && !busy {
 		return retrytype.Reject(retrytype.CodeStateChanged, "a condition of the transaction does not hold", failed)
 	}
@@ -183,8 +187,9 @@ func notDone(err error) error {
 
 var iamAction = regexp.MustCompile(`\b(dynamodb|kms):[A-Z]\w+`)
 
-// grantFor returns the IAM action that an AccessDeniedException names. The rest of its message
-// identifies the account, so it does not belong in a hint, which clients may see.
+// grantFor returns the IAM action that the AccessDeniedException err names, for use in an error's hint.
+// If err names no action, it refers to the documentation instead. The rest of err's message is left
+// out, because it identifies the account and clients may see the hint.
 func grantFor(err error) string {
 	const guide = "https://github.com/retryproof/retryproof/blob/main/docs/library/dynamodb.md"
 	return cmp.Or(iamAction.FindString(err.Error()), "the actions in "+guide)

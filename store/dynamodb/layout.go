@@ -115,8 +115,9 @@ func entryOf(t *store.Schema, row store.Row) item {
 	return entry
 }
 
-// indexed returns a row's sort key in an index and whether the index includes the row. A row
-// with a TTL is not pruned, so the index of expiry times omits it.
+// indexed returns a row's sort key in an index, and whether the index includes the row. An index omits
+// a row whose first indexed column is NULL. The index of expiry times also omits a row that has a TTL,
+// because DynamoDB deletes that row and store.Prune need not find it.
 func indexed(t *store.Schema, index string, row store.Row) (string, bool) {
 	if t.Expiry != nil && index == t.Expiry.Index && ttlOf(t, row) != nil {
 		return "", false

@@ -119,7 +119,8 @@ func newDatabase(client *dynamodb.Client, config Config) (*database, error) {
 	return d, config.validate()
 }
 
-// BilledPerRequest implements [store.Metered].
+// BilledPerRequest implements [store.Metered]. It only marks the store as one that is billed for each
+// request, so that housekeeping polls it less often.
 func (*Store) BilledPerRequest() {}
 
 // Close does nothing, because the SDK client manages its own connections.

@@ -110,8 +110,8 @@ func onlyRead(read map[store.Key]store.Row, writes []store.Write) map[store.Key]
 	return rest
 }
 
-// verify reads rows again, and returns store.ErrRaced if one has changed. The session's write is then
-// conditional on them.
+// verify reads the rows in read again, and returns store.ErrRaced if one has changed. Because the
+// session has now read those rows, its later write also fails if one of them changes.
 func (s *session) verify(ctx context.Context, read map[store.Key]store.Row) error {
 	if len(read) == 0 {
 		return nil

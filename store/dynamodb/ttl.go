@@ -67,8 +67,9 @@ func (d *database) hasTTL(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// lacksTTL reports whether TTL is known to be disabled. DynamoDB throttles that query when many
-// replicas start together. That must not stop them, because a missing TTL costs only storage.
+// lacksTTL reports whether TTL is known to be disabled. DynamoDB throttles the query for the TTL
+// setting when many replicas start together. lacksTTL then returns false, so that they can still start:
+// a missing TTL costs only storage.
 func (d *database) lacksTTL(ctx context.Context) (bool, error) {
 	enabled, err := d.hasTTL(ctx)
 	if errors.Is(err, errBusy) {

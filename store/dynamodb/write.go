@@ -147,7 +147,8 @@ func (tx *transaction) change(p itemKey, t *store.Schema, row store.Row, conditi
 		}
 	}
 
-	// The TTL follows the row's new contents, so a row that replaces an expired one does not inherit it.
+	// Set or remove the TTL according to the row's new contents. Otherwise a row that replaces an
+	// expired row would inherit its TTL.
 	if ttl := now[ttlAttribute]; ttl != nil {
 		set = append(set, e.name(ttlAttribute)+" = "+e.value(ttl))
 	} else {

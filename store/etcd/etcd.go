@@ -211,8 +211,9 @@ func (c *cluster) call(ctx context.Context, request func(context.Context, *clien
 	return store.Unconfirmed(err)
 }
 
-// read sends request until it succeeds, at most once more than there are members. Each failure
-// makes the next call prefer another member. The request must be safe to repeat.
+// read sends request until it succeeds or ctx ends. It makes at most one attempt per member of the
+// cluster, plus one. Each failure makes the next attempt prefer another member. The request must be
+// safe to repeat.
 func (c *cluster) read(ctx context.Context, request func(context.Context, *clientv3.Client) error) (err error) {
 	for range len(c.members) + 1 {
 		if err = c.call(ctx, request); err == nil || ctx.Err() != nil {

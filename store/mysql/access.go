@@ -16,10 +16,12 @@ var privilegeProbes = []string{
 	"DELETE FROM %[1]s",
 }
 
-// checkGrants returns an error that lists the privileges that the user lacks. Some tables are first
-// written after an external call, which is too late to find that out.
+// checkGrants returns an error that lists the privileges that the user lacks on the store's tables. It
+// runs when the store is opened. Some tables are first written after an external call, which is too
+// late to discover a missing privilege.
 //
-// The catalog omits privileges that come from roles, so it prepares statements, and never runs them.
+// The catalog omits privileges that come from roles. So checkGrants prepares one statement for each
+// table and privilege, and notes which ones the server denies. It never runs them.
 func (d *database) checkGrants(ctx context.Context) error {
 	if d.settings.vitess { // vtgate has no grants
 		return nil

@@ -178,11 +178,12 @@ func (c *conn) begin(ctx context.Context, isolation store.Isolation) error {
 	return notDone(err)
 }
 
-// beginGuarded starts a transaction that only [conn.Commit] and [conn.Rollback] can end. Inside an
-// XA transaction, the server rejects every other statement that would, even in a stored procedure.
-// It is never prepared, so it ends with its connection like an ordinary transaction.
+// beginGuarded starts a transaction that only [conn.Commit] and [conn.Rollback] can end. It uses an XA
+// transaction, in which the server rejects every other statement that would end it, even in a stored
+// procedure. The XA transaction is never prepared, so it ends with its connection like an ordinary
+// transaction.
 //
-// If XA is disabled or unsafe on this server, it begins an ordinary transaction instead.
+// If XA is disabled or unsafe on this server, beginGuarded begins an ordinary transaction instead.
 func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) error {
 	if c.db.config.DisableXA || !c.db.settings.hasSafeXA() {
 		return c.begin(ctx, isolation)
@@ -200,7 +201,9 @@ func (c *conn) beginGuarded(ctx context.Context, isolation store.Isolation) erro
 	return notDone(err)
 }
 
-// ending completes COMMIT or ROLLBACK so that it overrides the server's completion_type setting.
+// ending returns the full statement for verb, which is COMMIT or ROLLBACK. The added clauses override
+// the server's completion_type setting, which could otherwise begin a new transaction or close the
+// connection. On Vitess it returns verb alone.
 func (c *conn) ending(verb string) string {
 	if c.db.settings.vitess {
 		return verb

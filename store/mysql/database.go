@@ -86,7 +86,10 @@ func (d *database) Read(ctx context.Context, keys ...store.Key) ([]store.Row, er
 			if err := c.begin(ctx, store.RepeatableRead); err != nil {
 				return nil, err
 			}
-			c.open = false // Nothing is written, so release may commit.
+			// release discards a connection whose transaction is marked as open. This transaction
+			// writes nothing, so let release commit it, by restoring autocommit, and keep the
+			// connection.
+			c.open = false
 		}
 		return c.Read(ctx, keys)
 	})
@@ -112,8 +115,9 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 		// READ COMMITTED does not lock the gaps around absent rows.
 		isolation := store.ReadCommitted
 		if d.settings.vitess {
-			// Setting a variable would make every update depend on the first shard. So keep the
-			// default level, and use NOWAIT in place of a short lock timeout.
+			// On Vitess, setting a session variable would make every update depend on the first shard
+			// being up. So keep the default isolation level, and use NOWAIT in place of a short lock
+			// timeout.
 			isolation = d.settings.isolation
 			if wait <= store.ShortWait {
 				c.noWait = " NOWAIT"

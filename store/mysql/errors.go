@@ -197,8 +197,9 @@ func (s *settings) mayHaveRolledBack(err error) bool {
 	return !slices.Contains([]string{"01", "02", "21", "22", "23", "42", "45"}, class) || s.vitess && class == "42"
 }
 
-// IsFault reports whether err, from one of the application's statements, is a fault of the database
-// rather than an objection to the data. The client uses it for errors of Operation.Prepare.
+// IsFault reports whether err, from one of the application's statements, means that the database
+// failed. It returns false if the database only rejected the data, as in a constraint violation. The
+// client uses it to classify the errors of Operation.Prepare.
 func (*Store) IsFault(err error) bool {
 	e, ok := errors.AsType[*gomysql.MySQLError](err)
 	if !ok {

@@ -24,13 +24,18 @@ const readOnly = "(@@read_only NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 var errFailedOver = retrytype.Reject(retrytype.CodeUnavailable,
 	"mysql: the server_id has changed, as in a failover; a retry uses the new server", nil)
 
-// Lineage identifies the history of the database's commits. It changes in a failover and when a
-// restore is recorded, either of which may have lost commits. It is empty on Vitess, and from the
-// load of a dump until an operator has recorded the restore.
+// Lineage returns a value that identifies the history of the database's commits. It combines the
+// primary's server_id with a random number that is replaced when a restore is recorded. So it changes
+// after a failover or a restore, either of which may have lost commits.
+//
+// It is empty on Vitess, and with Config.SkipSchemaCheck. It is also empty from the load of a dump
+// until an operator has recorded the restore.
 func (s *Store) Lineage() string {
-	// The seal is the row that reveals a loaded dump. Vitess has none.
+	// The seal is the row that reveals a loaded dump, and holds that random number. Vitess has none.
+	// While the seal is broken, nothing can commit. A caller that got a new lineage could not store it,
+	// and its reads would then fail too.
 	known := s.db.seal.Load()
-	if known == nil || !known.intact { // A new lineage could not be stored, so reads would fail too.
+	if known == nil || !known.intact {
 		return ""
 	}
 	primary := strconv.FormatInt(s.db.serverID.Load(), 10)

@@ -248,7 +248,8 @@ func (t *table) write(batch []store.Write) string {
 		for i := range batch {
 			keys[i] = batch[i].Key
 		}
-		if t.vitess { // It cannot pass on FORCE INDEX here.
+		// Vitess cannot pass FORCE INDEX on to MySQL in a DELETE, so use an optimizer hint instead.
+		if t.vitess {
 			return newQuery("DELETE /*+ INDEX(", t.name, " PRIMARY) */ FROM ", t.name).whereAny(keys).String()
 		}
 		return newQuery("DELETE ", t.name).from(t, keys).String()

@@ -109,8 +109,8 @@ func (e *executor) read(ctx context.Context, keys []store.Key, suffix string) ([
 			if i, ok := slices.BinarySearchFunc(keys, t.Of(row), store.CompareKeys); ok {
 				rows[i] = row
 			}
-			// Otherwise adopt the shard key of the first row found, so that new rows are stored
-			// with it.
+			// If the executor has no shard key yet, adopt that of the first row found. Rows that the
+			// update inserts are then stored with the same shard key.
 			if e.key == "" && t.shardKey >= 0 {
 				e.key = row[t.shardKey].Text
 			}

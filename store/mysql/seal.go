@@ -216,9 +216,9 @@ func (e *executor) readSeal(ctx context.Context, suffix string) (seal, error) {
 	return seal{lineage: lineage, intact: intact}, nil
 }
 
-// checkInstallation returns an error unless the restored tables have this store's installation ID.
-// With a dump of another database, this process would derive other keys than the processes that
-// start later.
+// checkInstallation returns an error unless the restored tables have this store's installation ID. The
+// keys sent to providers are derived from that ID. If the dump came from another database, this process
+// would keep deriving keys from the old ID, while processes that start later use the dump's.
 func (e *executor) checkInstallation(ctx context.Context) error {
 	t := e.db.table(store.Identities)
 	q := newQuery("SELECT ", t.columns, " FROM ", t.name, " WHERE `value` = ")
@@ -238,19 +238,25 @@ func (e *executor) checkInstallation(ctx context.Context) error {
 // values. A replica that was seeded from a dump begins with a broken seal, and gets an intact one
 // by replicating this change.
 func (d *database) renewSeal(ctx context.Context) {
-	// SERIALIZABLE transactions lock the row when they read it, and would queue behind a waiting update.
+	// Lock the row with NOWAIT, so that the update fails instead of waiting. SERIALIZABLE transactions
+	// lock this row when they read it, and they would all queue behind a waiting update.
 	lock := "SELECT id FROM " + d.sealTable() + " WHERE id = 1 FOR UPDATE NOWAIT"
 	update := fmt.Sprintf("UPDATE %s SET probe = %s + %s - probe WHERE id = 1 AND %s",
 		d.sealTable(), probe, otherProbe, sealIntact)
 	_ = d.writeSeal(ctx, lock, update) // maintainSeal tries again later.
 }
 
-// markSeal stores that the seal with the given lineage is broken, unless a restore has replaced it.
+// markSeal records in the database that the seal, the row that reveals a loaded dump, is broken. It
+// inserts row 2 as a mark, so that processes that start later see a broken seal even if replaying the
+// binary log makes row 1 look intact again.
+//
+// lineage identifies the seal that was found broken. If a recorded restore has since replaced it with
+// an intact seal of another lineage, markSeal inserts nothing.
 func (d *database) markSeal(ctx context.Context, lineage int64) {
 	lock := "SELECT id FROM " + d.sealTable() + " WHERE id = 1 FOR UPDATE"
 	mark := fmt.Sprintf("INSERT IGNORE INTO %[1]s SELECT 2, lineage, 0 FROM %[1]s WHERE id = 1 AND (lineage = %d OR NOT %s)",
 		d.sealTable(), lineage, sealIntact)
-	_ = d.writeSeal(ctx, lock, mark) // The next try will do.
+	_ = d.writeSeal(ctx, lock, mark) // maintainSeal tries again later.
 }
 
 // maintainSeal looks after the seal, the row that reveals a loaded dump, until ctx is canceled. It
@@ -290,7 +296,8 @@ func (d *database) writeSeal(ctx context.Context, statements ...string) error {
 	c.setTimeout("innodb_lock_wait_timeout", d.config.LockTimeout)
 	c.setTimeout("lock_wait_timeout", d.config.LockTimeout)
 
-	// At this level, the binary log gets the row rather than the statement.
+	// Under READ COMMITTED, the binary log records the changed row rather than the statement, so
+	// replicas receive the row's exact value.
 	if err := c.begin(ctx, store.ReadCommitted); err != nil {
 		return err
 	}

@@ -88,8 +88,9 @@ const noSelectLimit = "18446744073709551615"
 // loadSettings reads the server's settings into d.settings, and returns an error if they are unsafe
 // or do not match the configuration. On a sharded Vitess keyspace, it checks every shard too.
 func (d *database) loadSettings(ctx context.Context) error {
-	// sql_select_limit would silently truncate queries. With a LIMIT to override it, vtgate would send
-	// this one to a shard, which may be down.
+	// Read sql_select_limit too, because it would silently truncate the results of queries. This query
+	// has no LIMIT clause to override that setting: with one, vtgate would send the query to a shard,
+	// which may be down.
 	rows, err := d.query(ctx, "", "SELECT DATABASE(), @@sql_select_limit, @@version")
 	if err != nil {
 		return err

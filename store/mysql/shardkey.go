@@ -10,11 +10,13 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// One server stores the same shard keys as Vitess, so that its rows can move there. They could not be
-// added later, because a record of Once or of the inbox does not have its caller.
+// A single MySQL server stores the same shard keys as Vitess does, so that its rows can move to Vitess
+// later. The keys could not be filled in at that time, because the records of Once and of the inbox do
+// not store their caller.
 
-// bind gives the executor the shard key of ctx. On Vitess, two keys are rejected even if they are on
-// one shard, because resharding may separate them.
+// bind sets e.key to the shard key that ctx carries, if any. On Vitess, it returns an error if the
+// executor already has a different key. It does so even if both keys are on one shard, because
+// resharding may separate them.
 func (e *executor) bind(ctx context.Context) error {
 	key := core.ShardKey(ctx)
 	if key == "" || key == e.key {
@@ -27,7 +29,9 @@ func (e *executor) bind(ctx context.Context) error {
 	return nil
 }
 
-// withKeys returns writes with the executor's shard key in each new row that has none of its own.
+// withKeys returns writes with the executor's shard key filled into each inserted row that lacks one.
+// It does not modify its argument. If a row lacks a key, withKeys fails in a group commit whose
+// executor has one, and on a sharded keyspace if the executor has none.
 func (e *executor) withKeys(ctx context.Context, writes []store.Write) ([]store.Write, error) {
 	if err := e.bind(ctx); err != nil {
 		return nil, err

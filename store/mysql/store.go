@@ -79,7 +79,9 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		return nil, errors.Join(err, handle.Close())
 	}
 	if s.db.sharded() {
-		handle.SetMaxOpenConns(0) // Calls to a slow shard would take every connection.
+		// Remove the pool's limit. Otherwise the calls to one slow shard could take every connection,
+		// and leave none for the healthy shards.
+		handle.SetMaxOpenConns(0)
 	}
 	s.ownsHandle = true
 	return s, nil
@@ -137,7 +139,9 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 	}
 
 	db := store.DB(d)
-	if !d.settings.vitess { // A group could span shards, and has no short lock timeout there.
+	// Vitess gets no group commit. The updates of a group could be on different shards, and the store
+	// cannot set the short lock timeout that a group needs.
+	if !d.settings.vitess {
 		db = newGroupCommit(d)
 	}
 	s := &Store{DB: sqltable.Partial(db, config.Tables, d.exists), db: d}

@@ -45,21 +45,24 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 		Stale:     len(opts.Reads) > 0,
 		Intercept: c.intercept,
 	}
-	if !s.db.settings.vitess { // The transaction may have another shard key by the time it commits.
+	// Writes that are held back until COMMIT get their shard key when they are made, because the
+	// transaction may have another key by the time it commits. On Vitess, a key that is set cannot change.
+	if !s.db.settings.vitess {
 		config.BeforeDefer = c.withKeys
 	}
 	c.avoidGaps = config.Isolation == store.RepeatableRead
 
-	// Inside the transaction, this read would fix the application's snapshot too early, or take gap
-	// locks under SERIALIZABLE.
+	// Read the rows of opts.Reads before the transaction begins. Inside the transaction, this read
+	// would establish the application's snapshot too early, or take gap locks under SERIALIZABLE.
 	if config.Rows, err = c.Read(starting, config.Keys); err != nil {
 		return err
 	}
 
 	c.expireWith(ctx)
 	missing := len(config.Rows) == 0 || slices.ContainsFunc(config.Rows, func(r store.Row) bool { return r == nil })
-	// The lock is not needed if all the rows exist, because the original request has then
-	// completed. Vitess would take every lock on one shard.
+	// Take the advisory lock, except in two cases. If all the rows exist, the original request has
+	// completed, so the lock is not needed. Vitess would take every transaction's lock on the same
+	// shard.
 	if opts.Lock != "" && missing && !s.db.settings.vitess {
 		// The addition overflows if another connection holds the lock. Failing the SET statement that
 		// way saves a round trip for reading the result.
@@ -98,7 +101,8 @@ func (t ownTx) Session(ctx context.Context) (store.Session, error) {
 	if err := t.execAll(ctx, []string{"SAVEPOINT retryproof", "RELEASE SAVEPOINT retryproof"}); err != nil {
 		return nil, err
 	}
-	// The check for a loaded dump normally precedes COMMIT, but the store does not see this one.
+	// The store normally checks for a loaded dump just before COMMIT. The application commits this
+	// transaction itself, so check now.
 	if err := t.checkSeal(ctx); err != nil {
 		return nil, err
 	}

@@ -87,16 +87,16 @@ func (d *database) loadShards(ctx context.Context) error {
 // followShards reloads the list of shards until ctx is canceled.
 func (d *database) followShards(ctx context.Context) {
 	for d.sharded() && clock.System().Sleep(ctx, 5*time.Second) == nil {
-		_ = d.loadShards(ctx) // The last list applies.
+		_ = d.loadShards(ctx) // After an error, the previous list stays in use.
 	}
 }
 
 // checkShardKeys returns an error if rows from before the keyspace was sharded have no shard key,
-// because retries would not find them. Such rows all move to one shard, so a sample of each shard
-// shows them.
+// because retries would not find them. Sharding moves all such rows to the same shard, so it is enough
+// to examine a sample of each table on each shard.
 //
-// A sharded keyspace accepts no more such rows, so success is stored under the name "sharded", and
-// the check is then skipped.
+// A sharded keyspace accepts no new rows without a key. So once the check has passed, that fact is
+// stored in the table of identities under the name "sharded", and later calls skip the check.
 func (d *database) checkShardKeys(ctx context.Context) error {
 	if passed, _ := store.Identity(ctx, d, "sharded"); passed != "" { // After an error, check again.
 		return nil
@@ -117,7 +117,9 @@ func (d *database) checkShardKeys(ctx context.Context) error {
 	return err
 }
 
-// target returns the shard to select for a call that begins with the given rows, or "" for none.
+// target returns the Vitess shard that a call's connection must select, given the first rows that the
+// call accesses. The result is d.shard, which is empty unless d is a view of one shard. It is also
+// empty if the first row is in a table of the global, unsharded keyspace.
 func (d *database) target(keys ...store.Key) string {
 	if len(keys) > 0 && d.dialect.IsGlobal(keys[0].Table) {
 		return ""
@@ -125,14 +127,14 @@ func (d *database) target(keys ...store.Key) string {
 	return d.shard
 }
 
-// locate reads an update's rows before its transaction begins, in two cases on Vitess.
+// locate reads an update's rows before its transaction begins. It does so only on Vitess, in two cases.
 //
-// An update without a shard key finds its rows on any shard, and Read adopts their key. If there is
-// none, the default shard key applies.
+// If the update has no shard key, the read searches all shards, and sets e.key to the shard key of the
+// first row that it finds. If it finds none, e.key becomes the default shard key.
 //
-// An update that does not wait for locks, such as a store.Sweep, may be too large to read, and is
-// then split by its caller. It must fail here, because vtgate would leak the transaction of a
-// failed read.
+// If the update does not wait for locks, as in a store.Sweep, its rows may be too large to read at
+// once. The caller then splits the update. That read must fail here, outside the transaction, because
+// vtgate leaks a transaction in which a read has failed.
 func (e *executor) locate(ctx context.Context, keys []store.Key) error {
 	mayBeTooLarge := e.noWait != ""
 	shardUnknown := e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == ""

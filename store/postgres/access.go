@@ -10,8 +10,9 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// selectMissingGrants returns the GRANT statements that the connection's role still needs for the
-// tables in $1, a list with commas.
+// selectMissingGrants is a query for the GRANT statements that the connection's role still needs for
+// the tables in $1, a comma-separated list. Its result also has an ALTER TABLE statement for each table
+// whose row-level security is active without any policy.
 const selectMissingGrants = `SELECT coalesce(string_agg(statement, '; ' ORDER BY statement), '') FROM (
 	SELECT format('GRANT %s ON %s TO %I', string_agg(privilege, ', '), name, current_user) AS statement
 	FROM unnest(string_to_array($1, ',')) name, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
@@ -20,8 +21,9 @@ const selectMissingGrants = `SELECT coalesce(string_agg(statement, '; ' ORDER BY
 	FROM unnest(string_to_array($1, ',')) name
 	WHERE row_security_active(name) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = name::regclass)) missing`
 
-// checkGrants reads the result of selectMissingGrants. Some tables are first written after an
-// external call, which is too late to find that a privilege is missing.
+// checkGrants reads the result of the query selectMissingGrants, and returns an error if the role lacks
+// a privilege. It runs when the store is opened. Some tables are first written after an external call,
+// which is too late to discover a missing privilege.
 func checkGrants(row pgx.Row) error {
 	var missing string
 	if err := row.Scan(&missing); err != nil {
@@ -33,8 +35,9 @@ func checkGrants(row pgx.Row) error {
 	return nil
 }
 
-// checkPreparedStatements returns an error if connections with this configuration prepare statements,
-// and a pooler mixes them up. Requests would otherwise fail only under load, at any step.
+// checkPreparedStatements returns an error if connections with this configuration use named prepared
+// statements, and a pooler such as PgBouncer loses them or mixes them up. Without this check at
+// start-up, the problem would appear only under load, and could fail a request at any step.
 func (d *database) checkPreparedStatements(ctx context.Context, config *pgxpool.Config) error {
 	if !d.config.Pooled || config.ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
 		return nil
@@ -52,11 +55,14 @@ func (d *database) checkPreparedStatements(ctx context.Context, config *pgxpool.
 	return nil
 }
 
-// prepareOnTwoConnections tests whether a pooler mixes up prepared statements, by preparing the
-// same name on two connections as concurrent requests would. If the second gets the server
-// connection that the first has used, it finds the name taken. If the first then gets another
-// server connection, its statement is gone. The second's open transaction keeps its server
-// connection occupied.
+// prepareOnTwoConnections tests whether a pooler mixes up prepared statements. Like concurrent
+// requests, it prepares a statement of the same name on two client connections, and then runs it on the
+// first.
+//
+// A faulty pooler makes one of those steps fail. If the second client gets the server connection that
+// the first has used, the name is already taken. If the first client later gets a different server
+// connection, its statement is missing there. The second client stays in a transaction, so that its
+// server connection remains occupied.
 func (d *database) prepareOnTwoConnections(ctx context.Context) error {
 	const name, query = "retryproof_probe", "SELECT 1"
 

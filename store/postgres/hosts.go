@@ -99,9 +99,9 @@ func (d *database) pickPrimary(c *pgxpool.Config) {
 	}
 }
 
-// probe connects to each host in the background to find out whether it has been promoted. It skips
-// those that are already being probed, so that a dead or slow host has one attempt at a time. The
-// channel is closed when the probes that this call started have ended.
+// probe connects to each host in list, in the background, to find out whether it has been promoted to
+// primary. It skips hosts that are already being probed, so that a dead or slow host has one attempt at
+// a time. The returned channel is closed when the probes that this call started have ended.
 func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []host) <-chan struct{} {
 	several := len(listHosts(config)) > 1
 
@@ -119,8 +119,9 @@ func (d *database) probe(ctx context.Context, config *pgx.ConnConfig, list []hos
 			defer d.probing.Delete(h)
 			found := d.identifyAddresses(context.WithoutCancel(ctx), only)
 
-			// Associate h with a server only if the URL lists several hosts and h leads to exactly one
-			// server. A single name may move between servers.
+			// fixed reports whether h can be treated as the permanent address of one server. That
+			// requires that the URL lists several hosts and that h leads to exactly one server. If the
+			// URL has a single host name, that name may move between servers.
 			fixed := several && len(found) == 1
 			for _, s := range found {
 				if fixed {

@@ -40,7 +40,9 @@ func (d *database) buildIndexes(ctx context.Context) error {
 	conn := pooled.Hijack() // Closing it releases the lock and discards the settings.
 	defer func() { _ = conn.Close(ctx) }()
 
-	// Poll for the lock. A statement that waited for it would deadlock with its holder's build.
+	// Poll for the migration lock instead of waiting for it in a statement. The lock's holder may be
+	// running CREATE INDEX CONCURRENTLY, which would wait for that statement, and the two would
+	// deadlock.
 	for {
 		var locked bool
 		if err := conn.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", d.migrationLock()).Scan(&locked); err != nil {
@@ -67,7 +69,8 @@ func (d *database) buildIndexes(ctx context.Context) error {
 	statements := []string{"SET lock_timeout = 0; SET statement_timeout = 0"}
 	_, indexes := d.splitIndexes(steps)
 	for _, index := range indexes {
-		for _, sql := range []string{index.Undo, index.SQL} { // An interrupted build leaves an invalid index.
+		// Drop each index before creating it, because an interrupted build leaves an invalid index.
+		for _, sql := range []string{index.Undo, index.SQL} {
 			statements = append(statements, strings.Replace(sql, " INDEX ", " INDEX CONCURRENTLY ", 1))
 		}
 	}

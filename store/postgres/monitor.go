@@ -122,8 +122,9 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 	conn.Release()
 }
 
-// observe runs after each call and triggers a background check for a newly promoted primary. If the
-// call timed out or reached a read-only server, it also triggers a ping of all idle connections.
+// observe runs after each call and triggers a background check for a newly promoted primary. If err
+// shows that a restore has replaced the tables, it triggers an inspection of them. If the call timed
+// out or reached a read-only server, it also triggers a ping of all idle connections.
 func (d *database) observe(ctx context.Context, err error) {
 	d.monitor.probe.Request()
 	d.watchTables(err)

@@ -106,8 +106,10 @@ const selectRegions = `WITH tables AS (
 		SELECT pubname::text FROM pg_publication_tables WHERE schemaname = $1::text GROUP BY pubname
 		HAVING count(*) = ALL (SELECT count(*) FROM tables UNION TABLE subscribed)) END`
 
-// CheckRegion returns an error if logical replication wrote to the store's tables when it was opened,
-// unless they were all replicated, and published under the Region's name. retryproof.New calls it.
+// CheckRegion checks that a database that receives logical replication is set up as the writable Region
+// named region. All the store's tables must be replicated to this database, and also published from it
+// under that name. CheckRegion uses the state from when the store was opened, and returns nil if no
+// server replicated to those tables. retryproof.New calls it.
 //
 // Writable Regions are experimental: a minor release may redesign or remove them.
 func (s *Store) CheckRegion(region string) error {
@@ -120,9 +122,11 @@ func (s *Store) CheckRegion(region string) error {
 		"after a cutover, drop the subscription instead", s.db.regions))
 }
 
-// Linearizable reports whether no other server replicated to the store's tables when it was opened.
-// retryproof.New requires that of a key store for strong claims.
+// Linearizable reports whether this server is the only writer of the store's tables. It is false if
+// logical replication wrote to them when the store was opened, because two Regions could then claim the
+// same idempotency key. With StrongClaims, retryproof.New rejects a KeyStore that reports false.
 func (s *Store) Linearizable() bool { return s.db.regions == nil }
 
-// Unwrap returns the [Store] that s is built on, for retryproof.New.
+// Unwrap returns the [Store] that s is built on, so that retryproof.New can find its optional methods,
+// such as [Store.CheckRegion].
 func (s *SQL) Unwrap() any { return s.base }

@@ -81,14 +81,17 @@ func (d *database) readGeneration(ctx context.Context) (int64, error) {
 	return generation, setupError(err)
 }
 
-// watchTables has the tables inspected in the background if err calls for that.
+// watchTables triggers a background run of [database.followTables], which lets the store use its tables
+// again after a restore. It does so if err reports that the tables have been replaced, or if the store
+// does not know their generation (an OID that changes when they are recreated).
 func (d *database) watchTables(err error) {
 	if errors.Is(err, errReplaced) || d.Generation.Load() == 0 {
 		d.monitor.tables.Request()
 	}
 }
 
-// statementError is like notDone, and also notices replaced tables.
+// statementError converts the error of a statement to a store error, like notDone. If the error shows
+// that a restore has replaced the tables, it also triggers their inspection in the background.
 func (d *database) statementError(err error) error {
 	err = notDone(err)
 	d.watchTables(err)
@@ -129,7 +132,9 @@ func (d *database) checkRestored(ctx context.Context) error {
 	defer cancel()
 
 	return d.inTx(ctx, func(tx pgx.Tx) error {
-		// The application's indexes, triggers and foreign keys can come after the store's.
+		// Complete store tables do not prove that the restore has ended. pg_restore may create the
+		// application's indexes, triggers and foreign keys after the store's, so it must have
+		// disconnected.
 		var restoring bool
 		if err := tx.QueryRow(ctx, "SELECT "+restoreRuns).Scan(&restoring); err != nil {
 			return err
@@ -182,9 +187,10 @@ func restoreRunsError(cause error) error {
 	}
 }
 
-// awaitRestore waits while pg_restore is connected to the database. Tables that look complete may still
-// lack rows, or the application's indexes and triggers. Creating missing ones would begin a new
-// installation, which knows none of the earlier requests.
+// awaitRestore waits while pg_restore is connected to the database, so that the store does not check or
+// migrate a half-restored schema. Tables that look complete may still lack rows, or the application's
+// indexes and triggers. And if the store created the tables that are still missing, it would begin a
+// new installation, which has no record of the earlier requests.
 func (d *database) awaitRestore(ctx context.Context) error {
 	for {
 		var restoring bool

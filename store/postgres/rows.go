@@ -161,11 +161,13 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	}
 }
 
-// rowsPerJoin returns how many of n existing rows of t one statement should read or change.
+// rowsPerJoin returns how many of n existing rows of t one statement should read or change. That is
+// normally all of them.
 //
-// A table with a sequence is a queue, and is usually analyzed as empty. PostgreSQL then joins it to an
-// array by scanning it, with all the dead rows that an old snapshot keeps. It always looks a single
-// key up, so a few rows get a statement each.
+// A table with a Sequence column is used as a queue, so PostgreSQL's statistics usually show it as
+// empty. To join such a table to an array of keys, PostgreSQL scans it, including all the dead rows
+// that an old snapshot keeps. For a single key it always uses the index. So if there are only a few
+// rows, each gets its own statement.
 func rowsPerJoin(t *store.Schema, n int) int {
 	const few = 8
 	if t.Sequence != "" && n <= few {
@@ -187,7 +189,9 @@ func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative
 			needed[column] = 1
 		}
 	}
-	if !slices.Contains(needed, 1) { // Nothing changes, which requires a table without versions.
+	// No column changes, so there is nothing to send. This happens only in a table without row
+	// versions, because every write changes the version.
+	if !slices.Contains(needed, 1) {
 		return
 	}
 	for column := range t.Key {

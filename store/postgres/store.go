@@ -246,8 +246,9 @@ func (d *database) connect(ctx context.Context, parsed *pgxpool.Config) (err err
 	}
 	parsed.MaxConns, parsed.MinConns, parsed.MinIdleConns = int32(d.config.MaxConns), 0, 0
 
-	// The pool reuses the latest connection, but each check reorders them. Checks that were more frequent
-	// than MaxIdle would make several take turns, and none of those would expire.
+	// The pool hands out its most recently used connection, so the others stay idle and expire. But
+	// each health check reorders the idle connections. If checks were more frequent than MaxIdle,
+	// several connections would be used in rotation, and none of them would expire.
 	parsed.MaxConnIdleTime = min(parsed.MaxConnIdleTime, sweep.MaxIdle)
 	parsed.HealthCheckPeriod = min(parsed.HealthCheckPeriod, sweep.MaxIdle*3/2)
 
@@ -322,8 +323,9 @@ const selectSettings = `SELECT current_setting('array_nulls') = 'off', current_s
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'statement_timeout'),
 	(SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout')`
 
-// scan reads the result of the query selectSettings into s. It is called for the private pool and
-// for the application's, and asyncCommit stays set if either has synchronous_commit off.
+// scan reads the result of the query selectSettings into s, and returns an error if array_nulls is off.
+// It is called for the private pool and for the application's. s.asyncCommit stays set if either pool
+// has synchronous_commit off.
 func (s *settings) scan(row pgx.Row) error {
 	var level string
 	var async, noNulls bool

@@ -76,7 +76,8 @@ func (s *Store) Drop(ctx context.Context) error {
 	ctx, cancel := defaultTimeout(ctx, migrationTimeout)
 	defer cancel()
 
-	// Discard the tables' identity, so that those created next are not mistaken for a restore.
+	// The store remembers an OID (the generation) to notice when a restore recreates its tables. Reset
+	// it, so that the tables that are created next are not mistaken for a restore.
 	defer s.db.Generation.Store(0)
 	return s.db.inTx(ctx, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, s.db.Drop(s.db.config.Tables))

@@ -88,7 +88,9 @@ func (d *database) txConfig(conn apptx.Conn, opts store.TxOptions) apptx.Config 
 		// predates the advisory lock, so a lookup inside the transaction could be stale as well.
 		Stale: isolation > store.ReadCommitted && len(keys) > 0,
 
-		// At the higher levels, the same predicate lock would be held while the application runs.
+		// Lock the rows as they are read only under READ COMMITTED. At the higher levels, that read
+		// inside the transaction could take the predicate lock described above, and hold it while the
+		// application runs.
 		Locked: opts.ForUpdate && isolation == store.ReadCommitted,
 	}
 }
@@ -200,9 +202,9 @@ func (c *pgxConn) Commit(ctx context.Context, writes []store.Write) error {
 	}
 	c.db.queue(b, writes, false)
 
-	// A unique violation is a lost race if the store's writes raise it, but the application's
-	// deferred constraint if COMMIT does. written tells them apart: it is set once the last write
-	// has succeeded.
+	// A unique violation has two possible causes. If one of the store's writes raises it, a concurrent
+	// transaction inserted the same key first. If COMMIT raises it, one of the application's deferred
+	// constraints failed. written tells them apart: it is set once the last write has succeeded.
 	written := b.Len() == 0
 	if !written {
 		b.QueuedQueries[b.Len()-1].Exec(func(pgconn.CommandTag) error {
@@ -241,6 +243,8 @@ func (c *pgxConn) Rollback(ctx context.Context, keys []store.Key) ([]store.Row, 
 	return rows, c.db.send(ctx, c.conn, b)
 }
 
+// Check implements apptx.Conn. It returns an error if the connection is no longer in a transaction,
+// which means that the application ended the transaction on the raw connection.
 func (c *pgxConn) Check(context.Context, bool) error {
 	if c.conn.PgConn().TxStatus() == txIdle {
 		return store.Ended(nil)

@@ -109,10 +109,12 @@ func classifyCommitError(err error) error {
 	return store.Unconfirmed(redact(err))
 }
 
-// IsFault reports whether err, from one of the application's statements, is a fault of the database
-// rather than an objection to the data. The client uses it for errors of Operation.Prepare.
+// IsFault reports whether err, from one of the application's statements, means that the database
+// failed. It returns false if the database only rejected the data, as in a constraint violation. The
+// client uses it to classify the errors of Operation.Prepare.
 func (*Store) IsFault(err error) bool {
-	// Matching the text, as for other drivers, would also catch an application's "the card is locked".
+	// Recognize only the errors of modernc.org/sqlite. For other drivers, classify matches the error's
+	// text, so it would mistake an application's own error, such as "the card is locked", for a fault.
 	if _, ok := errors.AsType[*driver.Error](err); !ok {
 		return false
 	}

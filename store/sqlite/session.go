@@ -51,7 +51,8 @@ func (d *database) acquireWriter(ctx context.Context) (*sql.Conn, func(), error)
 		return nil, nil, err
 	}
 
-	// A free lock is taken without a timer, which could win the select after a pause of the process.
+	// First try to take the lock without a timer. If the process paused before the inner select, its
+	// timer could have expired, and select could choose the timeout although the lock is free.
 	select {
 	case d.writeLock <- struct{}{}:
 	default:
@@ -184,7 +185,8 @@ func (d *database) snapshot(ctx context.Context, f func(q sqltable.Query) error)
 	}
 	defer release()
 
-	// BeginTx could take the write lock, depending on the handle's DSN.
+	// Send BEGIN DEFERRED as a statement, because conn.BeginTx could take the write lock, depending on
+	// the handle's DSN.
 	tx := sqltable.Tx{DB: &d.DB, Query: conn}
 	if err := tx.Exec(ctx, "BEGIN DEFERRED"); err != nil {
 		return notDone(err)

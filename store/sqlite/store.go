@@ -232,8 +232,9 @@ func (s *Store) Update(ctx context.Context, op store.Op) error {
 	return s.DB.Update(ctx, op)
 }
 
-// ConnectionPool implements [store.Pooled]. SQLite has one writer. With a size of two, background work
-// queues one transaction at a time for it, so a request waits for one at most.
+// ConnectionPool implements [store.Pooled]. It always reports a size of 2, although SQLite has one
+// writer. By default, background work may use half of a pool, so it runs one transaction at a time. A
+// request then waits for at most one background transaction.
 func (s *Store) ConnectionPool() (pool any, size int) { return s.db.app, 2 }
 
 // RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.

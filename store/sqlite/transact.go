@@ -58,8 +58,9 @@ func (s *Store) Within(tx *sql.Tx) store.DB { return s.pool.Within(tx) }
 // ownTx implements apptx.Rows for a transaction that the application began.
 type ownTx struct{ sqltable.Tx }
 
-// Session fails if SQLite has rolled back the transaction, because the session's savepoint would
-// then commit by itself. BEGIN succeeds only outside a transaction.
+// Session begins an update in a transaction that the application began. It fails if SQLite has rolled
+// that transaction back, because the update would then commit by itself. To find out, it sends BEGIN,
+// which succeeds only outside a transaction.
 func (t ownTx) Session(ctx context.Context) (store.Session, error) {
 	if t.Exec(ctx, "BEGIN") == nil {
 		_ = t.Exec(ctx, "ROLLBACK")

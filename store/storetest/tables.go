@@ -59,8 +59,9 @@ func extremeRow(t *store.Schema, n int) store.Row {
 func (fx *fixture) fillTables(tables []*store.Schema) {
 	all := fx.instances()
 	for _, s := range tables {
-		// Without its sequence, the database keeps the extreme keys. The table has no Go type, so its
-		// rows are written with Tx.SetRow.
+		// Use a copy of the schema without its Sequence, so that the database stores the extreme keys
+		// instead of numbering the rows itself. The table has no Go type, so its rows are written with
+		// Tx.SetRow.
 		t := &store.Table[store.Row]{Schema: new(*s)}
 		t.Sequence = ""
 
@@ -120,7 +121,9 @@ func (fx *fixture) checkRoundTrip(t *store.Schema, rows []store.Row) {
 	}
 }
 
-// leavesToTTL reports whether the driver omits r from an index; see [store.Table.Disposable].
+// leavesToTTL reports whether the driver is expected to omit r from the named index. A database that
+// deletes expired rows itself, as DynamoDB's TTL does, omits them from the table's expiry index; see
+// [store.Table.Disposable]. The suite recognizes such a driver by store.Metered.
 func (fx *fixture) leavesToTTL(t *store.Schema, index string, r store.Row) bool {
 	_, metered := fx.DB.(store.Metered)
 	_, disposable := t.DisposableAt(r)

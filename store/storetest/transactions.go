@@ -43,7 +43,9 @@ func within(fx *fixture) {
 				return err
 			}
 
-			if end == nil { // A driver may also reject the outside read.
+			// In the run that commits, check that a read outside the transaction does not see the row
+			// yet. A driver may instead reject that read.
+			if end == nil {
 				if outside, err := fx.Read(ctx, key("own")); err == nil && outside[0] != nil {
 					fx.Error("uncommitted row is visible outside the transaction")
 				}

@@ -36,7 +36,8 @@ func (b *breaker) begin() error {
 		return nil
 	}
 
-	// Once the pause is over, only the caller that starts the next one may proceed.
+	// Reject calls until the pause is over. After that, concurrent callers race to move b.until one
+	// second ahead. Only the caller whose CompareAndSwap succeeds may call the server.
 	if now.UnixMicro() < until || !b.until.CompareAndSwap(until, now.Add(probeInterval).UnixMicro()) {
 		return errBreakerOpen
 	}

@@ -83,7 +83,9 @@ func Redacted(url string) string {
 	end := strings.IndexAny(url, "?#;= ") // parameters start here
 	at := strings.LastIndexByte(url, '@') // credentials end here
 	if end >= 0 && at > end {
-		return "…" // either character may be part of the password
+		// A parameter seems to start before the credentials end. Either the '@' or the character at end
+		// may be part of a password, so no part of the URL is safe to show.
+		return "…"
 	}
 
 	if end >= 0 {
@@ -138,8 +140,9 @@ func Background(ctx context.Context, run func(context.Context) error) (stop func
 	}
 }
 
-// Essential is like [Background] for work without which the program must not go on. The returned
-// context ends with ctx, or when run returns.
+// Essential is like [Background], for work without which the program must not continue. It also returns
+// a context that is canceled when ctx is, or when run returns. A caller that waits on that context thus
+// shuts down if the work stops.
 func Essential(ctx context.Context, run func(context.Context) error) (_ context.Context, stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	return ctx, Background(ctx, func(ctx context.Context) error {

@@ -49,7 +49,8 @@ func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 		child.Help = firstSentence(child.Help)
 	}
 	for node := selected; node != nil; node = node.Parent {
-		node.Group = nil // or the subcommands would inherit it as their heading
+		// Clear the group, or the subcommands would inherit it as their heading.
+		node.Group = nil
 	}
 
 	return kong.DefaultHelpPrinter(options, ctx)

@@ -30,7 +30,8 @@ func FingerprintSecrets() ([]string, error) {
 	for i := range secrets {
 		secrets[i] = strings.TrimSpace(secrets[i])
 
-		// Only the first secret may be empty.
+		// An empty secret stands for plain hashes, and is used to introduce the first real secret
+		// gradually. It is accepted only in the first position.
 		if n := len(secrets[i]); n < 32 && (n > 0 || i > 0) {
 			return nil, Misusef("%s: secret %d is shorter than 32 bytes: create one with openssl rand -hex 32",
 				fingerprintSecrets, i+1)

@@ -95,7 +95,9 @@ func (c *Flags) open(ctx context.Context, tables []*store.Schema) (migratable, e
 	if c.Store == "memory" || c.Action == "sql" && strings.HasPrefix(c.Store, "dynamodb:") {
 		return nil, cli.Misusef("--store %s does not support migrate %s", c.Store, c.Action)
 	}
-	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" { // only up may create the file
+	// Opening a missing SQLite file creates it, which only the action up may do. A URL with an empty
+	// path is checked even for up, so that it is rejected.
+	if c.Action != "up" || c.Store == "sqlite:" || c.Store == "sqlite://" {
 		if err := open.CheckSQLiteFile(c.Store); err != nil {
 			return nil, err
 		}

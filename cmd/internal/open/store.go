@@ -39,10 +39,12 @@ func IsPostgres(url string) bool {
 	return strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://")
 }
 
-// Features returns the library's features whose tables must exist. Nil selects all of them.
+// Features returns the library's features whose tables a driver checks or creates in this mode. For
+// RequireSchema it returns an empty list, which selects no feature, because an application's database
+// may have only some of the library's tables. For the other modes it returns nil, which selects all.
 func (m SchemaMode) Features() []store.Feature {
 	if m == RequireSchema {
-		return []store.Feature{} // an application's database may have only some of the library's tables
+		return []store.Feature{}
 	}
 	return nil
 }

@@ -114,7 +114,8 @@ func (l *connLimiter) accept(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, info)
 }
 
-// remoteHost returns the address of a client or, for IPv6, its network, in which it can use any address.
+// remoteHost returns the address by which a client's connections are counted. For IPv6 it returns the
+// /64 network, because one client can use any address in that network.
 func remoteHost(c net.Conn) string {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	address, err := netip.ParseAddr(host)
@@ -197,8 +198,9 @@ func (l *connLimiter) hold(r *http.Request, n int) {
 	l.held += n
 }
 
-// admits reports whether there is room for another request on a connection. HTTP/2 must not multiply
-// the limit, so once that many requests are being handled, each connection gets only one.
+// admits reports whether there is room for another request on a connection. One HTTP/2 connection can
+// carry many requests, which must not multiply the limit. So once the server is handling maxConns
+// requests, it admits a new one only on a connection that has none in progress.
 func (l *connLimiter) admits(info *connInfo) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -213,8 +215,9 @@ func (l *connLimiter) inUse(info *connInfo) bool {
 }
 
 // authenticate wraps next so that a request with a valid bearer token marks its connection as
-// authenticated. Such a request also gets new read and write deadlines: the timeout is buyers if it
-// comes from a buyer, and others otherwise. Any other request is limited by [pendingRequests].
+// authenticated. Such a request also gets new read and write deadlines. The parameter buyers is the
+// timeout for a buyer's request, and others is the timeout for every other role. A request without a
+// valid token is limited by [pendingRequests].
 func (l *connLimiter) authenticate(tokens *Tokens, buyers, others time.Duration, next http.Handler) http.Handler {
 	anonymous := newPendingRequests(l, 0).limit(next)
 

@@ -118,10 +118,11 @@ func (all *pendingRequests) charge(p *pendingRequest, n int64) (evicted []*pendi
 	return evicted
 }
 
-// worst returns the request to abort so that active can continue: the oldest one of the client
-// address that uses the most memory, or nil if there is no other. It never picks active, whose first
-// bytes would otherwise make it cost more than any number of stalled requests from different
-// addresses.
+// worst returns the request to abort so that the request active can continue. It picks the oldest
+// request of the client address that uses the most memory, or nil if active is the only request.
+//
+// It never picks active. Many stalled requests from different addresses may each cost only requestCost.
+// The first bytes of a body would then make active the most expensive, and no upload could finish.
 func (all *pendingRequests) worst(active *pendingRequest) (worst *pendingRequest) {
 	var most int64
 	for p := range all.costs {
@@ -148,6 +149,8 @@ func (all *pendingRequests) remove(p *pendingRequest) {
 	}
 }
 
+// grow adds n bytes to the memory that p counts for, and aborts the requests that no longer fit the
+// budget.
 func (p *pendingRequest) grow(n int64) {
 	for _, evicted := range p.all.charge(p, n) {
 		evicted.abort()

@@ -119,7 +119,7 @@ func (s *Server) Serve(listener net.Listener, handler http.Handler) error {
 		limiter.maxAnonymous = limiter.maxConns
 		s.public.MaxHeaderBytes = 64 << 10 // as much as common application servers accept
 
-		// An upload advances by one buffer per round trip.
+		// An HTTP/2 upload advances by one buffer per round trip, so large uploads need a larger buffer.
 		s.public.HTTP2.MaxReceiveBufferPerConnection = 1 << 20
 		pending := newPendingRequests(limiter, c.MaxBuffered)
 		handler = limitStalls(pending, c.StallTimeout, handler)
@@ -148,7 +148,9 @@ const privateConnections = 500
 // whose token is in tokens, which may be nil.
 func (s *Server) ServePrivate(listener net.Listener, tokens *Tokens, handler http.Handler) (stop func() error) {
 	log := s.config.Log.With("listener", listener.Addr().String())
-	limiter := newConnLimiter(anonymousShare*privateConnections, log) // all count as anonymous
+	// All connections of this listener count as unauthenticated, and those get only 1/anonymousShare of
+	// the limit. Multiplying by anonymousShare makes the effective limit privateConnections.
+	limiter := newConnLimiter(anonymousShare*privateConnections, log)
 	handler = newPendingRequests(limiter, 0).limit(handler)
 	if s.config.AccessLog {
 		handler = logRequests(log, tokens, handler)

@@ -16,14 +16,18 @@ import (
 func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Handler) http.Handler {
 	limiter := pending.limiter
 
-	// An HTTP/2 client can block even the shortest response, and would so fill the limit on requests.
+	// An HTTP/2 client can block even the shortest response by accepting no data. Such requests could
+	// use up the limit on open requests. So writes tracks the HTTP/2 writes in progress, and aborts
+	// some of them once they number more than half of the connection limit.
 	writes := newPendingRequests(limiter, 0)
 	writes.budget = int64(limiter.maxConns/2) * requestCost
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !limiter.admits(connOf(r)) {
 			limiter.warn()
-			panic(http.ErrAbortHandler) // a response could block, and keep the request open
+			// Abort without a response, because the client could block a response and so keep the
+			// request open.
+			panic(http.ErrAbortHandler)
 		}
 
 		g := &stallGuard{
@@ -44,7 +48,8 @@ func limitStalls(pending *pendingRequests, timeout time.Duration, next http.Hand
 			defer g.upload.release()
 			g.beforeRead() // also covers the body that net/http discards if next does not read it
 
-			// net/http inspects the type of the original request's body, so it must not change.
+			// withPending returns a copy of the request, so only the copy's body is replaced. The
+			// original's body must not change, because net/http inspects its type.
 			r = withPending(r, g.upload)
 			r.Body = guardedBody{ReadCloser: r.Body, guard: g}
 		}
@@ -96,7 +101,8 @@ func (g *stallGuard) afterRead(err error) {
 		if g.upload != nil {
 			g.upload.release()
 		}
-	case g.request.ProtoMajor > 1: // an HTTP/2 deadline also expires between reads
+	// An HTTP/2 deadline expires even while no read is in progress, so clear it until the next read.
+	case g.request.ProtoMajor > 1:
 		_ = g.controller.SetReadDeadline(time.Time{})
 	}
 }

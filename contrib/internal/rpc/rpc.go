@@ -114,7 +114,8 @@ func (s *Server) Serve(ctx context.Context, r Request, input any, method func(co
 		retryproof.WithInfo(&info), retryproof.WithIsolation(s.config.Isolation), r.Wait())
 
 	switch {
-	// The client gets the method's own error, unless it would mistake that for the state of its key.
+	// The client gets the method's own error, unless that has a code such as "in-progress". Such a code
+	// is about another idempotency key, and the client would mistake it for the state of its own.
 	case rolledBackByMethod(err) && !slices.ContainsFunc(last.Details, describesKey):
 		return last, nil
 	case err != nil:
@@ -164,8 +165,9 @@ func (s *Server) scope(ctx context.Context, r Request) (retrytype.Scope, error) 
 // failed, it returns an error that rolls the transaction back.
 func (s *Server) toStore(response Response) (storedResponse, error) {
 	if response.Err != nil {
-		// The method's code must not be mistaken for the key's status. Only a conflict keeps its
-		// code, which makes the transaction run again.
+		// Replace the retryproof code of the method's error, so that it is not mistaken for the state of
+		// this request's key. Only a transaction conflict keeps its code, which makes the transaction
+		// run again.
 		code := retrytype.CodeUnavailable
 		if retrytype.CodeOf(response.Err) == retrytype.CodeConflict {
 			code = retrytype.CodeConflict
@@ -210,9 +212,9 @@ func rolledBackByMethod(err error) bool {
 		retrytype.CodeOf(err) != retrytype.CodeConflict
 }
 
-// publicError returns the error to show to the client. Errors about the idempotency key are
-// unchanged. Any other is logged, and replaced by one that states only whether the transaction
-// rolled back or may have committed.
+// publicError returns the error to show to the client. Errors about the idempotency key are unchanged.
+// Any other error is logged, and replaced by one without internal details. The replacement states
+// whether the transaction rolled back or may have committed, and whether a retry can help.
 func (s *Server) publicError(ctx context.Context, r Request, id retrytype.ID, err error) error {
 	public := &retrytype.Error{
 		Code:    retrytype.CodeUnavailable,

@@ -45,8 +45,9 @@ var statusCodes = map[retrytype.Code]code.Code{
 
 const domain = "github.com/retryproof/retryproof"
 
-// describesKey reports whether detail, from a method's own error, is one that a client would take for
-// the state of its idempotency key.
+// describesKey reports whether detail, which comes from an RPC method's own error, has a retryproof code
+// such as "in-progress" or "key-reused". A client would read such a code as the state of its own
+// idempotency key.
 func describesKey(detail any) bool {
 	info, _ := detail.(*errdetails.ErrorInfo)
 	return info.GetDomain() == domain && core.DescribesKey(retrytype.Code(info.GetReason()))

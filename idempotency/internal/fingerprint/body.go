@@ -40,8 +40,11 @@ func Format(f retrytype.Fingerprint) string {
 }
 
 // Request returns the fingerprint of the query and body of r. limit caps the decompressed size of
-// the body, and ignore lists the fields to leave out; see [Body]. If the route has a custom
-// endpoint, which is otherwise empty, it also covers the path parameters that endpoint omits.
+// the body, and ignore lists the fields to leave out; see [Body].
+//
+// endpoint is the route's custom endpoint, or "" if it has none. With a custom endpoint, the
+// fingerprint also covers the path parameters that the endpoint omits. Without one, it covers the
+// rewritten path, if middleware has rewritten it.
 func Request(r *http.Request, body []byte, limit int64, ignore []string, endpoint string) (retrytype.Fingerprint, error) {
 	fields, err := Body(r.Header, body, limit, ignore)
 	if err != nil {

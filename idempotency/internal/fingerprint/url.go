@@ -19,7 +19,8 @@ func Endpoint(r *http.Request) string {
 	return strings.ToUpper(r.Method) + " " + sentPath(r)
 }
 
-// Target is like [Endpoint], but follows a rewrite of the path.
+// Target is like [Endpoint], but if middleware has rewritten the path, it uses the rewritten path.
+// Stripping a prefix does not count as a rewrite.
 func Target(r *http.Request) string {
 	return strings.ToUpper(r.Method) + " " + fullPath(r)
 }
@@ -49,8 +50,9 @@ func fullPath(r *http.Request) string {
 	return current
 }
 
-// appendRewrite appends a fingerprint field for a rewritten path. Middleware may have put a tenant or a
-// resource there, and a request for one must not get the response for another.
+// appendRewrite appends a fingerprint field for the path of r, if middleware has rewritten that path.
+// The rewrite may have added a tenant or a resource, and a request for one tenant or resource must not
+// get the stored response for another.
 func appendRewrite(fields []retrytype.Field, r *http.Request) []retrytype.Field {
 	if r.RequestURI == r.URL.EscapedPath() {
 		return fields
@@ -83,8 +85,9 @@ func AppendQuery(fields []retrytype.Field, u *url.URL) []retrytype.Field {
 }
 
 // appendParameters appends a fingerprint field for each segment of the path of r that neither the
-// endpoint nor r.Pattern spells out. Any of them may identify a resource. It does not ask the router
-// for its parameters, since the route may run outside it.
+// endpoint nor r.Pattern spells out. Such a segment may identify a resource, as the 1 in /orders/1 does
+// for the endpoint "POST /orders". It does not get the path parameters from the router, because the
+// idempotent route may wrap the router and so run before it.
 func appendParameters(fields []retrytype.Field, r *http.Request, endpoint string) []retrytype.Field {
 	// The words of the pattern and the endpoint. Each accounts for at most one segment of the path.
 	literals := strings.Split(strings.ReplaceAll(strings.ToLower(r.Pattern+" "+endpoint), " ", "/"), "/")

@@ -67,7 +67,8 @@ func (a *App) WantInvalid(err error, fields ...string) {
 	}
 }
 
-// WantUnsafe checks that err rejects the release, and contains the line to add.
+// WantUnsafe checks that err is retryproof.ErrUnsafeRelease. Its message must contain line, the code
+// that it tells the developer to add.
 func (a *App) WantUnsafe(err error, line string) {
 	a.Helper()
 	a.WantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
@@ -100,7 +101,8 @@ func (a *App) Stats() control.Stats {
 	return stats
 }
 
-// WantDeadLetters reads the dead letters in pages of one.
+// WantDeadLetters checks the IDs of a subscription's dead letters, in order. It reads them one per
+// page, which tests paging too, and reads one extra page to detect a surplus.
 func (a *App) WantDeadLetters(subscription string, want ...string) {
 	a.Helper()
 	var got []string

@@ -50,7 +50,8 @@ type FaultyDB struct {
 	Loads         atomic.Int64 // with Timeline, how many loads of a dump the driver has detected
 }
 
-// Lineage changes whenever Timeline or Loads does.
+// Lineage returns the text by which the library notices a failover or the load of a dump. It changes
+// whenever Timeline or Loads does. While Timeline is zero it is "", as for a driver that reports neither.
 func (f *FaultyDB) Lineage() string {
 	timeline := f.Timeline.Load()
 	if timeline == 0 {
@@ -108,7 +109,8 @@ func (f *FaultyDB) Transact(ctx context.Context, opts store.TxOptions, fn func(c
 	return f.call(opts.Name, func() error { return f.Store.Transact(ctx, opts, fn) })
 }
 
-// On replaces the next call with the given name. It may run the original now, later or never.
+// On intercepts the next store call with the given name, and runs replace instead. replace receives
+// the original call, and may run it now, later or never.
 func (f *FaultyDB) On(name string, replace func(call func() error) error) {
 	f.Intercept = func(called string, call func() error) error {
 		if called != name {

@@ -47,7 +47,8 @@ func NewMailer(a *App, configure ...func(*MailOperation)) *Mailer {
 	return m
 }
 
-// WatchedMailer returns a mailer that has recorded its database's lineage.
+// WatchedMailer returns a mailer whose database reports failovers. It runs recovery once, so that the
+// client records the database's current lineage and can notice a later [App.SwitchOver].
 func WatchedMailer(a *App, configure ...func(*MailOperation)) *Mailer {
 	a.Database.Timeline.Store(1)
 	m := NewMailer(a, configure...)

@@ -50,7 +50,7 @@ func (a *App) Drain() {
 	}
 }
 
-// DrainFor runs the tasks once per second.
+// DrainFor advances the manual clock by d, one second at a time, and calls [App.Drain] before each step.
 func (a *App) DrainFor(d time.Duration) {
 	for range d / time.Second {
 		a.Drain()
@@ -58,7 +58,8 @@ func (a *App) DrainFor(d time.Duration) {
 	}
 }
 
-// Idle lets d pass while the processes run.
+// Idle advances the processes' shared manual clock by d, one minute at a time. After each minute, every
+// process runs its background tasks.
 func Idle(d time.Duration, processes ...*App) {
 	for range d / time.Minute {
 		processes[0].Clock.Advance(time.Minute)

@@ -100,6 +100,7 @@ func Run(t testing.TB, c Config) *Cluster {
 	return cluster
 }
 
+// listenTLS changes the member's arguments so that it also accepts clients with mutual TLS at address.
 func (m *Member) listenTLS(address string, c Config) {
 	m.TLSAddress = address
 	m.args[slices.Index(m.args, "--listen-client-urls")+1] += ",https://" + address

@@ -50,7 +50,9 @@ func MySQLAdmin(t testing.TB, database, statement string) {
 	execMySQL(t, server.String(), names.Replace(statement))
 }
 
-// documentedUser creates a user with the grant that the guide gives to role, and returns its URL.
+// documentedUser creates a user for the database with the given URL, and returns that user's URL. It
+// takes the GRANT statement for role ("app" or "migrator") from the MySQL guide, so that tests verify
+// the documented rights.
 func documentedUser(t testing.TB, database, role string) string {
 	t.Helper()
 	address, password := parseURL(t, database), rand.Text()

@@ -172,6 +172,7 @@ var portsTried atomic.Int64
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
+		// Try ports from 10,000 to 19,999. The process ID makes each test binary start at another one.
 		port := 10_000 + (os.Getpid()*101+int(portsTried.Add(1)))%10_000
 		address := fmt.Sprint("127.0.0.1:", port)
 		reservation, err := net.ListenPacket("udp", address)

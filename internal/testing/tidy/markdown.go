@@ -203,11 +203,12 @@ func anchors(f *File) map[string]bool {
 			out[m[1]] = true
 		}
 		m := heading.FindStringSubmatch(line)
-		if m == nil || fenced[i] == "" {
+		if m == nil || fenced[i] == "" { // not a heading, or inside a code block
 			continue
 		}
 		slug := linkText.ReplaceAllString(m[1], "$1")
 		slug = strings.ReplaceAll(noSlug.ReplaceAllString(strings.ToLower(slug), ""), " ", "-")
+		// A repeated heading gets the suffix -1, -2 and so on.
 		name := slug
 		for n := 1; out[name]; n++ {
 			name = fmt.Sprintf("%s-%d", slug, n)

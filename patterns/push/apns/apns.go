@@ -118,12 +118,16 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 	return push.Receipt{}, c.classify(resp)
 }
 
-// classify converts an APNs error response to an error, based on its reason field. The status is
-// not enough: 400 can also mean a bad device token or a wrong topic.
+// classify converts an APNs error response to an error, based on its reason field. The status is not
+// enough: 400 can mean an invalid notification, but also a bad device token or a wrong topic. If APNs
+// reports that the authentication token has expired, classify also makes the next attempt create a new
+// one.
 func (c *Client) classify(resp *apns2.Response) error {
 	out := push.StatusError(resp.StatusCode, nil, resp.Reason)
 	switch resp.Reason {
-	case apns2.ReasonUnregistered: // not BadDeviceToken, which every device gets in the wrong environment
+	// Only Unregistered proves that the device is gone. BadDeviceToken does not: every device gets it
+	// if the client uses the wrong environment (sandbox or production).
+	case apns2.ReasonUnregistered:
 		return push.GoneError(resp.StatusCode, resp.Reason)
 	case apns2.ReasonBadTopic, apns2.ReasonMissingTopic, apns2.ReasonTopicDisallowed, apns2.ReasonIdleTimeout,
 		apns2.ReasonDeviceTokenNotForTopic: // with a wrong topic, every valid device gets this

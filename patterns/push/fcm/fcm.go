@@ -92,7 +92,8 @@ func New(c Config) (*Client, error) {
 func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, error) {
 	replaces := push.ShortID(n.ReplaceID, maxReplaceID)
 
-	// Fit may shorten the body. Its last call of this function leaves the request that fits.
+	// Fit calls the function repeatedly if it has to shorten the body. The last call is for the text
+	// that fits, so request then holds the message to send.
 	var request *fcmapi.SendMessageRequest
 	_, err := push.Fit(n, maxMessage, func(n push.Notification) ([]byte, error) {
 		request = messageOf(n, replaces)
@@ -132,8 +133,9 @@ func messageOf(n push.Notification, replaces string) *fcmapi.SendMessageRequest 
 	return &fcmapi.SendMessageRequest{Message: m}
 }
 
-// classify maps FCM error codes to outcomes
-// (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode).
+// classify converts the error of a send to one with an outcome, according to FCM's error codes
+// (firebase.google.com/docs/reference/fcm/rest/v1/ErrorCode). After a 401, it also replaces service,
+// the API client that made the send, so that the next attempt fetches a new access token.
 func (c *Client) classify(err error, service *fcmapi.Service) error {
 	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the message was never sent
 		return retrytype.Reject(retrytype.CodeUnauthorized,
@@ -149,7 +151,8 @@ func (c *Client) classify(err error, service *fcmapi.Service) error {
 	out := push.StatusError(e.Code, e.Header, code)
 	switch {
 	case code == "UNREGISTERED", hasMalformedToken(e):
-		// Not SENDER_ID_MISMATCH, which every device gets with another project's credentials.
+		// SENDER_ID_MISMATCH is deliberately not treated as a device that is gone. Every device gets
+		// that error if the client has another project's credentials.
 		return push.GoneError(e.Code, code)
 	case e.Code == http.StatusUnauthorized: // the token expired early; refresh it for the next attempt
 		if fresh, err := c.connect(); err == nil {

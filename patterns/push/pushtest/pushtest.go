@@ -87,8 +87,9 @@ func NewServer(t *testing.T, p Provider) *Server {
 			t.Errorf("the driver sent an invalid request to the fake provider: %v", err)
 		}
 
-		// Take the next scripted fault, if any. It returns false if it has rejected the message, and
-		// true if the message is accepted but gets no response.
+		// Take the next fault that the test has queued, if any. A fault is a function. It returns
+		// false if it has rejected the message, and true if the message is to be accepted without a
+		// response.
 		s.mu.Lock()
 		var fault func(http.ResponseWriter, *http.Request) bool
 		if len(s.next) > 0 {

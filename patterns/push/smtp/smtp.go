@@ -135,7 +135,8 @@ func (c *Client) Send(ctx context.Context, n push.Notification) (push.Receipt, e
 
 // messageID derives a stable Message-ID that reveals only a digest of the notification ID.
 func messageID(id, from string) string {
-	// The added space makes ShortID hash every ID. The sender's "@domain" completes the result.
+	// ShortID hashes an ID only if it is too long or has a special character. Appending a space makes
+	// it hash every ID. The hash is followed by the "@domain" of the sender's address.
 	return push.ShortID(id+" ", 64) + from[strings.LastIndexByte(from, '@'):]
 }
 
@@ -143,9 +144,10 @@ func messageID(id, from string) string {
 // 5.1 codes can concern the sender, whom many servers reject only in response to RCPT.
 var badRecipient = []string{"5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.10"}
 
-// classify converts an SMTP error to an error with an outcome. An explicit rejection is NotDone
-// (not sent). A missing response is NotDone before the content is sent and Unknown afterwards,
-// because the server may have accepted the message at the end of DATA.
+// classify converts an SMTP error to an error with an outcome. An explicit rejection is NotDone (not
+// sent). A missing response is NotDone before the content is sent and Unknown afterwards, because the
+// server may have accepted the message at the end of DATA. A 5xx reply to the recipient or the content
+// is permanent. If it means that the recipient does not exist, the error wraps push.ErrGone.
 func classify(err error) error {
 	var e *gomail.SendError
 	if !errors.As(err, &e) {
@@ -164,6 +166,7 @@ func classify(err error) error {
 		Err:     reason(e),
 	}
 
+	// ErrorCode is the server's SMTP reply code, or 0 if there was no reply.
 	rejected := e.ErrorCode() >= 500
 	switch e.Reason {
 	case gomail.ErrSMTPRcptTo:

@@ -80,7 +80,8 @@ func New(c Config) (*Client, error) {
 		}
 	}
 
-	// Send could not tell a malformed key from a bad subscription, and would give up on every message.
+	// Check the keys' encoding now. Send cannot distinguish a malformed key from a bad subscription,
+	// so with such a key it would reject every message as invalid.
 	if c.PublicKey != "" && c.PrivateKey != "" && (!isBase64URL(c.PublicKey) || !isBase64URL(c.PrivateKey)) {
 		errs = append(errs, errors.New("webpush: PublicKey and PrivateKey must be VAPID keys in URL-safe base64"))
 	}
@@ -109,7 +110,8 @@ func isBase64URL(text string) bool {
 }
 
 // Check verifies that a subscription is well formed and uses an allowed host. Its errors have
-// CodePermanent and the outcome NotDone (not sent). That of a malformed one wraps push.ErrGone.
+// CodePermanent and the outcome NotDone (not sent). The error for a malformed subscription also wraps
+// push.ErrGone.
 func (c *Client) Check(subscription string) error {
 	_, err := c.read(subscription)
 	return err
@@ -140,7 +142,8 @@ func (c *Client) read(text string) (*webpushlib.Subscription, error) {
 		}
 	}
 
-	// The device is kept, because Config.Hosts may be what is wrong.
+	// This error does not wrap push.ErrGone, so the device stays registered. The mistake may be in
+	// Config.Hosts rather than in the subscription.
 	return nil, retrytype.Reject(retrytype.CodePermanent,
 		"webpush: the subscription endpoint is not an allowed push service", nil)
 }

@@ -46,6 +46,8 @@ type partition[E any] struct {
 	offsets            []int64
 }
 
+// isBehind reports whether the partition's next event is still at the broker: none is buffered, but
+// there are records to fetch.
 func (p *partition[E]) isBehind() bool { return len(p.buffered) == 0 && p.fetched < p.end }
 
 const (
@@ -247,8 +249,8 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		}
 	}
 
-	// Pause exactly the partitions whose buffers are full. Pausing nil returns those that are paused
-	// now, which are resumed first.
+	// Pause exactly the partitions whose buffers are full. PauseFetchPartitions(nil) only lists the
+	// partitions that are currently paused, so the first line resumes all of them.
 	s.client.ResumeFetchPartitions(s.client.PauseFetchPartitions(nil))
 	s.client.PauseFetchPartitions(map[string][]int32{s.topic: full})
 	if s.earliest() != nil {
@@ -275,7 +277,10 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 			p.fetched = r.Offset + 1
 			if !r.Attrs.IsControl() {
 				m := queuekafka.DecodeRecord(r)
-				if m.ID == "" { // a stream job needs a key for every event; a resent record gets a new one
+				// A stream job does not count an event without an ID, so derive one from the record's
+				// position. If the producer sends the record again, the copy gets a different ID and
+				// is counted too.
+				if m.ID == "" {
 					m.ID = fmt.Sprintf("record:%s:%d:%d:%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
 				}
 				p.buffered, p.offsets = append(p.buffered, s.decode(m)), append(p.offsets, r.Offset)

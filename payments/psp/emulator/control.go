@@ -89,7 +89,8 @@ func (c *Core) CloseDispute(ctx context.Context, id string, won bool) error {
 	})
 }
 
-// changeDispute is like [Core.change] for an open dispute, of which f gets a copy.
+// changeDispute calls f to modify a copy of the open dispute id, which is in the write's Intent.Dispute
+// field, and then commits the write; see [Core.change]. It returns an error if the dispute is not open.
 func (c *Core) changeDispute(ctx context.Context, id string, f func(*write) error) error {
 	c.mu.Lock()
 	intentID := cmp.Or(c.disputed[id], id)

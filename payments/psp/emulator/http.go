@@ -94,7 +94,8 @@ func (c *Core) serveAPI(ctx context.Context, r *http.Request, header http.Header
 		return Response{Status: fail.status, Body: fail.body()}, nil
 	}
 
-	// In process, no server has canonicalized the header's name.
+	// The Stripe adapter sends this header's name in lower case. A call in process passes through no
+	// HTTP server that would canonicalize the name, so look for both spellings.
 	key := cmp.Or(r.Header.Get("Idempotency-Key"), strings.Join(r.Header["idempotency-key"], ",")) //nolint:staticcheck // see above
 	resp, err := c.Do(ctx, Request{Method: r.Method, Path: r.URL.EscapedPath(), Key: key, Form: form})
 

@@ -185,9 +185,9 @@ func (c *Core) applyWrite(w *writeRecord) {
 	}
 }
 
-// insertOrdered marks the sequence number seq as used, and adds id to order, which is sorted by it, if
-// isNew is set. Records for different objects can reach the journal out of sequence, which must not
-// affect list results.
+// insertOrdered inserts id into order, which is sorted by sequence number, if isNew is set. In either
+// case it advances c.seq to at least seq, so that the number is not assigned again. Records for
+// different objects can reach the journal out of sequence, which must not affect list results.
 func (c *Core) insertOrdered(order []numbered, isNew bool, seq int64, id string) []numbered {
 	c.seq = max(c.seq, seq)
 	if !isNew {

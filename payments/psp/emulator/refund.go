@@ -131,7 +131,9 @@ func executeRefund(c *Core, w *write) *failure {
 	amount, _ := w.form.amount() // checkRefund has checked it
 	amount = cmp.Or(amount, left)
 
-	rejection := checkStep(amount, currencies[strings.ToUpper(i.Currency)]) // the cases below take precedence
+	// An amount that does not fit the currency's increment is rejected, but the other rejections below
+	// take precedence. An injected Decline fault applies only if nothing else rejects the refund.
+	rejection := checkStep(amount, currencies[strings.ToUpper(i.Currency)])
 	switch {
 	case i.status(w.now) != statusSucceeded:
 		rejection = invalid("payment_intent_unexpected_state", "payment_intent",

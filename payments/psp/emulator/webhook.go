@@ -109,8 +109,9 @@ type eventJSON struct {
 // held.
 func (c *Core) queueEvent(w *write, kind string, object any, due time.Time) {
 	e := event{Seq: c.nextSeq(), Type: kind, Due: due, Times: 1}
-	// Attempts, Refunded or the dispute's Moves changes with every write, which makes the ID unique
-	// per write while a retry after a journal error derives the same ID.
+	// Derive the event's ID from its kind and three counters: Attempts, Refunded and the number of the
+	// dispute's Moves. At least one counter changes between two events of the same kind, so their IDs
+	// differ. A retry after a journal error sees the same counters, and so derives the same ID.
 	name := kind
 	if d := w.Intent.Dispute; d != nil {
 		name += strconv.Itoa(len(d.Moves))

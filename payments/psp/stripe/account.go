@@ -25,7 +25,8 @@ func (c *Client) Account(ctx context.Context) (psp.Account, error) {
 		account.Mode = "live"
 	}
 
-	// stripe-go hides the status of a response that is not JSON, such as a compatible API's 404.
+	// Send the request without stripe-go, which hides the status of a response that is not JSON. A
+	// Stripe-compatible API that lacks this endpoint may return such a 404.
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.host+"/v1/account", http.NoBody)
 	if err != nil {
 		return account, err

@@ -207,7 +207,8 @@ func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	sent := r.Clone(r.Context())
 	keys := sent.Header["Idempotency-Key"]
 	delete(sent.Header, "Idempotency-Key")
-	// Cancel has no key. The random one that stripe-go adds would make requests irreproducible.
+	// Client.Cancel sets no idempotency key, so stripe-go adds a random one. Drop that key, because it
+	// would make the requests differ from run to run.
 	if keys != nil && !strings.HasSuffix(r.URL.Path, "/cancel") {
 		sent.Header["idempotency-key"] = keys
 	}
@@ -219,7 +220,8 @@ func (t noRetryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		sent.URL.Path, sent.URL.RawPath = prefixed.Path, prefixed.RawPath
 	}
 
-	// Connections usually go silent together, so the idle ones would time out too.
+	// After a timeout, close the idle connections. Connections to a host usually stop responding
+	// together, so requests on the idle ones would time out too.
 	response, err := t.base.RoundTrip(sent)
 	if pool, ok := t.base.(*http.Transport); ok && err != nil && errors.Is(r.Context().Err(), context.DeadlineExceeded) {
 		pool.CloseIdleConnections()

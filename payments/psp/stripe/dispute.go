@@ -52,9 +52,11 @@ func disputeOf(d *stripesdk.Dispute) psp.Dispute {
 	for _, t := range moved {
 		amount := t.Amount
 		if t.Currency != d.Currency {
-			// The transaction is in the account's settlement currency. The first one withdrew d.Amount,
-			// which gives the scale for converting it back. A remainder under 2% of the dispute comes
-			// from rounding or a missing rate, so it counts as a full return.
+			// The transaction is in the account's settlement currency, and must be converted to the
+			// dispute's currency. The first transaction withdrew exactly d.Amount, so scale this one by
+			// its ratio to the first. If the amount still withheld would then be less than 2% of
+			// d.Amount, that remainder comes from rounding or a missing exchange rate. Treat the
+			// transaction as returning everything.
 			amount = int64(math.Round(float64(d.Amount) * unconverted(t) / math.Abs(unconverted(moved[0]))))
 			if rest := held - amount; max(rest, -rest) < d.Amount/50 {
 				amount = held

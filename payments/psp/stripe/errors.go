@@ -199,8 +199,10 @@ func lookupError(ctx context.Context, err error) *retrytype.Error {
 // credential matches an API key, also a partly masked one, or a client secret.
 var credential = regexp.MustCompile(`\b[a-z]k_\S+|\S*(\*\*|_secret_)\S*`)
 
-// listError is like lookupError, but adds Stripe's message. Payments wait while a list fails, and
-// its request has no data about a buyer that the message could quote.
+// listError is like lookupError, but adds Stripe's message. An operator needs that detail, because new
+// payments wait while the check for lost commits cannot list Stripe's records. The message is safe to
+// include, because a list request has no data about a buyer that it could quote. Credentials in it are
+// redacted.
 func listError(ctx context.Context, err error) error {
 	out := lookupError(ctx, err)
 	if e, ok := errors.AsType[*stripesdk.Error](err); ok && e.Msg != "" {

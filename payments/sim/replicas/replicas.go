@@ -166,7 +166,10 @@ func (s session) Write(ctx context.Context, writes []store.Write) error {
 		c.newest[w.Key] = ch.n
 	}
 	var err error
-	ch.rows, err = s.Read(ctx, ch.keys) // sums replicate as values, not increments
+
+	// Read the rows back, because a write may be an increment of a sum. The other replicas receive the
+	// resulting value, not the increment.
+	ch.rows, err = s.Read(ctx, ch.keys)
 	for _, other := range c.of.replicas {
 		if other != c && !other.failed {
 			other.pending = append(other.pending, ch)

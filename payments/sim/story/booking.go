@@ -89,7 +89,9 @@ func (s *bookingServer) step(name string, call bookingCall) bookingStep {
 	})
 }
 
-// sagaStep returns a step whose provider deduplicates. call may return the ID of a charge.
+// sagaStep returns a saga step that runs call, and may repeat it because the provider deduplicates by
+// key. If call returns the ID of a charge, the step stores that ID in the saga's state. The timeline
+// shows the step's key as sagaName:name.
 func (st *stage) sagaStep(sagaName, name string, call bookingCall) bookingStep {
 	return saga.Call(name, saga.Operation[*store.Tx, booking, string]{
 		Call: func(ctx context.Context, key string, b booking) (string, error) {
@@ -173,7 +175,8 @@ func (s *bookingServer) callAirline(ctx context.Context, do func() error) (strin
 	return "", cmp.Or(s.d.Clock.Sleep(ctx, s.st.p.Network), err)
 }
 
-// effect is an action that a saga participant runs behind its barrier.
+// effect is an action that a saga participant, here the airline, runs behind its barrier. The barrier
+// is a record that keeps the action from running once it has been completed or canceled.
 type effect = func(context.Context) ([]byte, error)
 
 // setSeat returns the effect that changes the state of the seat.
@@ -212,7 +215,9 @@ func (s *bookingServer) hold(ctx context.Context, key string, _ booking) (string
 	})
 }
 
-// holdLate makes the reservation reach the airline at Params.LateAt.
+// holdLate makes the reservation with the given key reach the airline at Params.LateAt, and records
+// the airline's response. If the saga has released the seat by then, the airline rejects the
+// reservation, because the release has left a record of its cancellation (the barrier).
 func (s *bookingServer) holdLate(key string) {
 	st := s.st
 	st.addLine("network", s.tag, "stuck", "the reservation call is delayed until %s", Seconds(st.p.LateAt))
@@ -293,8 +298,9 @@ func (f *flight) book(at time.Duration, node, tag string) {
 	})
 }
 
-// finish runs the simulation until the saga, whose last step starts at t, has ended. It adds the
-// final state of the saga, the seat and any refunds to the scenario's result.
+// finish runs the simulation until the saga has ended. t is the time of the scenario's last action,
+// such as the phone's retry. finish then adds the final state of the saga, the seat and any refunds to
+// the scenario's result.
 func (f *flight) finish(t time.Duration) {
 	st, p := f.st, f.st.p
 	st.runUntil(t + 2*p.Deadline + 6*p.Network + 4*p.PSPLatency + 5*time.Second)

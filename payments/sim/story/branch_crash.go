@@ -156,7 +156,8 @@ var crashBranches = []scenario{{
 	lesson:      "Fencing rejects the stale owner's write, and it returns the stored response.",
 	constraints: wakeConstraints,
 	steps: func(p Params) []step {
-		// The deadlines limit the check of the release, the claim and the provider call.
+		// The request's first three deadlines are for the check of the release, the claim and the
+		// provider call. The server pauses before it sets the third.
 		return pauseSteps(p, sim.OpSetDeadline, 3)
 	},
 	expect: expectWake(1),
@@ -208,6 +209,9 @@ func expectWake(requests int) expectation {
 	return func(p Params, r *Result) {
 		expectTakeover(p, r, takeoverDoneAt(p)-p.PSPLatency, requests)
 		r.expectResponse(given, "A1, after resuming", "A1", "201 SUCCEEDED", p.WakeAt)
+
+		// The paused request (A1) finds the result in the idempotency key's record. If that record has
+		// expired by the time A1 resumes, it reads the payment's row instead.
 		from := choose(takeoverDoneAt(p)+p.KeyWindow < p.WakeAt, fromLedgerRow, fromKeyRecord)
 		r.given("source of A1's response", r.response("A1").From, from)
 		r.given("writes rejected by fencing", r.Fenced, 1)

@@ -158,6 +158,10 @@ var deviceBranches = []scenario{{
 func expectLikes(p Params, r *Result) {
 	like := fmt.Sprintf("sends LIKE(%d) about %s", p.FirstNumber, post)
 	unlike := fmt.Sprintf("sends UNLIKE(%d) about %s", p.FirstNumber+1, post)
+
+	// want lists the requests in the order in which they are sent, again is the response to the
+	// retried like, and unversioned is the final state without sequence numbers. The like is retried
+	// at ClientTimeout, which may be before or after the unlike.
 	want, again, unversioned := []string{like, like, unlike}, "200 duplicate liked", "unliked"
 	if p.UnlikeAt < p.ClientTimeout {
 		want, again, unversioned = []string{like, unlike, like}, "200 stale unliked", "liked"

@@ -20,7 +20,7 @@ var keyBranches = []scenario{{
 			merchant, method, currency, p.Amount, order)
 		steps := append(lostResponseSteps(p),
 			send(p.ClientTimeout+stepGap, request{node: "api-2", tag: "A2b", body: reordered}))
-		// In this scenario, the retry (A2) changes the amount.
+		// steps[3] is the phone's retry (A2). In this scenario, that retry changes the amount.
 		steps[3] = send(p.ClientTimeout, request{node: "api-2", tag: "A2", body: orderBody(p.OtherAmount)})
 		return append(steps, deliverySteps(p, predict(p, byID).settledAt)...)
 	},
@@ -82,6 +82,9 @@ var noGuardBranch = scenario{
 // A "given" check is one whose value the specification prescribes.
 func expectKeyReuse(p Params, r *Result) {
 	q := predict(p, byID)
+
+	// first is the expected response to the first retry (A2), which sends Params.OtherAmount. H1 is
+	// the display name of the original request's fingerprint, and H2 that of a different one.
 	first, fingerprint := "422 key-reused", "H2"
 	if p.OtherAmount == p.Amount {
 		first, fingerprint = q.responseTo(p, p.ClientTimeout), "H1"
@@ -92,6 +95,9 @@ func expectKeyReuse(p Params, r *Result) {
 	at := p.ClientTimeout + stepGap
 	r.expectResponse(given, "A2b, with reordered fields", "A2b", q.responseTo(p, at), at)
 	r.given("A2b's fingerprint", r.response("A2b").Fingerprint, "H1")
+
+	// The snapshot P2 is taken after A2. It must show that A2 has neither changed the key's record nor
+	// called the provider.
 	if q.unknownAtRetry {
 		r.given("after A2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
 		r.given("after A2: requests at the PSP", r.snapshot("P2").PSPRequests, 1)
@@ -102,8 +108,9 @@ func expectKeyReuse(p Params, r *Result) {
 	r.expectViolation("none")
 }
 
-// expectNoGuard checks a service that has no permanent record of an idempotency key: a retry after
-// the key record has expired charges again.
+// expectNoGuard checks a service that has no permanent record of an idempotency key. If the buyer's
+// last retry (A3) arrives after the key's record has expired, it creates a second payment (pay_9), and
+// the card is charged again.
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNoGuard(p Params, r *Result) {
@@ -128,7 +135,9 @@ func expectNoGuard(p Params, r *Result) {
 	r.expectViolation(violation)
 }
 
-// expectWebhookFirst checks that the provider's webhook, not recovery, settled the payment.
+// expectWebhookFirst checks that the provider's webhook (evt_1), not recovery, settled the payment,
+// and that its redelivery was dropped. An extra retry (A2b) is sent just after recovery has run, and
+// the snapshot "after 11" shows the state after that retry.
 //
 // A "given" check is one whose value the specification prescribes.
 func expectWebhookFirst(p Params, r *Result) {
@@ -137,12 +146,17 @@ func expectWebhookFirst(p Params, r *Result) {
 	want := []Webhook{q.webhook, {Seconds(p.WebhookAgainAt), "dropped"}}
 	r.given("deliveries of evt_1", r.Webhooks, want)
 	at := p.ResolveAt + stepGap
+
+	// If the payment has settled and the relay has not run yet, its event is still in the outbox.
 	if p.RelayAt > at && at > q.settledAt {
 		r.given("after 11: the ledger", r.snapshot("after 11").Ledger, "SUCCEEDED")
 		r.given("after 11: outbox rows", r.snapshot("after 11").OutboxRows, 1)
 	}
 
 	r.expectResponse(given, "A2b, after the resolver ran", "A2b", q.responseTo(p, at), at)
+
+	// The first request timed out and stored a pending response in the key's record. A webhook does
+	// not update that record, so A2b has to read the result from the payment's row.
 	if q.settledBy == "webhook" && q.leaseEnd < min(p.WebhookAt, at) && q.keyRetained(at+p.Network) {
 		r.given("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord, q.pendingRecord())
 		r.given("source of A2b's response", r.response("A2b").From, fromLedgerRow)

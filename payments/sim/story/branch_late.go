@@ -26,6 +26,7 @@ var payAgain = send(0, request{node: "api-2", tag: "B1", key: keyK2})
 // finds no payment, the buyer pays again.
 func lateSteps(statusCheck requestKind) func(Params) []step {
 	return func(p Params) []step {
+		// done is when both A1 and the buyer's second payment (B1) have had time to finish.
 		done := max(p.QueuedUntil+p.HandOver, p.ClientTimeout+p.Network) + 2*p.PSPLatency
 		steps := []step{
 			queuedStep(p, sim.OpPSPCharge, p.HandOver),
@@ -33,7 +34,9 @@ func lateSteps(statusCheck requestKind) func(Params) []step {
 			snapshot(p.ClientTimeout, "before A1", p.Network),
 			snapshot(p.QueuedUntil, "after A1", done-p.QueuedUntil),
 		}
-		if p.QueuedUntil > p.ClientTimeout+10*time.Minute { // deliver B1's event while A1 waits
+
+		// If A1 stays queued for long, deliver B1's event without waiting for A1.
+		if p.QueuedUntil > p.ClientTimeout+10*time.Minute {
 			done = p.ClientTimeout + paidAfter(p)
 		}
 
@@ -183,6 +186,9 @@ func expectDeadline(p Params, r *Result) {
 // A "given" check is one whose value the specification prescribes.
 func expectVoid(p Params, r *Result) {
 	expires := p.ClientTimeout + p.KeyWindow
+
+	// A1 is rejected by the key's record. If that record expires while A1 is queued, the payment's
+	// permanent VOID row rejects A1 instead.
 	from := choose(expires < p.QueuedUntil, fromLedgerRow, fromKeyRecord)
 
 	r.expectResponse(given, "the status check voids K1", "ask", "200 VOID", p.ClientTimeout)
@@ -259,8 +265,11 @@ func expectRace(p Params, r *Result) {
 		r.expectPayments("pay_7 SUCCEEDED")
 		r.expectCharges(given, charge(p, "pay_7:charge", row+p.PSPLatency))
 	} else {
+		// The status check wins, so the payment request (A1) is rejected. Normally that happens when
+		// A1 tries to insert its row. But if the check came before A1's claim, and the VOID key record
+		// has not expired, the claim already fails.
 		rejectedAt, from := row, fromLedgerRow
-		if ask < claim && claim <= ask+p.KeyWindow { // the claim finds the VOID key record
+		if ask < claim && claim <= ask+p.KeyWindow {
 			rejectedAt, from = claim, fromKeyRecord
 		}
 

@@ -196,6 +196,8 @@ func expectMail(p Params, r *Result) {
 	t := parseTimes(p)
 	r.given("deliveries of the parse job", r.times("receive"), t)
 	for i, at := range t {
+		// The first delivery (i == 0) creates the locator. A redelivery finds the locator or, after
+		// the user has deleted the email, its tombstone.
 		outcome := "created"
 		switch {
 		case i > 0 && at > p.DeleteAt:

@@ -94,6 +94,9 @@ func (st *stage) readLog(name string, level topic.Isolation) {
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLog(transactional, open bool) expectation {
 	return func(p Params, r *Result) {
+		// sends lists when the relay sends the event. Its first run, which crashes, has an event to
+		// send only if the payment has settled. A later run sends it if the payment has settled and no
+		// lease from the first run is still held.
 		settled := predict(p, byID).settledAt
 		sends := choose(settled > p.RelayAt, nil, instants{p.RelayAt})
 		for _, at := range []time.Duration{p.RelayAgainAt, p.RelayLastAt} {
@@ -103,6 +106,9 @@ func expectLog(transactional, open bool) expectation {
 			}
 		}
 
+		// Each send comes from a new producer session and adds a record to the log. committed omits
+		// the first run's record if the crash left its transaction open. The worker receives each
+		// committed record at its next run, which is at WorkAt or RelayLastAt.
 		var all, committed []string
 		var deliveries instants
 		for i, at := range sends {
@@ -120,6 +126,8 @@ func expectLog(transactional, open bool) expectation {
 		r.expectFinal(given, "read_uncommitted sees", strings.Join(all, ", "))
 		r.expectFinal(given, "read_committed sees", strings.Join(committed, ", "))
 		r.chosen("deliveries", r.times("receive"), deliveries)
+
+		// Only the first delivery causes a push notification.
 		r.chosen("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
 		expectEnd(p, r)
 		r.given("total charged", r.ChargedTotal, p.Amount)

@@ -201,6 +201,8 @@ func expectSettlement(p Params, r *Result, q prediction) {
 		transition("SUCCEEDED", q.settledAt, q.settledBy))
 	r.expectRequests(given, q.pspRequests)
 	r.given("P1: requests at the PSP", p1.PSPRequests, chargedAtP1)
+
+	// A second request at the provider means that recovery (the resolver) has repeated the call.
 	if q.pspRequests == 2 {
 		r.given("the resolver takes over", r.times("adopt"), instants{p.ResolveAt})
 	}
@@ -236,6 +238,8 @@ func expectDelivery(p Params, r *Result, q prediction) {
 	r.given("P3: sends and messages", fmt.Sprint(p3.Queue.Sends, p3.Queue.Stored),
 		fmt.Sprint(sent, stored))
 	r.given("P3: outbox rows", p3.OutboxRows, choose(q.settledAt <= p.RelayAgainAt, 1, 0))
+
+	// P4 is checked only if the redelivery comes before the relay's last run.
 	if work := p.WorkAt + p.Visibility; work < p.RelayLastAt {
 		credits, alerts := min(1, q.deliveries.countUntil(work)), q.alerts.countUntil(work)
 		r.given("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits)
@@ -277,11 +281,14 @@ func expectLate(p Params, r *Result, q prediction) {
 	arrival := p.RetryAt + p.Network
 	r.expectResponse(given, "A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
 
-	// Recovery stores the final response in the key's record. A webhook does not.
+	// Recovery stores the final response in the key's record, but a webhook does not. The retry is
+	// served from that record only if the response was stored and has not expired. Otherwise the retry
+	// reads the payment's row.
 	stored, retained := arrival >= q.settledAt && q.settledBy == "resolver", q.keyRetained(arrival)
 	r.given("source of A3's response", r.response("A3").From,
 		choose(stored && retained, fromKeyRecord, fromLedgerRow))
 	if stored {
+		// If the record had expired, the retry has written it again with a new expiry time.
 		expires := Seconds(choose(retained, q.expires, arrival+p.KeyWindow))
 		r.given("P6: the key record", r.snapshot("P6").KeyRecord,
 			KeyRecord{State: "COMPLETE", Holds: holdsFinal, ExpiresAt: expires})

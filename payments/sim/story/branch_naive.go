@@ -188,9 +188,13 @@ var naiveBranches = []scenario{{
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNaive(p Params, r *Result) {
+	// The delayed first request (A1) charges the card at charged, and creates the order at ordered. If
+	// there is no order yet when the phone times out, the buyer pays again (B1).
 	charged := p.QueuedUntil + p.HandOver + p.PSPLatency
 	ordered := charged + p.PSPLatency
 	again := ordered > p.ClientTimeout
+
+	// The phone checks the order's status only if A1's response has not arrived in time.
 	if ordered+p.Network > p.ClientTimeout {
 		r.expectResponse(given, "response to the status check", "ask",
 			choose(again, "404 not-found", "200 SUCCEEDED"), p.ClientTimeout)

@@ -39,7 +39,8 @@ var queueBranches = []scenario{{
 }}
 
 // expectDuplicates checks the outcome when the queue fails to deduplicate a resent event: it stores
-// every copy, but the merchant is credited only once.
+// every copy, but the merchant is credited only once. If d is newGroup, each send after the first goes
+// to a new message group.
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectDuplicates(d dedup) expectation {
@@ -104,7 +105,9 @@ var notificationBranches = []scenario{{
 }}
 
 // expectPushes checks the outcome when a worker sends a push notification for every delivery of the
-// event. replaced reports whether each one replaces the previous one on the screen.
+// event. replaced reports whether each notification replaces the previous one on the screen. The
+// screen is checked after the redelivery to the second worker (timeline event 18, snapshot P4), and
+// after the relay's last send (event 19).
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectPushes(replaced bool) expectation {
@@ -135,8 +138,8 @@ func expectNotified(rule bool) expectation {
 		q := predict(p, byID)
 		alerts := q.alerts
 		if q.workerCrashes {
-			// The prediction assumes a crash after the first push, but here that push is never
-			// sent.
+			// The prediction assumes that the worker crashes after its push, which is alerts[0]. Here
+			// it crashes before the push, so at most the second worker's push is sent.
 			alerts = choose(rule, alerts[1:], nil)
 		}
 

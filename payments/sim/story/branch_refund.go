@@ -111,6 +111,8 @@ func refundSteps(p Params) []step {
 // refundConstraints require parameters under which the payment is credited before its refund, and
 // each of recovery's retries of the refund is due on time and ends before the reconciliation.
 func refundConstraints(p Params) []constraint {
+	// last is when recovery retries the refund for the last time. pause is an upper bound on
+	// recovery's backoff, which doubles with each retry. Ten doublings already exceed maxBackoff.
 	last := recoveryAt(p, min(p.RetryBudget, maxRetryBudget)+1)
 	pause := min(maxBackoff, minBackoff<<min(p.RetryBudget+1, 10))
 	return []constraint{
@@ -185,6 +187,9 @@ func expectRefund(p Params, r *Result) {
 		transition("UNKNOWN", arrived+p.Deadline, "C1"),
 		transition("SUCCEEDED", p.ReconcileAt, "reconciliation")))
 	r.given("refund ID and PSP key", refund.ID+", "+refund.Key, "pay_7:cancel, pay_7:cancel:refund")
+
+	// The provider receives the original request, RetryBudget retries before the alert, and one after
+	// it.
 	r.given("PSP requests with the refund's key", refund.Requests, 2+p.RetryBudget)
 	r.given("refunds that the PSP made",
 		fmt.Sprintf("%s %s at %s", refund.PSPID, amount(refund.Amount), refund.At),

@@ -48,7 +48,8 @@ func failConstraints(p Params) []constraint {
 }
 
 // failSteps returns the main scenario's steps until the relay first sends the event, followed by a
-// failover to the second Region.
+// failover to the second Region. That Region runs recovery, its relay and a worker. Finally, the
+// message left in the first Region's queue is consumed, and the buyer retries once more.
 func failSteps(p Params) []step {
 	over := p.TakeoverAt + 2*p.PSPLatency
 	return append(lostResponseSteps(p),
@@ -172,12 +173,15 @@ var regionBranches = []scenario{{
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectFailure(lostCharges, lostCredits int) expectation {
 	return func(p Params, r *Result) {
-		// Whether the settlement and the deletion of the outbox row reached R2.
+		// settled reports whether the payment's SUCCEEDED state reached the second Region (R2) before
+		// the first (R1) failed, and deleted whether the deletion of its outbox row did. attempts
+		// holds, for each charge, the number of requests that the provider received with its key.
 		settled, deleted := predict(p, byID).settledAt+p.Lag < p.FailAt, p.RelayAt+p.Lag < p.FailAt
 		charges, credits, attempts := 1, 1, []int{2}
 		if !settled {
-			// R1 sent two requests. R2's request is a third with that key, or the first with a new
-			// one.
+			// R1 sent two requests: the original and recovery's retry. R2 sends one more. If R2 uses
+			// the same key, the only charge has three requests. If it uses a new key, the first charge
+			// has two requests and the second has one.
 			charges, credits, attempts = lostCharges, lostCredits, []int{4 - lostCharges, 1}
 		}
 
@@ -188,6 +192,9 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 		r.given("requests with each key", requests, attempts[:charges])
 		r.given("credits", len(r.Credits), credits)
 		r.expectBalance(given, p, credits)
+
+		// The message in R1's queue is delivered when that queue is reachable again. If the outbox row
+		// was not deleted in R2, R2 has sent and delivered the event before that.
 		leftover := instants{p.BackAt}
 		if !deleted {
 			leftover = append(instants{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
@@ -304,12 +311,16 @@ func windowSteps(p Params) []step {
 	)
 }
 
-// expectWindows checks that the second Region (R2) takes an event and a reminder for new after a
-// failover, because its queue, cache and log start empty. The merchant must still be credited once.
+// expectWindows checks which deduplication state survives a failover from the first Region (R1) to the
+// second (R2). R2's queue, cache and Kafka-like log start empty, so they treat a duplicate event and a
+// duplicate reminder as new. The inbox is replicated, so the merchant must still be credited only
+// once.
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectWindows(p Params, r *Result) {
-	// The first Region's queue stores the second send again only if its window has passed.
+	// The relay sends the event three times: twice to R1's queue, and then to R2's. The first and the
+	// third send are new to their queues. The second (i == 1) is stored again only if the queue's
+	// deduplication window has passed since the first.
 	again := p.RelayAgainAt-p.RelayAt >= p.QueueWindow
 	var sends []Send
 	for i, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.TakeoverAt} {
@@ -318,12 +329,19 @@ func expectWindows(p Params, r *Result) {
 	}
 
 	r.given("sends, the last to R2's queue", r.Sends, sends)
+
+	// Each stored send is delivered once: R1's two messages at WorkAt, and R2's after the takeover. If
+	// R1's queue dropped the second send, there is only one delivery at WorkAt.
 	deliveries := instants{p.WorkAt, p.WorkAt, p.TakeoverAt + stepGap}
 	if !again {
 		deliveries = deliveries[1:]
 	}
 
 	r.given("deliveries", r.times("receive"), deliveries)
+
+	// In R1, the duplicate reminder comes stepGap after the original. If RemindWindow is shorter than
+	// that, the original has already expired from the cache. R1's log detects the duplicate in either
+	// case.
 	known := choose(p.RemindWindow < stepGap, "new", "known") + " to the cache, known to the log"
 	r.given("duplicate reminder in R1", r.final("again in R1"), known)
 	r.given("duplicate reminder in R2", r.final("again in R2"),

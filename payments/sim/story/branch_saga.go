@@ -152,7 +152,8 @@ const bookedLog = "seat SUCCEEDED, charge SUCCEEDED, ticket SUCCEEDED"
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLateOriginal(p Params, r *Result) {
-	// If it arrives before the release, it is done and then undone.
+	// The release, which undoes the reservation, reaches the airline at 2·Network + Deadline. A
+	// reservation that arrives earlier is made and then undone. One that arrives later is rejected.
 	late := choose(p.LateAt < 2*p.Network+p.Deadline, "done", "rejected, void")
 	r.expectFinal(chosen, "the delayed original", late)
 	r.expectResponse(chosen, "A1", "A1", "409 UNDONE", 0)

@@ -137,8 +137,10 @@ func copyConstraints(p Params) []constraint {
 		})
 }
 
-// isLate reports whether the duplicate ledger change that reaches the stream job at
-// Params.LateCopyAt is older than Params.Horizon, the maximum event age that the job accepts.
+// isLate reports whether the duplicate ledger change that reaches the stream job at Params.LateCopyAt
+// is older than Params.Horizon, the maximum event age that the job accepts. Its age counts up to the
+// job's event time at the poll one second earlier. Event time runs Params.StreamDelay behind the
+// clock.
 func isLate(p Params) bool {
 	return predict(p, byID).settledAt+p.Horizon <= p.LateCopyAt-time.Second-p.StreamDelay
 }
@@ -300,6 +302,8 @@ func expectRestore(p Params, r *Result) {
 //
 // A "given" check is one whose value the specification prescribes.
 func expectHorizon(p Params, r *Result) {
+	// The job reads the duplicate once, and reports it either as late or as a duplicate ID. The list
+	// of times for the other kind of report stays empty.
 	late, duplicates := instants{}, instants{p.LateCopyAt + pollDelay}
 	if isLate(p) {
 		late, duplicates = duplicates, late

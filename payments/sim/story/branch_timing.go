@@ -48,10 +48,11 @@ func deadlinePolicies(p Params) []deadlinePolicy {
 	}
 }
 
-// timeoutInequality formats "deadline + wait < client timeout" with its values and whether it
-// holds. wait is how long a request can be queued before its deadline starts. To test
-// deadline.CheckTimeouts too, it prints the largest timeout which that function rejects in place of
-// the sum.
+// timeoutInequality formats "deadline + wait < client timeout" with its values and whether it holds.
+// wait is how long a request can be queued before its deadline starts.
+//
+// It does not compute the sum itself. It searches for the largest timeout that deadline.CheckTimeouts
+// rejects, which should equal the sum, so that the scenario also tests that function.
 func timeoutInequality(p Params, wait time.Duration) string {
 	fails := func(timeout time.Duration) bool {
 		return deadline.CheckTimeouts(p.Deadline, wait, 0, timeout) != nil
@@ -126,10 +127,12 @@ func guardsOf(p Params) []guard {
 	}
 }
 
-// retentionInequality formats "memory ≥ horizon" with its values and whether it holds. memory is
-// how long an idempotency key is kept, and horizon how late a retry can arrive. To test
-// deadline.CheckRetention too, it prints the longest horizon which that function accepts in place
-// of memory.
+// retentionInequality formats "memory ≥ horizon" with its values and whether it holds. memory is how
+// long an idempotency key is kept, and horizon how late a retry can arrive.
+//
+// Unless memory is unlimited, it does not print memory itself. It searches for the longest horizon
+// that deadline.CheckRetention accepts, which should equal memory, so that the scenario also tests
+// that function.
 func retentionInequality(memory, horizon time.Duration) string {
 	covers := func(horizon time.Duration) bool { return deadline.CheckRetention(memory, horizon) == nil }
 	left := choose(memory == deadline.Forever, memory, longest(covers))
@@ -161,8 +164,9 @@ var formulaBranches = []scenario{{
 	expect:      expectRetention,
 }}
 
-// expectGuarantee checks that a compared design makes one charge if it meets its timing condition,
-// such as "key retention ≥ time of the last retry" (holds), and otherwise the given number.
+// expectGuarantee checks the number of charges of the compared design named approach. holds reports
+// whether the design should meet its timing condition, such as "key retention ≥ time of the last
+// retry". If so, it must make one charge. Otherwise it must make the given number of charges.
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectGuarantee(r *Result, approach string, holds bool, charges int) {

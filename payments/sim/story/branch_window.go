@@ -82,7 +82,8 @@ func remindTwice(st *stage, name string, cache store.DB) error {
 		})
 	}
 
-	// Send as many other messages (probes) as the limit allows. Those that pass show what is left.
+	// To measure how much of the recipient's limit the reminders have used, send as many unrelated
+	// messages (probes) as the whole limit allows. The number that get through is the unused part.
 	for i := range reminderCap {
 		probe := notify.Message{Key: notify.Key{To: buyer, EventID: fmt.Sprint("probe-", i)}, Type: "probe"}
 		st.runAt(st.w.Now()+time.Second, func() { b.request(probe) })

@@ -53,7 +53,8 @@ func charged(p Params, r *Result) figure {
 	}
 }
 
-// chargedByDesign compares the worst of several designs with the best.
+// chargedByDesign reports the most that any of the compared designs charged to the card. It reports
+// the least as the corrected figure.
 func chargedByDesign(p Params, r *Result) figure {
 	sums := mapSlice(r.Variants, func(v Variant) int64 { return v.ChargedTotal })
 	worst := charged(p, &Result{ChargedTotal: slices.Max(sums)})
@@ -61,7 +62,9 @@ func chargedByDesign(p Params, r *Result) figure {
 	return worst
 }
 
-// credited sums the postings, because a balance in which the last writer wins can hide one of them.
+// credited reports the total credited to the merchant. More than one payment's amount is a violation.
+// It sums the postings instead of reading the balance, because one Region can overwrite the balance
+// that another has written, which would hide a credit.
 func credited(p Params, r *Result) figure {
 	var sum int64
 	for _, c := range r.Credits {

@@ -45,7 +45,10 @@ func (n *names) event(id string) {
 	if derived, _, random := strings.Cut(id, ":SUCCEEDED:"); random && n.find(id) == "" {
 		n.events++
 		name := n.find(derived+":SUCCEEDED") + string(rune('a'+n.events-1))
-		n.known = append([]Name{{name, id}}, n.known...) // replace the longer ID before its prefix
+
+		// [names.show] replaces IDs in the order of n.known. This ID goes first, because it starts with
+		// the event's ID without the suffix, which would otherwise be replaced inside it.
+		n.known = append([]Name{{name, id}}, n.known...)
 	}
 }
 

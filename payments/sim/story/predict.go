@@ -74,8 +74,10 @@ func predict(p Params, d dedup) prediction {
 	return q
 }
 
-// predictRelay models a relay that crashes after each of its first two sends and deletes the
-// outbox row after the third.
+// predictRelay computes when the outbox relay sends the payment's event (q.sends), and which of those
+// sends the queue stores (q.stored). The relay crashes after each of its first two sends, and deletes
+// the outbox row after the third. A run sends nothing if the payment has not settled yet, or if the
+// previous send's lease has not ended.
 func (q *prediction) predictRelay(p Params, d dedup) {
 	leased := time.Duration(-1) // when the last send's lease ends; there is none yet
 	for _, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.RelayLastAt} {
@@ -84,6 +86,9 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 		}
 		leased = at + p.RelayLease
 		q.sends = append(q.sends, at)
+
+		// The queue drops a send only if it deduplicates by event ID, and has stored the event within
+		// its deduplication window.
 		if n := len(q.stored); n == 0 || d != byID || at >= q.stored[n-1]+p.QueueWindow {
 			q.stored = append(q.stored, at)
 		}
@@ -95,6 +100,7 @@ func (q *prediction) predictRelay(p Params, d dedup) {
 // message is redelivered after the visibility timeout. The second worker drains the queue then,
 // and after the relay's last send.
 func (q *prediction) predictWorkers(p Params, d dedup) {
+	// early and late are the two times at which the second worker drains the queue.
 	redelivery := p.WorkAt + p.Visibility
 	early, late := min(redelivery, p.RelayLastAt), max(redelivery, p.RelayLastAt)
 	q.workerCrashes = q.stored.countUntil(p.WorkAt) > 0
@@ -103,7 +109,8 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 	}
 
 	for i, ready := range q.stored {
-		// The unacknowledged message holds back the later ones of its group.
+		// The crashed worker's message (i == 0) is invisible until its redelivery. Until then, it also
+		// blocks the later messages of its FIFO message group.
 		if q.workerCrashes && (i == 0 || d != newGroup) {
 			ready = max(ready, redelivery)
 		}
@@ -111,12 +118,14 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 	}
 	slices.Sort(q.deliveries)
 
+	// The first delivery causes a push notification.
 	q.alerts = slices.Clone(q.deliveries[:min(len(q.deliveries), 1)])
 	if !q.workerCrashes {
 		return
 	}
 
-	// The second worker repeats the push as soon as it runs after the first one's lease has ended.
+	// The first worker crashed before it could record its push. The second worker therefore repeats
+	// the push, the first time that it runs after the first worker's lease has ended.
 	again := resendAt(p)
 	for _, at := range q.deliveries {
 		if at > pushLeaseEnd(p) {
@@ -126,14 +135,18 @@ func (q *prediction) predictWorkers(p Params, d dedup) {
 	q.alerts = append(q.alerts, again)
 }
 
-// pushLeaseEnd returns the time until which the first worker's attempt holds the notification.
+// pushLeaseEnd returns when the first worker's lease on the notification ends, so that another worker
+// may send it. The lease lasts 15 seconds, plus the margin for clock skew.
 func pushLeaseEnd(p Params) time.Duration { return p.WorkAt + 15*time.Second + p.Margin }
 
-// resendAt returns when the second worker looks for unsent notifications without a delivery. That
-// matters only if the redelivery came too early to take the notification over.
+// resendAt returns when the second worker looks for unsent notifications, without being prompted by a
+// queue delivery. That step matters only if the event was redelivered while the crashed worker's lease
+// still held the notification.
 func resendAt(p Params) time.Duration { return max(p.WorkAt+p.Visibility, pushLeaseEnd(p)) + stepGap }
 
-// notificationAt returns the expected state of the notification's record at the given time.
+// notificationAt returns the expected state of the notification's record at the given time. There is
+// no record before the first push. The record is SENT after the last push, and PENDING in between,
+// because the first worker crashes before it can record its push.
 func (q prediction) notificationAt(at time.Duration) string {
 	switch q.alerts.countUntil(at) {
 	case 0:

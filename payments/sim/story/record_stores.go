@@ -33,7 +33,8 @@ func (st *stage) observe(call sim.StoreCall) {
 		return
 	}
 
-	// A call that also writes postings settles a payment, and merely creates its notification.
+	// The transaction that settles a payment can also write a notification's record, but only to
+	// create it. Its ledger postings tell it apart from the calls that send the notification.
 	if isSending(call) && !accessTo(call, postingsTable).written {
 		st.recordSending(call)
 		return
@@ -220,7 +221,8 @@ func (st *stage) recordTransition(call sim.StoreCall) {
 	}
 	tag, name := st.tag(), st.operationName(op.row)
 
-	// If a webhook caused the call, delivery is its Webhook.Result.
+	// A call that a webhook caused also accesses the webhook's inbox row. delivery is then the
+	// Webhook.Result to report. evt_1 is the webhook's display name.
 	var delivery string
 	switch {
 	case op.state() != op.before.state():

@@ -127,7 +127,8 @@ func offerReminder(node, tag string) func(*stage) {
 		accept := window.Window{DB: at.cache, Clock: c}
 		fresh := accept.Enter(background,
 			window.Entry{Key: reminder, Request: tag, Length: st.p.RemindWindow}) == nil
-		// Every offer uses sequence number 0, so the log takes a second one for a producer's retry.
+		// Every reminder is appended with sequence number 0. The log therefore treats a second one in
+		// the same session as a producer's retry, and drops it.
 		written, err := at.log.Append(at.session, 0, queue.Message{ID: reminder}, c.Now())
 		st.recordErr(err)
 

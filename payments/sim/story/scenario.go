@@ -151,7 +151,9 @@ func Run(id string, set ...string) (Result, error) {
 		return Result{}, fmt.Errorf("story: %s: %w", id, err)
 	}
 
-	s.verify(p, &r) // first, so that the expectations check what the auditor found
+	// verify must run before summarize, which may overwrite r.Violation. The expectations are about
+	// the violation that the simulator's auditor found.
+	s.verify(p, &r)
 	s.summarize(p, &r)
 	if !s.rerunFixed {
 		return r, nil

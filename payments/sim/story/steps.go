@@ -59,8 +59,9 @@ func (st *stage) sendNotifications(n *sim.Node) {
 	st.recordErr(err)
 }
 
-// snapshot returns the step that records the state of every component. The report shows it at the
-// given time, but it is taken after delay, so that what starts at that time can finish.
+// snapshot returns the step that records the state of every component under name. The report labels
+// the snapshot with the time at. It is taken delay later, so that a request sent at that time can
+// finish first.
 func snapshot(at time.Duration, name string, delay time.Duration) step {
 	return step{at + delay, func(st *stage) { st.snaps[name] = st.snapshot(at) }}
 }

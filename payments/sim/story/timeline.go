@@ -46,9 +46,9 @@ func (st *stage) addLine(where, tag, op, format string, args ...any) {
 	st.addLineAt(st.w.Trace().Len(), where, tag, op, format, args...)
 }
 
-// addLineAt adds a timeline line at the current time. Among the lines of that time, it sorts after
-// the first place events of the simulator's trace: event n gets position 2n, so this line gets the
-// odd position that follows.
+// addLineAt adds a timeline line at the current time. place orders it among the lines of that time: it
+// is the number of events that the simulator's trace had when the line's action occurred. The line for
+// trace event n sorts at position 2n, so position 2·place + 1 lies between two trace events.
 func (st *stage) addLineAt(place int, where, tag, op, format string, args ...any) {
 	st.lines = append(st.lines, Line{
 		At:    st.now(),
@@ -158,6 +158,8 @@ func (st *stage) describeCharge(at time.Duration) (op, what string) {
 		}
 	}
 
+	// The request made no new charge. It was declined if the scenario asked for a decline, or if there
+	// is no earlier charge that it could have replayed.
 	if len(st.charges()) == 0 || st.declineNext {
 		st.declineNext = false
 		st.declined++

@@ -131,6 +131,8 @@ func (t *Topic) Open(transactionalID string) Session {
 		return Session{ProducerID: id}
 	}
 
+	// A transaction timeout may already have fenced the previous session and advanced the epoch. In
+	// that case, do not advance it again.
 	p := t.producers[id]
 	if !p.timedOut {
 		p.fence()

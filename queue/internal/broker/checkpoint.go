@@ -44,8 +44,9 @@ const checkpointPrefix = "rp1:"
 // distance from Floor, ended by a zero; and the gaps between consecutive elements of Pending and
 // Next.
 func (c Checkpoint) Encode(limit int) string {
-	// room is the limit before base64, less one varint, because the loops check before they append.
-	// The delivery counts may use half of it, highest first.
+	// room is the size limit before base64 encoding. The loops below check the size before they
+	// append, so room leaves space for one more varint. The delivery counts may use half of room. The
+	// highest counts are written first, so that the lowest are the ones omitted.
 	room := base64.RawStdEncoding.DecodedLen(limit-len(checkpointPrefix)) - binary.MaxVarintLen64
 	floor := c.Floor()
 	data := binary.AppendUvarint(nil, uint64(floor))

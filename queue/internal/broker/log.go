@@ -18,7 +18,8 @@ type LogLimit struct {
 	logged map[string]bool
 }
 
-// Allow reports whether to log a message. It allows each one once a minute.
+// Allow reports whether to log a message. In each minute, it allows every distinct message once, up to
+// maxLogLines messages in total.
 func (l *LogLimit) Allow(message string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

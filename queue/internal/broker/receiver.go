@@ -101,10 +101,12 @@ func (r *Receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 	return nil, nil
 }
 
-// take starts up to limit deliveries. mustSave is true if their delivery counts must be stored at
-// the broker before they are handled, so that a delivery that crashes the process is still counted.
-// A new message's first delivery skips that round trip; if it causes a crash, counting starts in
-// the process that takes over the partition.
+// take starts up to limit deliveries. mustSave is true if their delivery counts must be stored at the
+// broker before they are handled, so that a delivery that crashes the process is still counted. That
+// applies to redeliveries, and to messages that the partition's previous owner may have delivered.
+//
+// A new message's first delivery skips that round trip. If that delivery causes a crash, counting
+// starts in the process that takes over the partition.
 func (r *Receiver) take(limit int) (out []queue.Delivery, mustSave bool) {
 	out = r.scheduler.Take(limit)
 	for _, d := range out {
@@ -124,7 +126,8 @@ func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queu
 	r.lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		// Skip deliveries whose partition moved during the save.
+		// Restart the visibility timeouts, which ran during the save. Extend fails for a receipt that
+		// has become stale, for example because its partition has moved. Leave those deliveries out.
 		current := out[:0]
 		for _, d := range out {
 			if r.scheduler.Extend(d.Receipt) {
@@ -149,8 +152,8 @@ func (r *Receiver) saveCounts(ctx context.Context, out []queue.Delivery) ([]queu
 // save stores the partitions' checkpoints at the broker, and returns once they include every change
 // made before the call. Concurrent callers share one request.
 func (r *Receiver) save(ctx context.Context) error {
-	// The version counts changes. Await returns when ctx ends, even if the request is still
-	// running.
+	// r.version counts changes, and r.saved is the last version that was saved. This call is done once
+	// r.saved reaches want. Await returns when ctx ends, even if the request is still running.
 	want := r.currentVersion()
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -166,7 +169,8 @@ func (r *Receiver) save(ctx context.Context) error {
 			return struct{}{}, nil
 		}
 
-		// The request serves other callers too, so it outlives this one.
+		// Other callers may be waiting for this request too, so it continues if this caller's context
+		// ends.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), RequestTimeout)
 		defer cancel()
 		version := r.currentVersion()

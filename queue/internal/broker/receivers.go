@@ -145,8 +145,8 @@ func (rs *Receivers) Close() {
 	wg.Wait()
 }
 
-// Buffered returns the number of a subscription's unacknowledged messages in this process. As a
-// method, it would become part of every driver's API.
+// Buffered returns the number of a subscription's unacknowledged messages in this process. It is a
+// function because drivers embed Receivers, so a method would become part of their public API.
 func Buffered(rs *Receivers, name string) int {
 	r := rs.find(name)
 	if r == nil {

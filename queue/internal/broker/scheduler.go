@@ -120,10 +120,12 @@ func (s *Scheduler) Add(e *Entry, name string) {
 	g.entries = append(g.entries, e)
 }
 
-// Take returns up to limit deliveries. A redelivery is normally returned alone, so that a message
-// that crashes the process does not raise the delivery counts of others. A redelivery after a Nack,
-// which rules out a crash, comes with the later messages of its group, so that the receiver can
-// test whether only the first message fails.
+// Take returns up to limit deliveries, from the message groups that are ready.
+//
+// A redelivery is normally returned alone. The message may have crashed the process, and another crash
+// would raise the delivery counts of all messages in its batch. If the previous delivery ended with a
+// Nack, there was no crash. The later messages of its group are then returned with it, so that the
+// receiver can test whether only the first message fails.
 func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
@@ -177,7 +179,8 @@ func (s *Scheduler) Ack(receipt string) *Entry {
 	}
 	delete(s.receipts, receipt)
 
-	// Shift the few entries before e rather than the backlog after it.
+	// Remove e from its group by moving the entries before it one place back and dropping the first
+	// slot. Only deliveries in flight precede e, while the backlog after it can be long.
 	g := e.group
 	copy(g.entries[1:], g.entries[:slices.Index(g.entries, e)])
 	g.entries[0], g.entries = nil, g.entries[1:]

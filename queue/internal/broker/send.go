@@ -25,8 +25,8 @@ func NewBatch(ctx context.Context, messages []queue.Message, prepare func(i int)
 	b := &Batch{Messages: messages, Results: make(queue.SendErrors, len(messages))}
 	failed := map[string]bool{}
 	for i, m := range messages {
-		// The first of three checks that fails gives the result: the group, the message, and the
-		// driver.
+		// A message is skipped if an earlier one of its group has failed. Otherwise it must pass the
+		// common checks (Sendable), and then the driver's (prepare).
 		err := queue.ErrSkipped
 		if !failed[m.Group] {
 			err = Sendable(ctx, m)
@@ -128,7 +128,8 @@ func (b *Batch) Run(ctx context.Context, publish func()) error {
 	if len(b.Valid) == 0 {
 		return b.Results.Err()
 	}
-	// A publish that is given up on may still write to b.Results, so that case uses a copy.
+	// If Run stops waiting, publish may still be writing to b.Results. Copy the results now, so that
+	// Run can return the copy in that case without a data race.
 	abandoned := Batch{Results: slices.Clone(b.Results)}
 
 	done := make(chan struct{})

@@ -111,7 +111,9 @@ func Start(cfg Config) (_ *Server, err error) {
 		return nil, errors.Join(fmt.Errorf("queue/nats/embedded: %w", err), s.lock.Close())
 	}
 
-	// A restart keeps the port and the storage limit, which would shrink on a nearly full disk.
+	// Record the port and the storage limit that the server has chosen, so that a restart uses the
+	// same ones. The default limit depends on the free space, so it would shrink on a nearly full
+	// disk.
 	srv := s.current.Load()
 	s.options.JetStreamMaxStore = srv.JetStreamConfig().MaxStore
 	if addr, ok := srv.Addr().(*net.TCPAddr); ok {

@@ -21,7 +21,9 @@ const (
 	minFreeBytes = 1 << 20
 )
 
-// supervise restarts the server after a storage failure, which JetStream treats as permanent.
+// supervise restarts the server after a storage failure, from which JetStream does not recover by
+// itself. After three failed health checks in a row it shuts the server down, and starts a new one
+// once the disk is writable. It runs until ctx ends.
 func (s *Server) supervise(ctx context.Context) {
 	defer close(s.stopped)
 

@@ -11,9 +11,11 @@ import (
 // watches the context needs far less, and keeps its connection for an ordinary rollback.
 const grace = 100 * time.Millisecond
 
-// Watch calls evict on another goroutine if ctx ends and stop is not called soon afterwards.
-// Drivers use it to take a transaction's connection away from a function that ignores its context,
-// and may be waiting for that very connection. stop waits for evict, and reports whether it ran.
+// Watch calls evict on another goroutine if ctx ends and stop is not called soon afterwards. stop waits
+// for a running evict, and reports whether evict was called.
+//
+// Drivers use Watch to take the connection away from a transaction whose function ignores its context.
+// That function may be blocked waiting for the very connection that its transaction holds.
 func Watch(ctx context.Context, evict func()) (stop func() (evicted bool)) {
 	stopped, result := make(chan struct{}), make(chan bool)
 	cancel := context.AfterFunc(ctx, func() {

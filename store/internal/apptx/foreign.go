@@ -45,8 +45,9 @@ func (s savepoint) Rollback() error {
 	return s.exec(ctx, "RELEASE SAVEPOINT "+s.name)
 }
 
-// Atomically runs f, and undoes its writes if it fails. The store cannot keep the application from
-// committing the rest of its transaction.
+// Atomically runs f under a savepoint in a transaction that the application began, and undoes the
+// writes of f if it fails. The savepoint is needed because the application may ignore the error and
+// commit its transaction, which the store cannot prevent.
 func (u unmanaged) Atomically(ctx context.Context, f func() error) error {
 	if u.rows == nil {
 		return errNilTx

@@ -87,8 +87,9 @@ func (t *transaction) prefetch() {
 	t.noteExisting(t.Keys, t.Rows)
 }
 
-// noteExisting records which of the keys have a row, so that an insert of one is sent immediately
-// and reports its duplicate key. rows corresponds to keys, and may be nil after a failed read.
+// noteExisting records which of the keys have a row. A later insert of such a key is then sent
+// immediately instead of with COMMIT, so that its caller gets the duplicate key error. rows corresponds
+// to keys, and may be nil after a failed read.
 func (t *transaction) noteExisting(keys []store.Key, rows []store.Row) {
 	for i, row := range rows {
 		if row != nil {
@@ -153,9 +154,9 @@ func (t *transaction) takeDeferred() []store.Write {
 // and each must either change a locked row, which cannot race, or, if inserts is set, insert a row
 // that is not known to exist.
 func (t *transaction) canDefer(writes []store.Write, inserts bool) bool {
-	// Inside a savepoint, whether ours or the application's (untracked), writes are sent
-	// immediately so that a rollback undoes them. They also are once the application may have
-	// switched roles.
+	// Inside a savepoint, writes are sent immediately, so that a rollback to the savepoint undoes them.
+	// The savepoint may be a nested scope, or one that the application set with SQL (t.untracked).
+	// Writes are also sent immediately once the application may have switched roles (t.roleSet).
 	if len(t.scopes) > 1 || t.untracked || t.roleSet || len(t.deferred)+len(writes) > maxDeferred {
 		return false
 	}
@@ -198,7 +199,8 @@ func (l *lazySession) open(ctx context.Context) error {
 // Read implements store.Session. It returns the rows that were fetched when the transaction began
 // if they need no further lock, and otherwise reads and locks them in the database.
 func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
-	// Existing rows must be locked. Absent rows cannot be, so reading them again gains nothing.
+	// The prefetched rows are enough if the transaction already holds their locks (Locked), or if all
+	// of them are absent. An absent row cannot be locked, so reading it again would gain nothing.
 	rows, ok := l.tx.cached(keys)
 	if ok && (l.tx.Locked || !slices.ContainsFunc(rows, func(row store.Row) bool { return row != nil })) {
 		return rows, nil

@@ -75,8 +75,9 @@ func (s *Scope) Do(ctx context.Context, run func(context.Context) error, stateme
 			return err
 		}
 
-		// While a savepoint is open, record writes, so that rolling it back cannot silently undo
-		// one made outside it. A call without statement text, such as COPY, counts as a write.
+		// While a savepoint is open, record which scope has written. Scope.Rollback needs that to avoid
+		// silently undoing a write that was made through an outer scope. A call without statement text,
+		// such as COPY, counts as a write.
 		if len(t.scopes) > 1 && (len(statements) == 0 || slices.ContainsFunc(statements, mayWrite)) {
 			t.noteWrite(s)
 		}

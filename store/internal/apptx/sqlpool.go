@@ -78,8 +78,9 @@ func (p *SQLPool) Run(ctx context.Context, config Config, conn sqltable.Query, r
 	}()
 
 	return Run(ctx, config, func(scope *Scope) (err error) {
-		// A transaction holds one virtual connection while it waits for others, so a limit would
-		// deadlock requests, but only under load.
+		// The *sql.Tx below holds one of p.DB's virtual connections, and other calls on p.DB inside the
+		// transaction need another. With a connection limit, requests could deadlock. That would show
+		// only under load, so reject any limit now.
 		if p.DB.Stats().MaxOpenConnections > 0 {
 			return errLimited
 		}

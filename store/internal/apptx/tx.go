@@ -260,8 +260,9 @@ func (t *transaction) finish(err error) error {
 		return store.Conflict(err)
 	}
 
-	// Adapters report any failure of the application's statements as temporary. Diagnose recognizes
-	// those that no retry can cure, such as a missing grant.
+	// Adapters, such as those for HTTP, report any failure of the application's statements as temporary
+	// (CodeUnavailable). The driver's Diagnose function recognizes the failures that no retry can cure,
+	// such as a missing grant, and returns a more specific error for them.
 	if t.Diagnose != nil && core.CauseCode(err) == retrytype.CodeUnavailable {
 		return cmp.Or(t.Diagnose(err), err)
 	}
@@ -304,8 +305,8 @@ func (t *transaction) fail(err error) error {
 	return err
 }
 
-// check marks the transaction as failed if it has ended on the server. Otherwise later statements
-// would run in autocommit mode.
+// check asks the driver whether the transaction has ended on the server, and if so marks it as failed.
+// Without this check, later statements would run in autocommit mode.
 func (t *transaction) check(ctx context.Context) {
 	_ = t.fail(t.Conn.Check(ctx, t.unchecked))
 	t.unchecked = false

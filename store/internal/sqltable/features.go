@@ -45,7 +45,8 @@ func CheckFeatures(features []store.Feature) error {
 // Select returns the tables that a store needs: the library's tables for the given features, those
 // that are always required, and extra. A nil list selects all features.
 func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
-	if slices.Contains(features, store.FeatureOperations) { // their records are in the table of keys
+	// Operations store their records in the table of idempotency keys, so they need that feature too.
+	if slices.Contains(features, store.FeatureOperations) {
 		features = append(slices.Clone(features), store.FeatureKeys)
 	}
 	return slices.DeleteFunc(WithLibraryTables(extra), func(t *store.Schema) bool {

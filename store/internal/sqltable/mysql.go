@@ -26,7 +26,8 @@ var Seal = store.NewTable("dump_seal", func(row *[3]int64, c *store.Columns) {
 	store.Int(c, "probe", &row[2])
 }).Schema
 
-// WithSeal returns tables and, unless the keyspace is sharded, [Seal].
+// WithSeal returns tables with [Seal] added, the table that reveals a loaded dump. It returns tables
+// unchanged if they already include Seal, or for a sharded Vitess keyspace, which has no seal.
 func (m MySQL) WithSeal(tables []*store.Schema) []*store.Schema {
 	if m.Global != "" || slices.Contains(tables, Seal) {
 		return tables
@@ -37,13 +38,15 @@ func (m MySQL) WithSeal(tables []*store.Schema) []*store.Schema {
 // ShardKey returns the position of the column that store.Columns.ShardKey declares, or -1.
 func ShardKey(t *store.Schema) int { return slices.Index(Names(t.Columns), "shard_key") }
 
-// IsGlobal reports whether t is in the keyspace m.Global. Each shard has its own relay leases, which
-// commit with its events.
+// IsGlobal reports whether t is in m.Global, the unsharded Vitess keyspace for the tables without a
+// shard key. The exception is outbox_slots, which holds the leases of the outbox relay. Each shard has
+// its own copy of that table, because the leases commit together with the shard's events.
 func (m MySQL) IsGlobal(t *store.Schema) bool {
 	return m.Global != "" && ShardKey(t) < 0 && t.Name != "outbox_slots"
 }
 
-// CatalogName returns the name of t as information_schema lists it.
+// CatalogName returns the name of t as information_schema lists it. The name of [Seal] begins with "0_"
+// so that it sorts first, and the load of a dump replaces it before any other table.
 func (m MySQL) CatalogName(t *store.Schema) string {
 	if t == Seal {
 		return "0_" + m.Prefix + t.Name

@@ -125,7 +125,8 @@ type Session struct {
 	CommitError func(error) error
 }
 
-// Read implements store.Session: it reads the rows. The transaction has locked the whole database.
+// Read implements store.Session. It takes no row locks, because an SQLite write transaction locks the
+// whole database.
 func (s Session) Read(ctx context.Context, keys []store.Key) ([]store.Row, error) {
 	return s.Tx.DB.Read(s.Tx.statementContext(ctx), s.Tx.Query, keys)
 }

@@ -198,8 +198,9 @@ func Missing(steps []store.MigrationStep, hint string) error {
 	return nil
 }
 
-// MigrateHint says how to create what is missing in the store at url. The command cannot know the
-// tables that an application adds.
+// MigrateHint returns the hint for an error about a missing table, column or index in the store at url.
+// The hint suggests the command "retryproof migrate" only for the library's tables, because the command
+// does not know those that an application adds in Config.Tables.
 func MigrateHint(url string) string {
 	return `set Config.Migrate or, unless it is from Config.Tables, run "retryproof migrate --store ` + url + ` up"`
 }

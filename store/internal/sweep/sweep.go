@@ -66,7 +66,9 @@ func Idle(ctx context.Context, handle *sql.DB, ping string) {
 			if _, err := conn.ExecContext(ctx, ping); err != nil {
 				Discard(conn)
 			}
-			acquired.Wait() // Otherwise another goroutine could test this connection again.
+			// Hold the connection until every goroutine has acquired one. If it returned to the pool
+			// earlier, another goroutine could ping it again and leave a different connection untested.
+			acquired.Wait()
 			_ = conn.Close()
 		})
 	}

@@ -327,7 +327,8 @@ func endedEarly(t *testing.T, fx Fixture) {
 }
 
 // ownTransactionEnded tests a transaction that the application began and that the server has rolled
-// back without the client library noticing. A write would then commit by itself.
+// back without the client library noticing. The store must reject a later write (event 2), because
+// outside a transaction that write would commit by itself.
 func ownTransactionEnded(t *testing.T, fx Fixture) {
 	ctx := t.Context()
 	tx, err := fx.Begin(ctx, false)

@@ -90,7 +90,9 @@ func (s service[T]) insert(ctx context.Context, id int) error {
 // violates a deferred foreign key.
 func (s service[T]) insertOrphan(ctx context.Context) error {
 	if s.ImmediateConstraints {
-		_ = s.Exec(ctx, "ROLLBACK") // A rejected statement has the same effect.
+		// The database has no deferred constraints. Send a ROLLBACK statement instead: the store
+		// rejects it, and then does not let the transaction commit.
+		_ = s.Exec(ctx, "ROLLBACK")
 		return nil
 	}
 	return s.Exec(ctx, "INSERT INTO "+s.table+" VALUES (-1, -2)")
@@ -287,7 +289,9 @@ func (s service[T]) overlappingBatches(t *testing.T) {
 		Repeat: retryproof.Never(),
 		Call:   charge,
 		Prepare: func(ctx context.Context, _ T, _ int) error {
-			return s.insert(ctx, first+int(prepares.Add(1))) // unique, so that only the records collide
+			// Each run inserts a different row, so that the batches collide only on the operations'
+			// records.
+			return s.insert(ctx, first+int(prepares.Add(1)))
 		},
 	})
 	Must(t, err)
@@ -377,7 +381,10 @@ func (s service[T]) subscription(t *testing.T) {
 	for i := range good {
 		events = append(events, retryproof.Event{ID: strconv.Itoa(400 + i), Type: "NULL", Body: awkward})
 	}
-	events[good].Group = "g" // If the orphan is handled last, this one shows that there is no outage.
+	// Put the last good event in the orphan's group, so that it is handled after the orphan. Even if
+	// all the other events come first, a success then follows the orphan's failure, which shows the
+	// subscriber that there is no outage.
+	events[good].Group = "g"
 	Must(t, s.Client.Transact(t.Context(), func(ctx context.Context, tx T) error {
 		return s.Publish(ctx, tx, events...)
 	}))

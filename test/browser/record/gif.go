@@ -38,7 +38,8 @@ func encode(frames []frame) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// difference returns the pixels of current that differ from previous.
+// difference returns the pixels of current that differ from previous, as a GIF frame that is cropped to
+// them. Its other pixels are transparent.
 func difference(previous, current *image.RGBA) *image.Paletted {
 	var box image.Rectangle
 	pixels := map[color.RGBA][]image.Point{}
@@ -51,8 +52,9 @@ func difference(previous, current *image.RGBA) *image.Paletted {
 		}
 	}
 
-	// The most common colors stay exact, so that flat areas match from one frame to the next.
-	// Rare colors that are alike share an entry.
+	// A GIF's palette has at most 256 entries, and entry 0 is transparent. The next 95 entries keep the
+	// most common colors exact, so that flat areas match from one frame to the next. After that, a color
+	// gets an entry only if no similar one, with the same upper four bits in each channel, has one.
 	colors := slices.SortedFunc(maps.Keys(pixels), func(a, b color.RGBA) int {
 		return len(pixels[b]) - len(pixels[a])
 	})

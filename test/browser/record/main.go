@@ -82,6 +82,8 @@ func awaitServer(ctx context.Context, url string) error {
 	return ctx.Err()
 }
 
+// film opens the demo at url in headless Chromium, and returns screenshots of two runs. The first run
+// has no idempotency key and takes effect three times. The second takes effect once.
 func film(ctx context.Context, url string) ([]frame, error) {
 	var options []chromedp.ExecAllocatorOption
 	for _, flag := range []string{

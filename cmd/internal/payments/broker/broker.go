@@ -38,10 +38,10 @@ type Config struct {
 	Log                  *slog.Logger
 }
 
-// Open connects to the broker at url, or starts an embedded NATS server in dir if url is empty.
-// The url "memory" selects an in-memory queue. The broker's topic, subjects or queue are named
-// after stream, so that installations with different stream names can share a broker. Brokers
-// other than NATS are left to dial.
+// Open connects to the broker at url, or starts an embedded NATS server in dir if url is empty. The url
+// "memory" selects an in-memory queue. For a broker other than NATS, Open calls dial. The broker's
+// topic, subjects or queue are named after stream, so that installations with different stream names can
+// share a broker.
 func Open(ctx context.Context, dial Dialer, url, stream, dir string, log *slog.Logger) (q Queue, err error) {
 	url, size, err := cutSizing(url)
 	if err != nil {

@@ -49,8 +49,9 @@ func brokenHops(header http.Header) ([]string, error) {
 	return hops, nil
 }
 
-// Balancer plays the load balancer in front of POST /payments, and reads each payment's faults. Its
-// own fault is to lose a response and forward the request again. callerOf authenticates a request.
+// Balancer simulates the load balancer in front of POST /payments. It reads the faults to inject from
+// each request's Demo-Faults header, and records them for that payment. With the fault "balancer", it
+// discards the API's response once and forwards the request again. callerOf authenticates a request.
 func (in *Injector) Balancer(api http.Handler, callerOf func(*http.Request) (string, bool)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, known := callerOf(r)

@@ -51,7 +51,9 @@ func (c processor) Find(ctx context.Context, reference string) ([]psp.Charge, er
 // searches and its webhook. That is time enough to sign in to the console.
 const unknownFor = 30 * time.Second
 
-// silence returns how much longer evidence of the payment's charge is withheld.
+// silence returns how much longer the demo hides the payment's charge from the service, by withholding
+// the processor's responses, search results and webhook. It is 0 unless the payment has the fault
+// "unknown".
 func (p *payment) silence() time.Duration {
 	if !p.breaks(hopRecovery) {
 		return 0
@@ -111,14 +113,17 @@ func (w webhooks) Deliver(ctx context.Context, payload []byte, signature string)
 		return err
 	}
 
-	// After a lost response, a prompt webhook would settle the payment before the call is repeated.
+	// The fault "webhook" delays the webhook. So do the faults that lose the charge's response, because
+	// a prompt webhook would settle the payment before the demo could show its recovery.
 	p := w.in.find(event.Data.Object.Metadata["payment_id"])
 	late := p.breaks(hopWebhook) || p.breaks(hopProcessor) || p.breaks(hopRecovery)
 	if !late || event.Type != "payment_intent.succeeded" {
 		return w.next.Deliver(ctx, payload, signature)
 	}
 
-	go func() { // the emulator sends one webhook at a time
+	// Wait in a goroutine. The emulator sends one webhook at a time, so waiting here would delay all
+	// others.
+	go func() {
 		if err := w.deliverLate(p, payload, signature); err != nil {
 			w.log.Warn("demo: a held webhook was not delivered", "error", err)
 		}

@@ -36,12 +36,14 @@ type broker struct {
 	copies map[string][]queue.Delivery // the duplicates that are yet to be delivered, by subscription
 }
 
-// announced returns the payment whose success m announces, or nil.
+// announced returns the tracked payment whose success the message m reports, or nil. The ID of such a
+// message is the payment's ID followed by ":SUCCEEDED".
 func (b *broker) announced(m queue.Message) *payment {
 	return b.in.find(strings.TrimSuffix(m.ID, ":SUCCEEDED"))
 }
 
-// credited returns the payment that d has the worker credit, or nil.
+// credited returns the tracked payment whose success d reports, if d is a delivery to the worker that
+// credits merchants. Otherwise it returns nil.
 func (b *broker) credited(d queue.Delivery) *payment {
 	if !strings.HasSuffix(d.Subscription, creditSubscription) {
 		return nil
@@ -121,7 +123,8 @@ func (b *broker) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, e
 		}
 	}
 
-	// These go first, because Nack also takes back the later deliveries of a group.
+	// Acknowledge the kept deliveries before returning the lost ones. Nack also cancels the later
+	// deliveries of the same group, which could then no longer be acknowledged.
 	acknowledged, err := b.Queue.Ack(ctx, kept...)
 	if err != nil {
 		return false, err

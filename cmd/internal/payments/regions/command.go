@@ -233,7 +233,8 @@ func (c *moveCommand) checkRegions(ctx context.Context, d region.Directory) erro
 			"start serve --region %[1]s, or add --force", c.To)
 	}
 
-	// The URL may be unreachable from here, and the heartbeat has shown that the Region runs.
+	// Ignore a failure to fetch. The Region's URL may be unreachable from this machine, and its
+	// heartbeat has already shown that it is running.
 	if peer, err := fetch(ctx, NewTransport(), to); err == nil {
 		return peer.is(to, d.DB.ID())
 	}

@@ -126,8 +126,9 @@ func (n *Node) Address(name string) string { return find(*n.members.Load(), name
 // other Regions with a different database or settings.
 func (n *Node) Disagreements() int64 { return n.disagreements.Load() }
 
-// Superseded reports that another Region writes to a primary that was promoted in place of this server's.
-// That holds, even if the other Region stops responding, until this server reaches the new primary.
+// Superseded reports whether this server still uses a former database primary: another Region
+// (deployment) was seen to use a primary that was promoted in its place. It keeps reporting true until
+// this server reaches the new primary too, even if the other Region stops responding.
 func (n *Node) Superseded() bool {
 	promoted := n.promoted.Load()
 	return promoted != nil && supersedes(*promoted, n.lineage())
@@ -145,7 +146,8 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		Lineage:      n.lineage(),
 	}
 
-	// A failover or a restore may have lost an older heartbeat.
+	// Report the heartbeat only if it is recent. Other Regions look for it in their database, and a
+	// failover or a restore may have lost an older one.
 	if h := n.heartbeat.Load(); h != nil && clock.System().Now().Sub(h.at) < 2*heartbeatInterval {
 		d.Heartbeat = h.value
 	}
@@ -161,7 +163,7 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 func (n *Node) Join(ctx context.Context) error {
 	n.serving.Store(true)
 
-	// If the database has failed since Admit, the periodic check takes over.
+	// The error is ignored. If the database has failed since Admit, the periodic task repeats the check.
 	found, _ := n.check(ctx)
 	if err := n.cannotStart(found); err != nil {
 		return err
@@ -224,8 +226,9 @@ type disagreement struct {
 }
 
 // check compares this server's database and settings with those of every Region (deployment) that
-// responds, and returns the mismatches. A
-// Region that is down is skipped; it makes the same comparison when it starts.
+// responds, and returns the mismatches. It also records whether one of them uses a newer database
+// primary; see [Node.Superseded]. A Region that is down is skipped; it makes the same comparison when it
+// starts.
 func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	before := *n.members.Load()
 	peers := make([]*description, len(before))
@@ -246,7 +249,8 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	}
 	fetches.Wait()
 
-	// Read after the fetches, so that a shared database has every heartbeat that they reported.
+	// Reload the list of Regions only now. If the peers share this database, the list then has every
+	// heartbeat that they have just reported.
 	after, err := n.reload(ctx)
 	if err != nil {
 		return found, err
@@ -279,10 +283,10 @@ func (n *Node) check(ctx context.Context) (found []disagreement, err error) {
 	return found, nil
 }
 
-// cannotStart returns an error if any of the configuration mismatches in found must keep this
-// server from starting. All of them do, with one exception: if this server's Region has run before,
-// a Region whose registered URL leads to the wrong server is tolerated, so that one mistyped URL
-// cannot block restarts.
+// cannotStart returns an error if any of the configuration mismatches in found must keep this server
+// from starting. All of them do, with one exception. If this server's Region has run before, it
+// tolerates a Region whose registered URL leads to the wrong server, or to a server on a former database
+// primary. One mistyped URL therefore cannot block restarts.
 func (n *Node) cannotStart(found []disagreement) error {
 	isNew := find(*n.members.Load(), n.config.Name).SeenAt.IsZero()
 	for _, d := range found {

@@ -35,7 +35,8 @@ func checkDatabaseFile(ctx context.Context, data, store string) error {
 		return nil
 	}
 
-	// These are created only after the database has been initialized.
+	// The files below are created only after the database has been initialized. If none of them exists,
+	// the data directory is new, and there is nothing to check.
 	inData := func(name string) bool { return exists(filepath.Join(data, name)) }
 	if !slices.ContainsFunc([]string{"queue", "psp.db", "push.db", startedMarker}, inData) {
 		return nil
@@ -137,7 +138,8 @@ func inspectLog(path string) error {
 	}
 	defer func() { _ = file.Close() }()
 
-	// The header is synced before the first frame, so only a log without frames may have a partial one.
+	// SQLite syncs the header before it writes the first frame. A log that is no longer than the header
+	// has no frames, and so no commits to lose, even if its header is incomplete.
 	const headerBytes = 32
 	head, err := io.ReadAll(io.LimitReader(file, headerBytes+1))
 	if err != nil || len(head) <= headerBytes {

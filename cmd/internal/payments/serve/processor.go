@@ -21,7 +21,8 @@ import (
 )
 
 // openProcessor connects to the payment provider: the Stripe-compatible API at the URL in --psp or,
-// without a URL, a built-in emulator that it starts. It rejects another account than the database's.
+// without a URL, a built-in emulator that it starts. It returns an error if the provider's account is
+// not the one that the database has been used with.
 func (s *service) openProcessor(ctx context.Context) error {
 	config := stripe.Config{
 		BaseURL:       s.flags.PSP,
@@ -136,8 +137,10 @@ func (s *service) deliverWebhooks(ctx context.Context) error {
 	return nil
 }
 
-// bindEmulator binds the database to the built-in emulator. Its random account ID is stored in
-// psp.db, so it is lost along with the idempotency keys that keep retries from being charged again.
+// bindEmulator records the built-in emulator's account in the database, or returns an error if the
+// database has been used with another account. The emulator's random account ID is stored in psp.db,
+// along with the idempotency keys that keep retries from being charged again. If that file is lost, the
+// emulator gets a new ID, so the loss is detected here.
 func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) error {
 	if core.Account() == "" {
 		if err := core.OpenAccount(ctx, entropy.Token(entropy.System())); err != nil {
@@ -145,7 +148,8 @@ func (s *service) bindEmulator(ctx context.Context, core *pspemulator.Core) erro
 		}
 	}
 
-	// The service's own client has a new API key at each start, which the database would record.
+	// Use core.Client() instead of the service's own client. The latter may get a new API key at each
+	// start, and the database would record each of them.
 	if err := s.bindAccount(ctx, core.Client()); err != nil {
 		return fmt.Errorf("%w; if the emulator's state file psp.db was lost from --data %s, restore it; "+
 			"if another server runs the emulator, set --psp http://HOST:PORT", err, s.flags.Data)

@@ -101,7 +101,8 @@ func onlyCleanPaths(next http.Handler) http.Handler {
 	})
 }
 
-// either dispatches to mux if it has a route for the path under any method, and to pages otherwise.
+// either dispatches to mux if it has a GET, POST or DELETE route for the path, and to pages otherwise. A
+// request with the wrong method for a known path thus gets a 405 from mux.
 func either(mux *http.ServeMux, pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {

@@ -138,7 +138,8 @@ func (s *service) serve(ctx context.Context, listener net.Listener, out cli.Outp
 		return cli.Misusef("--tls-cert and --tls-key: %w", err)
 	}
 
-	// The emulator would not trust the certificate, so with TLS it gets a loopback listener.
+	// The payment emulator sends its webhooks to this server, and would not trust the TLS certificate.
+	// So with TLS, the webhooks go to a separate loopback listener without TLS.
 	webhooks := listener
 	if c.TLSCert != "" && cmp.Or(c.PSP, emulated) == emulated {
 		if webhooks, err = cli.Listen("--psp", "127.0.0.1:0"); err != nil {

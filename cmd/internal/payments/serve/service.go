@@ -167,7 +167,8 @@ func (s *service) openStore(ctx context.Context) (err error) {
 
 	s.closers = append(s.closers, s.store.Close)
 	s.deps.DB = s.store.DB
-	s.config.Totals.SingleProcess = s.flags.Store == "" || s.store.Kind == "memory" // the data directory is locked
+	// No other process can use a database that is in memory, or in the locked data directory.
+	s.config.Totals.SingleProcess = s.flags.Store == "" || s.store.Kind == "memory"
 	if s.store.Kind == "dynamodb" {
 		s.config.Totals.Interval = 2 * time.Second // each poll is billed
 	}
@@ -226,7 +227,8 @@ func (s *service) openEtcd(ctx context.Context, url string) (store.DB, error) {
 	}
 	s.closers = append(s.closers, db.Close)
 
-	// Any read needs a quorum, whether or not the row exists.
+	// Test the connection by reading an arbitrary row. Any read needs a quorum, whether or not the row
+	// exists.
 	if _, err := payments.PaymentsTable.Find(ctx, db, store.S("probe")); err != nil {
 		s.log.Warn("--keys: etcd is unavailable; payments fail until it has a quorum", "error", err)
 	}

@@ -40,7 +40,7 @@ func (s *service) openWebhooks(ctx context.Context) error {
 		}
 	}
 
-	// The operator chose the URLs, so they may be internal.
+	// This transport may connect to private addresses, because the operator has chosen the URLs.
 	transport := httppool.NewTransport(8)
 	s.deps.Webhook, s.deps.WebhookTransport = file.endpoint, httppool.DropIdleOnTimeout(transport)
 

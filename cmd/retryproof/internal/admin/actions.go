@@ -25,8 +25,8 @@ type submission struct {
 	Wait   time.Duration `default:"30s" help:"How long to wait for the running service to carry out this command. A timeout does not cancel it."`
 }
 
-// actionCommand implements the actions whose targets are in no list. The subcommand's name is used as
-// the action's admin.Kind.
+// actionCommand implements the actions, such as pause and erase, whose targets are given by name and
+// cannot be selected from a list with --all. The subcommand's name is used as the action's admin.Kind.
 type actionCommand struct {
 	Targets []string `arg:"" name:"target" sep:"none" help:"Queues, callers for 'admin erase', or any name for the restore, move or failover."`
 	submission
@@ -48,7 +48,9 @@ type callAgainCommand struct {
 }
 
 func (x *callAgainCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
-	if len(x.Targets) > batchSize { // the service would count the duplicates of each batch separately
+	// More IDs would be sent in several batches. The service applies the limit in --duplicates to each
+	// batch separately, so the total could exceed that limit.
+	if len(x.Targets) > batchSize {
 		return cli.Misusef("give at most %d IDs, or use --all", batchSize)
 	}
 	return x.run(ctx, c, out, admin.Command{Kind: admin.CallAgain, Duplicates: x.Duplicates, Force: x.Force})
@@ -108,7 +110,8 @@ func (x *resolveCommand) Run(ctx context.Context, c *Command, out cli.Output) er
 func (x *submission) submit(ctx context.Context, c *Command, out cli.Output, command admin.Command) error {
 	command.Reason = x.Reason
 	if err := retrytype.CheckText("a target", command.Targets...); err != nil {
-		return cli.Misuse(err) // JSON would change it into another target
+		// Encoding invalid text as JSON would alter it, and the action would apply to another target.
+		return cli.Misuse(err)
 	}
 	if c.API == "" && c.Store != "" && c.By == "" {
 		return cli.Misusef("--by is required: give your name for the audit log")

@@ -27,7 +27,8 @@ type bulkCommand struct {
 	submission
 }
 
-// bulkLists holds the values of --all, with the actions of a list whose items do not state theirs.
+// bulkLists has the valid values of --all as its keys. The items of most lists state which actions apply
+// to them. For the other lists, the value holds the actions that apply to every item.
 var bulkLists = map[string][]admin.Kind{
 	"held": nil, "unknown": nil, "failed": nil, "retrying": nil, "waiting": nil, "scheduled": nil,
 
@@ -112,8 +113,11 @@ func checkDuplicates(items []item, accepted int) error {
 	return nil
 }
 
-// match returns the items that the filter selects. It reads them all before anything changes, because
-// an item whose new call fails returns to the list, and must not be taken again.
+// match returns the items of the list in --all that the filter selects. It skips those to which the
+// action kind cannot be applied in bulk. It returns an error if no item is left, or more than --max.
+//
+// It reads the whole list before any action is submitted. Otherwise an item whose new call fails could
+// return to the list and be selected a second time.
 func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.Output, kind admin.Kind) ([]item, error) {
 	query := url.Values{"name": {x.Name}, "contains": {x.Contains}, "limit": {strconv.Itoa(batchSize)}}
 

@@ -91,14 +91,17 @@ func printInherited(c *Command, out cli.Output, inherited admin.Inherited) error
 	return w.Flush()
 }
 
-// databaseName returns the value that --confirm must have. It omits parse errors, which can contain the
-// password.
+// databaseName returns the name that the operator must pass to --confirm for the database at address:
+// HOST/DATABASE, or the path of an SQLite file. Its errors omit the parser's message, which can contain
+// the password.
 func databaseName(address string) (string, error) {
 	if path, ok := strings.CutPrefix(address, "sqlite:"); ok {
 		return strings.TrimPrefix(path, "//"), nil
 	}
 
-	if open.IsPostgres(address) { // parameters and the environment can supply either part
+	// Use the driver's parser, because URL parameters and environment variables can also supply the host
+	// or the database name.
+	if open.IsPostgres(address) {
 		config, err := pgconn.ParseConfig(address)
 		if err != nil {
 			return "", cli.Misusef("--store is not a valid URL")

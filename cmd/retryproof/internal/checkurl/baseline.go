@@ -44,7 +44,9 @@ func (p *prober) baseline() {
 	var taken []sample
 	for tries := 0; len(taken) < samples; tries++ {
 		s := p.takeSample()
-		if s.got.attempts > 1 && tries < 3*samples { // a retry may have been executed too
+		// Discard a sample that needed a retry, because the server may have executed it more than once.
+		// After 3*samples tries, use such samples anyway, so that the loop ends.
+		if s.got.attempts > 1 && tries < 3*samples {
 			continue
 		}
 
@@ -58,7 +60,8 @@ func (p *prober) baseline() {
 		stop(p.checkSample(taken[0], s))
 	}
 
-	// Retry the last two samples. One retry would not do, because a field may equal a small ID by
+	// Retry the last two of the three samples, to learn how the server responds to a duplicate. One
+	// retry is not enough, because an unrelated field of its response may equal a small record ID by
 	// chance.
 	var replays []response
 	for _, s := range taken[1:] {
@@ -203,8 +206,9 @@ func (p *prober) checkSample(first, s sample) error {
 		return nil
 	}
 
-	// The response describes the first request's record if it has that request's {unique} value
-	// instead of its own or, without that placeholder, the same body.
+	// Decide whether the server responded to s with the first request's record. It did if the response
+	// has the first request's {unique} value instead of that of s. If the request has no {unique}
+	// placeholder, it did if the two response bodies are equal.
 	sameRecord := s.got.mentions(first.request.unique) && !s.got.mentions(s.request.unique) ||
 		!p.contains(uniqueMark) && slices.Equal(first.got.body, s.got.body)
 	if s.step == 0 && sameRecord {
@@ -272,8 +276,9 @@ func (p *prober) learnReplays(taken []sample, replays []response) {
 		return true
 	}
 
-	// A field that changes in a retry does not identify the record. It is dropped only if others
-	// remain, and a counter can show that the retry was not executed again.
+	// A field that changes in a retry does not identify the record. Drop such fields from p.idFields,
+	// but only if other ID fields remain and side effects are counted. Without a counter, the changed
+	// field may be the only sign that the retry was executed again.
 	stable := slices.DeleteFunc(slices.Clone(p.idFields), func(path string) bool { return !kept(path, path) })
 	if len(stable) > 0 && p.counter.kind != noCounter {
 		p.idFields = stable

@@ -215,6 +215,7 @@ func overlap(t *trial, change func(request) request, counted bool, what string) 
 		}
 
 		if counted {
+			// Both requests have the same {unique} value, so both side effects count as those of r.
 			t.expect(r)
 			t.expect(r)
 			t.verify(when)
@@ -236,7 +237,8 @@ func newKey(t *trial) {
 	if same, _ := sameRecord(first, got); got.accepted() && !same {
 		t.expect(r)
 
-		// A response that is stored under the body would now be the second request's.
+		// Retry the original. A server that stores responses by request body, instead of by key, would
+		// now return the second request's response.
 		t.replay(r, first, "a retry of the original request after "+when)
 		t.verify(when)
 		const counted = true // both requests must have a side effect

@@ -21,9 +21,10 @@ func refersTo(value, id string) bool {
 	return value == id || strings.Contains(urlSeparators.Replace(value)+"/", "/"+id+"/")
 }
 
-// sameStage reports whether a and b can be compared: both are a 202, which describes a queued job, or
-// neither is. A job and its result may have different IDs and fields. b can always be compared if it
-// has the server's special form for duplicates.
+// sameStage reports whether the responses a and b describe the same stage of a request, and so can be
+// compared. A 202 describes a queued job, whose ID and fields may differ from those of its result. So
+// either both responses must be a 202, or neither. The exception is a b that has the server's special
+// form for duplicates, such as a 409 with the record's ID, which can always be compared.
 func sameStage(a, b response) bool {
 	return (a.status == http.StatusAccepted) == (b.status == http.StatusAccepted) || b.duplicate
 }
@@ -87,8 +88,9 @@ func (t *trial) compare(first, got response, when string) {
 			t.alteration.observed = fmt.Sprintf("%s returned %s; the first response was %s", when, got, first)
 		}
 
-		// A changed Content-Type or a missing Location header is only a warning, because a client
-		// that has the body can do without them. A body field with the same name is not optional.
+		// A changed Content-Type or a missing Location header is only a warning, because a client that
+		// has the body can do without them. If the body itself has a field called "Content-Type" or
+		// "Location", the difference may be in that field, so it is an error.
 		optional := shape == "Content-Type" || shape == locationField && got.location() == ""
 		if !optional || first.mentions(quoteJSON(shape)) {
 			t.alteration.severity = check.Error

@@ -87,7 +87,9 @@ var errUnavailable = errors.New("cannot count the records on the server under te
 // {unique}. It retries while the server is restarting or rate limiting.
 func (p *prober) read(ctx context.Context, unique string) reading {
 	patience := p.wait()
-	if p.counter.step == 0 { // it has never worked
+	// A step of 0 means that no side effect has been counted yet. The counter may be misconfigured, so
+	// wait only as long as a server may need to start.
+	if p.counter.step == 0 {
 		patience = min(patience, startupWait)
 	}
 
@@ -192,8 +194,8 @@ func selectRecords(body any, selector string) (reading, error) {
 	return r, nil
 }
 
-// settled reads the side effect counter repeatedly until two consecutive totals are equal, and
-// returns that total.
+// settled reads the side effect counter repeatedly until two consecutive totals are equal, and returns
+// that total. It stops the whole check if the total keeps changing for longer than p.wait().
 func (p *prober) settled() float64 {
 	began := now()
 	total := p.read(p.ctx, "").total
@@ -217,7 +219,8 @@ func (p *prober) settled() float64 {
 func (p *prober) await(patience time.Duration, done func() bool) {
 	began := now()
 	for polls, pause := 0, 10*time.Millisecond; ; polls, pause = polls+1, min(pause*3/2, time.Second) {
-		// A slow read is not evidence of lag, so only a read that starts late can be the last.
+		// Take the time before calling done, so that a slow read of the counter does not count as lag.
+		// The loop thus gives up only after a read that started once patience had passed.
 		elapsed := since(began)
 		ok := done()
 		if ok && polls > 0 {

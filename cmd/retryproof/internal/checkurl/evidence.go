@@ -34,8 +34,10 @@ func (p *prober) try(e experiment) (*trial, error) {
 				return t, t.confirm(err)
 			}
 		} else {
-			// Random traffic that disturbed a run is likely to recur within a few times its duration.
-			// Periodic traffic that disturbed two runs must recur within the time that they span.
+			// Other clients' traffic may have caused the wrong count. recurrence is how long
+			// checkCounter should watch for such traffic. Random traffic that disturbed a run is likely
+			// to recur within a few times the run's duration. Periodic traffic that disturbed two runs
+			// must recur within the time that those runs span.
 			recurrence, reproduced := 3*since(began), m.reproduces(suspects)
 			if reproduced {
 				recurrence = max(recurrence, since(suspected))
@@ -107,7 +109,8 @@ func (t *trial) confirm(err error) error {
 		}
 	})
 
-	// This impact marks a failed retry. Check that the server still accepts a new request.
+	// The impact neverLearns means that a retry has failed. Check that the server still accepts a new
+	// request, and report that problem instead if it does not.
 	if f.impact == neverLearns {
 		if err := catch(func() { t.succeed(t.request(), t.shortWait()) }); err != nil {
 			return err
@@ -129,7 +132,10 @@ func (p *prober) checkCounter(m *miscount, recurrence time.Duration) {
 	t := &trial{prober: p}
 	t.reset()
 	if p.counter.kind == byTotal {
-		// Short watches do not add up, because periodic traffic can fall between them.
+		// Watch the total for one unbroken period of 10 seconds to 2 minutes. Several short periods are
+		// no substitute, because periodic traffic can fall between them. One second is enough if side
+		// effects were missing rather than extra, or if an earlier call has already watched for that
+		// long.
 		watch := min(max(recurrence, 10*time.Second), 2*time.Minute)
 		if !m.excess() || watch <= p.counter.idle {
 			watch = time.Second

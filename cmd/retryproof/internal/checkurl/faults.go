@@ -20,8 +20,9 @@ func (p *prober) command(ctx context.Context, flag, command string) error {
 	return nil
 }
 
-// duringOutage runs the --outage command, sends each request once, and then always runs the
-// --repair command. It returns the responses, and whether the first request failed after its side effect.
+// duringOutage runs the --outage command, sends each request once, and then always runs the --repair
+// command. It returns the responses. landed reports whether the first request took effect although its
+// response was an error.
 func duringOutage(t *trial, requests ...request) (responses []response, landed bool, err error) {
 	defer func() { // also after Ctrl-C, or an --outage that failed halfway
 		err = errors.Join(err, t.command(context.WithoutCancel(t.ctx), "--repair", t.Repair))
@@ -87,7 +88,8 @@ func serverError(t *trial) {
 	if ofEarlier.outcome == rejected {
 		t.failPremature(ofEarlier, "a retry during "+when)
 	}
-	// An extra side effect is no defect yet, because it may be that of r.
+	// Verify the earlier request. An extra side effect is not a defect at this point, because r may have
+	// taken effect during the outage, and its side effect is not yet in the expected count.
 	if err := catch(func() { t.agree(earlier, []response{first, ofEarlier}, when, t.wait()) }); !isExcess(err) {
 		stop(err)
 	}

@@ -106,7 +106,8 @@ func keyCase(t *trial) {
 	key := "key" + strings.ReplaceAll(uuid.NewString(), "-", "")[:24]
 	a, b := t.request().withKey(key), t.request().withKey(strings.ToUpper(key))
 
-	// If the server rejects an unrelated key in uppercase too, rejecting b would prove nothing.
+	// First send an unrelated uppercase key, which differs from b's in its first letter. If the server
+	// rejects that key too, a rejection of b would prove nothing.
 	if !t.attempt(t.request().withKey("X"+b.key[1:]), "a request with an uppercase key").accepted() {
 		return
 	}

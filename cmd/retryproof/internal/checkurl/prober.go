@@ -168,7 +168,8 @@ func (p *prober) retryWhile(r request, patience time.Duration, again func(respon
 			return got
 		}
 
-		// Other statuses are polled faster than Retry-After asks, as an impatient client would.
+		// Honor Retry-After only for a 429. After any other status, retry sooner, as an impatient client
+		// would.
 		delay := pause
 		if got.status == http.StatusTooManyRequests {
 			delay = max(pause, got.retryAfter())

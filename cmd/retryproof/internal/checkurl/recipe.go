@@ -160,7 +160,8 @@ func (c *Command) override(r *recipe) (err error) {
 		return err
 	}
 
-	// A flag also replaces the recipe's alternative to it.
+	// Some settings exclude each other: a body and a form, or --count and --count-command. A flag for
+	// one of them clears the other in the recipe.
 	if flags.Body != "" || len(c.Form)+len(c.FormString) > 0 {
 		r.Body, r.Form = "", nil
 	}
@@ -171,8 +172,9 @@ func (c *Command) override(r *recipe) (err error) {
 		r.CountBy = ""
 	}
 
-	// Copy each setting that a flag has given into the recipe. Error messages then name that flag
-	// instead of the file, as they do for a setting that neither has.
+	// Copy each setting that a flag has given into the recipe. Also record the flag's name, so that
+	// error messages cite the flag instead of the file. They cite the flag too if neither it nor the
+	// file has given the setting.
 	for field, value := range reflect.ValueOf(flags).Fields() {
 		name, given := field.Tag.Get("yaml"), !value.IsZero()
 		target := reflect.ValueOf(&r.settings).Elem().FieldByIndex(field.Index)

@@ -138,9 +138,12 @@ func (p *prober) interpret(got *response) {
 	}
 }
 
-// leadsToRecord reports whether a redirect to at resembles those of successful requests, unlike one
-// to a login page or back to the form. It must have their common prefix. If their IDs contain a
-// digit, it must also have a digit after that prefix, or else the same length.
+// leadsToRecord reports whether a redirect to the URL at looks like the redirect after a successful
+// request, such as /orders/42, rather than one to a login page or back to the form.
+//
+// The URL must start with the prefix that the successful redirects share, such as /orders/. If the
+// sample redirect, p.location, has a digit after that prefix, the URL must have a digit there too, or
+// else be as long as the sample.
 func (p *prober) leadsToRecord(at string) bool {
 	rest, ok := strings.CutPrefix(at, p.locationPrefix)
 	return ok && (hasDigit(rest) || !hasDigit(p.location[len(p.locationPrefix):]) || len(at) == len(p.location))
@@ -175,8 +178,10 @@ func (p *prober) defaultOutcome(got response) outcome {
 	return rejected
 }
 
-// resemblesSuccess reports whether got identifies a record or, if successes do not, whether it has
-// their fields and one of their values. GraphQL, JSON-RPC and HTML forms report errors with status 200.
+// resemblesSuccess reports whether got looks like the successful responses to the ordinary requests that
+// preceded the experiments. The status is not enough, because GraphQL, JSON-RPC and HTML forms report
+// errors with status 200. If those responses have a record ID, got must have one too. Otherwise its
+// fields are compared with those of the first ordinary response.
 func (p *prober) resemblesSuccess(got response) bool {
 	if len(p.idFields) > 0 {
 		return len(got.id) > 0

@@ -107,7 +107,8 @@ func (t *trial) agree(r request, earlier []response, when string, patience time.
 		return !got.ok()
 	})
 
-	// The original is the response that looks most like an ordinary one.
+	// It is not known which response came from the attempt that was executed. Treat as the original the
+	// response that differs least from that of an ordinary request.
 	original := slices.MinFunc(successes, func(a, b response) int {
 		return len(t.differences(t.sample.response, a)) - len(t.differences(t.sample.response, b))
 	})
@@ -311,7 +312,8 @@ func otherHeaders(t *trial) {
 		"Date":         now().UTC().Format(http.TimeFormat),
 	}
 	for name := range t.Headers { // order: independent
-		delete(changed, name) // it may be signed, or bound to the session
+		// Keep a header that the user has set, because it may be signed or bound to the session.
+		delete(changed, name)
 	}
 
 	const severe = true // a rejection is a defect
@@ -336,7 +338,8 @@ func lateRetry(t *trial) {
 		return
 	}
 
-	// Its original side effect may still be listed, and must not count as a new one.
+	// The counter may still list the side effect that the request had when it was first sent. Add what
+	// it lists to the expected count, so that the retry is not blamed for it.
 	r := t.sample.request
 	if t.counter.kind == byRecord || t.counter.kind == byFilter {
 		t.watch(r)

@@ -45,7 +45,9 @@ func parseRule(text string) (rule, error) {
 		return r, nil
 	}
 
-	// Within a filter, $ is still the whole body, so the condition holds for every member or none.
+	// Evaluate the condition as a JSONPath filter on the members of the body. Inside a filter, $ still
+	// means the whole body, so the filter selects every member if the condition holds, and none
+	// otherwise.
 	var err error
 	r.filter, err = jsonpath.Parse("$[?" + condition + "]")
 	if err != nil || !strings.Contains(condition, "$") {

@@ -188,7 +188,8 @@ func (t *trial) verify(when string) {
 		stop(&miscount{when: when, made: made, want: t.want})
 	}
 
-	// In the total, a duplicate and a lost request cancel out.
+	// Also check each request separately. One that ran twice and one that was lost would cancel out in
+	// the total.
 	for unique, n := range t.seen { // order: independent
 		if n != 0 && n/t.counter.step > float64(t.wantOf[unique])+tolerance {
 			stop(&miscount{when: when, made: n / t.counter.step, want: t.wantOf[unique]})
@@ -295,7 +296,8 @@ func (t *trial) resolve(r request, when string, patience time.Duration) response
 	t.watch(r)
 	got := t.retry(r, patience)
 	if got.outcome == rejected {
-		// It may be the server's own way to report a request that is in progress.
+		// The rejection may be this server's way to report a request that is in progress, so retry for a
+		// little longer. If a retry then succeeds, the rejection was premature, which is a defect.
 		temporary := got
 		got = t.retryWhile(r, t.shortWait(), func(got response) bool { return !got.ok() })
 		if got.ok() {
@@ -324,9 +326,9 @@ func (t *trial) failPremature(got response, when string) {
 			"(if clients retry after this response, describe it with --in-progress)", when, got)
 }
 
-// overlaps reports whether the trial may send requests that overlap in time. It may not once the
-// experiment "concurrent" has failed, because every other would find the same race. In that case it
-// also lists the omission under "not tested".
+// overlaps reports whether the trial may send requests that overlap in time. It returns false once the
+// experiment "concurrent" has failed, because every other experiment would only find the same race. In
+// that case it also lists the omission under "not tested".
 func (t *trial) overlaps() bool {
 	skipped := gap{What: "requests that overlap; fix " + codeConcurrent + " first"}
 	if t.racy && !slices.Contains(t.gaps, skipped) {
@@ -355,7 +357,8 @@ func (t *trial) attempt(r request, what string) response {
 	began := now()
 	got := t.retryWhile(r, t.shortWait(), func(got response) bool {
 		switch got.status {
-		case http.StatusConflict, http.StatusInternalServerError: // these are often final
+		// A 409 or a 500 is often final, so these are retried only for the short time t.quiet().
+		case http.StatusConflict, http.StatusInternalServerError:
 			return !got.ok() && got.outcome != rejected && since(began) < t.quiet()
 		}
 		return got.temporary()

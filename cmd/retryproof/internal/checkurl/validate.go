@@ -253,8 +253,8 @@ func (r *recipe) repeatsHeaders(h headers) bool {
 	return len(h) > 0 && maps.Equal(r.Headers.with(h), r.Headers)
 }
 
-// callerHeaders returns the request's headers that are the same for every order. Any of them may
-// identify the caller.
+// callerHeaders returns the request's headers that may identify the caller, and so may be credentials.
+// Those are all but Content-Type and the headers that contain the {key} or {unique} placeholder.
 func (r *recipe) callerHeaders() headers {
 	h := maps.Clone(r.Headers)
 	maps.DeleteFunc(h, func(name, value string) bool {

@@ -69,10 +69,12 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	a.send(w, r)
 }
 
-// errorFor returns the error that reports o to the middleware.
+// errorFor returns the error that reports the outcome o to the idempotency middleware.
 //
-// The failure of a resent request may be due to the first one's success, so the middleware requires
-// a reference for it. The proxy reports failed only on the evidence of a lookup or of the route's rules.
+// A resent request may fail only because its first attempt has succeeded. The middleware therefore
+// accepts such a failure as final only if it has a Reference, and errorFor supplies the key that the
+// upstream received. That is safe, because the proxy reports failed only on the evidence of a lookup or
+// of the route's rules.
 func (a *attempt) errorFor(o outcome) error {
 	if o == failed && a.claim.Repeat {
 		return &retryproof.Failure{Reference: a.search.key}
@@ -85,7 +87,9 @@ func (a *attempt) errorFor(o outcome) error {
 // earlier result, found by querying the upstream, or with 503.
 func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	ctx := r.Context()
-	began := time.Now() // an empty result says nothing about work that ends after the lookup began
+	// Note the time before the lookup starts. If the upstream was still working on the request at that
+	// time, an empty lookup result does not prove that the request had no effect.
+	began := time.Now()
 
 	if a.lookup == nil && !a.rerun {
 		a.writeUnknown(w, "no_policy", nil)
@@ -239,8 +243,8 @@ func (a *attempt) inspect(resp *http.Response) error {
 		return errInconclusive
 	}
 
-	// A resend follows a lookup that found nothing, so its rejection cannot be due to the first
-	// attempt.
+	// On a route with a lookup, a request is resent only after the lookup has found no record of it. A
+	// rejection of the resent request therefore cannot be due to the first attempt's success.
 	earlierEffectRuledOut := a.claim.Repeat && a.lookup != nil
 	if result == byStatus && earlierEffectRuledOut && isFinalRejection(resp, content) {
 		result = failed
@@ -281,7 +285,8 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 	if a.lookup != nil && looksRejected {
 		found, none, err := a.search.run(ctx)
 
-		// A client sends its request again after these, and would get the stored error every time.
+		// A client sends its request again after one of these statuses. If such a response were stored
+		// as the result, every retry would get the same error.
 		invitesRetry := status == http.StatusBadRequest || status == http.StatusUnauthorized ||
 			status == http.StatusTooManyRequests
 
@@ -292,8 +297,11 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 		case found != nil: // the record may be that of a declined payment
 			return failed
 		case err != nil || !a.search.plausible(ctx, none):
-			// No status proves that the handler did not run. It may check a permission after it commits.
-			// So the key is never freed, but a resource that is gone or foreign is a final result.
+			// The lookup has failed, or its "no record" response cannot be trusted. The status alone
+			// does not prove that the request had no effect, because a handler may check a permission
+			// after it commits. So the key is never released here. But if a first attempt and its lookup
+			// both get 403, or both get 404, the resource is another user's or is gone, and that is a
+			// final failure.
 			inaccessible := status == http.StatusForbidden || status == http.StatusNotFound
 			if inaccessible && none.status() == status && !a.claim.Repeat {
 				return failed
@@ -309,7 +317,8 @@ func (a *attempt) checkRejection(ctx context.Context, result outcome, status int
 
 	switch status {
 	case http.StatusUnprocessableEntity:
-		// Rails rejects a stale CSRF token with 422, which the middleware would store.
+		// The middleware would store a 422 as a final failure. But Rails returns 422 for a stale CSRF
+		// token, and a retry with a new token must be able to run.
 		if a.claim.Repeat {
 			return unknown
 		}
@@ -388,7 +397,7 @@ func (a *attempt) await(ctx context.Context) *idempotency.Response {
 		return nil
 	}
 
-	// Ending before the lease does leaves time to respond and store the result.
+	// Stop polling before the lease ends at a.busyUntil, to leave time to respond and store the result.
 	wait := min(a.proxy.config.Duplicates.Wait, time.Until(a.busyUntil)-sendWindow/2)
 	givesUp := func(none absence) bool { return a.search.wasRejected(ctx, none) }
 	found, _, _ := a.search.poll(ctx, time.Now().Add(wait), givesUp)
@@ -413,7 +422,8 @@ func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error
 		"responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
 	a.report(unknown)
 
-	// Clients have few retries, so the delay grows with the time that remains.
+	// Clients make only a few retries, and the request cannot be resent before a.busyUntil. So
+	// Retry-After is half of the time that remains until then.
 	problem := idempotency.ProblemOf(&retrytype.Error{
 		Code:       retrytype.CodeUnknown,
 		Message:    "the request may have taken effect",

@@ -32,8 +32,10 @@ type identifier func(*http.Request) (string, error)
 // [exchange.authenticate].
 const unverifiedPrefix = "key:"
 
-// userCaller returns the caller ID of a user. It is the user's own ID, so that operators can find
-// and erase their requests by it, unless that could be mistaken for another caller.
+// userCaller returns the caller ID of a user. Normally that is the user's own ID, so that operators can
+// find and erase the user's requests by it. An ID that starts with unverifiedPrefix gets the prefix
+// "user:", so that it cannot equal a caller ID that the proxy derives from a key. An ID that already
+// starts with "user:" gets the prefix too, so that no two users have the same caller ID.
 func userCaller(id string) string {
 	if strings.HasPrefix(id, unverifiedPrefix) || strings.HasPrefix(id, "user:") {
 		return "user:" + id
@@ -281,7 +283,8 @@ var errNoKeySet = errors.New("the key set at caller.jwt.jwks_url cannot be loade
 // until ctx ends. An unreachable address is not an error, because the keys may be served by the
 // upstream, which can start after the proxy.
 func (p *Proxy) newKeySet(ctx context.Context, address string) (jwt.Keyfunc, error) {
-	// Loads are rare, and a pooled connection that has gone silent would fail each of them.
+	// Use a new connection for each download of the keys. Downloads are rare, and each would fail if it
+	// reused a pooled connection that has stopped responding.
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.DisableKeepAlives = true
 

@@ -71,7 +71,7 @@ func (c *Command) Run(ctx context.Context, out cli.Output) error {
 	if err != nil {
 		return err
 	}
-	// Only to report a bad upstream.ca_file, which --check must find too.
+	// This transport is discarded. It is built only so that --check also reports a bad upstream.ca_file.
 	if _, err := config.newTransport(); err != nil {
 		return err
 	}
@@ -233,8 +233,9 @@ func (s *service) run(ctx context.Context, out cli.Output) (err error) {
 	}
 	defer proxy.Close()
 
-	// Do not start with a name or key format that would hide the stored keys. Other errors, such as a
-	// database outage, do not stop the start.
+	// Do not start if upstream.name or upstream.key_format has changed in a way that keeps retries from
+	// matching their earlier requests. Other errors, such as a database outage, do not prevent the
+	// start.
 	if err := restore.Checked(ctx, proxy.client); errors.Is(err, retryproof.ErrUnsafeRelease) {
 		return fmt.Errorf("%w\nIn the proxy's configuration, the service proxy.NAME is `name: NAME` under upstream, "+
 			"Unrelated is `others: [NAME]`, and KeyFormat is key_format", err)

@@ -313,6 +313,8 @@ func (c *Config) lease() time.Duration { return sendWindow + c.Upstream.Deadline
 // are stored.
 func (c *Config) service() string { return "proxy." + c.Upstream.Name }
 
+// otherServices returns the names in upstream.others in the form that retryproof.Config.Unrelated takes.
+// They declare that this upstream is not one of those under a new name.
 func (c *Config) otherServices() (names []string) {
 	for _, name := range c.Upstream.Others {
 		names = append(names, "service proxy."+name)
@@ -332,7 +334,8 @@ func (c *Config) callerMethods() int {
 	return n
 }
 
-// unverified reports whether the proxy accepts any value as a credential.
+// unverified reports whether callers are identified by a cookie or an API key. The proxy cannot check
+// those credentials, so it accepts any value.
 func (s callerSettings) unverified() bool { return s.Cookie != "" || s.APIKey != "" }
 
 // minJWTSecret is the shortest key that RFC 7518, section 3.2, allows for HS256.

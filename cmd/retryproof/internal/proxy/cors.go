@@ -71,7 +71,8 @@ func (g *grants) get(key grantKey) grant {
 }
 
 // learn reads the CORS decision from the headers of an upstream response, caches it under key and
-// returns it.
+// returns it. It does not cache the decision if the request has no origin, or if its origin and host
+// together are longer than maxGrantBytes.
 func (g *grants) learn(key grantKey, response http.Header) grant {
 	learned := grant{
 		origin:      response.Get(allowOrigin),
@@ -85,7 +86,8 @@ func (g *grants) learn(key grantKey, response http.Header) grant {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	// Any client can fill the cache with invented origins, so denials are evicted first.
+	// Any client can fill the cache with invented origins, so a full cache drops its denials first. If
+	// it is still full after that, it is emptied.
 	if len(g.cache) >= maxGrants {
 		maps.DeleteFunc(g.cache, func(_ grantKey, old grant) bool { return old.origin == "" })
 	}
@@ -117,8 +119,9 @@ func isCrossOrigin(r *http.Request) bool {
 	return r.Header.Get("Origin") != "" && r.Header.Get("Sec-Fetch-Site") != "same-origin"
 }
 
-// grantFor returns the upstream's CORS decision for the origin of r. Unless a recent one is cached,
-// it sends the upstream a preflight request.
+// grantFor returns the upstream's CORS decision for the origin of r. Unless a recent decision is cached,
+// it sends the upstream a preflight request. If that request fails, it returns the expired decision, or
+// a denial if there is none.
 func (p *Proxy) grantFor(r *http.Request, route *route) grant {
 	key := keyOf(r, route)
 	cached := p.grants.get(key)

@@ -59,7 +59,8 @@ func (x *exchange) serve() {
 	}
 
 	// A key that is reused by another caller or on another host must be rejected, not replayed. The
-	// fingerprint covers the query, so add both to it. The upstream still gets the original query.
+	// middleware's fingerprint covers the query, so add the caller's identity and the host to the query.
+	// The upstream still gets the original query.
 	if x.identity != nil {
 		r.URL = new(*r.URL)
 		r.URL.RawQuery = x.identity.Encode() + "&" + r.URL.RawQuery
@@ -86,8 +87,10 @@ func (x *exchange) authenticate() (err error) {
 		return unauthorized("the request has no valid credentials", nil)
 	}
 
-	// Unlike a secret, a user ID may belong to different users on two hosts. The hosts may also be
-	// aliases, so it is safe neither to replay the request on the second one nor to run it again.
+	// The same user ID may belong to different users on two hosts, which is not so for a cookie or an
+	// API key. The two hosts may also be aliases of one site. If a key arrives on a second host, it is
+	// therefore safe neither to replay the response nor to run the request again. Setting x.userHost
+	// adds the host to the fingerprint, so that such a request is rejected.
 	config := x.proxy.config
 	isUserID := x.caller != "" && !config.Caller.unverified()
 	if isUserID && !config.Upstream.KeysPerHost {

@@ -192,9 +192,10 @@ type search struct {
 	key  string
 }
 
-// query asks the upstream for its record of the request with the given idempotency key, and returns
-// it as JSON. If there is none, the record is nil and the [absence] describes the upstream's "no
-// record" response. It also describes a response whose status is an error.
+// query asks the upstream for its record of the request with the given idempotency key, and returns it
+// as JSON. If there is none, the record is nil and the [absence] describes the upstream's "no record"
+// response. After an unexpected status, query returns an error, and the absence describes the response
+// that had that status.
 func (s search) query(ctx context.Context, key string) ([]byte, absence, error) {
 	r, err := s.proxy.newSubrequest(ctx, s.from, s.lookup.target(key, s.values))
 	if err != nil {
@@ -222,7 +223,9 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 		return nil, "", fmt.Errorf("the lookup request to the upstream returned invalid JSON: %w", err)
 	}
 	if reportsError(value) {
-		none += " with an error" // a separate form, which must not share the trust in an empty 200
+		// A 200 whose body reports an error counts as a separate form of "no record". It must not be
+		// trusted merely because an empty 200 has passed a test.
+		none += " with an error"
 	}
 
 	record, err := s.lookup.record(value)
@@ -249,7 +252,8 @@ func (s search) run(ctx context.Context) (*idempotency.Response, absence, error)
 		return nil, none, err
 	}
 
-	// Query the unused key second: an upstream that ignores the key then has a record to return.
+	// Query the unused key only after the real key has found a record. At that point the upstream has a
+	// record, which it returns again if it ignores the key.
 	other, none, err := s.query(ctx, decoy(s.key))
 	if err != nil {
 		return nil, "", err
@@ -273,7 +277,8 @@ func decoy(key string) string {
 }
 
 // poll queries the upstream repeatedly, with backoff, until it finds the upstream's record of the
-// request. The last query is made at the deadline until, or once givesUp accepts a response.
+// request. It makes its last query at the time until. It stops earlier if the upstream turns out to
+// ignore the key, or if givesUp returns true for a response.
 func (s search) poll(
 	ctx context.Context, until time.Time, givesUp func(absence) bool,
 ) (*idempotency.Response, absence, error) {
@@ -323,7 +328,8 @@ func (s search) verifyLater(busyUntil time.Time) {
 	s.proxy.spawn(func(ctx context.Context) {
 		defer s.lookup.verifying.Store(false)
 
-		// An unfamiliar 404 may be the very form of "no record" that is to be verified.
+		// Keep polling after any status, even a 404. That may be how this upstream reports "no record",
+		// which only this test can establish.
 		found, none, err := s.poll(ctx, busyUntil, func(absence) bool { return false })
 		switch {
 		case found != nil:
@@ -377,9 +383,12 @@ func (s search) verified(ctx context.Context, none absence) (bool, error) {
 	return passedAt.After(failedAt.Add(distrustPeriod)), nil
 }
 
-// plausible reports whether to believe the lookup's "no record" response, none, where less proof is
-// needed than for a resend. It accepts what [search.verified] does, and also a 200 from a lookup that
-// has never failed a test. That lets a new route reject requests before its first success.
+// plausible reports whether to believe the lookup's "no record" response, none. It is for decisions that
+// need less proof than resending a request, such as accepting the upstream's rejection.
+//
+// It accepts any response that [search.verified] accepts, and also a 200 from a lookup that has never
+// failed a test. A test needs a successful request, so without the second case a new route could not
+// pass on rejections before its first success.
 func (s search) plausible(ctx context.Context, none absence) bool {
 	verified, _ := s.verified(ctx, none) // false after an error
 	if verified || none.status() != http.StatusOK {

@@ -131,9 +131,10 @@ func classify(rules []rule, result upstreamResult) outcome {
 	return byStatus
 }
 
-// promisesRecord reports whether a successful response means that the route's lookup must find a
-// record. Any user can provoke other successes without one, such as a form that is shown again, so
-// those must not count against the lookup.
+// promisesRecord reports whether a successful response means that the upstream has created a record,
+// which the route's lookup must then find. That holds for a 201, and for a response that matches one of
+// the route's rules. Any user can provoke other successful responses that create no record, such as a
+// form that is shown again. Testing the lookup with those would make a correct lookup fail.
 func promisesRecord(rules []rule, result upstreamResult) bool {
 	declared := slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
 	return declared || result.status == http.StatusCreated

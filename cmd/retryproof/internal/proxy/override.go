@@ -18,8 +18,9 @@ import (
 // methodField is the parameter with which an HTML form, which can only POST, names another method.
 const methodField = "_method"
 
-// routeOf returns the route of a request. A POST without a route may override its method, and then
-// reaches the same handler in the upstream as a request with that method.
+// routeOf returns the route of a request. If a POST matches no route, routeOf looks for a method
+// override in its body, headers or query, such as _method=DELETE, and matches that method instead. The
+// upstream may handle such a POST as it would a DELETE, so it must be deduplicated like one.
 func (p *Proxy) routeOf(r *http.Request) (match, bool) {
 	routes := p.config.routes
 	path := rawPath(r)
@@ -28,7 +29,8 @@ func (p *Proxy) routeOf(r *http.Request) (match, bool) {
 		return m, matched
 	}
 
-	// Uploads to other paths are streamed, so their bodies must not be read here.
+	// Look for an override only if some route has this path. Uploads to other paths are streamed, so
+	// their bodies must not be read here.
 	parts := splitPath(path)
 	pathHasRoute := slices.ContainsFunc(routes, func(candidate *route) bool {
 		_, ok := candidate.bind(parts)
@@ -82,8 +84,9 @@ func methodInParts(body []byte, boundary string) string {
 	}
 }
 
-// peekBody returns up to limit bytes of the body, and leaves all of it to be read again. The route,
-// and so whether the request needs credentials, is not known until then.
+// peekBody returns up to limit bytes of the body, and replaces r.Body so that the whole body can be read
+// again. The request is not authenticated yet, because its route may depend on the body. The bytes read
+// therefore count against the server's memory budget for unfinished requests.
 func peekBody(r *http.Request, limit int64) []byte {
 	var rest io.Reader = r.Body
 	start, err := io.ReadAll(io.LimitReader(server.CountedBody(r), limit))

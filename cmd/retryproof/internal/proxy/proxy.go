@@ -84,8 +84,9 @@ func New(config *Config, db store.DB, log *slog.Logger) (_ *Proxy, err error) {
 		return nil, err
 	}
 	p.singleUse = p.transport.Clone()
-	// DisableKeepAlives would send "Connection: close". A server may then end the body by closing the
-	// connection, and a crash would look like a complete response.
+	// A negative MaxIdleConnsPerHost keeps connections from being reused. DisableKeepAlives would too,
+	// but it also sends "Connection: close". A server may then end the body by closing the connection,
+	// and a crash would look like a complete response.
 	p.singleUse.MaxIdleConnsPerHost = -1
 	p.singleUse.ResponseHeaderTimeout = 0 // the lease limits it
 
@@ -163,9 +164,10 @@ func (p *Proxy) protect() (err error) {
 	return server.Instrument(p.metrics, p.client)
 }
 
-// ServeHTTP deduplicates a request that matches a configured route, unless the route has
-// optional_key and the request has no key. It forwards any other request to the upstream. It sets
-// r.Pattern to the matching route, which labels the request's metrics.
+// ServeHTTP deduplicates a request that matches a configured route, unless the route has optional_key
+// and the request has no key. A CORS preflight for such a route goes to [Proxy.servePreflight]. Any
+// other request is forwarded to the upstream. ServeHTTP sets r.Pattern to the matching route, which
+// labels the request's metrics.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Content-Type"] = nil // net/http must not add one that the upstream did not send
 
@@ -199,8 +201,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.passThrough(w, r)
 }
 
+// passThrough forwards a request to the upstream without deduplication.
 func (p *Proxy) passThrough(w http.ResponseWriter, r *http.Request) {
-	// Otherwise net/http discards a part of the upload when the upstream begins to respond.
+	// Without full duplex, net/http discards a part of the upload when the upstream begins to respond.
 	if r.ContentLength != 0 {
 		_ = http.NewResponseController(w).EnableFullDuplex()
 	}

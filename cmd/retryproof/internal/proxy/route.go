@@ -62,7 +62,8 @@ func (c *Config) addRoute(at string, s routeSettings) {
 // safe to use: clients could cause unknown outcomes with invented credentials, or the proxy could
 // never test the lookup because it does not know which responses create a record.
 func (c *Config) checkLookupUse(at string, r *route) {
-	// The upstream would reject both the request and its lookup, which proves nothing.
+	// With an invented credential, the upstream would reject both the request and its lookup. Neither
+	// rejection proves that the request had no effect.
 	c.source.Require(r.anonymous || !c.Caller.unverified(), at,
 		"requires caller.forward_auth, jwt or header; the proxy cannot verify a cookie or an API key, "+
 			"so each invented one would leave an unknown outcome")

@@ -53,8 +53,9 @@ type state struct {
 
 	mu sync.Mutex
 
-	// unstored holds the timestamps of advance that the database has not taken yet. They count in
-	// this process meanwhile. They cannot pile up in an outage, when no request is forwarded.
+	// unstored holds the timestamps that advance has not yet written to the database. Until then, only
+	// this process honors them. They cannot pile up in a database outage, because no request on a
+	// deduplicated route is forwarded during one.
 	unstored map[markID]time.Time
 
 	pruned string // the subject after which prune goes on
@@ -81,14 +82,21 @@ func (s *state) addTasks(client *retryproof.Client[*store.Tx]) error {
 
 const stateTimeout = 5 * time.Second
 
-// get returns a timestamp that the proxy instances share through the database, or the zero time if
-// there is none. kind selects its meaning, such as markBusyUntil, and subject identifies the
-// request or upstream lookup query that it is about.
+// get returns a timestamp that the proxy instances share through the database, or the zero time if there
+// is none. kind selects its meaning, such as markBusyUntil, and subject identifies the request or
+// upstream lookup query that it is about.
+//
+// This process may hold a local value in memory that [state.advance] has not yet written to the
+// database. get returns the later of the local and the stored value. If the database cannot be read, it
+// returns the local value with the error.
 func (s *state) get(ctx context.Context, kind, subject string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 
-	local := s.local(kind, subject) // first, because it may be stored and dropped during the read
+	// Read the local value before the database. A concurrent call of advance may write that value to the
+	// database and then delete it from s.unstored. If that happened between two reads in the opposite
+	// order, both would miss the value.
+	local := s.local(kind, subject)
 	m, err := marks.Find(ctx, s.db, store.S(s.service), store.S(kind), store.S(subject))
 	if m == nil || local.After(m.at) {
 		return local, err
@@ -122,6 +130,7 @@ func (s *state) advance(ctx context.Context, kind, subject string, at time.Time)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Keep the entry if a concurrent call has replaced it with a later timestamp.
 	if s.unstored[id].Equal(at) {
 		delete(s.unstored, id)
 	}
@@ -174,8 +183,9 @@ const (
 	pruneBatch = 1000
 )
 
-// prune deletes the expired rows in the next page of markBusyUntil. store.Prune would also expire
-// the results of lookup tests, which share the table.
+// prune reads the next page of markBusyUntil rows, and deletes those that are older than busyRetention.
+// Each call continues where the previous one stopped. It does not use store.Prune, which would also
+// delete the results of lookup tests, because they are in the same table.
 func (s *state) prune(ctx context.Context) (int, error) {
 	service, kind := store.S(s.service), store.S(markBusyUntil)
 	s.mu.Lock()
@@ -208,7 +218,9 @@ func (s *state) prune(ctx context.Context) (int, error) {
 	}
 
 	deleted, err := store.Sweep(ctx, s.db, now, keys, func(tx *store.Tx, key store.Key) bool {
-		if !expired(marks.Get(tx, key.Values()...)) { // a rerun has renewed it
+		// Check the row again, because resending its request may have advanced it since the page was
+		// read.
+		if !expired(marks.Get(tx, key.Values()...)) {
 			return false
 		}
 		marks.Delete(tx, key.Values()...)

@@ -58,7 +58,9 @@ func parse(text []byte) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-// decode stores node in a value. key is the node whose position is recorded for path.
+// decode stores the YAML value node in into, and records any problem in f. path names the setting.
+// Errors about the setting cite the position of key, which is its name in a mapping, or else node
+// itself.
 func (f *File) decode(path string, key, node *yaml.Node, into reflect.Value) {
 	if f.stopped() {
 		return

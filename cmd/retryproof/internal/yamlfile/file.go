@@ -85,7 +85,8 @@ func nearest(byPath map[string]string, path string) string {
 // Wrap returns err as a usage error about the setting at path.
 func (f *File) Wrap(path string, err error) error { return cli.Misusef("%s: %w", f.Locate(path), err) }
 
-// Check records err about the setting at path, unless it is nil or may follow from an earlier error.
+// Check records err as a problem with the setting at path. It does nothing if err is nil. It also does
+// nothing if an error is already recorded, because err may be only a consequence of that one.
 func (f *File) Check(path string, err error) {
 	if err != nil && len(f.errs) == 0 {
 		f.errs = append(f.errs, f.Wrap(path, err))

@@ -364,8 +364,9 @@ var withinFaults = []fault{
 		mutateTransactions(func(_ *driver, next state, _ error) { clear(next) })},
 }
 
-// mutateTransactions returns a function that makes a driver call f after each update in an
-// application transaction.
+// mutateTransactions returns a function that makes a driver call f in each update of an application
+// transaction, just before the update takes effect. inner is the transaction's driver, next holds the
+// rows with the update's writes applied, and err is the error of a failed write, if any.
 func mutateTransactions(f func(inner *driver, next state, err error)) func(*driver) {
 	return func(d *driver) {
 		d.open = func(tx *driver) {
