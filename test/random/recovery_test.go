@@ -324,16 +324,14 @@ func (w *world) awaitPromptly(jobs []*job, bound time.Duration) bool {
 
 // sharesRateWithCrowd reports whether healthy work that began at the given time had to share a configured
 // rate with a neighbour of more tenants than one scan of the queue reads. It then gets about every fourth
-// turn, and the gaps vary. A neighbour whose jobs had all finished by then is no excuse.
+// turn, and the gaps vary. A neighbour that had no work left by then is no excuse.
 func (w *world) sharesRateWithCrowd(p *provider, began time.Time) bool {
 	if w.neighbour.tenants < 100 || p.settings.recovery.Rate == 0 {
 		return false
 	}
-	return slices.ContainsFunc(w.neighbour.jobs, func(j *job) bool {
-		record := w.view(j).record
-		if record.State == "" { // it has finished and been pruned
-			return false
-		}
-		return !record.State.Final() || record.FinishedAt.After(began)
+	return slices.ContainsFunc(w.observe(), func(v view) bool {
+		hasWork := !v.record.NextAttemptAt.IsZero()
+		hadWork := v.record.FinishedAt.After(began)
+		return slices.Contains(w.neighbour.jobs, v.job) && (hasWork || hadWork)
 	})
 }
