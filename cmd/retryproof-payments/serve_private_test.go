@@ -91,18 +91,34 @@ func TestServe_DataFilesArePrivate(t *testing.T) {
 func TestServe_WarnsAboutReadableSecrets(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	open, closed := filepath.Join(dir, "open.json"), filepath.Join(dir, "closed.json")
-	clitest.WriteFile(t, open, `{"0123456789abcdef":"ann"}`)
-	clitest.WriteFile(t, closed, `{"fedcba9876543210":"bob"}`)
-	if err := errors.Join(os.Chmod(open, 0o644), os.Chmod(closed, 0o600), os.Mkdir(filepath.Join(dir, "data"), 0o700), os.Chmod(filepath.Join(dir, "data"), 0o755)); err != nil {
+	data := filepath.Join(dir, "data")
+	buyers := filepath.Join(dir, "buyers.json")
+	viewers := filepath.Join(dir, "viewers.json")
+	operators := filepath.Join(dir, "operators.json")
+	clitest.WriteFile(t, buyers, `{"0123456789abcdef":"ann"}`)
+	clitest.WriteFile(t, viewers, `{"02468ace13579bdf":"vic"}`)
+	clitest.WriteFile(t, operators, `{"fedcba9876543210":"bob"}`)
+	if err := errors.Join(os.Mkdir(data, 0o700), os.Chmod(operators, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 
-	s := startServe(t, filepath.Join(dir, "data"), "--store", "memory", "--queue", "memory",
-		"--tokens", open, "--operators", closed, "--psp", "emulator", "--push", "emulator")
-	if got := s.stderr.String(); !strings.Contains(got, "chmod go= "+open) ||
-		!strings.Contains(got, "chmod go= "+filepath.Join(dir, "data")) || strings.Contains(got, closed) {
-		t.Errorf("got %q, want a warning about %s and its folder only", got, open)
+	readable := []string{data, buyers, viewers}
+	for _, path := range readable {
+		if err := os.Chmod(path, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	s := startServe(t, data, "--store", "memory", "--queue", "memory", "--psp", "emulator", "--push", "emulator",
+		"--tokens", buyers, "--viewers", viewers, "--operators", operators)
+	logged := s.stderr.String()
+	for _, path := range readable {
+		if !strings.Contains(logged, "chmod go= "+path) {
+			t.Errorf("got %q, want a warning about %s", logged, path)
+		}
+	}
+	if strings.Contains(logged, operators) {
+		t.Errorf("got %q, want no warning about %s", logged, operators)
 	}
 
 	s.stop()

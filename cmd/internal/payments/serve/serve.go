@@ -103,7 +103,7 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 		return fmt.Errorf("--data: %w", err)
 	}
 
-	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators, c.Webhooks)
+	warnReadable(log, c.Data, filepath.Join(c.Data, "ledger.db"), c.Tokens, c.Merchants, c.Operators, c.Viewers, c.Webhooks)
 	c.warnOpen(log)
 	unlock, err := lockDir(c.Data)
 	if err != nil {
