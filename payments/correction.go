@@ -37,26 +37,26 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 
 	// This transaction only reads. It gives a consistent view of the rows that recorded needs.
 	db := store.Named(o.s.deps.DB, "payments.recorded")
-	was, err := store.UpdateResult(ctx, db, o.s.deps.Clock.Now(), func(tx *store.Tx) (recorded, error) {
+	before, err := store.UpdateResult(ctx, db, o.s.deps.Clock.Now(), func(tx *store.Tx) (recorded, error) {
 		return o.recorded(tx, id), nil
 	})
 	if err != nil {
 		return false, err
 	}
-	if !was.refutedBy(listed) {
+	if !before.refutedBy(listed) {
 		return false, nil
 	}
-	actual, err := o.actualOutcome(ctx, was)
+	actual, err := o.actualOutcome(ctx, before)
 	if err != nil {
 		return false, err
 	}
-	if actual.Ref != listed.Ref || !was.refutedBy(actual) {
+	if actual.Ref != listed.Ref || !before.refutedBy(actual) {
 		return false, nil
 	}
 
 	// The conflict comes first, so that a crash cannot leave a correction unreported.
 	detail := fmt.Sprintf("the %s was recorded as %s (%s), and is being corrected from the processor's %s; "+
-		"check the order with the merchant", o.Kind, was.State, cmp.Or(was.Ref, "no reference"), actual.Ref)
+		"check the order with the merchant", o.Kind, before.State, cmp.Or(before.Ref, "no reference"), actual.Ref)
 	if _, err := admin.New(o.s.client).RecordConflict(ctx, id, actor, detail); err != nil {
 		return false, err
 	}
@@ -64,14 +64,14 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 	var applies bool
 	err = o.s.client.Transact(ctx, func(ctx context.Context, tx *store.Tx) error {
 		// Skip the correction if the row has changed since it was read above.
-		applies = o.recorded(tx, id).Outcome == was.Outcome
+		applies = o.recorded(tx, id).Outcome == before.Outcome
 		if !applies {
 			return nil
 		}
 		if o == o.s.Refunds {
-			return o.correctRefund(ctx, tx, was, actual)
+			return o.correctRefund(ctx, tx, before, actual)
 		}
-		return o.correctPayment(ctx, tx, was, actual, actor)
+		return o.correctPayment(ctx, tx, before, actual, actor)
 	})
 	if err != nil {
 		return false, err
@@ -173,35 +173,34 @@ func (r recorded) refutedBy(actual Outcome) bool {
 	return r.transfer.RefundID == "" && !succeeded
 }
 
-// actualOutcome searches the processor for the true outcome of a payment or refund that may be recorded
-// wrongly. The parameter was holds the recorded outcome. If the search finds several records, the
-// failed ones are ignored. The result is the zero value unless exactly one record remains and it
-// matches the request.
+// actualOutcome searches the processor for the true outcome of a payment or refund whose recorded
+// outcome (before) may be wrong. If the search finds several records, the failed ones are ignored. The
+// result is the zero value unless exactly one record remains and it matches the request.
 //
 // Before it returns a failure for a payment that is recorded as successful, it cancels the charge, so
 // that the buyer cannot still complete it.
-func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, error) {
-	found, err := o.Find(ctx, was.transfer)
+func (o *Operation) actualOutcome(ctx context.Context, before recorded) (Outcome, error) {
+	found, err := o.Find(ctx, before.transfer)
 	if err != nil && !errs.IsNotFound(err) {
 		return Outcome{}, err
 	}
 	if len(found) > 1 {
 		found = slices.DeleteFunc(found, func(r Record) bool { return r.State == retrytype.StateFailed })
 	}
-	conclusive := len(found) == 1 && o.mismatch(was.transfer, found[0]) == nil
+	conclusive := len(found) == 1 && o.mismatch(before.transfer, found[0]) == nil
 	if !conclusive {
 		return Outcome{}, nil
 	}
 
 	actual := found[0].Outcome
-	if o == o.s.Refunds || was.State != retrytype.StateSucceeded {
+	if o == o.s.Refunds || before.State != retrytype.StateSucceeded {
 		return actual, nil
 	}
 
 	// An operator may have resolved this payment with the ID of a charge that was made outside this
 	// service. Such a charge has no Reference, so the search above cannot find it. If that charge has
 	// succeeded, the recorded success stands.
-	named, err := o.s.deps.PSP.Retrieve(ctx, was.Ref)
+	named, err := o.s.deps.PSP.Retrieve(ctx, before.Ref)
 	if err != nil && !errs.IsNotFound(err) {
 		return Outcome{}, err
 	}
@@ -210,24 +209,23 @@ func (o *Operation) actualOutcome(ctx context.Context, was recorded) (Outcome, e
 	}
 
 	if actual.State == retrytype.StateFailed {
-		if closed, err := o.s.CloseCharge(ctx, was.transfer.PaymentID, actual.Ref); !closed {
+		if closed, err := o.s.CloseCharge(ctx, before.transfer.PaymentID, actual.Ref); !closed {
 			return Outcome{}, err
 		}
 	}
 	return actual, nil
 }
 
-// correctRefund marks a refund as successful, under the processor's ID in actual. The parameter was
-// holds the refund as it is recorded now. If the refund was already recorded as successful, only that
-// ID changes. Otherwise its amount is also deducted from the payment and the order, and the success is
-// posted and published.
-func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorded, actual Outcome) error {
-	t := was.transfer
+// correctRefund marks a recorded refund (before) as successful, under the processor's ID in actual. If
+// the refund was already recorded as successful, only that ID changes. Otherwise its amount is also
+// deducted from the payment and the order, and the success is posted and published.
+func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, before recorded, actual Outcome) error {
+	t := before.transfer
 	r := RefundsTable.Get(tx, store.S(t.RefundID))
 	r.State, r.RefundID, r.FailureCode = retrytype.StateSucceeded, actual.Ref, ""
 	r.UpdatedAt = o.s.deps.Clock.Now()
 	RefundsTable.Put(tx, r)
-	if was.State == retrytype.StateSucceeded {
+	if before.State == retrytype.StateSucceeded {
 		return nil
 	}
 
@@ -242,24 +240,24 @@ func (o *Operation) correctRefund(ctx context.Context, tx *store.Tx, was recorde
 	return o.bookMissedSuccess(ctx, tx, t)
 }
 
-// correctPayment replaces a payment's recorded outcome (was) with the processor's outcome (actual). If
+// correctPayment replaces a payment's recorded outcome (before) with the processor's outcome (actual). If
 // the state is the same, only the row changes. A success that has really failed is reversed in the name
 // of actor. A failure that has really succeeded is posted and published.
 func (o *Operation) correctPayment(
 	ctx context.Context,
 	tx *store.Tx,
-	was recorded,
+	before recorded,
 	actual Outcome,
 	actor string,
 ) error {
-	t := was.transfer
+	t := before.transfer
 	p := PaymentsTable.Get(tx, store.S(t.PaymentID))
 	p.State, p.ChargeID, p.DeclineCode = actual.State, actual.Ref, actual.Code
 	p.UpdatedAt = o.s.deps.Clock.Now()
 	PaymentsTable.Put(tx, p)
 
 	switch actual.State {
-	case was.State:
+	case before.State:
 		return nil
 	case retrytype.StateFailed:
 		return o.s.reversePayment(ctx, tx, t, actual, actor)

@@ -49,7 +49,7 @@ func (s *shop) defineCheckout() (err error) {
 	ship := call{Call: s.carrier.ship, Lookup: s.carrier.find, Repeat: never, Commit: shipped}
 	ship.SendsOnce = true // so a refused connection is retried
 
-	// A call that a search lacks after this long was never made.
+	// If a search still does not show a call after this long, the call was never made.
 	charge.SearchLag = time.Hour   // the longest delay that Stripe documents for its search
 	refund.SearchLag = time.Minute // refunds are listed, which needs no search index
 	ship.SearchLag = 30 * time.Second

@@ -42,18 +42,18 @@ func (r *Runner) checkReplyFor(ctx context.Context, id retrytype.ID, reply any) 
 		return r.checkReply(nil, reply)
 	}
 
-	g, err := r.find(ctx, id)
+	rec, err := r.find(ctx, id)
 	switch {
 	case err != nil:
 		return err
-	case g == nil:
+	case rec == nil:
 		return engine.ErrNotFound
 	// The outcome is already stored, so the reply can at most open a conflict. Do not compare it with
 	// the input, which may have been redacted by now.
-	case g.State.Final():
+	case rec.State.Final():
 		return r.checkReply(nil, reply)
 	}
-	return r.checkReply(g.Input, reply)
+	return r.checkReply(rec.Input, reply)
 }
 
 // indirect follows pointers and interfaces. The result is invalid if one of them is nil.

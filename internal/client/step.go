@@ -192,11 +192,12 @@ func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
 	if rejected {
 		return false
 	}
-	// Look for a call in the opposite direction that has no Lookup. If rec is itself an undo, the
-	// variable undo is a forward step; see step.Position.Opposite.
+
+	// Look for a call in the opposite direction that has no Lookup. For a step, those calls are the undos
+	// that would follow its failure. For an undo, they are the forward steps that the saga has skipped.
 	for _, name := range at.Opposite() {
-		undo := r.client.control.Operation(step.Operation(at.Saga, name))
-		if undo != nil && !undo.Local && undo.Lookup == nil {
+		opposite := r.client.control.Operation(step.Operation(at.Saga, name))
+		if opposite != nil && !opposite.Local && opposite.Lookup == nil {
 			return true
 		}
 	}

@@ -215,7 +215,8 @@ func (g *Group) Stopping(ctx context.Context) bool {
 	return shuttingDown || ctx.Err() != nil
 }
 
-// CallContext returns a context without values, which only Config.ShutdownTimeout can end.
+// CallContext returns a context without values for provider calls. A shutdown cancels it only after
+// the running calls have had their time, or when Config.ShutdownTimeout has passed.
 func (g *Group) CallContext() context.Context {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -92,6 +92,9 @@ func (r Reader) idOf(scope retrytype.Scope) retrytype.ID {
 // KeyOf returns the key of the notification that an operation belongs to, given the operation's scope.
 // It reports true only for the operation that [Notifier.Add] started, and false for the per-device
 // operations and unrelated ones. A scan of all operations therefore finds each notification once.
+//
+// If the original key had a Source or a long EventID, the returned key holds a hash in EventID.
+// [Reader.Get] accepts either form.
 func (r Reader) KeyOf(scope retrytype.Scope) (Key, bool) {
 	k := Key{To: scope.Caller, EventID: string(scope.Key)}
 	return k, scope.Endpoint == r.scope(k).Endpoint

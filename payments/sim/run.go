@@ -16,7 +16,7 @@ type Result struct {
 	Calls int
 	// FaultyCalls counts the calls made while faults were being injected.
 	FaultyCalls int
-	// Payments counts the distinct payments.
+	// Payments counts the orders that buyers have tried to pay.
 	Payments int
 	Counts   Counts
 	// Hits lists the sequence numbers of the random decisions that injected a fault. Adding one to

@@ -318,16 +318,14 @@ func windowSteps(p Params) []step {
 //
 // A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectWindows(p Params, r *Result) {
-	// The relay sends the event three times: twice to R1's queue, and then to R2's. The first and the
-	// third send are new to their queues. The second (i == 1) is stored again only if the queue's
-	// deduplication window has passed since the first.
+	// The relay sends the event twice to R1's queue, and then to R2's. R1's queue stores the second send
+	// only if its deduplication window has passed since the first.
 	again := p.RelayAgainAt-p.RelayAt >= p.QueueWindow
-	var sends []Send
-	for i, at := range []time.Duration{p.RelayAt, p.RelayAgainAt, p.TakeoverAt} {
-		sends = append(sends,
-			Send{At: Seconds(at), Event: "ev_7", Group: merchant, New: i != 1 || again})
+	sends := []Send{
+		{At: Seconds(p.RelayAt), Event: "ev_7", Group: merchant, New: true},
+		{At: Seconds(p.RelayAgainAt), Event: "ev_7", Group: merchant, New: again},
+		{At: Seconds(p.TakeoverAt), Event: "ev_7", Group: merchant, New: true},
 	}
-
 	r.given("sends, the last to R2's queue", r.Sends, sends)
 
 	// Each stored send is delivered once: R1's two messages at WorkAt, and R2's after the takeover. If
