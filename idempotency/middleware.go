@@ -239,8 +239,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	}
 	declined := x.own.Status == http.StatusPaymentRequired
 	if attempt.rerun && declined {
-		// If there is no Lookup, the failure of a rerun is final only if it has a Reference. Use the key
-		// as the reference if the handler reported none.
+		// Without a Lookup, the engine accepts the failure of a rerun only if it has a Reference, which
+		// shows that it is the provider's outcome for this key and not an objection to the repetition. A
+		// decline is such an outcome, so the key stands in if the handler has reported no reference.
 		failure.Reference = cmp.Or(failure.Reference, key)
 	}
 

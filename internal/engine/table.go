@@ -69,8 +69,10 @@ func describe(r *recordRow) (*scheduler.Item, scheduler.Work) {
 	return &rec.Item, work
 }
 
-// recordColumns lays the row out for the tombstone that it becomes, which is kept for years: every
-// empty text column costs a byte, and the others cost nothing when they are NULL.
+// recordColumns maps the fields of an operation's record to the columns of its table.
+//
+// A finished record becomes a tombstone, which is mostly empty and is kept for years. So most strings
+// are store.Raw columns, which are NULL and take no space when empty. An empty store.Text costs a byte.
 //
 // Each field has its own column. An older release keeps a column that it does not know, but would
 // erase an unknown part of one that it does.
@@ -82,7 +84,8 @@ func recordColumns(r *recordRow, c *store.Columns) {
 	c.Installation(&rec.Installation)
 	c.Optional()
 
-	// Every update changes an indexed column, so free space in the page would not make it cheaper.
+	// Records do change, but ChangesRarely keeps PostgreSQL from reserving free space in their pages.
+	// That space only speeds up updates that change no indexed column, and every update here changes one.
 	c.ChangesRarely()
 
 	r.writerColumns(c)
