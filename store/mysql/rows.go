@@ -140,7 +140,7 @@ func (e *executor) scan(ctx context.Context, t *store.Schema, statement string) 
 	}()
 
 	var plain sqltable.Dialect // MySQL returns binary columns unencoded.
-	return plain.Scan(ctx, e.target, t, statement)
+	return plain.Scan(ctx, e.target, t, e.db.unshared(statement))
 }
 
 func (e *executor) Session(context.Context) (store.Session, error) {

@@ -223,7 +223,7 @@ func (d *database) query(ctx context.Context, target, query string, args ...any)
 	}
 	defer conn.release(ctx)
 
-	rows, err := conn.raw.QueryContext(ctx, query, args...)
+	rows, err := conn.raw.QueryContext(ctx, d.unshared(query), args...)
 	if err != nil {
 		return nil, setupError(err)
 	}

@@ -32,6 +32,19 @@ func (s *Store) Shards() map[string]store.DB { return *s.db.shards.Load() }
 
 func (d *database) sharded() bool { return d.config.GlobalKeyspace != "" }
 
+// unshared returns a query that sees everything that was committed before it is sent.
+//
+// By default, vttablet gives a SELECT outside a transaction the result of an identical one that is
+// already running. That result may predate a commit that the caller has just made. A directive turns
+// this off: https://pkg.go.dev/vitess.io/vitess/go/vt/sqlparser#DirectiveConsolidator
+func (d *database) unshared(query string) string {
+	rest, isSelect := strings.CutPrefix(query, "SELECT ")
+	if !d.settings.vitess || !isSelect {
+		return query
+	}
+	return "SELECT /*vt+ CONSOLIDATOR=disabled */ " + rest
+}
+
 // checkKeyspace returns an error unless transactions are atomic and the keyspace is as configured.
 func (d *database) checkKeyspace(ctx context.Context) error {
 	name := d.settings.schema
