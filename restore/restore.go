@@ -28,7 +28,8 @@ import (
 // seconds.
 //
 // The background task "check" calls check. If that task has not run recently, as in an AWS Lambda
-// function, the request that needs the check calls it instead.
+// function, the request or message that needs the check calls it instead, within its own timeout. If
+// check can take longer, and you run tasks with extend.Tasks, run the task "check" before the others.
 func RequireCheck[Tx any](c *retryproof.Client[Tx], check func(ctx context.Context, lost bool) error) {
 	unwrap.Client(c).RequireCheck(check)
 }

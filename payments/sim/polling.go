@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -219,6 +220,12 @@ func (w *World) startLoop(n *Node) {
 			done, err := step(background)
 			if n.Role == "resolver" || n.Role == "notifier" {
 				w.storeResults(n)
+			}
+
+			// App.Run has a task that checks the database for lost commits. A worker node runs only the
+			// consumer, whose handlers would have to do that check within their short timeout.
+			if n.Role == "worker" && err != nil {
+				_ = restore.Checked(background, n.System.Client()) // the next step fails again if it must
 			}
 
 			due, ok := w.due(n)

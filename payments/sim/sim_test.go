@@ -131,3 +131,11 @@ func TestRun_FailoverLosesNoAdjustment(t *testing.T) {
 		}
 	}
 }
+
+// With this seed, the check for lost commits takes longer than a worker's handler may.
+func TestRun_WorkerOutlastsASlowCheck(t *testing.T) {
+	t.Parallel()
+	if r, err := Run(PlanOf(551945950)); err != nil || r.Violation != nil {
+		t.Error(r.Violation, err)
+	}
+}
