@@ -202,10 +202,11 @@ func (v view) stalledAcrossSwitchover() bool {
 	return stalled && v.api == viaMiddleware && v.world.has(switchover) && v.doubted
 }
 
-// lostSharedClaim reports whether a database fault kept a handler's attempt from freeing its key before
+// lostSharedClaim reports whether a database fault kept a request's attempt from freeing its key before
 // a retry came. The claim may since have been in another Region, whose calls the record does not count.
 func (v view) lostSharedClaim() bool {
-	if v.api != viaMiddleware || !v.world.has(strongClaims) {
+	uncalledOperation := (v.api == viaDo || v.api == viaServe) && len(v.calls) == 0
+	if !v.world.has(strongClaims) || v.api != viaMiddleware && !uncalledOperation {
 		return false
 	}
 	i := slices.IndexFunc(v.responses, func(r response) bool { return r.troubled && r.status == pending })
