@@ -153,6 +153,12 @@ func (b *Buyer) retryLate(i *Intent) {
 	if i.Done == "" || b.Restores {
 		b.try(i, b.MaxAttempts)
 	}
+
+	// With SkipPending, nothing else can finish the payment, and that retry may have got a 503.
+	for try := 1; b.w.options.SkipPending && i.Done == "" && try < b.MaxAttempts; try++ {
+		b.backOff(try)
+		b.try(i, b.MaxAttempts)
+	}
 }
 
 // pay sends the payment request for i until it has a final response or runs out of attempts.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/payments/app"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -104,12 +105,18 @@ func (w *World) resolveListed(p *Process, name string) {
 		if reference != "" {
 			command.Reply = []byte(strconv.Quote(reference))
 		}
+
+		// After a conflict, the service accepts "no effect" only if the operator forces it, having
+		// checked at the processor.
+		t := w.audit.byID[string(o.ID)]
+		if t != nil && t.has(engine.EvidenceConflict) && reference == "" {
+			command.Force = true
+		}
 		body, err := json.Marshal(command)
 		must(err)
 
 		request := Message{Label: "operator resolution", Path: "/admin/actions.json", Body: body}
 		for _, action := range askConsole[admin.Action](w, p, request) {
-			t := w.audit.byID[string(o.ID)]
 			switch {
 			case action.Status == admin.Done:
 				w.counts.Resolutions++

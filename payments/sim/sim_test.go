@@ -132,10 +132,16 @@ func TestRun_FailoverLosesNoAdjustment(t *testing.T) {
 	}
 }
 
-// With this seed, the check for lost commits takes longer than a worker's handler may.
-func TestRun_WorkerOutlastsASlowCheck(t *testing.T) {
+func TestRun_FinishesRareCases(t *testing.T) {
 	t.Parallel()
-	if r, err := Run(PlanOf(551945950)); err != nil || r.Violation != nil {
-		t.Error(r.Violation, err)
+	cases := map[string]uint64{
+		"the check for lost commits outlasts a worker's handler": 551945950,
+		"a buyer's late retry gets a 503":                        527040320,
+		"a held refund has a conflict":                           527042358,
+	}
+	for name, seed := range cases {
+		if r, err := Run(PlanOf(seed)); err != nil || r.Violation != nil {
+			t.Error(name, r.Violation, err)
+		}
 	}
 }
