@@ -2,6 +2,7 @@ package apptest
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -20,6 +21,8 @@ type Mailer struct {
 	Calls   int
 	Send    func() error
 	Aborted []*retryproof.Failure
+
+	mu sync.Mutex // guards the writes to Calls and Aborted, because one step may run several mails
 }
 
 // NewMailer defines the operation "mail".
@@ -29,10 +32,14 @@ func NewMailer(a *App, configure ...func(*MailOperation)) *Mailer {
 		Repeat:    retryproof.Never(),
 		SendsOnce: true,
 		Call: func(context.Context, string, string) (string, error) {
+			m.mu.Lock()
 			m.Calls++
+			m.mu.Unlock()
 			return "sent", m.Send()
 		},
 		Abort: func(_ context.Context, _ store.DB, _ string, failure *retryproof.Failure) error {
+			m.mu.Lock()
+			defer m.mu.Unlock()
 			m.Aborted = append(m.Aborted, failure)
 			return nil
 		},
