@@ -122,6 +122,9 @@ func (r *Runner[Tx, In, Reply, Out]) Resolve(ctx context.Context, id ID, resolut
 // backoff, and records actor in the audit trail. It returns [retrytype.CodeInProgress] if a recovery attempt
 // is running, and [ErrNotFound] or [retrytype.CodeStateChanged] as [Runner.Resolve] does.
 // It also returns CodeStateChanged if a recovery attempt could neither repeat the call nor look it up.
+//
+// RetryNow also runs work that is waiting for its first call, even if [At] has scheduled it for
+// next month.
 func (r *Runner[Tx, In, Reply, Out]) RetryNow(ctx context.Context, id ID, actor string) error {
 	return r.core.RetryNow(ctx, id, actor)
 }
