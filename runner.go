@@ -78,8 +78,13 @@ type Record[In any] struct {
 
 	Reference string // the provider's ID for the result, such as a charge ID; set once State is final
 	Attempts  int    // times that background work, a client's retry or an operator took the request over
-	CreatedAt time.Time
+
+	CreatedAt time.Time // when the request was stored; it never changes
 	UpdatedAt time.Time
+
+	// FirstCallAt is when the first call began that may have taken effect. The window of [Within] counts
+	// from it. For a request that was never attempted, it is CreatedAt.
+	FirstCallAt time.Time
 
 	// Reason is one sentence on why the state is UNKNOWN. Held reports that the request would go on
 	// if an operator stated that the database has lost no commits.
@@ -111,6 +116,7 @@ func recordOf[In any](r *client.Record, err error) (Record[In], error) {
 		Reference:     r.Reference,
 		Attempts:      r.Attempts,
 		CreatedAt:     r.CreatedAt,
+		FirstCallAt:   r.FirstCallAt,
 		UpdatedAt:     r.UpdatedAt,
 		Reason:        r.Reason,
 		Held:          r.Held,

@@ -84,6 +84,7 @@ type Request struct {
 	ReplySaved bool `json:"reply_saved,omitempty"`
 
 	CreatedAt     time.Time `json:"created_at,omitzero"`
+	FirstCallAt   time.Time `json:"first_call_at,omitzero"`   // zero for work that was never attempted
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"` // zero for an operation that gets no further attempt
 	FinishedAt    time.Time `json:"finished_at,omitzero"`
 	ExpiresAt     time.Time `json:"expires_at,omitzero"` // when the stored input and result expire
@@ -140,6 +141,10 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		ReplySaved:  rec.SavedReply != nil,
 		CreatedAt:   rec.CreatedAt,
 		ExpiresAt:   rec.ExpiresAt,
+	}
+	neverAttempted := rec.API == engine.APIStart && rec.Tries == 0 && rec.Calls == 0
+	if rec.State != engine.Scheduled && !neverAttempted {
+		r.FirstCallAt = rec.FirstCallAt
 	}
 	if rec.Owed() {
 		r.Owed, r.ExpiresAt = true, time.Time{} // an undo that has not succeeded does not expire

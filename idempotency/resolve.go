@@ -26,6 +26,7 @@ func (m *Middleware) Unresolved(
 			Reference:     r.Reference,
 			Attempts:      r.Attempts,
 			CreatedAt:     r.CreatedAt,
+			FirstCallAt:   r.FirstCallAt,
 			UpdatedAt:     r.UpdatedAt,
 			NextAttemptAt: r.NextAttemptAt,
 			Reason:        r.Reason,

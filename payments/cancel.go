@@ -89,7 +89,7 @@ func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	from := attempt.CreatedAt.Add(-listSkew)
+	from := attempt.FirstCallAt.Add(-listSkew)
 	to := s.deps.Clock.Now().Add(listSkew)
 	after := ""
 	for range listPages {
@@ -114,7 +114,7 @@ func (s *System) neverCreated(ctx context.Context, id retrytype.ID) bool {
 func (s *System) searchIsFinal(ctx context.Context, id retrytype.ID) bool {
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	canceled, _ := s.cancelRequested(ctx, id)
-	return canceled && s.deps.Clock.Now().Sub(attempt.CreatedAt) > s.config.PSPWindow+searchLag
+	return canceled && s.deps.Clock.Now().Sub(attempt.FirstCallAt) > s.config.PSPWindow+searchLag
 }
 
 // freeKey deletes a payment that the processor did not accept, so that its idempotency key can be

@@ -100,14 +100,14 @@ func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome
 
 	row := t.payment(o)
 	row.IdempotencyKey = a.Scope.Key
-	row.CreatedAt = a.CreatedAt
+	row.CreatedAt = a.FirstCallAt
 	row.UpdatedAt = s.deps.Clock.Now()
 	if old := currentRow(tx, PaymentsTable, a.ID, o.State); old != nil {
 		if old.ClientSecret != "" && o.State != retrytype.StateSucceeded {
 			return errChallengeOpen
 		}
 
-		// Keep the row's creation time. a.CreatedAt is later if the first call was postponed.
+		// Keep the row's creation time. a.FirstCallAt is later if the first call was postponed.
 		row.CreatedAt = old.CreatedAt
 		row.Refunded = old.Refunded
 		row.Disputed = old.Disputed

@@ -281,7 +281,7 @@ func (s *System) applyLostEvent(
 		return err
 	}
 
-	event := s.successOf(stored.Input, stored.CreatedAt, stored.UpdatedAt)
+	event := s.successOf(stored.Input, stored.FirstCallAt, stored.UpdatedAt)
 
 	// This transaction only reads. It finds out whether another payment had already paid the order.
 	db := store.Named(s.deps.DB, "payments.order")

@@ -102,10 +102,10 @@ func (s refunding) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcom
 
 	row := t.refund(o)
 	row.Caller = a.Scope.Caller
-	row.CreatedAt = a.CreatedAt
+	row.CreatedAt = a.FirstCallAt
 	row.UpdatedAt = s.deps.Clock.Now()
 	if old != nil {
-		// Keep the row's creation time. a.CreatedAt is later if the first call was postponed.
+		// Keep the row's creation time. a.FirstCallAt is later if the first call was postponed.
 		row.CreatedAt = old.CreatedAt
 	}
 	RefundsTable.Put(tx, &row)

@@ -302,14 +302,14 @@ func TestRun_DateInRequest(t *testing.T) {
 	}
 	created := func(ctx context.Context, s sdk, key string) (string, error) {
 		attempt, _ := retryproof.AttemptFromContext(ctx)
-		return charge(ctx, s, key+attempt.CreatedAt.UTC().Format(time.DateOnly))
+		return charge(ctx, s, key+attempt.FirstCallAt.UTC().Format(time.DateOnly))
 	}
 	dated := chargeWith(func() string { return "day=" + today() })
 
 	testCharges(t, map[string]chargeCase{
-		"time.Now":          {call: dated, want: []string{"today's date in day"}},
-		"Process.Now":       {call: simulated, want: []string{"sent Idempotency-Key", "after midnight"}},
-		"from the input":    {call: dated, input: today},
-		"Attempt.CreatedAt": {call: created},
+		"time.Now":            {call: dated, want: []string{"today's date in day"}},
+		"Process.Now":         {call: simulated, want: []string{"sent Idempotency-Key", "after midnight"}},
+		"from the input":      {call: dated, input: today},
+		"Attempt.FirstCallAt": {call: created},
 	})
 }

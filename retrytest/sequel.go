@@ -101,7 +101,7 @@ func (f fields) checkDate(rec *engine.Record, ignored []string) error {
 		if hasDate(f[name]) && !slices.Contains(ignored, name) {
 			problem := fmt.Errorf("the Call of operation %q sent today's date in %s = %.100q, "+
 				"so a retry on another day would send another request", rec.Name, name, f[name])
-			return hinted(problem, fmt.Sprintf("take the date from the input or from Attempt.CreatedAt; "+
+			return hinted(problem, fmt.Sprintf("take the date from the input or from Attempt.FirstCallAt; "+
 				"if it cannot change, add %q to Case.IgnoreFields", name))
 		}
 	}

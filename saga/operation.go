@@ -85,7 +85,7 @@ func (r *runner) abandonIfDue(ctx context.Context, at step.Position, err error) 
 	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
-	elapsed := extend.Config(r.saga.client).Clock.Now().Sub(attempt.CreatedAt)
+	elapsed := extend.Config(r.saga.client).Clock.Now().Sub(attempt.FirstCallAt)
 	if elapsed < r.step.abandonAfter {
 		return err
 	}

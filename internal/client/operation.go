@@ -114,14 +114,14 @@ func (o *Operation) applyDefaults(config Config) {
 
 // Attempt mirrors retryproof.Attempt.
 type Attempt struct {
-	ID        retrytype.ID
-	Scope     retrytype.Scope
-	CreatedAt time.Time
-	Version   int
-	Prepared  bool
-	Repeat    bool
-	Later     bool
-	State     retrytype.State
+	ID          retrytype.ID
+	Scope       retrytype.Scope
+	FirstCallAt time.Time
+	Version     int
+	Prepared    bool
+	Repeat      bool
+	Later       bool
+	State       retrytype.State
 }
 
 type attemptKey struct{}
@@ -139,13 +139,13 @@ func withAttempt(ctx context.Context, rec engine.Record, state retrytype.State, 
 	ctx = withEnclosing(ctx, rec.Scope, rec.ID, rec.Name)
 	ctx = core.WithCallers(ctx, rec.CausedBy)
 	return context.WithValue(core.WithFirstTimeout(ctx, rec.Timeout), attemptKey{}, Attempt{
-		ID:        rec.ID,
-		Scope:     rec.Scope,
-		CreatedAt: rec.CreatedAt,
-		Version:   rec.Version,
-		Prepared:  rec.Prepared,
-		Repeat:    repeat,
-		Later:     repeat || rec.Tries > 0,
-		State:     state,
+		ID:          rec.ID,
+		Scope:       rec.Scope,
+		FirstCallAt: rec.FirstCallAt,
+		Version:     rec.Version,
+		Prepared:    rec.Prepared,
+		Repeat:      repeat,
+		Later:       repeat || rec.Tries > 0,
+		State:       state,
 	})
 }

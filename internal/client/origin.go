@@ -34,18 +34,18 @@ func generation(t time.Time, retention time.Duration) string {
 // the key if it is empty.
 func (r *Runner) originOf(rec *engine.Record, state retrytype.State) *core.Origin {
 	config := &r.client.config
-	origin := &core.Origin{Name: []string{string(rec.ID), string(state)}, Since: rec.CreatedAt.Add(-rec.Age)}
+	origin := &core.Origin{Name: []string{string(rec.ID), string(state)}, Since: rec.FirstCallAt.Add(-rec.Age)}
 	origin.Tenant = cmp.Or(rec.Scope.Caller, rec.Tenant)
 
 	// One record ID can serve several requests, after its key was freed or its tombstone deleted.
 	// Their names must differ, or subscribers would drop the later request's events as duplicates.
 	switch {
 	case state == "":
-		origin.Name = append(origin.Name, rec.Owner, fmt.Sprint(rec.CreatedAt.UnixMicro()))
+		origin.Name = append(origin.Name, rec.Owner, fmt.Sprint(rec.FirstCallAt.UnixMicro()))
 	case state == engine.Pending:
-		origin.Name = append(origin.Name, rec.FreedBy, generation(rec.CreatedAt, config.Retention.Results))
+		origin.Name = append(origin.Name, rec.FreedBy, generation(rec.FirstCallAt, config.Retention.Results))
 	case r.op.TombstoneRetention > 0:
-		origin.Name = append(origin.Name, generation(rec.CreatedAt, config.Retention.Operations+r.op.TombstoneRetention))
+		origin.Name = append(origin.Name, generation(rec.FirstCallAt, config.Retention.Operations+r.op.TombstoneRetention))
 	}
 
 	// If a record is claimed but still SCHEDULED, it has passed GiveUpAt or its saga was canceled, and

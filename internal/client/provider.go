@@ -86,7 +86,7 @@ func (r *Runner) provider() engine.Provider {
 // predatesLoss reports whether a request began before the latest check for lost commits.
 func (r *Runner) predatesLoss(rec *engine.Record) bool {
 	gate := r.client.control.Scheduler.Restore
-	return gate.RequiresCheck() && gate.PredatesLoss(rec.CreatedAt)
+	return gate.RequiresCheck() && gate.PredatesLoss(rec.FirstCallAt)
 }
 
 // ready returns an error if this process must not work on rec: its caller has moved to another

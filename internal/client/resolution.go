@@ -25,6 +25,7 @@ type Record struct {
 	Reference     string
 	Attempts      int
 	CreatedAt     time.Time
+	FirstCallAt   time.Time
 	UpdatedAt     time.Time
 	Reason        string
 	Held          bool
@@ -42,6 +43,7 @@ func newRecord(rec *engine.Record) *Record {
 		Reference:     rec.Reference,
 		Attempts:      rec.Tries,
 		CreatedAt:     rec.CreatedAt,
+		FirstCallAt:   rec.FirstCallAt,
 		UpdatedAt:     rec.UpdatedAt,
 		NextAttemptAt: rec.NextAttemptAt(),
 		Reason:        rec.Explain(),

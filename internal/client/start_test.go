@@ -423,3 +423,15 @@ func TestRecovery_SkippedAttemptDoesNotDenyEarlierCall(t *testing.T) {
 	m.Must(err)
 	apptest.Equal(t, "operations that show the error of the call", len(unknown.Items), 1)
 }
+
+func TestStart_FirstCallLeavesTheCreationTimeAlone(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann"))
+	m.After(time.Hour, 1, retrytype.StateSucceeded)
+
+	record, err := m.Op.Get(t.Context(), m.Op.ID(apptest.Scope))
+	m.Must(err)
+	apptest.Equal(t, "CreatedAt", record.CreatedAt, apptest.Epoch)
+	apptest.Equal(t, "FirstCallAt", record.FirstCallAt, apptest.Epoch.Add(time.Hour))
+}

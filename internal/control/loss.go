@@ -95,7 +95,7 @@ func (s *Service) releaseOne(ctx context.Context, a *Action, rec *engine.Record,
 	if !rec.MarkedByLoss() {
 		return nil
 	}
-	ruledOut := loss.RuledOut(rec.CreatedAt)
+	ruledOut := loss.RuledOut(rec.FirstCallAt)
 	released := ruledOut && rec.SearchLag == 0
 	if rec.Held && !released {
 		a.kept++

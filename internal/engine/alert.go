@@ -21,7 +21,7 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 	alert := func(name, detail string) *Evidence { return NewEvidence(EvidenceAlert, name, a.owner, detail, r.at) }
 
 	// Tries includes the retries of clients, which do not back off.
-	overdue := rec.Tries >= e.config.AlertAfter && r.at.Sub(rec.CreatedAt) >= retryPause.AtLeast(e.config.AlertAfter)
+	overdue := rec.Tries >= e.config.AlertAfter && r.at.Sub(rec.FirstCallAt) >= retryPause.AtLeast(e.config.AlertAfter)
 
 	switch {
 	case errors.Is(r.err, ErrUnreadable):

@@ -83,7 +83,7 @@ func (r Repeat) and(other Repeat) Repeat {
 
 // deduplicated reports whether the provider would still recognize another call as a duplicate.
 func (rec *Record) deduplicated(r Repeat, now time.Time) bool {
-	return r.Window > 0 && !clock.TooLate(rec.CreatedAt.Add(r.Window), now)
+	return r.Window > 0 && !clock.TooLate(rec.FirstCallAt.Add(r.Window), now)
 }
 
 // upToPause is the time between two calls under Repeat.Calls.
@@ -210,7 +210,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	interrupted := rec.State == Pending // the previous attempt's lease ended without a result
 	switch {
 	case rec.State == Scheduled: // lost is set, so assume a first call when it became due
-		rec.CreatedAt, rec.Reason = firstDue, ReasonLostCommits
+		rec.FirstCallAt, rec.Reason = firstDue, ReasonLostCommits
 		rec.count(lostCommits)
 	case lost && !rec.deduplicated(rec.Repeat, now) && rec.repeatable(rec.Repeat, now):
 		// The record is allowed another call, and the lost commits may include that call.

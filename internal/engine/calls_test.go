@@ -17,11 +17,11 @@ func TestClaim_InterruptedRepeatRestartsSearchLag(t *testing.T) {
 
 	for _, interrupted := range []bool{false, true} {
 		rec := Record{
-			State:      Unknown,
-			Repeat:     repeat,
-			CreatedAt:  now.Add(-time.Hour),
-			Reason:     ReasonRepeatFailed,
-			EmptySince: now.Add(-2 * DefaultSearchLag),
+			State:       Unknown,
+			Repeat:      repeat,
+			FirstCallAt: now.Add(-time.Hour),
+			Reason:      ReasonRepeatFailed,
+			EmptySince:  now.Add(-2 * DefaultSearchLag),
 		}
 		rec.count("first")
 		rec.count("rejected")

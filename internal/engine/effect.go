@@ -67,7 +67,7 @@ func (rec *Record) providerHasIt() bool {
 // VisibleAt returns the time by which the provider must show every call of rec that may have taken
 // effect. Before that time, neither a lookup nor an operator can know that no call has arrived.
 func (rec *Record) VisibleAt(facts Facts) time.Time {
-	return latest(rec.CreatedAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil).Add(facts.Lag)
+	return latest(rec.FirstCallAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil).Add(facts.Lag)
 }
 
 // settlesAt returns the time from which an empty lookup shows that no call of rec has taken effect,

@@ -66,7 +66,7 @@ func TestEffect_FollowsEvidence(t *testing.T) {
 		{"a check has found the call", []event{noEffect, listed, empty(20), empty(200)}, EffectAcknowledged},
 	}
 	for _, test := range tests {
-		rec := Record{CreatedAt: at(0)}
+		rec := Record{FirstCallAt: at(0)}
 		rec.count("first")
 		rec.addDoubt(at(10))
 

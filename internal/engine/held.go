@@ -79,7 +79,7 @@ func ReleaseHeld(
 			return false, nil
 		}
 		rec := &c.row.record
-		if !rec.MarkedByLoss() || !loss.RuledOut(rec.CreatedAt) {
+		if !rec.MarkedByLoss() || !loss.RuledOut(rec.FirstCallAt) {
 			return false, nil
 		}
 
@@ -99,10 +99,10 @@ func ReleaseHeld(
 		}
 
 		// An attempt that may be calling keeps its lease. Otherwise the due time goes back to
-		// CreatedAt, before the loss, so that the work is held again if the loss turns out to be real.
+		// FirstCallAt, before the loss, so that the work is held again if the loss turns out to be real.
 		if !rec.counts(rec.Owner) {
 			rec.Tries = 0
-			rec.Release(action.At, rec.CreatedAt, nil)
+			rec.Release(action.At, rec.FirstCallAt, nil)
 		}
 		c.note(action)
 		c.put()
@@ -120,7 +120,7 @@ func (r *Resolver) confirmLoss(ctx context.Context, rec Record) (bool, error) {
 		return false, err
 	}
 
-	if loss.RuledOut(rec.CreatedAt) && rec.SearchLag == 0 {
+	if loss.RuledOut(rec.FirstCallAt) && rec.SearchLag == 0 {
 		note := NewAction(rec.Owner,
 			"released, because an operator has stated that nothing was lost", r.Queue.Clock.Now())
 		err := ReleaseHeld(ctx, r.Records.DB, r.Records.Service, rec.ID, loss, note)
@@ -142,7 +142,7 @@ func heldAdvice(loss restore.Loss, rec Record) string {
 	if loss.Reloaded() {
 		return "operations are held because the tables have been reloaded; " + core.ReloadAdvice
 	}
-	if !loss.CanRuleOut(rec.CreatedAt) {
+	if !loss.CanRuleOut(rec.FirstCallAt) {
 		return "operations are held because the database has lost commits; " +
 			"check each with its provider, then record its outcome or call again"
 	}

@@ -37,9 +37,9 @@ func (rec *Record) CancelableJob() bool { return rec.Job && !rec.hasOutcome() &&
 // JobBeganAt returns when a job that has been attempted first ran.
 func (rec *Record) JobBeganAt() time.Time {
 	if rec.FirstCallBy.IsZero() {
-		return rec.CreatedAt
+		return rec.FirstCallAt
 	}
-	// CreatedAt is reset by each attempt that follows a NoEffect. FirstCallBy was set only once, to
+	// FirstCallAt is reset by each attempt that follows a NoEffect. FirstCallBy was set only once, to
 	// jobNoEffectLimit after the first NoEffect.
 	return rec.FirstCallBy.Add(-jobNoEffectLimit)
 }

@@ -111,6 +111,7 @@ func (r Records) newRecord(b BeginParams) Record {
 		API:          b.API,
 		KeyFormat:    r.KeyFormat,
 		CreatedAt:    micro(b.Now),
+		FirstCallAt:  micro(b.Now),
 		UpdatedAt:    micro(b.Now),
 	}
 	if b.Void {
@@ -149,7 +150,7 @@ func (r Records) newRecord(b BeginParams) Record {
 	if b.Called {
 		rec.Calls = 1
 		rec.Reason = ReasonLostCommits
-		rec.CreatedAt = micro(b.CalledAt)
+		rec.FirstCallAt = micro(b.CalledAt)
 		rec.addDoubt(b.Until)
 	}
 	rec.count(b.Owner)
@@ -166,7 +167,7 @@ func (r Records) freedRecord(id retrytype.ID, owner string) Record {
 // beginFirstCall lets the attempt that has leased a SCHEDULED record call the provider.
 func (rec *Record) beginFirstCall(now time.Time) {
 	rec.State = Pending
-	rec.CreatedAt = micro(now)
+	rec.FirstCallAt = micro(now)
 	rec.count(rec.Owner)
 }
 
@@ -228,7 +229,7 @@ func (rec *Record) unclaim() {
 	// the same deadline as a repeated one.
 	needsDeadline := rec.API == APIDo && rec.Repeat.Window > 0
 	if needsDeadline && rec.FirstCallBy.IsZero() {
-		rec.FirstCallBy = rec.CreatedAt.Add(rec.Repeat.Window)
+		rec.FirstCallBy = rec.FirstCallAt.Add(rec.Repeat.Window)
 	}
 }
 
@@ -240,7 +241,7 @@ func (rec *Record) addLostCall(at time.Time) {
 	rec.Reason = ReasonLostCommits
 	rec.Calls = 1
 	rec.Listed = true
-	rec.CreatedAt, rec.Age = micro(at), 0
+	rec.FirstCallAt, rec.Age = micro(at), 0
 	rec.Release(at, at, nil)
 }
 

@@ -250,7 +250,7 @@ const forceHint = "if you have checked at the provider and its search is broken,
 // search that was made for it, if any. It performs no I/O.
 func (e *Engine) checkResolution(rec *Record, resolution Resolution, found result) error {
 	switch {
-	case resolution.DecidedAt.Add(e.config.Margin).Before(rec.CreatedAt):
+	case resolution.DecidedAt.Add(e.config.Margin).Before(rec.FirstCallAt):
 		return stateChanged("the call was made after this action was submitted", "check the provider again")
 	case resolution.offersReply(rec):
 		return e.checkOfferedReply(rec, resolution, found)

@@ -94,7 +94,7 @@ func (e *Engine) withdrewLast(a *attempt, rec *Record) bool {
 	if !e.config.Inline || e.config.StrongClaims || rec == nil {
 		return false
 	}
-	return rec.countsOnly(a.owner) && !e.LossFor(rec).MayHaveRun(rec.CreatedAt)
+	return rec.countsOnly(a.owner) && !e.LossFor(rec).MayHaveRun(rec.FirstCallAt)
 }
 
 // needsRequest reports whether the scheduler cannot make the first call for a request: the call

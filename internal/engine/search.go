@@ -139,7 +139,7 @@ func (e *Engine) callTimeout() time.Duration {
 // zero if rec is newer than every loss of commits.
 func (e *Engine) lostUntil(rec *Record) time.Time {
 	end := e.LossFor(rec).End()
-	if !rec.CreatedAt.Before(end) {
+	if !rec.FirstCallAt.Before(end) {
 		return time.Time{}
 	}
 	return micro(end.Add(max(rec.Timeout, e.callTimeout())))
@@ -148,7 +148,7 @@ func (e *Engine) lostUntil(rec *Record) time.Time {
 // LostCallVisibleAt returns the time by which a lookup must show a call whose whole record the database
 // has lost. began is when the call's saga started, or zero to allow for any loss.
 func (e *Engine) LostCallVisibleAt(began time.Time) time.Time {
-	lost := Record{CreatedAt: began, SearchLag: e.config.SearchLag}
+	lost := Record{FirstCallAt: began, SearchLag: e.config.SearchLag}
 	return lost.VisibleAt(e.facts(&lost, search{}))
 }
 

@@ -107,11 +107,15 @@ type Record struct {
 	Trace        string        // W3C traceparent of the first request, kept until the state is final
 	Destination  string        // where its calls go, if the operation has several destinations
 	Tenant       string        // stands for the caller in the scheduler, if Scope has none
-	CreatedAt    time.Time     // once it has been attempted, when the first call that may count began
+	CreatedAt    time.Time     // when the record was stored; for display only
 	Timeout      time.Duration // time limit of the external call, as configured for the first attempt
 	Repeat       Repeat        // as configured for the first attempt
 	SearchLag    time.Duration // as declared for the first attempt, or zero
 	KeyFormat    retrytype.KeyFormat
+
+	// FirstCallAt is when the first call began that may have taken effect. Until there has been an
+	// attempt, it is CreatedAt.
+	FirstCallAt time.Time
 
 	// CausedBy is whose searches and erasures find the record.
 	CausedBy core.Callers

@@ -96,7 +96,7 @@ func (s *TransitionParams) uncalledSince(rec Record) time.Time {
 	if rec.Calls > 0 {
 		return time.Time{}
 	}
-	return cmp.Or(rec.DueBeforeLoss, rec.CreatedAt)
+	return cmp.Or(rec.DueBeforeLoss, rec.FirstCallAt)
 }
 
 // accepted reports whether the provider has accepted a call of rec: it has reported a success, or that

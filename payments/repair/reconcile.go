@@ -245,7 +245,7 @@ func (b localBook) Get(ctx context.Context, reference string) (reconcile.Entry, 
 		Reference: reference,
 		Amount:    stored.Input.Amount,
 		Currency:  stored.Input.Currency,
-		At:        stored.CreatedAt,
+		At:        stored.FirstCallAt,
 	}), true, nil
 }
 

@@ -40,6 +40,7 @@ SELECT
   held IS NOT NULL AS held,
   needs_review IS NOT NULL AS needs_review,
   TIMESTAMP '1970-01-01 00:00:00' + INTERVAL created_at MICROSECOND AS created_at,
+  TIMESTAMP '1970-01-01 00:00:00' + INTERVAL first_call_at MICROSECOND AS first_call_at,
   TIMESTAMP '1970-01-01 00:00:00' + INTERVAL updated_at MICROSECOND AS updated_at,
   CASE WHEN state IN ('SCHEDULED', 'PENDING', 'UNKNOWN') AND next_attempt_at < 253402300799000000
     THEN TIMESTAMP '1970-01-01 00:00:00' + INTERVAL next_attempt_at MICROSECOND END AS next_attempt_at,

@@ -37,6 +37,7 @@ SELECT
   held IS NOT NULL AS held,
   needs_review IS NOT NULL AS needs_review,
   strftime('%Y-%m-%d %H:%M:%f', created_at / 1e6, 'unixepoch') AS created_at,
+  strftime('%Y-%m-%d %H:%M:%f', first_call_at / 1e6, 'unixepoch') AS first_call_at,
   strftime('%Y-%m-%d %H:%M:%f', updated_at / 1e6, 'unixepoch') AS updated_at,
   CASE WHEN state IN ('SCHEDULED', 'PENDING', 'UNKNOWN') AND next_attempt_at < 253402300799000000
     THEN strftime('%Y-%m-%d %H:%M:%f', next_attempt_at / 1e6, 'unixepoch') END AS next_attempt_at,

@@ -72,7 +72,8 @@ func (s *server) skipSearchLag() {
 	defer func() { _ = db.Close() }()
 
 	const update = `UPDATE retryproof_operations
-		SET created_at = created_at - ?1, calling_until = calling_until - ?1, doubt_until = doubt_until - ?1,
+		SET created_at = created_at - ?1, first_call_at = first_call_at - ?1,
+			calling_until = calling_until - ?1, doubt_until = doubt_until - ?1,
 			search_empty_since = search_empty_since - ?1,
 			next_attempt_at = next_attempt_at + ?1, due_at = due_at + ?1, row_version = row_version + 1
 		WHERE state = 'UNKNOWN' AND search_empty_since > 0 AND coalesce(lease_expires_at, 0) = 0`

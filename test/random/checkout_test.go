@@ -295,7 +295,7 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 		return
 	}
 
-	deduplicated := p.deduplicates && time.Since(step.CreatedAt) < 3*day
+	deduplicated := p.deduplicates && time.Since(step.FirstCallAt) < 3*day
 	repeats := !calls || deduplicated
 	if step.State != retrytype.StateUnknown || step.ReplySaved || repeats && !step.Held || p.searchable && happened {
 		return

@@ -258,7 +258,7 @@ func (v view) recoverable() bool {
 	_, interrupted := w.interrupted.Load(v.record.ID)
 	first := slices.IndexFunc(v.calls, func(c call) bool { return c.result != callRejected })
 	crowded := w.has(backlog, limits, pauses, poisonEvents)
-	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.CreatedAt.After(w.calmAt) && !interrupted && !crowded && !v.rejectionInDoubt()
+	return first >= 0 && v.calls[first].began.After(w.calmAt) && v.record.FirstCallAt.After(w.calmAt) && !interrupted && !crowded && !v.rejectionInDoubt()
 }
 
 // mayShowOldDecline reports whether a search cannot tell the job's latest call from one that had failed

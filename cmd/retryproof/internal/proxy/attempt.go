@@ -56,7 +56,7 @@ func serveAttempt(w http.ResponseWriter, r *http.Request) {
 	// The first attempt may have run in a process with a longer upstream.deadline.
 	firstLease := max(idempotency.FirstTimeout(ctx), x.proxy.config.lease())
 
-	a := &attempt{exchange: x, claim: claim, busyUntil: claim.CreatedAt.Add(firstLease)}
+	a := &attempt{exchange: x, claim: claim, busyUntil: claim.FirstCallAt.Add(firstLease)}
 	a.report = func(o outcome) { idempotency.Report(ctx, a.errorFor(o)) }
 	a.search = search{proxy: x.proxy, match: x.match, from: x.request, key: idempotency.DerivedKey(ctx)}
 
