@@ -91,6 +91,23 @@ func (c *Client[Tx]) Transact(ctx context.Context, fn func(ctx context.Context, 
 	return c.core.Transact(ctx, func(ctx context.Context, tx any) error { return fn(ctx, tx.(Tx)) })
 }
 
+// AfterCommit makes fn run after the transaction that ctx carries has committed. Use it for a quick
+// effect that may be lost, such as pushing to a websocket. If the effect must happen, start a [Job].
+//
+// fn runs at most once, after the database has confirmed the outermost commit. It does not run after a
+// rollback, a crash or an unconfirmed commit, nor for a replay. Rolling back to a savepoint does not
+// withdraw fn, so call AfterCommit after your nested transaction has committed.
+//
+// The functions run in the order of registration, and the request or background work waits for them.
+// Each receives a context without the transaction, which ends after Config.Timeout. A panic is logged,
+// and changes no result.
+//
+// The error has the code [retrytype.CodeInvalid] if ctx carries no transaction, if that has ended, or
+// if the application began it and so commits it itself.
+func (c *Client[Tx]) AfterCommit(ctx context.Context, fn func(ctx context.Context)) error {
+	return c.core.AfterCommit(ctx, fn)
+}
+
 // Tx returns the transaction that ctx carries, for handlers that do not receive it as an argument.
 func (c *Client[Tx]) Tx(ctx context.Context) (Tx, bool) {
 	carried, _ := c.core.Tx(ctx)

@@ -87,3 +87,25 @@ func ExampleObserver() {
 	// once first
 	// once replay
 }
+
+// The push follows the commit, although it is registered before the order is inserted.
+func ExampleClient_AfterCommit() {
+	ctx, client := context.Background(), newShop()
+	push := func(text string) { fmt.Println("pushing:", text) }
+	notify := func(ctx context.Context) error {
+		return client.AfterCommit(ctx, func(context.Context) {
+			push("order placed")
+		})
+	}
+
+	err := client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+		if err := notify(ctx); err != nil {
+			return err
+		}
+		return insertOrder(ctx, tx, Order{ID: "order-17"})
+	})
+	check(err)
+	// Output:
+	// inserting order-17
+	// pushing: order placed
+}

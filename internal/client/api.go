@@ -16,6 +16,7 @@ type API interface {
 	AddTask(Task) error
 
 	Transact(context.Context, TxFunc) error
+	AfterCommit(context.Context, func(context.Context)) error
 	Tx(context.Context) (any, bool)
 	Once(ctx context.Context, scope retrytype.Scope, in, out any, fn OnceFunc, options core.Options) error
 	Publish(ctx context.Context, tx any, events []core.Event) error

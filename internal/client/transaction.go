@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -136,6 +137,7 @@ func (c *Client) transactWithRetry(ctx context.Context, opts store.TxOptions, fn
 // txState is the state that a transaction shares with the nested Transact and Once calls that join
 // it.
 type txState struct {
+	tx        any
 	isolation store.Isolation
 	failed    atomic.Pointer[error] // the first error of a nested Transact or Once; forces a rollback
 	ended     atomic.Bool
@@ -143,15 +145,40 @@ type txState struct {
 
 	jobKeys     *jobKeys     // shared by all runs of the transaction's function
 	keylessJobs atomic.Int64 // started in this run
+
+	mu          sync.Mutex
+	afterCommit []func(context.Context) // registered in this run
 }
 
 type txStateKey struct{ installation retrytype.InstallationID }
 
-// transact runs fn in a new transaction that nested calls can join.
+// transact runs fn in a new transaction that nested calls can join, and then the functions that fn has
+// passed to [Client.AfterCommit].
+func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) error {
+	var runs txRuns
+	if err := c.commit(ctx, opts, &runs, fn); err != nil {
+		return err
+	}
+
+	// The connection is free by now, so these functions can use the database.
+	if state := runs.last.Load(); state != nil {
+		c.runAfterCommit(ctx, state)
+	}
+	return nil
+}
+
+// txRuns is shared by all runs of one transaction's function, which a store may repeat.
+type txRuns struct {
+	wake    worker.Signals
+	jobKeys jobKeys
+	last    atomic.Pointer[txState] // only the last run can commit
+}
+
+// commit begins a transaction, runs fn in it and commits.
 //
 // It first waits for room in the connection pool. The transaction rolls back if a nested call has
 // failed, even if fn has ignored that error.
-func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) error {
+func (c *Client) commit(ctx context.Context, opts store.TxOptions, runs *txRuns, fn TxFunc) error {
 	release, err := c.acquireForTask(ctx)
 	if err != nil {
 		return err
@@ -164,10 +191,8 @@ func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) 
 	}
 	defer leave()
 
-	var wake worker.Signals
-	defer wake.Notify() // also after an error, because the transaction may still have committed
+	defer runs.wake.Notify() // also after an error, because the transaction may still have committed
 
-	var keys jobKeys
 	return c.transactor.Transact(ctx, opts, func(ctx context.Context, tx any) error {
 		// If fn ignores its deadline, the store takes the connection back without waiting for fn. So
 		// give up this transaction's place in the pool as soon as ctx ends.
@@ -175,7 +200,8 @@ func (c *Client) transact(ctx context.Context, opts store.TxOptions, fn TxFunc) 
 			defer context.AfterFunc(ctx, leave)() //nolint:forbidigo // The simulator has no pool.
 		}
 
-		state := &txState{isolation: opts.Isolation, wake: &wake, jobKeys: &keys}
+		state := &txState{tx: tx, isolation: opts.Isolation, wake: &runs.wake, jobKeys: &runs.jobKeys}
+		runs.last.Store(state)
 		defer state.ended.Store(true)
 
 		if err := fn(context.WithValue(ctx, txStateKey{c.db.ID()}, state), tx); err != nil {

@@ -64,6 +64,7 @@ func RunClient[T any](t *testing.T, fx Fixture, table string) {
 	t.Run("StartMany_OverlappingBatchesPrepareOnce", s.overlappingBatches)
 	t.Run("Report_RacingCallCommitsOnce", s.racingReports)
 	t.Run("Subscribe_AppliesOnlyWhatCommits", s.subscription)
+	t.Run("AfterCommit_SkipsFailedCommitAndReplay", s.afterCommit)
 	t.Run("Unsubscribe_RejectedWhileLive", s.liveSubscription)
 }
 
