@@ -138,8 +138,9 @@ type summary struct {
 	Status Status           `json:"status"`
 	Queues []*control.Queue `json:"queues"`
 
-	total control.Queue
-	at    time.Time
+	total  control.Queue
+	unused []string // the pages that the menu omits while they are empty
+	at     time.Time
 }
 
 // summarize counts the service's work, and keeps the result for the console's navigation.
@@ -185,6 +186,7 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 		}
 	}
 	slices.SortFunc(s.Queues, func(a, b *control.Queue) int { return strings.Compare(a.ID, b.ID) })
+	s.unused = a.unusedPages(s.Queues)
 	return s, nil
 }
 
@@ -208,18 +210,23 @@ func countOtherWork(ctx context.Context, q *control.Queue) error {
 	})
 }
 
-// Counts returns the number beside each page in the navigation. They are up to 10 seconds old, and
-// left out if they cannot be read quickly.
-func (v *view) Counts() map[string]string {
-	s := v.admin.latest.Load()
-	if s == nil || v.admin.now().Sub(s.at) > 10*time.Second {
-		ctx, cancel := v.admin.service.Clock.WithTimeout(context.Background(), 2*time.Second)
-		defer cancel()
-
-		fresh, _ := v.admin.summarize(ctx) // the overview reports the error
-		s = &fresh
+// recentSummary returns a summary that is up to 10 seconds old, or an empty one if it cannot be read
+// quickly.
+func (a *Admin) recentSummary() *summary {
+	if s := a.latest.Load(); s != nil && a.now().Sub(s.at) <= 10*time.Second {
+		return s
 	}
+	ctx, cancel := a.service.Clock.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
 
+	fresh, _ := a.summarize(ctx) // the overview reports the error
+	return &fresh
+}
+
+// Counts returns the number beside each page in the navigation.
+func (v *view) Counts() map[string]string { return v.admin.recentSummary().counts() }
+
+func (s *summary) counts() map[string]string {
 	counts := map[string]string{
 		"conflicts":    strconv.FormatInt(s.Status.Conflicts, 10),
 		"dead-letters": strconv.FormatInt(s.Status.OutboxDeadLetters+s.Status.InboxDeadLetters, 10),

@@ -21,8 +21,11 @@ type Extension struct {
 	Title string
 
 	// Detail marks a page about the request in its id parameter. It is linked from the page of each
-	// operation instead of from the menu.
+	// operation, and from its conflict, instead of from the menu.
 	Detail bool
+
+	// Unlisted keeps a page out of the menu, such as a confirmation that another page leads to.
+	Unlisted bool
 
 	// Template is the html/template source of the page's content. .Data is the result of Load or Run,
 	// and .Query holds the URL's parameters. {{template "time" $.When TIME}} and {{template "badge"

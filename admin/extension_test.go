@@ -22,6 +22,7 @@ func TestExtension_SharesLayoutAndEscaping(t *testing.T) {
 	h := must(s.Handler(withPages(
 		admin.Extension{Name: "stock", Title: "Stock", Template: "<p>{{.Data}}</p>", Load: load},
 		admin.Extension{Name: "order", Title: "Order", Load: load, Detail: true},
+		admin.Extension{Name: "confirm", Title: "Confirm", Unlisted: true},
 	)))
 	shows := func(request, text string) bool { return strings.Contains(send(h, request, "").Body.String(), text) }
 
@@ -30,6 +31,7 @@ func TestExtension_SharesLayoutAndEscaping(t *testing.T) {
 	equal(t, "JSON", shows("GET /stock.json?id=7", `"7"`), true)
 	equal(t, "menu", shows("GET /", `href="stock"`), true)
 	equal(t, "detail in the menu", shows("GET /", `href="order`), false)
+	equal(t, "unlisted in the menu", shows("GET /", `href="confirm`), false)
 	equal(t, "detail link", shows("GET /request?id="+s.unknown("ann", "k"), `href="order?id=`), true)
 	equal(t, "POST without Run", send(h, "POST /stock.json", `{"reason":"r"}`, "Content-Type", jsonType).Code, 404)
 }

@@ -4,6 +4,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/manifest"
 )
 
 // menu is the console's navigation. Its rare pages are folded under one heading.
@@ -26,15 +29,15 @@ func (v *view) Menu() menu {
 	for _, e := range v.config.Extensions {
 		if e.Name == v.config.Home {
 			daily = slices.Insert(daily, 0, e.Name)
-		} else if !e.Detail {
+		} else if !e.Detail && !e.Unlisted {
 			rare = append(rare, e.Name)
 		}
 	}
 
-	counts := v.Counts()
+	latest := v.admin.recentSummary()
 	m := menu{
-		Daily:    v.menuItems(daily, counts),
-		Rare:     v.menuItems(rare, counts),
+		Daily:    v.menuItems(daily, latest),
+		Rare:     v.menuItems(rare, latest),
 		RareOpen: slices.Contains(rare, v.Page),
 	}
 
@@ -56,13 +59,61 @@ func (v *view) Menu() menu {
 }
 
 // menuItems returns the menu's entries for pages. It omits a count that is zero or unknown ("?").
-func (v *view) menuItems(pages []string, counts map[string]string) (items []menuItem) {
+func (v *view) menuItems(pages []string, latest *summary) (items []menuItem) {
+	counts := latest.counts()
 	for _, page := range pages {
 		item := menuItem{Page: page, Title: v.Title(page), Current: page == v.Page}
 		if count := counts[page]; count != "0" && count != "?" {
 			item.Count = count
 		}
+
+		// A page with items is always listed, because a removed feature can leave work behind.
+		if slices.Contains(latest.unused, page) && item.Count == "" && !item.Current {
+			continue
+		}
 		items = append(items, item)
 	}
 	return items
+}
+
+// unusedPages returns the pages of the features that a service with these queues does not use.
+func (a *Admin) unusedPages(queues []*control.Queue) []string {
+	kinds := map[string]bool{}
+	calls := map[string]bool{} // the operations that are not known to be jobs
+	for _, q := range queues {
+		kinds[q.Kind] = true
+		op := a.service.Operation(q.Name)
+		isJob := op != nil && op.Job
+		if q.Kind == manifest.Operation && !isJob {
+			calls[q.Name] = true
+		}
+	}
+
+	// A saga defines one operation with its own name, and one named "saga.step" for each step.
+	isStep := func(q *control.Queue) bool {
+		for i, char := range q.Name {
+			if char == '.' && calls[q.Name[:i]] {
+				return true
+			}
+		}
+		return false
+	}
+
+	var unused []string
+	if !kinds[manifest.Operation] && !kinds[manifest.Subscription] && !kinds[manifest.Schedule] {
+		unused = append(unused, "retrying", "waiting", "running", "scheduled")
+	}
+	if !kinds[manifest.Operation] {
+		unused = append(unused, "failed", "finished")
+	}
+	if len(calls) == 0 {
+		unused = append(unused, "unknown", "held", "conflicts")
+	}
+	if !slices.ContainsFunc(queues, isStep) {
+		unused = append(unused, "sagas")
+	}
+	if !kinds[manifest.Subscription] {
+		unused = append(unused, "dead-letters")
+	}
+	return unused
 }
