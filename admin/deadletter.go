@@ -97,7 +97,7 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscr
 				Reason:       d.Reason,
 				At:           d.At,
 			}
-			texts := append(fieldsOf(message.Body), item.ID, message.ID, item.Type, item.Reason)
+			texts := append(p.searchable(message.Body), item.ID, message.ID, item.Type, item.Reason)
 			if !p.offer(item, cursor{Name: subscription, At: d.At, ID: url.PathEscape(d.ID)}, texts...) {
 				return err
 			}

@@ -198,7 +198,7 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 	case "held", "unknown", "failed", "retrying", "running", "waiting", "scheduled", "finished":
 		return h.admin.Work(ctx, page, f)
 	case "search":
-		return h.admin.search(ctx, f)
+		return h.admin.Search(ctx, f)
 	case "find":
 		key := strings.TrimSpace(q.Get("key"))
 		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})

@@ -40,7 +40,7 @@ func fieldsOf(input []byte) (fields []string) {
 	decoder := json.NewDecoder(bytes.NewReader(input))
 	decoder.UseNumber()
 
-	label := ""
+	var label []byte
 	for {
 		token, err := decoder.Token()
 		if err != nil { // the end, because the input is valid
@@ -50,16 +50,16 @@ func fieldsOf(input []byte) (fields []string) {
 		// A token before a colon is a member's name. It becomes the label of the next value.
 		rest := bytes.TrimSpace(input[decoder.InputOffset():])
 		if bytes.HasPrefix(rest, []byte(":")) {
-			label += fmt.Sprint(token, ": ")
+			label = fmt.Append(label, token, ": ")
 			continue
 		}
 		switch token {
 		case json.Delim('{'), json.Delim('['): // the first value inside keeps the label
 		case json.Delim('}'), json.Delim(']'), nil, "": // there is no value to show
-			label = ""
+			label = label[:0]
 		default:
-			fields = append(fields, label+fmt.Sprint(token))
-			label = ""
+			fields = append(fields, string(label)+fmt.Sprint(token))
+			label = label[:0]
 		}
 	}
 }
@@ -90,9 +90,7 @@ func offerRequest(p *pager[Request], r Request, input []byte, at cursor, callers
 		r.Operation, string(r.State), r.Stage, r.Reason, r.LastError,
 	}
 	texts = append(texts, callers...)
-	if p.filter.Contains != "" {
-		texts = append(texts, fieldsOf(input)...)
-	}
+	texts = append(texts, p.searchable(input)...)
 
 	index := len(p.Items)
 	more := p.offer(r, at, texts...)

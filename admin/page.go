@@ -29,8 +29,8 @@ type Filter struct {
 	Limit int
 }
 
-// Page is part of a list. One call examines a bounded number of rows, so a filtered page may be
-// short or empty although more follow.
+// Page is part of a list. One call examines a bounded number of rows and bytes, so a filtered page
+// may be short or empty although more follow.
 type Page[T any] struct {
 	Items []T    `json:"items"`
 	Next  string `json:"next,omitempty"` // the After value for the next page; empty on the last page
@@ -48,6 +48,10 @@ const (
 	defaultLimit = 50
 	maxLimit     = 500
 	maxExamined  = 5000
+
+	// maxSearchedBytes limits the stored inputs that one scan searches. A limit on rows is not enough,
+	// because each may hold a whole email.
+	maxSearchedBytes = 8 << 20
 )
 
 // cursor is the position of a row in a paginated list. Page.Next and Filter.After hold it in
@@ -99,6 +103,7 @@ type pager[T any] struct {
 	filter   Filter
 	last     cursor // position of the last row examined; initially from Filter.After
 	examined int
+	searched int // bytes of stored inputs
 
 	shown  []retrytype.ID // as in [cursor]
 	caller string         // Filter.Contains in its own case, for a search
@@ -142,15 +147,30 @@ func (p *pager[T]) skip() {
 	}
 }
 
+// exhausted reports whether the page has examined enough. The first row is examined whatever its size,
+// so that every page advances.
+func (p *pager[T]) exhausted() bool {
+	return p.examined == maxExamined || p.examined > 0 && p.searched > maxSearchedBytes
+}
+
+// searchable returns the fields of a stored input for [pager.offer], and counts its size.
+func (p *pager[T]) searchable(input []byte) []string {
+	if p.filter.Contains == "" {
+		return nil
+	}
+	p.searched += len(input)
+	return fieldsOf(input)
+}
+
 // offer adds item, the row at position at, to the page if at.Name matches Filter.Name and one of
 // texts contains Filter.Contains. It reports false when the scan should stop, because the page is
-// full or too many rows were examined.
+// full or exhausted.
 func (p *pager[T]) offer(item T, at cursor, texts ...string) bool {
 	contains := func(text string) bool { return strings.Contains(strings.ToLower(text), p.filter.Contains) }
 	matches := (p.filter.Name == "" || p.filter.Name == at.Name) && slices.ContainsFunc(texts, contains)
 
 	overflows := matches && len(p.Items) == p.filter.Limit
-	if overflows || p.examined == maxExamined {
+	if overflows || p.exhausted() {
 		p.continueAt(p.last) // so the next page begins with this row
 		return false
 	}

@@ -319,6 +319,7 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 		page.Skipped = skipped || len(page.Items) >= defaultLimit
 	}
 
+	read := 0
 	for range maxExamined / engine.ScanPage {
 		batch, err := engine.Scan(ctx, a.service.DB, q.Caller, page.Next)
 		if err != nil {
@@ -331,7 +332,8 @@ func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
 		}
 
 		page.Next = batch.Next
-		if page.Next == "" || len(page.Items) >= defaultLimit {
+		read += batch.Bytes
+		if page.Next == "" || len(page.Items) >= defaultLimit || read > maxSearchedBytes {
 			break
 		}
 	}

@@ -10,13 +10,12 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// search returns the work in any stage that matches f.Contains, with each page sorted newest first.
+// Search returns the work in any stage that matches f.Contains, with each page sorted newest first.
+// It ignores f.Name, and returns CodeInvalid if f.Contains is empty.
 //
-// It scans the records by primary key, because only that order includes every record and stays the
-// same when a record changes its stage. That order is random, so the wanted record could be on any
-// page. If more pages follow, the first page therefore also has the [Admin.likelyMatches]. Work without
-// a record, such as messages, is searched only for the first page.
-func (a *Admin) search(ctx context.Context, f Filter) (Page[Request], error) {
+// A page covers up to 5,000 records or about 8 MiB of inputs, so an empty page proves nothing while
+// Page.Next is set. The first page also covers the latest work, and waiting messages.
+func (a *Admin) Search(ctx context.Context, f Filter) (Page[Request], error) {
 	f.Name, f.Contains = "", strings.TrimSpace(f.Contains)
 	if f.Contains == "" {
 		return Page[Request]{}, invalid("a search requires some text, such as an address or a key")
@@ -29,6 +28,8 @@ func (a *Admin) search(ctx context.Context, f Filter) (Page[Request], error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
+	// Only the order by primary key includes every record, and stays the same when a record changes its
+	// stage. That order is random, so the first page adds the likely matches from later pages.
 	if err := a.addRecords(ctx, p); err != nil {
 		return Page[Request]{}, err
 	}
@@ -66,9 +67,9 @@ func addAhead(p *pager[Request], matches []Request) {
 }
 
 // addRecords scans the records in order of ID, from the page's cursor on, and adds the matches to the
-// page. It reads at most maxExamined rows, including tombstones and the records of other services.
+// page. Tombstones and the records of other services count toward its limits.
 func (a *Admin) addRecords(ctx context.Context, p *pager[Request]) error {
-	after := p.last.ID
+	after, read := p.last.ID, 0
 	for range maxExamined / engine.ScanPage {
 		batch, err := engine.Scan(ctx, a.service.DB, "", after)
 		if err != nil {
@@ -83,6 +84,11 @@ func (a *Admin) addRecords(ctx context.Context, p *pager[Request]) error {
 			return nil
 		}
 		after = batch.Next
+
+		read += batch.Bytes
+		if read > maxSearchedBytes {
+			break
+		}
 	}
 	p.continueAt(cursor{ID: after})
 	return nil
@@ -146,7 +152,9 @@ func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) 
 		return nil, err
 	}
 	for _, rec := range ofCaller.Records {
-		a.offerRecord(exact, rec)
+		if !a.offerRecord(exact, rec) {
+			break
+		}
 	}
 
 	finished := &pager[Request]{filter: exact.filter}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -146,21 +147,40 @@ func TestWork_ReportsSkippedRows(t *testing.T) {
 	equal(t, "found by the search", len(listPage(t, h, "search", "ann@", "").Items), 1)
 }
 
-// countingDB counts the rows that are read.
+// countingDB counts the rows and bytes that are read. Like a SQL driver, it omits unneeded values.
 type countingDB struct {
 	*memory.Store
-	rows atomic.Int64
+	rows, bytes atomic.Int64
+}
+
+func (c *countingDB) count(rows []store.Row) {
+	c.rows.Add(int64(len(rows)))
+	for _, row := range rows {
+		for _, value := range row {
+			c.bytes.Add(int64(len(value.Text)))
+		}
+	}
 }
 
 func (c *countingDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	rows, err := c.Store.List(ctx, l)
-	c.rows.Add(int64(len(rows)))
+	for i := range rows {
+		rows[i] = slices.Clone(rows[i])
+		for j, column := range l.Table.Columns {
+			tooLong := l.MaxBlob > 0 && column.Kind == store.Blob && len(rows[i][j].Text) > l.MaxBlob
+			if tooLong || column.Name == l.Omit {
+				rows[i][j] = store.Value{}
+			}
+		}
+	}
+	c.count(rows)
 	return rows, err
 }
 
 func (c *countingDB) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
-	c.rows.Add(int64(len(keys)))
-	return c.Store.Read(ctx, keys...)
+	rows, err := c.Store.Read(ctx, keys...)
+	c.count(rows)
+	return rows, err
 }
 
 // fillMails starts n jobs, and runs the first tenth. One in each batch of 100 is for ann.
@@ -242,4 +262,46 @@ func TestHandler_OpensOnHome(t *testing.T) {
 	config.Extensions = []admin.Extension{{Name: "invoices", Title: "Invoices", Template: "all paid"}}
 	body := send(must(s.Handler(config)), "GET /admin/", "").Body.String()
 	equal(t, "shows the extension", strings.Contains(body, "all paid"), true)
+}
+
+func TestSearch_ReadsBoundedBytes(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("it searches 15 MB several times; set -short=false")
+	}
+	const mails, size = 300, 50_000
+	s := newShop(t)
+	job := must(retryproof.DefineJob(s.client, "mail", deliver))
+	for i := range mails {
+		in := mail{Body: strings.Repeat("x", size), To: fmt.Sprintf("user%d@", i%100)}
+		s.startMails(job, retryproof.StartItem[mail]{Input: in})
+	}
+
+	db := &countingDB{Store: s.db.Store}
+	client := must(retryproof.New(db, retryproof.Config{Service: "shop", Clock: s.clock}))
+	h := must(admin.New(client).Handler(withPages()))
+	check := func(list string) {
+		page := listPage(t, h, list, "user7@", "")
+		equal(t, list+" stops early", page.Examined*size < 9<<20, true)
+
+		found := len(page.Items)
+		for page.Next != "" {
+			page = listPage(t, h, list, "user7@", page.Next)
+			found += len(page.Items)
+		}
+		equal(t, list+": matches on all pages", found, mails/100)
+		equal(t, list+": examined by all pages", page.Examined, mails)
+	}
+	check("search")
+	for len(must(s.Work(t.Context(), "waiting", admin.Filter{Limit: 1})).Items) > 0 {
+		s.step("recover:mail")
+	}
+	check("finished")
+
+	db.bytes.Store(0)
+	listPage(t, h, "finished", "nobody@", "")
+	equal(t, "reads only part of one second's work", db.bytes.Load() < 10<<20, true)
+
+	other := listPage(t, s.neighbour("other").console(), "search", "user7@", "")
+	equal(t, "another service's records count too", other.Next != "" && len(other.Items) == 0, true)
 }

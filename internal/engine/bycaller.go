@@ -67,6 +67,7 @@ func RowsOfCaller[T any](
 type Batch struct {
 	Records []*Record
 	Next    string // the cursor for the next page; empty after the last page
+	Bytes   int    // the size of the inputs and results in Records
 }
 
 // Scan returns one page of the records of all services, without tombstones. Unless caller is empty, it
@@ -85,6 +86,7 @@ func Scan(ctx context.Context, db store.DB, caller, cursor string) (b Batch, err
 	for _, row := range rows {
 		if !row.record.Tombstone() {
 			b.Records = append(b.Records, &row.record)
+			b.Bytes += len(row.record.Input) + len(row.record.Result)
 		}
 	}
 	return b, err

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -116,6 +117,32 @@ type withoutInputs struct{ store.DB }
 func (w withoutInputs) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	l.Omit = "input"
 	return w.DB.List(ctx, l)
+}
+
+// eachWithInput calls f for records that were listed [WithoutInputs], and reports whether f always
+// returned true. It reads the inputs a few at a time, so that f can stop before it has read too many.
+func eachWithInput(ctx context.Context, db store.DB, records []*Record, f func(*Record) bool) (bool, error) {
+	for batch := range slices.Chunk(records, 25) {
+		var keys []store.Key
+		for _, rec := range batch {
+			keys = append(keys, recordTable.At(store.S(rec.ID)))
+		}
+		rows, err := db.Read(ctx, keys...)
+		if err != nil {
+			return false, err
+		}
+
+		for i, rec := range batch {
+			if rows[i] == nil { // it has just been pruned
+				continue
+			}
+			rec.Input = recordTable.Decode(db.ID(), rows[i]).record.Input
+			if !f(rec) {
+				return false, nil
+			}
+		}
+	}
+	return true, nil
 }
 
 // HasUnresolved reports whether an operation has an unfinished request.

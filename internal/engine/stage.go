@@ -143,10 +143,8 @@ func (r Finished) Each(ctx context.Context, since, until time.Time, f func(*Reco
 			span /= 8
 			continue
 		}
-		for _, rec := range found {
-			if !f(rec) {
-				return time.Time{}, nil
-			}
+		if more, err := eachWithInput(ctx, r.DB, found, f); !more {
+			return time.Time{}, err
 		}
 
 		until = until.Add(-span)
@@ -172,7 +170,7 @@ func (r Finished) window(
 			Limit: ScanPage,
 		}
 
-		err := recordTable.Each(ctx, r.DB, list, func(row *recordRow) bool {
+		err := recordTable.Each(ctx, WithoutInputs(r.DB), list, func(row *recordRow) bool {
 			if row.prune.After(end) {
 				return false
 			}
