@@ -402,8 +402,7 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 			w.allow(overruledReply, c.job)
 		case effects == 1 && isListed && !hasUndo && !isUndo(step):
 			w.allow(overruledReply, c.job)
-		case step == "insure" && w.has(failover, restores) && written[step] == 0:
-			// The old release may have rebuilt the saga, or a refund has shown that it is over.
+		case step == "insure" && written[step] == 0 && w.bypassedLostCall(c, step, record):
 			w.allow(lostStep, c.job)
 		case step == "charge" && effects > written[step]:
 			if record.Status != saga.UndoFailed && written["refund"] == 0 {
@@ -438,4 +437,28 @@ func (w *world) checkCheckout(c *checkout, record saga.Record[basket]) {
 	if record.Status != saga.Completed && c.rejectsAt == "" && !stopped {
 		w.violate(unfounded, c.job, "it was undone, although no step was rejected: %v", record.Failure)
 	}
+}
+
+// bypassedLostCall reports whether the database has lost a step's call, and the saga has ended without
+// making that call again. It was undone first, or rebuilt by the old release, which lacks the step.
+func (w *world) bypassedLostCall(c *checkout, name string, record saga.Record[basket]) bool {
+	c.mu.Lock()
+	rewoundAt := c.rewoundAt
+	c.mu.Unlock()
+	if c.effectsOf(name)[0].claimedAt.After(rewoundAt) {
+		return false
+	}
+
+	i := slices.IndexFunc(record.Steps, func(step saga.StepRecord) bool { return step.Name == name })
+	if i < 0 {
+		return true
+	}
+	if record.Status == saga.Completed {
+		return false
+	}
+
+	// A refund stops the saga at this very step, if no search can show the step's call.
+	stoppedByRefund := len(c.effectsOf("refund")) > 0 && !w.partners[name].searchable
+	state := record.Steps[i].State
+	return state == "" || state == retrytype.StateFailed && stoppedByRefund
 }

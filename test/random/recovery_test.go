@@ -3,6 +3,7 @@ package random
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/admin"
@@ -329,9 +330,14 @@ func (w *world) sharesRateWithCrowd(p *provider, began time.Time) bool {
 	if w.neighbour.tenants < 100 || p.settings.recovery.Rate == 0 {
 		return false
 	}
-	return slices.ContainsFunc(w.observe(), func(v view) bool {
-		hasWork := !v.record.NextAttemptAt.IsZero()
-		hadWork := v.record.FinishedAt.After(began)
-		return slices.Contains(w.neighbour.jobs, v.job) && (hasWork || hadWork)
-	})
+
+	// The oracle does not track the neighbour's jobs, because most never end.
+	busy := false
+	check(w.console().EachOperation(background, func(record admin.Request) bool {
+		hasWork := !record.NextAttemptAt.IsZero()
+		hadWork := record.FinishedAt.After(began)
+		busy = strings.HasPrefix(record.Caller, "neighbour") && (hasWork || hadWork)
+		return !busy
+	}))
+	return busy
 }

@@ -52,6 +52,7 @@ type checkout struct {
 	effects    []stepEffect
 	credits    []stepEffect
 	inDoubt    map[string]int // by step, the calls that a fault has left without an outcome
+	rewoundAt  time.Time      // when the database last lost commits
 	vanishedAt time.Time      // when the database last lost every trace of it
 }
 
@@ -303,11 +304,14 @@ func (w *world) rewindCheckouts() {
 		if w.sometimes(creditNotes, 50) {
 			c.rejectsRelease.Store(true)
 		}
-		if len(w.readRowsOf(c.job)) == 0 {
-			c.mu.Lock()
-			c.vanishedAt = time.Now()
-			c.mu.Unlock()
+
+		vanished := len(w.readRowsOf(c.job)) == 0
+		c.mu.Lock()
+		c.rewoundAt = time.Now()
+		if vanished {
+			c.vanishedAt = c.rewoundAt
 		}
+		c.mu.Unlock()
 	}
 }
 

@@ -90,19 +90,31 @@ func (v view) isBooking(value string) bool {
 // allowedEffects returns how many effects the shop or an operator has accepted for the job. Even
 // then, a copy needs a fault that kept the first reply from being stored in time.
 func (v view) allowedEffects() int {
-	late := slices.ContainsFunc(v.calls, func(c call) bool { return c.by.hadTrouble(c.began.Add(15*time.Second), c.ended.Add(45*time.Second)) })
 	if v.provider == nil {
 		return 1
 	}
 
 	allowed := 1 + v.requestedCopies()
-	if !v.hasReasonToBeUnknown() && !late {
+	if !v.hasReasonToBeUnknown() && !v.mayHaveStoredLate() {
 		return allowed
 	}
 	if v.acceptsCopies() {
 		allowed += v.provider.maxCalls - 1
 	}
 	return allowed + v.uncountedCalls()
+}
+
+// mayHaveStoredLate reports whether trouble with the database may have kept a call's reply from being
+// stored before its lease ended.
+func (v view) mayHaveStoredLate() bool {
+	leaseLeft := 15 * time.Second
+	if v.api != viaStart {
+		// A request's lease is no longer than its timeout, and a slow claim may have used half of that.
+		leaseLeft = min(leaseLeft, v.world.timeoutOf(v.job)/2)
+	}
+	return slices.ContainsFunc(v.calls, func(c call) bool {
+		return c.by.hadTrouble(c.began.Add(leaseLeft), c.ended.Add(45*time.Second))
+	})
 }
 
 // acceptsCopies reports whether Repeat allows a copy, and no search could show that it is needless.
