@@ -51,11 +51,8 @@ func (g *Gate) Observe(ctx context.Context, found State) (State, error) {
 	}
 
 	now, lineage := g.Clock.Now(), g.lineage()
-	if err := g.Row.Update(ctx, func(s *State) { g.followLineage(s, lineage, now) }); err != nil {
+	if err := g.update(ctx, func(s *State) { g.followLineage(s, lineage, now) }); err != nil {
 		return State{}, err
-	}
-	if core.Reloaded(found.lineage, lineage) {
-		g.Logger.Warn("the tables have been reloaded, as from a dump; " + core.ReloadAdvice)
 	}
 	return g.read(ctx)
 }

@@ -166,7 +166,7 @@ func (g *Gate) Prove(ctx context.Context, id retrytype.ID, t time.Time) error {
 	// The state is not on the record's shard.
 	unrouted, cancel := g.Clock.WithTimeout(core.WithValuesOf(ctx), storeTimeout)
 	defer cancel()
-	err = g.Row.Update(unrouted, func(row *State) {
+	err = g.update(unrouted, func(row *State) {
 		if !row.needsProof(t) {
 			return
 		}
@@ -179,10 +179,6 @@ func (g *Gate) Prove(ctx context.Context, id retrytype.ID, t time.Time) error {
 		return err
 	}
 
-	if loss.status == lossRuledOut {
-		g.Logger.Error("commits were lost, although an operator has ruled that out; "+
-			"check the work that was released for duplicates", "id", id)
-	}
 	_, err = g.ReadLoss(ctx)
 	return err
 }
@@ -248,16 +244,20 @@ func (g *Gate) RuleOutLoss(ctx context.Context, statedAt time.Time, moved bool) 
 // proof returns the error for an operator who states that nothing was lost, although the loss is
 // proven. The error names the evidence.
 func (l Loss) proof() error {
-	evidence := "the provider had a call that the database lacked, or the heartbeat counter went back"
-	if l.provenBy != "" {
-		evidence = "the provider has a call of " + string(l.provenBy) + ", whose record showed none"
-	}
 	return &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
-		Message: "commits were lost: " + evidence,
+		Message: "commits were lost: " + l.evidence(),
 		Hint:    "check each held operation with the provider, then record its outcome or call again",
 	}
+}
+
+// evidence describes what has proven the loss.
+func (l Loss) evidence() string {
+	if l.provenBy != "" {
+		return "the provider has a call of " + string(l.provenBy) + ", whose record showed none"
+	}
+	return "the provider had a call that the database lacked, or the heartbeat counter went back"
 }
 
 var (

@@ -125,7 +125,7 @@ func (g *Gate) write(ctx context.Context, change func(*State)) error {
 	defer cancel()
 
 	now, stopped := g.Clock.Now(), g.stopped.Load()
-	err := g.Row.Update(ctx, func(s *State) {
+	err := g.update(ctx, func(s *State) {
 		change(s)
 		s.beats++
 		s.beatAt, s.stopped = now, stopped

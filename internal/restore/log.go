@@ -1,0 +1,50 @@
+package restore
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+const guide = "https://github.com/retryproof/retryproof/blob/main/docs/library/lost-commits.md"
+
+// update applies change to the stored state, and logs any loss that it records. Only one replica can
+// make a given change, so each is logged once.
+func (g *Gate) update(ctx context.Context, change func(*State)) error {
+	type states struct{ before, after State }
+	var last atomic.Pointer[states] // the update may outlive this call
+
+	err := g.Row.Update(ctx, func(s *State) {
+		before := *s
+		change(s)
+		last.Store(&states{before, *s})
+	})
+
+	// After an unconfirmed commit, a second line is better than none.
+	if changed := last.Load(); changed != nil && retrytype.OutcomeOf(err) != retrytype.NotDone {
+		g.logChange(changed.before, changed.after)
+	}
+	return err
+}
+
+func (g *Gate) logChange(before, after State) {
+	isNew := after.restoredAt.After(before.restoredAt)
+	wasCertain := before.status == lossProven || before.status == lossReported
+	firstProof := after.status == lossProven && (isNew || !wasCertain)
+
+	switch {
+	case firstProof && before.status == lossRuledOut && after.provenBy != "":
+		g.Logger.Error("commits were lost, although an operator has ruled that out; "+
+			"check the work that was released for duplicates", "id", after.provenBy, "guide", guide)
+	case firstProof:
+		g.Logger.Error("the database has lost commits; run 'retryproof admin restored' for each service, "+
+			"then compare the providers' records with yours", "evidence", after.evidence(), "guide", guide)
+	case isNew && after.status == lossReloaded:
+		g.Logger.Warn("the tables have been reloaded, as from a dump; " + core.ReloadAdvice)
+	case isNew && after.status == lossPossible:
+		g.Logger.Warn("the database has failed over, and may have lost commits; "+
+			"check whether the standby was behind", "guide", guide)
+	}
+}
