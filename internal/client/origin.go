@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -63,6 +64,15 @@ func (r *Runner) originOf(rec *engine.Record, state retrytype.State) *core.Origi
 	return origin
 }
 
+// originOfCall describes the transactions that a job's function or an operation's Call makes. Those
+// commit in every attempt, so the origin has no name from which to derive the IDs of events.
+func originOfCall(rec *engine.Record) *core.Origin {
+	return &core.Origin{
+		Since:  cmp.Or(rec.DueBeforeLoss, rec.FirstCallAt),
+		Tenant: cmp.Or(rec.Scope.Caller, rec.Tenant),
+	}
+}
+
 // originOfJob describes the transaction of [Client.Every] for a scheduled time.
 func (c *Client) originOfJob(name string, due time.Time) *core.Origin {
 	return &core.Origin{
@@ -109,9 +119,12 @@ func setOriginHeader(e *core.Event, published time.Time) {
 }
 
 // hashTenant returns a short stand-in for a tenant, whose name may be long or personal.
+// A stand-in is returned as it is, so that a tenant stays the same along a chain of jobs.
 func hashTenant(tenant string) string {
-	if tenant == "" {
-		return ""
+	const length = 10
+	isHash := len(tenant) == length && strings.HasPrefix(tenant, "t_")
+	if tenant == "" || isHash {
+		return tenant
 	}
-	return string(retrytype.Derive("t", tenant)[:10])
+	return string(retrytype.Derive("t", tenant)[:length])
 }

@@ -145,6 +145,8 @@ func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engi
 	}
 
 	ctx, end := r.startSpan(r.withTrace(ctx, rec), "call", rec.ID)
+	ctx = core.WithOrigin(ctx, originOfCall(&rec))
+	ctx = r.client.route(ctx, rec.Scope)
 	ctx, seen := watchSends(ctx)
 	reply, err := call(withAttempt(ctx, rec, rec.PublicState(), repeat), r.providerKey(rec.ID), in)
 

@@ -15,7 +15,7 @@ import (
 // published. It is omitted if "ce-time" has that time.
 const OriginHeader = "origintime"
 
-// Origin is one run of a hook, a subscriber or the function of Once. If the database loses that run,
+// Origin is one run of a hook, a job, a subscriber or the function of Once. If the database loses that run,
 // it is repeated. What it starts or publishes then gets the same IDs and the same age.
 type Origin struct {
 	Name  []string  // the same in every run, and for no other transaction that commits; nil if there is no rerun

@@ -188,7 +188,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		rec.Job = e.config.Job
 	}
 	if rec.State == Scheduled && !lost {
-		if e.reliesOnStatement(firstDue) {
+		if e.provider.Loss().WithoutStatements().MayHaveRun(firstDue) {
 			rec.DueBeforeLoss = firstDue
 		}
 

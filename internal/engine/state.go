@@ -212,12 +212,12 @@ type Record struct {
 	// FirstCallBy, if set, is when a job or a request of Do expires if every call has ended in NoEffect.
 	FirstCallBy time.Time
 
-	// Age is how long before its Start a lost run of the same hook or subscriber may have started the
+	// Age is how long before its Start a lost run of the same hook, job or subscriber may have started the
 	// operation. It is kept until the first claim.
 	Age time.Duration
 
-	// DueBeforeLoss is when the record became due, if that was before a loss which an operator has ruled
-	// out. Only that statement then says that the record has not run; see statement.go.
+	// DueBeforeLoss is when the record became due, if that was before a loss which does not hold it: it
+	// is a job, or an operator has ruled the loss out. The work that it starts dates from that time.
 	DueBeforeLoss time.Time
 
 	// FreedBy is the attempt that last freed the key. It is set only for Operation.Prepare.

@@ -42,13 +42,6 @@ func (r *Resolver) lostBefore(ctx context.Context, db store.DB) (time.Time, erro
 	return r.Engine.heeded(loss, &Record{State: Scheduled}).RestoredAt(), nil
 }
 
-// reliesOnStatement reports whether work that was due at t falls into a possible loss of commits that
-// an operator has ruled out. Only that operator's statement then shows that the work has not run.
-func (e *Engine) reliesOnStatement(t time.Time) bool {
-	loss := e.provider.Loss()
-	return !loss.MayHaveRun(t) && loss.WithoutStatements().MayHaveRun(t)
-}
-
 // refuteStatement tests an operator's statement that the database has lost no commits. It applies only
 // if that statement is the sole reason to believe that rec was never called. It looks the call up, and
 // returns the result and true if the provider has the call.
