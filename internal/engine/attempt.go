@@ -98,6 +98,9 @@ type attempt struct {
 
 	// inherited is set when a request has taken over from an earlier attempt.
 	inherited bool
+
+	// overdue is set if the record was due a whole search lag ago, until a lookup has found no call.
+	overdue bool
 }
 
 // A result is what an attempt has learned.
@@ -190,7 +193,7 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 		}
 	}
 
-	if found, refuted := e.refuteStatement(ctx, a, rec); refuted {
+	if found, ends := e.findUnrecordedCall(ctx, a, rec); ends {
 		return found
 	}
 

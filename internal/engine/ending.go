@@ -19,6 +19,9 @@ type Ending struct {
 	// Unconfirmed reports that the attempt's claim may yet commit.
 	Unconfirmed bool
 
+	// OverdueSince is when the record became due, if it still needs the lookup for overdue work.
+	OverdueSince time.Time
+
 	WaitUntil time.Time // if set, it replaces Record.WaitUntil
 	Service   string    // if set, that service in another Region takes the operation over
 
@@ -115,6 +118,9 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 
 	next, alert := end.Plan(record)
 	record.Release(c.now, next, end.Cause)
+	if uncalled && !end.OverdueSince.IsZero() {
+		record.Age = next.Sub(end.OverdueSince) // so that it is still overdue at the next attempt
+	}
 	if !c.note(alert) {
 		alert = nil
 	}

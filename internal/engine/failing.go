@@ -11,7 +11,7 @@ import (
 
 // failureLogs limit the lines that every record of a backlog could cause. Each kind has a separate
 // limit, so that a frequent one does not hide the others.
-type failureLogs struct{ attempts, hooks, ends, delays, hangs failing.Log }
+type failureLogs struct{ attempts, hooks, ends, delays, hangs, searches, losses failing.Log }
 
 func (e *Engine) limited(log *failing.Log) *slog.Logger {
 	return log.Limit(e.config.Logger, e.config.Clock.Now())

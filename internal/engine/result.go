@@ -285,6 +285,9 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 	if r.unstarted {
 		end.Cause = nil
 	}
+	if a.overdue {
+		end.OverdueSince = a.dueAt
+	}
 
 	// An attempt gets here with an outcome if the transaction that records it has failed.
 	if r.decisive() {
@@ -348,7 +351,7 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		return now // a background attempt confirms the loss, and alerts
 	}
 
-	if rec.State == Scheduled && rec.CancelRequested && r.contacted {
+	if rec.State == Scheduled && rec.CancelRequested && r.contacted && r.search.at.IsZero() {
 		return now // its call had no effect, and the next attempt ends it
 	}
 

@@ -42,30 +42,6 @@ func (r *Resolver) lostBefore(ctx context.Context, db store.DB) (time.Time, erro
 	return r.Engine.heeded(loss, &Record{State: Scheduled}).RestoredAt(), nil
 }
 
-// refuteStatement tests an operator's statement that the database has lost no commits. It applies only
-// if that statement is the sole reason to believe that rec was never called. It looks the call up, and
-// returns the result and true if the provider has the call.
-//
-// It reports false if the lookup fails. It also reports false if the lookup returns the outcome FAILED,
-// because some lookups return that for a call that they cannot find.
-func (e *Engine) refuteStatement(ctx context.Context, a *attempt, rec Record) (result, bool) {
-	uncalled := rec.State == Scheduled || rec.countsOnly(a.owner)
-	if rec.DueBeforeLoss.IsZero() || !uncalled || rec.Grant != "" {
-		return result{}, false
-	}
-
-	const forced = true // a broken lookup must not block the work
-	found, inconclusive := e.lookUpBeforeCall(ctx, rec, forced)
-	if !inconclusive {
-		return found, found.State != Failed // see [Record.accepted]
-	}
-	if found.contacted && !found.search.empty {
-		e.config.Logger.Warn("the search for a lost call has failed; relying on the statement that nothing was lost",
-			"id", rec.ID, "error", found.err)
-	}
-	return result{}, false
-}
-
 // uncalledSince helps to detect lost commits. If rec shows no call that could explain what the
 // provider reports in s, it returns when rec became due. Otherwise it returns the zero time. rec is
 // a copy, so the changes below are not stored.

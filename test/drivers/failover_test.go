@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"testing"
@@ -20,6 +22,7 @@ import (
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/mysql"
 	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store/sqlite"
 )
 
 // The stages share two servers, because starting one takes seconds.
@@ -81,6 +84,8 @@ func TestFailover_OnMySQL(t *testing.T) {
 	// Server b crashes with commits that a has not received.
 	returned := newPayer(t, open, payerConfig{service: "returned", searchable: true})
 	returned.start(3)
+	unaware := newPayer(t, open, payerConfig{service: "unaware", searchable: true})
+	unaware.start(50)
 	loseCommits(t, open, func() { a.stopFollowing(b) }, func() {
 		b.Kill()
 		a.promote()
@@ -88,12 +93,42 @@ func TestFailover_OnMySQL(t *testing.T) {
 	})
 	returned.settle()
 	returned.wantAllPaidOnce()
+	unaware.settle()
+	unaware.wantAllPaidOnce()
 
 	// The address returns to b, which has no trace of that failover or of the calls since.
 	b.Start()
 	address.moveTo(b.URL)
 	returned.settle()
 	returned.wantAllPaidOnce()
+
+	// A new process cannot know that there was another primary.
+	unaware.startProcess(open())
+	unaware.settle()
+	unaware.wantAllPaidOnce()
+}
+
+func TestSnapshot_RestoredSQLiteFilePaysOnce(t *testing.T) {
+	t.Parallel()
+	live, snapshot := t.TempDir(), t.TempDir()
+	openIn := func(dir string) store.Transactor[*sql.Tx] {
+		db, err := sqlite.Open(t.Context(), sqlite.Config{Path: filepath.Join(dir, "db"), Migrate: true})
+		must(t, err)
+		t.Cleanup(func() { _ = db.Close() })
+		return db
+	}
+
+	p := newPayer(t, func() store.Transactor[*sql.Tx] { return openIn(live) }, payerConfig{service: "shop", searchable: true})
+	p.start(50)
+	must(t, os.CopyFS(snapshot, os.DirFS(live)))
+	p.settle()
+
+	p.startProcess(openIn(snapshot))
+	if p.succeeded() != 0 {
+		t.Fatal("the restore has lost no commits")
+	}
+	p.settle()
+	p.wantAllPaidOnce()
 }
 
 func TestFailover_OnPostgres(t *testing.T) {
@@ -131,12 +166,15 @@ func TestFailover_OnPostgres(t *testing.T) {
 func loseCommits[Tx any](t *testing.T, open func() store.Transactor[Tx], stopFollowing, failOver func()) {
 	running := newPayer(t, open, payerConfig{service: "running", searchable: true})
 	replaced := newPayer(t, open, payerConfig{service: "replaced", searchable: true})
+	byJobs := newPayer(t, open, payerConfig{service: "jobs", searchable: true})
+	byJobs.startByJobs(3)
 	running.start(200)
 	replaced.start(3)
 
 	stopFollowing()
 	running.workUntilCalled(100)
 	replaced.workUntilCalled(3)
+	byJobs.workUntilCalled(3)
 	if running.called() == 200 {
 		t.Fatal("no payout is left for the new primary")
 	}
@@ -146,7 +184,7 @@ func loseCommits[Tx any](t *testing.T, open func() store.Transactor[Tx], stopFol
 	if replaced.succeeded() != 0 {
 		t.Fatal("the failover has lost no commits")
 	}
-	for _, p := range []*payer[Tx]{running, replaced} {
+	for _, p := range []*payer[Tx]{running, replaced, byJobs} {
 		p.settle()
 		p.wantAllPaidOnce()
 	}
@@ -233,6 +271,26 @@ func (p *payer[Tx]) start(payouts int) {
 		_, err := p.payout.StartMany(ctx, tx, p.started)
 		return err
 	}))
+}
+
+// startByJobs starts a job for each payout, which starts it with a business key.
+func (p *payer[Tx]) startByJobs(payouts int) {
+	job, err := retryproof.DefineJob(p.client, "settle", func(ctx context.Context, n int) error {
+		return p.client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+			_, err := p.payout.Start(ctx, tx, p.started[n].Scope, n)
+			return err
+		})
+	})
+	must(p.t, err)
+
+	for n := range payouts {
+		scope := retrytype.Scope{Key: retrytype.Key(strconv.Itoa(n))}
+		p.started = append(p.started, retryproof.StartItem[int]{Scope: scope, Input: n})
+		must(p.t, p.client.Transact(p.t.Context(), func(ctx context.Context, tx Tx) error {
+			_, err := job.Start(ctx, tx, n)
+			return err
+		}))
+	}
 }
 
 // turn runs each task once, and reports whether any had work or failed.
