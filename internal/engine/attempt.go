@@ -368,6 +368,9 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) 
 // of the lookup, which may leave the outcome unknown.
 func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result) result {
 	found := e.lookUp(ctx, rec, unconfirmedFailure(failure))
+	if rec.Calls == 1 && !failure.Resent {
+		found.reason = ReasonRejected
+	}
 	switch {
 	case found.err == nil && found.State != Failed, !found.WaitUntil.IsZero():
 		return found
@@ -382,6 +385,7 @@ func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result)
 	case rec.Calls == 1: // the SDK may have hidden a send, which the search cannot show yet
 		return found
 	case e.settled(&rec, found.search):
+		failure.OfLaterCall = rec.Reason != ReasonRejected
 		return failure
 	}
 	return found
@@ -437,6 +441,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call
 	// is final only if the lookups show that no earlier call arrived, and the SDK has not resent this
 	// one.
 	if neverArrived && !r.Resent {
+		r.OfLaterCall = true
 		return r
 	}
 	return unconfirmedFailure(r)

@@ -72,7 +72,9 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		record.CallingUntil = time.Time{}
 		record.addSearch(end.search)
 	}
-	if end.Sent || end.Reason == ReasonMismatch {
+	alwaysRejected := rejectedRepeat && record.Reason == ReasonRejected
+	hasReason := end.Sent || end.Reason == ReasonMismatch
+	if hasReason && !alwaysRejected {
 		record.Reason = end.Reason
 	}
 	if !end.Sent {

@@ -39,6 +39,10 @@ type Finding struct {
 	// got no response. The success counts, and is also recorded as a conflict.
 	MayBeDoubled bool
 
+	// OfLaterCall reports that a failure is that of a later call, and that only empty lookups speak for the
+	// earlier ones. Without a Reference it may be the rejection of a duplicate, so it is also a conflict.
+	OfLaterCall bool
+
 	// Result is the encoded result to store with the operation's final state. If Commit, the
 	// application's function that records the outcome, is set, its return value is stored instead.
 	Result []byte
@@ -106,6 +110,9 @@ func (f Finding) contradiction(rec *Record) (name, detail string) {
 	case secondSuccess && rec.Calls <= 1: // a higher count remains only if copies were accepted
 		return f.Reference + " duplicate", fmt.Sprintf("%s, but the operation succeeded with reference %s",
 			f, rec.Reference)
+	case f.OfLaterCall && f.Reference == "":
+		return "later call", fmt.Sprintf("a later call was rejected (%s), and an earlier call may have taken effect "+
+			"although no lookup shows it; check the provider", f.Summary)
 	case f.MayBeDoubled:
 		return "resent", fmt.Sprintf("%s after an earlier HTTP request got no response; "+
 			"check the provider for a duplicate, and turn off the HTTP client's retries", f)

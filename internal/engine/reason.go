@@ -9,6 +9,7 @@ const (
 	ReasonTimeout      Reason = "timeout"
 	ReasonError        Reason = "error"
 	ReasonResent       Reason = "resent"
+	ReasonRejected     Reason = "rejected"
 	ReasonRepeatFailed Reason = "repeat-failed"
 	ReasonWaiting      Reason = "waiting"
 	ReasonMismatch     Reason = "mismatch"
@@ -20,6 +21,7 @@ var reasonTexts = map[Reason]string{
 	ReasonTimeout:      "The call timed out before the provider replied.",
 	ReasonError:        "The call ended with an error that does not show whether it took effect.",
 	ReasonResent:       "The provider rejected the call, but an earlier send of its SDK may have taken effect.",
+	ReasonRejected:     "The provider rejected every call, but its SDK may have made an unseen send.",
 	ReasonRepeatFailed: "The provider rejected a repeated call, which does not show the outcome of the first.",
 	ReasonWaiting:      "The provider has accepted the call and has not decided yet.",
 	ReasonMismatch:     "The provider's record differs from the input.",

@@ -163,6 +163,9 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		params.Unseen = true
 		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner,
 			"the provider's search was empty for a whole search lag", params.Now)
+		if r.OfLaterCall {
+			params.Note = r.conflict(a.owner, params.Now)
+		}
 	}
 
 	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.

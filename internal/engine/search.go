@@ -104,6 +104,7 @@ func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
 	case rec.UnconfirmedFailure != nil:
 		r.Finding, r.err = e.provider.Saved(rec.UnconfirmedFailure)
 		r.Source = "" // the outcome rests on the empty lookups, not on a reply alone
+		r.OfLaterCall = r.err == nil && rec.Reason != ReasonRejected
 	case !e.searchDecides(&rec):
 	case rec.CancelRequested:
 		r.Finding, r.err = e.provider.Canceled(), nil

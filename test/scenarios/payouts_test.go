@@ -315,3 +315,39 @@ func TestNever_AsksForAnOperatorOnceALateCallHasFailed(t *testing.T) {
 		})
 	}
 }
+
+func TestFailure_OfALaterCallIsAConflictUnlessItHasAReference(t *testing.T) {
+	t.Parallel()
+	rejection := &retryproof.Failure{Code: "duplicate"}
+	for name, test := range map[string]struct {
+		repeat       retryproof.Repeat
+		first, later error
+		conflicts    int64
+	}{
+		"extra call":              {retryproof.Never(), apptest.ErrBoom, rejection, 1},
+		"copy":                    {retryproof.UpTo(2), apptest.ErrBoom, rejection, 1},
+		"repetition":              {retryproof.Within(time.Hour), apptest.ErrBoom, rejection, 1},
+		"decline":                 {retryproof.Never(), apptest.ErrBoom, &retryproof.Failure{Code: "declined", Reference: "tr_1"}, 0},
+		"rejected from the start": {retryproof.Within(time.Hour), rejection, rejection, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var stale searchableBank
+			m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+				op.Repeat, op.SendsOnce = test.repeat, false
+				op.Lookup = stale.find
+				declareLag(op, time.Minute)
+			})
+			m.Must(m.Start("ann"))
+			m.Send = func() error { return test.first }
+			m.Drain()
+			m.Send = func() error { return test.later }
+			apptest.Idle(10*time.Minute, m.App)
+
+			wantState(m, retrytype.StateFailed)
+			status, err := admin.New(m.Client).Status(t.Context())
+			m.Must(err)
+			apptest.Equal(t, "conflicts", status.Conflicts, test.conflicts)
+		})
+	}
+}
