@@ -100,10 +100,13 @@ type Status struct {
 	// Held, Unknown and Failed are the numbers of operations in those stages; see [Admin.Work]. Each queue's
 	// idle work, failures, retries, later work and backlog are counted up to 1,000 each, and Truncated
 	// reports whether there were more.
-	Held            int64     `json:"held"`
-	Unknown         int64     `json:"unknown"`
-	Failed          int64     `json:"failed"`
-	Truncated       bool      `json:"truncated,omitempty"`
+	Held      int64 `json:"held"`
+	Unknown   int64 `json:"unknown"`
+	Failed    int64 `json:"failed"`
+	Truncated bool  `json:"truncated,omitempty"`
+
+	// OldestUnknownAt is when the oldest call with an unknown outcome began. It omits requests that
+	// await their client's retry; see idempotency.ErrCallerRejected.
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
 
 	// OldestWaitingAt is the earliest due time of the counted operations that wait for a call. It omits

@@ -72,7 +72,9 @@ func (s *Status) addDelayed(rec *engine.Record, jobs backlogs, now time.Time) {
 	switch rec.Stage(now) {
 	case engine.StageUnknown:
 		s.Unknown++
-		s.OldestUnknownAt = earliest(s.OldestUnknownAt, rec.FirstCallAt)
+		if !rec.AwaitsClient() {
+			s.OldestUnknownAt = earliest(s.OldestUnknownAt, rec.FirstCallAt)
+		}
 	case scheduler.Waiting, scheduler.Retrying:
 		if rec.Job {
 			jobs.add(rec, now)

@@ -153,6 +153,8 @@ type middlewareRequest struct {
 	rec      *recorder
 	inferred bool           // the handler did not call Report, so its outcome was inferred
 	own      storedResponse // the handler's response in stored form, if its outcome is final
+
+	callerRejected bool // the handler has reported ErrCallerRejected, and responded with 401 or 429
 }
 
 type middlewareRequestKey struct{}
@@ -212,10 +214,15 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 	x.rec.defaultStatus = func() int { return attempt.defaultStatus(ctx) }
 	x.rec.record(func(w http.ResponseWriter) { x.next.ServeHTTP(w, x.request(ctx)) })
 	x.inferred = attempt.reported.Load() == nil
+	keepsKey := x.rec.status == http.StatusUnauthorized || x.rec.status == http.StatusTooManyRequests
+	x.callerRejected = keepsKey && attempt.callerRejected.Load()
 
 	result := attempt.outcome(x)
 	switch result {
 	case outcomeUnknown:
+		if x.callerRejected {
+			return storedResponse{}, ErrCallerRejected
+		}
 		return storedResponse{}, errInconclusive
 	case outcomeNotDone:
 		if attempt.mayHaveResent(m.external) {
@@ -363,7 +370,7 @@ func (x *middlewareRequest) responseAgreesWith(err error) bool {
 	// too, but only if the outcome is unknown merely because of that status. Such a redirect may lead to
 	// a login page, which the client needs to reach.
 	status := x.rec.status
-	if status >= http.StatusInternalServerError {
+	if status >= http.StatusInternalServerError || x.callerRejected {
 		return true
 	}
 	redirect := status >= http.StatusMultipleChoices && status <= http.StatusSeeOther

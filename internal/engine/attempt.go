@@ -327,6 +327,8 @@ func reasonOf(f Finding, err error) Reason {
 		return ReasonMismatch
 	case !f.WaitUntil.IsZero():
 		return ReasonWaiting
+	case errors.Is(err, ErrCallerRejected):
+		return ReasonCallerRejected
 	case errors.Is(err, ErrResent):
 		return ReasonResent
 	case errors.Is(err, context.DeadlineExceeded):

@@ -84,6 +84,9 @@ func (rec *Record) lag() time.Duration { return cmp.Or(rec.SearchLag, DefaultSea
 // addDoubt records a call that may have taken effect, and was running until the given time. It discards
 // the earlier empty lookups and any unconfirmed failure, because they are no evidence about this call.
 func (rec *Record) addDoubt(until time.Time) {
+	if rec.AwaitsClient() { // that was about an earlier call
+		rec.Reason = ReasonInterrupted
+	}
 	rec.DoubtUntil = latest(rec.DoubtUntil, micro(until))
 	rec.EmptySince = time.Time{}
 	rec.UnconfirmedFailure = nil

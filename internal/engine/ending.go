@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -118,7 +119,10 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		record.Return() // an attempt without an error does not count toward backoff or alerts
 	}
 
-	next, alert := end.Plan(record)
+	next := scheduler.Never
+	if !record.AwaitsClient() {
+		next, alert = end.Plan(record)
+	}
 	record.Release(c.now, next, end.Cause)
 	if uncalled && !end.OverdueSince.IsZero() {
 		record.Age = next.Sub(end.OverdueSince) // so that it is still overdue at the next attempt

@@ -59,3 +59,6 @@ var ErrNotAtProvider = errors.New("the provider has no record of the call")
 
 // ErrResent is wrapped by the error of a rejected call that its SDK may have sent before.
 var ErrResent = errors.New("an earlier send may have taken effect")
+
+// ErrCallerRejected is wrapped by the error of a call that only its client's retry can check.
+var ErrCallerRejected = errors.New("the service has rejected the caller, so the outcome cannot be checked")

@@ -14,6 +14,8 @@ const (
 	ReasonWaiting      Reason = "waiting"
 	ReasonMismatch     Reason = "mismatch"
 	ReasonLostCommits  Reason = "lost-commits"
+
+	ReasonCallerRejected Reason = "caller-rejected"
 )
 
 var reasonTexts = map[Reason]string{
@@ -26,6 +28,14 @@ var reasonTexts = map[Reason]string{
 	ReasonWaiting:      "The provider has accepted the call and has not decided yet.",
 	ReasonMismatch:     "The provider's record differs from the input.",
 	ReasonLostCommits:  "The database may have lost the record of this call.",
+
+	ReasonCallerRejected: "The service rejected the caller. The client's retry will check the outcome.",
+}
+
+// AwaitsClient reports whether the unknown outcome of rec is left to its client's retry. Any client
+// can cause that, as by exceeding a rate limit, so it gets no background attempt and no alert.
+func (rec *Record) AwaitsClient() bool {
+	return rec.State == Unknown && rec.Reason == ReasonCallerRejected && rec.SavedState == ""
 }
 
 // Explain returns one sentence on why the outcome is unknown, or "" if it is not.

@@ -79,12 +79,15 @@ func (a *attempt) errorFor(o outcome) error {
 	if o == failed && a.claim.Repeat {
 		return &retryproof.Failure{Reference: a.search.key}
 	}
+	if o == callerRejected {
+		return idempotency.ErrCallerRejected
+	}
 	return reports[o]
 }
 
 // recover handles a client's retry of a request whose earlier outcome is unknown. It reports true
 // if the request may be sent to the upstream again. Otherwise it has responded, either with the
-// earlier result, found by querying the upstream, or with 503.
+// earlier result, found by querying the upstream, or with an error.
 func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 	ctx := r.Context()
 	// Note the time before the lookup starts. If the upstream was still working on the request at that
@@ -101,6 +104,9 @@ func (a *attempt) recover(w http.ResponseWriter, r *http.Request) bool {
 		switch {
 		case found != nil:
 			a.writeFound(w, found)
+			return false
+		case a.lookup.rejectedCaller(none):
+			a.writeCallerRejected(w, r, none.status())
 			return false
 		case err != nil:
 			a.writeUnknown(w, "lookup_error", err)
@@ -238,16 +244,9 @@ func (a *attempt) inspect(resp *http.Response) error {
 
 	// If its lookup finds that a rejected request took effect, checkRejection sets a.found. The error
 	// then makes handleError send that record instead of this response.
-	result = a.checkRejection(resp.Request.Context(), result, resp.StatusCode)
+	result = a.checkRejection(result, resp, received)
 	if a.found != nil {
 		return errInconclusive
-	}
-
-	// On a route with a lookup, a request is resent only after the lookup has found no record of it. A
-	// rejection of the resent request therefore cannot be due to the first attempt's success.
-	earlierEffectRuledOut := a.claim.Repeat && a.lookup != nil
-	if result == byStatus && earlierEffectRuledOut && isFinalRejection(resp, content) {
-		result = failed
 	}
 
 	switch {
@@ -259,13 +258,16 @@ func (a *attempt) inspect(resp *http.Response) error {
 			return errInconclusive // handleError sends a.found
 		}
 		a.proxy.count(metricRecoveries, "route", a.text, "result", "inconclusive")
-
-		// With a new session cookie, the retry would be rejected as another caller's.
-		if a.identity != nil {
-			resp.Header.Del("Set-Cookie")
-		}
+	case result == callerRejected:
+		a.proxy.count(metricRecoveries, "route", a.text, "result", "caller_rejected")
 	case a.lookup != nil && result == succeeded && promisesRecord(a.rules, received):
 		a.search.verifyLater(a.busyUntil)
+	}
+
+	// With a new session cookie, the retry would be rejected as another caller's.
+	needsRetry := result == unknown || result == callerRejected
+	if needsRetry && a.identity != nil {
+		resp.Header.Del("Set-Cookie")
 	}
 
 	if result != byStatus {
@@ -273,64 +275,6 @@ func (a *attempt) inspect(resp *http.Response) error {
 	}
 	a.relay(resp)
 	return nil
-}
-
-// checkRejection returns the outcome of an upstream response with the given status, which [classify]
-// has classified as result. A handler may commit and then fail. So if the response looks like a
-// rejection and the route has a lookup, the lookup decides whether the request had an effect.
-//
-// If the lookup's record should be sent in place of the response, it also sets a.found.
-func (a *attempt) checkRejection(ctx context.Context, result outcome, status int) outcome {
-	looksRejected := result == rejected || result == byStatus
-	if a.lookup != nil && looksRejected {
-		found, none, err := a.search.run(ctx)
-
-		// A client sends its request again after one of these statuses. If such a response were stored
-		// as the result, every retry would get the same error.
-		invitesRetry := status == http.StatusBadRequest || status == http.StatusUnauthorized ||
-			status == http.StatusTooManyRequests
-
-		switch {
-		case found != nil && (result == rejected || invitesRetry):
-			a.found = found
-			return succeeded
-		case found != nil: // the record may be that of a declined payment
-			return failed
-		case err != nil || !a.search.plausible(ctx, none):
-			// The lookup has failed, or its "no record" response cannot be trusted. The status alone
-			// does not prove that the request had no effect, because a handler may check a permission
-			// after it commits. So the key is never released here. But if a first attempt and its lookup
-			// both get 403, or both get 404, the resource is another user's or is gone, and that is a
-			// final failure.
-			inaccessible := status == http.StatusForbidden || status == http.StatusNotFound
-			if inaccessible && none.status() == status && !a.claim.Repeat {
-				return failed
-			}
-			a.lookupRejected = a.search.wasRejected(ctx, none)
-			return unknown
-		}
-	}
-
-	if result != byStatus {
-		return result
-	}
-
-	switch status {
-	case http.StatusUnprocessableEntity:
-		// The middleware would store a 422 as a final failure. But Rails returns 422 for a stale CSRF
-		// token, and a retry with a new token must be able to run.
-		if a.claim.Repeat {
-			return unknown
-		}
-		return rejected
-	case http.StatusBadRequest:
-		// A resent request cannot release its key, so its 400 is final once a lookup has ruled
-		// out an earlier effect.
-		if a.claim.Repeat && a.lookup != nil {
-			return failed
-		}
-	}
-	return result
 }
 
 // relay prepares the upstream's response to be stored and sent to the client: it saves the list of
@@ -420,7 +364,13 @@ func (a *attempt) writeUnknown(w http.ResponseWriter, reason string, cause error
 	a.proxy.count(metricRecoveries, "route", a.text, "result", reason)
 	a.proxy.warn("outcome of a request is unknown: the upstream may have executed it; "+
 		"responding with 503", "id", a.claim.ID, "reason", reason, "error", cause)
-	a.report(unknown)
+
+	// A retry that has sent nothing adds no doubt. The record keeps that of the earlier attempts.
+	if a.connected.Load() {
+		a.report(unknown)
+	} else {
+		a.report(rejected)
+	}
 
 	// Clients make only a few retries, and the request cannot be resent before a.busyUntil. So
 	// Retry-After is half of the time that remains until then.

@@ -27,7 +27,7 @@ func TestLookup_SharedRejectionIsStored(t *testing.T) {
 	p := start(t, s.URL, byAPIKey+lookupRoute+noWait)
 	p.verify()
 
-	for _, status := range []int{403, 404} {
+	for _, status := range []int{402, 403, 404, 409, 410, 451} {
 		key := fmt.Sprint("k", status)
 		s.respond("POST", status)
 		s.respond("GET", status)
@@ -71,8 +71,8 @@ func TestLookup_RejectionIsNotPolled(t *testing.T) {
 	for i, c := range []struct{ request, lookup, want int }{
 		{request: 403, lookup: 404, want: 503},
 		{request: 404, lookup: 403, want: 503},
-		{request: 410, lookup: 410, want: 503},
-		{request: 429, lookup: 429, want: 503},
+		{request: 410, lookup: 410, want: 410},
+		{request: 429, lookup: 429, want: 429},
 		{request: 500, lookup: 403, want: 500},
 		{request: 500, lookup: 404, want: 500},
 	} {

@@ -33,6 +33,8 @@ const (
 	rejected outcome = "rejected"
 	// unknown is the outcome of a request that may or may not have taken effect.
 	unknown outcome = "unknown"
+	// callerRejected is an unknown outcome whose 401 or 429 is relayed. Rules cannot select it.
+	callerRejected outcome = "caller-rejected"
 )
 
 // reports maps each outcome to the error value that signals it to the idempotency middleware,
@@ -136,8 +138,11 @@ func classify(rules []rule, result upstreamResult) outcome {
 // the route's rules. Any user can provoke other successful responses that create no record, such as a
 // form that is shown again. Testing the lookup with those would make a correct lookup fail.
 func promisesRecord(rules []rule, result upstreamResult) bool {
-	declared := slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
-	return declared || result.status == http.StatusCreated
+	return hasRule(rules, result) || result.status == http.StatusCreated
+}
+
+func hasRule(rules []rule, result upstreamResult) bool {
+	return slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
 }
 
 // isFinalRejection reports whether the middleware would store a response as the failure of a first
@@ -195,8 +200,7 @@ func classifyRedirect(result upstreamResult) outcome {
 // after it has succeeded, but Rails' Devise redirects there instead of running the handler.
 func isAmbiguousLogin(rules []rule, result upstreamResult) bool {
 	redirect := result.status >= http.StatusMultipleChoices && result.location != nil
-	return redirect && isLoginPage(result.location.Path) &&
-		!slices.ContainsFunc(rules, func(r rule) bool { return r.matches(result) })
+	return redirect && isLoginPage(result.location.Path) && !hasRule(rules, result)
 }
 
 func isLoginPage(path string) bool {
