@@ -48,7 +48,7 @@
 // that does not accept the coding.
 //
 // If the body is unavailable, the replay has [HeaderBody] and a short JSON body with the request's ID
-// and state. That happens if the body exceeded Config.MaxResponse, was shorter than its
+// in "operation", and its "state". That happens if the body exceeded Config.MaxResponse, was shorter than its
 // Content-Length, or cannot be decompressed for this client. After retryproof.Config.Retention.Results, an
 // operation keeps only results of up to 8 KiB, and after Retention.Operations or an erasure none; the
 // status is then 200 or 422.

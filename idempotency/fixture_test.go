@@ -349,13 +349,13 @@ func (w *fixture) checkStatus(r req) (int, retrytype.ID, retrytype.State) {
 	resp := w.send(r)
 
 	var body struct {
-		ID    retrytype.ID
-		State retrytype.State
+		Operation retrytype.ID
+		State     retrytype.State
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		w.t.Fatal(err)
 	}
-	return resp.StatusCode, body.ID, body.State
+	return resp.StatusCode, body.Operation, body.State
 }
 
 // record returns the middleware's ID and state for firstScope. It voids an unused key.

@@ -40,9 +40,10 @@ func jsonResponse(status int, value any) Response {
 // summary is a JSON body with a request's ID and state. A status check returns it, and it replaces
 // a response body that is not available.
 type summary struct {
-	ID    retrytype.ID    `json:"id"`
-	State retrytype.State `json:"state"`
-	Body  string          `json:"body,omitempty"`
+	// Operation is not called "id", which a client would take for the ID of the created resource.
+	Operation retrytype.ID    `json:"operation"`
+	State     retrytype.State `json:"state"`
+	Body      string          `json:"body,omitempty"`
 }
 
 // bodyNotKept is the value of the Idempotency-Body header on a replayed response whose original
@@ -59,7 +60,7 @@ var bodyHeaders = []string{
 
 // summarized returns r with its body replaced by a JSON summary of the request's ID and state.
 func (r Response) summarized(id retrytype.ID, state retrytype.State) Response {
-	out := jsonResponse(r.Status, summary{ID: id, State: state, Body: bodyNotKept})
+	out := jsonResponse(r.Status, summary{Operation: id, State: state, Body: bodyNotKept})
 	maps.Copy(out.Header, httpx.Without(r.Header, bodyHeaders...))
 	out.Header.Set(HeaderBody, bodyNotKept)
 	return out

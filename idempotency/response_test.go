@@ -66,12 +66,12 @@ func TestReplay_LargeBodyIsSummarized(t *testing.T) {
 		if got := resp.Header.Get("Etag"); got != "" {
 			t.Errorf("after %v: the Etag of another body was replayed: %q", after, got)
 		}
-		var body struct{ ID, State, Body string }
+		var body struct{ ID, Operation, State, Body string }
 		if err := json.Unmarshal([]byte(bodyOf(t, resp)), &body); err != nil {
 			t.Fatal(err)
 		}
-		if want := string(w.id()); body.ID != want || body.State != "SUCCEEDED" || body.Body != "not-kept" {
-			t.Errorf("after %v: got %+v, want id %s", after, body, want)
+		if want := string(w.id()); body.Operation != want || body.ID != "" || body.State != "SUCCEEDED" || body.Body != "not-kept" {
+			t.Errorf("after %v: got %+v, want operation %s", after, body, want)
 		}
 	}
 

@@ -25,7 +25,7 @@ const statusParameter = "idempotency=resolve"
 // permanently. After retryproof.Config.Retention.Results, a retry gets the status without the body. Keys
 // that were used before the route had the option still expire.
 //
-// The response is 200 with {"id": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
+// The response is 200 with {"operation": ..., "state": "SUCCEEDED", "FAILED" or "VOID"}, or else a [Problem]
 // such as 409 "in-progress" or 503 "unknown". Without this option, a status check gets 400.
 // Transport.Resolve in package client sends one.
 func WithStatusCheck() Option {
@@ -74,5 +74,5 @@ func (x *exchange) checkStatus(void func() error) {
 	}
 
 	x.w.Header().Set("Cache-Control", "no-store")
-	x.write(jsonResponse(http.StatusOK, summary{ID: x.info.ID, State: x.info.State}))
+	x.write(jsonResponse(http.StatusOK, summary{Operation: x.info.ID, State: x.info.State}))
 }
