@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/client"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/store"
@@ -97,7 +98,8 @@ type Config struct {
 	// sent event. Optional.
 	Observer Observer
 
-	// Logger receives the client's log messages. Defaults to [slog.Default].
+	// Logger receives the client's log messages. Defaults to [slog.Default]. Each value is cut to
+	// 1,500 bytes, and the URL in an error of net/http to its host.
 	Logger *slog.Logger
 
 	// Clock provides the current time, sleeps and timeouts, and starts concurrent work.
@@ -174,7 +176,7 @@ func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.ClockSkew = cmp.Or(c.ClockSkew, time.Second)
 	c.Propagator = cmp.Or[Propagator](c.Propagator, w3cPropagator{})
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	c.Clock = cmp.Or(c.Clock, clock.System())
 	c.Rand = cmp.Or[rand.Source](c.Rand, entropy.System())
 	return c

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -29,7 +30,7 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 
 	var failure retryproof.Failure
 	if rec.State == engine.Failed && json.Unmarshal(rec.Result, &failure) == nil {
-		r.LastError = failure.Error()
+		r.LastError = clip.Error(&failure)
 	}
 	r.Reason = reasonFor(rec, stage, failure.Code)
 

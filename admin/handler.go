@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -138,7 +139,7 @@ func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err erro
 		problem := idempotency.ProblemOf(err)
 		if problem.Status >= http.StatusInternalServerError {
 			v.admin.service.Logger.Error("admin request failed", "page", v.Page, "error", err)
-			problem.Detail = err.Error() // operators may see the cause, as they do in stored errors
+			problem.Detail = clip.Error(err) // operators may see the cause, as they do in stored errors
 		}
 		if api {
 			problem.Write(w)

@@ -97,8 +97,13 @@ func (s *System) initClient() (err error) {
 		Clock:    s.deps.Clock,
 		Rand:     s.deps.Rand,
 	})
+	if err != nil {
+		return err
+	}
+
+	s.deps.Logger = extend.Config(s.client).Logger // it clips long values
 	s.reader = Reader{s.deps.DB, s.client}
-	return err
+	return nil
 }
 
 // initNotifier creates the notifier for buyers from the configured push providers. Without any

@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/internal/unwrap"
 	"github.com/retryproof/retryproof/retrytype"
@@ -74,7 +75,7 @@ func (s *definition) restore(
 
 	rebuilt, err := s.root.Restore(ctx, s.scopeOf(scope, ""), s.initial(state), at)
 	if failure, rejected := errors.AsType[*retryproof.Failure](err); rejected {
-		return false, s.reportLost(ctx, scope, key, "the lost saga cannot start again: "+failure.Error())
+		return false, s.reportLost(ctx, scope, key, "the lost saga cannot start again: "+clip.Error(failure))
 	}
 	if err != nil {
 		return false, err

@@ -23,5 +23,5 @@ func Panic(value any) string {
 		}
 		panicked = panicked || f.Function == "runtime.gopanic"
 	}
-	return Text(fmt.Sprint(value), Reason/2) + ", at " + strings.Join(top, ", ") // leave room for the frames
+	return message(fmt.Sprint(value), Reason/2) + ", at " + strings.Join(top, ", ") // leave room for the frames
 }

@@ -74,7 +74,7 @@ func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause
 	if cause == nil {
 		a.end(Done, detail)
 	} else {
-		a.end(Failed, clip.Text(cause.Error(), clip.Reason))
+		a.end(Failed, clip.Error(cause))
 	}
 
 	s.Logger.Info("operator action ended",

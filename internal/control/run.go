@@ -99,7 +99,7 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 
 	a.fresh = true
 	if err := s.actions.Attempt(ctx, a).Err; err != nil {
-		a.Detail = err.Error() // it remains queued
+		a.Detail = clip.Error(err) // it remains queued
 	}
 	return nil
 }
@@ -245,12 +245,12 @@ func (a *Action) settle(err error) {
 
 	// The application's code failed and was rolled back. Repeating it would not help.
 	if hook, ok := errors.AsType[*engine.HookError](err); ok {
-		a.end(Failed, clip.Text(hook.Error(), clip.Reason))
+		a.end(Failed, clip.Error(hook))
 		return
 	}
 
 	a.unsure = a.unsure || mayHaveWorked(err)
-	a.Detail = clip.Text(err.Error(), clip.Reason)
+	a.Detail = clip.Error(err)
 
 	switch retrytype.CodeOf(err) {
 	case retrytype.CodeInProgress, retrytype.CodeUnknown, retrytype.CodeUnavailable, retrytype.CodeConflict,

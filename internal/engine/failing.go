@@ -29,11 +29,11 @@ func (e *Engine) reportAttempt(rec *Record, learned result, out stored, summary 
 		if e.provider.RolledBack != nil { // otherwise saveReply has logged it
 			e.logAttempt(rec, out.cause)
 		}
-		e.extendStreak(rec, out.cause.Error())
+		e.extendStreak(rec, clip.Error(out.cause))
 
 	case summary.Cause != nil:
 		e.logAttempt(rec, summary.Cause)
-		e.extendStreak(rec, summary.Cause.Error())
+		e.extendStreak(rec, clip.Error(summary.Cause))
 
 	case summary.Succeeded && rec.Job && learned.State == Failed:
 		// A declined card is an operation's normal result. But a mailer may well report a wrong
@@ -46,7 +46,7 @@ func (e *Engine) reportAttempt(rec *Record, learned result, out stored, summary 
 }
 
 func (e *Engine) logAttempt(rec *Record, cause error) {
-	attrs := []any{"id", rec.ID, "attempt", rec.Tries, "error", clip.Text(cause.Error(), clip.Reason)}
+	attrs := []any{"id", rec.ID, "attempt", rec.Tries, "error", clip.Error(cause)}
 	if rec.Destination != "" {
 		attrs = append(attrs, "destination", rec.Destination)
 	}

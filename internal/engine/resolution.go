@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -172,7 +173,7 @@ func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolutio
 		return result{}, nil
 	}
 	if errors.Is(found.err, ErrUnreadable) { // the search may work in another release, so force must not skip it
-		return result{}, stateChanged(found.err.Error(), "try again when a release that can read it is running")
+		return result{}, stateChanged(clip.Error(found.err), "try again when a release that can read it is running")
 	}
 
 	lostUntil := e.lostUntil(rec)
@@ -203,7 +204,7 @@ func (e *Engine) checkLaterSteps(rec *Record, resolution Resolution, found resul
 	defer cancel()
 	_, err := withoutPanic(func() (Finding, error) { return Finding{}, e.provider.CheckNotPassed(timed, *rec) })
 	if err != nil {
-		return stateChanged(err.Error(), "let this step succeed, or check the later steps at their providers and force the action")
+		return stateChanged(clip.Error(err), "let this step succeed, or check the later steps at their providers and force the action")
 	}
 	return nil
 }
@@ -392,7 +393,7 @@ func (e *Engine) checkNoEffect(rec *Record, resolution Resolution, found result)
 const recentCall = "the last call may still take effect, or not be visible yet"
 
 func searchFailed(found result) error {
-	return stateChanged("the provider's search cannot confirm this ("+found.err.Error()+")", "try again later; "+forceHint)
+	return stateChanged("the provider's search cannot confirm this ("+clip.Error(found.err)+")", "try again later; "+forceHint)
 }
 
 // tooEarly returns the error for an action that the evidence may allow at the given time.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/worker"
 )
 
@@ -105,7 +106,7 @@ func (g *Gate) runCheck(ctx context.Context) error {
 
 	if err := check(PastGate(ctx), v.state.closed()); err != nil {
 		g.mu.Lock()
-		g.checkFailure = err.Error()
+		g.checkFailure = clip.Error(err)
 		g.mu.Unlock()
 		return err
 	}

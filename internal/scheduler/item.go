@@ -143,7 +143,7 @@ func (i *Item) Release(now, next time.Time, cause error) {
 	if n := len(attempts); n == 0 || attempts[n-1].Error != "" {
 		attempts = append(attempts, Attempt{At: now})
 	}
-	attempts[len(attempts)-1].Error = clip.Text(cause.Error(), clip.Reason)
+	attempts[len(attempts)-1].Error = clip.Error(cause)
 	i.setHistory(attempts)
 }
 

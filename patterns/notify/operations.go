@@ -225,7 +225,7 @@ func (n *notifier) send(ctx context.Context, _ string, in input) (outcome, error
 	case code == retrytype.CodePermanent, code == retrytype.CodeInvalid:
 		// Nothing shows that the recipient is gone. The cause may be our account or our message, so an
 		// operator must see it, and can send it again.
-		reason := n.reject(in, err.Error()).Rejected
+		reason := n.reject(in, clip.Error(err)).Rejected
 		return outcome{}, &retryproof.Failure{Code: codeRejected, Message: reason}
 	}
 	return outcome{}, retryproof.NoEffect(err)

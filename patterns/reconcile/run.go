@@ -156,7 +156,7 @@ func (r *Report) settle(ctx context.Context, ours Ledger) {
 		}
 		switch {
 		case err != nil:
-			d.Error = err.Error()
+			d.Error = clip.Error(err)
 			r.Failed++
 		case done:
 			d.Settled = true

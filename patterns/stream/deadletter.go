@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -46,7 +47,7 @@ func (e *Event[E]) deadLetter(job string, reason error, now time.Time) *deadLett
 		id:       e.ID,
 		at:       e.At,
 		data:     data,
-		reason:   reason.Error(),
+		reason:   clip.Error(reason),
 		failedAt: now,
 	}
 }

@@ -9,7 +9,11 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/clip"
 )
+
+// NewLogger returns the logger of a server, in which no request can cause a long line.
+func NewLogger(handler slog.Handler) *slog.Logger { return clip.Logger(slog.New(handler)) }
 
 // logRequests writes one line per request. It omits the query and the idempotency key, which may
 // hold personal data, or be all that is needed to get a stored response. tokens may be nil.

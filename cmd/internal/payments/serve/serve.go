@@ -95,7 +95,7 @@ func (c *Command) serve(ctx context.Context, out cli.Output) error {
 
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(c.LogLevel)) // validated by the flag parser
-	log := slog.New(slog.NewTextHandler(out.Stderr, &slog.HandlerOptions{Level: level}))
+	log := server.NewLogger(slog.NewTextHandler(out.Stderr, &slog.HandlerOptions{Level: level}))
 	if err := c.admitRegion(ctx, log); err != nil {
 		return err
 	}

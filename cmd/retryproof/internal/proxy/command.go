@@ -179,9 +179,9 @@ func (c *Config) newLogger(w io.Writer) *slog.Logger {
 
 	options := &slog.HandlerOptions{Level: level}
 	if c.Log.Format == "json" {
-		return slog.New(slog.NewJSONHandler(w, options))
+		return server.NewLogger(slog.NewJSONHandler(w, options))
 	}
-	return slog.New(slog.NewTextHandler(w, options))
+	return server.NewLogger(slog.NewTextHandler(w, options))
 }
 
 // NewServer returns the HTTP server that serves [Proxy.Handler], with the TLS, connection limit,

@@ -196,7 +196,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if hasKey {
 		p.count(metricUnmatchedKeys)
 		p.warn("request has an idempotency key but matches no route; it is not deduplicated",
-			"method", r.Method, "path", r.URL.Path[:min(len(r.URL.Path), 256)])
+			"method", r.Method, "path", r.URL.Path)
 	}
 	p.passThrough(w, r)
 }

@@ -195,3 +195,17 @@ func TestConsole_ViewerOnlyReadsAndIsLogged(t *testing.T) {
 		t.Errorf("want the viewer's requests, and no key or token, in the log:\n%s", log)
 	}
 }
+
+func TestStrangers_CannotMakeALongLogLine(t *testing.T) {
+	t.Parallel()
+	p := start(t, "http://127.0.0.1:1", byAPIKey+plainRoute+"log: {access: true, level: debug}")
+	huge := strings.Repeat("X", 6000)
+	p.want(p.do(huge, p.url+"/"+huge, "", "Idempotency-Key", "k"), 502)
+	p.stop()
+
+	for line := range strings.Lines(p.log.String()) {
+		if len(line) > 4096 {
+			t.Errorf("got a line of %d bytes", len(line))
+		}
+	}
+}

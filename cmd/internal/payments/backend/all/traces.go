@@ -18,6 +18,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/retryproof/retryproof/cmd/internal/payments/backend"
+	"github.com/retryproof/retryproof/internal/clip"
 )
 
 // traces implements payments.Tracer with OpenTelemetry. The standard OTEL_* environment variables
@@ -68,7 +69,7 @@ func (t *traces) Start(ctx context.Context, name, parent string) (context.Contex
 	ctx, span := t.tracer.Start(ctx, name, trace.WithSpanKind(kind))
 	return ctx, func(err error) {
 		if err != nil {
-			span.SetStatus(codes.Error, err.Error())
+			span.SetStatus(codes.Error, clip.Error(err))
 		}
 		span.End()
 	}
