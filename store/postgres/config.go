@@ -71,7 +71,7 @@ type Config struct {
 	// Defaults to crypto/rand.
 	Rand rand.Source
 
-	// Logger receives a warning if the server runs with fsync off. Defaults to slog.Default().
+	// Logger receives warnings about unsafe settings, such as fsync off. Defaults to slog.Default().
 	Logger *slog.Logger
 }
 

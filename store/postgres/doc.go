@@ -27,7 +27,8 @@
 // a promotion, it rejects the former primary with CodeReadOnly.
 //
 // The store cannot change how a pool passed to [New] or [NewSQL] connects. Add connect_timeout=5 to
-// its URL, and target_session_attrs=read-write if it lists several hosts.
+// its URL, and target_session_attrs=read-write if it lists several hosts. Both functions fail with
+// CodeReadOnly if the pool reaches a standby or a former primary.
 //
 // # Application transactions
 //

@@ -113,6 +113,10 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 		}
 	}
 
+	if err := s.checkHandlePrimary(ctx); err != nil {
+		return err
+	}
+
 	err := s.db.settings.scan(s.handle.QueryRowContext(ctx, selectSettings))
 	if err != nil || s.db.config.SkipSchemaCheck {
 		return err
@@ -130,6 +134,22 @@ func (s *SQL) inspectHandle(ctx context.Context) error {
 
 	// Config.URL may name another role than the handle does.
 	return checkGrants(s.handle.QueryRowContext(ctx, selectMissingGrants, s.db.tableNames()))
+}
+
+// checkHandlePrimary returns an error unless the application's *sql.DB reaches the primary.
+func (s *SQL) checkHandlePrimary(ctx context.Context) error {
+	conn, err := s.handle.Conn(ctx)
+	if err != nil {
+		return setupError(err)
+	}
+	defer func() { _ = conn.Close() }()
+
+	var config *pgx.ConnConfig
+	if native := nativeConn(conn); native != nil {
+		config = native.Config()
+	}
+	reached := conn.QueryRowContext(ctx, s.db.primary.Load().check)
+	return s.db.checkAppPool(reached, config)
 }
 
 // Pool returns a handle that joins the transaction in the context and otherwise uses the handle

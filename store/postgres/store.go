@@ -78,7 +78,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 // New returns a store that runs transactions on pool. For other work it opens up to
 // [Config.MaxConns] private connections with the same configuration.
 //
-// New fails if the server is a read replica, if tables are missing and [Config.Migrate] is not set,
+// New fails if pool reaches a standby, if tables are missing and [Config.Migrate] is not set,
 // if the role lacks a privilege on one of them, if a pooler loses the pool's prepared statements,
 // or if [Config.Schema] is the pool's default schema. It waits while pg_restore is connected to the database.
 func New(ctx context.Context, pool *pgxpool.Pool, config Config) (*Store, error) {
@@ -114,6 +114,11 @@ func (s *Store) start(ctx context.Context) (*Store, error) {
 	ctx, cancel := s.db.config.boundSetup(ctx)
 	defer cancel()
 
+	reached := s.app.QueryRow(ctx, s.db.primary.Load().check)
+	if err := s.db.checkAppPool(reached, s.app.Config().ConnConfig); err != nil {
+		_ = s.Close()
+		return nil, err
+	}
 	if err := s.db.settings.scan(s.app.QueryRow(ctx, selectSettings)); err != nil {
 		_ = s.Close()
 		return nil, err
