@@ -33,7 +33,7 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 // fake starts an in-process broker.
 func fake(t testing.TB, options ...kfake.Opt) (url string, broker *kfake.Cluster) {
 	t.Helper()
-	broker, err := kfake.NewCluster(append(options, kfake.NumBrokers(1))...)
+	broker, err := kfake.NewCluster(append([]kfake.Opt{kfake.NumBrokers(1)}, options...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

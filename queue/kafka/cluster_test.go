@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/queue/internal/brokertest"
 	"github.com/retryproof/retryproof/queue/kafka"
@@ -46,4 +48,15 @@ func TestCluster_SurvivesNodeLoss(t *testing.T) {
 	})
 	t.Cleanup(func() { _ = q.Close() })
 	brokertest.NodeLoss(t, q, kill)
+
+	// A topic that is created while the broker is down must be as safe as any other.
+	url := "kafka://" + addresses[0]
+	admin := kadm.NewClient(client(t, url))
+	until(t, "the cluster to drop the broker", func() bool {
+		brokers, err := admin.ListBrokers(t.Context())
+		return err == nil && len(brokers) == 2
+	})
+	cfg := fresh(1)
+	send(t, open(t, url, cfg), message("m", "g"))
+	wantReplicated(t, url, cfg.Topic)
 }

@@ -54,8 +54,8 @@ type Config struct {
 
 	// Replicas is the replication factor of a new topic and the minimum for an existing one. A new
 	// topic gets min.insync.replicas=2 if it has three or more replicas, and flush.messages=1
-	// otherwise. By default there is no minimum, and a new topic gets 3 replicas, or one per broker
-	// if there are fewer brokers.
+	// otherwise. By default a new topic gets 3 replicas, or 1 on a single broker, and an existing
+	// topic with too few copies causes only a warning. A cluster of two brokers must set Replicas.
 	Replicas int
 
 	// InboxRetention is how long subscribers keep the IDs of handled messages for deduplication. Open

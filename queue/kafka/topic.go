@@ -20,6 +20,10 @@ import (
 // days before it is dead-lettered, and until then the topic has the only copy.
 const minRetention = 3 * 24 * time.Hour
 
+// clusterReplicas is the smallest number of replicas with which two can confirm each message while a
+// broker is down.
+const clusterReplicas = 3
+
 var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 func validTopic(name string) bool { return name != "." && name != ".." && topicName.MatchString(name) }
@@ -36,7 +40,7 @@ const (
 )
 
 // findTopic verifies the topic, creating it first if it is missing and Config.Partitions is set. It
-// records the topic's ID and size limit in q, and logs a warning if a power failure could lose
+// records the topic's ID and size limit in q, and logs a warning if the failure of one broker could lose
 // acknowledged messages.
 func (q *Queue) findTopic(ctx context.Context) error {
 	t, settings, err := q.await(ctx, false)
@@ -57,11 +61,42 @@ func (q *Queue) findTopic(ctx context.Context) error {
 	}
 	q.topicID = t.ID.String()
 	q.largest = int(min(number(settings, maxMessageBytes), maxBatch/2))
-	if number(settings, minInSync) < 2 && number(settings, flushMessages) != 1 {
+	return q.warnOfFewCopies(ctx, fewestReplicas(t), settings)
+}
+
+// warnOfFewCopies logs a warning if the topic confirms a message that only one broker has. On a single
+// broker, or if Config.Replicas asks for fewer than three, it is enough that the message is on disk.
+func (q *Queue) warnOfFewCopies(ctx context.Context, replicas int, settings map[string]string) error {
+	inSync := number(settings, minInSync)
+	if inSync >= 2 {
+		return nil
+	}
+	brokers, err := q.admin.ListBrokers(ctx)
+	if err != nil {
+		return fmt.Errorf("list brokers: %w", err)
+	}
+
+	inCluster := len(brokers) > 1 || replicas > 1
+	accepted := q.cfg.Replicas > 0 && q.cfg.Replicas < clusterReplicas
+	switch {
+	case inCluster && !accepted:
+		q.cfg.Logger.Warn("the loss of one broker's disk can lose acknowledged messages; give the topic three replicas "+
+			"and min.insync.replicas=2, or set Config.Replicas to 1 to accept the risk",
+			"topic", q.cfg.Topic, "replicas", replicas, minInSync, inSync)
+	case number(settings, flushMessages) != 1:
 		q.cfg.Logger.Warn("a power failure on one broker can lose acknowledged messages; "+
 			"use three replicas and min.insync.replicas=2, or flush.messages=1", "topic", q.cfg.Topic)
 	}
 	return nil
+}
+
+// fewestReplicas returns the number of replicas of the topic's least replicated partition.
+func fewestReplicas(t kadm.TopicDetail) int {
+	fewest := t.Partitions.NumReplicas()
+	for _, partition := range t.Partitions {
+		fewest = min(fewest, len(partition.Replicas))
+	}
+	return fewest
 }
 
 // await returns the topic's partitions and settings. It retries while no broker is reachable and,
@@ -101,23 +136,37 @@ func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[
 	return t, settings, err
 }
 
-// createTopic creates the topic with settings that do not lose messages. It keeps them for a week,
-// or for Config.InboxRetention if that is shorter.
+// createTopic creates the topic with Config.Replicas, or by default with three replicas. The list of
+// brokers omits those that are down, so it is consulted only after Kafka has rejected three.
 func (q *Queue) createTopic(ctx context.Context) error {
+	if q.cfg.Replicas > 0 {
+		return q.createWith(ctx, q.cfg.Replicas)
+	}
+	rejection := q.createWith(ctx, clusterReplicas)
+	if !errors.Is(rejection, kerr.InvalidReplicationFactor) {
+		return rejection
+	}
+
+	brokers, err := q.admin.ListBrokers(ctx)
+	if err != nil {
+		return fmt.Errorf("list brokers: %w", err)
+	}
+	if len(brokers) == 1 {
+		return q.createWith(ctx, 1)
+	}
+	return fmt.Errorf("%d brokers cannot store %d replicas; start the missing brokers, or set Config.Replicas: %w",
+		len(brokers), clusterReplicas, rejection)
+}
+
+// createWith creates the topic with settings that do not lose messages. It keeps them for a week,
+// or for Config.InboxRetention if that is shorter.
+func (q *Queue) createWith(ctx context.Context, replicas int) error {
 	settings := map[string]*string{
 		cleanupPolicy:   new("delete"),
 		retentionMillis: new(strconv.FormatInt(min(7*24*time.Hour, q.cfg.InboxRetention).Milliseconds(), 10)),
 		retentionBytes:  new("-1"),
 	}
-	replicas := q.cfg.Replicas
-	if replicas == 0 {
-		brokers, err := q.admin.ListBrokers(ctx)
-		if err != nil {
-			return err
-		}
-		replicas = min(3, len(brokers))
-	}
-	if replicas >= 3 {
+	if replicas >= clusterReplicas {
 		settings[minInSync] = new("2")
 	} else {
 		settings[flushMessages] = new("1") // without replication, only fsync survives a power failure
@@ -141,7 +190,7 @@ func number(settings map[string]string, key string) int64 {
 // verify reports every topic setting that could lose or duplicate messages.
 func (c Config) verify(t kadm.TopicDetail, settings map[string]string) error {
 	var p core.Problems
-	replicas := t.Partitions.NumReplicas()
+	replicas := fewestReplicas(t)
 	kept, inSync := number(settings, retentionMillis), number(settings, minInSync)
 
 	p.Check(replicas >= c.Replicas, "topic has %d replicas, but Config.Replicas is %d", replicas, c.Replicas)

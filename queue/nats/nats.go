@@ -66,7 +66,9 @@ type Config struct {
 	// Visibility is the time after which an unacknowledged message is redelivered. Defaults to 30 seconds.
 	Visibility time.Duration
 
-	// Replicas is the number of servers that store the stream. Defaults to 1; use 3 in a cluster.
+	// Replicas is the number of servers that store the stream and its bucket, at most 5. Defaults to 3
+	// in a cluster, and to 1 on a single server. If an existing stream or bucket has fewer, Dial fails
+	// when Replicas is set, and otherwise logs a warning.
 	Replicas int
 
 	// Logger receives reports of lost messages and background errors. Defaults to slog.Default().
@@ -79,7 +81,6 @@ func (c Config) withDefaults() Config {
 	c.Partitions = cmp.Or(c.Partitions, 16)
 	c.DedupWindow = cmp.Or(c.DedupWindow, 5*time.Minute)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
-	c.Replicas = cmp.Or(c.Replicas, 1)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
@@ -96,7 +97,7 @@ func (c Config) validate() error {
 	p.Check(c.Partitions >= 1 && c.Partitions <= 256, "Partitions must be 1 to 256, got %d", c.Partitions)
 	p.Check(c.DedupWindow >= 100*time.Millisecond, "DedupWindow must be at least 100ms, got %v", c.DedupWindow)
 	p.Check(c.Visibility >= 100*time.Millisecond, "Visibility must be at least 100ms, got %v", c.Visibility)
-	p.Check(c.Replicas >= 1 && c.Replicas <= 5, "Replicas must be 1 to 5, got %d", c.Replicas)
+	p.Check(c.Replicas >= 0 && c.Replicas <= 5, "Replicas must be 0 to 5, got %d", c.Replicas)
 	return p.Err()
 }
 

@@ -46,7 +46,6 @@ func TestVerifyStream_RejectsUnsafeSetting(t *testing.T) {
 		"max_age":              func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour },
 		"max_msgs_per_subject": func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 },
 		"discard":              func(c *jetstream.StreamConfig) { c.MaxBytes, c.Discard = 1<<20, jetstream.DiscardOld },
-		"num_replicas":         func(c *jetstream.StreamConfig) { c.Replicas = 0 },
 		"deny_purge":           func(c *jetstream.StreamConfig) { c.DenyPurge = true },
 		"mirror":               func(c *jetstream.StreamConfig) { c.Mirror = &jetstream.StreamSource{Name: "x"} },
 		"subjects":             func(c *jetstream.StreamConfig) { c.Subjects = []string{"other.*"} },

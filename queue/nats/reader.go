@@ -255,8 +255,11 @@ func (r *reader) entry(msg *natsgo.Msg) (*broker.Entry, error) {
 	e.SentAt = meta.Timestamp.UTC().Truncate(clock.Precision)
 	e.Position = meta.Stream + "/" + strconv.FormatInt(e.Offset, 10)
 
+	// A new owner rereads unacknowledged messages. lastRead stays at the newest, as the checkpoint does.
 	r.progress.Lock()
-	r.lastRead = landmark{Sequence: meta.Sequence.Stream, UnixNano: meta.Timestamp.UnixNano()}
+	if meta.Sequence.Stream > r.lastRead.Sequence {
+		r.lastRead = landmark{Sequence: meta.Sequence.Stream, UnixNano: meta.Timestamp.UnixNano()}
+	}
 	r.progress.Unlock()
 
 	r.delivered++

@@ -46,10 +46,12 @@ type landmark struct {
 // lostFrom reports whether the stream has lost its newest messages, including the one that l
 // identifies. An old message that was purged after its acknowledgement does not count as lost.
 func (l landmark) lostFrom(ctx context.Context, stream jetstream.Stream) (bool, error) {
-	// A zero Sequence means that nothing has been read, so nothing is lost. A Sequence beyond the
-	// stream's last one means that the message is lost.
-	if last := stream.CachedInfo().State.LastSeq; l.Sequence == 0 || l.Sequence > last {
-		return l.Sequence > last, nil
+	if l.Sequence == 0 {
+		return false, nil // nothing has been read
+	}
+	if info := stream.CachedInfo(); l.Sequence > info.State.LastSeq {
+		err := l.confirmLoss(info)
+		return err == nil, err
 	}
 
 	msg, err := stream.GetMsg(ctx, l.Sequence)
@@ -108,15 +110,27 @@ func (q *Queue) load(ctx context.Context, key string) (s state, err error) {
 		return s, err
 	}
 	info := stream.CachedInfo()
-	truncated := slices.ContainsFunc(s.Partitions, func(p partitionState) bool {
-		return broker.ParseCheckpoint(p.Checkpoint).Next > int64(info.State.LastSeq)+1
-	})
+	truncated, err := s.truncated(info)
+	if err != nil {
+		return s, err
+	}
 	if truncated || !s.Stream.Equal(info.Created) || len(s.Partitions) != q.cfg.Partitions {
 		s.Stream = info.Created
 		s.Partitions = make([]partitionState, q.cfg.Partitions)
 		s.reset = s.revision != 0 // A new subscription had no checkpoints to discard.
 	}
 	return s, nil
+}
+
+// truncated reports whether the stream has lost messages that a checkpoint in s has passed.
+func (s state) truncated(info *jetstream.StreamInfo) (bool, error) {
+	for _, p := range s.Partitions {
+		if broker.ParseCheckpoint(p.Checkpoint).Next > int64(info.State.LastSeq)+1 {
+			err := p.LastRead.confirmLoss(info)
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // store writes a subscription's state to the key-value bucket and returns the new revision. If the

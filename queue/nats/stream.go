@@ -28,13 +28,15 @@ func (c Config) streamConfig() jetstream.StreamConfig {
 		Storage:            jetstream.FileStorage,
 		Discard:            jetstream.DiscardNew,
 		Duplicates:         c.DedupWindow,
-		Replicas:           c.Replicas,
 		AllowDirect:        true,
 		AllowAtomicPublish: true,
 	}
 }
 
 func (c Config) bucket() string { return c.Stream + "_subscriptions" }
+
+// bucketStream returns the name of the stream in which JetStream stores the bucket.
+func (c Config) bucketStream() string { return "KV_" + c.bucket() }
 
 // filter returns the wildcard subject that matches all messages of a partition.
 func (c Config) filter(partition int) string { return fmt.Sprintf("%s.%d.*", c.Subject, partition) }
@@ -67,15 +69,25 @@ func (q *Queue) open(ctx context.Context) (err error) {
 		}
 	}
 
-	q.states, err = q.openBucket(ctx)
-	return err
+	if q.states, err = q.openBucket(ctx); err != nil {
+		return err
+	}
+	bucket, err := q.js.Stream(ctx, q.cfg.bucketStream())
+	if err != nil {
+		return fmt.Errorf("bucket %s: %w", q.cfg.bucket(), err)
+	}
+	return errors.Join(q.checkReplicas(stream.CachedInfo()), q.checkReplicas(bucket.CachedInfo()))
 }
 
 // stream returns the stream with current information, creating it if it is missing.
 func (q *Queue) stream(ctx context.Context) (jetstream.Stream, error) {
 	stream, err := q.js.Stream(ctx, q.cfg.Stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		stream, err = q.js.CreateStream(ctx, q.cfg.streamConfig()) // idempotent
+		stream, err = createReplicated(q.cfg.Replicas, func(replicas int) (jetstream.Stream, error) {
+			config := q.cfg.streamConfig()
+			config.Replicas = replicas
+			return q.js.CreateStream(ctx, config) // idempotent
+		})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("stream %s: %w", q.cfg.Stream, err)
@@ -91,7 +103,9 @@ func (q *Queue) stream(ctx context.Context) (jetstream.Stream, error) {
 func (q *Queue) openBucket(ctx context.Context) (jetstream.KeyValue, error) {
 	bucket, err := q.js.KeyValue(ctx, q.cfg.bucket())
 	if errors.Is(err, jetstream.ErrBucketNotFound) {
-		bucket, err = q.js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: q.cfg.bucket(), Replicas: q.cfg.Replicas})
+		bucket, err = createReplicated(q.cfg.Replicas, func(replicas int) (jetstream.KeyValue, error) {
+			return q.js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: q.cfg.bucket(), Replicas: replicas})
+		})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", q.cfg.bucket(), err)
@@ -117,7 +131,6 @@ func verifyStream(got, want jetstream.StreamConfig) error {
 		"the stream has a size limit and discard=old, %s; set discard=new", loses)
 
 	p.Check(got.Duplicates >= want.Duplicates, "duplicate_window is %v, less than Config.DedupWindow (%v)", got.Duplicates, want.Duplicates)
-	p.Check(got.Replicas >= want.Replicas, "num_replicas is %d, less than Config.Replicas (%d)", got.Replicas, want.Replicas)
 	p.Check(!got.Sealed && !got.DenyPurge, "the stream has sealed or deny_purge set, which prevents removing acknowledged messages; use another stream")
 	p.Check(got.Mirror == nil && len(got.Sources) == 0, "streams with a mirror or sources setting are not supported")
 	p.Check(got.AllowDirect && got.AllowAtomicPublish, "allow_direct and allow_atomic must be set, which requires NATS 2.12")

@@ -133,7 +133,7 @@ func keepForConsumers(ctx context.Context, stream jetstream.Stream, keep uint64)
 // It returns nil if nothing may be purged.
 func (q *Queue) keepForSubscriptions(ctx context.Context, created time.Time, keep uint64) ([]uint64, error) {
 	// A key-value bucket is a stream with one subject per key, which here is one per subscription.
-	bucket, err := q.js.Stream(ctx, "KV_"+q.cfg.bucket())
+	bucket, err := q.js.Stream(ctx, q.cfg.bucketStream())
 	if err != nil {
 		return nil, err
 	}
