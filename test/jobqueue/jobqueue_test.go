@@ -185,38 +185,6 @@ func TestCancel_DoesNotInterruptTheAttempt(t *testing.T) {
 	})
 }
 
-func TestSnooze_StartsOneSuccessorIfItRunsTwice(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(a *app) {
-		client := a.client
-		var export *job
-		snooze := func(ctx context.Context, in string) error {
-			attempt, _ := retryproof.AttemptFromContext(ctx)
-			once := retryproof.OncePer(retryproof.Scope{Key: retryproof.Key(attempt.ID)})
-			return client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
-				_, err := export.Start(ctx, tx, in, once, retryproof.At(time.Now().Add(time.Minute)))
-				return err
-			})
-		}
-
-		ready := time.Now().Add(90 * time.Second)
-		exported := 0
-		export = a.define("export", func(ctx context.Context, in string) error {
-			if time.Now().After(ready) {
-				exported++
-				return nil
-			}
-			equal(a, "snooze", snooze(ctx, in), nil)
-			return failFirstAttempt(ctx)
-		})
-
-		a.start(export, "ann")
-		a.runFor(3 * time.Minute)
-		equal(a, "exports", exported, 1)
-		equal(a, "runs", len(a.began["ann"]), 5) // two snoozes that each ran twice, and the export
-	})
-}
-
 func failFirstAttempt(ctx context.Context) error {
 	if attempt, _ := retryproof.AttemptFromContext(ctx); !attempt.Repeat {
 		return errDown

@@ -1,0 +1,28 @@
+-- These statements work on PostgreSQL and SQLite.
+
+-- sync.go
+CREATE TABLE products (
+  id       text PRIMARY KEY,
+  name     text NOT NULL DEFAULT '',
+  version  bigint NOT NULL DEFAULT 0,
+  sync_job text NOT NULL DEFAULT ''
+);
+
+-- batch.go
+CREATE TABLE batches (id text PRIMARY KEY, remaining bigint NOT NULL);
+CREATE TABLE open_items (batch text, name text, PRIMARY KEY (batch, name));
+
+-- digests.go
+CREATE TABLE digests (
+  account text PRIMARY KEY,
+  hour    integer NOT NULL,
+  zone    text NOT NULL,
+  next_at bigint NOT NULL -- in Unix seconds
+);
+CREATE INDEX digests_next_at ON digests (next_at);
+
+-- snooze.go
+CREATE TABLE exports (id text PRIMARY KEY, job text NOT NULL DEFAULT '');
+
+-- gorm.go
+CREATE TABLE users (email text NOT NULL);
