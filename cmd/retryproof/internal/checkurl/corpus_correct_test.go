@@ -401,8 +401,6 @@ var undecidableServers = []server{
 	}},
 	{name: "does not know the second caller", finding: "--other-caller",
 		args: []string{"--other-caller", "Authorization: Bearer eve", "--only", "other-caller"}},
-	{name: "is unaffected by the outage", finding: "--outage",
-		args: []string{"--outage", "true", "--only", "server-error"}},
 	{name: "needs an operator after a crash", finding: "operator", args: []string{"--only", "server-killed"},
 		change: func(s *shop) {
 			s.restart = func() {}

@@ -125,7 +125,7 @@ var experiments = []experiment{
 	},
 	{
 		Code:   "anonymous",
-		Sent:   "a retry without credentials",
+		Sent:   "a retry without credentials, and a retry with credentials after a request without them",
 		Impact: "anyone who learns an idempotency key can read the response stored for it",
 		Fix:    "authenticate the request before looking up its idempotency key",
 		Source: draft + "#section-5",

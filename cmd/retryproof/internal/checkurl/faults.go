@@ -79,7 +79,11 @@ func serverError(t *trial) {
 	during, landed, err := duringOutage(t, r, r, earlier)
 	stop(err)
 	ofNew, ofEarlier := during[:2], during[2] // the responses to r, and to the retry of earlier
-	if !landed {
+
+	// A correct server may survive the outage, as by queuing its mail.
+	if !slices.ContainsFunc(during, func(got response) bool { return !got.ok() }) {
+		t.omit("every request succeeded during the outage", "an --outage that makes requests fail")
+	} else if !landed {
 		t.omit("no request was seen to fail after its side effect",
 			"--count, and an --outage of whatever the handler calls after its write, such as a mail server")
 	}
@@ -115,10 +119,6 @@ func serverError(t *trial) {
 		patience = defaultCrashWait - defaultWait // the outage may have left the key locked
 	}
 	t.agree(r, slices.Concat(ofNew, after), when, max(patience, t.quiet()))
-
-	if !slices.ContainsFunc(during, func(got response) bool { return !got.ok() }) {
-		stop(errors.New("every request succeeded during the outage: check that --outage breaks the server"))
-	}
 }
 
 // isExcess reports whether err means that more side effects were counted than expected. Callers

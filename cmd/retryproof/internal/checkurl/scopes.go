@@ -109,11 +109,13 @@ func (r *recipe) credentials() headers {
 }
 
 // anonymous tests that a retry without credentials neither gets the stored response nor reveals the
-// record. It does not apply if the endpoint accepts requests without credentials.
+// record, and that its rejection is not stored. It does not apply if the endpoint accepts requests
+// without credentials.
 func anonymous(t *trial) {
 	const when = "a retry without credentials"
 
-	if t.attempt(t.request().withHeaders(t.credentials()), "a request without credentials").accepted() {
+	signedOut := t.request()
+	if t.attempt(signedOut.withHeaders(t.credentials()), "a request without credentials").accepted() {
 		t.note("the endpoint does not require credentials")
 		t.reset()
 		return
@@ -127,5 +129,18 @@ func anonymous(t *trial) {
 	}
 
 	t.checkDisclosure(r, first, got, when)
+	t.replay(r, first, "a retry of the original after "+when)
 	t.verify(when)
+
+	// A client keeps its key while the user signs in again.
+	const signedIn = "a request with credentials, whose key was first sent without them,"
+	got = t.attempt(signedOut, signedIn)
+	if !got.accepted() {
+		t.warn("a customer whose session has expired cannot submit the order after signing in",
+			"%s returned %s", signedIn, got)
+		t.reset()
+		return
+	}
+	t.expect(signedOut)
+	t.verify("a retry after signing in")
 }
