@@ -35,15 +35,23 @@ type sample struct {
 // executed.
 func (p *prober) baseline() {
 	switch {
-	case strings.Contains(p.Count+p.Select+p.CountBy, uniqueMark):
+	case isFilter(p.Count + p.Select + p.CountBy):
 		p.counter.kind = byFilter
 	case p.Count != "" || p.CountBy != "":
 		p.counter.kind = byTotal
 	}
 
+	// The request that is prepared first is sent second. Otherwise cart 1 would become order 1 in a new
+	// database, and so on, and learnID could not tell the order's ID from the cart's.
+	second := p.request()
+
 	var taken []sample
 	for tries := 0; len(taken) < samples; tries++ {
-		s := p.takeSample()
+		r := second.withHeaders(p.Headers) // the first sample may have added quotes to the key
+		if tries != 1 {
+			r = p.request()
+		}
+		s := p.takeSample(r)
 		// Discard a sample that needed a retry, because the server may have executed it more than once.
 		// After 3*samples tries, use such samples anyway, so that the loop ends.
 		if s.got.attempts > 1 && tries < 3*samples {
@@ -76,16 +84,16 @@ func (p *prober) baseline() {
 
 // takeSample sends one ordinary request, and measures how much it changes the count of side effects.
 // It also keeps the shortest response time in p.latency.
-func (p *prober) takeSample() sample {
-	s := sample{request: p.request()}
+func (p *prober) takeSample(r request) sample {
+	s := sample{request: r}
 	var before reading
 	if p.counter.kind != noCounter {
 		before = p.read(p.ctx, s.request.unique)
 	}
 	if p.counter.kind == byFilter && before.total != 0 {
 		stop(fatalf(
-			"counted %g records for a value of the {unique} placeholder that was never sent, "+
-				"so the {unique} filter in --count, --select or --count-command has no effect",
+			"counted %g records for a request that was never sent, "+
+				"so the filter in --count, --select or --count-command has no effect",
 			before.total))
 	}
 
@@ -136,7 +144,10 @@ func untrusted(got response) bool {
 	return errors.As(got.cause, &invalid)
 }
 
-const keyHint = "if the request contains its idempotency key, replace that with {key}"
+const (
+	keyHint    = "if the request contains its idempotency key, replace that with {key}"
+	uniqueHint = "if a request field must differ between orders, put the {unique} placeholder in it"
+)
 
 // unusable returns the fatal error for a response that says nothing about idempotency.
 func (p *prober) unusable(what string, got response) error {
@@ -145,11 +156,15 @@ func (p *prober) unusable(what string, got response) error {
 
 // hint returns advice for the user on what to check after an ordinary request failed with got.
 func (p *prober) hint(got response) string {
+	onlyFirstAccepted := p.latency > 0 && !p.learned && got.status/100 == 4
+
 	switch {
 	case untrusted(got):
 		return "pass the certificate authority with --cacert"
 	case got.status == 0:
 		return "check the URL and that the server is running"
+	case onlyFirstAccepted && p.Prepare == "" && got.status != http.StatusTooManyRequests:
+		return "the first request succeeded; " + prepareHint + "; " + uniqueHint + "; " + keyHint
 	case got.status == http.StatusUnauthorized || got.status == http.StatusForbidden:
 		return "check that the credentials in the request headers (-H) are correct and have not expired"
 	case got.status == http.StatusTooManyRequests:
@@ -159,7 +174,7 @@ func (p *prober) hint(got response) string {
 	case got.status >= 500:
 		return "check the server's log"
 	case p.latency > 0 && !p.contains(uniqueMark):
-		return "if a request field must differ between orders, put the {unique} placeholder in it; " + keyHint
+		return uniqueHint + "; " + keyHint
 	case p.latency > 0 && got.status >= 400:
 		return "earlier requests succeeded, so check whether they used up the stock, funds or quota that this request needs; " + keyHint
 	}
@@ -213,7 +228,8 @@ func (p *prober) checkSample(first, s sample) error {
 		!p.contains(uniqueMark) && slices.Equal(first.got.body, s.got.body)
 	if s.step == 0 && sameRecord {
 		return violation(notExecuted,
-			"a request with a new key returned the previous request's record and had no side effect: %s (%s)", s.got, keyHint)
+			"a request with a new key returned the previous request's record and had no side effect: %s (%s; %s)",
+			s.got, keyHint, prepareHint)
 	}
 
 	return fatalf("the number of records changed by %g for one valid request but by %g for another: %s",
@@ -226,15 +242,18 @@ func (p *prober) checkSample(first, s sample) error {
 func (p *prober) learnID(taken []sample) error {
 	for _, f := range taken[0].got.fields {
 		seen := map[string]bool{}
+		alwaysPrepared := true
 		for _, s := range taken {
 			value, ok := valueAt(s.got.fields, f.path)
+			alwaysPrepared = alwaysPrepared && s.request.echoesPrepared(value)
 			lower := strings.ToLower(value)
 			echo := strings.Contains(lower, s.request.unique) || strings.Contains(lower, s.request.key)
 			if ok && (!echo || p.ID != "") {
 				seen[value] = true
 			}
 		}
-		eligible := p.ID == "" && !p.ignores(f) || f.path == plainPath(p.ID)
+		detected := p.ID == "" && !p.ignores(f) && !alwaysPrepared
+		eligible := detected || f.path == plainPath(p.ID)
 		if len(seen) == samples && eligible {
 			p.idFields = append(p.idFields, f.path)
 		}

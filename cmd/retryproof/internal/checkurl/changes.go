@@ -23,7 +23,7 @@ const maxVariants = 40
 // server treats a different request with the same idempotency key.
 type variant struct {
 	name   string
-	apply  func(request) request
+	apply  func(*trial, request) request
 	field  field
 	query  bool // the changed field is a query parameter, not part of the body
 	unique bool // the variant gives the {unique} placeholder a new value
@@ -35,7 +35,7 @@ type variant struct {
 func (r *recipe) variants() []variant {
 	var all []variant
 	if r.OtherBody != "" {
-		all = append(all, variant{name: "--other-body", apply: func(req request) request {
+		all = append(all, variant{name: "--other-body", apply: func(_ *trial, req request) request {
 			req.body = r.OtherBody
 			return req
 		}})
@@ -52,8 +52,14 @@ func (r *recipe) variants() []variant {
 			continue
 		}
 
-		v.apply = func(req request) request {
+		if hasPrepared(f.value) && hasPrepared(path) {
+			continue
+		}
+
+		v.apply = func(t *trial, req request) request {
 			switch {
+			case hasPrepared(f.value):
+				req.prepared = t.prepare(uuid.NewString())
 			case v.unique:
 				req.unique = uuid.NewString()
 			case v.query:
@@ -72,7 +78,10 @@ func (r *recipe) variants() []variant {
 // valid reports whether the server accepts a request with the change v and a new idempotency key.
 // That request may have a side effect, so the caller must restart the count with t.reset.
 func (t *trial) valid(v variant) bool {
-	return v.unique || t.attempt(v.apply(t.request()), "a request with a changed "+v.name).accepted()
+	if v.unique || hasPrepared(v.field.value) {
+		return true
+	}
+	return t.attempt(v.apply(t, t.request()), "a request with a changed "+v.name).accepted()
 }
 
 // otherBody tests that the server notices an idempotency key that is reused for a different request.
@@ -138,7 +147,7 @@ func reuseKey(t *trial, v variant) (got response, unnoticed bool) {
 	first := t.create(r)
 	t.verify("an ordinary request")
 
-	got = t.attempt(v.apply(r), when)
+	got = t.attempt(v.apply(t, r), when)
 	if !got.accepted() {
 		if got.outcome == failed {
 			t.warn("the client retries a request that can never succeed", "%s returned %s", when, got)
@@ -183,7 +192,7 @@ func ignoresKey(t *trial, r request, first response) bool {
 func reuseKeyConcurrently(t *trial, v variant) {
 	for range 3 { // a busy server may not overlap them every time
 		r := t.request()
-		both := t.together(r, v.apply(r))
+		both := t.together(r, v.apply(t, r))
 		if a, b := both[0], both[1]; a.accepted() && b.accepted() {
 			t.fail(notExecuted,
 				"two simultaneous requests with the same key but different values of %s both succeeded: %s and %s",
@@ -271,7 +280,7 @@ func newKey(t *trial) {
 func hasBusinessKey(t *trial, r request) bool {
 	for _, v := range t.variants() {
 		if !v.unique && t.contains(uniqueMark) && t.valid(v) {
-			return !t.attempt(v.apply(r).withNewKey(), "a different order").accepted()
+			return !t.attempt(v.apply(t, r).withNewKey(), "a different order").accepted()
 		}
 	}
 	return false
@@ -286,7 +295,7 @@ func (p *prober) invalidBodies() []string {
 	}
 
 	for _, f := range bodyFields(p.Body, p.Headers["Content-Type"]) {
-		if decimal.MatchString(f.value) {
+		if decimal.MatchString(f.value) && !hasPrepared(f.value) {
 			return append(bodies, f.set(p.Body, "-1"))
 		}
 	}

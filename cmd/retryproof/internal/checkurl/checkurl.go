@@ -89,6 +89,7 @@ func (c *Command) prober(out cli.Output) (*prober, error) {
 		out:         out,
 		transport:   transport{dial: new(net.Dialer).DialContext, tls: tlsConfig, timeout: max(r.Wait, defaultWait)},
 		shell:       runShell,
+		prepared:    map[string]string{},
 		maxRequests: int64(c.MaxRequests),
 		strict:      c.Strict,
 		progress:    c.Format == "text",
@@ -185,7 +186,8 @@ func (p *prober) printPlan() {
 		}
 		fmt.Fprintf(w, "%s: %s\n", name, value)
 	}
-	fmt.Fprintf(w, "\n%s\n\n", clip.Line(clip.Text(p.Body, 2000)))
+	body := strings.ReplaceAll(p.Body, preparedNumber, preparedMark)
+	fmt.Fprintf(w, "\n%s\n\n", clip.Line(clip.Text(body, 2000)))
 
 	for _, e := range experiments {
 		if p.missing(e) == nil {

@@ -64,6 +64,11 @@ func (r reading) containing(unique string) (n float64) {
 	return n
 }
 
+// isFilter reports whether a setting of the counter selects the records of one request.
+func isFilter(setting string) bool {
+	return strings.Contains(setting, uniqueMark) || hasPrepared(setting)
+}
+
 func (p *prober) countedBy() string {
 	switch {
 	case p.CountBy != "":
@@ -108,13 +113,18 @@ func (p *prober) read(ctx context.Context, unique string) reading {
 // readOnce counts the side effects with --count-command, or else at the --count URL. unique replaces
 // {unique} in those settings. A failure that may be temporary wraps errUnavailable.
 func (p *prober) readOnce(ctx context.Context, unique string) (reading, error) {
-	fill := strings.NewReplacer(uniqueMark, unique).Replace
+	prepared := p.prepared[unique]
+	if prepared == "" && hasPrepared(p.Count+p.Select+p.CountBy) {
+		return reading{}, nil // a changed copy of a request, whose records count as the original's
+	}
+
+	fill := strings.NewReplacer(uniqueMark, unique, preparedMark, prepared).Replace
 	if p.CountBy == "" {
 		return p.readURL(ctx, fill(p.Count), fill(p.Select))
 	}
 
 	var stdout bytes.Buffer
-	if err := p.shell(ctx, fill(p.CountBy), &stdout); err != nil {
+	if err := p.shell(ctx, fill(p.CountBy), &stdout, nil); err != nil {
 		// grep -c prints 0 and exits with 1 when nothing matches.
 		if strings.TrimSpace(stdout.String()) != "0" {
 			return reading{}, fmt.Errorf("%w: --count-command: %w", errUnavailable, err)
@@ -141,7 +151,7 @@ func (p *prober) readURL(ctx context.Context, rawURL, selector string) (reading,
 	switch got := p.get(ctx, at); {
 	case got.status == 0 || got.status >= 500 || got.status == http.StatusTooManyRequests:
 		return reading{}, fmt.Errorf("%w: --count returned %s", errUnavailable, got)
-	case got.status == http.StatusNotFound && strings.Contains(p.Count, uniqueMark):
+	case got.status == http.StatusNotFound && isFilter(p.Count):
 		return reading{}, nil // a URL for one request's record returns 404 until that exists
 	case got.status != http.StatusOK || json.Unmarshal(got.body, &body) != nil:
 		return reading{}, fmt.Errorf("the --count URL returned %s; expected 200 with a JSON body", got)

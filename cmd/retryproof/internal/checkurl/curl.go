@@ -117,11 +117,12 @@ func (c *Command) body() (string, error) {
 	return strings.Join(parts, "&"), nil
 }
 
-// escapeForm percent-encodes a form value, but leaves the placeholders {unique} and {key} intact.
+// escapeForm percent-encodes a form value, but leaves the placeholders intact.
 func escapeForm(value string) string {
 	restore := strings.NewReplacer(
 		url.QueryEscape(uniqueMark), uniqueMark,
 		url.QueryEscape(keyMark), keyMark,
+		url.QueryEscape(preparedMark), preparedMark,
 	)
 	return restore.Replace(url.QueryEscape(value))
 }

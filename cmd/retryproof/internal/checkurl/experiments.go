@@ -236,6 +236,10 @@ func needsFields(r *recipe) *gap {
 }
 
 func needsCreation(r *recipe) *gap {
+	if r.Prepare != "" {
+		return &gap{What: "with --prepare, each new key has a different request"}
+	}
+
 	naturallyIdempotent := r.Method == http.MethodPut || r.Method == http.MethodDelete
 	return unless(!naturallyIdempotent || strings.Contains(r.URL, keyMark),
 		"a "+r.Method+" is idempotent by definition, so resending it with a new key need not have a second effect", "")

@@ -14,7 +14,7 @@ import (
 // This file has the experiments that break the server with the user's commands.
 
 func (p *prober) command(ctx context.Context, flag, command string) error {
-	if err := p.shell(ctx, command, nil); err != nil {
+	if err := p.shell(ctx, command, nil, nil); err != nil {
 		return fatalf("%s: %w", flag, err)
 	}
 	return nil
@@ -73,6 +73,7 @@ func serverError(t *trial) {
 
 	// Retries during the outage catch a server that skips deduplication when its key store is down.
 	earlier, r := t.request(), t.request()
+	later := t.request() // --prepare could fail while the server recovers
 	first := t.create(earlier)
 	t.verify("an ordinary request")
 
@@ -88,7 +89,7 @@ func serverError(t *trial) {
 			"--count, and an --outage of whatever the handler calls after its write, such as a mail server")
 	}
 
-	t.create(t.request()) // waits for the server to recover
+	t.create(later) // waits for the server to recover
 	if ofEarlier.outcome == rejected {
 		t.failPremature(ofEarlier, "a retry during "+when)
 	}
@@ -178,9 +179,12 @@ func restartAmid(t *trial, from, step time.Duration) (_ []request, _ []response,
 	requests, responses := make([]request, killBatch), make([]response, killBatch)
 	lead := max(-from, 0) // how long before the command the first request is sent
 
+	for i := range requests { // --prepare takes time, so it must finish before the first is sent
+		requests[i] = t.request()
+	}
+
 	var all errgroup.Group
 	for i := range requests {
-		requests[i] = t.request()
 		all.Go(func() (err error) {
 			err = sleep(t.ctx, lead+from+step*time.Duration(i))
 			if err == nil {

@@ -32,7 +32,7 @@ type prober struct {
 	ctx         context.Context // of the run, like that of a testing.T
 	out         cli.Output
 	transport   transport
-	shell       func(ctx context.Context, command string, stdout io.Writer) error
+	shell       func(ctx context.Context, command string, stdout, stderr io.Writer) error
 	maxRequests int64
 	strict      bool // warnings fail the check too (--strict)
 	progress    bool // print each result as soon as it is known
@@ -40,6 +40,8 @@ type prober struct {
 	sent atomic.Int64
 	conventions
 	counter counter
+
+	prepared map[string]string // the outputs of --prepare, by {unique} value
 
 	// A cause is reported by the first experiment that finds it. reported holds the response fields
 	// that differed in a retry. racy is set once duplicates that overlap have caused a failure.
@@ -54,15 +56,16 @@ type fatalError struct{ error }
 func fatalf(format string, args ...any) error { return fatalError{fmt.Errorf(format, args...)} }
 
 // request is a request to the API under test, which may be sent several times. Its URL, headers and
-// body still contain the placeholders {unique} and {key}; unique and key are their values.
+// body still contain the placeholders; unique, key and prepared are their values.
 type request struct {
 	url, body   string
 	header      http.Header
 	unique, key string
+	prepared    string
 }
 
 // request returns the request to test, with a new idempotency key and a new random value for the
-// {unique} placeholder.
+// {unique} placeholder. It runs --prepare.
 func (p *prober) request() request {
 	r := request{
 		url:    p.URL,
@@ -71,6 +74,7 @@ func (p *prober) request() request {
 		unique: uuid.NewString(),
 		key:    uuid.NewString(), // some servers require UUID keys
 	}
+	r.prepared = p.prepare(r.unique)
 	return r.withHeaders(p.Headers)
 }
 
@@ -96,7 +100,8 @@ func (r request) withNewKey() request { return r.withKey(uuid.NewString()) }
 // build returns r as an HTTP request, with its placeholders filled in. Its own headers replace the
 // defaults.
 func (r request) build(ctx context.Context, method string) (*http.Request, error) {
-	fill := strings.NewReplacer(uniqueMark, r.unique, keyMark, r.key).Replace
+	fill := strings.NewReplacer(uniqueMark, r.unique, keyMark, r.key,
+		preparedMark, r.prepared, preparedNumber, r.prepared).Replace
 	built, err := http.NewRequestWithContext(ctx, method, fill(r.url), strings.NewReader(fill(r.body)))
 	if err != nil {
 		return nil, err

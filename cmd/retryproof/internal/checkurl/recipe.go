@@ -22,10 +22,11 @@ import (
 )
 
 // Placeholders that the user can put in the request. {unique} is replaced with a new value for each
-// logical request, and {key} with its idempotency key.
+// logical request, {key} with its idempotency key, and {prepared} with the output of --prepare.
 const (
-	uniqueMark = "{unique}"
-	keyMark    = "{key}"
+	uniqueMark   = "{unique}"
+	keyMark      = "{key}"
+	preparedMark = "{prepared}"
 )
 
 // settings can be given as flags or in a recipe file.
@@ -36,6 +37,8 @@ type settings struct {
 	Headers headers  `yaml:"headers" name:"header" group:"Request:" short:"H" placeholder:"HEADER" help:"Header as 'Name: value'; repeatable."`
 	Body    string   `yaml:"body" name:"data" kong:"-"`
 	Form    []string `yaml:"form" group:"Request:" short:"F" sep:"none" help:"Multipart field as name=value or name=@FILE; repeatable."`
+
+	Prepare string `yaml:"prepare" group:"Request:" placeholder:"COMMAND" help:"Shell command that creates what a request uses up, such as a cart, and prints its ID. It runs once for each new key, and fills in {prepared}."`
 
 	// After validation, KeyHeader is empty if the key is sent in the URL or body.
 	KeyHeader string `yaml:"key_header" group:"Request:" placeholder:"NAME" help:"Idempotency key header (default: Idempotency-Key, unless the request has {key})."`
@@ -207,11 +210,14 @@ func checkHeader(name, value string) error {
 
 var placeholder = regexp.MustCompile(`\{+[A-Za-z]{3,8}\}`)
 
-// checkPlaceholders returns an error if text contains a misspelling of {unique} or {key}. Other
+// checkPlaceholders returns an error if text contains a misspelling of a placeholder. Other
 // text in braces is allowed, and is sent as it is.
 func checkPlaceholders(text string) error {
 	for _, found := range placeholder.FindAllString(text, -1) {
 		lower := strings.ToLower(found)
+		if found != preparedMark && spelling.Distance(lower, preparedMark) <= 1 {
+			return fmt.Errorf("unknown placeholder %s (use %s)", found, preparedMark)
+		}
 		similar := spelling.Distance(lower, uniqueMark) <= 2 || spelling.Distance(lower, keyMark) <= 1
 		if similar && found != uniqueMark && found != keyMark {
 			return fmt.Errorf("unknown placeholder %s (use %s or %s)", found, uniqueMark, keyMark)

@@ -36,6 +36,8 @@ func TestRecipe_ErrorIsOneLineWithPosition(t *testing.T) {
 		{"body: item={uniqe}", "2:1: body: unknown placeholder {uniqe}"},
 		{"body: '@nothing.json'", "2:1: body: open "},
 		{"body: a=1\nform: [b=2]", "3:1: form: cannot be combined"},
+		{"prepare: echo 1", "2:1: prepare: its output is not used"},
+		{"body: cart={prepare}", "2:1: body: unknown placeholder {prepare}"},
 		{"form: [b]", `2:1: form: multipart field "b"`},
 		{"method: PO ST", "2:1: method: "},
 		{"headers: [a]", "2:1: headers: expected"},

@@ -201,7 +201,8 @@ func (p *prober) resemblesSuccess(got response) bool {
 		if !ok && !f.null() && !p.ignores(f) {
 			return false
 		}
-		alike = alike || ok && (value == f.value || p.ignores(f) || strings.Contains(f.value, p.sample.unique))
+		echo := strings.Contains(f.value, p.sample.unique) || p.sample.echoesPrepared(f.value)
+		alike = alike || ok && (value == f.value || p.ignores(f) || echo)
 	}
 	return alike
 }

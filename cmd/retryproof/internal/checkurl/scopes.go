@@ -13,7 +13,12 @@ import (
 // caller's credentials, when it has a new idempotency key. counted reports whether --count or
 // --count-command saw its side effect; they may cover only one caller's records.
 func (t *trial) control(change func(request) request, flag string) (counted bool) {
-	if got := t.attempt(change(t.request()), "a request with "+flag); !got.accepted() {
+	switch got := t.attempt(change(t.request()), "a request with "+flag); {
+	case got.accepted():
+	case t.Prepare != "" && flag == otherCallerFlag && got.status/100 == 4:
+		// The prepared cart belongs to the first caller. A replay for the second is still a defect.
+		t.omit(fmt.Sprintf("the second caller's own request, because one for the prepared ID returned %s", got), "")
+	default:
 		stop(fmt.Errorf("an ordinary request with %s returned %s: correct that flag's value", flag, got))
 	}
 
@@ -67,9 +72,9 @@ func separate(t *trial, change func(request) request, flag, when string, strange
 func (t *trial) checkDisclosure(r request, first, got response, when string) {
 	const impact = "anyone who learns a key can read another customer's order"
 
-	// A field that repeats the HTTP status may equal a record's ID by chance.
+	// A field that repeats the HTTP status or the prepared ID may equal a record's ID by chance.
 	reveals := func(f field) bool {
-		return f.value != strconv.Itoa(got.status) &&
+		return f.value != strconv.Itoa(got.status) && !r.echoesPrepared(f.value) &&
 			slices.ContainsFunc(slices.Collect(maps.Values(first.id)), func(id string) bool { return refersTo(f.value, id) })
 	}
 	switch {
@@ -82,9 +87,11 @@ func (t *trial) checkDisclosure(r request, first, got response, when string) {
 	}
 }
 
+const otherCallerFlag = "--other-caller"
+
 func otherCaller(t *trial) {
 	change := func(r request) request { return r.withHeaders(t.OtherCaller) }
-	separate(t, change, "--other-caller", "another caller's request with the same key", true)
+	separate(t, change, otherCallerFlag, "another caller's request with the same key", true)
 }
 
 func otherURL(t *trial) {

@@ -34,6 +34,7 @@ type shop struct {
 	mu      sync.Mutex // never held during a pause
 	orders  []order
 	entries map[string]*entry
+	carts   int
 	down    bool
 	alive   context.Context // ends at a restart
 	kill    context.CancelFunc
@@ -177,6 +178,10 @@ func (s *shop) read(c *call) {
 
 	if item := c.URL.Query().Get("item"); item != "" {
 		all = slices.DeleteFunc(all, func(o order) bool { return o["item"] != item })
+	}
+
+	if cart := c.URL.Query().Get("cart"); cart != "" {
+		all = slices.DeleteFunc(all, func(o order) bool { return fmt.Sprint(o["cart"]) != cart })
 	}
 
 	switch {
@@ -330,8 +335,15 @@ func (s *shop) waitAndRetry(c *call, _ *entry) {
 	s.dispatch(c)
 }
 
-// shell implements the commands of the fault flags.
-func (s *shop) shell(ctx context.Context, command string, _ io.Writer) error {
+// shell implements the commands of --prepare and the fault flags.
+func (s *shop) shell(ctx context.Context, command string, stdout, _ io.Writer) error {
+	if command == "cart" {
+		s.locked(func() {
+			s.carts++
+			fmt.Fprintln(stdout, s.carts)
+		})
+		return sleep(ctx, 200*time.Millisecond)
+	}
 	if command != "restart" {
 		s.locked(func() { s.down = command == "outage" })
 		return nil

@@ -154,9 +154,9 @@ func readResponse(from *bufio.Reader, r *http.Request) (response, error) {
 // shellTimeout limits the run time of a shell command given in a flag such as --restart.
 const shellTimeout = 5 * time.Minute
 
-// runShell runs a command from a flag such as --restart with sh -c. Its standard output goes to
-// stdout, or to this process's standard error if stdout is nil.
-func runShell(ctx context.Context, command string, stdout io.Writer) error {
+// runShell runs a command from a flag such as --restart with sh -c. If stdout or stderr is nil, that
+// output goes to this process's standard error.
+func runShell(ctx context.Context, command string, stdout, stderr io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, shellTimeout)
 	defer cancel()
 
@@ -166,6 +166,9 @@ func runShell(ctx context.Context, command string, stdout io.Writer) error {
 	c.Stdout, c.Stderr, c.WaitDelay = os.Stderr, os.Stderr, 10*time.Second
 	if stdout != nil {
 		c.Stdout = stdout
+	}
+	if stderr != nil {
+		c.Stderr = stderr
 	}
 
 	return c.Run()

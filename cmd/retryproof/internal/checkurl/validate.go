@@ -26,6 +26,7 @@ func (r *recipe) validate(literalFields []string) error {
 	if r.source.Err() == nil { // the other steps need r.target
 		r.validateBody(literalFields)
 		r.placeKey()
+		r.validatePrepare()
 		r.validateCounter()
 		r.validateResponses()
 		r.validateExperiments()
@@ -90,6 +91,7 @@ func (r *recipe) validateBody(literalFields []string) {
 // readBody checks and returns the body in a setting, whose text may be @FILE.
 func (r *recipe) readBody(field, text string) string {
 	body, err := fileOr(text, r.dirOf(field))
+	body = strings.ReplaceAll(body, preparedMark, preparedNumber)
 	r.source.Check(field, cmp.Or(err, checkBody(body, r.Headers["Content-Type"])))
 	return body
 }
@@ -174,12 +176,13 @@ func (r *recipe) validateCounter() {
 	require(err == nil && isWeb(u) && !strings.Contains(r.Count, " "),
 		"count", "%q is not a path or an http or https URL", cli.Redacted(r.Count))
 
+	sendsUnique := r.contains(uniqueMark) || strings.Contains(r.Prepare, uniqueMark)
 	for _, f := range [][2]string{{"count", r.Count}, {"select", r.Select}, {"count_command", r.CountBy}} {
 		setting, value := f[0], f[1]
 		r.source.Check(setting, checkPlaceholders(value))
 		require(!strings.Contains(value, keyMark), setting,
 			"filtering by %s can hide duplicates when records are counted; filter by %s instead", keyMark, uniqueMark)
-		require(!strings.Contains(value, uniqueMark) || r.contains(uniqueMark), setting,
+		require(!strings.Contains(value, uniqueMark) || sendsUnique, setting,
 			"uses %s, but the request does not; put that placeholder in a request field that the server stores", uniqueMark)
 	}
 }
@@ -254,11 +257,12 @@ func (r *recipe) repeatsHeaders(h headers) bool {
 }
 
 // callerHeaders returns the request's headers that may identify the caller, and so may be credentials.
-// Those are all but Content-Type and the headers that contain the {key} or {unique} placeholder.
+// Those are all but Content-Type and the headers that contain a placeholder.
 func (r *recipe) callerHeaders() headers {
 	h := maps.Clone(r.Headers)
 	maps.DeleteFunc(h, func(name, value string) bool {
-		return name == "Content-Type" || strings.Contains(value, keyMark) || strings.Contains(value, uniqueMark)
+		varies := strings.Contains(value, keyMark) || strings.Contains(value, uniqueMark) || hasPrepared(value)
+		return name == "Content-Type" || varies
 	})
 	return h
 }
