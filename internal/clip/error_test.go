@@ -30,6 +30,14 @@ func TestError_CutsURLToItsHost(t *testing.T) {
 	}
 }
 
+func TestError_CutsURLOfAnyMethodAndKeepsOtherQuotes(t *testing.T) {
+	t.Parallel()
+	err := fmt.Errorf(`file "a/b": %w`, &url.Error{Op: "Mkcol", URL: "https://a.example/s3cret", Err: io.EOF})
+	if got, want := clip.Error(err), `file "a/b": Mkcol "https://a.example": EOF`; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func FuzzError_IsShortAndHidesThePath(f *testing.F) {
 	f.Add(`\": `)
 	f.Add(strings.Repeat(`"`, 20_000))
