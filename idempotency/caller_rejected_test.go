@@ -48,3 +48,22 @@ func TestErrCallerRejected_IsQuietUntilARerunIsInDoubt(t *testing.T) {
 		t.Error("got no alert")
 	}
 }
+
+func TestErrCallerRejected_InterruptedRerunAlerts(t *testing.T) {
+	t.Parallel()
+	var w *fixture
+	external := idempotency.External{Repeat: retryproof.Within(1000 * time.Hour)}
+	w = newExternal(t, external, func(rw http.ResponseWriter, r *http.Request) {
+		if attempt, _ := retryproof.AttemptFromContext(r.Context()); attempt.Repeat {
+			w.runTasks(time.Hour) // the rerun stalls beyond its lease
+			w.wantLog("ERROR")
+		}
+		report(r, idempotency.ErrCallerRejected)
+		rw.WriteHeader(http.StatusUnauthorized)
+	})
+
+	w.send(req{key: "K1"})
+	w.runTasks(time.Hour)
+	w.send(req{key: "K1"})
+	w.wantRuns(2)
+}

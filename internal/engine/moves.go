@@ -197,6 +197,9 @@ func (rec *Record) takeOver(a TakeOverParams) bool {
 	}
 
 	rec.Owner, rec.Until = a.Owner, micro(a.Until)
+	if rec.AwaitsClient() {
+		rec.NextAt = rec.Until // it is idle, and recovery must notice if this attempt never ends
+	}
 	rec.Tries++
 	if a.Claim != nil {
 		a.Claim(rec, a.Now)
