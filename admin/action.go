@@ -32,6 +32,7 @@ const (
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
 	// job between attempts, and becomes VOID. An event or message becomes a dead letter. With the ID of a
 	// [Saga] or of its unfinished step, it does what saga.Saga.Cancel does.
+	// A process that does not define a job cancels it immediately, and deletes its input.
 	// A job of Client.Every skips the time that is failing.
 	Cancel Kind = control.Cancel
 

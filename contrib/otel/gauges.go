@@ -37,6 +37,7 @@ func (o *observer) gauges(s admin.Status) []gauge {
 		{"retryproof.work.oldest_retrying_age", "s", "Age of the oldest job that is being retried, or 0.", age(s.OldestRetryingAt)},
 		{"retryproof.tasks.failing", "", "Background tasks of this process that have failed for a minute.", int64(len(s.FailingTasks))},
 		{"retryproof.queues.failing", "", "Kinds of work whose every attempt in this process fails.", int64(len(s.FailingQueues))},
+		{"retryproof.queues.not_running", "", "Kinds of unfinished work that no process runs.", int64(len(s.NotRunning))},
 		{"retryproof.conflicts", "", "External calls whose recorded outcome is contradicted by other evidence and " +
 			"awaits an operator's review.", s.Conflicts},
 		{"retryproof.outbox.waiting", "", "Outbox events that are committed but not yet sent to the queue.", s.OutboxEvents},

@@ -12,6 +12,7 @@
 //	retryproof_work_oldest_retrying_age_seconds
 //	retryproof_tasks_failing                    of this process only
 //	retryproof_queues_failing                   of this process only
+//	retryproof_queues_not_running
 //	retryproof_conflicts
 //	retryproof_outbox_waiting
 //	retryproof_outbox_oldest_event_age_seconds

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/retryproof/retryproof/internal/engine"
@@ -42,6 +43,12 @@ func (r *Runner) scopeOf(ctx context.Context, item StartItem) (_ retrytype.Scope
 // Region and on its shard. The shard key is not put in Scope.Caller, because a caller would replace
 // the callers and the tenant that the job inherits from the code that starts it.
 func (c *Client) keylessEndpoint() string { return "service:" + c.config.Service + "/job:" }
+
+// hasKey reports whether the application has chosen the key of rec, so that a duplicate could follow.
+func (c *Client) hasKey(rec *engine.Record) bool {
+	keyless := rec.Job && rec.Scope.Parent == "" && strings.HasPrefix(rec.Scope.Endpoint, c.keylessEndpoint())
+	return !keyless
+}
 
 // jobKeys holds the random part of the keys of one transaction's jobs.
 type jobKeys struct {

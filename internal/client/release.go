@@ -39,7 +39,7 @@ func (c *Client) initManifest() {
 		Describe:     c.describe,
 		BeforeRegion: c.checkFinished,
 		BeforeDrop:   c.checkDrained,
-		HasRecords:   hasRecords,
+		HasRecords:   c.hasRecords,
 	}
 	c.tasks.Add(worker.Loop{
 		Name:       "manifest",
@@ -51,11 +51,12 @@ func (c *Client) initManifest() {
 }
 
 // hasRecords implements manifest.Keeper.HasRecords: it reports whether renaming operation could
-// lose stored records. For a job, only unfinished work counts. An operation without a name stands
-// for the whole service, whose unsent events count too.
-func hasRecords(ctx context.Context, db store.DB, service string, operation manifest.Queue) (bool, error) {
+// lose stored records. For a job, only unfinished work with a key counts. An operation without a name
+// stands for the whole service, whose unsent events count too.
+func (c *Client) hasRecords(ctx context.Context, db store.DB, service string, operation manifest.Queue) (bool, error) {
 	if operation.Job {
-		return engine.HasUnresolved(ctx, db, service, operation.Name)
+		keyed, err := engine.FindUnresolved(ctx, db, service, operation.Name, c.hasKey)
+		return keyed != nil, err
 	}
 	if operation.Name == "" {
 		unsent, err := outbox.HasEvents(ctx, db, service)
@@ -67,13 +68,14 @@ func hasRecords(ctx context.Context, db store.DB, service string, operation mani
 }
 
 // checkDrained rejects the release if an operation that it leaves behind has unfinished requests.
+// Jobs without a key do not count, because no rename can repeat them.
 func (c *Client) checkDrained(ctx context.Context, operation string) error {
-	unfinished, err := engine.HasUnresolved(ctx, c.db, c.config.Service, operation)
-	if err != nil || !unfinished {
+	keyed, err := engine.FindUnresolved(ctx, c.db, c.config.Service, operation, c.hasKey)
+	if err != nil || keyed == nil {
 		return err
 	}
 	return manifest.Unsafe("operation %[1]q is in Config.Unrelated, but has unfinished requests that no other "+
-		"program runs. If it was renamed, add `RenamedFrom: %[1]q` to the Operation instead. "+
+		"program runs. If it was renamed, add `RenamedFrom: %[1]q` to the Operation or JobConfig instead. "+
 		"Otherwise define it until they are finished or canceled", operation)
 }
 
@@ -165,6 +167,11 @@ func (c *Client) describeQueue(kind, name string) manifest.Queue {
 		q.Alias = op.Label
 		q.SampleKey = op.SampleKey()
 		q.Job = op.Job
+	}
+	if q.Job {
+		records := &c.runner(name).records
+		q.Retention = records.Retention
+		q.Tombstones = records.Tombstones
 	}
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {
 		q.Alias = s.label

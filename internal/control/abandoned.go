@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
@@ -37,13 +38,14 @@ func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string,
 }
 
 // ReportAbandoned opens a conflict for each operation that has unfinished requests, but that no
-// running process defines.
+// running process defines. For jobs it only logs an error, because no outcome needs a review.
 func (s *Service) ReportAbandoned(ctx context.Context) error {
 	unfinished, err := engine.UnresolvedNames(ctx, s.DB, s.Name)
 	if err != nil {
 		return err
 	}
 
+	var jobs []string
 	for _, name := range unfinished {
 		problem := s.checkDefined(name)
 		if problem == nil {
@@ -58,9 +60,26 @@ func (s *Service) ReportAbandoned(ctx context.Context) error {
 		if stored.Runs(manifest.Operation, name, s.Clock.Now()) {
 			continue
 		}
+
+		first, err := engine.FindUnresolved(ctx, s.DB, s.Name, name, func(*engine.Record) bool { return true })
+		if err != nil {
+			return err
+		}
+		if first == nil {
+			continue
+		}
+		if first.Job {
+			jobs = append(jobs, name)
+			continue
+		}
 		if _, err := s.ReportStranded(ctx, "operation "+name, problem.Error()); err != nil {
 			return err
 		}
+	}
+
+	if len(jobs) > 0 && s.abandonedJobs.Allow(s.Clock.Now(), 15*time.Minute) {
+		s.Logger.Error("jobs are waiting, but no running program defines them; "+
+			"define them again, set JobConfig.RenamedFrom if they were renamed, or cancel them", "jobs", jobs)
 	}
 	return nil
 }
@@ -75,7 +94,8 @@ func (s *Service) checkDefined(operation string) error {
 }
 
 // checkRunnable returns an error if an action needs an operation that no running process defines.
-// Even a cancel needs the operation's code, because its Abort may have a reservation to release.
+// Even a cancel needs the operation's code, because its Abort may have a reservation to release. For
+// jobs, see [Service.cancelJob].
 func (s *Service) checkRunnable(a *Action) error {
 	isQueueID := strings.Contains(a.Name, "/")
 	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve}, a.Kind) {

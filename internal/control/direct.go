@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -18,7 +20,11 @@ import (
 
 // needsQueue reports whether the action may have to wait for a process with the application's code,
 // or scans too many records for one request.
-func (a *Action) needsQueue() bool {
+func (s *Service) needsQueue(a *Action) bool {
+	cancelsJob := a.Kind == Cancel && a.seen != nil && a.seen.Job
+	if cancelsJob && s.Operation(a.Name) == nil { // it may be that no process has the job's code
+		return false
+	}
 	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost, Moved}, a.Kind)
 }
 
@@ -95,6 +101,8 @@ const (
 func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 	id := retrytype.ID(a.Target)
 	switch a.Kind {
+	case Cancel:
+		return "", s.cancelJob(ctx, a)
 	case CallAgain:
 		return s.callAgain(ctx, a)
 	case Pause, Resume:
@@ -125,6 +133,24 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 	note := engine.NewAction(a.Actor, what+": "+a.Reason, s.Clock.Now())
 	note.Name = a.ID
 	return note
+}
+
+// cancelJob cancels a job that this process does not define.
+func (s *Service) cancelJob(ctx context.Context, a *Action) error {
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return err
+	}
+
+	job := stored.Queue(manifest.Operation, a.Name)
+	records := engine.Records{
+		DB:         s.DB,
+		Service:    s.Name,
+		Name:       a.Name,
+		Retention:  cmp.Or(job.Retention, slices.Max(s.Retentions)),
+		Tombstones: job.Tombstones,
+	}
+	return records.CancelJob(ctx, a.seen.ID, a.Actor, a.Reason, s.Clock.Now())
 }
 
 // callAgain carries out an operator's request to repeat the call of an operation. It returns a

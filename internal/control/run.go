@@ -80,7 +80,7 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 		return err
 	}
 
-	if a.Status == Queued && !a.needsQueue() {
+	if a.Status == Queued && !s.needsQueue(a) {
 		return s.applyDirectly(ctx, a)
 	}
 

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
@@ -67,6 +68,8 @@ type Service struct {
 	Recorder Recorder
 
 	Operator
+
+	abandonedJobs backoff.Throttle // limits the error of [Service.ReportAbandoned]
 
 	actions    actionQueue
 	polls      atomic.Int64 // see [Service.skipPoll]

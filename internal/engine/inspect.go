@@ -145,16 +145,23 @@ func eachWithInput(ctx context.Context, db store.DB, records []*Record, f func(*
 	return true, nil
 }
 
-// HasUnresolved reports whether an operation has an unfinished request.
-func HasUnresolved(ctx context.Context, db store.DB, service, name string) (found bool, err error) {
-	err = EachUnresolved(ctx, WithoutInputs(db), service, name, scheduler.Cursor{}, func(*Record, scheduler.Cursor) bool {
-		found = true
-		return false
+// FindUnresolved returns an unfinished record of an operation that matches, without its input. It
+// returns nil if none of the first maxSearched does.
+func FindUnresolved(
+	ctx context.Context, db store.DB, service, name string, matches func(*Record) bool,
+) (found *Record, err error) {
+	searched := 0
+	err = EachUnresolved(ctx, WithoutInputs(db), service, name, scheduler.Cursor{}, func(rec *Record, _ scheduler.Cursor) bool {
+		searched++
+		if matches(rec) {
+			found = rec
+		}
+		return found == nil && searched < maxSearched
 	})
 	return found, err
 }
 
-// maxSearched limits [MayHaveRecords]. An index by name would cost every request.
+// maxSearched limits [FindUnresolved] and [MayHaveRecords]. An index by name would cost every request.
 const maxSearched = 10_000
 
 // MayHaveRecords reports whether an operation has a record or a tombstone, or the table is too large to

@@ -3,9 +3,12 @@ package engine
 // A job is an operation that accepts copies, and that gives up where any other would wait for an operator.
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // jobPause is the time between two calls of a job. Twenty calls take about three days.
@@ -42,4 +45,28 @@ func (rec *Record) JobBeganAt() time.Time {
 	// FirstCallAt is reset by each attempt that follows a NoEffect. FirstCallBy was set only once, to
 	// jobNoEffectLimit after the first NoEffect.
 	return rec.FirstCallBy.Add(-jobNoEffectLimit)
+}
+
+// CancelJob cancels a job in a process that lacks the job's code. No hook has to run, because a job
+// reserves nothing. The whole input is dropped, since only Redact knows which parts are secret.
+// Repeating it is not an error.
+func (r Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason string, now time.Time) error {
+	r.Job = true
+	_, err := update(ctx, r, opOn("operation.cancel", id, now), id, nil, func(c *change) (bool, error) {
+		err := c.checkUncalled(time.Time{})
+		if err != nil && !errors.Is(err, errAttempted) {
+			return false, err
+		}
+		if !c.row.record.CancelableJob() {
+			return false, stateChanged("the job has an outcome, and only recording that fails", "fix JobHooks.OnFailure")
+		}
+
+		c.row.record.Input = nil
+		c.cancel(by, reason)
+		return true, nil
+	})
+	if errors.Is(err, errCanceled) {
+		return nil
+	}
+	return err
 }

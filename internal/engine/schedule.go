@@ -346,13 +346,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			if _, err := check(c); err != nil {
 				return false, err
 			}
-			c.move(TransitionParams{
-				To:       Void,
-				By:       by,
-				Now:      now,
-				Evidence: NewEvidence(EvidenceResolution, "", by, reason, now),
-			})
-			c.put()
+			c.cancel(by, reason)
 			return true, nil
 		})
 		return err
@@ -363,6 +357,17 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 		return nil
 	}
 	return err
+}
+
+// cancel writes the row as VOID, with an audit trail entry.
+func (c *change) cancel(by, reason string) {
+	c.move(TransitionParams{
+		To:       Void,
+		By:       by,
+		Now:      c.now,
+		Evidence: NewEvidence(EvidenceResolution, "", by, reason, c.now),
+	})
+	c.put()
 }
 
 // Reschedule replaces the times of an operation in records that has never been called.

@@ -59,6 +59,10 @@ type Queue struct {
 	// Job marks an operation of retryproof.DefineJob, whose name matters only to its unfinished work.
 	Job bool `json:"job,omitempty"`
 
+	// These are a job's settings in engine.Records, for processes that lack its code.
+	Retention  time.Duration `json:"retention_ns,omitempty"`
+	Tombstones time.Duration `json:"tombstones_ns,omitempty"`
+
 	// ShardRule is how a subscription's messages get their shard keys, if they have any.
 	ShardRule string `json:"shard_rule,omitempty"`
 }
@@ -114,6 +118,14 @@ func (m *Manifest) find(kind, name string) *Entry {
 		}
 	}
 	return nil
+}
+
+// Queue returns the latest definition of a queue, or the zero Queue if no release has stored one.
+func (m *Manifest) Queue(kind, name string) Queue {
+	if entry := m.find(kind, name); entry != nil {
+		return entry.Queue
+	}
+	return Queue{}
 }
 
 // Runs reports whether a process that defines the queue has recently run its background tasks.

@@ -76,6 +76,14 @@ groups:
           summary: "Every attempt at a kind of job, operation or message is failing"
           runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofQueueFailing.md
 
+      - alert: RetryproofQueueNotRunning
+        expr: max by (job) (retryproof_queues_not_running) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Work is stored that no process runs"
+          runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofQueueNotRunning.md
+
       - alert: RetryproofTaskFailing
         expr: retryproof_tasks_failing > 0
         for: 5m

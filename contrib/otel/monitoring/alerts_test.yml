@@ -229,6 +229,8 @@ tests:
       - {series: 'retryproof_work_failed{job="shop"}', values: '1x20'}
       - {series: 'retryproof_work_oldest_waiting_age_seconds{job="shop"}', values: '0+60x20'}
       - {series: 'retryproof_tasks_failing{job="shop"}', values: '1x20'}
+      - {series: 'retryproof_queues_not_running{job="shop"}', values: '1x20'}
+      - {series: 'retryproof_queues_not_running{job="busy"}', values: '0x17 1x2'}
       - {series: 'retryproof_work_held{job="busy"}', values: '0x20'}
       - {series: 'retryproof_work_failed{job="busy"}', values: '0x20'}
       - {series: 'retryproof_work_oldest_waiting_age_seconds{job="busy"}', values: '120x20'}
@@ -240,4 +242,5 @@ tests:
           - {labels: '{alertname="RetryproofWorkHeld",job="shop"}', value: 1}
           - {labels: '{alertname="RetryproofWorkFailed",job="shop"}', value: 1}
           - {labels: '{alertname="RetryproofWorkWaiting",job="shop"}', value: 1}
+          - {labels: '{alertname="RetryproofQueueNotRunning",job="shop"}', value: 1}
           - {labels: '{alertname="RetryproofTaskFailing",job="shop"}', value: 1}
