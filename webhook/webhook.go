@@ -60,6 +60,14 @@ type Config struct {
 	// attempts doubles from 5 seconds to 10 hours. A Retry-After header extends it, up to 1 hour, and
 	// pauses the endpoint for up to a minute. Status 410 fails an event immediately. Defaults to 72 hours.
 	GiveUpAfter time.Duration
+
+	// OnFailure runs in the transaction that lists an event as failed, so that you can disable the
+	// endpoint e.Group or email its owner. ctx carries that transaction; see retryproof.Client.Tx.
+	// After an error, the transaction rolls back, and OnFailure runs again later.
+	//
+	// failure is the one from Config.Endpoint, or has the code "gone" (status 410), "expired"
+	// (GiveUpAfter), or another of retryproof.JobHooks.OnFailure. Optional.
+	OnFailure func(ctx context.Context, e retryproof.Event, failure *retryproof.Failure) error
 }
 
 // Publisher stores webhooks in transactions of type Tx, and delivers them. It is safe for concurrent
@@ -102,6 +110,18 @@ func (d delivery) withoutBody() delivery {
 	return d
 }
 
+// event returns the event that was published, without its headers.
+func (d delivery) event() retryproof.Event {
+	return retryproof.Event{
+		ID:    d.EventID,
+		Type:  d.Type,
+		Group: d.Endpoint,
+		At:    d.At,
+		Body:  []byte(d.Body),
+		Trace: d.Trace,
+	}
+}
+
 // New defines the job that delivers webhooks. Call it once per client, at start-up. It performs
 // no I/O.
 func New[Tx any](client *retryproof.Client[Tx], config Config) (*Publisher[Tx], error) {
@@ -126,6 +146,11 @@ func newPublisher(client *retryproof.Client[any], config Config) (*publisher, er
 	hooks := retryproof.JobHooks[any, delivery]{
 		Destination: func(d delivery) string { return d.Endpoint },
 		Redact:      delivery.withoutBody,
+	}
+	if config.OnFailure != nil {
+		hooks.OnFailure = func(ctx context.Context, _ any, d delivery, failure *retryproof.Failure) error {
+			return config.OnFailure(ctx, d.event(), failure)
+		}
 	}
 
 	// A webhook's key must stay used for as long as the message that caused it may be redelivered. A

@@ -38,6 +38,7 @@ type fixture struct {
 	respond func(r *http.Request) (status int, header http.Header)
 
 	giveUpAfter time.Duration
+	onFailure   func(context.Context, retryproof.Event, *retryproof.Failure) error
 
 	mu  sync.Mutex
 	got []received
@@ -70,6 +71,7 @@ func (f *fixture) process(db store.DB) (app *retryproof.Client[*store.Tx], webho
 	webhooks, err = New(app, Config{
 		Transport:   f,
 		GiveUpAfter: f.giveUpAfter,
+		OnFailure:   f.onFailure,
 		Endpoint: func(_ context.Context, name string) (Endpoint, error) {
 			return Endpoint{URL: "https://" + name, Secrets: []string{secret}}, nil
 		},
