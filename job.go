@@ -33,7 +33,13 @@ type JobConfig struct {
 	// unfinished, or if their keys must still count as used.
 	RenamedFrom string
 
-	// TombstoneRetention is how long a job's key stays used after its record has expired. Zero means
+	// Retention is how long the record of a job that has succeeded or was canceled is kept, with its
+	// input. Shorten it for a frequent job. It does not affect failed jobs, the keys of [OncePer] or the
+	// audit log. It defaults to Config.Retention.Operations, and must not exceed that. A value below
+	// twice Timeout is raised to that.
+	Retention time.Duration
+
+	// TombstoneRetention is how long a job's key stays used after Config.Retention.Operations. Zero means
 	// forever. See Operation.TombstoneRetention.
 	TombstoneRetention time.Duration
 }
@@ -97,6 +103,7 @@ func DefineJobWithHooks[Tx, In any](
 		RenamedFrom:        config.RenamedFrom,
 		Destination:        untypedText(hooks.Destination),
 		Redact:             untypedRedact(hooks.Redact),
+		Retention:          config.Retention,
 		TombstoneRetention: config.TombstoneRetention,
 	}
 	if work != nil {

@@ -221,7 +221,11 @@ func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID stri
 	now, after := a.now(), p.last
 	until := cmp.Or(after.At, now.Add(a.service.Scheduler.Skew)) // another process's clock may be ahead
 
-	finished := engine.Finished{DB: a.service.DB, Service: a.service.Name, Retentions: a.service.Retentions}
+	retentions, err := a.service.AllRetentions(ctx)
+	if err != nil {
+		return err
+	}
+	finished := engine.Finished{DB: a.service.DB, Service: a.service.Name, Retentions: retentions}
 	resume, err := finished.Each(ctx, now.Add(-recent), until, func(rec *engine.Record) bool {
 		onEarlierPage := rec.UpdatedAt.Equal(after.At) && string(rec.ID) <= after.ID
 		selected := !rec.NeedsReview && optional(queueID, control.QueueID(operationKind, rec.Name))

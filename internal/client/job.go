@@ -24,6 +24,7 @@ type Job struct {
 	RenamedFrom        string
 	Destination        func(in any) string
 	Redact             func(in any) any
+	Retention          time.Duration
 	TombstoneRetention time.Duration
 }
 
@@ -35,6 +36,8 @@ func (c *Client) DefineJob(name string, job Job) (RunnerAPI, error) {
 		notNegative("JobConfig.Timeout", job.Timeout),
 		notNegative("JobConfig.Concurrency", job.Concurrency),
 		notNegative("JobConfig.Rate", job.Rate),
+		notNegative("JobConfig.Retention", job.Retention),
+		require(job.Retention <= c.config.Retention.Operations, "JobConfig.Retention must not exceed Config.Retention.Operations"),
 	)
 	if err != nil {
 		return nil, err
@@ -65,6 +68,12 @@ func (c *Client) operationOf(job Job) Operation {
 			Timeout:     2 * timeout, // a repeated call gets half of it
 			Unchecked:   true,
 		},
+	}
+
+	// A canceled job's attempt may still be running. If that attempt found no record, it would take the
+	// record for lost, and store it again.
+	if job.Retention > 0 {
+		op.jobRetention = max(job.Retention, op.Recovery.Timeout)
 	}
 
 	if job.OnFailure != nil {

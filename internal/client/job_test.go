@@ -36,6 +36,8 @@ func startHook(t *testing.T, result error, opts ...retryproof.StartOption) *hook
 		return h.err
 	}
 	onFailure := func(_ context.Context, _ store.DB, _ string, failure *retryproof.Failure) error {
+		h.mu.Lock()
+		defer h.mu.Unlock()
 		h.failures = append(h.failures, failure.Code)
 		return nil
 	}

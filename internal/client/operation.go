@@ -44,6 +44,8 @@ type Operation struct {
 	Version            int
 	OtherVersions      []int
 	Recovery           RecoveryConfig
+
+	jobRetention time.Duration // as in engine.Records
 }
 
 // Call is a function of an [Operation] that contacts its provider.

@@ -171,6 +171,7 @@ func (c *Client) describeQueue(kind, name string) manifest.Queue {
 	if q.Job {
 		records := &c.runner(name).records
 		q.Retention = records.Retention
+		q.JobRetention = records.JobRetention
 		q.Tombstones = records.Tombstones
 	}
 	if s := c.consumer(name); s != nil && kind == manifest.Subscription {

@@ -114,6 +114,7 @@ func (r *Runner) build() {
 	r.records = c.records(r.name)
 	r.records.Timeout = op.Timeout
 	r.records.Tombstones = op.TombstoneRetention
+	r.records.JobRetention = op.jobRetention
 	r.records.KeyFormat = op.KeyFormat
 	r.records.Repeat = op.Repeat.rule
 	r.records.SearchLag = op.SearchLag

@@ -144,11 +144,12 @@ func (s *Service) cancelJob(ctx context.Context, a *Action) error {
 
 	job := stored.Queue(manifest.Operation, a.Name)
 	records := engine.Records{
-		DB:         s.DB,
-		Service:    s.Name,
-		Name:       a.Name,
-		Retention:  cmp.Or(job.Retention, slices.Max(s.Retentions)),
-		Tombstones: job.Tombstones,
+		DB:           s.DB,
+		Service:      s.Name,
+		Name:         a.Name,
+		Retention:    cmp.Or(job.Retention, slices.Max(s.Retentions)),
+		JobRetention: job.JobRetention,
+		Tombstones:   job.Tombstones,
 	}
 	return records.CancelJob(ctx, a.seen.ID, a.Actor, a.Reason, s.Clock.Now())
 }

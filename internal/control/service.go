@@ -176,6 +176,22 @@ func (s *Service) OperationNames() []string {
 	return slices.Sorted(maps.Keys(s.operations))
 }
 
+// AllRetentions returns s.Retentions and those of the jobs that any process has defined.
+func (s *Service) AllRetentions(ctx context.Context) ([]time.Duration, error) {
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	retentions := slices.Clone(s.Retentions)
+	for _, entry := range stored.Entries {
+		if entry.JobRetention > 0 {
+			retentions = append(retentions, entry.JobRetention, entry.Retention)
+		}
+	}
+	return retentions, nil
+}
+
 // ReportStranded logs that the work under a stored name, such as "operation charge", cannot proceed, and
 // opens a conflict with that name as its ID. While the conflict is open, it does nothing.
 func (s *Service) ReportStranded(ctx context.Context, name, problem string) (added bool, err error) {

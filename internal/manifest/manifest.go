@@ -60,8 +60,9 @@ type Queue struct {
 	Job bool `json:"job,omitempty"`
 
 	// These are a job's settings in engine.Records, for processes that lack its code.
-	Retention  time.Duration `json:"retention_ns,omitempty"`
-	Tombstones time.Duration `json:"tombstones_ns,omitempty"`
+	Retention    time.Duration `json:"retention_ns,omitempty"`
+	JobRetention time.Duration `json:"job_retention_ns,omitempty"`
+	Tombstones   time.Duration `json:"tombstones_ns,omitempty"`
 
 	// ShardRule is how a subscription's messages get their shard keys, if they have any.
 	ShardRule string `json:"shard_rule,omitempty"`
