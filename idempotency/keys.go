@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
+	"github.com/retryproof/retryproof/internal/failing"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -94,6 +95,8 @@ type server struct {
 	config         Config
 	runtime        retryproof.Config
 	privateHeaders headerSet
+
+	unknownOutcomes failing.Log
 }
 
 // New returns a Keys that stores its records through client. Call [retryproof.Client.Run] to delete

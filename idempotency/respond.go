@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
@@ -113,14 +114,27 @@ func (x *exchange) fail(err error) {
 	}
 
 	if p.Status >= http.StatusInternalServerError {
-		level := slog.LevelError
-		routine := x.pending(err) || p.Code == retrytype.CodeTooLate || x.r.Context().Err() != nil
-		if routine {
-			level = slog.LevelWarn
-		}
-		x.log(level, "idempotent request failed", err)
+		x.logFailure(p.Code, err)
 	}
 	x.writeProblem(p)
+}
+
+// logFailure logs the cause of a server error, at a level that shows whether an operator has to act.
+func (x *exchange) logFailure(code retrytype.Code, err error) {
+	const message = "idempotent request failed"
+	switch {
+	case errors.Is(err, retryproof.ErrUnsafeRelease): // the client has logged it
+		x.log(slog.LevelDebug, message, err)
+	case x.pending(err) && errors.Unwrap(err) == nil: // a retry has only read the record
+		x.log(slog.LevelDebug, message, err)
+	case x.pending(err): // each retry may repeat a failing lookup
+		logger := x.unknownOutcomes.Limit(x.runtime.Logger, x.runtime.Clock.Now())
+		x.logTo(logger, slog.LevelWarn, message, err)
+	case code == retrytype.CodeTooLate, x.r.Context().Err() != nil:
+		x.log(slog.LevelWarn, message, err)
+	default:
+		x.log(slog.LevelError, message, err)
+	}
 }
 
 // keyReused returns the Problem for an idempotency key that was used with a different request. It
@@ -161,6 +175,10 @@ func (x *exchange) writeProblem(p Problem) {
 }
 
 func (x *exchange) log(level slog.Level, message string, err error) {
-	x.runtime.Logger.Log(x.r.Context(), level, message,
+	x.logTo(x.runtime.Logger, level, message, err)
+}
+
+func (x *exchange) logTo(logger *slog.Logger, level slog.Level, message string, err error) {
+	logger.Log(x.r.Context(), level, message,
 		"method", x.r.Method, "path", x.r.URL.Path, "id", x.info.ID, "error", err)
 }

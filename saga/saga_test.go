@@ -152,7 +152,7 @@ func TestDefine_ReportsARemovedStep(t *testing.T) {
 
 		s.reject("charge", nil)
 		r = s.deploy(s.call("ship"))
-		r.wantAfter(time.Minute, saga.Running, "", 1)
+		r.wantAfter(12*time.Minute, saga.Running, "", 1)
 		check(s.T, "alert", alerted(r.request("charge")), true)
 
 		r = s.deploy(s.call("insure").Retired(), s.call("ship"))

@@ -117,7 +117,9 @@ func Tables() []*store.Schema {
 
 // Run implements retryproof.Client.Run.
 func (c *Client) Run(ctx context.Context) error {
+	defer c.logOmitted()
 	return c.tasks.Run(ctx, worker.Config{
+		AlreadyLogged:   manifest.ErrUnsafe,
 		ShutdownTimeout: c.config.ShutdownTimeout,
 		Clock:           c.config.Clock,
 		Rand:            c.config.Rand,
@@ -237,7 +239,7 @@ func pruneInterval(db store.DB) time.Duration {
 }
 
 // prune deletes a batch of expired rows from the library's tables in db, and returns their number.
-// Once no backlog is left, it also reports work that no process is running.
+// Once no backlog is left, it also reports work that no process is running, and unlogged failures.
 func (c *Client) prune(ctx context.Context, db store.DB) (int, error) {
 	ctx, cancel := c.config.Clock.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -257,6 +259,9 @@ func (c *Client) prune(ctx context.Context, db store.DB) (int, error) {
 	n, err = n+len(keys), errors.Join(err, keysErr)
 
 	// These checks run only on the pass before a pause, not on each pass through a backlog.
+	if n < minPruned {
+		c.logOmitted()
+	}
 	if n < minPruned && err == nil {
 		err = errors.Join(c.warnIfUnsent(ctx), c.control.ReportAbandoned(ctx))
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/retryproof/retryproof/internal/control"
@@ -24,4 +25,19 @@ func (c *Client) failingQueues(urgent []string) (ids []string) {
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
+}
+
+// logOmitted logs how many final failures the rate limits have kept out of the log.
+func (c *Client) logOmitted() {
+	c.mu.Lock()
+	operations := slices.Sorted(maps.Keys(c.operations))
+	subscriptions := slices.Sorted(maps.Keys(c.consumers))
+	c.mu.Unlock()
+
+	for _, name := range operations {
+		c.runner(name).engine.LogOmitted()
+	}
+	for _, name := range subscriptions {
+		c.consumer(name).LogOmitted()
+	}
 }

@@ -150,7 +150,9 @@ func TestVersion_AddedHooksLeaveOlderRequestsAlone(t *testing.T) {
 	old.WantUnknown(old.DoWith(apptest.ErrBoom))
 
 	undeclared := apptest.NewTopUp(old.Replica())
-	undeclared.RecoverAfter(time.Minute, 0)
+	for range 20 {
+		undeclared.RecoverAfter(time.Minute, 0)
+	}
 	undeclared.WantEvent("operation stuck")
 	apptest.Equal(t, "resolved", undeclared.ResolveAs(retrytype.StateFailed) == nil, false)
 	apptest.Equal(t, "calls", len(undeclared.Keys), 0)

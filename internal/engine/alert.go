@@ -24,6 +24,8 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 	overdue := rec.Tries >= e.config.AlertAfter && r.at.Sub(rec.FirstCallAt) >= retryPause.AtLeast(e.config.AlertAfter)
 
 	switch {
+	case errors.Is(r.err, ErrUnreadable) && !rec.staysUnreadable():
+		return nil
 	case errors.Is(r.err, ErrUnreadable):
 		return alert("unreadable", ErrUnreadable.Error()+"; deploy one that can")
 	case rec.Job && !isHookError(r.err):

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"log/slog"
+	"strings"
 
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/failing"
@@ -15,6 +16,26 @@ type failureLogs struct{ attempts, hooks, ends, delays, hangs, searches, losses 
 
 func (e *Engine) limited(log *failing.Log) *slog.Logger {
 	return log.Limit(e.config.Logger, e.config.Clock.Now())
+}
+
+// LogOmitted logs the number of final failures that have had no line of their own, if any.
+func (e *Engine) LogOmitted() {
+	e.logs.ends.Flush(e.config.Logger).Warn("more jobs or started operations have failed; the console lists them")
+}
+
+// alertAfterUnreadable is how many attempts a deploy gets to bring up a release that can read a
+// record. They take about eight minutes.
+const alertAfterUnreadable = 20
+
+// staysUnreadable reports whether rec has been unreadable for longer than a deploy explains.
+func (rec *Record) staysUnreadable() bool {
+	// Tries may include older failures of another kind, so the whole history must agree.
+	for _, attempt := range rec.History() {
+		if attempt.Error != "" && !strings.Contains(attempt.Error, ErrUnreadable.Error()) {
+			return false
+		}
+	}
+	return rec.Tries >= alertAfterUnreadable
 }
 
 // Failing reports whether all of the operation's background work is failing in this process.

@@ -41,3 +41,17 @@ func (l *Log) Limit(logger *slog.Logger, now time.Time) *slog.Logger {
 	}
 	return logger
 }
+
+// Flush returns the logger for a line that only counts the omitted ones, since no further line may
+// come to carry their number. That logger discards the line if none was omitted.
+func (l *Log) Flush(logger *slog.Logger) *slog.Logger {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.omitted == 0 {
+		return discard
+	}
+	logger = logger.With("omitted", l.omitted)
+	l.omitted = 0
+	return logger
+}

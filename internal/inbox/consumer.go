@@ -209,6 +209,11 @@ func (c *Consumer) Records() Records { return c.records }
 // Failing reports whether all of the subscription's messages are failing in this process.
 func (c *Consumer) Failing() bool { return c.streak.Failing(c.config.Clock.Now()) }
 
+// LogOmitted logs the number of dead letters that have had no line of their own, if any.
+func (c *Consumer) LogOmitted() {
+	c.logs.deadLetters.Flush(c.config.Logger).Error("more messages were dead-lettered; the console lists them")
+}
+
 func (c *Consumer) limited(log *failing.Log) *slog.Logger {
 	return log.Limit(c.config.Logger, c.config.Clock.Now())
 }

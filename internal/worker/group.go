@@ -90,11 +90,13 @@ func (g *Group) begin(ctx context.Context, config Config) (*groupRun, error) {
 
 // start runs a loop. The caller holds g.mu.
 func (g *Group) start(l Loop) {
+	health := g.healthOf(l.Name)
 	r := &runner{
 		Loop:        l,
 		lifetime:    &g.run.lifetime,
 		config:      g.run.config,
-		report:      g.healthOf(l.Name).record,
+		report:      health.record,
+		callFailed:  &health.callFailed,
 		maxWait:     longWait,
 		helpers:     slots{free: l.Concurrency - 1},
 		substitutes: slots{free: maxSubstitutes},

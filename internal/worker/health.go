@@ -1,7 +1,9 @@
 package worker
 
 import (
+	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +20,8 @@ const flappingAfter = 3
 type health struct {
 	name   string
 	config Config
+
+	callFailed atomic.Bool // as in runner
 
 	mu       sync.Mutex
 	episodes int       // how often the loop has started failing since its last quietPeriod
@@ -45,12 +49,20 @@ func (h *health) record(n int, err error) {
 	}
 
 	if err != nil {
-		if h.failures == 0 {
+		if errors.Is(err, h.config.AlreadyLogged) {
+			return
+		}
+		if h.failures == 0 || quiet {
 			h.episodes++
 			h.config.Logger.Warn("background task failed; retrying", "task", h.name, "error", err)
 		}
 		h.failures++
 		h.failedAt = now
+		return
+	}
+
+	// Starting another call, or waiting for its turn, does not show that a call can succeed.
+	if h.callFailed.Load() {
 		return
 	}
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -38,6 +39,9 @@ type runner struct {
 
 	// report receives the result of each step, and the errors of the calls that steps have started.
 	report func(n int, err error)
+
+	// callFailed is set from the failure of a function passed to [Go] until another one succeeds.
+	callFailed *atomic.Bool
 
 	maxWait     time.Duration // see [MaxWait]
 	helpers     slots

@@ -28,11 +28,17 @@ func Go(ctx context.Context, f func(context.Context) error) {
 	})
 }
 
-// callEnded reports the error, if any, of a function that a step has started with [Go].
+// callEnded reports the error of a function that a step has started with [Go], or the first success
+// after such an error.
 func (r *runner) callEnded(err error) {
 	if err == nil {
+		if r.callFailed.Load() {
+			r.callFailed.Store(false)
+			r.report(1, nil)
+		}
 		return
 	}
+	r.callFailed.Store(true)
 	r.report(0, err)
 
 	// Wake the loop, so that a step without an error can follow. A Loop.Passive loop would otherwise

@@ -19,6 +19,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -86,6 +87,9 @@ type Config struct {
 	// Defaults to slog.Default().
 	Logger *slog.Logger
 
+	// AlreadyLogged, if set, matches an error that fails every loop, and that its source logs once.
+	AlreadyLogged error
+
 	Clock clock.Clock    // times pauses and timeouts; defaults to the system clock
 	Rand  entropy.Source // randomizes the pauses between Loop.Step calls; defaults to crypto/rand
 }
@@ -111,10 +115,11 @@ func Once(ctx context.Context, c clock.Clock, step func(context.Context) (int, e
 
 	// There are no slots for helpers or substitutes, which would take further turns.
 	r := &runner{
-		Loop:     Loop{Step: step},
-		lifetime: &lifetime{accepting: ctx, steps: ctx, calls: ctx, running: waitGroup{clock: c}},
-		config:   Config{Clock: c},
-		maxWait:  shortWait,
+		Loop:       Loop{Step: step},
+		lifetime:   &lifetime{accepting: ctx, steps: ctx, calls: ctx, running: waitGroup{clock: c}},
+		config:     Config{Clock: c},
+		callFailed: new(atomic.Bool),
+		maxWait:    shortWait,
 		report: func(_ int, err error) {
 			mu.Lock()
 			defer mu.Unlock()

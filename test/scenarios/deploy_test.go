@@ -188,6 +188,7 @@ func TestRecovery_HandsUnreadableRecordToAnotherRelease(t *testing.T) {
 	if got := unknown.Items[0]; got.Attempts > 11 || !strings.Contains(got.LastError, "Currency") {
 		t.Errorf("got %d attempts in 100 s and the error %q, want a backoff and the field's name", got.Attempts, got.LastError)
 	}
+	apptest.Idle(15*time.Minute, older.App)
 	older.WantEvent("operation stuck")
 
 	newer.up = true
@@ -333,7 +334,10 @@ func TestRecovery_NeverCommitsLossyReply(t *testing.T) {
 		Commit: func(context.Context, store.DB, int, amountOnly) (int, error) { return 0, nil },
 	})
 	a.Must(err)
-	b.WantFinished("recover:charge", 0)
+	for range 20 {
+		b.WantFinished("recover:charge", 0)
+		b.Clock.Advance(time.Minute)
+	}
 	b.WantEvent("operation stuck")
 }
 

@@ -235,6 +235,9 @@ func (s *Server) publicError(ctx context.Context, r Request, id retrytype.ID, er
 		public = core.Incurable(err)
 	}
 
+	if errors.Is(err, retryproof.ErrUnsafeRelease) { // the client has logged it
+		return public
+	}
 	extend.Config(s.client).Logger.ErrorContext(ctx, "idempotent RPC failed", "method", r.Method, "id", id, "error", err)
 	return public
 }
