@@ -16,6 +16,7 @@ import (
 type StartOptions struct {
 	At, GiveUpAt time.Time
 	OncePer      *retrytype.Scope
+	Tenant       string
 
 	failure []byte // as in engine.BeginParams
 }
@@ -107,6 +108,9 @@ func (r *Runner) startParams(ctx context.Context, item StartItem) (engine.BeginP
 	if err != nil {
 		return engine.BeginParams{}, err
 	}
+	if options.Tenant != "" && scope.Caller != "" && options.Tenant != scope.Caller {
+		return engine.BeginParams{}, invalid("ForTenant differs from Scope.Caller, which is the tenant; remove one of them")
+	}
 	request, err := r.identify(ctx, scope)
 	if err != nil {
 		return engine.BeginParams{}, err
@@ -127,7 +131,7 @@ func (r *Runner) startParams(ctx context.Context, item StartItem) (engine.BeginP
 		Trace:       request.Trace,
 		Destination: request.Destination,
 		CausedBy:    request.CausedBy,
-		Tenant:      hashTenant(cmp.Or(core.OriginTenant(ctx), core.ShardKey(ctx))),
+		Tenant:      hashTenant(cmp.Or(options.Tenant, core.OriginTenant(ctx), core.ShardKey(ctx))),
 		Keyless:     keyless,
 		Prepare:     request.Prepare,
 		StartAt:     options.At,
@@ -241,6 +245,9 @@ func (r *Runner) reschedule(ctx context.Context, tx any, ref retrytype.ID, optio
 	c := r.client
 	if options.OncePer != nil {
 		return errMisplacedOncePer
+	}
+	if options.Tenant != "" {
+		return invalid("Reschedule cannot change the tenant; pass ForTenant to Start")
 	}
 	if err := options.validate(); err != nil {
 		return err
