@@ -32,6 +32,8 @@ var notGenerated = map[string]string{
 	"retryproof.RecoveryConfig.Unchecked":  "the check looks for every call",
 	"retryproof.TopologyConfig.Superseded": "no seed keeps a former primary running",
 	"retryproof.StartItem.OnBehalfOf":      "it only affects whose erasure finds the work",
+	"retryproof.ForTenant":                 "it only affects whose turn a job takes; Scope.Caller stands for it",
+	"retryproof.JobConfig.Retention":       "it only brings forward what Config.Retention.Operations does",
 	"retryproof.Event.Trace":               "it only affects traces",
 	"retryproof.Config.Unrelated":          "it only affects whether a release may start; see test/drivers",
 	"retryproof.Failure.Data":              "keys.Middleware sets it for each decline",
