@@ -88,8 +88,16 @@ func (r *replica) Start(ctx context.Context, work retryproof.Observation) (conte
 		a.sendsOnce = r.control.Operation(a.record.Name).SendsOnce
 	}
 
+	// A concurrent Call can change the totals too. Its steps must count as an explanation for that, or
+	// a Call that does nothing would seem to have bypassed the Process.
+	w.locked(func() {
+		a.firstStep = len(w.round.steps)
+		for _, running := range r.attempts {
+			a.firstStep = min(a.firstStep, running.firstStep)
+		}
+		r.attempts = append(r.attempts, a)
+	})
 	before := w.totals()
-	w.locked(func() { r.attempts, a.firstStep = append(r.attempts, a), len(w.round.steps) })
 	return ctx, func(err error) { r.endCall(a, err, before, w.totals()) }
 }
 

@@ -74,8 +74,9 @@ func TestBatch_SurvivesFaults(t *testing.T) {
 			}), batches.Define()
 		},
 		Request: post,
-		Count:   func() retrytest.Counts { return retrytest.Counts{"items": items.count(), "reports": reports.count()} },
+		Count:   func() retrytest.Counts { return retrytest.Counts{"reports": reports.count()} },
 	})
+	equal(t, "good items, one for each report", items.count(), reports.count())
 }
 
 // retrytest.Run does not wait for a schedule, so a request plays its run.
