@@ -119,7 +119,7 @@ func Tables() []*store.Schema {
 func (c *Client) Run(ctx context.Context) error {
 	defer c.logOmitted()
 	return c.tasks.Run(ctx, worker.Config{
-		AlreadyLogged:   manifest.ErrUnsafe,
+		Unlogged:        []error{manifest.ErrUnsafe, inbox.ErrUnknownType},
 		ShutdownTimeout: c.config.ShutdownTimeout,
 		Clock:           c.config.Clock,
 		Rand:            c.config.Rand,

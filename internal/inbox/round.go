@@ -280,11 +280,7 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 
 // fail records a failed attempt, and dead-letters the message or schedules its redelivery.
 func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
-	// An unknown type is normal during a deploy. If no release handles it, its dead letter is logged.
-	awaitsRelease := errors.Is(cause, ErrUnknownType)
-	if !awaitsRelease {
-		r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
-	}
+	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
 
 	// If the previous message of the group has just used up its attempts, this one is probably bad
 	// too. It is retried without the growing backoff, so that it blocks the group for less time.
@@ -301,7 +297,8 @@ func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
 
 	// The worker loop logs only its first error, so one bad message would hide every later cause.
 	failed := failing.Failure{Source: f.id, FirstTriedAt: f.FirstTriedAt(), Cause: f.LastError()}
-	if !awaitsRelease {
+	// An unknown type is normal during a deploy. If no release handles it, its dead letter is logged.
+	if !errors.Is(cause, ErrUnknownType) {
 		r.limited(&r.logs.attempts).Warn("an attempt has failed", "id", f.id, "attempt", f.Tries, "error", failed.Cause)
 	}
 	r.streak.Fail(r.config.Logger, failed, f.updatedAt)

@@ -49,8 +49,10 @@ func (h *health) record(n int, err error) {
 	}
 
 	if err != nil {
-		if errors.Is(err, h.config.AlreadyLogged) {
-			return
+		for _, unlogged := range h.config.Unlogged {
+			if errors.Is(err, unlogged) {
+				return
+			}
 		}
 		if h.failures == 0 || quiet {
 			h.episodes++

@@ -87,8 +87,8 @@ type Config struct {
 	// Defaults to slog.Default().
 	Logger *slog.Logger
 
-	// AlreadyLogged, if set, matches an error that fails every loop, and that its source logs once.
-	AlreadyLogged error
+	// Unlogged lists errors of steps that their source logs itself, once an operator has to act.
+	Unlogged []error
 
 	Clock clock.Clock    // times pauses and timeouts; defaults to the system clock
 	Rand  entropy.Source // randomizes the pauses between Loop.Step calls; defaults to crypto/rand
