@@ -6,6 +6,7 @@ package random
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -52,9 +53,29 @@ func (w *world) planEmails() {
 		if endsSoon && w.chance(25) {
 			j.trouble = alwaysFailing
 		}
+		if w.sometimes(followUps, 60) && !w.mayEndAfterLostRun(j) {
+			j.payout = w.randomJob(viaStart, j)
+			w.track(j.payout)
+		}
 		m.jobs = append(m.jobs, j)
 	}
 	w.planEmailChanges()
+}
+
+// mayEndAfterLostRun reports whether the database may lose a run of an email that then never runs
+// again. No record would remain of a payout that the lost run has started.
+func (w *world) mayEndAfterLostRun(j *job) bool {
+	mayBeStopped := w.mailing.maxAttempts > 0 || !j.giveUpAt.IsZero() || w.has(cancellations, steering)
+	return mayBeStopped && w.has(failover, restores)
+}
+
+// rewindEmails notes the emails of which a backup has no trace.
+func (w *world) rewindEmails() {
+	for _, j := range w.mailing.jobs {
+		if w.view(j).record.ID == "" {
+			j.note(func(f *facts) { f.vanished = true })
+		}
+	}
 }
 
 func (r *replica) defineEmail() {
@@ -185,7 +206,7 @@ func (r *replica) sendEmail(ctx context.Context, in order) error {
 		index = len(f.calls)
 		f.calls = append(f.calls, call{by: r, began: time.Now()})
 	})
-	result, err := r.talkToMailServer(ctx, j)
+	result, err := r.payAndMail(ctx, j)
 
 	r.maybeFail()
 	w.log(j.Job, "%s: the attempt ends, %s (%v)", r, result, err)
@@ -195,6 +216,23 @@ func (r *replica) sendEmail(ctx context.Context, in order) error {
 		panic(plannedPanic)
 	}
 	return err
+}
+
+// payAndMail starts the payout that an email announces, if any, and then sends the email. Every run uses
+// the same business key.
+func (r *replica) payAndMail(ctx context.Context, j *job) (callResult, error) {
+	if j.payout == nil {
+		return r.talkToMailServer(ctx, j)
+	}
+
+	err := r.client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
+		return r.start(ctx, tx, j.payout, j.payout.scope)
+	})
+	_, ended := errors.AsType[*retryproof.EndedError](err)
+	if err != nil && !ended {
+		return callInDoubt, err
+	}
+	return r.talkToMailServer(ctx, j)
 }
 
 func (r *replica) talkToMailServer(ctx context.Context, j *job) (callResult, error) {

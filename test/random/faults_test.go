@@ -142,6 +142,7 @@ func (w *world) loseCommits() {
 	w.promote(backup)
 	w.rewind(takenAt)
 	w.rewindCheckouts()
+	w.rewindEmails()
 
 	if w.has(restores) {
 		must(w.console().Submit(background, command(admin.Restored, "backup")))

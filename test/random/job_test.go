@@ -34,6 +34,7 @@ type job struct {
 	parent     *job
 	afterHook  *job // started by the transaction that books this job
 	afterEvent *job // started by the subscriber of this job's event
+	payout     *job // started by each run of this email
 	sibling    *job // started together with this follow-up, with the same scope
 
 	mu    sync.Mutex

@@ -35,7 +35,7 @@ var (
 var (
 	events         = newFeature("events")          // bookings publish events
 	eventIDs       = newFeature("event-ids")       // with their own ID and time
-	followUps      = newFeature("follow-ups")      // bookings and subscribers start calls
+	followUps      = newFeature("follow-ups")      // bookings, subscribers and emails start calls
 	reservations   = newFeature("reservations")    // Prepare and Abort
 	soldOut        = newFeature("sold-out")        // Prepare rejects some jobs
 	schedules      = newFeature("schedules")       // At and GiveUpAt

@@ -158,6 +158,9 @@ func (w *world) run() {
 	// Without any help, everything that can end must end.
 	w.awaitRecovery()
 	w.finishEmails()
+	if w.has(emails) && w.has(followUps) {
+		w.awaitRecovery() // for the payouts that they have started
+	}
 	w.neglect()
 
 	// An operator must be able to end the rest.
