@@ -137,6 +137,10 @@ type Status struct {
 	// tenant's items for a named destination count as one. It is empty for an Admin from [Open].
 	FailingQueues []string `json:"failing_queues,omitempty"`
 
+	// Unreadable lists the queues whose counted work includes some with Request.Unreadable. That is
+	// normal only during a deploy.
+	Unreadable []string `json:"unreadable,omitempty"`
+
 	// NotRunning lists the queues that have work, but that no process has run for five minutes. Either
 	// Client.Run is not called, or not in a program that defines them.
 	NotRunning []string `json:"not_running,omitempty"`

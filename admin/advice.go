@@ -110,6 +110,8 @@ func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) st
 		return "This undo has not succeeded, so it is owed until you call it again or settle it by hand."
 	case rec.Held && rec.CancelRequested:
 		return "The saga was canceled, but lost commits may include this step, so resolve it as VOID if it never ran."
+	case unreadable(rec) && !needsOperator(stage):
+		return "The last release to attempt this work could not read it, so it waits for a release that can."
 	case rec.Debt == engine.DebtSettled:
 		return "An operator has settled this undo by hand."
 	case rec.Job && stage == engine.StageFailed && rec.Calls > 0:
@@ -134,6 +136,11 @@ func reasonFor(rec *engine.Record, stage scheduler.State, failureCode string) st
 		return strings.TrimSuffix(rec.Explain(), ".") + ", and Operation.Repeat allows no more calls."
 	}
 	return rec.Explain()
+}
+
+// unreadable reports whether the last attempt at rec that has ended could not read it.
+func unreadable(rec *engine.Record) bool {
+	return strings.HasPrefix(rec.LastError(), engine.ErrUnreadable.Error())
 }
 
 // usedEveryCall reports whether rec has made all the calls that retryproof.UpTo allows, and now waits

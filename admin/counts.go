@@ -26,6 +26,9 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		}
 		queues[id].Counts[rec.Stage(now)]++
 		s.addStopped(rec, now)
+		if unreadable(rec) && !slices.Contains(s.Unreadable, id) {
+			s.Unreadable = append(s.Unreadable, id)
+		}
 		if len(urgent) == 0 || slices.Contains(urgent, rec.Name) {
 			s.addDelayed(rec, jobs, now)
 			s.addRetrying(rec, now)

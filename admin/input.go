@@ -87,7 +87,7 @@ func shorten(text string, limit int) string {
 func offerRequest(p *pager[Request], r Request, input []byte, at cursor, callers ...string) bool {
 	texts := []string{
 		string(r.ID), string(r.Key), r.ProviderKey, r.Reference, r.Caller, r.Endpoint,
-		r.Operation, string(r.State), r.Stage, r.Reason, r.LastError,
+		r.Operation, string(r.State), r.SagaStatus, r.Stage, r.Reason, r.LastError,
 	}
 	texts = append(texts, callers...)
 	texts = append(texts, p.searchable(input)...)

@@ -25,6 +25,13 @@ type Request struct {
 	Endpoint  string          `json:"endpoint,omitempty"`
 	Key       retrytype.Key   `json:"key,omitempty"`
 
+	// Job reports work of [retryproof.DefineJob]. Endpoint and Key are empty if it was started without a key.
+	Job bool `json:"job,omitempty"`
+
+	// SagaStatus is set instead of State for a saga; see [Saga]. SagaID is set for a saga's steps and undos.
+	SagaStatus string       `json:"saga_status,omitempty"`
+	SagaID     retrytype.ID `json:"saga_id,omitempty"`
+
 	// Queue identifies the queue of unfinished work, such as "operation/charge", and Paused reports
 	// whether an operator has paused it. They are set by [Admin.Work] and [Admin.Request].
 	Queue  string `json:"queue,omitempty"`
@@ -61,6 +68,10 @@ type Request struct {
 
 	// Held reports that the call is not made because the database may have lost commits.
 	Held bool `json:"held,omitempty"`
+
+	// Unreadable reports that the release which made the last attempt could not read the stored work,
+	// as after a change to the type of its input.
+	Unreadable bool `json:"unreadable,omitempty"`
 
 	// Owed reports that a saga's undo has ended without success. It stays in the stage "failed", and does
 	// not expire, until [CallAgain] or [DismissFailure].
@@ -133,7 +144,9 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		Operation:   rec.Name,
 		Endpoint:    rec.Scope.Endpoint,
 		Key:         rec.Scope.Key,
+		Job:         rec.Job,
 		Held:        rec.Held,
+		Unreadable:  unreadable(rec),
 		ProviderKey: a.providerKeyOf(rec),
 		Reference:   rec.Reference,
 		Attempts:    rec.Tries,
@@ -151,6 +164,15 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 	}
 	if rec.API != engine.APIOnce {
 		a.advise(&r, rec)
+	}
+
+	if rec.Job && strings.HasPrefix(r.Endpoint, engine.KeylessEndpoint(rec.Service)) {
+		r.Endpoint, r.Key = "", "" // the library has made these up
+	}
+	if rec.SagaStatus != "" {
+		showSagaStatus(&r, rec)
+	} else if at, ofSaga := positionOf(rec); ofSaga {
+		r.SagaID = a.service.IDs.OfStep(rec.Scope, at.Saga)
 	}
 	return r
 }
@@ -242,7 +264,7 @@ type Search struct {
 // Find returns the stored requests that match q. It first tries a direct read by ID, or by key
 // together with caller and endpoint. If that finds nothing, it reads up to 5,000 rows per page: with
 // q.Caller, that caller's requests and the work that they have caused, and otherwise the whole table. The
-// first page also has the matches among the work that [Admin.Work] lists.
+// first page also has the matches among the work that [Admin.Work] lists. A saga is one result.
 //
 // [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
 // requests, give the key, caller and endpoint together, the caller alone, or the ID.
@@ -265,10 +287,21 @@ func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
 			return page, err
 		}
 	}
-	if len(page.Items) > 0 {
+	if len(page.Items) == 1 { // it may be a step that was requested by its ID
 		return page, nil
 	}
-	return a.scan(ctx, q)
+
+	var err error
+	if len(page.Items) == 0 {
+		page, err = a.scan(ctx, q)
+		if err != nil {
+			return page, err
+		}
+	}
+	page.Items, err = a.foldSteps(ctx, page.Items, func(root *engine.Record) bool {
+		return optional(q.Key, string(root.Scope.Key)) // it has the caller and endpoint of its steps
+	})
+	return page, err
 }
 
 // candidates returns the request IDs that q could refer to: q.Key, which may itself be an ID, and

@@ -48,17 +48,23 @@ type SagaStep struct {
 	FinishedAt time.Time       `json:"finished_at,omitzero"`
 }
 
+// anyStatus selects the sagas of every status.
+const anyStatus = "ANY"
+
 var sagaStatuses = []string{step.Running, step.Undoing, step.UndoFailed, step.Completed, step.Undone}
 
-// Sagas lists the sagas with a status, newest first. status is as in [Saga], and defaults to RUNNING.
+// Sagas lists the sagas with a status, newest first. status is as in [Saga] or ANY, and defaults to RUNNING.
 // Filter.Name selects the name of a saga, and Contains searches the ID, caller and key.
 //
 // A saga is listed once [retryproof.Client.Run] has picked it up, and until it expires. It stays under
 // UNDO_FAILED while an owed undo is called again. To stop one, submit [Cancel] with its ID.
 func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga], error) {
 	status = strings.ToUpper(cmp.Or(status, step.Running))
-	if !slices.Contains(sagaStatuses, status) {
-		return Page[Saga]{}, invalid("the status of a saga must be one of %s", strings.Join(sagaStatuses, ", "))
+	statuses := []string{status}
+	if status == anyStatus {
+		statuses = sagaStatuses
+	} else if !slices.Contains(sagaStatuses, status) {
+		return Page[Saga]{}, invalid("the status of a saga must be ANY or one of %s", strings.Join(sagaStatuses, ", "))
 	}
 	p, err := newPager[Saga](f)
 	if err != nil {
@@ -84,12 +90,74 @@ func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga],
 		position.Name = saga.Name // for Filter.Name
 		return p.offer(saga, position, string(saga.ID), saga.Caller, string(saga.Key))
 	}
-	err = engine.EachSaga(ctx, a.service.DB, a.service.Name, status, p.last.position(), offer)
+	err = engine.EachSaga(ctx, a.service.DB, a.service.Name, statuses, p.last.position(), offer)
 	return p.Page, err
 }
 
 // SagaStatuses returns the lists of the page "sagas".
-func (*view) SagaStatuses() []string { return sagaStatuses }
+func (*view) SagaStatuses() []string { return append([]string{anyStatus}, sagaStatuses...) }
+
+// showSagaStatus makes r describe the saga whose root record is root. That record succeeds as soon as
+// a worker picks it up, which says nothing about the saga.
+func showSagaStatus(r *Request, root *engine.Record) {
+	r.SagaStatus = root.SagaStatus
+	r.State = ""
+	r.Attempts = 0
+	r.FirstCallAt = time.Time{}
+	if root.State.Final() && root.SagaIsOpen() {
+		r.Stage = ""
+		r.FinishedAt = time.Time{}
+	}
+
+	switch root.SagaStatus {
+	case step.Undone:
+		r.Reason = "A step failed or the saga was canceled, so the saga was undone."
+	case step.UndoFailed:
+		r.Reason = "An undo has not succeeded. It is owed unless an operator has settled it by hand."
+	}
+}
+
+// foldSteps replaces the steps among the results of a search with one row for their saga. matches
+// reports whether the search finds a saga by its own record, on this page or another.
+func (a *Admin) foldSteps(ctx context.Context, results []Request, matches func(root *engine.Record) bool) ([]Request, error) {
+	listed := map[retrytype.ID]bool{}
+	for _, r := range results {
+		listed[r.ID] = true
+	}
+
+	folded := []Request{}
+	for _, r := range results {
+		if r.SagaID == "" {
+			folded = append(folded, r)
+			continue
+		}
+		if listed[r.SagaID] {
+			continue
+		}
+
+		root, err := engine.ReadRecord(ctx, a.service.DB, r.SagaID)
+		if err != nil {
+			return nil, err
+		}
+		if root == nil || root.SagaStatus == "" { // an owed undo can outlive its saga
+			folded = append(folded, r)
+			continue
+		}
+
+		listed[root.ID] = true
+		if !matches(root) {
+			saga := a.requestOfOperation(root)
+			saga.Summary = r.Summary
+			folded = append(folded, saga)
+		}
+	}
+	return folded, nil
+}
+
+// isStep reports whether rec is a step or an undo of a saga.
+func isStep(rec *engine.Record) bool {
+	return rec.SagaStatus == "" && rec.Scope == step.Scope(rec.Scope, rec.Name)
+}
 
 // addSaga adds the saga's status and the progress of its steps to r, if rec is the record of a saga
 // or of one of its steps. It also offers [Cancel] for a saga that can still be stopped. It reads only

@@ -15,6 +15,8 @@ import (
 //
 // A page covers up to 5,000 records or about 8 MiB of inputs, so an empty page proves nothing while
 // Page.Next is set. The first page also covers the latest work, and waiting messages.
+//
+// A match in a saga's step returns the saga. If only its steps match, the saga may be on several pages.
 func (a *Admin) Search(ctx context.Context, f Filter) (Page[Request], error) {
 	f.Name, f.Contains = "", strings.TrimSpace(f.Contains)
 	if f.Contains == "" {
@@ -46,6 +48,14 @@ func (a *Admin) Search(ctx context.Context, f Filter) (Page[Request], error) {
 		addAhead(p, likely)
 	}
 
+	p.Items, err = a.foldSteps(ctx, p.Items, func(root *engine.Record) bool {
+		alone := &pager[Request]{filter: p.filter, caller: p.caller}
+		a.offerRecord(alone, root)
+		return len(alone.Items) > 0
+	})
+	if err != nil {
+		return Page[Request]{}, err
+	}
 	slices.SortStableFunc(p.Items, func(a, b Request) int { return b.CreatedAt.Compare(a.CreatedAt) })
 	return p.Page, nil
 }
@@ -158,7 +168,7 @@ func (a *Admin) likelyMatches(ctx context.Context, f Filter) ([]Request, error) 
 	}
 
 	finished := &pager[Request]{filter: exact.filter}
-	if err := a.addFinished(ctx, finished, ""); err != nil {
+	if err := a.addFinished(ctx, finished, func(*engine.Record) bool { return true }); err != nil {
 		return nil, err
 	}
 	found := slices.Concat(exact.Items, finished.Items)

@@ -97,6 +97,19 @@ func (v *view) KindOf(q *control.Queue) string {
 	return v.Words(q.Kind)
 }
 
+// UnreadableError returns the text with which a search finds the work that has Request.Unreadable.
+func (*view) UnreadableError() string { return engine.ErrUnreadable.Error() }
+
+// Timeline returns the history of r, with an entry of the kind "ended" if r has ended.
+func (*view) Timeline(r Request) []Evidence {
+	if r.FinishedAt.IsZero() {
+		return r.Evidence
+	}
+	timeline := append(slices.Clone(r.Evidence), Evidence{Kind: "ended", At: r.FinishedAt})
+	slices.SortStableFunc(timeline, func(a, b Evidence) int { return a.At.Compare(b.At) })
+	return timeline
+}
+
 // Short fits stored text into a cell of a table.
 func (*view) Short(text string) string { return shorten(text, maxSummary) }
 

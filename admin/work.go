@@ -95,7 +95,7 @@ func (a *Admin) eachWork(
 //	running    a worker or the provider is working on it
 //	waiting    due, and waiting for a worker
 //	scheduled  not due yet
-//	finished   operations of the last 7 days, newest first, except those with KeepForever
+//	finished   operations and sagas of the last 7 days, newest first, except those with KeepForever
 //
 // Filter.Name is a Request.Queue or an operation's name. Work that only an operator can advance comes
 // first, and is always listed. Other work may be left out while it is behind 1,000 rows of another stage,
@@ -120,7 +120,7 @@ func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request]
 
 	switch state := scheduler.State(stage); {
 	case state == engine.StageFinished:
-		err = a.addFinished(ctx, p, queueID)
+		err = a.addFinished(ctx, p, func(rec *engine.Record) bool { return listedAsFinished(rec, queueID) })
 	case slices.Contains(control.Stages, state):
 		if err := a.addOperations(ctx, p, state, queueID); err != nil {
 			return p.Page, err
@@ -214,10 +214,21 @@ func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage sched
 // recent is how far back finished work is listed.
 const recent = 7 * 24 * time.Hour
 
-// addFinished adds the operations that have finished in the last 7 days to the page, newest first.
-// queueID selects one queue, or all if it is empty. Failures that await an operator are left out,
-// because they have their own list.
-func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID string) error {
+// listedAsFinished reports whether a record that has ended is in the list "finished" of the queue
+// queueID, or of all queues if that is empty. A saga stands for its steps, unless a step is selected.
+func listedAsFinished(rec *engine.Record, queueID string) bool {
+	if rec.SagaIsOpen() {
+		return false
+	}
+	if queueID == "" {
+		return !isStep(rec)
+	}
+	return queueID == control.QueueID(operationKind, rec.Name)
+}
+
+// addFinished adds the wanted operations that have finished in the last 7 days to the page, newest
+// first. Failures that await an operator are left out, because they have their own list.
+func (a *Admin) addFinished(ctx context.Context, p *pager[Request], wanted func(*engine.Record) bool) error {
 	now, after := a.now(), p.last
 	until := cmp.Or(after.At, now.Add(a.service.Scheduler.Skew)) // another process's clock may be ahead
 
@@ -228,7 +239,7 @@ func (a *Admin) addFinished(ctx context.Context, p *pager[Request], queueID stri
 	finished := engine.Finished{DB: a.service.DB, Service: a.service.Name, Retentions: retentions}
 	resume, err := finished.Each(ctx, now.Add(-recent), until, func(rec *engine.Record) bool {
 		onEarlierPage := rec.UpdatedAt.Equal(after.At) && string(rec.ID) <= after.ID
-		selected := !rec.NeedsReview && optional(queueID, control.QueueID(operationKind, rec.Name))
+		selected := !rec.NeedsReview && wanted(rec)
 		if onEarlierPage || !selected {
 			return true
 		}

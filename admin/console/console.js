@@ -42,17 +42,26 @@ results?.addEventListener('click', async (event) => {
 const inUse = (element) =>
   element.contains(document.activeElement) || element.querySelector(':checked') || !getSelection().isCollapsed;
 
-async function refresh() {
-  const live = document.getElementById('live');
-  if (!document.hidden && !inUse(live)) {
-    const fresh = await load(location.href);
+const phaseOf = (page) => page.getElementById('decisions')?.dataset.phase;
 
-    document.getElementById('stale').hidden = Boolean(fresh?.getElementById('live'));
-    fresh?.getElementById('rare')?.toggleAttribute('open', document.getElementById('rare').open);
-    for (const id of ['summary', 'live', 'nav']) {
-      const [old, part] = [document.getElementById(id), fresh?.getElementById(id)];
-      if (part && !inUse(old)) old.replaceWith(part);
-    }
+function update(fresh) {
+  // Once the work has moved on, its forms are wrong, even if the operator is filling one in.
+  const movedOn = phaseOf(fresh) !== phaseOf(document);
+  if (movedOn) document.getElementById('decisions').replaceWith(fresh.getElementById('decisions'));
+
+  fresh.getElementById('rare')?.toggleAttribute('open', document.getElementById('rare').open);
+  for (const id of ['summary', 'live', 'nav']) {
+    const [old, part] = [document.getElementById(id), fresh.getElementById(id)];
+    if (part && (movedOn || !inUse(old))) old.replaceWith(part);
+  }
+}
+
+async function refresh() {
+  if (!document.hidden) {
+    const fresh = await load(location.href);
+    const loaded = Boolean(fresh?.getElementById('live'));
+    document.getElementById('stale').hidden = loaded;
+    if (loaded) update(fresh);
   }
   setTimeout(refresh, REFRESH_MS);
 }

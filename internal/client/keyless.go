@@ -42,7 +42,7 @@ func (r *Runner) scopeOf(ctx context.Context, item StartItem) (_ retrytype.Scope
 // shard key is appended to it. Work that is started with the job's scope thus stays in the job's
 // Region and on its shard. The shard key is not put in Scope.Caller, because a caller would replace
 // the callers and the tenant that the job inherits from the code that starts it.
-func (c *Client) keylessEndpoint() string { return "service:" + c.config.Service + "/job:" }
+func (c *Client) keylessEndpoint() string { return engine.KeylessEndpoint(c.config.Service) }
 
 // hasKey reports whether the application has chosen the key of rec, so that a duplicate could follow.
 func (c *Client) hasKey(rec *engine.Record) bool {

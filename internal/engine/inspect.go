@@ -195,3 +195,7 @@ func UnresolvedNames(ctx context.Context, db store.DB, service string) ([]string
 func Inspect(s *scheduler.Scheduler, name string) scheduler.Source {
 	return &scheduler.Queue[recordRow]{Scheduler: s, Table: work, Name: name}
 }
+
+// KeylessEndpoint returns the prefix of Scope.Endpoint for a service's jobs that were started without
+// a key.
+func KeylessEndpoint(service string) string { return "service:" + service + "/job:" }

@@ -3,6 +3,7 @@ package engine
 // This file holds what a saga writes besides its steps: the request to cancel it, and its status.
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -120,10 +121,43 @@ func sagasOf(service string) string { return service + " sagas" }
 // The scheduler's index can only be read forward, so this makes it list the newest sagas first.
 func newestFirst(t time.Time) time.Time { return scheduler.Never.Add(-t.Sub(time.Unix(0, 0))) }
 
-// EachSaga calls f for the root of each of the service's sagas with a status, newest first, until f
-// returns false.
+// EachSaga calls f for the root of each of the service's sagas with one of the statuses, newest first,
+// until f returns false. The roots may lack their inputs.
 func EachSaga(
-	ctx context.Context, db store.DB, service, status string, after scheduler.Cursor, f func(*Record, scheduler.Cursor) bool,
+	ctx context.Context, db store.DB, service string, statuses []string, after scheduler.Cursor,
+	f func(*Record, scheduler.Cursor) bool,
 ) error {
-	return EachUnresolved(ctx, db, sagasOf(service), status, after, f)
+	type entry struct {
+		root *Record
+		at   scheduler.Cursor
+	}
+
+	// The index has a separate range for each status, so merge a page of each.
+	for {
+		var merged []entry
+		for _, status := range statuses {
+			full := len(merged) + ScanPage
+			add := func(root *Record, at scheduler.Cursor) bool {
+				merged = append(merged, entry{root: root, at: at})
+				return len(merged) < full
+			}
+			if err := EachUnresolved(ctx, WithoutInputs(db), sagasOf(service), status, after, add); err != nil {
+				return err
+			}
+		}
+		slices.SortFunc(merged, func(a, b entry) int {
+			return cmp.Or(a.at.Due.Compare(b.at.Due), cmp.Compare(a.root.ID, b.root.ID))
+		})
+
+		// Beyond one page, a range may have newer sagas that were not read.
+		for _, next := range merged[:min(len(merged), ScanPage)] {
+			if !f(next.root, next.at) {
+				return nil
+			}
+			after = next.at
+		}
+		if len(merged) < ScanPage {
+			return nil
+		}
+	}
 }

@@ -116,3 +116,27 @@ func TestAdmin_RedrivesAnOldDeadLetterOnlyIfForced(t *testing.T) {
 	p.click("all-redrive")
 	p.await(`!!document.querySelector('main li:has([data-value=done]) [data-value=forced]')`)
 }
+
+func TestAdmin_KeepsTheResolveFormUntilTheWorkEnds(t *testing.T) {
+	s := newShop(t)
+	scope := retrytype.Scope{Caller: "ann", Key: "k1"}
+	if _, err := s.topUp.Do(t.Context(), scope, map[string]int{"amount": 30}); err == nil {
+		t.Fatal("the call has succeeded")
+	}
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	p := openTab(t, server.URL+"/staff/retries/request?id="+string(s.topUp.ID(scope)))
+	p.inspect("request")
+
+	p.await(`reason.value = 'checking', refresh().then(() => window.refreshed = true), true`)
+	p.await(`window.refreshed && reason.value === 'checking'`)
+
+	// The webhook arrives while the operator is copying the provider's key.
+	p.await(`(getSelection().selectAllChildren(document.querySelector('#live dd.id')), true)`)
+	report := retryproof.Report[cardCharge]{Source: "webhook", Reply: cardCharge{ID: "ch_1"}}
+	_, err := s.topUp.Report(t.Context(), s.topUp.ID(scope), report)
+	s.must(err)
+	p.await(`refresh(), true`)
+	p.await(`!!document.querySelector('#summary [data-value=SUCCEEDED]') && !document.querySelector('#resolve, #too-early')`)
+	p.inspect("request")
+}

@@ -150,3 +150,19 @@ func TestAdmin_WakesASagaOnlyByAConfirmedClick(t *testing.T) {
 	p.do(chromedp.Navigate(console + "request?id=" + string(id)))
 	p.await(`!!document.querySelector('#summary [data-value=COMPLETED]')`)
 }
+
+func TestAdmin_ShowsARefundThatIsOwedAsOneRow(t *testing.T) {
+	s := newShop(t)
+	s.broken.Store(true)
+	s.startCheckout()
+	s.advanceSagas()
+
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	p := openTab(t, server.URL+"/staff/retries/")
+	for _, page := range []string{"search", "finished", "sagas"} {
+		p.do(chromedp.Navigate(server.URL + "/staff/retries/" + page + "?contains=cart-7&status=ANY"))
+		p.inspect(page)
+		p.await(`[...document.querySelectorAll('main .badge')].map((e) => e.dataset.value).join() === 'UNDO_FAILED'`)
+	}
+}

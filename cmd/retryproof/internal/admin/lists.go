@@ -20,9 +20,10 @@ import (
 
 var (
 	requests = table[admin.Request]{
-		[]any{"id", "state", "operation", "caller", "attempts", "since", "last error"},
+		[]any{"id", "state", "operation", "caller", "attempts", "since", "ended", "last error"},
 		func(r admin.Request) []any {
-			return []any{string(r.ID), cmp.Or(string(r.State), r.Stage), r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), r.LastError}
+			state := cmp.Or(r.SagaStatus, string(r.State), r.Stage)
+			return []any{string(r.ID), state, r.Operation, r.Caller, r.Attempts, stamp(r.CreatedAt), stamp(r.FinishedAt), r.LastError}
 		},
 	}
 	needs = table[admin.Request]{
@@ -131,7 +132,7 @@ type workCommand struct {
 }
 
 type sagasCommand struct {
-	Status string `arg:"" optional:"" help:"running (the default), undoing, undo_failed, completed or undone."`
+	Status string `arg:"" optional:"" help:"running (the default), undoing, undo_failed, completed, undone or any."`
 	listCommand
 }
 
@@ -193,6 +194,9 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		t.Row("dead letters", s.OutboxDeadLetters+s.InboxDeadLetters)
 		for _, queue := range s.FailingQueues {
 			t.Row("all work is failing", queue)
+		}
+		for _, queue := range s.Unreadable {
+			t.Row("unreadable work", queue)
 		}
 		for _, queue := range s.NotRunning {
 			t.Row("no process runs", queue)
