@@ -34,6 +34,9 @@ const (
 	// [Saga] or of its unfinished step, it does what saga.Saga.Cancel does.
 	// A process that does not define a job cancels it immediately, and deletes its input.
 	// A job of Client.Every skips the time that is failing.
+	//
+	// To cancel several targets, [Pause] their queues first, or [Admin.Submit] returns CodeInvalid. Whole
+	// sagas, jobs that no process runs, and operations in the stage "scheduled", need no pause.
 	Cancel Kind = control.Cancel
 
 	// Pause is the action that stops a queue in all replicas within about a second, until Resume.
@@ -268,6 +271,9 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	}
 
 	if err := a.checkBatch(ctx, c); err != nil {
+		return nil, err
+	}
+	if err := a.checkPaused(ctx, c); err != nil {
 		return nil, err
 	}
 	defer a.latest.Store(nil) // the actions make the console's cached counts stale

@@ -3,7 +3,10 @@ package admin
 import (
 	"context"
 	"slices"
+	"strings"
 
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -65,4 +68,52 @@ func (a *Admin) findTarget(ctx context.Context, id string) (target, error) {
 		t.mayDuplicate = true
 	}
 	return t, nil
+}
+
+// checkPaused rejects a Cancel of several targets that workers could take first. Each target needs its
+// own transactions, so the workers of a draining queue would usually be faster.
+func (a *Admin) checkPaused(ctx context.Context, c Command) error {
+	if c.Kind != Cancel || len(c.Targets) == 1 {
+		return nil
+	}
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	queues, err := a.service.Queues(ctx)
+	if err != nil {
+		return err
+	}
+	notRunning, err := a.service.NotRunning(ctx, false)
+	if err != nil {
+		return err
+	}
+
+	var unpaused []string
+	for _, id := range c.Targets {
+		rec, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(id))
+		if err != nil {
+			return err
+		}
+
+		// The ID of work without a record, such as a message, begins with that of its queue.
+		path := id
+		if rec != nil {
+			// Only work that a worker is about to take can be missed. A saga is canceled at whatever step it is.
+			stage := rec.Stage(a.now())
+			if rec.SagaStatus != "" || stage == scheduler.Scheduled || needsOperator(stage) {
+				continue
+			}
+			queueID := control.QueueID(operationKind, rec.Name)
+			if rec.Job && slices.Contains(notRunning, queueID) {
+				continue
+			}
+			path = queueID + "/"
+		}
+		for _, q := range queues {
+			if !q.Paused && strings.HasPrefix(path, q.ID+"/") {
+				unpaused = append(unpaused, q.ID)
+			}
+		}
+	}
+	return control.RequirePause(unpaused)
 }

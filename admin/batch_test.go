@@ -104,3 +104,36 @@ func TestCallAgain_CanBeForcedOnceAReopenedFailureStalls(t *testing.T) {
 		c.Force = true
 	}
 }
+
+func TestCancel_OfSeveralNeedsAPausedQueue(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.callErr = nil
+	drained := []string{s.start("a", 0), s.start("b", 0)}
+	s.step("recover:pay")
+	waiting := []string{s.start("c", 0), s.start("d", 0)}
+	messages := []string{"subscription/billing/1", "subscription/billing/2"}
+
+	for _, targets := range [][]string{waiting, drained, messages} {
+		equal(t, "code", codeOf(s.Submit(t.Context(), command(admin.Cancel, targets...))), retrytype.CodeInvalid)
+	}
+	equal(t, "stored actions", len(all(s, s.Actions, admin.Filter{})), 0)
+
+	// No worker is about to take work that is not due.
+	s.submit(s.Admin, command(admin.Cancel, s.start("e", day), s.start("f", day)), admin.Done, admin.Done)
+
+	s.submit(s.Admin, command(admin.Pause, "operation/pay"), admin.Done)
+	s.submit(s.Admin, command(admin.Cancel, waiting...), admin.Done, admin.Done)
+}
+
+func TestCancel_OfARemovedJobNeedsNoPause(t *testing.T) {
+	t.Parallel()
+	old := newShop(t)
+	job := must(retryproof.DefineJob(old.client, "mail", deliver))
+	old.step("manifest")
+	leftovers := []string{old.startMail(job), old.startMail(job)}
+
+	s := openShop(t, old.db.Store)
+	s.clock.Advance(time.Hour)
+	s.submit(s.Admin, command(admin.Cancel, leftovers...), admin.Done, admin.Done)
+}

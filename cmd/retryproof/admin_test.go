@@ -329,3 +329,24 @@ func TestAdmin_RunsEarlyAndRedrivesLateOnlyWithForce(t *testing.T) {
 	p.admin(1, "--force", "redrive --all dead-letters --reason r")
 	p.admin(1, "no such account", "redrive --all dead-letters --force --reason r") // the handler has run
 }
+
+func TestAdmin_CancelsABacklogOnlyWhileItsQueueIsPaused(t *testing.T) {
+	t.Setenv(adminapi.TokenVariable, "token")
+	p := newPayer(t, freshDatabases["sqlite"](t), "shop", time.Now())
+	p.work("") // the queue has a worker
+	p.order("rent")
+	p.order("wages")
+
+	console, err := admin.New(p.client).Handler(admin.Config{
+		Authorize: func(*http.Request) (string, error) { return "olga", nil },
+	})
+	p.must(err)
+	server := httptest.NewServer(console)
+	defer server.Close()
+	p.api = server.URL + "/"
+
+	p.admin(2, "retryproof admin pause operation/payout", "cancel --all waiting --name payout --max 1 --reason r")
+	p.admin(0, "done", "pause operation/payout --reason r")
+	p.admin(0, "done", "cancel --all waiting --name payout --reason r")
+	p.admin(0, "VOID", "work finished")
+}

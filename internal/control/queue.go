@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // sourceStages lists the stages that every scheduler.Source has.
@@ -39,6 +40,19 @@ type Queue struct {
 
 // QueueID returns the value for Queue.ID.
 func QueueID(kind, name string) string { return kind + "/" + url.PathEscape(name) }
+
+// RequirePause returns the CodeInvalid error for a bulk cancel in queues that are not paused, or nil
+// if there are none. The IDs may repeat.
+func RequirePause(unpaused []string) error {
+	if len(unpaused) == 0 {
+		return nil
+	}
+	ids := slices.Compact(slices.Sorted(slices.Values(unpaused)))
+	message := "workers would run this work before it is canceled, so nothing was changed; " +
+		"first pause it on the console's page Queues, or with 'retryproof admin pause " + strings.Join(ids, " ") +
+		" --reason REASON', and resume it once every cancel is done"
+	return retrytype.Reject(retrytype.CodeInvalid, message, nil)
+}
 
 // Count formats the amount of work in a stage, such as "7" or "1000+". It is "?" if that is unknown.
 func (q *Queue) Count(stage scheduler.State) string {

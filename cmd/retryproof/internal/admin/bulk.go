@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/cmd/internal/adminapi"
 	"github.com/retryproof/retryproof/cmd/internal/cli"
+	"github.com/retryproof/retryproof/internal/control"
 )
 
 // batchSize is the most items in one page or command of the API.
@@ -82,6 +83,8 @@ func (x *bulkCommand) run(ctx context.Context, c *Command, out cli.Output, comma
 type item struct {
 	ID           string       `json:"id"`
 	Operation    string       `json:"operation"`
+	Queue        string       `json:"queue"`
+	Paused       bool         `json:"paused"`
 	Actions      []admin.Kind `json:"actions"`
 	OneAtATime   []admin.Kind `json:"one_at_a_time"`
 	MayDuplicate bool         `json:"may_duplicate"`
@@ -113,6 +116,31 @@ func checkDuplicates(items []item, accepted int) error {
 	return nil
 }
 
+// checkPaused returns an error unless the queues of the items are paused. The service has the same
+// rule, but may reject a later batch after it has accepted the first.
+func checkPaused(ctx context.Context, api *adminapi.Client, items []item) error {
+	var unpaused []string
+	for _, each := range items {
+		if !each.Paused {
+			unpaused = append(unpaused, each.Queue)
+		}
+	}
+	if len(unpaused) == 0 {
+		return nil
+	}
+
+	// The queue of a removed job has no workers, and may no longer accept a pause.
+	var overview struct{ Status admin.Status }
+	if err := api.Get(ctx, "queues", nil, &overview); err != nil {
+		return err
+	}
+	unpaused = slices.DeleteFunc(unpaused, func(id string) bool { return slices.Contains(overview.Status.NotRunning, id) })
+	if err := control.RequirePause(unpaused); err != nil {
+		return cli.Misuse(err)
+	}
+	return nil
+}
+
 // match returns the items of the list in --all that the filter selects. It skips those to which the
 // action kind cannot be applied in bulk. It returns an error if no item is left, or more than --max.
 //
@@ -135,6 +163,11 @@ func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.O
 				items = append(items, each)
 			} else {
 				skipped++
+			}
+		}
+		if kind == admin.Cancel && x.All != "scheduled" {
+			if err := checkPaused(ctx, api, items); err != nil {
+				return nil, err
 			}
 		}
 		if len(items) > x.Max {
