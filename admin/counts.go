@@ -191,8 +191,8 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 		}
 	}
 	slices.SortFunc(s.Queues, func(a, b *control.Queue) int { return strings.Compare(a.ID, b.ID) })
-	s.unused = a.unusedPages(s.Queues)
-	return s, nil
+	s.unused, err = a.unusedPages(ctx, s.Queues)
+	return s, err
 }
 
 // countOtherWork counts by stage the work in a queue that has no unfinished or failed operations,

@@ -1,11 +1,13 @@
 package admin
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
 )
 
@@ -77,26 +79,22 @@ func (v *view) menuItems(pages []string, latest *summary) (items []menuItem) {
 }
 
 // unusedPages returns the pages of the features that a service with these queues does not use.
-func (a *Admin) unusedPages(queues []*control.Queue) []string {
+func (a *Admin) unusedPages(ctx context.Context, queues []*control.Queue) ([]string, error) {
 	kinds := map[string]bool{}
-	calls := map[string]bool{} // the operations that are not known to be jobs
+	hasCalls := false // an operation that is not known to be a job
 	for _, q := range queues {
 		kinds[q.Kind] = true
 		op := a.service.Operation(q.Name)
 		isJob := op != nil && op.Job
 		if q.Kind == manifest.Operation && !isJob {
-			calls[q.Name] = true
+			hasCalls = true
 		}
 	}
 
-	// A saga defines one operation with its own name, and one named "saga.step" for each step.
-	isStep := func(q *control.Queue) bool {
-		for i, char := range q.Name {
-			if char == '.' && calls[q.Name[:i]] {
-				return true
-			}
-		}
-		return false
+	// A saga's queues look like those of any operation.
+	hasSagas, err := engine.HasSagas(ctx, a.service.DB, a.service.Name)
+	if err != nil {
+		return nil, err
 	}
 
 	var unused []string
@@ -106,14 +104,14 @@ func (a *Admin) unusedPages(queues []*control.Queue) []string {
 	if !kinds[manifest.Operation] {
 		unused = append(unused, "failed", "finished")
 	}
-	if len(calls) == 0 {
+	if !hasCalls {
 		unused = append(unused, "unknown", "held", "conflicts")
 	}
-	if !slices.ContainsFunc(queues, isStep) {
+	if !hasSagas {
 		unused = append(unused, "sagas")
 	}
 	if !kinds[manifest.Subscription] {
 		unused = append(unused, "dead-letters")
 	}
-	return unused
+	return unused, nil
 }

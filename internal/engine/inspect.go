@@ -161,6 +161,12 @@ func FindUnresolved(
 	return found, err
 }
 
+// HasSagas reports whether [EachSaga] would find a saga with any status.
+func HasSagas(ctx context.Context, db store.DB, service string) (bool, error) {
+	root, err := FindUnresolved(ctx, db, sagasOf(service), "", func(*Record) bool { return true })
+	return root != nil, err
+}
+
 // maxSearched limits [FindUnresolved] and [MayHaveRecords]. An index by name would cost every request.
 const maxSearched = 10_000
 

@@ -58,6 +58,7 @@ func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
 	t.Cleanup(server.Close)
 	page := server.URL + "/staff/retries/request?id=" + string(id)
 	p := openTab(t, page)
+	p.assert(`!!document.querySelector('nav [href=sagas]')`)
 	p.inspect("request")
 	p.await(`[...document.querySelectorAll('#saga li')].map((e) => e.querySelector('b').innerText + ' ' + e.querySelector('.badge').innerText)
 		.join().toLowerCase() === 'reserve succeeded,charge succeeded,ship failed,refund failed,release succeeded'`)
