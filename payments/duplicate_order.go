@@ -7,6 +7,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -78,17 +79,29 @@ func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID)
 	if first == "" {
 		return nil
 	}
-	for _, payment := range []retrytype.ID{first, id} {
-		p, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(payment))
-		if err != nil {
-			return err
-		}
-		if p != nil && p.isUnpaid() {
-			return nil
-		}
+	earlier, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(first))
+	if err != nil {
+		return err
+	}
+	if earlier != nil && earlier.isUnpaid() {
+		return nil
+	}
+	duplicate, err := PaymentsTable.Find(ctx, s.deps.DB, store.S(id))
+	if err != nil {
+		return err
+	}
+	if duplicate != nil && duplicate.isUnpaid() {
+		return nil
 	}
 
-	detail := fmt.Sprintf("the order was already paid by %s; refund one of the two payments", first)
+	// Each duplicate names itself. Given a choice, an operator could pick the first payment for all of
+	// an order's conflicts, and refund only one of several duplicates.
+	detail := fmt.Sprintf("refund this payment, %s, because its order was already paid by %s", id, first)
+	if duplicate != nil {
+		amount := s.deps.Currencies.Format(duplicate.Amount, duplicate.Currency)
+		detail = fmt.Sprintf("refund this payment, %s (%s), because order %q was already paid by %s",
+			id, amount, conv.Printable(duplicate.OrderID), first)
+	}
 	isNew, err := admin.New(s.client).RecordConflict(ctx, id, "ledger", detail)
 	if isNew {
 		s.deps.Metrics.Add("retryproof_duplicate_orders_total", 1)

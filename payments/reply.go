@@ -53,7 +53,7 @@ func (o *Operation) checkReply(t Transfer, reply string) error {
 	defer cancel()
 	named, err := o.retrieve(ctx, ref)
 	if errs.IsNotFound(err) {
-		return nil // no money can move under this ID, and reconciliation reports it
+		return fmt.Errorf("the processor has no %s with the ID %s; copy the ID from its dashboard", o.Kind, ref)
 	}
 	if err != nil {
 		return fmt.Errorf("%s cannot be checked at the processor; try again later: %w", ref, err)

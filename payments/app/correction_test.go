@@ -43,7 +43,7 @@ func TestPendingRefund_NeedsNoOperatorForAWeek(t *testing.T) {
 	if got := listed[admin.Request](w, "unknown"); len(got) != 0 {
 		t.Errorf("got %d unknown outcomes, want none", len(got))
 	}
-	wantAction(t, w.force(id, "SUCCEEDED", "re_guess", "it looks fine"), admin.Failed)
+	wantAction(t, w.succeedWrongly(id, "re_guess", "it looks fine"), admin.Failed)
 	wantAction(t, w.force(id, "VOID", "", "it takes too long"), admin.Failed)
 
 	w.recoverForDays(2)
@@ -112,7 +112,11 @@ func (b *blindWorld) guess(id, state, reference string) {
 	b.clock.Advance(searchWait)
 	b.awaitCheck()
 	b.clock.Advance(searchWait)
-	wantAction(b.t, b.force(id, state, reference, "a guess"), admin.Done)
+	if state == "SUCCEEDED" {
+		wantAction(b.t, b.succeedWrongly(id, reference, "a guess"), admin.Done)
+	} else {
+		wantAction(b.t, b.force(id, state, reference, "a guess"), admin.Done)
+	}
 	b.searchDown = false
 }
 

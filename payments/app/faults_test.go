@@ -27,6 +27,8 @@ type processor struct {
 	// refunds are the refund requests, and aroundRefund intercepts them.
 	refunds      []psp.RefundRequest
 	aroundRefund func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error)
+
+	misreported sync.Map // from a made-up ID to the reference that it is returned with
 }
 
 // refunding runs a refund.
@@ -94,6 +96,9 @@ func (p *processor) Charge(ctx context.Context, r psp.ChargeRequest) (psp.Charge
 }
 
 func (p *processor) Retrieve(ctx context.Context, id string) (psp.Charge, error) {
+	if reference, ok := p.misreported.Load(id); ok {
+		return psp.Charge{ID: id, Reference: reference.(string), State: psp.Succeeded}, nil
+	}
 	p.mu.Lock()
 	p.calls["retrieve"]++
 	p.mu.Unlock()

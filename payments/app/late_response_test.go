@@ -178,7 +178,7 @@ func TestConflict_MistypedManualReference(t *testing.T) {
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
-		wantAction(t, w.force("", "SUCCEEDED", "ch_typo", "seen in the dashboard"), admin.Done)
+		wantAction(t, w.succeedWrongly("", "ch_typo", "seen in the dashboard"), admin.Done)
 		return next(ctx, r)
 	})
 	w.resolve(0)

@@ -192,6 +192,7 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 		{method: http.MethodGet, path: operatorPath()},
 		{path: "/admin/reconcile.json", body: period},
 		{path: "/admin/replay.json", body: period},
+		{path: "/admin/refund.json", body: period},
 	} {
 		for _, token := range []string{"t-u1", "t-m1", "none", "alice"} {
 			a.token = token
@@ -224,7 +225,8 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			w.settleSearch("")
 			w.at(3600)
 			resolve, detail := w.resolveManually, "seen in the dashboard"
-			if c.state == "SUCCEEDED" { // the processor has no such charge
+			if c.state == "SUCCEEDED" { // the processor's search has no such charge
+				w.psp.misreported.Store(c.reference, refOf("u1", keyK1))
 				wantAction(t, resolve("", c.state, c.reference, detail), admin.Failed)
 				resolve, detail = w.force, "forced: "+detail
 			}
@@ -258,6 +260,8 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 func TestResolution_FinalStateIsKept(t *testing.T) {
 	t.Parallel()
 	w := unknown(t)
+	w.psp.misreported.Store("ch_1", refOf("u1", keyK1))
+	w.psp.misreported.Store("ch_2", refOf("u1", keyK1))
 	wantAction(t, w.force("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
 	wantAction(t, w.resolveManually("", "SUCCEEDED", "ch_1", "seen"), admin.Done)
 	rejected := func(got admin.Action, words string) {
@@ -307,7 +311,7 @@ func TestResolution_RejectsInvalidFields(t *testing.T) {
 
 	w.clock.Advance(searchWait) // so that only the reference is wrong
 	for _, reference := range []string{"ch é", "ch_1\u200b", "ch_1\n", long[:201]} {
-		wantAction(t, w.force("", "SUCCEEDED", reference, "x"), admin.Failed)
+		wantAction(t, w.succeedWrongly("", reference, "x"), admin.Failed)
 		wantAction(t, w.force("", "FAILED", reference, "x"), admin.Failed)
 	}
 
@@ -330,7 +334,8 @@ func TestResolution_OfRefund(t *testing.T) {
 			wantAction(t, w.resolveManually("ref_missing", state, reference, "x"), admin.Failed)
 			w.settleSearch(id)
 			resolve := w.resolveManually
-			if state == "SUCCEEDED" { // the processor has no such refund
+			if state == "SUCCEEDED" { // the processor's search has no such refund
+				w.psp.misreported.Store(reference, idOne.Name(id))
 				resolve = w.force
 			}
 			for range 2 {

@@ -60,7 +60,7 @@ func TestPending_CannotBeResolvedByHand(t *testing.T) {
 			b.clock.Advance(searchWait)
 			wantAction(t, b.force(id, "VOID", "", "it takes too long"), admin.Failed)
 			wantAction(t, b.force(id, "FAILED", "", "it takes too long"), admin.Failed)
-			wantAction(t, b.force(id, "SUCCEEDED", "guess", "it looks fine"), admin.Failed)
+			wantAction(t, b.succeedWrongly(id, "guess", "it looks fine"), admin.Failed)
 
 			b.core.ClearFaults()
 			b.clock.Advance(2 * day)

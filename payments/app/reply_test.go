@@ -1,6 +1,7 @@
 package app_test
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"testing"
@@ -72,4 +73,32 @@ func TestResolve_ChecksTheNamedCharge(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestResolve_RejectsAnIDThatTheProcessorLacks(t *testing.T) {
+	t.Parallel()
+	b := newBlindWorld(t)
+	wantAction(t, b.force(b.unknownPayment("pm_declined"), "SUCCEEDED", "pi_42", "from the guide"), admin.Failed)
+	b.wantState(keyK1, retrytype.StateUnknown)
+
+	b = newBlindWorld(t)
+	wantAction(t, b.force(b.unknownRefund("pm_1"), "SUCCEEDED", "re_42", "from the guide"), admin.Failed)
+}
+
+// succeedWrongly forces the success of id, by default K1's payment, with a made-up ID. The processor
+// confirms that ID only during the resolution.
+func (w *world) succeedWrongly(id, madeUp, reason string) admin.Action {
+	w.t.Helper()
+	id = cmp.Or(id, string(idOf("u1", keyK1)))
+	w.psp.misreported.Store(madeUp, idOne.Name(id))
+	defer w.psp.misreported.Delete(madeUp)
+
+	return w.force(id, "SUCCEEDED", madeUp, reason)
+}
+
+func (p *processor) RetrieveRefund(ctx context.Context, id string) (psp.Refund, error) {
+	if reference, ok := p.misreported.Load(id); ok {
+		return psp.Refund{ID: id, Reference: reference.(string), State: psp.Succeeded}, nil
+	}
+	return p.Client.RetrieveRefund(ctx, id)
 }
