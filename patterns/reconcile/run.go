@@ -73,9 +73,13 @@ type Report struct {
 	Differences []Difference `json:"differences"`
 }
 
-// Open reports whether any difference still needs an operator's attention.
-func (r Report) Open() bool {
-	return slices.ContainsFunc(r.Differences, func(d Difference) bool { return !d.Settled })
+// Open reports whether any difference still needs an operator's attention. [SettledLate] does
+// not, nor does an operation that is pending on both sides, because the two records agree.
+func (r Report) Open() bool { return slices.ContainsFunc(r.Differences, Difference.open) }
+
+func (d Difference) open() bool {
+	pending := d.Kind == Unresolved && d.Remote != nil && !d.Remote.State.Final()
+	return !d.Settled && d.Kind != SettledLate && !pending
 }
 
 // Run compares the application's entries (ours) with the provider's (theirs) for the period

@@ -102,7 +102,7 @@ func withDifferences(t *testing.T) (*world, []string) {
 	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
 
 	missing := w.open("missing")
-	wantAction(t, w.force(string(missing), "SUCCEEDED", "ch_missing", "confirmed by support"), admin.Done)
+	wantAction(t, w.succeedWrongly(string(missing), "ch_missing", "confirmed by support"), admin.Done)
 	void := idOf("u1", "void")
 	wantBodyState(t, w.resolveKey("void"), http.StatusOK, "VOID")
 	w.chargeDirectly(void, 3000)
@@ -281,5 +281,31 @@ func TestReconcile_ReportsSettleErrors(t *testing.T) {
 	}
 	if w.log.lines("settled=1 failed=1") != 1 {
 		t.Error("the log does not count it")
+	}
+}
+
+func TestReconcile_SlowChargeLeavesNothingOpen(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{2 * time.Minute, 5 * time.Hour} {
+		w := newWorld(t, withLister)
+		w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
+		want(t, w.send(request{key: keyK1}), http.StatusAccepted, "")
+		w.clock.Advance(delay)
+		w.recoverFor(time.Minute)
+		w.wantCharges(1)
+
+		got, err := w.system.Repair.Reconcile(t.Context(), "alice", start, start.Add(time.Hour), reconcile.Config{})
+		if err != nil || got.Payments.Local != 1 || got.Payments.Open() {
+			t.Errorf("charged after %v: got %+v, %v, want nothing open", delay, got.Payments, err)
+		}
+	}
+}
+
+func TestReconcile_PendingRefundLeavesNothingOpen(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withLister)
+	w.pendingRefund(day)
+	if got := w.reconcileAll(false).Refunds; got.Local != 1 || got.Open() {
+		t.Errorf("got %+v, want nothing open", got)
 	}
 }

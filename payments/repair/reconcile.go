@@ -3,6 +3,7 @@ package repair
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -54,12 +55,19 @@ func (s *Service) Reconcile(
 	compare := func(op *operation, rebuiltBefore int64) (reconcile.Report, error) {
 		remote := &remoteBook{operation: op, settle: c.Settle, adjusted: adjusted.explained}
 		report, err := reconcile.Run(ctx, localBook{operation: op, actor: actor}, remote, from, to, c)
+		out.OtherInstallations += remote.skipped
+		if err != nil {
+			return report, err
+		}
+		if err := op.recheckMissing(ctx, &report, adjusted.explained); err != nil {
+			return report, err
+		}
+
 		if c.Settle {
 			report.Settled += int(op.rebuilt.Load() - rebuiltBefore)
 			op.correct(ctx, &report, actor)
 		}
-		out.OtherInstallations += remote.skipped
-		return report, err
+		return report, nil
 	}
 	if out.Payments, err = compare(s.charges, chargesBefore); err != nil {
 		return out, err
@@ -73,6 +81,38 @@ func (s *Service) Reconcile(
 	}
 	out.Unposted, err = s.reconcileLedger(ctx, from, to, c.Settle)
 	return out, err
+}
+
+// recheckMissing looks further for the successes that the report lists as missing at the processor.
+// Recovery may make a call up to Config.PSPWindow after its request, and so long after the period.
+// Listing that much is slow, so it is done only if something is missing.
+func (o *operation) recheckMissing(ctx context.Context, report *reconcile.Report, adjusted map[string]bool) error {
+	missing := map[string]bool{}
+	for _, d := range report.Differences {
+		if d.Kind == reconcile.MissingRemote {
+			missing[d.Local.Reference] = true
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+
+	remote := &remoteBook{operation: o, adjusted: adjusted}
+	config := reconcile.Config{Slack: o.s.system.Config().PSPWindow + processorSkew}
+	wider, err := reconcile.Run(ctx, localBook{operation: o}, remote, report.From, report.To, config)
+	if err != nil {
+		return err
+	}
+
+	wasMissing := func(d reconcile.Difference) bool { return d.Local != nil && missing[d.Local.Reference] }
+	report.Remote = wider.Remote
+	report.Differences = slices.DeleteFunc(report.Differences, wasMissing)
+	for _, d := range wider.Differences {
+		if wasMissing(d) {
+			report.Differences = append(report.Differences, d)
+		}
+	}
+	return nil
 }
 
 // correct settles the differences in which the processor contradicts a final outcome. An error is
