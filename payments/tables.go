@@ -111,6 +111,7 @@ var PaymentsTable = store.NewTable("payments", paymentColumns,
 	store.Index{Name: "created", By: []string{"created_at"}},
 	store.Index{Name: "orders", By: []string{"order_id", "merchant_id", "caller", "created_at"}},
 	store.Index{Name: "buyers", By: []string{"caller", "created_at"}},
+	store.Index{Name: "shop_buyers", By: []string{"buyer", "created_at"}},
 	store.Index{Name: "merchants", By: []string{"merchant_id", "created_at"}},
 	store.Index{Name: "keys", By: []string{"idempotency_key", "created_at"}},
 )

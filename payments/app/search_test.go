@@ -169,3 +169,40 @@ func TestJobs_ReportsQueueDelay(t *testing.T) {
 		t.Errorf("got %s, want a delay of 2 s", got)
 	}
 }
+
+func TestSearch_FindsOrdersThatLookLikeIDs(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withOperators)
+	for i, name := range []string{"ref_1001", "pay_77", idOne.Name("7")} {
+		key := fmt.Sprint("pay_key", i)
+		want(t, w.send(request{key: key, body: strings.Replace(order(100), "42", name, 1)}), http.StatusCreated, "")
+
+		id := string(idOf("u1", key))
+		if got := w.found(name) + ", " + w.found(key); got != "order "+id+", key "+id {
+			t.Errorf("%s: got %q, want %s by order and by key", name, got, id)
+		}
+	}
+}
+
+func TestSearch_FindsAShopsBuyer(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withOperators)
+	want(t, w.send(saleTo("ann", 1, "pm_1")), http.StatusCreated, "")
+	want(t, w.send(saleTo("joanna", 2, "pm_1")), http.StatusCreated, "")
+	if got := w.found("ann"); !strings.HasPrefix(got, "buyer pay_") || strings.Contains(got, ",") {
+		t.Errorf("got %q, want only ann's payment", got)
+	}
+}
+
+func TestSearch_MissFallsThroughToStoredText(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
+
+	id := string(idOf("u1", keyK1))
+	for _, text := range []string{id[:12], keyRa, w.core.Refunds()[0].ID} {
+		if got := w.found(text); got != "text "+id {
+			t.Errorf("%s: got %q, want %s", text, got, id)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,11 +14,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// paymentsByTime reads the payments of one caller, or of payments.AnyCaller, newest first. Those of
+// paymentsByTime reads the payments of one buyer, or of payments.AnyCaller, newest first. Those of
 // the same instant are in order of ID. Its times are in Unix microseconds.
 type paymentsByTime struct {
-	db     store.DB
-	caller string
+	db    store.DB
+	buyer string // a caller, or a merchant's own ID for its customer
 }
 
 // page returns up to maxFound payments, newest first, and the cursor of the next page, if there is
@@ -93,9 +94,11 @@ func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Pa
 // afterID is set, the payments created exactly at from are included only if their ID sorts after
 // afterID.
 func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, until int64) ([]*payments.Payment, error) {
-	list := store.List{Index: "created", Limit: probeRows}
-	if b.caller != payments.AnyCaller {
-		list.Index, list.Prefix = "buyers", []store.Value{store.S(b.caller)}
+	list := store.List{Limit: probeRows}
+	indexes := []string{"created"}
+	if b.buyer != payments.AnyCaller {
+		indexes = []string{"buyers", "shop_buyers"}
+		list.Prefix = []store.Value{store.S(b.buyer)}
 	}
 	position := []store.Value{store.N(from - 1)}
 	if afterID != "" {
@@ -103,14 +106,27 @@ func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, un
 	}
 	list.After = slices.Concat(list.Prefix, position)
 
-	rows, err := payments.PaymentsTable.Rows(ctx, b.db, list)
-	return slices.DeleteFunc(rows, func(p *payments.Payment) bool { return p.CreatedAt.UnixMicro() >= until }), err
+	var rows []*payments.Payment
+	for _, index := range indexes {
+		list.Index = index
+		found, err := payments.PaymentsTable.Rows(ctx, b.db, list)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, found...)
+	}
+
+	slices.SortFunc(rows, func(x, y *payments.Payment) int {
+		return cmp.Or(x.CreatedAt.Compare(y.CreatedAt), cmp.Compare(x.ID, y.ID))
+	})
+	rows = rows[:min(len(rows), probeRows)]
+	return slices.DeleteFunc(rows, func(p *payments.Payment) bool { return p.CreatedAt.UnixMicro() >= until }), nil
 }
 
-// latest returns one page of a caller's payments, newest first, and the cursor of the next page. It
+// latest returns one page of a buyer's payments, newest first, and the cursor of the next page. It
 // reads each unfinished payment again, because its row does not distinguish PENDING from UNKNOWN.
-func (s *Server) latest(ctx context.Context, caller, cursor string) (list []payments.Payment, next string, _ error) {
-	rows, next, err := paymentsByTime{s.deps.DB, caller}.page(ctx, s.deps.Clock.Now(), cursor)
+func (s *Server) latest(ctx context.Context, buyer, cursor string) (list []payments.Payment, next string, _ error) {
+	rows, next, err := paymentsByTime{s.deps.DB, buyer}.page(ctx, s.deps.Clock.Now(), cursor)
 	if err != nil {
 		return nil, "", err
 	}

@@ -38,7 +38,9 @@ func TestLatest_PagesWithBoundedReads(t *testing.T) {
 		if rank >= 70 {
 			p.CreatedAt = now.AddDate(-1, 0, 0).Add(-time.Duration(max(rank, 399)) * time.Millisecond)
 		}
-		if rank < 520 {
+		if rank < 520 && rank%3 == 0 { // a shop has a customer with the same name
+			p.Buyer = "ann"
+		} else if rank < 520 {
 			p.Caller = "ann"
 		}
 		err := db.Update(t.Context(), store.Op{Decide: func(tx *store.Tx) error {

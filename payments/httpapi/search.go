@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
 	"strings"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
@@ -22,12 +24,17 @@ type searchResult struct {
 	Limit int         `json:"limit"`
 	// Next is the parameter "after" for older payments: of all buyers, or of the one that was searched for.
 	Next string `json:"next,omitempty"`
+
+	// Inexact reports that no identifier matched, so the payments in Found only contain the text.
+	// Incomplete reports that this search for text has not read every record.
+	Inexact    bool `json:"inexact,omitempty"`
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 type foundBody struct {
 	operatorPayment
-	// By is the kind of identifier that matched the search: payment, refund, order, key, buyer or
-	// charge. It is empty without a search.
+	// By is the kind of identifier that matched the search: payment, refund, order, key, buyer,
+	// charge or text. It is empty without a search.
 	By string `json:"by"`
 }
 
@@ -51,44 +58,38 @@ func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, err
 		Next:      next,
 	}
 
-	// found adds payments to the result, once each. by is the kind of identifier that matched.
-	found := func(by string, list ...payments.Payment) {
-		for _, p := range list {
-			if !slices.ContainsFunc(result.Found, func(f foundBody) bool { return f.ID == p.ID }) {
-				result.Found = append(result.Found, foundBody{operatorPaymentOf(p), by})
-			}
-		}
-	}
-
 	switch {
 	case name == "":
-		found("", latest...)
+		result.add("", latest...)
 	case after != "": // of the matches for q, only a buyer's payments have further pages
-		found("buyer", latest...)
+		result.add("buyer", latest...)
 	default:
-		err = s.search(ctx, name, latest, found)
+		err = s.search(ctx, name, latest, &result)
 	}
 	slices.SortStableFunc(result.Found, func(a, b foundBody) int { return b.CreatedAt.Compare(a.CreatedAt) })
 	return result, err
 }
 
-// search calls found with the payments that match name, an identifier that an operator has entered.
-// If none is in the database it queries the processor, which also has the charges whose response
-// was lost. ofBuyer holds the latest payments of the buyer with that name.
-func (s *Server) search(
-	ctx context.Context, name string, ofBuyer []payments.Payment, found func(by string, list ...payments.Payment),
-) error {
-	// A payment or refund ID, with or without the installation's prefix, needs no other search.
-	installation, id, _ := retrytype.CutInstallation(name)
-	if strings.HasPrefix(name, "pay_") || strings.HasPrefix(name, "ref_") {
-		id = name
+// add adds payments to the result, once each. by is the kind of identifier that matched.
+func (r *searchResult) add(by string, list ...payments.Payment) {
+	for _, p := range list {
+		if !slices.ContainsFunc(r.Found, func(f foundBody) bool { return f.ID == p.ID }) {
+			r.Found = append(r.Found, foundBody{operatorPaymentOf(p), by})
+		}
 	}
-	if id != "" {
-		return s.searchID(ctx, installation, id, found)
+}
+
+// search adds the payments that match name, an identifier that an operator has entered. Clients choose
+// order IDs and keys, so the form of name rules nothing out. ofBuyer holds the latest payments of the
+// buyer with that name.
+func (s *Server) search(ctx context.Context, name string, ofBuyer []payments.Payment, result *searchResult) error {
+	// Try name as a payment or refund ID, with or without the installation's prefix.
+	installation, id, _ := retrytype.CutInstallation(name)
+	if err := s.searchID(ctx, installation, cmp.Or(id, name), result.add); err != nil {
+		return err
 	}
 
 	// Try name as an order ID, as MERCHANT/ORDER, as an idempotency key and as a buyer.
-	matched := false
 	merchant, order, _ := strings.Cut(name, "/")
 	for _, of := range []struct {
 		by string
@@ -106,16 +107,25 @@ func (s *Server) search(
 		if err != nil {
 			return err
 		}
-		found(of.by, list...)
-		matched = matched || len(list) > 0
+		result.add(of.by, list...)
 	}
-
-	found("buyer", ofBuyer...)
-	if matched || len(ofBuyer) > 0 {
+	result.add("buyer", ofBuyer...)
+	if len(result.Found) > 0 {
 		return nil
 	}
 
-	// Finally, try it as the processor's ID of a charge, whose reference names the payment.
+	if err := s.searchCharge(ctx, name, result); err != nil {
+		return err
+	}
+	if len(result.Found) > 0 {
+		return nil
+	}
+	return s.searchText(ctx, name, result)
+}
+
+// searchCharge adds the payment whose charge has the ID name. It queries the processor, which also has
+// the charges whose response was lost.
+func (s *Server) searchCharge(ctx context.Context, name string, result *searchResult) error {
 	charge, err := s.deps.PSP.Retrieve(ctx, name)
 	switch code := retrytype.CodeOf(err); {
 	case code == retrytype.CodeNotFound || code == retrytype.CodeInvalid || code == retrytype.CodePermanent:
@@ -123,12 +133,32 @@ func (s *Server) search(
 	case err != nil:
 		return retrytype.Reject(
 			retrytype.CodeUnavailable,
-			"no payment in the database matches, and the charge lookup at the processor failed",
+			"no payment in the database matches exactly, and the charge lookup at the processor failed",
 			err,
 		)
 	}
-	installation, id, _ = retrytype.CutInstallation(charge.Reference)
-	return s.searchID(ctx, installation, id, func(_ string, list ...payments.Payment) { found("charge", list...) })
+
+	installation, id, _ := retrytype.CutInstallation(charge.Reference)
+	add := func(_ string, list ...payments.Payment) { result.add("charge", list...) }
+	return s.searchID(ctx, installation, id, add)
+}
+
+// searchText adds the payments that the first page of the console's general search finds.
+func (s *Server) searchText(ctx context.Context, text string, result *searchResult) error {
+	page, err := admin.New(s.client).Search(ctx, admin.Filter{Contains: text, Limit: maxFound})
+	if err != nil {
+		return err
+	}
+	result.Inexact = true
+	result.Incomplete = page.Next != ""
+
+	add := func(_ string, list ...payments.Payment) { result.add("text", list...) }
+	for _, request := range page.Items {
+		if err := s.searchID(ctx, "", string(request.ID), add); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // searchID finds a payment by its ID, the ID of one of its refunds, or an identifier derived from

@@ -37,18 +37,24 @@ func (f *FindCommand) Run(ctx context.Context, out cli.Output) error {
 			Amount                          int64
 			CreatedAt                       time.Time `json:"created_at"`
 		}
-		Limit int
+		Limit               int
+		Inexact, Incomplete bool
 	}
 	if err := api.Get(ctx, "payments", query, &list); err != nil {
 		return err
 	}
 
+	if list.Inexact {
+		fmt.Fprintln(out.Stdout, "no exact match; any payments below only contain the text")
+	}
 	t := cli.NewTable(out.Stdout)
 	t.Row("payment", "state", "minor units", "currency", "merchant", "order", "caller", "since", "found by")
 	for _, p := range list.Found {
 		t.Row(p.ID, p.State, p.Amount, p.Currency, p.MerchantID, p.OrderID, p.Caller, p.CreatedAt.Format(time.RFC3339), p.By)
 	}
-	if len(list.Found) >= list.Limit {
+	if list.Incomplete {
+		fmt.Fprintln(t, "… more may contain it: continue on the console's page Search")
+	} else if len(list.Found) >= list.Limit {
 		fmt.Fprintf(t, "… more may exist: at most %d are shown for each kind of match\n", list.Limit)
 	}
 	return t.Flush()
