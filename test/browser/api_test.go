@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 
@@ -276,6 +277,15 @@ func (a *fakeAPI) hops(w http.ResponseWriter, r *http.Request) {
 		hop("worker", p.id+":SUCCEEDED", "inbox row", "as long as the row", map[string]int{"credits": 1}),
 		hop("push", p.id, "replace id", "on the screen", map[string]int{"alerts": 1}),
 	}})
+}
+
+// addPayment adds a payment that another device has made for an order, unless it exists.
+func (a *fakeAPI) addPayment(id, caller, order string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !slices.ContainsFunc(a.order, func(p *payment) bool { return p.id == id }) {
+		a.order = append(a.order, &payment{id: id, caller: caller, order: order, state: "SUCCEEDED"})
+	}
 }
 
 func (a *fakeAPI) outcome(w http.ResponseWriter, r *http.Request) {

@@ -94,7 +94,12 @@ func TestDemo_BothRunsAgreeWithProcessor(t *testing.T) {
 			s.awaitOutcome(p, 3)
 			p.assert(`document.querySelectorAll('#path .used').length === 10`)
 			p.assertAccessible()
+			p.assert(`document.querySelectorAll('#notes li').length === 1`)
 			p.screenshot("demo-every-hop-" + screen.name)
+
+			p.await(`(document.querySelector('#path li:last-child').scrollIntoView({ block: 'nearest' }), true)`)
+			p.assert(`document.getElementById('outcome').getBoundingClientRect().top >= 0`)
+			p.screenshot("demo-last-hop-" + screen.name)
 
 			if screen.motion == "reduce" {
 				p.assert(`played.size === 0 && !animated`)

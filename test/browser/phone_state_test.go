@@ -81,15 +81,17 @@ func TestPhone_ShowsNewestNotifications(t *testing.T) {
 	api := newAPI(t)
 	send := func(to, replace, body string) {
 		t.Helper()
+		api.addPayment(replace, to, "7")
 		if err := api.phone.Send(t.Context(), push.Notification{To: to, ReplaceID: replace, Title: "Payment received", Body: body}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	for i := range 5 {
-		send("u1", fmt.Sprintf("pay_%d", i), fmt.Sprintf("order %d", i))
+		send("u1", fmt.Sprintf("pay_%d", i), fmt.Sprintf("payment %d", i))
 	}
 	p := openTab(t, api.URL)
+	p.order("7")
 	notes := func(want string) {
 		t.Helper()
 		p.await(fmt.Sprintf(`[...document.querySelectorAll('#notes span')].map((e) => e.textContent).join() === %q`, want))
@@ -100,20 +102,20 @@ func TestPhone_ShowsNewestNotifications(t *testing.T) {
 		p.await(fmt.Sprintf(`((e) => (e.hidden ? '' : e.textContent) === %q)(document.getElementById('notes-more')) && document.getElementById('alerts').textContent === %q`, want, counts))
 	}
 
-	notes("order 4,order 3,order 2")
+	notes("payment 4,payment 3,payment 2")
 	more("2 more", "5 shown, 5 alerts")
 	p.await(`document.getElementById('notes').ariaLive === 'off'`) // they were there already
 	p.await(`(document.querySelectorAll('#notes li')[2].born = 'before')`)
 
-	send("u1", "pay_2", "order 2, refunded") // replaces the earlier notification
-	notes("order 2, refunded,order 4,order 3")
+	send("u1", "pay_2", "payment 2, refunded") // replaces the earlier notification
+	notes("payment 2, refunded,payment 4,payment 3")
 	more("2 more", "5 shown, 6 alerts")
 	p.await(`((li) => li.born === 'before' && li.textContent.includes('replaced, 2 alerts'))(document.querySelector('#notes li')) && document.getElementById('notes').ariaLive === 'polite'`)
 	p.screenshot("notes")
 
-	send("u2", "pay_9", "order 9")
+	send("u2", "pay_9", "payment 9")
 	p.do(chromedp.SetValue(chromedp.CSS("#buyer"), "u2"))
-	notes("order 9")
+	notes("payment 9")
 	more("", "1 shown, 1 alert")
 	p.await(`document.getElementById('notes').ariaLive === 'off'`) // switching buyers announces nothing
 }
@@ -206,6 +208,7 @@ func TestPhone_PayButtonDoesNotMove(t *testing.T) {
 		_, before := p.middle() // in viewport coordinates
 		for i := range 6 {
 			n := push.Notification{To: "u1", ReplaceID: fmt.Sprint(width, i), Title: "A title that goes on " + strings.Repeat("and on ", 9), Body: strings.Repeat("words ", 20)}
+			api.addPayment(n.ReplaceID, "u1", fmt.Sprint("width-", width))
 			if err := api.phone.Send(t.Context(), n); err != nil {
 				t.Fatal(err)
 			}

@@ -168,8 +168,11 @@ export function sumHops(tables) {
   return [...sums].map(([hop, counts]) => ({ hop, counts }));
 }
 
+/** Returns the notifications that announce any of the given payments or refunds. */
+export const notesAbout = (ids, notes) => notes.filter((n) => ids.some((id) => n.replace_id?.endsWith(id)));
+
 /** Counts the notifications on the screen that announce any of the given payments. */
-export const countNotes = (ids, notes) => notes.filter((n) => ids.some((id) => n.replace_id?.endsWith(id))).length;
+export const countNotes = (ids, notes) => notesAbout(ids, notes).length;
 
 /** Describes the money that a whole order has cost, given the response of GET /phone/order. */
 export function describeOrder({ source, charges, charged, refunded, partial }) {

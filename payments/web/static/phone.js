@@ -3,7 +3,7 @@
 import { Client, IndexedDBJournal, newKey } from '/js/retryproof.js';
 import { offer } from '/push.js';
 import { cents, dollars, MIN, MAX } from '/money.js';
-import { bodyOf, isRefund, paymentOf, countNotes, describe, describeLate, describeResolved } from '/messages.js';
+import { bodyOf, isRefund, paymentOf, countNotes, notesAbout, describe, describeLate, describeResolved } from '/messages.js';
 import { on, bindServerFaults, breakEveryHop, clearUsed, markUsed, take, takeHeaders, faultyFetch, sendAndLose, whenLate, whenLost } from '/faults.js';
 import { Order } from '/order.js';
 import * as hopPath from '/path.js';
@@ -25,7 +25,7 @@ const setStatus = (line) => view.text('status', line);
 let entries = [];
 let last; // the displayed payment: {id, caller, payee, state, key, secret}
 let shownOrder;
-let notes = []; // the buyer's notifications
+let screen = { notifications: [] }; // the buyer's, for all orders
 let busyUntil = 0;
 let pollNow = () => {};
 let reporting = 0; // actions in progress that report their own result
@@ -137,7 +137,10 @@ function drawOrder() {
   of?.headers['demo-faults']?.split(',').forEach(markUsed); // after a reload
 
   const hops = of && last?.key === of.key ? last.hops : [];
-  const notified = countNotes(shownOrder.outcome?.payments ?? [], notes);
+  const { payments = [], refunds = [] } = shownOrder.outcome ?? {};
+  const subject = shownOrder.outcome ? `${screen.to} ${shownOrder.url}` : '';
+  view.notes(subject, notesAbout([...payments, ...refunds], screen.notifications));
+  const notified = countNotes(payments, screen.notifications);
   const unknown = hops?.some((h) => h.hop === 'ledger' && h.state === 'UNKNOWN') && !last.secret;
   view.proof(order.id, shownOrder, notified, unknown ? last.id : undefined);
   if (shownOrder.outcome?.charges > 1) {
@@ -360,7 +363,7 @@ async function refresh() {
     redraw(), // another tab writes to the same journal
     refreshFaults(),
     refreshOrder(),
-    get(`/phone/screen?to=${encodeURIComponent(buyer)}`, buyer).then((screen) => { notes = screen.notifications; view.screen(screen); drawOrder(); }),
+    get(`/phone/screen?to=${encodeURIComponent(buyer)}`, buyer).then((latest) => { screen = latest; drawOrder(); }),
     get(`/merchants/${encodeURIComponent(payee)}/balance`, payee).then((b) => view.text('balance', `${dollars(b.balance, b.currency)} (${payee})`)),
     get(`/merchants/${encodeURIComponent(payee)}/totals`, payee).then((t) => view.text('today',
       t.totals.filter((day) => day.day === t.today).map((day) => dollars(day.total, day.currency)).join(', ') || '–')),
@@ -386,7 +389,7 @@ async function refreshPayment() {
   const { refunds } = payment.refunded || back ? await get(`${path}/refunds`, watched.caller) : { refunds: [] };
   if (watched !== last) return;
   const entry = entries.find((e) => e.key === watched.key);
-  last.hops = withPhoneCounts(hops.hops ?? [], entry?.attempts, countNotes([watched.id], notes));
+  last.hops = withPhoneCounts(hops.hops ?? [], entry?.attempts, countNotes([watched.id], screen.notifications));
   view.payment(payment.state, last.hops);
   draw();
   view.refunds(refunds);

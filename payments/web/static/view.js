@@ -42,19 +42,21 @@ export function journal(entries) {
 
 const NOTES = 3; // notifications that are listed
 
-/** Renders notifications. Switching buyers does not announce existing ones to screen readers. */
-export function screen({ to, notifications = [], alerts = 0, shown = notifications.length }) {
-  if (!changed('screen', { to, notifications, alerts, shown })) return;
+/** Renders one order's notifications. When the subject changes, screen readers do not announce the existing ones. */
+export function notes(subject, notifications) {
+  if (!changed('notes', { subject, notifications })) return;
   const list = at('notes');
-  list.setAttribute('aria-live', list.dataset.to === to ? 'polite' : 'off');
-  list.dataset.to = to;
+  list.setAttribute('aria-live', list.dataset.subject === subject ? 'polite' : 'off');
+  list.dataset.subject = subject;
+  const shown = notifications.length;
+  const alerts = notifications.reduce((sum, n) => sum + n.alerts, 0);
   text('alerts', alerts > 0 ? `${shown} shown, ${alerts} ${alerts === 1 ? 'alert' : 'alerts'}` : '');
   at('notes-none').hidden = notifications.length > 0;
   at('notes-more').hidden = shown <= NOTES;
   text('notes-more', `${shown - NOTES} more`);
   const before = new Map([...list.children].map((li) => [li.dataset.note, li]));
   const now = notifications.slice(0, NOTES).map((n) => {
-    const id = `${to}|${n.replace_id}|${n.replace_id ? '' : n.at}`;
+    const id = n.replace_id;
     const note = before.get(id) ?? element('li', { 'data-note': id }, element('b'), element('span'), element('small'));
     before.delete(id);
     const words = [n.title, n.body, n.alerts > 1 ? `replaced, ${n.alerts} alerts` : ''];

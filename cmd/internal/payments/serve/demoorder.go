@@ -21,6 +21,7 @@ const (
 // orderOutcome sums all of a buyer's payments for one order, whatever their idempotency keys.
 type orderOutcome struct {
 	Payments []retrytype.ID `json:"payments"`
+	Refunds  []retrytype.ID `json:"refunds,omitempty"`
 	// Partial is set if the order has more payments than were summed.
 	Partial bool `json:"partial"`
 	// Source is where Charges, Charged and Refunded come from: "processor", or "ledger" if the
@@ -77,6 +78,14 @@ func (s *service) sumOrder(ctx context.Context, query payments.Query) (orderOutc
 	for _, p := range list {
 		outcome.Payments = append(outcome.Payments, p.ID)
 		references[p.Key()] = true
+
+		refunds, err := s.system.Reader().Refunds(ctx, p.ID)
+		if err != nil {
+			return orderOutcome{}, err
+		}
+		for _, refund := range refunds {
+			outcome.Refunds = append(outcome.Refunds, refund.ID)
+		}
 
 		credited, err := ledger.Posted(ctx, s.deps.DB, p.ID.Sub("SUCCEEDED"))
 		if err != nil {
