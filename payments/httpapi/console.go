@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -25,6 +26,8 @@ var (
 	searchTemplate string
 	//go:embed console/payment.html
 	paymentTemplate string
+	//go:embed console/refund.html
+	refundTemplate string
 	//go:embed console/reconcile.html
 	reconcileTemplate string
 	//go:embed console/replay.html
@@ -39,6 +42,7 @@ func (s *Server) Console(config admin.Config) (http.Handler, error) {
 	config.Extensions = slices.Concat(config.Extensions, []admin.Extension{
 		{Name: "payments", Title: "Payments", Template: searchTemplate, Load: s.searchPayments},
 		{Name: "payment", Title: "Payment", Template: paymentTemplate, Load: s.inspectPayment, Detail: true},
+		{Name: "refund", Title: "Refund", Template: refundTemplate, Load: s.confirmRefund, Run: s.submitRefund, Unlisted: true},
 		{Name: "reconcile", Title: "Reconcile", Template: reconcileTemplate, Run: s.reconcilePeriod},
 		{Name: "replay", Title: "Replay events", Template: replayTemplate, Run: s.replayPeriod},
 		{Name: "jobs", Title: "Background jobs", Template: jobsTemplate, Load: s.showJobs},
@@ -53,6 +57,10 @@ type formatter struct{ currencies psp.Currencies }
 
 func (f formatter) Money(amount int64, currency string) string {
 	return f.currencies.Format(amount, currency)
+}
+
+func (f formatter) Decimal(amount int64, currency string) string {
+	return f.currencies.Decimal(amount, currency)
 }
 
 // Text removes the invisible characters with which a buyer's text could disguise its surroundings.
@@ -92,6 +100,9 @@ type paymentDetails struct {
 	Refunds     []operatorRefund      `json:"refunds"`
 	Adjustments []payments.Adjustment `json:"adjustments"`
 	Hops        []Hop                 `json:"hops"`
+
+	Others    []operatorPayment `json:"-"` // as in refundPage
+	RefundKey string            `json:"-"` // the idempotency key of a refund that starts on this page
 }
 
 // inspectPayment returns all records of the payment that the parameter id names, directly or by one
@@ -132,6 +143,12 @@ func (s *Server) inspectPayment(ctx context.Context, query url.Values) (any, err
 	if d.Adjustments, err = s.reader.Adjustments(ctx, p.ID); err != nil {
 		return nil, err
 	}
+	if d.Others, err = s.otherPayments(ctx, p); err != nil {
+		return nil, err
+	}
+
+	// A key belongs to one operator and one payment, so the time makes it unique.
+	d.RefundKey = fmt.Sprint("console-", s.deps.Clock.Now().UnixMicro())
 	d.Hops, err = s.hops(ctx, p)
 	return d, err
 }

@@ -19,7 +19,9 @@ func (s *Server) refunder(r *http.Request) (string, error) {
 }
 
 // refundEndpoint returns the endpoint name that scopes a refund's idempotency key.
-func refundEndpoint(r *http.Request) string { return "payments/" + r.PathValue("id") + "/refunds" }
+func refundEndpoint(r *http.Request) string { return refundsOf(r.PathValue("id")) }
+
+func refundsOf(paymentID string) string { return "payments/" + paymentID + "/refunds" }
 
 // decodeRefund authorizes and validates a refund before its key is claimed.
 func (s *Server) decodeRefund(r *http.Request, scope retrytype.Scope, body []byte) (payments.Transfer, error) {

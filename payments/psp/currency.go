@@ -73,14 +73,20 @@ func invalidf(format string, args ...any) error {
 // Format formats an amount for display: USD 30.00, JPY 3000, KWD 3.000. For an unsupported
 // currency it returns the raw amount with a note, and for an empty currency it returns "".
 func (all Currencies) Format(amount int64, currency string) string {
-	c, ok := all[currency]
+	_, ok := all[currency]
 	switch {
 	case currency == "":
 		return ""
 	case !ok:
 		return fmt.Sprintf("%s %d (in the card processor's minor units)", currency, amount)
 	}
+	return currency + " " + all.Decimal(amount, currency)
+}
 
+// Decimal formats an amount without its currency, such as 30.00. An unsupported currency has no
+// decimal places.
+func (all Currencies) Decimal(amount int64, currency string) string {
+	c := all[currency]
 	sign, digits := "", strconv.FormatInt(amount, 10)
 	if amount < 0 {
 		sign, digits = digits[:1], digits[1:]
@@ -91,5 +97,17 @@ func (all Currencies) Format(amount int64, currency string) string {
 	if whole := len(digits) - c.Decimals; c.Decimals > 0 {
 		digits = digits[:whole] + "." + digits[whole:]
 	}
-	return currency + " " + sign + digits
+	return sign + digits
+}
+
+// ParseDecimal converts text such as "30" or "30.50" to minor units. It returns [retrytype.CodeInvalid]
+// for a sign, a comma, or more decimal places than the currency has.
+func (all Currencies) ParseDecimal(text, currency string) (int64, error) {
+	whole, fraction, _ := strings.Cut(strings.TrimSpace(text), ".")
+	missing := all[currency].Decimals - len(fraction)
+	amount, err := strconv.ParseUint(whole+fraction+strings.Repeat("0", max(0, missing)), 10, 63)
+	if err != nil || whole == "" || missing < 0 {
+		return 0, invalidf("the amount must be a number such as %s", all.Decimal(3000, currency))
+	}
+	return int64(amount), nil
 }

@@ -69,3 +69,33 @@ func TestCheckRefund_EnforcesStepButNotMinimum(t *testing.T) {
 		}
 	}
 }
+
+func TestParseDecimal_NeverRoundsOrGuesses(t *testing.T) {
+	t.Parallel()
+	const rejected = 0
+	for text, want := range map[string]int64{
+		"30": 3000, " 30.5 ": 3050, "0.07": 7,
+		"": rejected, ".": rejected, "1.005": rejected, "1,50": rejected, "-1": rejected, "1.-1": rejected,
+		"1e2": rejected, "99999999999999999": rejected,
+	} {
+		got, err := psp.CommonCurrencies().ParseDecimal(text, "USD")
+		if got != want || (err != nil) != (want == rejected) {
+			t.Errorf("%q: got %d, %v, want %d", text, got, err, want)
+		}
+	}
+}
+
+func FuzzParseDecimal(f *testing.F) {
+	f.Add("30.5", uint8(3))
+	f.Add("3000", uint8(0))
+	f.Fuzz(func(t *testing.T, text string, decimals uint8) {
+		all := psp.Currencies{"XTS": {Decimals: int(decimals % 4)}}
+		amount, err := all.ParseDecimal(text, "XTS")
+		if err != nil {
+			return
+		}
+		if again, err := all.ParseDecimal(all.Decimal(amount, "XTS"), "XTS"); err != nil || again != amount {
+			t.Errorf("%q: got %d, then %d, %v", text, amount, again, err)
+		}
+	})
+}

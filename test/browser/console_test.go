@@ -7,14 +7,19 @@ import (
 	"database/sql"
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
+	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -27,6 +32,7 @@ func (s *server) post(path, token, key, body string) int {
 	}
 
 	r.Header.Set("Authorization", "Bearer "+token)
+	r.Header.Set("Content-Type", "application/json")
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
@@ -152,6 +158,97 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	}
 	p.follow("nav [href=jobs]")
 	p.inspect("jobs")
+}
+
+func TestConsole_RefundsOrderChargedThreeTimes(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	demo := openTab(t, s.URL)
+	demo.click("keyless")
+	demo.await(settled)
+	s.assertPayments(demo.ctx, 3)
+
+	p := s.signIn("overview")
+	p.await(`document.querySelector('#conflicts b')?.textContent === '2'`)
+	p.assert(`!document.querySelector('nav :is([href=sagas], [href=refund])')`)
+	for row := 1; row <= 2; row++ {
+		p.follow("nav [href=conflicts]")
+		p.inspect("conflicts")
+		p.assert(`/USD 30\.00.*order "\d+"/.test(document.querySelector('main .error').textContent)`)
+		p.follow(fmt.Sprintf("main li:nth-child(%d) [href^='payment?']", row))
+		p.inspect("payment")
+		p.click("refund")
+		p.inspect("refund")
+		p.assert(fmt.Sprintf(`others.textContent.includes('%d other')`, 3-row))
+		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "charged three times"))
+		p.click("send")
+		p.await(`document.querySelector('#result .badge').textContent === 'SUCCEEDED'`)
+		p.inspect("refund")
+	}
+
+	p.follow("nav [href=conflicts]")
+	p.inspect("conflicts")
+	p.click("all")
+	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
+	p.click("dismiss")
+	p.inspect("actions")
+	p.assert(`document.querySelector('main').textContent.match(/done\s+refund/g).length === 2`)
+
+	// The demo shows the processor's records, and the notifications of the refunds.
+	demo.do(call(page.BringToFront, cdp.Empty{}))
+	demo.await(`document.getElementById('total').textContent === 'Charged $90.00, refunded $60.00.'`)
+	demo.await(`document.getElementById('alerts').textContent.startsWith('5 shown')`)
+}
+
+// The refund is partial, so the payment's amount would not stop a second one.
+func TestConsole_ResubmittedFormRefundsOnce(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	s.post("/payments", "demo-u1", "tap-1", orderOf(hostile))
+
+	p := s.signIn("payments")
+	p.follow("#found a")
+	p.await(`document.getElementById('decimal').value = '5.5'`)
+	p.follow("#refund")
+	p.inspect("refund")
+	p.assert(`!!document.getElementById('only')`)
+	confirmation, err := evaluate[string](p, `location.href`)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for range 2 {
+		p.do(chromedp.Navigate(confirmation)) // as the Back button does
+		p.await(`(reason.value = 'damaged', send.click(), setTimeout(() => send.click()), true)`)
+		p.await(`!!document.getElementById('result')`)
+	}
+	p.follow("#back")
+	p.inspect("payment")
+	p.assert(`/Refunded\s*USD 5\.50/.test(facts.textContent) && decimal.value === '24.50'`)
+}
+
+func TestConsole_ViewerCannotRefund(t *testing.T) {
+	t.Parallel()
+	const buyer, viewer, operator = "token-of-the-buyer", "token-of-the-viewer", "token-of-the-operator"
+	flags := []string{"--psp", "emulator", "--push", "emulator"}
+	for flag, token := range map[string]string{"--tokens": buyer, "--viewers": viewer, "--operators": operator} {
+		path := filepath.Join(t.TempDir(), "tokens.json")
+		if err := os.WriteFile(path, fmt.Appendf(nil, `{%q:"ann"}`, token), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		flags = append(flags, flag, path)
+	}
+	s := startServer(t, flags...)
+	s.post("/payments", buyer, "tap-1", orderOf("42"))
+
+	id := payments.PaymentID(retrytype.Scope{Endpoint: "payments", Caller: "ann", Key: "tap-1"})
+	form := fmt.Sprintf(`{"id":%q,"key":"k","amount":"3000","reason":"r"}`, id)
+	if got := s.post("/admin/refund.json", viewer, "", form); got != http.StatusForbidden {
+		t.Errorf("the viewer: got %d, want 403", got)
+	}
+	if got := s.post("/admin/refund.json", operator, "", form); got != http.StatusOK {
+		t.Errorf("the operator: got %d, want 200", got)
+	}
 }
 
 func TestConsole_ShowsRefundAndDispute(t *testing.T) {

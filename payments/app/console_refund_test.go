@@ -1,0 +1,85 @@
+package app_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// refundInConsole submits the console's refund of K1's payment.
+func (w *world) refundInConsole(key, amount string) response {
+	w.t.Helper()
+	body := fmt.Sprintf(`{"id":%q,"key":%q,"amount":%q,"reason":"ticket 7"}`, idOf("u1", keyK1), key, amount)
+	return w.asOperator(request{path: "/admin/refund.json", body: body})
+}
+
+func wantConsoleRefund(t *testing.T, got response, state string) {
+	t.Helper()
+	_, refund, _ := strings.Cut(got.body, `"refund":`)
+	if got.status != http.StatusOK || !strings.Contains(refund, `"state":"`+state+`"`) {
+		t.Errorf("got %d %s, want a refund that is %s", got.status, got.body, state)
+	}
+}
+
+func TestConsoleRefund_RepeatedFormRefundsOnce(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	w.psp.setRefund(func(ctx context.Context, r psp.RefundRequest, next refunding) (psp.Refund, error) {
+		w.psp.setRefund(nil)
+		wantConsoleRefund(t, w.refundInConsole("form-1", "1000"), "PROCESSING") // the second click
+		return next(ctx, r)
+	})
+	wantConsoleRefund(t, w.refundInConsole("form-1", "1000"), "SUCCEEDED")
+	wantConsoleRefund(t, w.refundInConsole("form-1", "1000"), "SUCCEEDED")
+
+	entry := listed[admin.Action](w, "actions")[0]
+	if got := fmt.Sprint(entry.Kind, "|", entry.Actor, "|", entry.Reason, "|", entry.Status); got != "refund|operator alice|ticket 7|done" {
+		t.Errorf("the audit entry: got %s", got)
+	}
+	want(t, w.refundInConsole("form-1", "500"), http.StatusBadRequest, retrytype.CodeInvalid)
+	w.wantProcessorBalance(2000)
+}
+
+func TestConsoleRefund_LostResponseIsRecovered(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	wantConsoleRefund(t, w.refundInConsole("form-1", "3000"), "PROCESSING")
+
+	w.recoverFor(time.Minute)
+	wantConsoleRefund(t, w.refundInConsole("form-1", "3000"), "SUCCEEDED")
+	w.wantProcessorBalance(0)
+}
+
+func TestConsoleRefund_RejectionIsAuditedAsFailed(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	forms := [][2]string{{"k", "3001"}, {"k", "0"}, {"k", "-5"}, {"k", "10.00"}, {"", "100"}, {"\n", "100"}}
+	for _, form := range forms {
+		w.clock.Advance(time.Second)
+		want(t, w.refundInConsole(form[0], form[1]), http.StatusBadRequest, retrytype.CodeInvalid)
+		wantAction(t, listed[admin.Action](w, "actions")[0], admin.Failed)
+	}
+	w.wantProcessorBalance(3000)
+}
+
+func TestConsoleRefund_RunsOnlyAtMerchantsHome(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, withOperators)
+	all := w.regions(region.Forward)
+	want(t, sendTo(t, all["r1"], request{key: keyK1}), http.StatusCreated, "")
+
+	w.system = all["r2"]
+	want(t, w.refundInConsole("form-1", "1000"), http.StatusBadRequest, retrytype.CodeInvalid)
+	w.system = all["r1"]
+	wantConsoleRefund(t, w.refundInConsole("form-1", "1000"), "SUCCEEDED")
+}
