@@ -49,6 +49,7 @@ func TestEndToEnd_LostResponseChargesOnce(t *testing.T) {
 
 	p.await(`[...document.querySelectorAll('#hops tbody tr')].at(-1).textContent.includes('sends 1')`)
 	p.await(`document.querySelector('#hops tbody tr').textContent.endsWith('sends 2')`) // from the client's journal
+	p.serverWillDie()
 	if s.kill(); s.errors.Len() > 0 {
 		t.Errorf("the server has logged an error: %s", &s.errors)
 	}
