@@ -11,6 +11,15 @@ import (
 // alertAfterRejections is how often a first call can end in NoEffect before that raises an alert.
 const alertAfterRejections = 10
 
+const alertUnanswered = "unanswered"
+
+// thirdExtraCallIsUnanswered reports whether rec is in the first long pause between its extra calls. An
+// outage looks exactly like a Lookup that misses every payment, so an operator has to tell them apart.
+func (rec *Record) thirdExtraCallIsUnanswered() bool {
+	made := rec.SearchGrants == 3 && rec.Calls >= rec.Granted
+	return made && rec.UnconfirmedFailure == nil && !rec.providerHasIt()
+}
+
 // alertFor returns the alert for operators that the unfinished record rec needs after the attempt
 // a, or nil. r is what the attempt has learned, and next is when rec is due again.
 //
@@ -42,6 +51,9 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 		return alert("hung", "a call is still running after its timeout")
 	case rec.Held && !e.searchDecides(rec), rec.Halted, r.Mismatch != "": // these have separate alerts
 		return nil
+	case rec.thirdExtraCallIsUnanswered() && (r.sent || r.search.empty):
+		return alert(alertUnanswered, "three extra calls got no response, and Lookup has found none: the provider is down, "+
+			"or Lookup misses calls that take effect; check this one at the provider, and pause the operation if it is there")
 	case r.search.empty && !r.sent && e.awaitsSettledSearch(rec, r.at):
 		// The lookups only have to stay empty until the search lag has passed.
 		return nil

@@ -310,10 +310,6 @@ func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) re
 	f, err := call(ctx, rec, !first)
 	r := result{Finding: f, err: err, contacted: true, sent: !core.IsStated[*core.NoEffect](err)}
 	r.reason = reasonOf(f, err)
-	handled := err == nil || r.reason == ReasonWaiting
-	if handled && e.config.SearchLag > 0 {
-		e.successes.add(rec.Destination, began)
-	}
 	return r
 }
 

@@ -288,8 +288,6 @@ func (e *Engine) callsNow(rec *Record, now time.Time, byRequest, interrupted boo
 		return !confirmsFailure
 	case hasSearch && rec.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(rec, now):
 		return false
-	case granted && rec.Grant == GrantSearch:
-		return rec.MayCallExtra
 	case granted:
 		return true
 	case interrupted:

@@ -21,12 +21,12 @@ type Engine struct {
 	config   Config
 	policy   Policy
 
-	unstored  unstored
-	successes successes
+	unstored unstored
 
-	lookupHints backoff.Throttle // limits the log lines about mistakes in Lookup
-	logs        failureLogs
-	streak      failing.Streak
+	lookupHints     backoff.Throttle // limits the log lines about mistakes in Lookup
+	unansweredHints backoff.Throttle // likewise for extra calls without a response
+	logs            failureLogs
+	streak          failing.Streak
 }
 
 // New returns an engine that keeps its operations' records in store.

@@ -398,9 +398,12 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 	if r.search.empty && e.awaitsSettledSearch(rec, now) {
 		// Look the outcome up again when the lookups will have been empty for a whole search lag. If
 		// that time has passed, untilSettled is negative, and the pause grows with the time since.
-		untilSettled := rec.settlesAt(e.facts(rec, r.search)).Sub(now)
+		at := rec.settlesAt(e.facts(rec, r.search))
+		if e.searchGrantsCall(rec, at.Add(extraCallPauses[maxSearchGrants-1])) {
+			at = latest(at, rec.extraCallAt())
+		}
+		untilSettled := at.Sub(now)
 		pause = min(pause, max(untilSettled.Abs(), time.Second))
-		pause = e.limitLastCallPause(rec, pause, now)
 	}
 	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))

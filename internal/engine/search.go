@@ -191,9 +191,16 @@ func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
 	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants
 }
 
-// maxSearchGrants is how many calls of one record settled searches can allow. It limits the harm of
-// a Lookup that never finds anything.
-const maxSearchGrants = 2
+// extraCallPauses has the pause before each call that settled searches can allow. The pauses keep an
+// outage from using the calls up, and their number limits the harm of a Lookup that never finds anything.
+var extraCallPauses = [...]time.Duration{0, 2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour}
+
+const maxSearchGrants = len(extraCallPauses)
+
+// extraCallAt returns the end of the pause before the next extra call of rec, which must have one left.
+func (rec *Record) extraCallAt() time.Time {
+	return rec.DoubtUntil.Add(extraCallPauses[rec.SearchGrants])
+}
 
 // searchGrantsCall reports whether started work gets another call although its Repeat rule allows
 // none, because lookups have been empty for a whole search lag. The attempt looks the outcome up
@@ -208,11 +215,6 @@ func (e *Engine) searchGrantsCall(rec *Record, now time.Time) bool {
 		return false
 	case !e.searchDecides(rec), !e.wouldSettle(rec, now):
 		return false
-	case now.Before(e.lastCallAt(rec)):
-		return false
 	}
-
-	// A provider's lookups may work while its calls fail. So the scheduler's circuit breaker must also
-	// allow the call.
-	return rec.MayCallExtra
+	return !now.Before(rec.extraCallAt())
 }

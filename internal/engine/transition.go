@@ -64,6 +64,14 @@ func (e *Engine) announce(rec *Record, note *Evidence) {
 		e.config.Logger.Error("provider's record conflicts with the stored operation; review it in the admin console",
 			"id", id, "detail", note.Detail)
 	case EvidenceAlert:
+		// Checking one call answers the question for all of the operation's records.
+		if note.Name == EvidenceAlert+" "+alertUnanswered {
+			if e.unansweredHints.Allow(note.At, 6*time.Hour) {
+				e.observe(ObservedStuck, id)
+				e.config.Logger.Error(note.Detail, "id", id, "provider_key", rec.ProviderKey())
+			}
+			return
+		}
 		e.observe(ObservedStuck, id)
 
 		// An alert without a name of its own asks for a manual resolution. A named alert reports an

@@ -49,7 +49,7 @@ type breaker struct {
 	// the breaker opened. The time of a probe would not do, because its turn may have missed newer work.
 	newSince time.Time
 
-	// Calls with a [Stake] have longer pauses on top of these, which do not lapse.
+	// Calls with a stake have longer pauses on top of these, which do not lapse.
 	doubts doubts
 }
 

@@ -24,7 +24,7 @@
 //
 // Circuit breaker. After five failures in a row, attempts become single probes until one succeeds.
 // Probes take the newest work, because the older items may be the cause. Calls that can leave work to
-// an operator (see [Stake]) back off to minutes.
+// an operator (see Queue.HasStake) back off to minutes.
 //
 // Isolation. An attempt that ignores its timeout loses its worker. A row whose attempts keep ending with
 // their process runs while no call with a stake does.

@@ -306,8 +306,8 @@ func (q *Queue[T]) candidate(row *T, now time.Time) candidate {
 		retry: item.Tries > 0,
 		local: q.Local != nil && q.Local(row, now),
 	}
-	if q.Stake != nil && !c.local {
-		c.stake = q.Stake(row, now)
+	if q.HasStake != nil && !c.local {
+		c.staked = q.HasStake(row)
 	}
 	return c
 }
@@ -346,7 +346,7 @@ func (q *Queue[T]) wantsNewest(row *T, now time.Time) bool {
 	if c.retry {
 		// First calls that were rejected may be waiting for the circuit breaker. Read past them, or
 		// they would hide the lookups behind them, which need not wait.
-		return c.stake == FirstCall && l.stakeAt(c, now).After(now)
+		return c.staked && l.stakeAt(c, now).After(now)
 	}
 	return l.prefersNewest(c, now) && l.hasWorker(c, now) && !l.readyAt(c, now).After(now)
 }

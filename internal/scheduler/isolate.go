@@ -25,7 +25,7 @@ const maxHung = 1000
 // They keep running, so a late reply is still stored.
 func (q *Queue[T]) abandonHung() {
 	for s := q.takeHung(); s != nil; s = q.takeHung() {
-		q.record(s.report(Result{Cause: context.DeadlineExceeded, Unrepeatable: s.stake != NoStake}))
+		q.record(s.report(Result{Cause: context.DeadlineExceeded, Unrepeatable: s.staked}))
 		q.release(s.candidate)
 		logger := q.hungLog.Limit(q.Logger, q.Clock.Now())
 		logger.Error("abandoned an attempt that ignores its context", q.Table.Kind, q.Name)
@@ -87,7 +87,7 @@ func (q *Queue[T]) logTakeover(row *T, now time.Time) {
 }
 
 // isolate runs before the attempt c at a row that may be crashing its process. A crash would leave
-// other calls with unknown outcomes, which matters if they cannot simply be repeated; see [Stake]. So
+// other calls with unknown outcomes, which matters if they cannot simply be repeated; see Queue.HasStake. So
 // the process starts no such calls until end is called, or for at most maxIsolation. isolate also waits
 // for such calls that are already running, for up to a third of the lease.
 func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
@@ -114,13 +114,13 @@ func (q *Queue[T]) isolate(ctx context.Context, c candidate) (end func()) {
 }
 
 // hasStakeBesides reports whether an attempt other than the running attempt c is making a call that
-// cannot simply be repeated; see [Stake].
+// cannot simply be repeated; see Queue.HasStake.
 func (f *inFlight) hasStakeBesides(c candidate) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	// f.staked includes c itself if c has a stake.
-	if c.stake != NoStake {
+	if c.staked {
 		return f.staked > 1
 	}
 	return f.staked > 0

@@ -16,9 +16,6 @@ type Item struct {
 	Tries  int       // how many times the row has been leased
 	NextAt time.Time // the earliest time of the next attempt
 
-	// MayCallExtra tells Queue.Claimed that the breaker allows an [ExtraCall]. It is not stored.
-	MayCallExtra bool
-
 	takenOver bool // the claim has found an expired lease; not stored
 
 	history string // the latest attempts, as JSON

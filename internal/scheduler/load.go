@@ -31,7 +31,7 @@ type usage struct{ running, bytes int }
 type health struct {
 	running  int
 	retrying int // how many of the running attempts are retries
-	staked   int // how many have a [Stake]
+	staked   int // how many have a stake
 
 	servedAt time.Time // when an attempt last began or ended
 	freshAt  time.Time // the start of the latest attempt at new work
@@ -137,7 +137,7 @@ func (l *load) count(c candidate, n int) {
 		f.retrying += n
 		d.retrying += n
 	}
-	if c.stake != NoStake {
+	if c.staked {
 		f.staked += n
 		d.staked += n
 	}
@@ -295,7 +295,7 @@ func (h *health) unused(now time.Time) bool {
 		h.window.succeededAt.Add(recent),
 		h.window.nextAt.Add(pacedFor),
 		h.breaker.failedAt.Add(keepFailuresFor),
-		h.breaker.doubts.lastAt.Add(finalPause.Max),
+		h.breaker.doubts.lastAt.Add(keepDoubtsFor),
 	)
 	return h.running == 0 && now.After(neededUntil)
 }

@@ -9,12 +9,12 @@ import (
 // A candidate is a due row, as the policy sees it.
 type candidate struct {
 	flow
-	row   int // identifies it to the caller
-	due   time.Time
-	bytes int  // the size of its input, if that is large
-	retry bool // it has been attempted before
-	local bool // its attempt makes no call
-	stake Stake
+	row    int // identifies it to the caller
+	due    time.Time
+	bytes  int  // the size of its input, if that is large
+	retry  bool // it has been attempted before
+	local  bool // its attempt makes no call
+	staked bool // see Queue.HasStake
 }
 
 // A flow is the work of one tenant for one destination.
@@ -74,11 +74,6 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 			c, fresh = fresh[0], fresh[1:]
 		}
 
-		if c.stake >= ExtraCall && planned.stakeAt(c, now).After(now) {
-			// The circuit breaker withholds the extra call. The attempt still starts, because it has
-			// other things to do, such as a lookup.
-			c.stake = NoStake
-		}
 		if !planned.hasWorker(c, now) {
 			continue
 		}

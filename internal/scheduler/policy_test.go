@@ -17,20 +17,20 @@ var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // parseWork turns "a1 a2 B1@host" into candidates, oldest first. The letter is the tenant, in upper case
 // for a retry. "+" marks an input of 2 MiB, and "-" an attempt that makes no call. "!" marks a
-// first call that is at stake, "?" an extra call, and "$" the final one.
+// first call that is at stake.
 func parseWork(list string) (due []candidate) {
 	names := strings.Fields(list)
 	for i, name := range names {
 		_, destination, _ := strings.Cut(name, "@")
 		tenant := strings.ToLower(name[:1])
 		due = append(due, candidate{
-			flow:  flow{destination: destination, tenant: tenant},
-			row:   i,
-			due:   epoch.Add(time.Duration(i-len(names)) * time.Millisecond),
-			bytes: strings.Count(name, "+") * 2 << 20,
-			retry: tenant != name[:1],
-			local: strings.Contains(name, "-"),
-			stake: Stake(1 + strings.Index("!?$", name[len(name)-1:])),
+			flow:   flow{destination: destination, tenant: tenant},
+			row:    i,
+			due:    epoch.Add(time.Duration(i-len(names)) * time.Millisecond),
+			bytes:  strings.Count(name, "+") * 2 << 20,
+			retry:  tenant != name[:1],
+			local:  strings.Contains(name, "-"),
+			staked: strings.HasSuffix(name, "!"),
 		})
 	}
 	return due
@@ -88,12 +88,6 @@ var policyTests = []struct {
 		name: "two failing tenants delay no other", ended: "a a a b b", result: inDoubt,
 		due: "c1! c2!", want: "c1! c2!",
 	},
-	{name: "a withheld call leaves the lookup", ended: "a b c d e", result: inDoubt, due: "F1?", want: "F1"},
-	{
-		name: "a call to spare probes first", ended: "a b c d e", result: inDoubt, after: time.Minute,
-		due: "F1$ G1? H1?", want: "F1 G1? H1",
-	},
-	{name: "one final call probes later", ended: "a", result: inDoubt, after: finalPause.Min, due: "F1$ G1$", want: "F1$ G1"},
 	{
 		name: "the newest work and one retry probe", ended: "a a a a a", result: rejected, after: time.Second,
 		due: "A1 A2 a3 a4", want: "a4 A1",
@@ -143,11 +137,7 @@ func TestChoose_FollowsThePolicy(t *testing.T) {
 
 			var names []string
 			for _, c := range chosen {
-				name := strings.Fields(tt.due)[c.row]
-				if c.stake == NoStake {
-					name = strings.TrimRight(name, "?$")
-				}
-				names = append(names, name)
+				names = append(names, strings.Fields(tt.due)[c.row])
 			}
 			if got := strings.Join(names, " "); got != tt.want || wait != tt.wait {
 				t.Errorf("chose %q and a wait of %v, want %q and %v", got, wait, tt.want, tt.wait)

@@ -58,8 +58,8 @@ type Queue[T any] struct {
 	// then do not delay it.
 	Local func(row *T, now time.Time) bool
 
-	// Stake, if set, returns what the next attempt at a row would risk.
-	Stake func(row *T, now time.Time) Stake
+	// HasStake, if set, reports that the next attempt at a row makes what may be its only call.
+	HasStake func(row *T) bool
 
 	// Claimed, if set, changes a row in the transaction that leases it. If lost is set, the row was due
 	// before the database lost commits, so it may lack attempts. It must have no other effect.

@@ -1,6 +1,7 @@
 package scheduler
 
-// This file holds the part of the circuit breaker that protects work with a limited number of calls.
+// This file holds the part of the circuit breaker that protects calls with a stake: first calls that
+// cannot simply be repeated if they end in doubt.
 
 import (
 	"time"
@@ -8,37 +9,18 @@ import (
 	"github.com/retryproof/retryproof/internal/backoff"
 )
 
-// A Stake is what an attempt loses if its call ends in doubt.
-type Stake int
+// stakePause is the pause between probes that have a stake.
+var stakePause = backoff.Doubling{Min: 3 * time.Second, Max: 5 * time.Minute}
 
-// The values of [Stake].
-const (
-	// NoStake is that of a lookup, or of a call that can simply be made again.
-	NoStake Stake = iota
-
-	// FirstCall may be the only call of its work. The attempt waits for the breaker.
-	FirstCall
-
-	// ExtraCall is one of a few further calls. The attempt has other things to do, so it starts even if
-	// the breaker withholds the call; see Item.MayCallExtra.
-	ExtraCall
-
-	// FinalCall is the last ExtraCall.
-	FinalCall
-)
-
-// The pauses between probes that have a stake.
-var (
-	stakePause = backoff.Doubling{Min: 3 * time.Second, Max: 5 * time.Minute}
-	finalPause = backoff.Doubling{Min: 2 * time.Minute, Max: time.Hour}
-)
+// keepDoubtsFor is how long an idle flow or destination keeps its [doubts].
+const keepDoubtsFor = time.Hour
 
 // doubts are the calls that have lost their stake since the latest success.
 type doubts struct {
-	count           int
-	flows           witnesses
-	firstAt, lastAt time.Time
-	newSince        time.Time // as in [breaker]
+	count    int
+	flows    witnesses
+	lastAt   time.Time
+	newSince time.Time // as in [breaker]
 
 	// Promising probes back off separately, so that a backlog of bad items does not delay new work.
 	probes, promisingProbes int
@@ -50,8 +32,8 @@ func (d *doubts) isOpen() bool { return d.count >= breakAfter }
 // call was a probe of an open breaker, that lengthens the pause before the next. promising reports
 // that it was a probe with new work, which has its own backoff; see [load.isPromising].
 func (d *doubts) add(r report, promising bool, now time.Time) {
-	if now.Sub(d.lastAt) > 2*finalPause.Max { // this is another outage
-		*d = doubts{firstAt: now}
+	if now.Sub(d.lastAt) > 2*keepDoubtsFor { // this is another outage
+		*d = doubts{}
 	}
 
 	// Calls that were already running are not probes.
@@ -79,14 +61,6 @@ func (d *doubts) probeAt(promising bool) time.Time {
 	return d.lastAt.Add(stakePause.After(d.probes + 1))
 }
 
-// finalAt returns the earliest time at which work may use its last allowed call, a [FinalCall], as a
-// probe. The pause is twice the length of the outage so far, within the limits of finalPause. That is
-// longer than for other probes, so work that has calls to spare probes first.
-func (d *doubts) finalAt() time.Time {
-	outage := d.lastAt.Sub(d.firstAt)
-	return d.lastAt.Add(min(max(2*outage, finalPause.Min), finalPause.Max))
-}
-
 // isPromising reports whether c is a good probe for h, a tenant or a destination whose recent calls
 // have ended with unknown outcomes. c must be a first attempt that became due after the breaker opened,
 // and after the work of any promising probe that has failed. If several tenants are failing at h, c
@@ -101,12 +75,12 @@ func (l *load) isPromising(c candidate, h *health) bool {
 
 // rationedBy returns the states whose breakers limit c to occasional probes, because too many calls
 // have ended with unknown outcomes. The result has the state of c's tenant, of its destination, both or
-// neither. Only a call that cannot simply be repeated is limited; see [Stake].
+// neither. Only a call that cannot simply be repeated is limited; see Queue.HasStake.
 //
 // A destination's breaker at first limits only the tenants that have had such a call. It limits all
 // tenants once the failures are widespread.
 func (l *load) rationedBy(c candidate) (by []*health) {
-	if c.stake == NoStake {
+	if !c.staked {
 		return nil
 	}
 
@@ -122,17 +96,11 @@ func (l *load) rationedBy(c candidate) (by []*health) {
 }
 
 // stakeAt returns the earliest time at which c may make a call that cannot simply be repeated (see
-// [Stake]). That is now, unless recent such calls of its tenant or destination have ended with
+// Queue.HasStake). That is now, unless recent such calls of its tenant or destination have ended with
 // unknown outcomes.
 func (l *load) stakeAt(c candidate, now time.Time) time.Time {
 	at := now
-	by := l.rationedBy(c)
-	if dest := l.destinations[c.destination]; c.stake == FinalCall && dest.breaker.doubts.count > 0 {
-		at = dest.breaker.doubts.finalAt()
-		by = append(by, dest)
-	}
-
-	for _, h := range by {
+	for _, h := range l.rationedBy(c) {
 		at = latest(at, h.breaker.doubts.probeAt(l.isPromising(c, h)))
 		if h.staked > 0 { // one probe at a time; its end wakes the queue
 			at = latest(at, now.Add(stakePause.Min))

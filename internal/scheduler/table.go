@@ -34,7 +34,7 @@ type Work struct {
 	Input   []byte
 	Done    bool // the work has finished, and is not scheduled again
 
-	// Called reports that a request has spent its [FirstCall]. It is then listed among the retries, so
+	// Called reports that a request has spent its first call. It is then listed among the retries, so
 	// that first calls that wait for the breaker do not hide it.
 	Called bool
 

@@ -127,7 +127,7 @@ func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Durati
 
 	allowed := due
 	if process.suspects > 0 && now.Sub(process.suspectAt) < maxIsolation {
-		allowed = slices.DeleteFunc(slices.Clone(due), func(c candidate) bool { return c.stake != NoStake })
+		allowed = slices.DeleteFunc(slices.Clone(due), func(c candidate) bool { return c.staked })
 	}
 	chosen, wait = choose(q.load, allowed, process.bytes, now)
 	if len(allowed) < len(due) {
@@ -143,7 +143,7 @@ func (q *Queue[T]) choose(due []candidate) (chosen []candidate, wait time.Durati
 type inFlight struct {
 	mu     sync.Mutex
 	bytes  int // how much of [byteBudget] they use
-	staked int // how many have a [Stake]
+	staked int // how many have a stake
 
 	suspects  int       // see [Queue.isolate]
 	suspectAt time.Time // when the latest of those began
@@ -159,7 +159,7 @@ func (f *inFlight) add(n int, attempts ...candidate) {
 func (f *inFlight) addLocked(n int, attempts []candidate) {
 	for _, c := range attempts {
 		f.bytes += n * c.bytes
-		if c.stake != NoStake {
+		if c.staked {
 			f.staked += n
 		}
 	}
@@ -176,7 +176,7 @@ func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []sto
 	for i, c := range chosen {
 		keys[i] = found[c.row]
 	}
-	rows, err := q.claim(ctx, keys, chosen)
+	rows, err := q.claim(ctx, keys)
 	if err != nil {
 		return 0, err
 	}

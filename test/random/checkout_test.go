@@ -214,7 +214,11 @@ func (w *world) finishCheckouts() {
 	unfinished := slices.Clone(w.checkouts)
 	for began := time.Now(); len(unfinished) > 0; {
 		for _, c := range unfinished {
-			if time.Since(began) > w.recoveryBound()+time.Duration(len(c.paused))*lastCallPause {
+			bound := w.recoveryBound()
+			for _, pause := range c.paused {
+				bound += pause
+			}
+			if time.Since(began) > bound {
 				w.violate(stuck, c.job, "the checkout does not end")
 				return
 			}
@@ -323,10 +327,8 @@ func (w *world) finishStep(c *checkout, name string, step admin.Request) {
 	})
 	if p.declaresLag && !mayHaveTurned {
 		used := inDoubt + w.unmadeCalls(step.ID)
-		if used == callsByDeclaredLag-1 {
-			c.paused[name] = true
-		}
 		if used < callsByDeclaredLag {
+			c.paused[name] = pausesAfter(used)
 			return
 		}
 		w.allow(spentSearches, c.job)

@@ -52,7 +52,7 @@ var (
 
 // What is left to an operator, or out of order.
 var (
-	spentSearches    = newExcuse("operations with a SearchLag that used both extra calls, and needed an operator")
+	spentSearches    = newExcuse("operations with a SearchLag that used all extra calls, and needed an operator")
 	sharedClaim      = newExcuse("requests left unknown without a call, after a retry took their strong claim")
 	firstCalls       = newExcuse("calls that timed out behind the first calls of several replicas, for many tenants")
 	stalledRequest   = newExcuse("requests left unknown without a call, by keys.Middleware stalling across a switchover")

@@ -33,8 +33,11 @@ func (w *world) recoveryBound() time.Duration {
 	return bound
 }
 
-// lastCallPause is the longest pause before the last call that empty searches allow.
-const lastCallPause = time.Hour
+// pausesAfter returns the sum of the pauses up to the extra call that follows the given number of calls.
+func pausesAfter(calls int) time.Duration {
+	minutes := [callsByDeclaredLag]int{0, 0, 2, 2 + 10, 2 + 10 + 60, 2 + 10 + 60 + 360}
+	return time.Duration(minutes[min(calls, len(minutes)-1)]) * time.Minute
+}
 
 // awaitCheck waits until the shop has compared its database with the providers, if it has to.
 func (w *world) awaitCheck() {
@@ -56,7 +59,7 @@ func (w *world) awaitCheck() {
 // awaitRecovery waits until every job has ended or needs an operator, but no longer than it may take.
 func (w *world) awaitRecovery() {
 	began := time.Now()
-	paused := map[*job]bool{} // the jobs that have waited for a last call, and with them their follow-ups
+	paused := map[*job]time.Duration{} // how long jobs may have waited for extra calls, and with them their follow-ups
 	for {
 		elapsed := time.Since(began)
 		time.Sleep(min(max(elapsed/4, time.Second), 30*time.Second))
@@ -69,19 +72,14 @@ func (w *world) awaitRecovery() {
 		}
 
 		for _, v := range views {
-			if v.awaitsLastCall() {
-				paused[v.root()] = true
-			}
+			paused[v.root()] = max(paused[v.root()], v.extraCallPauses())
 		}
 		overdue := slices.DeleteFunc(views, func(v view) bool {
 			if elapsed <= w.recoveryBound() {
 				return true
 			}
 			waited := min(elapsed, w.sinceLatestEffect(v.root()))
-			if paused[v.root()] {
-				waited -= lastCallPause
-			}
-			return waited <= w.recoveryBound()
+			return waited-paused[v.root()] <= w.recoveryBound()
 		})
 		for _, v := range overdue {
 			w.violate(stuck, v.job, "after %v, %s", elapsed, v.waitsFor(letters, elapsed))

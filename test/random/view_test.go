@@ -280,8 +280,8 @@ func (v view) mayShowOldDecline() bool { return v.declined && v.calledAgain() > 
 // searchDecides reports whether the job's operation declares its search lag.
 func (v view) searchDecides() bool { return v.provider.searchLag > 0 && v.api != viaMiddleware }
 
-// callsByDeclaredLag is the first call of started work, and the two that empty searches allow.
-const callsByDeclaredLag = 3
+// callsByDeclaredLag is the first call of started work, and the five that empty searches allow.
+const callsByDeclaredLag = 6
 
 // needsNoOperator reports whether a declared search lag must end the job.
 func (v view) needsNoOperator() bool {
@@ -292,8 +292,8 @@ func (v view) needsNoOperator() bool {
 		return true
 	}
 
-	if v.world.realTime { // the last call may wait for an hour, so the operator brings it forward
-		return v.usedCalls() < callsByDeclaredLag-1
+	if v.world.realTime { // later calls wait for minutes or hours, so the operator brings them forward
+		return v.usedCalls() < 2
 	}
 	return v.usedCalls() < callsByDeclaredLag
 }
@@ -304,17 +304,17 @@ func (v view) usedCalls() int {
 	return len(made) + v.world.unmadeCalls(v.record.ID)
 }
 
-// awaitsLastCall reports whether the job may be in the pause before the last call that searches allow.
-func (v view) awaitsLastCall() bool {
-	if v.record.State != retrytype.StateUnknown || v.count(started) == 0 || !v.searchDecides() {
-		return false
+// extraCallPauses returns how long the job may wait in the pauses between the calls that searches allow.
+func (v view) extraCallPauses() time.Duration {
+	if v.record.State != retrytype.StateUnknown || v.count(started) == 0 || !v.searchDecides() || len(v.effects) > 0 {
+		return 0
 	}
 
 	used := v.usedCalls()
 	if v.rejectionInDoubt() { // the library has to count the rejected calls too
 		used = len(v.calls) + v.world.unmadeCalls(v.record.ID)
 	}
-	return len(v.effects) == 0 && used >= callsByDeclaredLag-1
+	return pausesAfter(used)
 }
 
 // unmadeCalls returns how many calls the library may have to assume for a record, although they were not made.

@@ -25,7 +25,8 @@ func TestSearchLag_OutageDoesNotUseUpTheCallsOfABacklog(t *testing.T) {
 	}
 	const backlog = 40
 
-	for _, outage := range []time.Duration{15 * time.Minute, 2 * time.Hour} {
+	// The work ends with the first extra call after the outage.
+	for outage, doneAfter := range map[time.Duration]time.Duration{15 * time.Minute: 80 * time.Minute, 2 * time.Hour: 9 * time.Hour} {
 		t.Run(outage.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -34,6 +35,7 @@ func TestSearchLag_OutageDoesNotUseUpTheCallsOfABacklog(t *testing.T) {
 
 				w := newWorker(t, memory.New(), &provider{}, func(op *apptest.MailOperation) {
 					op.Repeat = retryproof.Never()
+					op.Recovery.Interval = 10 * time.Second // only to save CPU time
 					declareLag(op, time.Minute)
 					op.Lookup = func(context.Context, string, string) (string, error) {
 						return "", retryproof.ErrNotAtProvider
@@ -50,8 +52,7 @@ func TestSearchLag_OutageDoesNotUseUpTheCallsOfABacklog(t *testing.T) {
 				w.start(backlog, "a", "")
 				w.run()
 
-				// The next probe can be 5 minutes away, and a record's next attempt 15.
-				apptest.Elapse(outage + 45*time.Minute)
+				apptest.Elapse(doneAfter)
 				apptest.Equal(t, "succeeded", w.count("a", retrytype.StateSucceeded), backlog)
 				apptest.Equal(t, "effects", effects.Load(), backlog)
 			})
@@ -262,33 +263,4 @@ func TestSearchLag_OutageThatOutlastsTheWindowNeedsNoOperator(t *testing.T) {
 			apptest.Equal(t, "paid", b.paid.Load(), 120)
 		})
 	}
-}
-
-func TestSearchLag_SuccessOfAnotherReplicaShortensTheLastPause(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const payouts = 4
-		db, b := memory.New(), &bank{upAt: time.Now().Add(2 * time.Minute)}
-		searchable := func(op *apptest.MailOperation) {
-			declareLag(op, 10*time.Second)
-			op.Lookup = func(context.Context, string, string) (string, error) {
-				return "", retryproof.ErrNotAtProvider
-			}
-		}
-
-		// This replica sees only the outage, which uses up the first call and an extra one of each payout.
-		first := newWorker(t, db, &provider{}, b.configure, searchable).run()
-		first.start(payouts, "a", "")
-		apptest.Elapse(time.Until(b.upAt))
-		apptest.Equal(t, "calls in doubt", b.inDoubt.Load(), 2*payouts)
-
-		// This one has a request succeed. It polls less often, so the other finds due work first.
-		pollLessOften := func(op *apptest.MailOperation) { op.Recovery.Interval = 3 * time.Second }
-		second := newWorker(t, db, &provider{}, b.configure, searchable, pollLessOften).run()
-		_, err := second.op.Do(t.Context(), retrytype.Scope{Caller: "b", Key: "request"}, "")
-		apptest.Equal(t, "error", err, nil)
-
-		apptest.Elapse(3 * time.Minute)
-		apptest.Equal(t, "paid", b.paid.Load(), payouts+1)
-	})
 }

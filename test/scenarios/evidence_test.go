@@ -88,9 +88,9 @@ func TestSearchLag_DelaysCopies(t *testing.T) {
 	s.runFor(5*time.Minute, 1, retrytype.StateSucceeded)
 }
 
-func TestSearchLag_GrantsTwoCallsOnlyIfDeclared(t *testing.T) {
+func TestSearchLag_GrantsFiveCallsOnlyIfDeclared(t *testing.T) {
 	t.Parallel()
-	for lag, calls := range map[time.Duration]int{0: 1, time.Minute: 3} {
+	for lag, calls := range map[time.Duration]int{0: 1, time.Minute: 6} {
 		s := newSearchable(t, retryproof.Never(), lag)
 		s.Must(s.Start("ann"))
 		s.runFor(time.Minute, 1, retrytype.StateUnknown)

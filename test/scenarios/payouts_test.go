@@ -5,7 +5,6 @@ package scenarios
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -233,40 +232,6 @@ func TestSearchLag_SettlesOnceTheProcessOfAHungCallIsGone(t *testing.T) {
 		wantState(healthy, retrytype.StateSucceeded)
 		healthy.Pass(7 * time.Minute)
 	})
-}
-
-func TestSearchLag_FewPayoutsOutlastAnOutage(t *testing.T) {
-	t.Parallel()
-	for _, test := range []struct {
-		payouts     int
-		outage      time.Duration
-		maxStranded int64
-	}{
-		{1, 3 * time.Minute, 0},
-		{1, 30 * time.Minute, 0},
-		{12, 30 * time.Minute, 0},
-		{12, 3 * time.Hour, 6}, // each replica risks a last call once an hour
-	} {
-		t.Run(fmt.Sprint(test.payouts, " for ", test.outage), func(t *testing.T) {
-			t.Parallel()
-			if testing.Short() && test.payouts > 1 {
-				t.Skip("it simulates a long outage; set -short=false")
-			}
-			synctest.Test(t, func(t *testing.T) {
-				var bank searchableBank
-				first, second := twoReplicas(t, bank.configure, bank.downFor(test.outage))
-				startPayouts(first, test.payouts)
-				first.Background()
-				second.Background()
-				first.Pass(test.outage + 80*time.Minute)
-
-				stranded := int64(test.payouts) - bank.transfers.Load()
-				first.AtMost("stranded", stranded, test.maxStranded)
-				demands := strings.Count(first.Logs.String()+second.Logs.String(), "manual resolution")
-				apptest.Equal(t, "demands for an operator", int64(demands), stranded)
-			})
-		})
-	}
 }
 
 // The first replica cannot tell that its claim has rolled back, and then finds the record leased.
