@@ -19,6 +19,7 @@ import (
 // advise sets the fields of r that tell an operator where the operation rec stands and what to do
 // about it: its stage, the reason for that, and the actions that can work now.
 func (a *Admin) advise(r *Request, rec *engine.Record) {
+	a.service.Restrict(rec)
 	now := a.now()
 	stage := rec.Stage(now)
 	r.Stage = string(stage)

@@ -105,6 +105,7 @@ func (r *Runner) controls() *control.Operation {
 		Types: map[string]reflect.Type{
 			"input": r.op.Input, "reply": r.op.Reply, "result": r.op.Result,
 		},
+		Repeat:    r.op.Repeat.rule,
 		SendsOnce: r.op.SendsOnce,
 		Job:       r.op.Repeat.job,
 

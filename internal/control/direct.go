@@ -166,6 +166,7 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	if a.Force {
 		note = s.note(a, "forced another call")
 	}
+	s.Restrict(a.seen)
 	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force)
 	if err != nil {
 		return "", err

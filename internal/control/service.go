@@ -111,6 +111,8 @@ type Operation struct {
 	SampleKey   func() string   // as in manifest.Queue
 	SendsOnce   bool            // if set, package retrytest does not simulate an SDK that resends
 
+	Repeat engine.Repeat
+
 	// Job reports that retryproof.DefineJob has defined the operation.
 	Job bool
 
@@ -148,6 +150,14 @@ func (s *Service) IsInline(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Contains(s.inline, name)
+}
+
+// Restrict applies this release's Repeat to rec in memory, as the next attempt will. It does nothing in
+// a tool that lacks the application's code.
+func (s *Service) Restrict(rec *engine.Record) {
+	if op := s.Operation(rec.Name); op != nil {
+		rec.Restrict(op.Repeat)
+	}
 }
 
 // Operation returns the operation registered under name, or nil if this process has not defined it.

@@ -56,8 +56,9 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 func (r *Resolver) retryHelps(ctx context.Context, rec Record) bool {
 	e := r.Engine
 	rec.Halted = false // the operator has checked its writes
+	rec.Restrict(e.config.Repeat)
 
-	if rec.Job || e.canAdvance(&rec, rec.Repeat.and(e.config.Repeat), e.config.Clock.Now()) {
+	if rec.Job || e.canAdvance(&rec, e.config.Clock.Now()) {
 		return true
 	}
 

@@ -65,7 +65,7 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 
 	detail := fmt.Sprintf("unresolved after %d recovery attempts", rec.Tries)
 	switch {
-	case e.searchDecides(rec) && r.sent && !rec.deduplicated(rec.Repeat, r.at):
+	case e.searchDecides(rec) && r.sent && !rec.deduplicated(r.at):
 		// This attempt has just called. The lookups that can decide the outcome have yet to begin.
 		return nil
 	case e.mayEndByItself(rec, r.at):
@@ -83,7 +83,7 @@ func (e *Engine) mayEndByItself(rec *Record, now time.Time) bool {
 	if rec.SavedReply != nil {
 		return true
 	}
-	if !e.config.Inline && rec.repeatable(rec.Repeat, now) {
+	if !e.config.Inline && rec.repeatable(now) {
 		return true
 	}
 	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants

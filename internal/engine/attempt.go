@@ -223,7 +223,7 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 	case rec.Calls == 1: // the count includes this attempt
 		return e.sendFirst(ctx, a, rec, call)
 
-	case rec.deduplicated(rec.Repeat.and(e.config.Repeat), e.config.Clock.Now()):
+	case rec.deduplicated(e.config.Clock.Now()):
 		return e.repeat(ctx, a, rec, call)
 	}
 	return e.sendCopy(ctx, a, rec, call)
@@ -341,7 +341,7 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) 
 	// that clock is right, the provider may have forgotten the key. If that clock is wrong, a later
 	// attempt makes the call.
 	latest := e.config.Clock.Now().Add(e.config.ClockLead())
-	if !rec.deduplicated(rec.Repeat, latest) {
+	if !rec.deduplicated(latest) {
 		if a.request != nil {
 			return result{}
 		}
@@ -407,8 +407,7 @@ func unconfirmedFailure(failure result) result {
 // instead of calling. Repeat.Calls must allow the call, or an operator or a series of empty lookups
 // must have granted it; see [Grant].
 func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call) result {
-	repeat := rec.Repeat.and(e.config.Repeat)
-	granted := rec.Calls <= rec.Granted && !rec.grantLapsed(repeat, e.config.Clock.Now())
+	granted := rec.Calls <= rec.Granted && !rec.grantLapsed(e.config.Clock.Now())
 	if !granted && rec.Calls > rec.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
 	}

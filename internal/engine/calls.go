@@ -76,14 +76,16 @@ type Repeat struct {
 	Calls  int           // until this many calls may have had an effect
 }
 
-// and returns what both r and other allow.
-func (r Repeat) and(other Repeat) Repeat {
-	return Repeat{Window: min(r.Window, other.Window), Calls: min(r.Calls, other.Calls)}
+// Restrict limits rec to the calls that deployed, the rule of the running release, allows too. Either
+// release may send no key, so that the provider cannot recognize a repetition.
+func (rec *Record) Restrict(deployed Repeat) {
+	rec.Repeat.Window = min(rec.Repeat.Window, deployed.Window)
+	rec.Repeat.Calls = min(rec.Repeat.Calls, deployed.Calls)
 }
 
 // deduplicated reports whether the provider would still recognize another call as a duplicate.
-func (rec *Record) deduplicated(r Repeat, now time.Time) bool {
-	return r.Window > 0 && !clock.TooLate(rec.FirstCallAt.Add(r.Window), now)
+func (rec *Record) deduplicated(now time.Time) bool {
+	return rec.Repeat.Window > 0 && !clock.TooLate(rec.FirstCallAt.Add(rec.Repeat.Window), now)
 }
 
 // upToPause is the time between two calls under Repeat.Calls.
@@ -109,15 +111,15 @@ const (
 )
 
 // grantLapsed reports whether the permission for one more call of rec (its [Grant]) no longer applies.
-// A grant that relies on deduplication lapses when the window of r closes. Any other grant lapses once
+// A grant that relies on deduplication lapses when the window closes. Any other grant lapses once
 // the provider is known to have a call. A grant that rests on empty lookups also lapses when the saga
 // is canceled.
-func (rec *Record) grantLapsed(r Repeat, now time.Time) bool {
+func (rec *Record) grantLapsed(now time.Time) bool {
 	if rec.Grant == GrantSearch && rec.CancelRequested {
 		return true
 	}
 	if rec.Grant == GrantRepeat {
-		return !rec.deduplicated(r, now)
+		return !rec.deduplicated(now)
 	}
 	return rec.providerHasIt()
 }
@@ -130,21 +132,21 @@ func (rec *Record) GrantedByOperator() int {
 	return rec.Granted
 }
 
-// repeatable reports whether r or a [Grant] allows another call, now or later.
-func (rec *Record) repeatable(r Repeat, now time.Time) bool {
+// repeatable reports whether rec.Repeat or a [Grant] allows another call, now or later.
+func (rec *Record) repeatable(now time.Time) bool {
 	switch {
 	case rec.SavedReply != nil, rec.Halted: // the outcome is known, and only storing it has failed
 		return false
 	case rec.GivesUp(now):
 		return false
-	case rec.Calls < rec.Granted && !rec.grantLapsed(r, now):
+	case rec.Calls < rec.Granted && !rec.grantLapsed(now):
 		return true
 	case rec.Held:
 		return false
-	case rec.deduplicated(r, now):
+	case rec.deduplicated(now):
 		return true
 	}
-	return rec.Calls < r.Calls && !rec.providerHasIt()
+	return rec.Calls < rec.Repeat.Calls && !rec.providerHasIt()
 }
 
 // claim decides whether the attempt that has just leased rec may call the provider, and counts it if
@@ -200,19 +202,12 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		return
 	}
 
-	if rec.Calls < rec.Granted && rec.grantLapsed(rec.Repeat, now) {
-		rec.revokeGrant()
-	}
-	if rec.Grant == GrantSearch && !e.searchDecides(rec) {
-		rec.revokeGrant()
-	}
-
 	interrupted := rec.State == Pending // the previous attempt's lease ended without a result
 	switch {
 	case rec.State == Scheduled: // lost is set, so assume a first call when it became due
 		rec.FirstCallAt, rec.Reason = firstDue, ReasonLostCommits
 		rec.count(lostCommits)
-	case lost && !rec.deduplicated(rec.Repeat, now) && rec.repeatable(rec.Repeat, now):
+	case lost && !rec.deduplicated(now) && rec.repeatable(now):
 		// The record is allowed another call, and the lost commits may include that call.
 		rec.count(lostCommits)
 	}
@@ -229,6 +224,15 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		rec.becomeUnknown()
 	}
 
+	// The lost calls were made under the stored rule. From here on the stricter one applies.
+	rec.Restrict(e.config.Repeat)
+	if rec.Calls < rec.Granted && rec.grantLapsed(now) {
+		rec.revokeGrant()
+	}
+	if rec.Grant == GrantSearch && !e.searchDecides(rec) {
+		rec.revokeGrant()
+	}
+
 	rec.Held = e.holds(*rec, now)
 	if rec.Held && requested && !e.provider.UnsafeAfterLoss(rec) {
 		rec.grantCall(rec.Grant)
@@ -239,9 +243,6 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	if e.callsNow(rec, now, byRequest, interrupted) {
 		rec.count(rec.Owner)
 		rec.CallingUntil = callEnds
-
-		// If this release sends no key, the provider cannot recognize a repetition of this call.
-		rec.Repeat.Window = min(rec.Repeat.Window, e.config.Repeat.Window)
 	}
 }
 
@@ -268,19 +269,17 @@ func (e *Engine) reopenedSinceLoss(rec *Record) bool {
 // unknown. If not, the attempt can at most look the outcome up. byRequest is true for a client's
 // retry, and interrupted reports that the previous attempt never stored a result.
 func (e *Engine) callsNow(rec *Record, now time.Time, byRequest, interrupted bool) bool {
-	// An earlier release may not have sent the key, so the record's own rule counts too.
-	repeat := rec.Repeat.and(e.config.Repeat)
 	granted := rec.Calls < rec.Granted
 	hasSearch := e.provider.Lookup != nil
 
 	switch {
-	case !rec.repeatable(repeat, now):
+	case !rec.repeatable(now):
 		return false
 	case e.config.Inline && !byRequest: // the call needs the client's request
 		return false
 	case granted && rec.Grant == GrantRepeat, granted && rec.Grant == GrantForced:
 		return true
-	case rec.deduplicated(repeat, now):
+	case rec.deduplicated(now):
 		// The SDK has resent the last call, and the provider has rejected it. If one more empty lookup
 		// would confirm that failure, do the lookup instead of calling. Each call that is resent
 		// restarts the search lag, so more calls could keep the failure from ever being confirmed.

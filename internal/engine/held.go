@@ -52,8 +52,8 @@ func (e *Engine) holds(rec Record, now time.Time) bool {
 	intact.withdrawLost()
 	neverCalled := intact.Calls == 0
 
-	if !rec.repeatable(rec.Repeat, now) {
-		return neverCalled || intact.repeatable(rec.Repeat, now)
+	if !rec.repeatable(now) {
+		return neverCalled || intact.repeatable(now)
 	}
 
 	// Repeat allows a call. But if the lost call was never made, this would be the first, which must

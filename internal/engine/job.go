@@ -23,7 +23,7 @@ func (e *Engine) jobIsOver(rec *Record, now time.Time) bool {
 	if !rec.Job || rec.State != Unknown || rec.hasOutcome() {
 		return false
 	}
-	return !rec.repeatable(rec.Repeat.and(e.config.Repeat), now)
+	return !rec.repeatable(now)
 }
 
 // giveUpJob returns the result that ends a job whose calls may have taken effect.

@@ -40,7 +40,7 @@ func (rec *Record) CheckCallAgain(now time.Time) error {
 		return stateChanged("the operation is void", "the application must start it with a new key")
 	case rec.State == Scheduled && !rec.RequestedCallStalled(now):
 		return stateChanged("the operation is waiting for its first call", "")
-	case resumable && !rec.deduplicated(rec.Repeat, now):
+	case resumable && !rec.deduplicated(now):
 		return stateChanged("the provider may no longer recognize the key", hintNewRequest)
 	case resumable && rec.Contested:
 		return stateChanged("the operation has had a conflict", hintNewRequest)
@@ -60,7 +60,7 @@ func (rec *Record) CheckCallAgain(now time.Time) error {
 			"fix Operation.Commit or Abort")
 	case rec.counts(rec.Owner) && rec.Leased(now, 0):
 		return retrytype.Reject(retrytype.CodeInProgress, "a call is in progress", nil)
-	case rec.Contested && !rec.deduplicated(rec.Repeat, now):
+	case rec.Contested && !rec.deduplicated(now):
 		return stateChanged("a conflict in the operation's audit trail shows that the provider may have acted",
 			"check the provider; if a call is still needed, the application must start it with a new key")
 	case rec.State.Final(), !rec.MayDuplicate(now):
@@ -97,7 +97,7 @@ func (rec *Record) RequestedCallStalled(now time.Time) bool {
 
 // MayDuplicate reports whether another call could take effect in addition to an earlier one.
 func (rec *Record) MayDuplicate(now time.Time) bool {
-	return rec.State != Succeeded && rec.Calls > 0 && !rec.deduplicated(rec.Repeat, now)
+	return rec.State != Succeeded && rec.Calls > 0 && !rec.deduplicated(now)
 }
 
 // MayHaveBeenReopened reports whether rec has failed before a loss of commits that ended at lossEnd.
@@ -115,6 +115,7 @@ func (rec *Record) MayHaveBeenReopened(lossEnd time.Time) bool {
 func CallAgain(ctx context.Context, db store.DB, service string, seen *Record, action *Evidence, force bool) (bool, error) {
 	return act(ctx, db, service, "operation.again", seen, action, func(row *recordRow) (bool, error) {
 		rec, now := &row.record, action.At
+		rec.Restrict(seen.Repeat) // the caller may know of a stricter release
 		if err := rec.CheckCallAgain(now); err != nil {
 			return false, err
 		}

@@ -364,7 +364,7 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		return now
 	}
 
-	stuck := rec.State == Unknown && !e.canAdvance(rec, rec.Repeat, now)
+	stuck := rec.State == Unknown && !e.canAdvance(rec, now)
 	if stuck && !needsOtherProcess {
 		if rec.Waiting(now) {
 			return rec.WaitUntil.Add(waitGrace) // the next attempt alerts if there is still no outcome
@@ -388,7 +388,7 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		pause = min(pause, recheckPause)
 	case r.err == nil && !r.contacted: // it was not allowed to call yet, and nothing has failed
 		pause = recheckPause
-	case r.sent && e.provider.Lookup != nil && !rec.deduplicated(rec.Repeat, now): // only a lookup can follow
+	case r.sent && e.provider.Lookup != nil && !rec.deduplicated(now): // only a lookup can follow
 		pause = retryPause.Min
 	}
 	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
@@ -436,12 +436,12 @@ func (e *Engine) copyIsNext(rec *Record, r *result) bool {
 }
 
 // canAdvance reports whether background attempts have any way to learn the unknown outcome of rec.
-func (e *Engine) canAdvance(rec *Record, repeat Repeat, now time.Time) bool {
+func (e *Engine) canAdvance(rec *Record, now time.Time) bool {
 	switch {
 	case rec.Halted:
 		return false
 	case rec.SavedReply != nil, e.provider.Lookup != nil, rec.Job:
 		return true
 	}
-	return !e.config.Inline && rec.repeatable(repeat, now)
+	return !e.config.Inline && rec.repeatable(now)
 }

@@ -110,7 +110,7 @@ func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
 		r.Finding, r.err = e.provider.Canceled(), nil
 	case rec.GivesUp(now):
 		r.Finding, r.err = e.provider.Expired(), nil
-	case rec.API == APIDo && !rec.repeatable(rec.Repeat.and(e.config.Repeat), now):
+	case rec.API == APIDo && !rec.repeatable(now):
 		// The client may have moved on, so it gets a failure instead of a late effect.
 		r.Finding, r.err = e.provider.NotReceived(), nil
 	}
@@ -185,8 +185,8 @@ func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
 		return false
 	case rec.UnconfirmedFailure != nil:
 		return true
-	case rec.repeatable(rec.Repeat, now):
-		return !rec.deduplicated(rec.Repeat, now) && !e.config.Inline
+	case rec.repeatable(now):
+		return !rec.deduplicated(now) && !e.config.Inline
 	}
 	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants
 }
@@ -211,7 +211,7 @@ func (e *Engine) searchGrantsCall(rec *Record, now time.Time) bool {
 		return false
 	case rec.GivesUp(now), rec.CancelRequested, rec.UnconfirmedFailure != nil: // a settled search ends these instead
 		return false
-	case rec.repeatable(rec.Repeat.and(e.config.Repeat), now):
+	case rec.repeatable(now):
 		return false
 	case !e.searchDecides(rec), !e.wouldSettle(rec, now):
 		return false

@@ -24,7 +24,7 @@ const (
 func (rec *Record) Stage(now time.Time) scheduler.State {
 	calling := rec.counts(rec.Owner) && rec.Leased(now, 0)
 	callingForOperator := calling && rec.Calls == rec.GrantedByOperator() // see [CallAgain]
-	awaitsCall := rec.State == Scheduled || rec.Calls < rec.GrantedByOperator() && rec.repeatable(rec.Repeat, now)
+	awaitsCall := rec.State == Scheduled || rec.Calls < rec.GrantedByOperator() && rec.repeatable(now)
 
 	switch {
 	case rec.NeedsReview:
@@ -59,7 +59,7 @@ func (rec *Record) Early(now time.Time) bool {
 // OnlySearches reports whether another attempt at rec could do no more than look its outcome up.
 func (rec *Record) OnlySearches(now time.Time) bool {
 	commitsAgain := rec.Halted || rec.SavedState != ""
-	return rec.State == Unknown && !commitsAgain && !rec.repeatable(rec.Repeat, now)
+	return rec.State == Unknown && !commitsAgain && !rec.repeatable(now)
 }
 
 // Outcomes returns the final states that an operator may choose for the unfinished record rec, as far

@@ -13,16 +13,34 @@ import (
 
 // These tests run two releases side by side, of which only one sends the key to the provider.
 
-func TestCallAgain_WithoutWarningWaitsForAReleaseThatSendsTheKey(t *testing.T) {
+func TestRepeat_StricterRuleOutlastsARollback(t *testing.T) {
 	t.Parallel()
 	keyed := unknownMail(t, retryproof.Within(time.Hour))
 	keyless := apptest.NewMailer(keyed.Replica(), func(op *apptest.MailOperation) { op.Abort = nil })
 
+	// The operator has accepted no duplicate, so the work returns to their list.
 	keyed.Submit(admin.CallAgain, admin.Done)
 	keyless.After(time.Second, 0, retrytype.StateUnknown)
+	keyed.After(time.Minute, 1, retrytype.StateUnknown)
 
-	keyed.Send = func() error { return nil }
-	keyed.After(time.Minute, 2, retrytype.StateSucceeded)
+	unknown, err := admin.New(keyed.Client).Unknown(t.Context(), admin.Filter{})
+	keyed.Must(err)
+	apptest.Equal(t, "unknown outcomes", len(unknown.Items), 1)
+}
+
+func TestCallAgain_MakesItsCallAfterADeployToNever(t *testing.T) {
+	t.Parallel()
+	for _, attempted := range []bool{false, true} {
+		keyed := unknownMail(t, retryproof.Within(time.Hour))
+		keyless := apptest.NewMailer(keyed.Replica(), func(op *apptest.MailOperation) { op.Abort = nil })
+		keyless.Clock.Advance(5 * time.Minute)
+		if attempted {
+			keyless.After(0, 0, retrytype.StateUnknown)
+		}
+
+		keyless.Submit(admin.CallAgain, admin.Done)
+		keyless.After(time.Second, 1, retrytype.StateSucceeded)
+	}
 }
 
 func TestRecovery_DoesNotRepeatACallThatLackedTheKey(t *testing.T) {
