@@ -70,3 +70,16 @@ func (r Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason stri
 	}
 	return err
 }
+
+// lastTryAt returns when a job with a deadline gets one last attempt, so that it does not expire in a
+// pause although its provider is back. For other work, it returns zero.
+func (rec *Record) lastTryAt() time.Time {
+	if !rec.Job || rec.GiveUpAt.IsZero() {
+		return time.Time{}
+	}
+
+	// The attempt has to wait for a poll and a worker.
+	lifetime := rec.GiveUpAt.Sub(rec.JobBeganAt())
+	lead := min(max(lifetime/10, 2*time.Second), time.Minute)
+	return micro(rec.GiveUpAt.Add(-lead))
+}

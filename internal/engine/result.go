@@ -405,6 +405,9 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 		untilSettled := at.Sub(now)
 		pause = min(pause, max(untilSettled.Abs(), time.Second))
 	}
+	if lastTry := rec.lastTryAt(); lastTry.After(now) {
+		pause = min(pause, lastTry.Sub(now))
+	}
 	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
 		pause = max(pause, scheduler.RetryAfter(r.err))
 	}
