@@ -207,7 +207,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	case rec.State == Scheduled: // lost is set, so assume a first call when it became due
 		rec.FirstCallAt, rec.Reason = firstDue, ReasonLostCommits
 		rec.count(lostCommits)
-	case lost && !rec.deduplicated(now) && rec.repeatable(now):
+	case lost && rec.mayLackCall(now):
 		// The record is allowed another call, and the lost commits may include that call.
 		rec.count(lostCommits)
 	}

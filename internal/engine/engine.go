@@ -327,27 +327,9 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 
 // abandon marks an operation UNKNOWN after its owner's lease has expired. An owner that was merely
 // slow can still store its result.
-func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) (err error) {
-	// Taking the lease is what marks the record. The second write, below, hands it to recovery.
-	snapshot.Record, err = e.lease(ctx, *d.Record, a.owner, 0)
-	if err != nil {
-		return err
-	}
-	if snapshot.Record == nil || snapshot.Record.Owner != a.owner {
-		return nil // another attempt changed the record first
-	}
-	e.observe(ObservedAbandon, a.id)
-
+func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	now := e.config.Clock.Now()
-	params := TransitionParams{
-		ID:     a.id,
-		From:   []retrytype.State{Unknown},
-		To:     Unknown,
-		By:     a.owner,
-		Fenced: true,
-		Now:    now,
-		NextAt: now,
-	}
+	params := TransitionParams{By: a.owner, NextAt: now}
 	if e.config.Repeat.Calls > 0 {
 		// After a database outage, the former owner is about to store its reply. Waiting for that
 		// avoids a second call.
@@ -357,12 +339,11 @@ func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *
 		// Keep the old due time, from which recovery sees that the record predates a loss of commits.
 		params.NextAt = d.Record.dueBy(now)
 	}
-	if d.Key != nil {
-		params.Complete = e.completion(a)
-		params.Complete.Owner = d.Key.Owner
-	}
 
-	out, err := e.Transition(ctx, params)
+	out, err := e.handToRecovery(ctx, d.Record, params)
+	if out.Moved {
+		e.observe(ObservedAbandon, a.id)
+	}
 	snapshot.Record = out.Record
 	return err
 }

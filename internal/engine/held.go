@@ -19,6 +19,14 @@ func (rec *Record) MarkedByLoss() bool {
 	return rec.Held || rec.counts(lostCommits) || rec.counts(grantedLoss)
 }
 
+// mayLackCall reports whether a lost attempt at rec could have made a call that has to be counted.
+func (rec *Record) mayLackCall(now time.Time) bool {
+	if rec.State == Scheduled {
+		return true
+	}
+	return rec.repeatable(now) && !rec.deduplicated(now)
+}
+
 // withdrawLost stops counting the calls that the database may have lost.
 func (rec *Record) withdrawLost() {
 	for rec.counts(lostCommits) {

@@ -201,11 +201,7 @@ func (rec *Record) takeOver(a TakeOverParams) bool {
 		rec.NextAt = rec.Until // it is idle, and recovery must notice if this attempt never ends
 	}
 	rec.Tries++
-	if a.Claim != nil {
-		a.Claim(rec, a.Now)
-	} else if rec.State == Pending {
-		rec.becomeUnknown()
-	}
+	a.Claim(rec, a.Now)
 	rec.UpdatedAt = micro(a.Now)
 	return true
 }
@@ -287,6 +283,10 @@ func (r *recordRow) reopen(grant Grant) {
 // For a final state, it also stores the result, clears the fields that only further attempts need,
 // and decides whether an operator has to review a failure.
 func (rec *Record) move(s TransitionParams) {
+	if s.To == Unknown { // see [Engine.handToRecovery]
+		rec.becomeUnknown()
+		rec.Tries++
+	}
 	rec.State = s.To
 	rec.ChangedBy = s.By
 	rec.UpdatedAt = micro(s.Now)

@@ -61,7 +61,7 @@ func TestCheckWrites_ReportsAWriteOfTheScheduler(t *testing.T) {
 			work.Save(tx, row, time.Unix(1, 0))
 			return nil
 		}}
-		op = CheckWrites(op, func(err error) { reported = append(reported, err) })
+		op = CheckWrites(op, time.Time{}, func(err error) { reported = append(reported, err) })
 		if err := db.Update(t.Context(), op); err != nil {
 			t.Fatal(err)
 		}

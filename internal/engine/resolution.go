@@ -58,8 +58,10 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	if err := e.checkLaterSteps(rec, resolution, found); err != nil {
 		return err
 	}
-	if err := r.leaseFor(ctx, id, resolution.By, false); err != nil {
-		return err
+	if rec.State == Pending {
+		if _, err := e.handToRecovery(ctx, rec, TransitionParams{By: resolution.By, NextAt: rec.Due()}); err != nil {
+			return err
+		}
 	}
 
 	out, err := e.Transition(ctx, e.resolutionParams(rec, resolution, found))

@@ -155,8 +155,7 @@ func (s split) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error)
 		return Snapshot{}, err
 	}
 
-	// The new owner wants no claim if it will not call, like an operator, or if the claim belongs to a
-	// different request that reused the key.
+	// The claim belongs to a different request that reused the key.
 	if a.RecordOnly {
 		return Snapshot{Record: record}, nil
 	}

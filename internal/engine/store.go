@@ -126,8 +126,7 @@ type TakeOverParams struct {
 	RecordFrom string
 	Margin     time.Duration
 
-	// Claim, if set, decides whether the new owner may call. Otherwise it may not, and a PENDING
-	// [Record] becomes UNKNOWN.
+	// Claim decides whether the new owner may call.
 	Claim func(rec *Record, now time.Time)
 
 	RecordOnly bool // transfer only the [Record] and leave the [Claim] unchanged

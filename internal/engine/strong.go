@@ -60,11 +60,6 @@ func (s strong) void(ctx context.Context, b BeginParams) (Snapshot, error) {
 // TakeOver transfers the [Claim] to the new owner before the [Record], because the claim is shared
 // by all cloud regions and so determines who may run the operation.
 func (s strong) TakeOver(ctx context.Context, a TakeOverParams) (Snapshot, error) {
-	// Without a.Claim the new owner will not call the provider, so it needs no shared claim.
-	if a.RecordOnly && a.Claim == nil {
-		record, err := s.records.TakeOverRecord(ctx, a)
-		return Snapshot{Record: record}, err
-	}
 	if a.RecordOnly { // the claim belongs to a request that reused the key and can never run
 		if err := s.keys.ReleaseKey(ctx, a.release(a.ClaimFrom)); err != nil {
 			return Snapshot{}, err

@@ -87,28 +87,18 @@ func (e *Engine) announce(rec *Record, note *Evidence) {
 	}
 }
 
-// lease takes over an operation whose previous lease has expired: it marks rec UNKNOWN and leases it
-// to owner for d. It returns the operation's stored record, whose Owner is not owner if the
-// takeover failed.
-func (e *Engine) lease(ctx context.Context, rec Record, owner string, d time.Duration) (*Record, error) {
-	var snapshot Snapshot
-	err := e.retry(ctx, rec.ID, func(ctx context.Context) (err error) {
-		now := e.config.Clock.Now()
-		snapshot, err = e.store.TakeOver(ctx, TakeOverParams{
-			BeginParams: BeginParams{
-				Scope:    rec.Scope,
-				RecordID: rec.ID,
-				Owner:    owner,
-				Now:      now,
-				Until:    now.Add(d),
-			},
-			RecordFrom: rec.Owner,
-			Margin:     e.config.Margin,
-			RecordOnly: true,
-		})
-		return err
-	})
-	return snapshot.Record.unlessReleased(), err
+// handToRecovery makes a record whose lease has expired UNKNOWN, and due at params.NextAt. It does
+// nothing if an attempt has touched the record since it was read as seen.
+//
+// It takes no lease, because that would move the due time past any loss of commits; see [checkDueTime].
+func (e *Engine) handToRecovery(ctx context.Context, seen *Record, params TransitionParams) (TransitionResult, error) {
+	params.ID, params.Now = seen.ID, e.config.Clock.Now()
+	params.From, params.To = []retrytype.State{seen.State}, Unknown
+	params.If = func(rec *Record) bool {
+		untouched := rec.Tries == seen.Tries && rec.Due().Equal(seen.Due())
+		return untouched && !rec.Leased(params.Now, e.config.Margin)
+	}
+	return e.Transition(ctx, params)
 }
 
 // cacheResult copies the result of a finished operation from its permanent record rec to its

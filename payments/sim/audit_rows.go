@@ -32,7 +32,7 @@ func (a *auditor) committed(c StoreCall) {
 			a.posted(row.New)
 		}
 
-		if err := engine.CheckWrite(row.Key, row.Old, row.New); err != nil && !a.externalOnly {
+		if err := engine.CheckWrite(row.Key, row.Old, row.New, time.Time{}); err != nil && !a.externalOnly {
 			a.violate(ViolationInvalidRecord, "%v", err)
 		}
 	}

@@ -361,7 +361,7 @@ func (t *watcher) Update(ctx context.Context, op store.Op) error {
 		return err
 	}
 
-	op = engine.CheckWrites(op, func(err error) { t.world.violate(invalidRecord, nil, "%v", err) })
+	op = engine.CheckWrites(op, time.Time{}, func(err error) { t.world.violate(invalidRecord, nil, "%v", err) })
 	err := t.DB.Update(ctx, op)
 	for _, row := range *written.Load() {
 		t.states.Store(retrytype.ID(row[0].Text), stateOf(row))

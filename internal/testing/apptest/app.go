@@ -68,6 +68,7 @@ func (a *App) Replica(configure ...func(*retryproof.Config)) *App {
 	var err error
 	b.Client, err = retryproof.New(b.Database, config)
 	a.Must(err)
+	b.Database.gate = b.Control().Scheduler.Restore
 	b.Tasks() // on the manual clock, nothing runs until the test steps it
 	return b
 }

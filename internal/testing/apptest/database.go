@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -48,6 +49,8 @@ type FaultyDB struct {
 	Lists, Listed atomic.Int64
 	Timeline      atomic.Int64 // if set, the driver reports failovers, each of which increments it
 	Loads         atomic.Int64 // with Timeline, how many loads of a dump the driver has detected
+
+	gate *restore.Gate // of the client that writes, if that is known
 }
 
 // Lineage returns the text by which the library notices a failover or the load of a dump. It changes
@@ -69,22 +72,26 @@ func (f *FaultyDB) call(name string, call func() error) error {
 
 // Update is intercepted under the name of op.
 func (f *FaultyDB) Update(ctx context.Context, op store.Op) error {
-	return f.call(op.Name, func() error { return checkedDB{f.Store, f.T}.Update(ctx, op) })
+	return f.call(op.Name, func() error { return checkedDB{f.Store, f}.Update(ctx, op) })
 }
 
 // checkedDB is a database or a transaction whose writes are checked.
 type checkedDB struct {
 	store.DB
-	t *testing.T
+	of *FaultyDB
 }
 
 func (c checkedDB) Update(ctx context.Context, op store.Op) error {
-	op = engine.CheckWrites(op, func(err error) { c.t.Error(err) })
+	var lostBefore time.Time
+	if c.of.gate != nil {
+		lostBefore = c.of.gate.Loss().RestoredAt()
+	}
+	op = engine.CheckWrites(op, lostBefore, func(err error) { c.of.T.Error(err) })
 	return c.DB.Update(ctx, op)
 }
 
 // Within returns tx, with its writes checked.
-func (f *FaultyDB) Within(tx store.DB) store.DB { return checkedDB{tx, f.T} }
+func (f *FaultyDB) Within(tx store.DB) store.DB { return checkedDB{tx, f} }
 
 // Read is intercepted under the name "read".
 func (f *FaultyDB) Read(ctx context.Context, keys ...store.Key) (rows []store.Row, err error) {
