@@ -132,23 +132,6 @@ func (rec *Record) GrantedByOperator() int {
 	return rec.Granted
 }
 
-// repeatable reports whether rec.Repeat or a [Grant] allows another call, now or later.
-func (rec *Record) repeatable(now time.Time) bool {
-	switch {
-	case rec.SavedReply != nil, rec.Halted: // the outcome is known, and only storing it has failed
-		return false
-	case rec.GivesUp(now):
-		return false
-	case rec.Calls < rec.Granted && !rec.grantLapsed(now):
-		return true
-	case rec.Held:
-		return false
-	case rec.deduplicated(now):
-		return true
-	}
-	return rec.Calls < rec.Repeat.Calls && !rec.providerHasIt()
-}
-
 // claim decides whether the attempt that has just leased rec may call the provider, and counts it if
 // so. byRequest is true for a client's request and false in the background. lost reports that rec was
 // due before the database lost commits, so it may have had calls that it does not show.

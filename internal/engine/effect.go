@@ -35,6 +35,14 @@ type Facts struct {
 	// LostUntil is when the last call has ended that the database may have lost. It is zero if the
 	// record is newer than every loss of commits.
 	LostUntil time.Time
+
+	// SagaMayHaveTurned reports that the record's saga may have changed direction in the lost commits, and
+	// that no search can tell.
+	SagaMayHaveTurned bool
+
+	// Only a claim sets these. ByRequest reports that a client's retry makes it, and Interrupted that the
+	// previous attempt never stored a result.
+	ByRequest, Interrupted bool
 }
 
 // Effect returns what the evidence shows about whether a call of rec has reached the provider.
@@ -74,6 +82,15 @@ func (rec *Record) VisibleAt(facts Facts) time.Time {
 // provided that the lookups until then are empty too.
 func (rec *Record) settlesAt(facts Facts) time.Time {
 	return latest(rec.VisibleAt(facts), rec.EmptySince.Add(facts.Lag))
+}
+
+// earliestSettlement is like [Record.settlesAt], but allows for a series of empty lookups that has yet
+// to begin. That can begin now at the earliest.
+func (rec *Record) earliestSettlement(facts Facts, now time.Time) time.Time {
+	if rec.EmptySince.IsZero() || facts.LostUntil.After(rec.DoubtUntil) {
+		return latest(rec.VisibleAt(facts), now.Add(facts.Lag))
+	}
+	return rec.settlesAt(facts)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

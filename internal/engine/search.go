@@ -123,6 +123,9 @@ func (e *Engine) facts(rec *Record, s search) Facts {
 		Lag:       max(rec.lag(), e.lag()) + e.config.Margin,
 		LostUntil: e.lostUntil(rec),
 	}
+	if rec.API == APIStart && rec.SearchLag > 0 {
+		facts.SagaMayHaveTurned = e.provider.UnsafeAfterLoss(rec)
+	}
 	if s.empty {
 		facts.EmptyAt = s.at
 	}
@@ -190,10 +193,6 @@ func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
 	}
 	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants
 }
-
-// extraCallPauses has the pause before each call that settled searches can allow. The pauses keep an
-// outage from using the calls up, and their number limits the harm of a Lookup that never finds anything.
-var extraCallPauses = [...]time.Duration{0, 2 * time.Minute, 10 * time.Minute, time.Hour, 6 * time.Hour}
 
 const maxSearchGrants = len(extraCallPauses)
 
