@@ -220,6 +220,11 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	if rec.Held && requested && !e.provider.UnsafeAfterLoss(rec) {
 		rec.grantCall(rec.Grant)
 	}
+	facts := e.facts(rec, search{})
+	facts.ByRequest, facts.Interrupted = byRequest, interrupted
+	p := plan(rec, e.rules(), facts, now)
+	compare("searchGrantsCall", e.searchGrantsCall(rec, now), p.Step == StepExtraCall && rec.Calls >= rec.Granted, rec, p)
+	defer func() { compare("callsNow", rec.counts(rec.Owner), p.Step.Calls(), rec, p) }()
 	if e.searchGrantsCall(rec, now) {
 		rec.grantCall(GrantSearch)
 	}

@@ -350,6 +350,7 @@ func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64)
 	}
 
 	now := r.at
+	e.compareEnd(rec, r, now)
 	if rec.Held && a.request != nil {
 		return now // a background attempt confirms the loss, and alerts
 	}

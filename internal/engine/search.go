@@ -114,6 +114,8 @@ func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
 		// The client may have moved on, so it gets a failure instead of a late effect.
 		r.Finding, r.err = e.provider.NotReceived(), nil
 	}
+	p := e.Plan(&rec, now)
+	compare("searchOnly", r.err == nil, p.Step == StepFail || p.Step == StepCancel || p.Step == StepExpire || p.Step == StepNotReceived, &rec, p)
 	return r
 }
 
