@@ -35,6 +35,10 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	}
 	r.Reason = reasonFor(rec, stage, failure.Code)
 
+	if !rec.State.Final() {
+		a.adviseNext(r, rec, now)
+	}
+
 	adviseCall(r, rec, now)
 	// If rec failed before the database lost commits, an operator may already have requested another
 	// call in those commits. That call may have succeeded, so a further one could be a duplicate.
@@ -154,23 +158,48 @@ func usedEveryCall(rec *engine.Record) bool {
 // make progress by calling the provider, looking the outcome up or running Commit again.
 func (a *Admin) retryHelps(rec *engine.Record) bool {
 	now := a.now()
-	op := a.service.Operation(rec.Name)
-
-	switch {
-	case rec.State.Final(), rec.Leased(now, 0), !rec.Due().After(now): // ended, running or already due
+	if rec.State.Final() || rec.Leased(now, 0) || !rec.Due().After(now) { // ended, running or already due
 		return false
-	case rec.Held && rec.OnlySearches(now): // held after lost commits, and an attempt could only search
-		return false
-	case rec.State == engine.Scheduled, rec.Calls < rec.Granted: // a call is allowed, and yet to be made
-		return true
-	case rec.Halted, rec.SavedReply != nil: // the attempt runs Commit again
-		return true
-	case op != nil && op.Lookup != nil:
+	}
+	if rec.Halted { // a retry confirms that Commit may run again
 		return true
 	}
-	// Otherwise offer it if another attempt is planned, unless the operation is still waiting after a
-	// retryproof.WaitError.
-	return !rec.Idle() && !rec.Waiting(now)
+
+	step := a.service.Plan(rec, now).Step
+	if rec.Held && step == engine.StepSearch {
+		return false
+	}
+	return !step.Idle()
+}
+
+// adviseNext sets the fields of r that show what happens next to the unfinished record rec.
+func (a *Admin) adviseNext(r *Request, rec *engine.Record, now time.Time) {
+	if rec.SagaStatus != "" || rec.Leased(now, 0) { // what follows depends on the running attempt
+		return
+	}
+
+	at := now
+	if r.NextAttemptAt.After(now) {
+		at = r.NextAttemptAt
+	}
+	next := a.service.Plan(rec, at)
+	r.NextStep, r.NextStepAt, r.NextStepReason = string(next.Goal), at, next.Why
+
+	switch {
+	case !rec.Job && a.service.Scheduler.Restore.Loss().MayHaveRun(rec.Due()):
+		r.NextStep, r.NextStepReason = "check whether a call is safe", "the database may have lost one"
+	case next.Step.Idle():
+		r.NextStepAt = time.Time{}
+	case next.Goal.Idle():
+		r.NextStep = "look the outcome up, until it is found or an operator acts"
+	case !next.At.IsZero():
+		r.NextStep += ", if the lookups stay empty"
+	case r.ProviderKey == "" && next.Goal.Calls(): // a job, or a step without a provider
+		r.NextStep, r.NextStepReason = "run", "it has not succeeded yet"
+	}
+	if next.At.After(at) {
+		r.NextStepAt = next.At
+	}
 }
 
 // adviseWork sets r.Reason and r.Actions for work that is not an operation, such as a message, an

@@ -66,6 +66,13 @@ type Request struct {
 	// Reason is one sentence on why the work has not succeeded.
 	Reason string `json:"reason,omitempty"`
 
+	// NextStep is what the library does next with an unfinished job or operation, such as "make the first
+	// call", and NextStepReason is why. They are for display, and empty while an attempt is running.
+	// NextStepAt is the earliest time of that step, or zero if it waits for an operator or a client.
+	NextStep       string    `json:"next_step,omitempty"`
+	NextStepAt     time.Time `json:"next_step_at,omitzero"`
+	NextStepReason string    `json:"next_step_reason,omitempty"`
+
 	// Held reports that the call is not made because the database may have lost commits.
 	Held bool `json:"held,omitempty"`
 

@@ -106,6 +106,7 @@ func (r *Runner) controls() *control.Operation {
 			"input": r.op.Input, "reply": r.op.Reply, "result": r.op.Result,
 		},
 		Repeat:    r.op.Repeat.rule,
+		Plan:      r.engine.Plan,
 		SendsOnce: r.op.SendsOnce,
 		Job:       r.op.Repeat.job,
 

@@ -353,7 +353,7 @@ func (s *Service) retry(ctx context.Context, op *Operation, a *Action) error {
 			Hint:    `to run it now, choose "Run early" on its page or add --force`,
 		}
 	}
-	if rec != nil && rec.OnlySearches(s.Clock.Now()) {
+	if rec != nil && rec.State == engine.Unknown && s.Plan(rec, s.Clock.Now()).Step == engine.StepSearch {
 		if rec.Held {
 			return retrytype.Reject(retrytype.CodeStateChanged,
 				"the operation is held, so a retry would send nothing; call it again, or record its outcome", nil)

@@ -112,6 +112,7 @@ type Operation struct {
 	SendsOnce   bool            // if set, package retrytest does not simulate an SDK that resends
 
 	Repeat engine.Repeat
+	Plan   func(*engine.Record, time.Time) engine.Plan
 
 	// Job reports that retryproof.DefineJob has defined the operation.
 	Job bool
@@ -158,6 +159,15 @@ func (s *Service) Restrict(rec *engine.Record) {
 	if op := s.Operation(rec.Name); op != nil {
 		rec.Restrict(op.Repeat)
 	}
+}
+
+// Plan returns what an attempt at the given time would do to the unfinished record rec.
+func (s *Service) Plan(rec *engine.Record, at time.Time) engine.Plan {
+	if op := s.Operation(rec.Name); op != nil {
+		rec.Restrict(op.Repeat)
+		return op.Plan(rec, at)
+	}
+	return rec.StoredPlan(at)
 }
 
 // Operation returns the operation registered under name, or nil if this process has not defined it.

@@ -54,7 +54,7 @@ func (r *Resolver) retryHelps(ctx context.Context, rec Record) bool {
 	rec.Halted = false // the operator has checked its writes
 	rec.Restrict(e.config.Repeat)
 
-	if rec.Job || e.canAdvance(&rec, e.config.Clock.Now()) {
+	if !e.Plan(&rec, e.config.Clock.Now()).Step.Idle() {
 		return true
 	}
 

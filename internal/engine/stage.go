@@ -24,7 +24,8 @@ const (
 func (rec *Record) Stage(now time.Time) scheduler.State {
 	calling := rec.counts(rec.Owner) && rec.Leased(now, 0)
 	callingForOperator := calling && rec.Calls == rec.GrantedByOperator() // see [CallAgain]
-	awaitsCall := rec.State == Scheduled || rec.Calls < rec.GrantedByOperator() && rec.repeatable(now)
+	requested := rec.Calls < rec.GrantedByOperator() && !rec.grantLapsed(now) && rec.StoredPlan(now).Goal.Calls()
+	awaitsCall := rec.State == Scheduled || requested
 
 	switch {
 	case rec.NeedsReview:

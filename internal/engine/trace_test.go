@@ -275,5 +275,11 @@ func (tr *trace) decision() []string {
 	if !r.NextAttemptAt.IsZero() {
 		due = "at " + since(r.NextAttemptAt)
 	}
-	return append(lines, fmt.Sprintf("> %s, due %s, offers %v", r.Stage, due, r.Actions))
+	next := "next"
+	if !r.NextStepAt.IsZero() {
+		next += " at " + since(r.NextStepAt)
+	}
+	return append(lines,
+		fmt.Sprintf("> %s, due %s, offers %v", r.Stage, due, r.Actions),
+		fmt.Sprintf("> %s: %s, because %s", next, r.NextStep, r.NextStepReason))
 }
