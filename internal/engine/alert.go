@@ -3,9 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"time"
-
-	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
 // alertAfterRejections is how often a first call can end in NoEffect before that raises an alert.
@@ -21,12 +18,12 @@ func (rec *Record) thirdExtraCallIsUnanswered() bool {
 }
 
 // alertFor returns the alert for operators that the unfinished record rec needs after the attempt
-// a, or nil. r is what the attempt has learned, and next is when rec is due again.
+// a, or nil. r is what the attempt has learned, and next is the plan for rec.
 //
 // An alert without a name asks for a manual resolution. A named one reports a delay while retries
 // continue. The audit trail keeps one alert of each name for ever, so the text must not quote an
 // error.
-func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *Evidence {
+func (e *Engine) alertFor(rec *Record, next Plan, a *attempt, r *result) *Evidence {
 	alert := func(name, detail string) *Evidence { return NewEvidence(EvidenceAlert, name, a.owner, detail, r.at) }
 
 	// Tries includes the retries of clients, which do not back off.
@@ -42,7 +39,7 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 		return nil
 	case rec.State == Scheduled && rec.Tries >= alertAfterRejections:
 		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", rec.Tries))
-	case rec.State == Scheduled, rec.Waiting(r.at), r.unstarted:
+	case rec.State == Scheduled, rec.Waiting(r.at), r.unstarted, next.Step == StepAwaitClient:
 		return nil
 	case rec.CallHangs(r.at) && r.sent:
 		// The mark of a hung call may come from this attempt's own call, which has just ended.
@@ -54,10 +51,10 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 	case rec.thirdExtraCallIsUnanswered() && (r.sent || r.search.empty):
 		return alert(alertUnanswered, "three extra calls got no response, and Lookup has found none: the provider is down, "+
 			"or Lookup misses calls that take effect; check this one at the provider, and pause the operation if it is there")
-	case r.search.empty && !r.sent && e.awaitsSettledSearch(rec, r.at):
+	case r.search.empty && !r.sent && !next.At.IsZero():
 		// The lookups only have to stay empty until the search lag has passed.
 		return nil
-	case next.Equal(scheduler.Never):
+	case next.Step == StepAwaitOperator && !r.needsOtherProcess():
 		return alert("", rec.Explain())
 	case !overdue:
 		return nil
@@ -65,26 +62,14 @@ func (e *Engine) alertFor(rec *Record, a *attempt, r *result, next time.Time) *E
 
 	detail := fmt.Sprintf("unresolved after %d recovery attempts", rec.Tries)
 	switch {
-	case e.searchDecides(rec) && r.sent && !rec.deduplicated(r.at):
+	case e.searchDecides(rec) && r.sent && next.Step == StepSearch:
 		// This attempt has just called. The lookups that can decide the outcome have yet to begin.
 		return nil
-	case e.mayEndByItself(rec, r.at):
+	case next.Goal != StepAwaitOperator: // an operator who did the work by hand could duplicate it
 		return alert("overdue", detail)
 	case e.searchDecides(rec) && r.at.Before(rec.VisibleAt(e.facts(rec, r.search))):
 		// The last call may still appear in a lookup.
 		return nil
 	}
 	return alert("", detail)
-}
-
-// mayEndByItself reports whether recovery may still finish rec without an operator, by repeating
-// its Commit or making another call. An operator who did the work by hand would then duplicate it.
-func (e *Engine) mayEndByItself(rec *Record, now time.Time) bool {
-	if rec.SavedReply != nil {
-		return true
-	}
-	if !e.config.Inline && rec.repeatable(now) {
-		return true
-	}
-	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants
 }

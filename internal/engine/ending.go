@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -33,8 +32,8 @@ type Ending struct {
 	UnconfirmedFailure []byte // if set, it replaces that of the [Record]
 	search             search
 
-	// Plan returns when the changed record is due, and an alert or nil. It has no side effects.
-	Plan func(*Record) (time.Time, *Evidence)
+	// Schedule returns when the changed record is due, and an alert or nil. It has no side effects.
+	Schedule func(*Record) (time.Time, *Evidence)
 }
 
 // end records that the attempt with the lease token by has ended without a final outcome. It stores
@@ -119,10 +118,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		record.Return() // an attempt without an error does not count toward backoff or alerts
 	}
 
-	next := scheduler.Never
-	if !record.AwaitsClient() {
-		next, alert = end.Plan(record)
-	}
+	next, alert := end.Schedule(record)
 	record.Release(c.now, next, end.Cause)
 	if uncalled && !end.OverdueSince.IsZero() {
 		record.Age = next.Sub(end.OverdueSince) // so that it is still overdue at the next attempt

@@ -7,10 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -134,45 +132,12 @@ func isHookError(err error) bool {
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
 // is evidence, so it counts even if the attempt has lost its lease.
 //
-// r.Source is empty for an outcome that the library has inferred, such as an expiry. If the
-// application's transaction fails, finish saves the reply for a later attempt.
+// If the application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
 	release := e.awaitConnection(a, r)
 	defer release()
 
-	params := r.transition(a.id, a.owner, e.config.Clock.Now())
-	params.Complete = e.completion(a)
-	params.Unsent = !r.sent
-	params.cause = cmp.Or(r.lastError, r.Summary)
-
-	// An outcome without a source is not from the provider: the operation has expired before its
-	// first call, or its searches are settled. That is true only while no other attempt has begun.
-	if r.Source == "" {
-		params.From = []retrytype.State{Scheduled}
-		params.Fenced = true
-		params.Evidence = nil
-		params.Note = nil
-	}
-	if r.gaveUp {
-		params.From = []retrytype.State{Unknown}
-		params.Unverified = true
-	}
-	if last := r.search; r.Source == "" && last.empty {
-		params.From = []retrytype.State{Unknown}
-		params.If = func(rec *Record) bool { return e.settled(rec, last) }
-		params.Unseen = true
-		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner,
-			"the provider's search was empty for a whole search lag", params.Now)
-		if r.OfLaterCall {
-			params.Note = r.conflict(a.owner, params.Now)
-		}
-	}
-
-	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
-	if e.provider.RolledBack != nil {
-		params.Note = nil
-	}
-
+	params := e.finalTransition(a, r)
 	out, err := e.Transition(ctx, params)
 	stillUnknown := !out.Moved && out.Record != nil && out.Record.State == Unknown
 	claimTakenOver := stillUnknown && params.Complete != nil
@@ -219,6 +184,44 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		return e.postpone(ctx, a, &refuted)
 	}
 	return stored{TransitionResult: out}, nil
+}
+
+// finalTransition returns the write that stores the outcome r of the attempt a.
+func (e *Engine) finalTransition(a *attempt, r *result) TransitionParams {
+	params := r.transition(a.id, a.owner, e.config.Clock.Now())
+	params.Complete = e.completion(a)
+	params.Unsent = !r.sent
+	params.cause = cmp.Or(r.lastError, r.Summary)
+
+	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
+	if e.provider.RolledBack != nil {
+		params.Note = nil
+	}
+	if r.Source != "" { // the provider has reported the outcome
+		return params
+	}
+
+	// The library has inferred the outcome, so it is true only while no other attempt has begun.
+	params.Fenced = true
+	params.Evidence = nil
+	if !r.OfLaterCall {
+		params.Note = nil
+	}
+
+	switch last := r.search; {
+	case r.gaveUp:
+		params.From = []retrytype.State{Unknown}
+		params.Unverified = true
+	case last.empty:
+		params.From = []retrytype.State{Unknown}
+		params.If = func(rec *Record) bool { return e.settled(rec, last) }
+		params.Unseen = true
+		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner,
+			"the provider's search was empty for a whole search lag", params.Now)
+	default: // it has expired or was canceled before its first call
+		params.From = []retrytype.State{Scheduled}
+	}
+	return params
 }
 
 // awaitConnection waits until a background attempt may run the application's transaction for r.
@@ -303,9 +306,9 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 	// The update may outlive this call, so it gets copies.
 	ended, learned := *a, *r
 	jitter := entropy.Fraction(e.config.Rand)
-	end.Plan = func(rec *Record) (time.Time, *Evidence) {
-		next := e.nextAttempt(rec, &ended, &learned, jitter)
-		return next, e.alertFor(rec, &ended, &learned, next)
+	end.Schedule = func(rec *Record) (time.Time, *Evidence) {
+		next := e.Plan(rec, learned.at)
+		return dueAfter(rec, next, &ended, &learned, jitter), e.alertFor(rec, next, &ended, &learned)
 	}
 
 	now := e.config.Clock.Now()
@@ -330,122 +333,4 @@ func (e *Engine) completion(a *attempt) *Completion {
 	}
 	expiresAt := e.config.Clock.Now().Add(e.config.ResponseTTL)
 	return &Completion{Scope: a.request.Scope, Owner: a.owner, ExpiresAt: expiresAt}
-}
-
-// retryPause is the time between two attempts at one operation.
-var retryPause = backoff.Doubling{Min: 2 * time.Second, Max: 15 * time.Minute}
-
-// recheckPause is the longest delay of an operation that waits for something other than its own
-// backoff: a replica that can read it, or the reply of an interrupted attempt.
-const recheckPause = 30 * time.Second
-
-// nextAttempt returns when rec is due after an attempt, or scheduler.Never if no attempt could
-// advance it. jitter is between 0 and 1.
-//
-// It counts from the end of the attempt and not from the write, which may come much later. A due
-// time that is earlier than a loss of commits is what shows that the record may lack a call.
-func (e *Engine) nextAttempt(rec *Record, a *attempt, r *result, jitter float64) time.Time {
-	if r.unstarted {
-		return a.dueAt
-	}
-
-	now := r.at
-	e.compareEnd(rec, r, now)
-	if rec.Held && a.request != nil {
-		return now // a background attempt confirms the loss, and alerts
-	}
-
-	if rec.State == Scheduled && rec.CancelRequested && r.contacted && r.search.at.IsZero() {
-		return now // its call had no effect, and the next attempt ends it
-	}
-
-	needsOtherProcess := r.Service != "" || errors.Is(r.err, ErrUnreadable)
-	if r.sent && e.jobIsOver(rec, now) {
-		// The job has had its last call. The next attempt records that it has given up.
-		return now
-	}
-
-	stuck := rec.State == Unknown && !e.canAdvance(rec, now)
-	if stuck && !needsOtherProcess {
-		if rec.Waiting(now) {
-			return rec.WaitUntil.Add(waitGrace) // the next attempt alerts if there is still no outcome
-		}
-		if rec.CallHangs(now) {
-			// The next attempt alerts if the hung call has ended or its process has stopped.
-			return rec.HungUntil
-		}
-		return scheduler.Never
-	}
-
-	pause := retryPause.After(rec.Tries)
-	switch {
-	case a.request != nil: // a client wants the outcome, so recovery starts immediately
-		pause = 0
-	case r.sent && rec.Calls == 1:
-		// This was the first call that may have taken effect. A backoff that has grown with earlier
-		// rejections could outlast the provider's deduplication window.
-		pause = retryPause.Min
-	case needsOtherProcess:
-		pause = min(pause, recheckPause)
-	case r.err == nil && !r.contacted: // it was not allowed to call yet, and nothing has failed
-		pause = recheckPause
-	case r.sent && e.provider.Lookup != nil && !rec.deduplicated(now): // only a lookup can follow
-		pause = retryPause.Min
-	}
-	pause = time.Duration(float64(pause) * (1 + jitter) / 2)
-	if e.copyIsNext(rec, r) {
-		pause = time.Duration(float64(rec.copyPause()) * (1 + jitter/10))
-	}
-	if r.search.empty && e.awaitsSettledSearch(rec, now) {
-		// Look the outcome up again when the lookups will have been empty for a whole search lag. If
-		// that time has passed, untilSettled is negative, and the pause grows with the time since.
-		at := rec.settlesAt(e.facts(rec, r.search))
-		if e.searchGrantsCall(rec, at.Add(extraCallPauses[maxSearchGrants-1])) {
-			at = latest(at, rec.extraCallAt())
-		}
-		untilSettled := at.Sub(now)
-		pause = min(pause, max(untilSettled.Abs(), time.Second))
-	}
-	if lastTry := rec.lastTryAt(); lastTry.After(now) {
-		pause = min(pause, lastTry.Sub(now))
-	}
-	if !r.decisive() { // with an outcome, the error is from Commit and not from the provider
-		pause = max(pause, scheduler.RetryAfter(r.err))
-	}
-	return now.Add(rec.limitPause(pause, now))
-}
-
-// limitPause shortens a pause that would end after one of the record's deadlines.
-func (rec *Record) limitPause(pause time.Duration, now time.Time) time.Duration {
-	if rec.Waiting(now) { // the backoff has grown during the wait, but a check should follow its end
-		pause = min(pause, max(rec.WaitUntil.Sub(now), waitGrace/10))
-	}
-	if deadline := rec.firstCallDeadline(); rec.State == Scheduled && deadline.After(now) {
-		pause = min(pause, deadline.Sub(now))
-	}
-	if rec.Job && rec.GiveUpAt.After(now) {
-		pause = min(pause, rec.GiveUpAt.Sub(now))
-	}
-	return pause
-}
-
-// copyIsNext reports whether the next attempt at rec would make another call under Repeat.Calls, at
-// the risk of a duplicate. That is so if the operation has no lookup, and the attempt with the
-// result r has left a call in doubt or found an interrupted one.
-func (e *Engine) copyIsNext(rec *Record, r *result) bool {
-	if rec.State != Unknown || rec.Calls >= rec.Repeat.Calls || rec.hasOutcome() || e.provider.Lookup != nil {
-		return false
-	}
-	return r.sent || r.err == nil
-}
-
-// canAdvance reports whether background attempts have any way to learn the unknown outcome of rec.
-func (e *Engine) canAdvance(rec *Record, now time.Time) bool {
-	switch {
-	case rec.Halted:
-		return false
-	case rec.SavedReply != nil, e.provider.Lookup != nil, rec.Job:
-		return true
-	}
-	return !e.config.Inline && rec.repeatable(now)
 }

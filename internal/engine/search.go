@@ -182,20 +182,6 @@ func (e *Engine) searchDecides(rec *Record) bool {
 	return !sagaMayHaveTurned && !rec.providerHasIt()
 }
 
-// awaitsSettledSearch reports whether rec is waiting for its lookups to have been empty for a whole
-// search lag, which would confirm its failure or let it be called again.
-func (e *Engine) awaitsSettledSearch(rec *Record, now time.Time) bool {
-	switch {
-	case rec.providerHasIt():
-		return false
-	case rec.UnconfirmedFailure != nil:
-		return true
-	case rec.repeatable(now):
-		return !rec.deduplicated(now) && !e.config.Inline
-	}
-	return e.searchDecides(rec) && rec.SearchGrants < maxSearchGrants
-}
-
 const maxSearchGrants = len(extraCallPauses)
 
 // extraCallAt returns the end of the pause before the next extra call of rec, which must have one left.

@@ -57,12 +57,6 @@ func (rec *Record) Early(now time.Time) bool {
 	return rec.State == Scheduled && rec.StartAt.After(now) && rec.Due().After(now)
 }
 
-// OnlySearches reports whether another attempt at rec could do no more than look its outcome up.
-func (rec *Record) OnlySearches(now time.Time) bool {
-	commitsAgain := rec.Halted || rec.SavedState != ""
-	return rec.State == Unknown && !commitsAgain && !rec.repeatable(now)
-}
-
 // Outcomes returns the final states that an operator may choose for the unfinished record rec, as far
 // as its stored evidence shows. A lookup may still reject them. moreAt is when more states become
 // possible, or zero if none will. margin is Config.Margin.
