@@ -13,7 +13,7 @@ const alertUnanswered = "unanswered"
 // thirdExtraCallIsUnanswered reports whether rec is in the first long pause between its extra calls. An
 // outage looks exactly like a Lookup that misses every payment, so an operator has to tell them apart.
 func (rec *Record) thirdExtraCallIsUnanswered() bool {
-	made := rec.SearchGrants == 3 && rec.Calls >= rec.Granted
+	made := rec.SearchGrants == 3 && !rec.hasGrant()
 	return made && rec.UnconfirmedFailure == nil && !rec.providerHasIt()
 }
 

@@ -198,12 +198,6 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 	}
 
 	switch {
-	case rec.State == Scheduled && rec.CancelRequested:
-		return result{Finding: e.provider.Canceled()}
-
-	case rec.State == Scheduled: // it was claimed too late for a call
-		return result{Finding: e.provider.Expired()}
-
 	case rec.SavedReply != nil: // the provider has replied, and only Commit or Abort has failed
 		f, err := e.provider.Saved(rec.SavedReply)
 		if err != nil {
@@ -215,10 +209,7 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call)
 		if a.request != nil {
 			return result{} // lookups are paced in the background
 		}
-		if now := e.config.Clock.Now(); e.jobIsOver(&rec, now) {
-			return e.giveUpJob(&rec, now)
-		}
-		return e.searchOnly(ctx, rec)
+		return e.withoutCall(ctx, rec)
 
 	case rec.Calls == 1: // the count includes this attempt
 		return e.sendFirst(ctx, a, rec, call)
@@ -428,7 +419,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call
 	r := e.send(ctx, a, rec, call)
 	noEffect := r.contacted && !r.sent
 	if now := e.config.Clock.Now(); rec.Job && noEffect && now.Sub(rec.DoubtUntil) > jobNoEffectLimit {
-		return e.giveUpJob(&rec, now)
+		return result{Finding: e.provider.GaveUp(rec.LastError()), gaveUp: true}
 	}
 	if r.State != Failed || r.CoversEarlierCalls {
 		return r

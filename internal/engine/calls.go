@@ -110,6 +110,9 @@ const (
 	GrantSearch Grant = "search" // by a settled search, if the operation declares its lag
 )
 
+// hasGrant reports whether rec has been granted a call that it has yet to make.
+func (rec *Record) hasGrant() bool { return rec.Calls < rec.Granted }
+
 // grantLapsed reports whether the permission for one more call of rec (its [Grant]) no longer applies.
 // A grant that relies on deduplication lapses when the window closes. Any other grant lapses once
 // the provider is known to have a call. A grant that rests on empty lookups also lapses when the saga
@@ -134,82 +137,102 @@ func (rec *Record) GrantedByOperator() int {
 
 // claim decides whether the attempt that has just leased rec may call the provider, and counts it if
 // so. byRequest is true for a client's request and false in the background. lost reports that rec was
-// due before the database lost commits, so it may have had calls that it does not show.
-//
-// It also updates what rec knows about earlier calls that may have taken effect, such as that of an
-// interrupted attempt. It changes only rec, which the caller stores.
+// due before the database lost commits. It changes only rec, which the caller stores.
 func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
-	// An inline call is repeated whenever the client retries, not when the record is due. So any
-	// record from before the loss may lack a call.
-	if e.config.Inline && e.LossFor(rec).MayHaveRun(rec.UpdatedAt) {
-		lost = true
+	// 1. Note the calls that were interrupted or lost.
+	interrupted := rec.State == Pending
+	if !byRequest && !rec.CallingUntil.IsZero() { // an UNKNOWN record can have an unreported call too
+		interrupted = true
 	}
-
-	// Do not count the same loss twice. An earlier attempt may have counted it and then ended without
-	// doing anything, which leaves the record with its due time from before the loss.
-	if strings.HasSuffix(rec.countedLeases, lostCommits) && !e.LossFor(rec).MayHaveRun(rec.UpdatedAt) {
-		lost = false
+	lost = e.mayHaveLostAttempt(rec, lost)
+	if rec.State == Scheduled {
+		e.adoptRules(rec)
 	}
-
-	// A job runs at least once, so a call that it may never have made must not use up its attempts.
-	if rec.Job && e.config.Job {
-		lost = false
+	if rec.State != Scheduled || lost {
+		e.noteDoubt(rec, now, byRequest, lost)
+	} else if due := rec.firstDue(); e.provider.Loss().WithoutStatements().MayHaveRun(due) {
+		rec.DueBeforeLoss = due
 	}
-
-	// A call starts only during the lease. In the background it may outlast that, if no renewal succeeds.
-	callEnds := rec.Until
-	if !byRequest {
-		callEnds = micro(callEnds.Add(e.callTimeout()))
-	}
-
-	requested := e.reopenedSinceLoss(rec)
-	firstDue := rec.firstDue()
 	rec.UpdatedAt, rec.Age = micro(now), 0
 
-	if rec.State == Scheduled { // the release that makes the first call sets the rules
-		rec.Timeout = e.config.Deadline
-		rec.Repeat = e.config.Repeat
-		rec.SearchLag = e.config.SearchLag
-		rec.Job = e.config.Job
-	}
-	if rec.State == Scheduled && !lost {
-		if e.provider.Loss().WithoutStatements().MayHaveRun(firstDue) {
-			rec.DueBeforeLoss = firstDue
-		}
-
-		// After GiveUpAt or a cancel the record stays SCHEDULED, and the attempt fails it without a call.
-		if !rec.endsUncalled(now) {
-			rec.beginFirstCall(now)
-			rec.CallingUntil = callEnds
-		}
+	// 2. Plan.
+	facts := e.facts(rec, search{})
+	facts.ByRequest, facts.Interrupted = byRequest, interrupted
+	step := plan(rec, e.rules(), facts, now).Step
+	if !step.Calls() {
 		return
 	}
 
-	interrupted := rec.State == Pending // the previous attempt's lease ended without a result
+	// 3. Count the call before it is made, so that the count is right after a crash.
+	if step == StepFirstCall {
+		rec.beginFirstCall(now)
+	}
+	if step == StepExtraCall && !rec.hasGrant() {
+		rec.grantCall(GrantSearch)
+	}
+	rec.count(rec.Owner)
+
+	// A call starts only during the lease. In the background it may outlast that, if no renewal succeeds.
+	rec.CallingUntil = rec.Until
+	if !byRequest {
+		rec.CallingUntil = micro(rec.Until.Add(e.callTimeout()))
+	}
+}
+
+// adoptRules stores the settings of the release that makes the first call of rec.
+func (e *Engine) adoptRules(rec *Record) {
+	rec.Timeout = e.config.Deadline
+	rec.Repeat = e.config.Repeat
+	rec.SearchLag = e.config.SearchLag
+	rec.Job = e.config.Job
+}
+
+// mayHaveLostAttempt reports whether rec has to allow for an attempt that the database has lost.
+func (e *Engine) mayHaveLostAttempt(rec *Record, dueBeforeLoss bool) bool {
+	writtenBeforeLoss := e.LossFor(rec).MayHaveRun(rec.UpdatedAt)
 	switch {
-	case rec.State == Scheduled: // lost is set, so assume a first call when it became due
-		rec.FirstCallAt, rec.Reason = firstDue, ReasonLostCommits
-		rec.count(lostCommits)
-	case lost && rec.mayLackCall(now):
-		// The record is allowed another call, and the lost commits may include that call.
+	case rec.Job && e.config.Job:
+		// A job runs at least once, so a call that it may never have made must not use up its attempts.
+		return false
+	case !writtenBeforeLoss && strings.HasSuffix(rec.countedLeases, lostCommits):
+		// An earlier attempt has counted this loss, and then given its claim back with the old due time.
+		return false
+	case e.config.Inline && writtenBeforeLoss:
+		// An inline call is repeated whenever the client retries, not when the record is due.
+		return true
+	}
+	return dueBeforeLoss
+}
+
+// noteDoubt brings a record that may have been called up to date for [plan]. The arguments are as in
+// [Engine.claim].
+func (e *Engine) noteDoubt(rec *Record, now time.Time, byRequest, lost bool) {
+	reopened := e.reopenedSinceLoss(rec)
+
+	// If the stored rule allowed a call, the lost commits may include one.
+	if lost && rec.mayLackCall(now) {
 		rec.count(lostCommits)
 	}
-	if interrupted {
+	switch rec.State {
+	case Scheduled: // assume that its first call was made when it became due
+		rec.FirstCallAt, rec.Reason = rec.firstDue(), ReasonLostCommits
+	case Pending:
 		rec.Reason = ReasonInterrupted
 	}
-	if !rec.CallingUntil.IsZero() { // an attempt has not reported what it did
-		interrupted = interrupted || !byRequest
-		rec.addDoubt(rec.CallingUntil)
-		rec.CallingUntil = time.Time{}
-	}
-	rec.addLostDoubt(e.lostUntil(rec))
 	if !byRequest {
 		rec.becomeUnknown()
 	}
 
-	// The lost calls were made under the stored rule. From here on the stricter one applies.
+	// The searches so far say nothing about an interrupted or lost call.
+	if !rec.CallingUntil.IsZero() {
+		rec.addDoubt(rec.CallingUntil)
+		rec.CallingUntil = time.Time{}
+	}
+	rec.addLostDoubt(e.lostUntil(rec))
+
+	// From here on the stricter rule applies, and a grant lasts only as long as its reason.
 	rec.Restrict(e.config.Repeat)
-	if rec.Calls < rec.Granted && rec.grantLapsed(now) {
+	if rec.hasGrant() && rec.grantLapsed(now) {
 		rec.revokeGrant()
 	}
 	if rec.Grant == GrantSearch && !e.searchDecides(rec) {
@@ -217,20 +240,8 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	}
 
 	rec.Held = e.holds(*rec, now)
-	if rec.Held && requested && !e.provider.UnsafeAfterLoss(rec) {
+	if rec.Held && reopened && !e.provider.UnsafeAfterLoss(rec) {
 		rec.grantCall(rec.Grant)
-	}
-	facts := e.facts(rec, search{})
-	facts.ByRequest, facts.Interrupted = byRequest, interrupted
-	p := plan(rec, e.rules(), facts, now)
-	compare("searchGrantsCall", e.searchGrantsCall(rec, now), p.Step == StepExtraCall && rec.Calls >= rec.Granted, rec, p)
-	defer func() { compare("callsNow", rec.counts(rec.Owner), p.Step.Calls(), rec, p) }()
-	if e.searchGrantsCall(rec, now) {
-		rec.grantCall(GrantSearch)
-	}
-	if e.callsNow(rec, now, byRequest, interrupted) {
-		rec.count(rec.Owner)
-		rec.CallingUntil = callEnds
 	}
 }
 
@@ -251,37 +262,4 @@ func (e *Engine) reopenedSinceLoss(rec *Record) bool {
 	// if the loss turns out to be real.
 	loss := e.LossFor(rec)
 	return !loss.MayHaveRun(rec.UpdatedAt) && !loss.MayHaveRun(rec.Due())
-}
-
-// callsNow reports whether the attempt that is claiming rec may repeat a call whose outcome is
-// unknown. If not, the attempt can at most look the outcome up. byRequest is true for a client's
-// retry, and interrupted reports that the previous attempt never stored a result.
-func (e *Engine) callsNow(rec *Record, now time.Time, byRequest, interrupted bool) bool {
-	granted := rec.Calls < rec.Granted
-	hasSearch := e.provider.Lookup != nil
-
-	switch {
-	case !rec.repeatable(now):
-		return false
-	case e.config.Inline && !byRequest: // the call needs the client's request
-		return false
-	case granted && rec.Grant == GrantRepeat, granted && rec.Grant == GrantForced:
-		return true
-	case rec.deduplicated(now):
-		// The SDK has resent the last call, and the provider has rejected it. If one more empty lookup
-		// would confirm that failure, do the lookup instead of calling. Each call that is resent
-		// restarts the search lag, so more calls could keep the failure from ever being confirmed.
-		confirmsFailure := rec.Reason == ReasonResent && rec.UnconfirmedFailure != nil && e.wouldSettle(rec, now)
-		return !confirmsFailure
-	case hasSearch && rec.UnconfirmedFailure != nil, hasSearch && !e.wouldSettle(rec, now):
-		return false
-	case granted:
-		return true
-	case interrupted:
-		// After a database outage, the former owner is about to store its reply.
-		return false
-	case hasSearch: // lookups are due more often than copies
-		return now.Sub(rec.DoubtUntil) >= rec.copyPause()
-	}
-	return true
 }

@@ -8,7 +8,7 @@
 //
 // There is one kind of attempt, which a request takes immediately and the scheduler takes later:
 //
-//  1. Claim the record, and count the call if one is allowed (calls.go).
+//  1. Claim the record, and count the call if [plan] allows one (calls.go, plan.go).
 //  2. Call the provider, or look the outcome up (attempt.go).
 //  3. Store the result (result.go), however long the database takes to accept it (unstored.go).
 //

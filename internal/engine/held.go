@@ -52,7 +52,7 @@ func (e *Engine) holds(rec Record, now time.Time) bool {
 	}
 
 	rec.Held = false
-	if rec.Calls < rec.Granted { // the grant has allowed for the loss
+	if rec.hasGrant() { // the grant has allowed for the loss
 		return false
 	}
 

@@ -168,7 +168,6 @@ func (r Records) freedRecord(id retrytype.ID, owner string) Record {
 func (rec *Record) beginFirstCall(now time.Time) {
 	rec.State = Pending
 	rec.FirstCallAt = micro(now)
-	rec.count(rec.Owner)
 }
 
 // becomeUnknown marks a record for which no attempt is about to store an outcome.

@@ -97,7 +97,7 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 	// A call is in doubt, and Repeat or a grant allows another.
 	canCall := facts.ByRequest || !rules.Inline
 	if canCall && rec.repeatable(now) {
-		granted := rec.Calls < rec.Granted
+		granted := rec.hasGrant()
 		deduplicated := rec.deduplicated(now)
 
 		switch {
@@ -160,7 +160,7 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 	}
 
 	pauseEnds := rec.DoubtUntil.Add(extraCallPauses[rec.SearchGrants])
-	return searchUntil(latest(settledAt, pauseEnds), StepExtraCall, "no call has then arrived within SearchLag")
+	return searchUntil(latest(settledAt, pauseEnds), StepExtraCall, "a call that stays invisible for its SearchLag has never arrived")
 }
 
 // repeatable reports whether rec.Repeat or a [Grant] allows another call, now or later.
@@ -170,7 +170,7 @@ func (rec *Record) repeatable(now time.Time) bool {
 		return false
 	case rec.GivesUp(now):
 		return false
-	case rec.Calls < rec.Granted && !rec.grantLapsed(now):
+	case rec.hasGrant() && !rec.grantLapsed(now):
 		return true
 	case rec.Held:
 		return false

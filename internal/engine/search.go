@@ -90,32 +90,34 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec Record, forced bool) 
 	return found, found.err != nil && found.WaitUntil.IsZero()
 }
 
-// searchOnly is an attempt that may only look the outcome up. If lookups have been empty for a
-// whole search lag, no call has taken effect. It then returns a failure if the record has an
-// unconfirmed one, was canceled, has expired, or is a request that cannot be repeated.
-func (e *Engine) searchOnly(ctx context.Context, rec Record) result {
-	r := e.lookUp(ctx, rec, result{})
-	if !e.settled(&rec, r.search) {
-		return r
+// withoutCall is a background attempt that may not call. It ends rec if that is the plan, and otherwise
+// looks the outcome up.
+func (e *Engine) withoutCall(ctx context.Context, rec Record) result {
+	var r result
+	next := e.Plan(&rec, e.config.Clock.Now())
+	if next.Step == StepSearch || !next.At.IsZero() {
+		r = e.lookUp(ctx, rec, result{})
+		if !e.settled(&rec, r.search) {
+			return r
+		}
+		next = e.Plan(&rec, e.config.Clock.Now())
 	}
 
-	now := e.config.Clock.Now()
-	switch {
-	case rec.UnconfirmedFailure != nil:
+	r.gaveUp = rec.Job && rec.State != Scheduled
+	switch next.Step {
+	case StepCancel:
+		r.Finding, r.err = e.provider.Canceled(), nil
+	case StepExpire:
+		r.Finding, r.err = e.provider.Expired(), nil
+	case StepGiveUp:
+		r.Finding, r.err = e.provider.GaveUp(rec.LastError()), nil
+	case StepNotReceived:
+		r.Finding, r.err = e.provider.NotReceived(), nil
+	case StepFail:
 		r.Finding, r.err = e.provider.Saved(rec.UnconfirmedFailure)
 		r.Source = "" // the outcome rests on the empty lookups, not on a reply alone
 		r.OfLaterCall = r.err == nil && rec.Reason != ReasonRejected
-	case !e.searchDecides(&rec):
-	case rec.CancelRequested:
-		r.Finding, r.err = e.provider.Canceled(), nil
-	case rec.GivesUp(now):
-		r.Finding, r.err = e.provider.Expired(), nil
-	case rec.API == APIDo && !rec.repeatable(now):
-		// The client may have moved on, so it gets a failure instead of a late effect.
-		r.Finding, r.err = e.provider.NotReceived(), nil
 	}
-	p := e.Plan(&rec, now)
-	compare("searchOnly", r.err == nil, p.Step == StepFail || p.Step == StepCancel || p.Step == StepExpire || p.Step == StepNotReceived, &rec, p)
 	return r
 }
 
@@ -125,7 +127,7 @@ func (e *Engine) facts(rec *Record, s search) Facts {
 		Lag:       max(rec.lag(), e.lag()) + e.config.Margin,
 		LostUntil: e.lostUntil(rec),
 	}
-	if rec.API == APIStart && rec.SearchLag > 0 {
+	if rec.API == APIStart && rec.SearchLag > 0 && rec.Calls > 0 {
 		facts.SagaMayHaveTurned = e.provider.UnsafeAfterLoss(rec)
 	}
 	if s.empty {
@@ -164,44 +166,6 @@ func (e *Engine) settled(rec *Record, s search) bool {
 	return rec.Effect(e.facts(rec, s)) == EffectUnseen
 }
 
-// wouldSettle reports whether one more empty lookup, beginning now, would show that no call of rec has
-// taken effect.
-func (e *Engine) wouldSettle(rec *Record, now time.Time) bool {
-	return e.provider.Lookup != nil && e.settled(rec, search{at: now, empty: true})
-}
-
-// searchDecides reports whether lookups that stay empty for a whole search lag are enough to
-// conclude, without an operator, that no call of rec has taken effect.
 func (e *Engine) searchDecides(rec *Record) bool {
-	// A release that declared no lag may not have sent the reference that Lookup searches for.
-	if rec.SearchLag == 0 || e.config.SearchLag == 0 {
-		return false
-	}
-
-	sagaMayHaveTurned := rec.API == APIStart && e.provider.UnsafeAfterLoss(rec)
-	return !sagaMayHaveTurned && !rec.providerHasIt()
-}
-
-const maxSearchGrants = len(extraCallPauses)
-
-// extraCallAt returns the end of the pause before the next extra call of rec, which must have one left.
-func (rec *Record) extraCallAt() time.Time {
-	return rec.DoubtUntil.Add(extraCallPauses[rec.SearchGrants])
-}
-
-// searchGrantsCall reports whether started work gets another call although its Repeat rule allows
-// none, because lookups have been empty for a whole search lag. The attempt looks the outcome up
-// once more before it calls.
-func (e *Engine) searchGrantsCall(rec *Record, now time.Time) bool {
-	switch {
-	case rec.API != APIStart, rec.SearchGrants >= maxSearchGrants:
-		return false
-	case rec.GivesUp(now), rec.CancelRequested, rec.UnconfirmedFailure != nil: // a settled search ends these instead
-		return false
-	case rec.repeatable(now):
-		return false
-	case !e.searchDecides(rec), !e.wouldSettle(rec, now):
-		return false
-	}
-	return !now.Before(rec.extraCallAt())
+	return rec.searchDecides(e.rules(), e.facts(rec, search{}))
 }

@@ -211,6 +211,7 @@ func (tr *trace) result(of string) error {
 		"decline": &retryproof.Failure{Code: "declined"},
 		"resend":  &retryproof.Failure{Code: "declined"},
 		"pend":    &retryproof.WaitError{For: "the bank"},
+		"deny":    engine.ErrCallerRejected,
 		"halt":    store.ErrEnded,
 	}[tr.results[of]]
 	if !known {
