@@ -18,8 +18,9 @@ import (
 // lose the message IDs that it needs to drop duplicates, and deleting by age (max_age) would lose
 // unacknowledged messages. Several processes may run trimLoop concurrently.
 func (q *Queue) trimLoop(ctx context.Context) {
+	previous := make([]uint64, q.cfg.Partitions)
 	for {
-		if err := q.trim(ctx); err != nil && ctx.Err() == nil {
+		if err := q.trim(ctx, previous); err != nil && ctx.Err() == nil {
 			q.cfg.Logger.Warn("could not remove acknowledged messages; will retry", "stream", q.cfg.Stream, "error", err)
 		}
 		if !broker.Sleep(ctx, q.cfg.DedupWindow/4, nil) {
@@ -29,8 +30,9 @@ func (q *Queue) trimLoop(ctx context.Context) {
 }
 
 // trim deletes the messages that are older than the deduplication window, and that every
-// subscription and every other JetStream consumer has acknowledged.
-func (q *Queue) trim(ctx context.Context) error {
+// subscription and every other JetStream consumer has acknowledged. previous holds each partition's
+// floor from the last round, and trim updates it.
+func (q *Queue) trim(ctx context.Context, previous []uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 
@@ -57,6 +59,12 @@ func (q *Queue) trim(ctx context.Context) error {
 
 	// Partitions are purged separately, so that one stuck message does not retain the whole stream.
 	for i, floor := range floors {
+		// For a moment, a server that wakes from a pause omits the subscriptions and consumers that
+		// were created meanwhile. A purge cannot be undone, so two rounds must allow it.
+		if inCluster(stream.CachedInfo()) {
+			floor = min(floor, previous[i])
+			previous[i] = floors[i]
+		}
 		if floor <= max(first, 1) { // a purge up to sequence 0 would remove everything
 			continue
 		}

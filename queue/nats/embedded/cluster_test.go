@@ -286,3 +286,43 @@ func TestCluster_ReportsTheLossOfRestoredDisks(t *testing.T) {
 	}
 	until(t, "the report", func() bool { return log.Has("level=ERROR") })
 }
+
+// A woken server does not list a subscription that was created during its pause.
+func TestCluster_WokenServerCausesNoTrim(t *testing.T) {
+	t.Parallel()
+	const infoSubject = "$JS.API.STREAM.INFO.KV_" + bucketName
+	c := startCluster(t)
+	q := c.dial(nats.Config{Partitions: 1, DedupWindow: window})
+	deliver(t, q, "a", 1)
+	settlesAt(t, q, 0)
+
+	nc := c.plain().Conn()
+	listKeys := func() []byte {
+		response, err := nc.Request(infoSubject, []byte(`{"subjects_filter":">"}`), time.Minute)
+		check(t, err)
+		return response.Data
+	}
+	outdated := listKeys()
+	check(t, q.Subscribe(t.Context(), "mail"))
+	current := listKeys()
+	deliver(t, q, "b", 3)
+	send(t, q, message("unread", "g")) // An empty stream would end the requests below.
+	settlesAt(t, q, 4)
+
+	requests, err := nc.SubscribeSync("woken")
+	check(t, err)
+	check(t, nc.Flush())
+	account := c.nodes[0].GlobalAccount()
+	check(t, account.AddMapping(infoSubject, "woken"))
+	// Each round makes two requests, of which one lists the keys.
+	for _, response := range [][]byte{outdated, outdated, current, current} {
+		request, err := requests.NextMsg(time.Minute)
+		check(t, err)
+		check(t, request.Respond(response))
+	}
+	account.RemoveMapping(infoSubject)
+
+	settlesAt(t, q, 4)
+	brokertest.Drain(t, q, "mail", 4)
+	settlesAt(t, q, 1)
+}
