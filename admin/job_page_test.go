@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -94,5 +95,31 @@ func TestJob_WithAnUnreadableInputIsMarked(t *testing.T) {
 	old.step("recover:mail")
 	for _, page := range pages {
 		equal(t, "still marked on "+page, s.shows(page, badge), false)
+	}
+}
+
+func TestJob_ShowsOnlyTheHostOfAFailedRequest(t *testing.T) {
+	t.Parallel()
+	posted := &url.Error{Op: "Post", URL: "https://hooks.example/s3cret", Err: errTimeout}
+	for name, result := range map[string]error{
+		"error":   posted,
+		"failure": &retryproof.Failure{Message: posted.Error() + strings.Repeat("x", 10_000) + "s3cret"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t)
+			run := func(context.Context, mail) error { return result }
+			id := s.startMail(must(retryproof.DefineJob(s.client, "mail", run, retryproof.JobConfig{MaxAttempts: 1})))
+			for range 2 {
+				s.clock.Advance(time.Minute)
+				s.step("recover:mail")
+			}
+
+			equal(t, "state", s.request(id).State, retrytype.StateFailed)
+			for _, page := range []string{"request", "request.json"} {
+				equal(t, "host in "+page, s.shows(page+"?id="+id, "hooks.example"), true)
+				equal(t, "secret in "+page, s.shows(page+"?id="+id, "s3cret"), false)
+			}
+		})
 	}
 }

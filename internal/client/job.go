@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 )
@@ -95,6 +96,9 @@ func (c *Client) jobError(err error) error {
 	if stated.Failure != nil {
 		final := *stated.Failure
 		final.Conclusive = true
+		if final.Message != "" { // often the text of another error, which is how a job stops its retries
+			final.Message = clip.Error(errors.New(final.Message))
+		}
 		return c.config.Errors.Of(&final)
 	}
 	if stated.WaitUntil != nil || stated.Mismatch != nil {
