@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -181,9 +180,3 @@ func (m *Member) Kill() {
 		m.process = nil
 	}
 }
-
-// Freeze pauses the member with SIGSTOP.
-func (m *Member) Freeze() error { return m.process.Process.Signal(syscall.SIGSTOP) }
-
-// Thaw resumes a paused member.
-func (m *Member) Thaw() error { return m.process.Process.Signal(syscall.SIGCONT) }
