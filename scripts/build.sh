@@ -30,7 +30,9 @@ for platform in "${platforms[@]}"; do
   done
 done
 scripts/licenses.sh "${platforms[@]}" >dist/LICENSES.txt
-(cd dist && rm -f SHA256SUMS && sha256sum retryproof-* LICENSES.txt >SHA256SUMS)
+checksum=(sha256sum)
+command -v sha256sum >/dev/null || checksum=(shasum -a 256) # macOS
+(cd dist && rm -f SHA256SUMS && "${checksum[@]}" retryproof-* LICENSES.txt >SHA256SUMS)
 
 [[ -n $image ]] || exit 0
 if docker info >/dev/null 2>&1; then

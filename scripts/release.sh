@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # Releases all modules under one version.
 #
-#   scripts/release.sh v1.2.3               # test, tag locally and print the command that publishes the tags
+#   scripts/release.sh v1.2.3               # check CI, build, tag locally and print the command that publishes the tags
 #   scripts/release.sh --try v1.2.3 [DIR]   # dry run: tag a clone, kept in DIR if given, and go install from it
+#
+# A release needs Go, Git and the GitHub CLI. It leaves the binaries in dist/v1.2.3, and pushes nothing.
 #
 # "go install …@v1.2.3" rejects modules with replace directives, which main needs. The tags
 # therefore point to a commit off main in which the modules require each other by version.
@@ -12,6 +14,17 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 die() {
   echo "release: $*" >&2
   exit 1
+}
+
+# require_green_ci checks the latest run for this commit. The full suite needs root on Debian, so
+# it is not repeated here.
+require_green_ci() {
+  local commit conclusion
+  command -v gh >/dev/null || die "gh is missing; install the GitHub CLI, and run gh auth login"
+  commit=$(git rev-parse HEAD)
+  conclusion=$(gh run list --repo "$(git remote get-url origin)" --workflow ci.yml --branch main --commit "$commit" \
+    --limit 1 --json conclusion --jq '.[].conclusion') || die "cannot read the result of CI; check gh auth status"
+  [[ $conclusion == success ]] || die "CI has not passed for $commit (${conclusion:-not finished}); wait for a green run"
 }
 
 try=no
@@ -32,7 +45,7 @@ if [[ $try == no ]]; then
   [[ $(git rev-parse HEAD) == "$(git rev-parse FETCH_HEAD)" ]] || die "main differs from origin/main; push or pull first"
   grep -qF "## [${version#v}]" CHANGELOG.md || die "CHANGELOG.md has no section for ${version#v}"
   ! git grep -n 'no release yet' -- '*.md' || die "replace the lines above, and the advice to import a checkout, with go get"
-  CI=true scripts/test.sh --all || die "the tests failed"
+  require_green_ci
 fi
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-release.XXXXXX")
@@ -53,7 +66,7 @@ while IFS= read -r directory; do
   edits=()
   while IFS= read -r path; do
     edits+=("-dropreplace=$path" "-require=$path@$version")
-  done < <(cd "$directory" && GOWORK=off go mod edit -json | sed -n 's|^\t*"Path": "\('"$root"'[^"]*\)",\{0,1\}$|\1|p' | sort -u |
+  done < <(cd "$directory" && GOWORK=off go mod edit -json | sed -n 's|^[[:space:]]*"Path": "\('"$root"'[^"]*\)",\{0,1\}$|\1|p' | sort -u |
     grep -vxF "$(sed -n 's/^module //p' go.mod)" || true)
   [[ ${#edits[@]} -eq 0 ]] || (cd "$tmp/tree/$directory" && go mod edit "${edits[@]}")
   tags+=("$(tag_name "$directory")")
@@ -64,7 +77,7 @@ while IFS= read -r directory; do
 done < <(scripts/each-module.sh | grep -vE '^\./(examples|test)$') # no other module requires these
 
 cd "$tmp/tree"
-! grep -rn --include=go.mod --exclude-dir={bench,examples,test} '^replace\|=> \.' . || die "the replace directives above were not removed"
+! grep -rnE --include=go.mod --exclude-dir={bench,examples,test} '^replace|=> \.' . || die "the replace directives above were not removed"
 git config user.name "$(git -C "$OLDPWD" config user.name || echo retryproof)"
 git config user.email "$(git -C "$OLDPWD" config user.email || echo retryproof@localhost)"
 git commit --quiet --all --message "Release $version"
@@ -87,7 +100,13 @@ if [[ $try == yes ]]; then
   exit
 fi
 
+# The tags leave the clone only once every platform builds, because a pushed tag cannot be corrected.
+scripts/build.sh || die "the build failed, so nothing was tagged"
+
 cd - >/dev/null
+mkdir -p dist
+rm -rf "dist/$version"
+mv "$tmp/tree/dist" "dist/$version"
 git fetch --quiet "$tmp/tree" "${tags[@]/#/refs/tags/}" 'refs/tags/*:refs/tags/*'
-echo "release: tagged ${#tags[@]} modules as $version. To publish them (irreversible), run:"
+echo "release: built dist/$version, and tagged ${#tags[@]} modules as $version. To publish them (irreversible), run:"
 echo "  git push --atomic origin ${tags[*]/#/refs/tags/}"

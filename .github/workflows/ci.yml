@@ -18,9 +18,13 @@ concurrency:
 
 jobs:
   test:
-    name: Go only
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    name: Go only (${{ matrix.os }})
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, macos-15]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
     env:
       CGO_ENABLED: "0"
     steps:
@@ -32,6 +36,9 @@ jobs:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
       - run: scripts/test.sh
+      - name: Check that the code and its tests compile for Windows
+        if: runner.os == 'Linux'
+        run: GOOS=windows go vet -tags integration work
 
   vulnerabilities:
     name: Known vulnerabilities
@@ -46,7 +53,8 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - run: scripts/each-module.sh "$PWD/scripts/tool.sh" govulncheck ./...
+      # The workspace selects the newest version that any module requires, which would hide an old one.
+      - run: GOWORK=off scripts/each-module.sh "$PWD/scripts/tool.sh" govulncheck ./...
 
   # Together, these jobs run what scripts/test.sh --all runs. A test in internal/testing/tidy checks that.
   groups:
