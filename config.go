@@ -145,6 +145,8 @@ type TopologyConfig struct {
 	// Superseded, if set, reports that another database has taken the place of this one, as when the
 	// application learns that a standby in another Region was promoted. Meanwhile operations wait as
 	// they do for restore.RequireCheck, without which it has no effect. It must not block.
+	//
+	// Like package restore, this field is experimental: a minor release may redesign or remove it.
 	Superseded func() bool
 
 	// StrongClaims makes Config.KeyStore, rather than the main database, decide which attempt holds the
@@ -183,6 +185,8 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) internal() client.Config {
+	_ = c.Observer // not copied, because New registers it with addObserver
+
 	return client.Config{
 		Service:               c.Service,
 		Unrelated:             c.Unrelated,

@@ -23,5 +23,5 @@
 //
 // The guide is https://github.com/retryproof/retryproof/blob/main/docs/library/sagas.md.
 //
-// The API is stable, except that [Saga.Restore] is experimental.
+// The API is stable, except that [Saga.Restore] and a step's CallAfterRestore are experimental.
 package saga

@@ -130,6 +130,8 @@ type Operation[T, S, Reply any] struct {
 	CheckReply func(state S, reply Reply) error
 
 	// CallAfterRestore replaces a repeated Call if the database has lost commits since the step began.
+	//
+	// Like package restore, this field is experimental: a minor release may redesign or remove it.
 	CallAfterRestore func(ctx context.Context, key string, state S) (Reply, error)
 
 	// KeyFormat is the form of the key. Defaults to 26 letters and digits.

@@ -18,6 +18,8 @@ import (
 
 // defineOperation registers op, as the application has written it, as the operation of r.
 func defineOperation[T, S, Reply any](r *runner, op *Operation[T, S, Reply]) (operation, error) {
+	_ = op.RenamedFrom // not copied, because Call has made it the step's name
+
 	wrapped := retryproof.Operation[any, step.Input[S], Reply, S]{
 		Call:             wrapCall(r, op.Call),
 		CallAfterRestore: wrapCall(r, op.CallAfterRestore),

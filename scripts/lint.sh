@@ -4,7 +4,7 @@
 #   scripts/lint.sh [--fix] [PACKAGE]...     for example ./idempotency/... ./store/postgres
 #
 # Without packages it lints every module, and also checks the go.mod files, the library's API, the GitHub Actions
-# workflows and the lint configuration itself.
+# workflows, the rules of internal/testing/tidy and the lint configuration itself.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -26,6 +26,7 @@ while IFS= read -r module; do lint+=("$module/..."); done < <(scripts/each-modul
 status=0
 "${lint[@]}" || status=1
 scripts/lint_test.sh || status=1
+go test -vet=off -run TestRepository_ ./internal/testing/tidy || status=1
 scripts/api.sh || status=1
 scripts/tool.sh actionlint .github/workflows/*.yml || status=1
 scripts/each-module.sh go mod tidy -diff || status=1

@@ -7,6 +7,7 @@
 //   - forbidigo matches identifiers. It does not see a go statement, a range over a map, SQL in a
 //     string, the message of a skip, or whether a sleep is inside synctest.Test.
 //   - revive requires comments on exported declarations, but not on their fields.
+//   - exhaustruct checks the struct that is written, so it misses a field that only the source has.
 //   - depguard knows directories, not modules, and gomoddirectives does not check require lines.
 //   - No linter reads Markdown, or checks the names of tests against a pattern.
 //

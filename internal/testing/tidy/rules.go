@@ -11,6 +11,7 @@ type Rule struct {
 // Rules lists the lint rules of the repository.
 var Rules = []Rule{
 	{"config-field", findUndocumentedSettings},
+	{"copied-field", findUncopiedFields},
 	{"doc-path", findBareDocPaths},
 	{"doc-url", findDeadURLs},
 	{"machine-path", findMachinePaths},

@@ -29,7 +29,7 @@ func TestRepository_FollowsConventions(t *testing.T) {
 
 	// Type checking from source is too slow for a short run.
 	rules := slices.DeleteFunc(slices.Clone(Rules), func(rule Rule) bool {
-		return testing.Short() && slices.Contains([]string{"sim-map-order", "record-state"}, rule.Name)
+		return testing.Short() && slices.Contains([]string{"copied-field", "sim-map-order", "record-state"}, rule.Name)
 	})
 	for _, p := range Check(r, rules...) {
 		t.Error(p)
