@@ -190,6 +190,10 @@ func (a *Admin) adviseNext(r *Request, rec *engine.Record, now time.Time) {
 		r.NextStep, r.NextStepReason = "check whether a call is safe", "the database may have lost one"
 	case next.Step.Idle():
 		r.NextStepAt = time.Time{}
+	case rec.Idle(): // time or a deploy has changed the plan since its last attempt
+		r.NextStep, r.NextStepAt = string(engine.StepAwaitOperator), time.Time{}
+		r.NextStepReason = "no attempt is due; a retry would " + string(next.Step)
+		return
 	case next.Goal.Idle():
 		r.NextStep = "look the outcome up, until it is found or an operator acts"
 	case !next.At.IsZero():

@@ -38,7 +38,7 @@ func (e *Engine) alertFor(rec *Record, next Plan, a *attempt, r *result) *Eviden
 		// A job gives up after its last attempt, so it needs no operator.
 		return nil
 	case rec.State == Scheduled && rec.Tries >= alertAfterRejections:
-		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls", rec.Tries))
+		return alert("rejected", fmt.Sprintf("the provider has rejected %d calls or lookups", rec.Tries))
 	case rec.State == Scheduled, rec.Waiting(r.at), r.unstarted, next.Step == StepAwaitClient:
 		return nil
 	case rec.CallHangs(r.at) && r.sent:

@@ -151,7 +151,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	if rec.State != Scheduled || lost {
 		e.noteDoubt(rec, now, byRequest, lost)
 	} else if due := rec.firstDue(); e.provider.Loss().WithoutStatements().MayHaveRun(due) {
-		rec.DueBeforeLoss = due
+		rec.DueBeforeLoss = due // the loss does not hold rec, but may hold the work that rec starts
 	}
 	rec.UpdatedAt, rec.Age = micro(now), 0
 

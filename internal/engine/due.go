@@ -26,7 +26,7 @@ func dueAfter(rec *Record, next Plan, a *attempt, r *result, jitter float64) tim
 	now := r.at
 	idle := next.Step.Idle() && !r.needsOtherProcess()
 	ends := next.Step == StepCancel || next.Step == StepExpire || next.Step == StepGiveUp
-	hasJustCalled := r.contacted && r.search.at.IsZero()
+	hasJustCalled := r.contacted && r.search.at.IsZero() // its last request was a call, not a lookup
 
 	switch {
 	case r.unstarted:
@@ -39,13 +39,16 @@ func dueAfter(rec *Record, next Plan, a *attempt, r *result, jitter float64) tim
 		return rec.WaitUntil.Add(waitGrace)
 	case idle && rec.CallHangs(now): // the next attempt alerts if the call has ended
 		return rec.HungUntil
+	case idle && next.Step == StepAwaitClient: // any client can cause thousands of these
+		return scheduler.Last
 	case idle:
 		return scheduler.Never
 	}
 
 	pause := backoffAfter(rec, next, a, r, jitter)
 	if r.search.empty && !next.At.IsZero() { // do not sleep through the step that the searches lead to
-		pause = min(pause, max(next.At.Sub(now).Abs(), time.Second)) // once that has passed, back off again
+		distance := next.At.Sub(now).Abs() // if the step is late, back off with its lateness
+		pause = min(pause, max(distance, time.Second))
 	}
 	if lastTry := rec.lastTryAt(); lastTry.After(now) {
 		pause = min(pause, lastTry.Sub(now))

@@ -57,31 +57,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		return false, nil
 	}
 
-	// A rejected repetition has added no effect, so it does not start the search lag again.
-	rejectedRepeat := end.Reason == ReasonRepeatFailed && record.Calls > 1
-	if end.Sent && !rejectedRepeat {
-		record.addDoubt(latest(record.Until, c.now))
-	}
-	if record.countsOnly(by) { // no other call can be running
-		record.HungUntil = time.Time{}
-	}
-	if end.UnconfirmedFailure != nil {
-		record.UnconfirmedFailure = end.UnconfirmedFailure
-	}
-	if holdsLease {
-		record.CallingUntil = time.Time{}
-		record.addSearch(end.search)
-	}
-	alwaysRejected := rejectedRepeat && record.Reason == ReasonRejected
-	hasReason := end.Sent || end.Reason == ReasonMismatch
-	if hasReason && !alwaysRejected {
-		record.Reason = end.Reason
-	}
-	if !end.Sent {
-		record.withdraw(by)
-	}
-	record.addWait(end.WaitUntil)
-	record.saveReply(end.SavedState, end.SavedReply)
+	record.learn(by, end, c.now)
 
 	// An inline call needs the client's request, so the scheduler cannot make it. If no counted call is
 	// left, count this attempt again: only a counted attempt can free the key. See
@@ -128,6 +104,39 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	}
 	c.put()
 	return true, alert
+}
+
+// learn adds what the attempt with the lease token by has found out.
+func (rec *Record) learn(by string, end *Ending, now time.Time) {
+	// A rejected repetition has added no effect, so it does not start the search lag again.
+	rejectedRepeat := end.Reason == ReasonRepeatFailed && rec.Calls > 1
+
+	// These two reasons describe all of a record's calls, and not only the last.
+	alwaysRejected := rejectedRepeat && rec.Reason == ReasonRejected
+	hidesOtherDoubt := end.Reason == ReasonCallerRejected && rec.Calls > 1 && !rec.AwaitsClient()
+
+	if end.Sent && !rejectedRepeat {
+		rec.addDoubt(latest(rec.Until, now))
+	}
+	if rec.countsOnly(by) { // no other call can be running
+		rec.HungUntil = time.Time{}
+	}
+	if end.UnconfirmedFailure != nil {
+		rec.UnconfirmedFailure = end.UnconfirmedFailure
+	}
+	if rec.Owner == by {
+		rec.CallingUntil = time.Time{}
+		rec.addSearch(end.search)
+	}
+	hasReason := end.Sent || end.Reason == ReasonMismatch
+	if hasReason && !alwaysRejected && !hidesOtherDoubt {
+		rec.Reason = end.Reason
+	}
+	if !end.Sent {
+		rec.withdraw(by)
+	}
+	rec.addWait(end.WaitUntil)
+	rec.saveReply(end.SavedState, end.SavedReply)
 }
 
 // uncalled reports whether no call of the record can have taken effect, so that it can go back to

@@ -12,7 +12,7 @@ import (
 // The actions in this file need none of the application's code, so any tool can carry them out.
 
 // Idle reports whether the record gets no more attempts until there is evidence or an operator acts.
-func (rec *Record) Idle() bool { return rec.NextAt.Equal(scheduler.Never) }
+func (rec *Record) Idle() bool { return !rec.NextAt.Before(scheduler.Never) }
 
 // NextAttemptAt returns when the next attempt is due, or the zero time if there will be none.
 func (rec *Record) NextAttemptAt() time.Time {

@@ -37,7 +37,8 @@ func (s Step) Calls() bool {
 // Idle reports whether the step needs no attempt.
 func (s Step) Idle() bool { return s == StepAwaitClient || s == StepAwaitOperator }
 
-// A Plan is what happens next to a record.
+// A Plan is what happens next to a record. For a payout whose call has timed out, Step is to search, Goal
+// is an extra call, and At is when the lag has passed.
 type Plan struct {
 	Step Step // what an attempt does now
 	Goal Step // what that leads to; the same as Step, unless the record has to wait first
@@ -115,7 +116,7 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 		case rejected:
 			return searchUntil(settledAt, StepFail, rejectedWhy)
 		case granted && rec.Grant == GrantSearch:
-			return searchUntil(settledAt, StepExtraCall, "the last extra call had no effect")
+			return searchUntil(settledAt, StepExtraCall, "its extra call has not reached the provider yet")
 		case granted && rules.HasLookup:
 			return searchUntil(settledAt, StepCopy, "an operator has requested the call")
 		case granted:
@@ -137,7 +138,7 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 		return immediately(StepExpire, "its deadline has passed")
 	case rec.Job:
 		return immediately(StepGiveUp, "it has had its last attempt")
-	case rec.AwaitsClient():
+	case rec.AwaitsClient() && rec.repeatable(now):
 		return immediately(StepAwaitClient, "the service has rejected the caller")
 	case !rules.HasLookup:
 		return immediately(StepAwaitOperator, "recovery can neither repeat the call nor look it up")
@@ -159,8 +160,11 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 		return keepSearching("it has had all of its extra calls")
 	}
 
-	pauseEnds := rec.DoubtUntil.Add(extraCallPauses[rec.SearchGrants])
-	return searchUntil(latest(settledAt, pauseEnds), StepExtraCall, "a call that stays invisible for its SearchLag has never arrived")
+	callAt := latest(settledAt, rec.DoubtUntil.Add(extraCallPauses[rec.SearchGrants]))
+	if rec.GivesUp(callAt) {
+		return searchUntil(latest(settledAt, rec.GiveUpAt), StepExpire, "its deadline comes before its next call")
+	}
+	return searchUntil(callAt, StepExtraCall, "a call that stays invisible for its SearchLag has never arrived")
 }
 
 // repeatable reports whether rec.Repeat or a [Grant] allows another call, now or later.

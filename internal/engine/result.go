@@ -142,7 +142,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	stillUnknown := !out.Moved && out.Record != nil && out.Record.State == Unknown
 	claimTakenOver := stillUnknown && params.Complete != nil
 	if err == nil && claimTakenOver {
-		// A later request holds the claim, so store the outcome without completing that.
+		// A later request holds the key's entry in the key store, so write only the record.
 		params.Complete = nil
 		out, err = e.Transition(ctx, params)
 	}
@@ -170,18 +170,18 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 		return stored{TransitionResult: out}, nil
 	}
 
-	onlyInBackground := out.Record.API == APIStart && out.Record.Tries == 1 && a.request == nil
-	claimMayLackResult := params.Complete == nil || out.Record.Tries > 0
-	switch {
-	case out.Moved && onlyInBackground:
-	// No request has a claim in which to cache the result.
-	case out.Moved && claimMayLackResult:
-		_ = e.cacheResult(ctx, *out.Record) // on failure, retries read the record
-	case out.Record.savedSuccessRefutes(r.State):
+	if out.Record.savedSuccessRefutes(r.State) {
 		refuted := *r
 		refuted.Finding = Finding{}
 		refuted.err = errors.New("the provider now reports a failure for a call that it earlier reported as successful")
 		return e.postpone(ctx, a, &refuted)
+	}
+
+	// If a request has ever held the key, the key store may have an entry that still lacks the result.
+	neverRequested := out.Record.API == APIStart && out.Record.Tries == 1 && a.request == nil
+	cachedAlready := params.Complete != nil && out.Record.Tries == 0
+	if out.Moved && !neverRequested && !cachedAlready {
+		_ = e.cacheResult(ctx, *out.Record) // on failure, retries read the record
 	}
 	return stored{TransitionResult: out}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"net/http/httptrace"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -143,7 +145,7 @@ func (tr *trace) deploy(settings []string) {
 
 	for _, setting := range settings {
 		switch name, value, _ := strings.Cut(setting, "="); name {
-		case "never":
+		case "never", "checked":
 		case "within":
 			op.Repeat = retryproof.Within(must(time.ParseDuration(value)))
 		case "upto":
@@ -163,6 +165,9 @@ func (tr *trace) deploy(settings []string) {
 	}
 
 	tr.op = must(retryproof.Define(tr.Client, "pay", op))
+	if slices.Contains(settings, "checked") {
+		restore.RequireCheck(tr.Client, func(context.Context, bool) error { return nil })
+	}
 	tr.id = tr.op.ID(apptest.Scope)
 	tr.start = func(ctx context.Context, tx store.DB, options ...retryproof.StartOption) error {
 		return apptest.ErrOf(tr.op.Start(ctx, tx, apptest.Scope, "ann", options...))
@@ -283,4 +288,25 @@ func (tr *trace) decision() []string {
 	return append(lines,
 		fmt.Sprintf("> %s, due %s, offers %v", r.Stage, due, r.Actions),
 		fmt.Sprintf("> %s: %s, because %s", next, r.NextStep, r.NextStepReason))
+}
+
+func TestStatus_RejectedCallersDoNotHideOtherUnknownOutcomes(t *testing.T) {
+	t.Parallel()
+	a := apptest.NewApp(t)
+	a.Control().SetInline("mail")
+	m := apptest.NewMailer(a, func(op *apptest.MailOperation) { op.Repeat = retryproof.Within(time.Hour) })
+
+	// A survey reads 1,000 idle records, which are otherwise in the order of their random IDs.
+	for i := range 1500 {
+		m.Send = func() error { return engine.ErrCallerRejected }
+		if i < 20 {
+			m.Send = func() error { return apptest.ErrBoom }
+		}
+		_, _ = m.Op.Do(t.Context(), retrytype.Scope{Key: retrytype.Key(strconv.Itoa(i))}, "ann")
+	}
+
+	first := must(admin.New(m.Client).Unknown(t.Context(), admin.Filter{})).Items[:20]
+	for _, r := range first {
+		apptest.Equal(t, "next step", r.NextStep, string(engine.StepAwaitOperator))
+	}
 }

@@ -157,6 +157,9 @@ func (i *Item) Return() {
 // is last in the index.
 var Never = time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)
 
+// Last is like [Never] for work that must not hide the other idle work from a bounded survey.
+var Last = Never.Add(clock.Precision)
+
 // BeforeIdle is the position in a queue after which all work is due [Never].
 var BeforeIdle = Cursor{Lane: laterLane, Due: Never.Add(-time.Second), ID: "-"}
 

@@ -21,7 +21,7 @@ const (
 
 func (c Cursor) part() part {
 	switch {
-	case c.Lane == 0, c.Due.Equal(Never): // the zero cursor starts a survey, in its first part
+	case c.Lane == 0, !c.Due.Before(Never): // the zero cursor starts a survey, in its first part
 		return idlePart
 	case c.Lane == laterLane:
 		return laterPart
@@ -109,7 +109,7 @@ func (t *Table[T]) Survey(
 func (t *Table[T]) QueueNames(ctx context.Context, db store.DB, service string) ([]string, error) {
 	var names []string
 
-	// All unfinished work is due by the time Never.
-	err := t.dueQueues(ctx, db, service, Never, func(name string) { names = append(names, name) })
+	// All unfinished work is due by the time Last.
+	err := t.dueQueues(ctx, db, service, Last, func(name string) { names = append(names, name) })
 	return slices.Compact(names), err
 }

@@ -11,7 +11,7 @@ CREATE SCHEMA IF NOT EXISTS retryproof_views;
 -- Times are Unix microseconds. The end of the year 9999 stands for "never".
 CREATE OR REPLACE FUNCTION retryproof_views.as_time(micros bigint) RETURNS timestamptz
 LANGUAGE sql STABLE AS $$
-  SELECT timestamptz 'epoch' + nullif(micros, 253402300799000000) * interval '1 microsecond'
+  SELECT timestamptz 'epoch' + CASE WHEN micros < 253402300799000000 THEN micros END * interval '1 microsecond'
 $$;
 
 CREATE OR REPLACE FUNCTION retryproof_views.as_text(data bytea) RETURNS text
