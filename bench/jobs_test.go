@@ -1,0 +1,255 @@
+package main
+
+// These benchmarks compare plain jobs: they have no key, do nothing, and complete outside a transaction.
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver/riverpgxv5"
+	"github.com/riverqueue/river/rivermigrate"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/retryproof/retryproof"
+)
+
+var plainJobs = flag.Int("jobs", 30_000, "number of plain jobs to drain; half as many are started singly")
+
+type plainJob struct {
+	N int `json:"n"`
+}
+
+func (plainJob) Kind() string { return "plain" }
+
+// A jobQueue is one client of a library, with its own pool.
+type jobQueue struct {
+	start      func(n int) error // starts n jobs in one transaction
+	run        func(context.Context) error
+	unfinished string // a query that returns 0 once every job is recorded as finished
+}
+
+// An openQueue function returns a client whose jobs call work. Zero workers select the library's defaults.
+type openQueue func(t *trial, workers int, work func()) (jobQueue, error)
+
+func retryproofJobs(t *trial, workers int, work func()) (jobQueue, error) {
+	if err := t.newPool(); err != nil {
+		return jobQueue{}, err
+	}
+	client, err := t.newClient(retryproof.Config{})
+	if err != nil {
+		return jobQueue{}, err
+	}
+	job, err := retryproof.DefineJobWithHooks(client, "plain", func(context.Context, plainJob) error {
+		work()
+		return nil
+	}, retryproof.JobConfig{Concurrency: workers}, retryproof.JobHooks[pgx.Tx, plainJob]{})
+
+	start := func(n int) error {
+		return client.Transact(t.ctx, func(ctx context.Context, tx pgx.Tx) error {
+			if n == 1 {
+				_, err := job.Start(ctx, tx, plainJob{})
+				return err
+			}
+			_, err := job.StartMany(ctx, tx, make([]retryproof.StartItem[plainJob], n))
+			return err
+		})
+	}
+	const unfinished = "SELECT count(*) FROM library.operations WHERE due_service IS NOT NULL"
+	return jobQueue{start: start, run: client.Run, unfinished: unfinished}, err
+}
+
+func riverJobs(t *trial, workers int, work func()) (jobQueue, error) {
+	if err := t.newPool(); err != nil {
+		return jobQueue{}, err
+	}
+	pool, driver := t.pool, riverpgxv5.New(t.pool)
+	migrator, err := rivermigrate.New(driver, nil)
+	if err != nil {
+		return jobQueue{}, err
+	}
+	if _, err := migrator.Migrate(t.ctx, rivermigrate.DirectionUp, nil); err != nil {
+		return jobQueue{}, err
+	}
+
+	config := &river.Config{Workers: river.NewWorkers(), Logger: slog.New(slog.DiscardHandler)}
+	if workers == 0 {
+		workers = 100 // River has no default, and its guide uses this number
+	} else {
+		config.FetchCooldown = 2 * time.Millisecond
+		config.FetchPollInterval = 20 * time.Millisecond
+	}
+	config.Queues = map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: workers}}
+	river.AddWorker(config.Workers, river.WorkFunc(func(context.Context, *river.Job[plainJob]) error {
+		work()
+		return nil
+	}))
+	client, err := river.NewClient(driver, config)
+
+	start := func(n int) error {
+		return pgx.BeginFunc(t.ctx, pool, func(tx pgx.Tx) error {
+			_, err := client.InsertManyTx(t.ctx, tx, slices.Repeat([]river.InsertManyParams{{Args: plainJob{}}}, n))
+			return err
+		})
+	}
+	run := func(ctx context.Context) error {
+		if err := client.Start(ctx); err != nil {
+			return err
+		}
+		<-client.Stopped()
+		return nil
+	}
+	const unfinished = "SELECT count(*) FROM river_job WHERE state IN ('available', 'running')"
+	return jobQueue{start: start, run: run, unfinished: unfinished}, err
+}
+
+var jobUnits = []string{"done/s", "cpu-µs/done", "go-µs/done", "kB/done"}
+
+// runJobs returns a workload with a backlog, and with further jobs that the clients start singly while
+// the workers run. It is timed until the database shows every job as finished.
+func runJobs(open openQueue, workers, backlog, singly int) workload {
+	return func(t *trial) ([]float64, error) {
+		var ran atomic.Int64
+		queue, err := open(t, workers, func() { ran.Add(1) })
+		if err != nil {
+			return nil, err
+		}
+		for left := backlog; left > 0; left -= 5000 {
+			if err := queue.start(min(left, 5000)); err != nil {
+				return nil, err
+			}
+		}
+		if backlog > 0 {
+			if err := t.exec("ANALYZE"); err != nil {
+				return nil, err
+			}
+		}
+
+		total := int64(backlog + singly)
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		used := cpuTime(os.Getpid())
+
+		values, err := t.timed(func() (int64, error) {
+			t.background(queue.run)
+			if err := queue.startSingly(singly); err != nil {
+				return 0, err
+			}
+			for ran.Load() < total {
+				if err := t.sleep(5 * time.Millisecond); err != nil {
+					return 0, err
+				}
+			}
+			return total, t.await(queue.unfinished, 0)
+		})
+		if err != nil {
+			return nil, err
+		}
+		if ran.Load() != total {
+			return nil, fmt.Errorf("%d jobs ran %d times", total, ran.Load())
+		}
+
+		used = cpuTime(os.Getpid()) - used
+		runtime.ReadMemStats(&after)
+		kilobytes := float64(after.TotalAlloc-before.TotalAlloc) / 1000
+		return append(values, float64(used.Microseconds())/float64(total), kilobytes/float64(total)), nil
+	}
+}
+
+func (q jobQueue) startSingly(jobs int) error {
+	var group errgroup.Group
+	var started atomic.Int64
+	for range clients {
+		group.Go(func() error {
+			for started.Add(1) <= int64(jobs) {
+				if err := q.start(1); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// pickUp returns a workload that times single jobs from their start until another client runs them.
+func pickUp(open openQueue, workers int) workload {
+	return func(t *trial) ([]float64, error) {
+		ran := make(chan time.Time, 1)
+		worker, err := open(t, workers, func() { ran <- time.Now() })
+		if err != nil {
+			return nil, err
+		}
+		t.background(worker.run)
+		producer, err := open(t, workers, nil)
+		if err != nil {
+			return nil, err
+		}
+
+		var delays []float64
+		for range 15 {
+			if err := t.sleep(rand.N(1200 * time.Millisecond)); err != nil { // anywhere between two polls
+				return nil, err
+			}
+			began := time.Now()
+			if err := producer.start(1); err != nil {
+				return nil, err
+			}
+			select {
+			case at := <-ran:
+				delays = append(delays, at.Sub(began).Seconds()*1000)
+			case <-t.ctx.Done():
+				return nil, t.ctx.Err()
+			}
+		}
+		slices.Sort(delays)
+		return []float64{delays[len(delays)/2]}, nil
+	}
+}
+
+// compareJobs measures River and then retryproof, with each number of workers.
+func compareJobs(b *testing.B, units []string, workers []int, load func(openQueue, int) workload) {
+	for _, n := range workers {
+		name := fmt.Sprint(n)
+		if n == 0 {
+			name = "defaults"
+		}
+		b.Run(name, func(b *testing.B) {
+			compare(b, units, entry{"river", load(riverJobs, n)}, entry{"retryproof", load(retryproofJobs, n)})
+		})
+	}
+}
+
+// BenchmarkPlainDrain finishes a backlog.
+func BenchmarkPlainDrain(b *testing.B) {
+	compareJobs(b, jobUnits, []int{100, 2000, 0}, func(open openQueue, workers int) workload {
+		return runJobs(open, workers, *plainJobs, 0)
+	})
+}
+
+// BenchmarkPlainStart starts each job in its own transaction, while the workers run.
+func BenchmarkPlainStart(b *testing.B) {
+	compareJobs(b, jobUnits, []int{100, 0}, func(open openQueue, workers int) workload {
+		return runJobs(open, workers, 0, *plainJobs/2)
+	})
+}
+
+// BenchmarkPlainPickup measures how long a job waits for an idle worker that shares only the database.
+func BenchmarkPlainPickup(b *testing.B) { compareJobs(b, []string{"median-ms"}, []int{100, 0}, pickUp) }
+
+// BenchmarkRequests measures Once and Do, for a comparison of two commits.
+func BenchmarkRequests(b *testing.B) {
+	b.Run("Once", func(b *testing.B) { measure(b, requests(retryproofOnce), throughputUnits...) })
+	b.Run("Do", func(b *testing.B) { measure(b, requests(retryproofCall), throughputUnits...) })
+}
