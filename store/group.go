@@ -73,7 +73,7 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	// SkipLocked makes locked rows look absent. In a shared transaction they would look absent to the
 	// other updates too, so op runs alone.
 	if op.SkipLocked {
-		return g.DB.Update(ctx, op)
+		return g.updateAlone(ctx, op)
 	}
 
 	w := &waiter{ctx: ctx, op: op, done: make(chan error, 1)}
@@ -96,6 +96,26 @@ func (g *group) Update(ctx context.Context, op Op) error {
 	case <-ctx.Done():
 		return g.leave(w)
 	}
+}
+
+// updateAlone runs op in its own transaction, and caches the rows that it writes. Work that op has
+// claimed can then be finished without another read.
+func (g *group) updateAlone(ctx context.Context, op Op) error {
+	if g.config.WriteSpeculative == nil {
+		return g.DB.Update(ctx, op)
+	}
+
+	var last *Tx
+	decide := op.Decide
+	op.Decide = func(tx *Tx) error {
+		tx.retained, last = true, tx
+		return decide(tx)
+	}
+	if err := g.DB.Update(ctx, op); err != nil {
+		return err
+	}
+	g.recent.keep(last)
+	return nil
 }
 
 // leave returns the error for w, an Update call whose context was canceled while it waited for a

@@ -202,11 +202,13 @@ func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative
 		s.update.queue(b, rows, needed)
 		return
 	}
+
+	// The checking statement takes the expected version as an extra last column.
+	versions := make([]store.Row, len(writes))
 	for i, w := range writes {
-		// The checking statement takes the expected version as an extra last column.
-		rows[i] = slices.Concat(w.Row, store.Row{store.N(w.OldVersion())})
+		versions[i] = store.Row{store.N(w.OldVersion())}
 	}
-	s.check.queue(b, rows, append(needed, 1))
+	s.check.queue(b, rows, append(needed, 1), argument(store.Integer, versions, 0))
 }
 
 // send executes a batch that does not commit any writes, so its errors never have an unknown

@@ -47,8 +47,8 @@ func (s shape) has(column int) bool { return s.columns == "" || s.columns[column
 const maxShapes = 32
 
 // queue adds the statement for rows to b, unless there are none. It sends at least the needed
-// columns, or all if that is nil.
-func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet) {
+// columns, or all if that is nil. extra has the arguments for any columns beyond those of the rows.
+func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet, extra ...any) {
 	if len(rows) == 0 {
 		return
 	}
@@ -56,17 +56,12 @@ func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet) {
 	text, form := s.prepare(shape{many: len(rows) > 1, columns: string(needed)})
 
 	args := make([]any, 0, min(len(s.columns), 32))
-	for i, column := range s.columns {
-		if !form.has(i) {
-			continue
-		}
-		if form.many {
-			args = append(args, arrayOf(column.Kind, rows, i))
-		} else {
-			args = append(args, sqltable.Arg(rows[0][i]))
+	for i, column := range s.columns[:len(s.columns)-len(extra)] {
+		if form.has(i) {
+			args = append(args, argument(column.Kind, rows, i))
 		}
 	}
-	b.Queue(text, args...)
+	b.Queue(text, append(args, extra...)...)
 }
 
 // filled returns the set of columns that are not NULL in at least one of the rows, so that an
@@ -130,8 +125,12 @@ func (s *statement) source(form shape) source {
 	return u
 }
 
-// arrayOf returns one column of rows as an array argument.
-func arrayOf(kind store.Kind, rows []store.Row, column int) any {
+// argument returns one column of rows as an array or, for a single row, as a scalar.
+func argument(kind store.Kind, rows []store.Row, column int) any {
+	if len(rows) == 1 {
+		return sqltable.Arg(rows[0][column])
+	}
+
 	switch kind {
 	case store.String:
 		array := make([]string, len(rows))
