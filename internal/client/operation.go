@@ -137,7 +137,7 @@ func AttemptFromContext(ctx context.Context) (Attempt, bool) {
 // withAttempt returns the context for the application's functions that work on rec. It carries the
 // [Attempt], and what nested requests inherit from rec. repeat reports that an earlier attempt may
 // have made the call.
-func withAttempt(ctx context.Context, rec engine.Record, state retrytype.State, repeat bool) context.Context {
+func withAttempt(ctx context.Context, rec *engine.Record, state retrytype.State, repeat bool) context.Context {
 	ctx = withEnclosing(ctx, rec.Scope, rec.ID, rec.Name)
 	ctx = core.WithCallers(ctx, rec.CausedBy)
 	return context.WithValue(core.WithFirstTimeout(ctx, rec.Timeout), attemptKey{}, Attempt{

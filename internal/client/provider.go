@@ -92,11 +92,11 @@ func (r *Runner) predatesLoss(rec *engine.Record) bool {
 // ready returns an error if this process must not work on rec: its caller has moved to another
 // Region, or this release cannot decode or finish it. After a move, the finding names the service
 // that takes over.
-func (r *Runner) ready(ctx context.Context, rec engine.Record) (engine.Finding, error) {
+func (r *Runner) ready(ctx context.Context, rec *engine.Record) (engine.Finding, error) {
 	if f, err := r.client.followCaller(ctx, rec.Scope); err != nil {
 		return f, err
 	}
-	if err := r.checkRules(&rec); err != nil {
+	if err := r.checkRules(rec); err != nil {
 		return engine.Finding{}, err
 	}
 	_, err := r.decodeInput(rec.Input)
@@ -126,7 +126,7 @@ func (r *Runner) checkRules(rec *engine.Record) error {
 // call runs Operation.Call with the stored input of rec, and returns the outcome. repeat reports
 // that an earlier attempt may have made the call. It counts the call's HTTP requests, because a
 // rejection of the last one does not show that an SDK's earlier ones had no effect.
-func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engine.Finding, error) {
+func (r *Runner) call(ctx context.Context, rec *engine.Record, repeat bool) (engine.Finding, error) {
 	in, err := r.decodeInput(rec.Input)
 	if err != nil {
 		return engine.Finding{}, &core.NoEffect{Err: err}
@@ -137,7 +137,7 @@ func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engi
 	// Runner.Start is still wanted after a restore, so it may use the ordinary Call.
 	call := r.op.Call
 	grantedByOperator := rec.Calls <= rec.GrantedByOperator()
-	afterLoss := repeat && !grantedByOperator && r.predatesLoss(&rec)
+	afterLoss := repeat && !grantedByOperator && r.predatesLoss(rec)
 	if afterLoss && r.op.CallAfterRestore != nil {
 		call = r.op.CallAfterRestore
 	} else if afterLoss && rec.API != engine.APIStart {
@@ -145,7 +145,7 @@ func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engi
 	}
 
 	ctx, end := r.startSpan(r.withTrace(ctx, rec), "call", rec.ID)
-	ctx = core.WithOrigin(ctx, originOfCall(&rec))
+	ctx = core.WithOrigin(ctx, originOfCall(rec))
 	ctx = r.client.route(ctx, rec.Scope)
 	ctx, seen := watchSends(ctx)
 	reply, err := call(withAttempt(ctx, rec, rec.PublicState(), repeat), r.providerKey(rec.ID), in)
@@ -162,7 +162,7 @@ func (r *Runner) call(ctx context.Context, rec engine.Record, repeat bool) (engi
 }
 
 // lookup runs Operation.Lookup, and returns the outcome.
-func (r *Runner) lookup(ctx context.Context, rec engine.Record) (engine.Finding, error) {
+func (r *Runner) lookup(ctx context.Context, rec *engine.Record) (engine.Finding, error) {
 	in, err := r.decodeInput(rec.Input)
 	if err != nil {
 		return engine.Finding{}, err
@@ -235,7 +235,7 @@ func (r *Runner) failed(source string, failure *Failure) engine.Finding {
 	}
 }
 
-type commitFunc = func(context.Context, engine.Record) ([]byte, error)
+type commitFunc = func(context.Context, *engine.Record) ([]byte, error)
 
 // commitStep returns a function that runs Operation.Commit, and one that encodes the reply so that
 // another process can commit it. save returns nil if the reply would not be decoded as the same
@@ -270,7 +270,7 @@ func (r *Runner) commitStep(original any) (step commitFunc, save func() []byte) 
 	}
 
 	var ran atomic.Bool
-	return func(ctx context.Context, rec engine.Record) (_ []byte, err error) {
+	return func(ctx context.Context, rec *engine.Record) (_ []byte, err error) {
 		reply := original
 		if ran.Swap(true) {
 			reply, err = intact()
@@ -312,7 +312,7 @@ func (r *Runner) abortHook(state retrytype.State, failure *Failure) engine.Hook 
 	abort := r.hook(state, func(ctx context.Context, tx, in any) error {
 		return r.op.Abort(ctx, tx, in, failure.clone())
 	})
-	return func(ctx context.Context, rec engine.Record) error {
+	return func(ctx context.Context, rec *engine.Record) error {
 		if err := abort(ctx, rec); err != nil {
 			return err
 		}
@@ -323,15 +323,15 @@ func (r *Runner) abortHook(state retrytype.State, failure *Failure) engine.Hook 
 // hook adapts fn, an operation's Prepare, Commit or Abort, to an engine.Hook. fn receives the
 // current transaction, the stored input and a context that carries the [Attempt].
 func (r *Runner) hook(state retrytype.State, fn func(ctx context.Context, tx, in any) error) engine.Hook {
-	return func(ctx context.Context, rec engine.Record) error {
+	return func(ctx context.Context, rec *engine.Record) error {
 		in, err := r.decodeInput(rec.Input)
 		if err != nil {
 			return err
 		}
-		r.addStepEnd(in, &rec, state)
+		r.addStepEnd(in, rec, state)
 		ctx, tx := r.client.onlyTx(ctx)
-		ctx = r.withSaga(ctx, &rec)
-		ctx = core.WithOrigin(ctx, r.originOf(&rec, state))
+		ctx = r.withSaga(ctx, rec)
+		ctx = core.WithOrigin(ctx, r.originOf(rec, state))
 		ctx = r.client.route(ctx, rec.Scope) // the caller may have had only an ID
 		// The check of restore.RequireCheck runs hooks itself, so a hook must not wait for that check.
 		ctx = restore.PastGate(ctx)
@@ -340,7 +340,7 @@ func (r *Runner) hook(state retrytype.State, fn func(ctx context.Context, tx, in
 }
 
 // withTrace adds the trace of the operation's first request to ctx.
-func (r *Runner) withTrace(ctx context.Context, rec engine.Record) context.Context {
+func (r *Runner) withTrace(ctx context.Context, rec *engine.Record) context.Context {
 	if rec.Trace == "" {
 		return ctx
 	}
@@ -353,7 +353,7 @@ func withResult(hook engine.Hook, result []byte) commitFunc {
 	if hook == nil {
 		return nil
 	}
-	return func(ctx context.Context, rec engine.Record) ([]byte, error) { return result, hook(ctx, rec) }
+	return func(ctx context.Context, rec *engine.Record) ([]byte, error) { return result, hook(ctx, rec) }
 }
 
 // savedReply is a provider's reply or failure, stored after Operation.Commit or Abort has failed,

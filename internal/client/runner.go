@@ -253,7 +253,7 @@ func (r *Runner) Do(ctx context.Context, scope retrytype.Scope, in, out any, opt
 	}
 	request.Arrived = options.Arrived
 
-	call := r.resolver.Live(ctx, func(ctx context.Context, rec engine.Record, repeat bool) (engine.Finding, error) {
+	call := r.resolver.Live(ctx, func(ctx context.Context, rec *engine.Record, repeat bool) (engine.Finding, error) {
 		// A handler under idempotency.Middleware needs the values of its HTTP request's context.
 		if options.Values != nil {
 			ctx = core.WithValuesOf(ctx, ctx, options.Values)

@@ -160,7 +160,7 @@ func (r *Runner) scheduleAll(ctx context.Context, tx any, batch []engine.BeginPa
 		anyDue = anyDue || !b.StartAt.After(now)
 
 		if prepare := b.Prepare; prepare != nil {
-			b.Prepare = func(ctx context.Context, rec engine.Record) error {
+			b.Prepare = func(ctx context.Context, rec *engine.Record) error {
 				anyPrepared = true
 				return prepare(ctx, rec)
 			}

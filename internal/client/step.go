@@ -61,8 +61,8 @@ func (r *Runner) isUndo(rec *engine.Record) bool {
 // an operator gives up on its Commit. It stores the step's undo as already failed, which lists it
 // for an operator. The undo is not called, because the saga's state lacks what Commit would have
 // added. For any other record, oweUndo does nothing.
-func (r *Runner) oweUndo(ctx context.Context, rec engine.Record, cause *Failure) error {
-	at, _ := r.position(&rec)
+func (r *Runner) oweUndo(ctx context.Context, rec *engine.Record, cause *Failure) error {
+	at, _ := r.position(rec)
 	name := at.OwnUndo(at.Step)
 	if name == "" || rec.SavedState != engine.Succeeded {
 		return nil
@@ -211,8 +211,8 @@ func (r *Runner) mayHaveTurned(rec *engine.Record) bool {
 // if rec is an undo. If none was made, it returns an empty finding, and the attempt at rec may go on.
 // Otherwise the saga may have changed direction. recallSaga then returns the outcome of rec's call, if
 // its provider has one. If not, a step normally fails, and an undo gets a conflict for an operator.
-func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Finding, error) {
-	at, inDoubt := r.positionBeforeLoss(&rec)
+func (r *Runner) recallSaga(ctx context.Context, rec *engine.Record) (engine.Finding, error) {
+	at, inDoubt := r.positionBeforeLoss(rec)
 	if !inDoubt {
 		return engine.Finding{}, nil
 	}
@@ -251,8 +251,8 @@ func (r *Runner) recallSaga(ctx context.Context, rec engine.Record) (engine.Find
 
 // checkNotPassed implements engine.Provider.CheckNotPassed. If the saga of the step rec may have
 // lost commits, it returns an error unless lookups find no call of a later step.
-func (r *Runner) checkNotPassed(ctx context.Context, rec engine.Record) error {
-	at, inDoubt := r.positionBeforeLoss(&rec)
+func (r *Runner) checkNotPassed(ctx context.Context, rec *engine.Record) error {
+	at, inDoubt := r.positionBeforeLoss(rec)
 	if !inDoubt || at.Undoing() {
 		return nil
 	}
@@ -269,7 +269,7 @@ func (r *Runner) checkNotPassed(ctx context.Context, rec engine.Record) error {
 
 // findLaterCall looks up the calls of the steps that follow the position at. It returns the name of
 // the first step whose provider has its call, or "".
-func (r *Runner) findLaterCall(ctx context.Context, rec engine.Record, at step.Position) (string, error) {
+func (r *Runner) findLaterCall(ctx context.Context, rec *engine.Record, at step.Position) (string, error) {
 	// Pretend that this step has failed. The opposite direction is then forward, so findOpposite looks
 	// up the later steps.
 	at.Failed = at.Step
@@ -280,7 +280,7 @@ func (r *Runner) findLaterCall(ctx context.Context, rec engine.Record, at step.P
 // commits. It looks up each call of the opposite direction (the undos of a step, or the steps that
 // an undo skips), and returns the name of the first that its provider knows, or "". It returns an
 // error if a lookup fails, or if it is too early for a lookup to show a lost call.
-func (r *Runner) findOpposite(ctx context.Context, rec engine.Record, at step.Position) (string, error) {
+func (r *Runner) findOpposite(ctx context.Context, rec *engine.Record, at step.Position) (string, error) {
 	c := r.client
 	in, err := step.Raw(rec.Input)
 	if err != nil {
@@ -290,7 +290,7 @@ func (r *Runner) findOpposite(ctx context.Context, rec engine.Record, at step.Po
 	var tooEarly error
 	for _, name := range at.Opposite() {
 		// The step's record may be lost, so rebuild the ID and input that its Lookup needs.
-		other := rec
+		other := *rec
 		other.Name = step.Operation(at.Saga, name)
 		other.Scope = step.Scope(rec.Scope, other.Name)
 		other.ID = c.recordID(other.Scope, other.Name)
@@ -303,7 +303,7 @@ func (r *Runner) findOpposite(ctx context.Context, rec engine.Record, at step.Po
 		}
 
 		searchedAt := c.config.Clock.Now()
-		f, err := op.Lookup(ctx, other)
+		f, err := op.Lookup(ctx, &other)
 		switch {
 		case f.State == engine.Succeeded, f.Mismatch != "", !f.WaitUntil.IsZero():
 			return name, nil

@@ -122,7 +122,7 @@ type Operation struct {
 
 	// Lookup is nil if the operation has none. With it and the fields below, one step of a saga
 	// learns about another.
-	Lookup            func(context.Context, engine.Record) (engine.Finding, error)
+	Lookup            func(context.Context, *engine.Record) (engine.Finding, error)
 	LostCallVisibleAt func(sagaBegan time.Time) time.Time
 	Local             bool // it calls no provider
 }

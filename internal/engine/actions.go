@@ -59,7 +59,7 @@ func (r *Resolver) retryHelps(ctx context.Context, rec Record) bool {
 	}
 
 	// An attempt also helps if it would hand the operation to the caller's new home Region.
-	f, _ := e.provider.Ready(ctx, rec) // a hand-over comes with an error, so only f matters
+	f, _ := e.provider.Ready(ctx, &rec) // a hand-over comes with an error, so only f matters
 	return f.Service != ""
 }
 

@@ -35,10 +35,10 @@ type Provider struct {
 
 	// Recall searches for what such work did before the loss. Unless it returns an empty finding
 	// and no error, that is the result of the attempt.
-	Recall func(ctx context.Context, rec Record) (Finding, error)
+	Recall func(ctx context.Context, rec *Record) (Finding, error)
 
 	// CheckNotPassed returns an error unless searches show that such work had not gone on beyond rec.
-	CheckNotPassed func(ctx context.Context, rec Record) error
+	CheckNotPassed func(ctx context.Context, rec *Record) error
 
 	// RolledBack is set if the operation has no effect but its Commit. It returns the outcome of an
 	// attempt whose Commit has failed.
@@ -46,10 +46,10 @@ type Provider struct {
 
 	// Ready returns an error if this process cannot work on rec. The finding may then name the
 	// service that can.
-	Ready func(ctx context.Context, rec Record) (Finding, error)
+	Ready func(ctx context.Context, rec *Record) (Finding, error)
 
 	// Lookup, if set, searches the provider for the outcome of an earlier call.
-	Lookup func(ctx context.Context, rec Record) (Finding, error)
+	Lookup func(ctx context.Context, rec *Record) (Finding, error)
 
 	// Saved decodes Record.SavedReply.
 	Saved func(reply []byte) (Finding, error)
@@ -76,7 +76,7 @@ type Provider struct {
 // Call makes an operation's call to an external service and returns the outcome that the service
 // reported. rec is the operation's stored record. repeat is true if an earlier attempt may already
 // have made the call.
-type Call func(ctx context.Context, rec Record, repeat bool) (Finding, error)
+type Call func(ctx context.Context, rec *Record, repeat bool) (Finding, error)
 
 // An attempt is one turn at an operation: claim the record, call the provider, store the result. A
 // request takes it immediately, and the scheduler takes it for everything else.
@@ -126,7 +126,7 @@ func (r *result) conclusive() bool { return r.err == nil && r.decisive() }
 
 // attempt takes a claimed record through the rest of an attempt. If the result cannot be stored
 // now, it returns an error and stores the result later.
-func (e *Engine) attempt(ctx context.Context, a *attempt, rec Record, call Call) (result, stored, error) {
+func (e *Engine) attempt(ctx context.Context, a *attempt, rec *Record, call Call) (result, stored, error) {
 	if rec.counts(a.owner) {
 		rec.CallingUntil = time.Time{} // this attempt knows the fate of its own call
 	}
@@ -168,7 +168,7 @@ func (e *Engine) attempt(ctx context.Context, a *attempt, rec Record, call Call)
 // consult gets the outcome of the claimed record rec, without storing it. Depending on what the
 // claim has allowed, it uses a saved reply, looks the outcome up at the provider, makes the first
 // call or repeats the call.
-func (e *Engine) consult(ctx context.Context, a *attempt, rec Record, call Call) result {
+func (e *Engine) consult(ctx context.Context, a *attempt, rec *Record, call Call) result {
 	// The claim may have been the first write after a failover.
 	if err := e.provider.Gate(ctx); err != nil {
 		return result{err: err, unstarted: true, gated: true}
@@ -225,7 +225,7 @@ var errLostCallHidden = errors.New("the database may have lost a call; waiting u
 // sendFirst makes the call of a record for which no earlier call can have taken effect. If an
 // operator has reopened the record (rec.Grant), it first looks the outcome up. If a failure may be
 // the response to an SDK's own retry, it checks that failure with a lookup.
-func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Call) result {
+func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec *Record, call Call) result {
 	// An operator has requested another call of a failed operation. Look it up first: the failure may
 	// have been recorded by mistake, or the provider may have reversed it since.
 	if rec.Grant != "" {
@@ -255,7 +255,7 @@ func (e *Engine) sendFirst(ctx context.Context, a *attempt, rec Record, call Cal
 
 // send makes the call and returns its result. If the lease or a deadline has passed, too little
 // time is left or the process is stopping, it makes no call, and the result has unstarted set.
-func (e *Engine) send(ctx context.Context, a *attempt, rec Record, call Call) result {
+func (e *Engine) send(ctx context.Context, a *attempt, rec *Record, call Call) result {
 	c := e.config.Clock
 	began := c.Now()
 	first := rec.Calls == 1
@@ -327,7 +327,7 @@ func reasonOf(f Finding, err error) Reason {
 var errClocksDiffer = errors.New("the call was not repeated, because its window has closed by another replica's clock")
 
 // repeat repeats a call that the provider deduplicates, and falls back to a lookup.
-func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) result {
+func (e *Engine) repeat(ctx context.Context, a *attempt, rec *Record, call Call) result {
 	// Do not call if the deduplication window has closed by the clock of a replica that is ahead. If
 	// that clock is right, the provider may have forgotten the key. If that clock is wrong, a later
 	// attempt makes the call.
@@ -355,7 +355,7 @@ func (e *Engine) repeat(ctx context.Context, a *attempt, rec Record, call Call) 
 // outcome. The failure may be the replay of a decline, or only mean that the provider objects to
 // the repetition, as with a 409. It returns failure if that is confirmed, and otherwise the result
 // of the lookup, which may leave the outcome unknown.
-func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result) result {
+func (e *Engine) confirmFailure(ctx context.Context, rec *Record, failure result) result {
 	found := e.lookUp(ctx, rec, unconfirmedFailure(failure))
 	if rec.Calls == 1 && !failure.Resent {
 		found.reason = ReasonRejected
@@ -373,7 +373,7 @@ func (e *Engine) confirmFailure(ctx context.Context, rec Record, failure result)
 		return found
 	case rec.Calls == 1: // the SDK may have hidden a send, which the search cannot show yet
 		return found
-	case e.settled(&rec, found.search):
+	case e.settled(rec, found.search):
 		failure.OfLaterCall = rec.Reason != ReasonRejected
 		return failure
 	}
@@ -397,7 +397,7 @@ func unconfirmedFailure(failure result) result {
 // addition to an earlier one. It first looks that earlier call up, and returns what it finds
 // instead of calling. Repeat.Calls must allow the call, or an operator or a series of empty lookups
 // must have granted it; see [Grant].
-func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call) result {
+func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec *Record, call Call) result {
 	granted := rec.Calls <= rec.Granted && !rec.grantLapsed(e.config.Clock.Now())
 	if !granted && rec.Calls > rec.Repeat.Calls {
 		return result{unstarted: true} // the provider's window has closed since the claim
@@ -408,7 +408,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec Record, call Call
 	if !mayCall {
 		return found
 	}
-	neverArrived := e.settled(&rec, found.search)
+	neverArrived := e.settled(rec, found.search)
 	if found.search.empty && !neverArrived && !forced { // commits were lost since the claim
 		return found
 	}

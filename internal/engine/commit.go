@@ -106,7 +106,7 @@ func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResu
 	if record.Halted && !s.Manual {
 		return TransitionResult{}, hookFailed(errHalted)
 	}
-	if s.Result, err = s.Commit(ctx, *record); err != nil {
+	if s.Result, err = s.Commit(ctx, record); err != nil {
 		return TransitionResult{}, hookFailed(err)
 	}
 	result, err := r.transition(ctx, s)

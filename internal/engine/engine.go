@@ -108,7 +108,7 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		return d, nil
 	}
 
-	_, out, err := e.attempt(ctx, a, *d.Record, call)
+	_, out, err := e.attempt(ctx, a, d.Record, call)
 	if err != nil {
 		return Decision{Ran: true}, err
 	}

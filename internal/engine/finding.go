@@ -46,7 +46,7 @@ type Finding struct {
 	// Result is the encoded result to store with the operation's final state. If Commit, the
 	// application's function that records the outcome, is set, its return value is stored instead.
 	Result []byte
-	Commit func(ctx context.Context, rec Record) ([]byte, error)
+	Commit func(ctx context.Context, rec *Record) ([]byte, error)
 
 	// Save encodes the provider's reply for storage, so that the application's Commit function can be
 	// retried without calling the provider again. It returns nil if encoding fails, and is required if

@@ -85,7 +85,7 @@ func (rec *Record) awaitsFreeing() bool {
 // freeIfRejected frees the key of a request whose only call had no effect, but whose
 // Operation.Abort failed at the time. It reports whether it has freed the key, and ignores any
 // other record.
-func (r *Resolver) freeIfRejected(ctx context.Context, rec Record) (bool, error) {
+func (r *Resolver) freeIfRejected(ctx context.Context, rec *Record) (bool, error) {
 	if !rec.awaitsFreeing() {
 		return false, nil
 	}

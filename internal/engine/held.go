@@ -122,7 +122,7 @@ func ReleaseHeld(
 // confirmLoss rereads the possible loss of commits that has held rec or used up one of its calls,
 // and reports whether it still applies. If an operator has ruled it out, confirmLoss releases rec.
 // Otherwise, if rec needs an operator, it logs an alert, once for each loss.
-func (r *Resolver) confirmLoss(ctx context.Context, rec Record) (bool, error) {
+func (r *Resolver) confirmLoss(ctx context.Context, rec *Record) (bool, error) {
 	loss, err := r.Queue.Restore.ReadLoss(ctx)
 	if err != nil {
 		return false, err
@@ -135,7 +135,7 @@ func (r *Resolver) confirmLoss(ctx context.Context, rec Record) (bool, error) {
 		r.Queue.Wake().Notify()
 		return false, err
 	}
-	if !rec.Held || r.Engine.searchDecides(&rec) { // it needs no operator
+	if !rec.Held || r.Engine.searchDecides(rec) { // it needs no operator
 		return true, nil
 	}
 
@@ -146,7 +146,7 @@ func (r *Resolver) confirmLoss(ctx context.Context, rec Record) (bool, error) {
 }
 
 // heldAdvice returns the log message for rec, the first record that a loss holds.
-func heldAdvice(loss restore.Loss, rec Record) string {
+func heldAdvice(loss restore.Loss, rec *Record) string {
 	if loss.Reloaded() {
 		return "operations are held because the tables have been reloaded; " + core.ReloadAdvice
 	}

@@ -20,7 +20,7 @@ func (e *Engine) isOverdue(dueAt, now time.Time) bool {
 
 // findUnrecordedCall looks up a record that shows no call, if it is overdue or was due before a loss
 // that an operator has ruled out. It reports whether the attempt must end with the result.
-func (e *Engine) findUnrecordedCall(ctx context.Context, a *attempt, rec Record) (_ result, ends bool) {
+func (e *Engine) findUnrecordedCall(ctx context.Context, a *attempt, rec *Record) (_ result, ends bool) {
 	uncalled := rec.State == Scheduled || rec.countsOnly(a.owner)
 	suspect := a.overdue || !rec.DueBeforeLoss.IsZero()
 	if !uncalled || !suspect || rec.Grant != "" || e.provider.Lookup == nil {

@@ -76,7 +76,7 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 	}
 
 	e.observe(ObservedResolved, id)
-	_ = e.cacheResult(ctx, *out.Record) // on failure, retries read the record
+	_ = e.cacheResult(ctx, out.Record) // on failure, retries read the record
 	return nil
 }
 
@@ -170,7 +170,7 @@ func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolutio
 	// As in recovery, the lookup gets none of the caller's values.
 	timed, cancel := e.config.Clock.WithTimeout(context.Background(), e.callTimeout())
 	defer cancel()
-	found := e.lookUp(timed, *rec, result{})
+	found := e.lookUp(timed, rec, result{})
 	if errors.Is(found.err, errors.ErrUnsupported) { // this request has no search, rather than a broken one
 		return result{}, nil
 	}
@@ -204,7 +204,7 @@ func (e *Engine) checkLaterSteps(rec *Record, resolution Resolution, found resul
 
 	timed, cancel := e.config.Clock.WithTimeout(context.Background(), e.callTimeout())
 	defer cancel()
-	_, err := withoutPanic(func() (Finding, error) { return Finding{}, e.provider.CheckNotPassed(timed, *rec) })
+	_, err := withoutPanic(func() (Finding, error) { return Finding{}, e.provider.CheckNotPassed(timed, rec) })
 	if err != nil {
 		return stateChanged(clip.Error(err), "let this step succeed, or check the later steps at their providers and force the action")
 	}

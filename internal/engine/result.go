@@ -181,7 +181,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	neverRequested := out.Record.API == APIStart && out.Record.Tries == 1 && a.request == nil
 	cachedAlready := params.Complete != nil && out.Record.Tries == 0
 	if out.Moved && !neverRequested && !cachedAlready {
-		_ = e.cacheResult(ctx, *out.Record) // on failure, retries read the record
+		_ = e.cacheResult(ctx, out.Record) // on failure, retries read the record
 	}
 	return stored{TransitionResult: out}, nil
 }

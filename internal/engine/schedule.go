@@ -71,7 +71,7 @@ func (r Records) prepareAndSchedule(
 				continue
 			}
 			seen[b.RecordID], prepared[i] = true, true
-			if err := b.Prepare(ctx, r.successor(row, b)); err != nil {
+			if err := b.Prepare(ctx, new(r.successor(row, b))); err != nil {
 				position = i
 				return hookFailed(err)
 			}
@@ -337,7 +337,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			if err != nil {
 				return err
 			}
-			if err := r.Abort(ctx, *rec); err != nil {
+			if err := r.Abort(ctx, rec); err != nil {
 				return hookFailed(err)
 			}
 		}

@@ -21,7 +21,7 @@ var ErrEmptyReply = errors.New("an empty reply counts as a failed search; " +
 	"return retryproof.ErrNotAtProvider if the search has worked and found nothing")
 
 // lookUp adds the provider's search, if it has one, to what the attempt has learned so far.
-func (e *Engine) lookUp(ctx context.Context, rec Record, r result) result {
+func (e *Engine) lookUp(ctx context.Context, rec *Record, r result) result {
 	if e.provider.Lookup == nil {
 		return r
 	}
@@ -71,7 +71,7 @@ var errSlowLookup = errors.New("the lookup has left no time to start the call; m
 // call may follow. Normally that requires a lookup that has worked and found nothing, or an
 // operation without a lookup. If forced is set, a lookup that fails or times out permits the call
 // too.
-func (e *Engine) lookUpBeforeCall(ctx context.Context, rec Record, forced bool) (_ result, mayCall bool) {
+func (e *Engine) lookUpBeforeCall(ctx context.Context, rec *Record, forced bool) (_ result, mayCall bool) {
 	if e.provider.Lookup == nil {
 		return result{}, true
 	}
@@ -92,15 +92,15 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec Record, forced bool) 
 
 // withoutCall is a background attempt that may not call. It ends rec if that is the plan, and otherwise
 // looks the outcome up.
-func (e *Engine) withoutCall(ctx context.Context, rec Record) result {
+func (e *Engine) withoutCall(ctx context.Context, rec *Record) result {
 	var r result
-	next := e.Plan(&rec, e.config.Clock.Now())
+	next := e.Plan(rec, e.config.Clock.Now())
 	if next.Step == StepSearch || !next.At.IsZero() {
 		r = e.lookUp(ctx, rec, result{})
-		if !e.settled(&rec, r.search) {
+		if !e.settled(rec, r.search) {
 			return r
 		}
-		next = e.Plan(&rec, e.config.Clock.Now())
+		next = e.Plan(rec, e.config.Clock.Now())
 	}
 
 	r.gaveUp = rec.Job && rec.State != Scheduled

@@ -178,7 +178,7 @@ type TransitionParams struct {
 	// Commit, if set, is the application's commit step: it makes the application's own writes and
 	// returns Result. Like the optional Complete and Evidence, it takes effect only if the state
 	// changes, and in the same transaction.
-	Commit   func(ctx context.Context, rec Record) ([]byte, error)
+	Commit   func(ctx context.Context, rec *Record) ([]byte, error)
 	Complete *Completion
 	Evidence *Evidence
 

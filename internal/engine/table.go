@@ -203,7 +203,7 @@ func (r *recordRow) out() *Record {
 	if r == nil {
 		return nil
 	}
-	return new(r.record)
+	return &r.record
 }
 
 // pruneRecord takes a finished operation one step toward its end: it drops a large result, shrinks

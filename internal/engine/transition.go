@@ -104,7 +104,7 @@ func (e *Engine) handToRecovery(ctx context.Context, seen *Record, params Transi
 // cacheResult copies the result of a finished operation from its permanent record rec to its
 // idempotency key's record (the [Claim]), where retries look first. It does nothing if the key's
 // owner still holds a lease, because that owner will copy the result itself.
-func (e *Engine) cacheResult(ctx context.Context, rec Record) error {
+func (e *Engine) cacheResult(ctx context.Context, rec *Record) error {
 	ctx, cancel := e.writeContext(ctx)
 	defer cancel()
 
@@ -123,7 +123,7 @@ func (e *Engine) cacheResult(ctx context.Context, rec Record) error {
 	default:
 		return nil
 	}
-	_, err := e.store.Complete(ctx, done.from(&rec))
+	_, err := e.store.Complete(ctx, done.from(rec))
 	return err
 }
 

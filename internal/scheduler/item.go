@@ -81,8 +81,12 @@ type Attempt struct {
 const maxHistory = 10
 
 // History returns the latest attempts, oldest first.
-func (i *Item) History() (attempts []Attempt) {
-	_ = json.Unmarshal([]byte(i.history), &attempts) // it is empty at first, and only informs operators
+func (i *Item) History() []Attempt {
+	if i.history == "" {
+		return nil
+	}
+	var attempts []Attempt
+	_ = json.Unmarshal([]byte(i.history), &attempts) // it only informs operators
 	return attempts
 }
 

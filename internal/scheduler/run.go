@@ -126,7 +126,7 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 // Renew keeps extending the lease on a row until stop is called or timeout has passed. It uses
 // only the shard key of ctx.
 func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
-	item := *q.Table.item(row)
+	item := q.Table.item(row)
 
 	// A short attempt fits in its first lease, and a renewal would shorten a lease that is already
 	// longer than maxLease.

@@ -101,7 +101,7 @@ func (r sqlRows) collect(ctx context.Context, t *store.Schema, query *pgx.Queued
 	return rows.Err()
 }
 
-// portableArgs replaces the results of [arrayOf] with their text form, which every driver accepts.
+// portableArgs replaces the arrays of [argument] with their text form, which every driver accepts.
 func portableArgs(args []any) []any {
 	for i, arg := range args {
 		switch array := arg.(type) {
