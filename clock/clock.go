@@ -62,3 +62,8 @@ func (system) WithTimeout(ctx context.Context, d time.Duration) (context.Context
 func (system) Go(f func()) { go f() }
 
 func (system) Wait(ctx context.Context) { <-ctx.Done() }
+
+// AfterFunc lets the library set a timer without a goroutine that waits for it.
+func (system) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	return time.AfterFunc(d, f).Stop
+}

@@ -16,6 +16,9 @@ import (
 )
 
 const (
+	// watchAfter is how long a call runs unwatched, so that a fast one needs no goroutine.
+	watchAfter = 100 * time.Millisecond
+
 	// hungAfter is how long a call may take to notice its timeout.
 	hungAfter = 500 * time.Millisecond
 
@@ -41,9 +44,8 @@ var errCallHangs = stateChanged("a call is still running after its timeout, and 
 func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string) (stop func()) {
 	c := r.Queue.Clock
 	id, isJob := rec.ID, rec.Job
-	running, stop := worker.WithCancel(context.Background(), c)
 
-	c.Go(func() {
+	return worker.After(c, watchAfter, func(running context.Context) {
 		c.Wait(call)
 		if running.Err() != nil {
 			return
@@ -67,7 +69,6 @@ func (r *Resolver) watchCall(call context.Context, rec *Record, shardKey string)
 			}
 		}
 	})
-	return stop
 }
 
 const hungMessage = "a call ignores its context and is still running after its timeout"

@@ -34,7 +34,7 @@ type Result struct {
 // run starts the attempt at a claimed row in a goroutine, and counts it as running until it ends.
 // Its result goes to the policy. A row whose earlier attempts may have crashed the process runs in
 // isolation.
-func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
+func (q *Queue[T]) run(ctx context.Context, c candidate, key *store.Key, row *T) {
 	s := &slot{candidate: c, began: q.Clock.Now()}
 	q.root().inFlight.add(+1, c)
 
@@ -60,7 +60,7 @@ func (q *Queue[T]) run(ctx context.Context, c candidate, row *T) {
 		if item := q.Table.item(row); c.retry && item.Interrupted() >= suspectAfter {
 			defer q.isolate(ctx, c)()
 		}
-		result = q.Attempt(ctx, row)
+		result = q.attempt(ctx, key, row)
 		return result.Err
 	})
 }
@@ -109,10 +109,14 @@ func (q *Queue[T]) record(r report) {
 
 // Attempt runs a leased row within the queue's timeout, without the values of ctx. It converts a
 // panic to a failed attempt, because the row would otherwise crash the process after every restart.
-func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
+func (q *Queue[T]) Attempt(ctx context.Context, row *T) Result {
+	return q.attempt(ctx, new(q.Table.key(row)), row)
+}
+
+func (q *Queue[T]) attempt(ctx context.Context, key *store.Key, row *T) (result Result) {
 	timed, cancel := q.Clock.WithTimeout(core.WithValuesOf(ctx), q.Timeout)
 	defer cancel()
-	defer q.Renew(ctx, row, q.Timeout)()
+	defer q.Renew(ctx, *key, q.Table.item(row), q.Timeout)()
 
 	defer func() {
 		if value := recover(); value != nil {
@@ -123,27 +127,28 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) (result Result) {
 	return q.Run(timed, row)
 }
 
-// Renew keeps extending the lease on a row until stop is called or timeout has passed. It uses
-// only the shard key of ctx.
-func (q *Queue[T]) Renew(ctx context.Context, row *T, timeout time.Duration) (stop func()) {
-	item := q.Table.item(row)
-
+// Renew keeps extending the lease that item has on the row key, until stop is called or timeout has
+// passed. It uses only the shard key of ctx.
+func (q *Queue[T]) Renew(ctx context.Context, key store.Key, item *Item, timeout time.Duration) (stop func()) {
 	// A short attempt fits in its first lease, and a renewal would shorten a lease that is already
 	// longer than maxLease.
-	if timeout <= maxLease || item.Until.After(q.Clock.Now().Add(maxLease)) {
+	began := q.Clock.Now()
+	if timeout <= maxLease || item.Until.After(began.Add(maxLease)) {
 		return func() {}
 	}
 
-	held := *row
-	ctx, stop = q.Clock.WithTimeout(core.WithShardKey(context.Background(), core.ShardKey(ctx)), timeout)
-	worker.Repeat(ctx, q.Clock, maxLease/3, func(ctx context.Context) {
-		// After an error, the next renewal may still be in time.
-		_, _ = q.Update(ctx, "renew", &held, func(tx *store.Tx, row *T, now time.Time) {
-			q.Table.item(row).Extend(now.Add(maxLease))
-			q.Table.Save(tx, row, now)
-		})
+	const interval = maxLease / 3
+	owner, shardKey := item.Owner, core.ShardKey(ctx)
+	return worker.After(q.Clock, interval, func(ctx context.Context) {
+		for ctx.Err() == nil && q.Clock.Now().Sub(began) < timeout {
+			// After an error, the next renewal may still be in time.
+			_, _ = q.updateLeased(core.WithShardKey(ctx, shardKey), "renew", key, owner, func(tx *store.Tx, row *T, now time.Time) {
+				q.Table.item(row).Extend(now.Add(maxLease))
+				q.Table.Save(tx, row, now)
+			})
+			worker.WaitFor(ctx, q.Clock, interval)
+		}
 	})
-	return stop
 }
 
 // Next returns when an item that has just failed is due again: after its backoff, and no sooner than
@@ -167,11 +172,15 @@ func (q *Queue[T]) Fail(ctx context.Context, held *T, cause error) error {
 func (q *Queue[T]) Update(
 	ctx context.Context, name string, held *T, change func(tx *store.Tx, row *T, now time.Time),
 ) (bool, error) {
+	return q.updateLeased(ctx, name, q.Table.key(held), q.Table.item(held).Owner, change)
+}
+
+func (q *Queue[T]) updateLeased(
+	ctx context.Context, name string, key store.Key, owner string, change func(tx *store.Tx, row *T, now time.Time),
+) (bool, error) {
 	ctx, cancel := q.Clock.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
-	key := q.Table.key(held)
-	owner := q.Table.item(held).Owner
 	now := q.Clock.Now()
 	return store.UpdateResult(ctx, store.Named(q.DB, q.Table.Kind+"."+name), now, func(tx *store.Tx) (bool, error) {
 		row := q.Table.Get(tx, key.Values()...)

@@ -187,7 +187,7 @@ func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []sto
 			q.passOver(keys[i], q.Clock.Now())
 			continue
 		}
-		q.run(ctx, chosen[i], row)
+		q.run(ctx, chosen[i], &keys[i], row)
 		started++
 	}
 	return started, nil

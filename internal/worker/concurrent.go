@@ -105,6 +105,29 @@ func Repeat(ctx context.Context, c clock.Clock, interval time.Duration, f func(c
 	return cancel
 }
 
+// After calls f in the background once d has passed, unless stop is called first. stop also cancels the
+// context of f. It is for watching work that usually ends sooner, and then costs only a timer.
+func After(c clock.Clock, d time.Duration, f func(context.Context)) (stop func()) {
+	if timers, ok := c.(interface {
+		AfterFunc(time.Duration, func()) func() bool
+	}); ok {
+		ctx, cancel := context.WithCancel(context.Background())
+		stopTimer := timers.AfterFunc(d, func() { f(ctx) })
+		return func() {
+			stopTimer()
+			cancel()
+		}
+	}
+
+	ctx, cancel := WithCancel(context.Background(), c)
+	c.Go(func() {
+		if WaitFor(ctx, c, d) {
+			f(ctx)
+		}
+	})
+	return cancel
+}
+
 // Each calls f for every item, up to limit at a time, and waits for the calls.
 func Each[T any](c clock.Clock, items []T, limit int, f func(T)) {
 	var taken atomic.Int64
