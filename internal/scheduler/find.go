@@ -66,6 +66,8 @@ type sample struct {
 	partial bool // some of those may be able to start although none of the candidates can
 	resumed bool // it omits the lanes before a bookmark
 
+	readAt time.Time
+
 	contended bool // it omits rows that another replica may be claiming
 }
 
@@ -75,6 +77,9 @@ type sample struct {
 // Such a scan may skip the only work that can start, so find then scans a second time. It cannot leave
 // that to the next call: a caller without Client.Run stops as soon as nothing starts.
 func (q *Queue[T]) find(ctx context.Context, now time.Time) (sample, error) {
+	if rest, ok := q.takeRest(now); ok {
+		return rest, nil
+	}
 	if keys, ok := q.shortlist.Places(ctx, now); ok {
 		return q.lookUp(ctx, keys, now)
 	}
@@ -141,7 +146,7 @@ func (s sample) search(began, ended time.Time) worker.Search[store.Key] {
 func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 	marks := &q.bookmarks
 	after := marks.queue
-	found := sample{backlog: after > 0, resumed: after > 0}
+	found := sample{backlog: after > 0, resumed: after > 0, readAt: now}
 
 	var entered int64 // the group whose first page has been read
 	for pages := 0; pages < maxPages || entered != 0; pages++ {
@@ -217,7 +222,16 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 func (q *Queue[T]) readPage(
 	ctx context.Context, after int64, now time.Time,
 ) (rows []listed[T], full bool, err error) {
-	size := pageSize
+	size := q.pageSize
+
+	// The lanes after a backlog often hold only the running attempts, which are not worth a page.
+	if after > 0 && size > pageSize {
+		rows, err = q.list(ctx, after, 1)
+		if err != nil || len(rows) == 0 || q.endsDueWork(rows[0].row, now) {
+			return nil, false, err
+		}
+	}
+
 	rows, err = q.list(ctx, after, size)
 	if err != nil {
 		return nil, false, err
@@ -236,11 +250,13 @@ func (q *Queue[T]) readPage(
 	if len(rows) < size {
 		return rows, false, nil
 	}
+	return rows, !q.endsDueWork(rows[size-1].row, now), nil
+}
 
-	// Only laterLane has rows that are not due. It is the last lane and sorted by due time, so the
-	// first such row ends the search.
-	last := rows[size-1].row
-	return rows, q.Table.item(last).lane != laterLane || q.isDue(last, now), nil
+// endsDueWork reports whether no due row can follow row in the index. Only laterLane has rows that are
+// not due. It is the last lane and sorted by due time, so the first such row ends the search.
+func (q *Queue[T]) endsDueWork(row *T, now time.Time) bool {
+	return q.Table.item(row).lane == laterLane && !q.isDue(row, now)
 }
 
 // listed is a row from the index, without its large columns.
@@ -275,6 +291,8 @@ func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]list
 // collect adds the rows that this process could claim to a sample.
 func (q *Queue[T]) collect(found *sample, rows []listed[T], now time.Time) {
 	earlier := found.keys
+	found.keys = slices.Grow(found.keys, len(rows))
+	found.candidates = slices.Grow(found.candidates, len(rows))
 	for _, r := range rows {
 		key, row := r.key, r.row
 		if !q.isDue(row, now) || q.skips(row) {

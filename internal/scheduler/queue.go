@@ -86,6 +86,8 @@ type queueState struct {
 	// Only the turn that has set inTurn uses these fields.
 	inTurn    atomic.Bool
 	bookmarks bookmarks
+	rest      sample // see rest.go
+	pageSize  int
 	contended map[store.Key]time.Time // see [Queue.passOver]
 	settings  shared
 	rateAt    time.Time // when Queue.Rate allows the next call
@@ -126,6 +128,7 @@ func (q *Queue[T]) init(s *Scheduler) {
 	q.queueState = &queueState{
 		wake:      s.Signal(q.Table.Kind, q.Name),
 		bookmarks: bookmarks{groups: map[int64]int64{}},
+		pageSize:  pageSize,
 		contended: map[store.Key]time.Time{},
 		load:      newLoad(l),
 	}

@@ -55,6 +55,9 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 	}
 
 	q.planNextTurn(found, len(chosen), started, wait)
+	if started == len(chosen) { // otherwise another replica may have taken the rest too
+		q.keepRest(ctx, found, chosen)
+	}
 	return started, nil
 }
 

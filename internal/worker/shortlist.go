@@ -94,8 +94,7 @@ func (s *Shortlist[Place]) entry(place Place) *shortlisted[Place] {
 // due, it returns the places to look up instead, which may be none, and true. Otherwise it returns
 // false, and the step must scan.
 func (s *Shortlist[Place]) Places(ctx context.Context, now time.Time) ([]Place, bool) {
-	r, _ := ctx.Value(runnerKey{}).(*runner)
-	if s == nil || r == nil || r.Wake == nil {
+	if s == nil || !Loops(ctx) {
 		// Without a loop that can be woken, as under [Once], no later step would make up for a skipped
 		// scan.
 		return nil, false

@@ -111,3 +111,10 @@ func NextBatch(size, n int, elapsed, target time.Duration) int {
 	fits := time.Duration(n) * target / cmp.Or(max(elapsed, 0), 1)
 	return int(max(1, min(int64(size), int64(fits))))
 }
+
+// Loops reports whether a loop that can be woken has called the step, so that another call will follow.
+// It is false under [Once].
+func Loops(ctx context.Context) bool {
+	r, _ := ctx.Value(runnerKey{}).(*runner)
+	return r != nil && r.Wake != nil
+}

@@ -1,0 +1,56 @@
+package scheduler
+
+// This file lets several turns share one sample of a backlog.
+//
+// Short attempts free their workers every millisecond or so, and a scan for each turn would read the
+// same rows again and again. A stale sample is safe, because the claim checks each row.
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/worker"
+)
+
+const (
+	// sampleLasts is how long turns use one sample, and so how long other tenants' new work can go unseen.
+	sampleLasts = 100 * time.Millisecond
+
+	maxPageSize = 256
+)
+
+// keepRest keeps the candidates of found that were not chosen for the next turns.
+func (q *Queue[T]) keepRest(ctx context.Context, found sample, chosen []candidate) {
+	// A partial sample may hide work that could start. And a caller that takes single steps expects each to
+	// see the database as it is.
+	if !found.backlog || found.partial || found.resumed || !worker.Loops(ctx) {
+		q.pageSize = pageSize
+		return
+	}
+
+	started := make([]bool, len(found.keys))
+	for _, c := range chosen {
+		started[c.row] = true
+	}
+	found.candidates = slices.DeleteFunc(found.candidates, func(c candidate) bool { return started[c.row] })
+	q.rest = found
+}
+
+// takeRest returns what the last turn has left of its sample, if that is still of use. Otherwise it sizes
+// the pages of the next scan, so that a sample is used up within sampleLasts.
+func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
+	rest := q.rest
+	q.rest = sample{}
+
+	switch {
+	case now.Sub(rest.readAt).Abs() > sampleLasts:
+		q.pageSize = max(q.pageSize/2, pageSize)
+	case len(rest.candidates) == 0:
+		// Every turn sorts the whole sample, so it should not dwarf what one turn starts.
+		q.pageSize = max(min(2*q.pageSize, 8*q.Concurrency, maxPageSize), pageSize)
+	default:
+		return rest, true
+	}
+	return sample{}, false
+}
