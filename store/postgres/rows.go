@@ -130,14 +130,14 @@ func (d *database) queue(b *pgx.Batch, writes []store.Write, speculative bool) {
 	for i, end := 0, 0; i < len(writes); i = end { //nolint:wastedassign // it declares end
 		t := writes[i].Key.Table
 		var removed, inserted, numbered, added []store.Row
-		var updated []store.Write
+		var updated []*store.Write
 		for end = i; end < len(writes) && writes[end].Key.Table == t; end++ {
-			switch w := writes[end]; {
+			switch w := &writes[end]; {
 			case w.Row == nil:
 				removed = append(removed, w.Key.Values())
 			case w.Add:
 				added = append(added, w.Row)
-			case d.Numbers(w):
+			case d.Numbers(*w):
 				numbered = append(numbered, sqltable.WithoutSequence(t, w.Row))
 			case w.Insert:
 				inserted = append(inserted, w.Row)
@@ -179,14 +179,16 @@ func rowsPerJoin(t *store.Schema, n int) int {
 // queueUpdate adds to b one UPDATE for writes, which are all to one table. It sends only the key
 // and the columns that any of them changes. If speculative is set, the UPDATE fails unless every
 // row still has its old version.
-func (s *statements) queueUpdate(b *pgx.Batch, writes []store.Write, speculative bool) {
+func (s *statements) queueUpdate(b *pgx.Batch, writes []*store.Write, speculative bool) {
 	t := writes[0].Key.Table
 	needed := make(columnSet, len(t.Columns)) // 1 for each column to send
 	rows := make([]store.Row, len(writes))
 	for i, w := range writes {
 		rows[i] = w.Row
-		for _, column := range sqltable.Changed(w) {
-			needed[column] = 1
+		for column := t.Fixed; column < len(w.Row); column++ {
+			if w.Old == nil || w.Old[column] != w.Row[column] {
+				needed[column] = 1
+			}
 		}
 	}
 	// No column changes, so there is nothing to send. This happens only in a table without row

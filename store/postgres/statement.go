@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
@@ -20,8 +21,9 @@ type statement struct {
 	precondition string
 	build        func(source) string
 
-	mu    sync.Mutex
-	texts map[shape]string
+	mu           sync.Mutex
+	texts        map[shape]string
+	uniformTexts int // how many of them have uniform columns
 }
 
 // A source is the rows of a statement.
@@ -39,11 +41,15 @@ type columnSet []byte
 type shape struct {
 	many    bool   // the arguments are arrays; scalars are cheaper for a single row
 	columns string // a columnSet, or empty for all columns
+	uniform string // if many is set, a columnSet of those that are scalars nevertheless, or empty
 }
 
 func (s shape) has(column int) bool { return s.columns == "" || s.columns[column] == 1 }
 
-// maxShapes limits the texts of one statement, since every connection prepares each that it uses.
+func (s shape) isArray(column int) bool { return s.many && (s.uniform == "" || s.uniform[column] == 0) }
+
+// maxShapes limits the texts of one statement, since every connection prepares each that it uses. Texts
+// with uniform columns have a separate limit of the same size.
 const maxShapes = 32
 
 // queue adds the statement for rows to b, unless there are none. It sends at least the needed
@@ -53,12 +59,20 @@ func (s *statement) queue(b *pgx.Batch, rows []store.Row, needed columnSet, extr
 		return
 	}
 	// Several rows are passed as one array per column, and a single row as scalars.
-	text, form := s.prepare(shape{many: len(rows) > 1, columns: string(needed)})
+	form := shape{many: len(rows) > 1, columns: string(needed)}
+	if form.many && needed != nil {
+		form.uniform = string(uniform(rows, needed))
+	}
+	text, form := s.prepare(form)
 
 	args := make([]any, 0, min(len(s.columns), 32))
 	for i, column := range s.columns[:len(s.columns)-len(extra)] {
-		if form.has(i) {
+		switch {
+		case !form.has(i):
+		case form.isArray(i):
 			args = append(args, argument(column.Kind, rows, i))
+		default:
+			args = append(args, sqltable.Arg(rows[0][i]))
 		}
 	}
 	b.Queue(text, append(args, extra...)...)
@@ -83,6 +97,19 @@ func filled(rows []store.Row) columnSet {
 	return set
 }
 
+// uniform returns the set of needed columns that have the same value in all rows, such as the lease of a
+// batch of jobs. It leaves out the first column, which determines the number of rows.
+func uniform(rows []store.Row, needed columnSet) columnSet {
+	set := make(columnSet, len(needed))
+	for i := 1; i < len(rows[0]); i++ {
+		differs := func(row store.Row) bool { return row[i] != rows[0][i] }
+		if needed[i] == 1 && !slices.ContainsFunc(rows, differs) {
+			set[i] = 1
+		}
+	}
+	return set
+}
+
 // prepare returns the cached SQL text for form, which says which columns are sent, and whether as
 // arrays. Once maxShapes texts are cached, a new form gets the text with all columns instead. So
 // prepare also returns the form that the text expects.
@@ -93,8 +120,13 @@ func (s *statement) prepare(form shape) (string, shape) {
 	if text, ok := s.texts[form]; ok {
 		return text, form
 	}
-	if len(s.texts) >= maxShapes {
-		form.columns = ""
+	if form.uniform != "" && s.uniformTexts < maxShapes {
+		s.uniformTexts++
+	} else {
+		form.uniform = ""
+		if s.texts[form] == "" && len(s.texts)-s.uniformTexts >= maxShapes {
+			form.columns = ""
+		}
 	}
 	if s.texts[form] == "" {
 		s.texts[form] = s.build(s.source(form))
@@ -107,15 +139,17 @@ func (s *statement) prepare(form shape) (string, shape) {
 // WHERE clause is the precondition that makes the statement fail during a restore.
 func (s *statement) source(form shape) source {
 	u := source{count: "1", exact: !form.many && form.columns != ""}
-	parameter := "$%d::%s"
 	if form.many {
-		parameter = "unnest($%d::%s[])"
 		u.count = "cardinality($1::" + types[s.columns[0].Kind] + "[])"
 	}
 
 	var values []string
 	for i, column := range s.columns {
 		if form.has(i) {
+			parameter := "$%d::%s"
+			if form.isArray(i) {
+				parameter = "unnest($%d::%s[])"
+			}
 			u.columns = append(u.columns, column)
 			values = append(values, fmt.Sprintf(parameter, len(values)+1, types[column.Kind]))
 		}
