@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -140,11 +141,16 @@ func (g *group) start() {
 			return
 		}
 
-		n := min(len(g.waiting), g.config.Max)
-		ws := slices.Clone(g.waiting[:n])
-		g.waiting = slices.Delete(g.waiting, 0, n)
+		ws := g.take(nil)
 		g.busy++
 		go func() {
+			// Work that was claimed together ends together. Let the goroutines that are ready join the
+			// first, which costs no time if there are none.
+			runtime.Gosched()
+			g.mu.Lock()
+			ws = g.take(ws)
+			g.mu.Unlock()
+
 			g.run(ws)
 			g.mu.Lock()
 			g.busy--
@@ -152,6 +158,14 @@ func (g *group) start() {
 			g.mu.Unlock()
 		}()
 	}
+}
+
+// take moves waiting updates to the batch ws, until that is full. The caller must hold g.mu.
+func (g *group) take(ws []*waiter) []*waiter {
+	n := min(len(g.waiting), g.config.Max-len(ws))
+	ws = append(ws, g.waiting[:n]...)
+	g.waiting = slices.Delete(g.waiting, 0, n)
+	return ws
 }
 
 // run commits the waiting updates ws together, and sends each caller its result. It first commits

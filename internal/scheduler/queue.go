@@ -91,6 +91,7 @@ type queueState struct {
 	contended map[store.Key]time.Time // see [Queue.passOver]
 	settings  shared
 	rateAt    time.Time // when Queue.Rate allows the next call
+	claimedAt time.Time
 	fullAt    time.Time // when a turn last left work waiting for a worker
 
 	breakerLog, takeoverLog, hungLog failing.Log

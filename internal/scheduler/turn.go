@@ -12,6 +12,9 @@ import (
 // turnPause is the time between two turns that start nothing while work is waiting.
 const turnPause = 20 * time.Millisecond
 
+// claimPause is how long after a claim the next may wait for more free workers.
+const claimPause = 5 * time.Millisecond
+
 // RunOnce takes one turn: it starts as many attempts as the policy allows, and returns their number.
 func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 	if !q.inTurn.CompareAndSwap(false, true) {
@@ -90,6 +93,14 @@ func (q *Queue[T]) awaitTurn(ctx context.Context) bool {
 	stillFull := q.load.running > 0 && !q.freed
 	if stillFull && now.Sub(q.fullAt) < turnPause {
 		q.wake.Expect(turnPause)
+		return false
+	}
+
+	// A claim costs much the same for one row as for many. If attempts are short, wait a moment for
+	// more of the workers.
+	fewFree := q.load.running > q.Concurrency-min(q.Concurrency*3/4, maxClaim)
+	if fewFree && q.pageSize > pageSize && now.Sub(q.claimedAt) < claimPause {
+		q.wake.Expect(claimPause)
 		return false
 	}
 
@@ -184,6 +195,7 @@ func (q *Queue[T]) startAll(ctx context.Context, chosen []candidate, found []sto
 		return 0, err
 	}
 
+	q.claimedAt = q.Clock.Now()
 	started := 0
 	for i, row := range rows {
 		if row == nil {
