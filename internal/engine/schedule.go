@@ -93,6 +93,9 @@ func (r Records) updateBatch(
 ) (int, error) {
 	op := store.Op{Name: "operation.start", Now: batch[0].Now}
 
+	// A random key cannot be a duplicate, so its insert can share a round trip with the COMMIT.
+	op.Deferred = len(batch) == 1 && batch[0].Keyless
+
 	// A single item is inserted without a read, on the assumption that its key is unused. The rows of a
 	// batch are read first, because one duplicate would otherwise waste all the inserts.
 	if len(batch) > 1 {
