@@ -22,6 +22,7 @@ func runnerOf(ctx context.Context) *runner { return ctx.Value(runnerKey{}).(*run
 func Go(ctx context.Context, f func(context.Context) error) {
 	r := runnerOf(ctx)
 	r.running.start(func() {
+		growStack(0)
 		err := errGoexit // unless f returns
 		defer func() { r.callEnded(err) }()
 		err = f(r.attach(r.calls))
@@ -117,4 +118,13 @@ func NextBatch(size, n int, elapsed, target time.Duration) int {
 func Loops(ctx context.Context) bool {
 	r, _ := ctx.Value(runnerKey{}).(*runner)
 	return r != nil && r.Wake != nil
+}
+
+// growStack gives a new goroutine the stack that an attempt needs. The runtime would otherwise copy the
+// stack several times on the way down, each time with more frames on it.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [10 << 10]byte
+	return frame[i]
 }
