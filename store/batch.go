@@ -77,7 +77,8 @@ func (tx *Tx) tryRecover(op Op) (misses readMiss, err error) {
 // A cached row may be stale, and only the version check of a write can detect that. So an update is
 // included only if it succeeds and also inserts or updates every row that it read.
 func (b *batch) Speculate(instance *Instance, recent *rowCache) (writes []Write, included []bool) {
-	tx := &Tx{instance: instance, assumeAbsent: true, cached: recent.row}
+	tx := newTx(instance)
+	tx.assumeAbsent, tx.cached = true, recent.row
 	included = make([]bool, len(b.ops))
 	for i, op := range b.ops {
 		// Wrap Decide to fail, and so undo its writes, if it relied on a row that nothing verifies.
@@ -134,7 +135,10 @@ func (r *rowCache) row(k Key) Row {
 
 // keep caches the rows that the committed transaction tx wrote. When the newer of the cache's two
 // maps (fresh) is full, it replaces the older one, whose rows are evicted.
+//
+// It is the last to use tx, and recycles it.
 func (r *rowCache) keep(tx *Tx) {
+	defer tx.recycle()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range tx.changed {

@@ -54,15 +54,23 @@ func (b *buffers) newCell(k *Key, s state) *cell {
 	return c
 }
 
-// recycle moves the transaction's buffers into spare and puts spare in bufferPool for reuse. It
-// empties tx, so code that wrongly keeps using tx cannot affect another transaction. It does
-// nothing if tx is retained or has more than maxLinearCells rows.
-func (tx *Tx) recycle(spare *buffers) {
-	if tx.retained || tx.byKey != nil {
+// maxPooledCells is the number of rows up to which a transaction's buffers are worth keeping.
+const maxPooledCells = 128
+
+// newTx returns a transaction that borrows its working memory from a pool. [Tx.recycle] returns it.
+func newTx(instance *Instance) *Tx {
+	return &Tx{buffers: bufferPool.Get().(*buffers), instance: instance}
+}
+
+// recycle puts the transaction's buffers in bufferPool for reuse. It empties tx, so code that wrongly
+// keeps using tx cannot affect another transaction.
+func (tx *Tx) recycle() {
+	b := tx.buffers
+	if len(b.cells) > maxPooledCells {
 		return
 	}
 
-	*spare = buffers{cells: tx.cells[:0], changed: tx.changed[:0], undo: tx.undo[:0]}
-	*tx = Tx{instance: tx.instance}
-	bufferPool.Put(spare)
+	*b = buffers{cells: b.cells[:0], changed: b.changed[:0], undo: b.undo[:0]}
+	*tx = Tx{buffers: new(buffers), instance: tx.instance}
+	bufferPool.Put(b)
 }

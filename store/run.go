@@ -54,13 +54,14 @@ func Run(ctx context.Context, instance *Instance, op Op, begin func(context.Cont
 			return err
 		}
 
-		// The transaction borrows its working memory from a pool, and recycle returns it.
-		spare := bufferPool.Get().(*buffers)
+		tx := newTx(instance)
 		// Only the first attempt assumes that rows are absent: a wrong guess may be why it raced.
-		tx := &Tx{buffers: *spare, instance: instance, assumeAbsent: attempt == 0}
+		tx.assumeAbsent = attempt == 0
 		err = tx.run(ctx, s, op)
 		if !raced(err) {
-			tx.recycle(spare)
+			if !tx.retained {
+				tx.recycle()
+			}
 			return err
 		}
 

@@ -134,6 +134,13 @@ func (t *Table[T]) Decode(id retrytype.InstallationID, r Row) *T {
 	return v
 }
 
+// DecodeInto is like [Table.Decode], but overwrites *v, so that a scan can reuse one value. r must not
+// be nil.
+func (t *Table[T]) DecodeInto(v *T, id retrytype.InstallationID, r Row) {
+	*v = *new(T)
+	t.mapRow(v, Columns{read: r, id: id})
+}
+
 // Find reads one row without locking it. It returns nil if the row does not exist.
 func (t *Table[T]) Find(ctx context.Context, db DB, key ...Value) (*T, error) {
 	got, err := db.Read(ctx, t.At(key...))

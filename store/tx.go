@@ -13,7 +13,7 @@ import (
 // been fetched and buffers the writes until commit. Access it through the methods of [Table]. It is
 // valid only during Op.Decide and is not safe for concurrent use.
 type Tx struct {
-	buffers
+	*buffers
 	instance *Instance
 	retained bool     // keeps the buffers out of bufferPool, because a group commit still reads them
 	invalid  error    // error for the first invalid write in the current call of Op.Decide

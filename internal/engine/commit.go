@@ -22,7 +22,10 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	if s.Commit == nil {
 		return r.transition(ctx, s)
 	}
+	return r.transitionWithCommit(ctx, s)
+}
 
+func (r Records) transitionWithCommit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	var result TransitionResult
 	var ran atomic.Bool // the store may call the function below on another goroutine
 	opts := store.TxOptions{
@@ -32,7 +35,7 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 		Reads:     []store.Key{recordTable.At(store.S(s.ID))},
 		ForUpdate: true,
 	}
-	err = r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
+	err := r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
 		within := r
 		within.DB = db

@@ -109,12 +109,7 @@ func (q *Queue[T]) lookUp(ctx context.Context, keys []store.Key, now time.Time) 
 		return sample{}, err
 	}
 
-	var rows []listed[T]
-	for i, row := range stored {
-		if row != nil {
-			rows = append(rows, listed[T]{keys[i], q.Table.Decode(q.DB.ID(), row)})
-		}
-	}
+	rows := slices.DeleteFunc(stored, func(row store.Row) bool { return row == nil })
 
 	var found sample
 	q.collect(&found, rows, now)
@@ -166,7 +161,7 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 		}
 		found.backlog = true
 
-		last := rows[len(rows)-1].row
+		last := q.peek(rows[len(rows)-1])
 		lane := q.Table.item(last).lane
 		group := groupOf(lane)
 
@@ -221,13 +216,13 @@ func (q *Queue[T]) scan(ctx context.Context, now time.Time) (sample, error) {
 // that more due rows may follow.
 func (q *Queue[T]) readPage(
 	ctx context.Context, after int64, now time.Time,
-) (rows []listed[T], full bool, err error) {
+) (rows []store.Row, full bool, err error) {
 	size := q.pageSize
 
 	// The lanes after a backlog often hold only the running attempts, which are not worth a page.
 	if after > 0 && size > pageSize {
 		rows, err = q.list(ctx, after, 1)
-		if err != nil || len(rows) == 0 || q.endsDueWork(rows[0].row, now) {
+		if err != nil || len(rows) == 0 || q.endsDueWork(q.peek(rows[0]), now) {
 			return nil, false, err
 		}
 	}
@@ -239,7 +234,7 @@ func (q *Queue[T]) readPage(
 
 	// After failures the newest work goes first. The index can only be read from the oldest row, so
 	// reaching newer ones takes a longer page.
-	if len(rows) == size && q.wantsNewest(rows[size-1].row, now) {
+	if len(rows) == size && q.wantsNewest(q.peek(rows[size-1]), now) {
 		size = probeDepth
 		rows, err = q.list(ctx, after, size)
 		if err != nil {
@@ -250,7 +245,7 @@ func (q *Queue[T]) readPage(
 	if len(rows) < size {
 		return rows, false, nil
 	}
-	return rows, !q.endsDueWork(rows[size-1].row, now), nil
+	return rows, !q.endsDueWork(q.peek(rows[size-1]), now), nil
 }
 
 // endsDueWork reports whether no due row can follow row in the index. Only laterLane has rows that are
@@ -259,17 +254,17 @@ func (q *Queue[T]) endsDueWork(row *T, now time.Time) bool {
 	return q.Table.item(row).lane == laterLane && !q.isDue(row, now)
 }
 
-// listed is a row from the index, without its large columns.
-type listed[T any] struct {
-	key store.Key
-	row *T
+// peek decodes a row. The result is valid until the next call.
+func (q *Queue[T]) peek(row store.Row) *T {
+	q.Table.DecodeInto(q.peeked, q.DB.ID(), row)
+	return q.peeked
 }
 
 // list returns up to limit of the queue's rows whose lane in [Index] is greater than afterLane,
 // without their large columns.
-func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]listed[T], error) {
+func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]store.Row, error) {
 	prefix := []store.Value{blob(q.Service), blob(q.Name)}
-	stored, err := q.DB.List(ctx, store.List{
+	return q.DB.List(ctx, store.List{
 		Table:   q.Table.Schema,
 		Index:   Index.Name,
 		Prefix:  prefix,
@@ -277,24 +272,15 @@ func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]list
 		Limit:   limit,
 		MaxBlob: maxScannedBlob,
 	})
-	if err != nil {
-		return nil, err
-	}
-
-	rows := make([]listed[T], len(stored))
-	for i, row := range stored {
-		rows[i] = listed[T]{q.Table.Of(row), q.Table.Decode(q.DB.ID(), row)}
-	}
-	return rows, nil
 }
 
 // collect adds the rows that this process could claim to a sample.
-func (q *Queue[T]) collect(found *sample, rows []listed[T], now time.Time) {
+func (q *Queue[T]) collect(found *sample, rows []store.Row, now time.Time) {
 	earlier := found.keys
 	found.keys = slices.Grow(found.keys, len(rows))
 	found.candidates = slices.Grow(found.candidates, len(rows))
 	for _, r := range rows {
-		key, row := r.key, r.row
+		key, row := q.Table.Of(r), q.peek(r)
 		if !q.isDue(row, now) || q.skips(row) {
 			continue
 		}
@@ -381,9 +367,9 @@ func (q *Queue[T]) spread(ctx context.Context, now time.Time) error {
 	var keys []store.Key
 	var bytes int
 	for _, r := range rows {
-		if q.isDue(r.row, now) && bytes < byteBudget {
-			keys = append(keys, r.key)
-			bytes += q.Table.item(r.row).bytes
+		if row := q.peek(r); q.isDue(row, now) && bytes < byteBudget {
+			keys = append(keys, q.Table.Of(r))
+			bytes += q.Table.item(row).bytes
 		}
 	}
 

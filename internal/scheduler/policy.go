@@ -69,9 +69,9 @@ func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []
 
 		var c candidate
 		if retrysTurn && len(retries) > 0 {
-			c, retries = retries[0], retries[1:]
+			c, retries = *retries[0], retries[1:]
 		} else {
-			c, fresh = fresh[0], fresh[1:]
+			c, fresh = *fresh[0], fresh[1:]
 		}
 
 		if !planned.hasWorker(c, now) {
@@ -105,7 +105,7 @@ func sooner(a, b time.Duration) time.Duration {
 // workers. Flows, each the work of one tenant for one destination, alternate, and the one with the
 // fewest running attempts goes first. During an outage, new work of the tenants with the fewest
 // failures goes first instead.
-func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate) {
+func (l *load) order(due []candidate, now time.Time) (fresh, retries []*candidate) {
 	type place struct {
 		*candidate
 		round  int           // lower goes first
@@ -145,9 +145,9 @@ func (l *load) order(due []candidate, now time.Time) (fresh, retries []candidate
 
 	for _, p := range places {
 		if p.retry {
-			retries = append(retries, *p.candidate)
+			retries = append(retries, p.candidate)
 		} else {
-			fresh = append(fresh, *p.candidate)
+			fresh = append(fresh, p.candidate)
 		}
 	}
 	return fresh, retries

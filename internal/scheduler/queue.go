@@ -76,6 +76,7 @@ type Queue[T any] struct {
 	Abandon func(ctx context.Context, row *T, actor, reason string) error
 
 	*queueState
+	peeked *T // see [Queue.peek]; only a turn uses it
 }
 
 // queueState is the state of a queue in one process, and on one shard.
@@ -126,6 +127,7 @@ func (q *Queue[T]) init(s *Scheduler) {
 	l := limits{concurrency: q.Concurrency, fixed: q.Fixed, callTimeout: cmp.Or(q.CallTimeout, q.Timeout)}
 
 	q.Scheduler = s
+	q.peeked = new(T)
 	q.queueState = &queueState{
 		wake:      s.Signal(q.Table.Kind, q.Name),
 		bookmarks: bookmarks{groups: map[int64]int64{}},

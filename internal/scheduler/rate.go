@@ -13,9 +13,13 @@ import (
 // All replicas share the rate through the queue's settings. Those are not on the rows' shard, so this
 // is not part of the claim's transaction.
 func (q *Queue[T]) applyRate(ctx context.Context, chosen []candidate) ([]candidate, error) {
+	if q.Rate == 0 {
+		return chosen, nil
+	}
+
 	var allowed, calls []candidate
 	for _, c := range chosen {
-		if c.local || q.Rate == 0 {
+		if c.local {
 			allowed = append(allowed, c)
 		} else {
 			calls = append(calls, c)
