@@ -50,6 +50,7 @@ func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
 		// Every turn sorts the whole sample, so it should not dwarf what one turn starts.
 		q.pageSize = max(min(2*q.pageSize, 8*q.Concurrency, maxPageSize), pageSize)
 	default:
+		q.wake.Expect(sampleLasts) // what has woken this turn may be work that only a scan can find
 		return rest, true
 	}
 	return sample{}, false
