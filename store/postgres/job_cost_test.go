@@ -6,8 +6,10 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -191,6 +193,54 @@ func TestJob_WritesLargeInputOnce(t *testing.T) {
 	if bytes < 40_000 || bytes > 70_000 {
 		t.Error("want one copy of the input, and at most 70 kB")
 	}
+}
+
+// runUntil runs a client until the given number of its jobs have succeeded. The caller must call stop.
+func runUntil(t *testing.T, client *retryproof.Client[pgx.Tx], schema string, want int) (stop func()) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	var running sync.WaitGroup
+	running.Go(func() { _ = client.Run(ctx) })
+	t.Cleanup(running.Wait)
+
+	conn := asSuperuser(t)
+	for got := 0; got != want; {
+		must(t, clock.System().Sleep(ctx, 50*time.Millisecond))
+		must(t, conn.QueryRow(ctx, "SELECT count(*) FROM "+schema+".operations WHERE state = 'SUCCEEDED'").Scan(&got))
+	}
+	return cancel
+}
+
+func TestJob_HugeLockedOrFailingItemDoesNotHoldUpItsBatch(t *testing.T) {
+	t.Parallel()
+	m := newMailing(t, newStore)
+	locker, err := asSuperuser(t).Begin(t.Context())
+	must(t, err)
+	lock := func(id retrytype.ID) error {
+		_, err := locker.Exec(t.Context(), "SELECT FROM "+m.schema+".operations WHERE id = $1 FOR UPDATE", id)
+		return err
+	}
+
+	m.job, err = retryproof.DefineJob(m.Client, "mixed", func(ctx context.Context, text string) error {
+		attempt, _ := retryproof.AttemptFromContext(ctx)
+		switch text {
+		case "fails":
+			return io.EOF
+		case "is locked before its finish":
+			return lock(attempt.ID)
+		}
+		return nil
+	})
+	must(t, err)
+
+	items := letters(200, "news")
+	items[0].Input = "fails"
+	items[1].Input = "is locked before its finish"
+	items[2].Input = strings.Repeat(largeText(), 4)
+	m.start(t, items)
+	must(t, lock(m.job.ID(items[3].Scope)))
+
+	defer runUntil(t, m.Client, m.schema, len(items)-3)()
+	must(t, locker.Rollback(t.Context()))
 }
 
 func TestStatus_FetchesNoInputs(t *testing.T) {
