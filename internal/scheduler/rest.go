@@ -34,7 +34,11 @@ func (q *Queue[T]) keepRest(ctx context.Context, found sample, chosen []candidat
 		started[c.row] = true
 	}
 	found.candidates = slices.DeleteFunc(found.candidates, func(c candidate) bool { return started[c.row] })
-	q.rest = found
+
+	// A backlog that is held back, as by a circuit breaker, has no quick succession of turns.
+	if len(found.candidates) < len(found.keys) {
+		q.rest = found
+	}
 }
 
 // takeRest returns what the last turn has left of its sample, if that is still of use. Otherwise it sizes
