@@ -47,7 +47,13 @@ func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
 	rest := q.rest
 	q.rest = sample{}
 
+	q.mu.Lock()
+	probing := now.Sub(q.probingAt) < recent
+	q.mu.Unlock()
+
 	switch {
+	case probing: // the newest work goes first, and only a scan looks for that
+		q.pageSize = pageSize
 	case now.Sub(rest.readAt).Abs() > sampleLasts:
 		q.pageSize = max(q.pageSize/2, pageSize)
 	case len(rest.candidates) == 0:
