@@ -103,8 +103,6 @@ type queueState struct {
 	hung    int     // see [Queue.abandonHung]
 	waiting bool    // due work may be waiting for a worker
 	freed   bool    // an attempt has ended since a turn last read the start of the queue
-
-	probingAt time.Time // when an attempt last ended under an open breaker
 }
 
 // Add adds the queue to the client's tasks, under the given name. Work that this process does not

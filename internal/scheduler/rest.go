@@ -47,15 +47,11 @@ func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
 	rest := q.rest
 	q.rest = sample{}
 
-	q.mu.Lock()
-	probing := now.Sub(q.probingAt) < recent
-	q.mu.Unlock()
-
 	switch {
-	case probing: // the newest work goes first, and only a scan looks for that
-		q.pageSize = pageSize
 	case now.Sub(rest.readAt).Abs() > sampleLasts:
 		q.pageSize = max(q.pageSize/2, pageSize)
+	case !q.areQuick(rest.candidates, now):
+		q.pageSize = pageSize
 	case len(rest.candidates) == 0:
 		// Every turn sorts the whole sample, so it should not dwarf what one turn starts.
 		q.pageSize = max(min(2*q.pageSize, 8*q.Concurrency, maxPageSize), pageSize)
@@ -64,4 +60,25 @@ func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
 		return rest, true
 	}
 	return sample{}, false
+}
+
+// areQuick reports whether the latest attempts of the candidates' flows were short and successful. Work
+// that is slow or failing needs a scan for each turn, which looks past it for work that can start.
+func (q *Queue[T]) areQuick(candidates []candidate, now time.Time) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	for i, c := range candidates {
+		if i > 0 && c.flow == candidates[i-1].flow {
+			continue
+		}
+		own := q.load.flows[c.flow]
+		if own == nil || q.load.destinations[c.destination] == nil || q.load.prefersNewest(c, now) {
+			return false
+		}
+		if own.window.latency >= sampleLasts || now.Sub(own.window.succeededAt) >= sampleLasts {
+			return false
+		}
+	}
+	return true
 }

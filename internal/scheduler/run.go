@@ -95,9 +95,6 @@ func (q *Queue[T]) record(r report) {
 	wasProbing := q.load.isProbing(r.flow, now)
 	q.load.record(r, now)
 	opened := !wasProbing && q.load.isProbing(r.flow, now)
-	if wasProbing || opened {
-		q.probingAt = now
-	}
 	q.mu.Unlock()
 
 	if !opened {
