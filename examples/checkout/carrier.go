@@ -48,7 +48,8 @@ func (c carrier) ship(ctx context.Context, key string, order Order) (string, err
 	var created parcel
 	status, err := c.send(ctx, http.MethodPost, "/parcels", body, &created)
 	if status == http.StatusUnprocessableEntity {
-		return "", &retryproof.Failure{Code: "undeliverable", Message: "the carrier does not serve that address"}
+		// This carrier responds with 422 only for an address, so it has rejected any earlier call too.
+		return "", &retryproof.Failure{Code: "undeliverable", Message: "the carrier does not serve that address", Conclusive: true}
 	}
 	if err != nil {
 		return "", err
