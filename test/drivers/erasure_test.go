@@ -90,6 +90,15 @@ func (s *personalShop[Tx, V]) finish() {
 
 	found, err := s.admin.Find(s.Context(), admin.Search{Caller: "ann"})
 	must(s, err)
+
+	// A search shows a saga as one row, so its owed undo comes from the list of failures.
+	undos, err := s.admin.Work(s.Context(), "failed", admin.Filter{})
+	must(s, err)
+	for _, r := range undos.Items {
+		if r.Owed && r.Caller == "ann" {
+			found.Items = append(found.Items, r)
+		}
+	}
 	for _, r := range found.Items {
 		if r.Stage == "failed" && r.Caller == "ann" {
 			submit(s.T, s.admin, admin.Command{Kind: admin.CallAgain}, string(r.ID))
