@@ -66,6 +66,8 @@ var extraCallPauses = [...]time.Duration{0, 2 * time.Minute, 10 * time.Minute, t
 //
 // A search is settled once it has been empty for a whole lag since the last call. A step that needs that
 // looks the call up once more, and goes ahead only if it still finds nothing.
+//
+//nolint:gocyclo // a flat list of rules, whose order should be visible in one place
 func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 	immediately := func(step Step, why string) Plan { return Plan{Step: step, Goal: step, Why: why} }
 	searchUntil := func(at time.Time, goal Step, why string) Plan {
