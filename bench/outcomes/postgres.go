@@ -17,7 +17,7 @@ import (
 // A database is a PostgreSQL server that belongs to one cell, with its data and socket in dir.
 type database struct {
 	bin, dir string
-	owner    *syscall.Credential // nil for the current user
+	owner    *syscall.SysProcAttr // nil for the current user
 	running  bool
 }
 
@@ -37,7 +37,7 @@ func startDatabase(dir string, primary *database) (*database, error) {
 	}
 	if os.Getuid() == 0 { // PostgreSQL does not run as root
 		const nobody = 65534
-		d.owner = &syscall.Credential{Uid: nobody, Gid: nobody}
+		d.owner = runAs(nobody)
 		for _, path := range []string{filepath.Dir(dir), dir} {
 			if err := os.Chown(path, nobody, nobody); err != nil {
 				return nil, err
@@ -65,7 +65,7 @@ func (d *database) control(args ...string) error {
 func (d *database) run(program string, args ...string) error {
 	cmd := exec.Command(filepath.Join(d.bin, program), args...) //nolint:gosec // the user's own PostgreSQL
 	cmd.Dir = d.dir
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: d.owner}
+	cmd.SysProcAttr = d.owner
 
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s %s: %w\n%s", program, args[0], err, output)
