@@ -118,9 +118,10 @@ type rowCache struct {
 	failures, pause int
 }
 
-// A generation of a [rowCache] is full at either of these limits.
+// A generation of a [rowCache] is full at either of these limits. The garbage collector scans every cached
+// row, so the cache should not hold many more than are in progress.
 const (
-	recentRows  = 4096
+	recentRows  = 1024
 	recentBytes = 8 << 20
 )
 
