@@ -111,7 +111,7 @@ func (r *Runner) redact(stored []byte) []byte {
 // build creates the parts of the engine that run the operation.
 func (r *Runner) build() {
 	c, op := r.client, &r.op
-	r.records = c.records(r.name)
+	r.records = *c.records(r.name)
 	r.records.Timeout = op.Timeout
 	r.records.Tombstones = op.TombstoneRetention
 	r.records.JobRetention = op.jobRetention
@@ -141,7 +141,7 @@ func (r *Runner) build() {
 		r.records.Redact = r.redact
 	}
 
-	r.engine = engine.New(c.withKeyStore(r.records), r.provider(), engine.Config{
+	r.engine = engine.New(c.withKeyStore(&r.records), r.provider(), engine.Config{
 		Deadline:        op.Timeout,
 		Margin:          c.config.ClockSkew,
 		ClockLead:       c.manifest.ClockLead,
@@ -193,8 +193,8 @@ const minWriteTimeout = 5 * time.Second
 
 // records returns the store for the named operation's records. The application's hooks run in
 // transactions of this client, which they find in their context.
-func (c *Client) records(operation string) engine.Records {
-	return engine.Records{
+func (c *Client) records(operation string) *engine.Records {
+	return &engine.Records{
 		DB:      c.db,
 		Service: c.config.Service,
 		Name:    operation,
@@ -209,7 +209,7 @@ func (c *Client) records(operation string) engine.Records {
 
 // withKeyStore combines records with Config.KeyStore. The key store is a cache of results, unless
 // Config.Topology.StrongClaims makes it the authority on who holds a key.
-func (c *Client) withKeyStore(records engine.Records) engine.Store {
+func (c *Client) withKeyStore(records *engine.Records) engine.Store {
 	keys := engine.Claims{DB: c.config.KeyStore, Service: records.Service, Name: records.Name}
 
 	// A cached result must not be replayed if the main database may have lost its record. until is the

@@ -32,7 +32,12 @@ func shortToken(owner string) string { return owner[max(0, len(owner)-shortToken
 
 // counts reports whether the attempt with this lease token is counted, and so may call.
 func (rec *Record) counts(owner string) bool {
-	return slices.Contains(strings.Fields(rec.countedLeases), shortToken(owner))
+	for token := range strings.FieldsSeq(rec.countedLeases) {
+		if token == shortToken(owner) {
+			return true
+		}
+	}
+	return false
 }
 
 // count records that the attempt with this lease token may call the provider.

@@ -17,7 +17,7 @@ var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged,
 
 // Transition implements [RecordStore]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
-func (r Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
+func (r *Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
 	defer recoverHook(&err)
 	if s.Commit == nil {
 		return r.transition(ctx, s)
@@ -25,7 +25,7 @@ func (r Records) Transition(ctx context.Context, s TransitionParams) (_ Transiti
 	return r.transitionWithCommit(ctx, s)
 }
 
-func (r Records) transitionWithCommit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+func (r *Records) transitionWithCommit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	var result TransitionResult
 	var ran atomic.Bool // the store may call the function below on another goroutine
 	opts := store.TxOptions{
@@ -37,7 +37,7 @@ func (r Records) transitionWithCommit(ctx context.Context, s TransitionParams) (
 	}
 	err := r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
-		within := r
+		within := *r
 		within.DB = db
 		result, err = within.commit(ctx, s)
 		return err
@@ -76,7 +76,7 @@ var errHalted = errors.New("the operation's Commit function must not commit or r
 // transaction. It opens a [Conflict] for an operator and sets Record.Halted, so that neither
 // recovery nor a provider's webhook runs the function again. If this write fails, the caller sets
 // the flag again when it saves the provider's reply.
-func (r Records) halt(ctx context.Context, s TransitionParams, cause error) error {
+func (r *Records) halt(ctx context.Context, s TransitionParams, cause error) error {
 	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
 	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Record) *Evidence { return note }}
 	_, err := r.transition(ctx, halt)
@@ -87,7 +87,7 @@ func (r Records) halt(ctx context.Context, s TransitionParams, cause error) erro
 // Unless the operation has finished concurrently, it returns a [HookError], which makes the caller
 // save the provider's reply for a later try. s.Commit is blamed even if it returned nil, since it
 // may have violated a deferred constraint or ignored an error.
-func (r Records) commitFailed(ctx context.Context, s TransitionParams, cause error) (TransitionResult, error) {
+func (r *Records) commitFailed(ctx context.Context, s TransitionParams, cause error) (TransitionResult, error) {
 	// The step may have failed only because a concurrent run of it had already written the same rows.
 	if record, _ := r.Find(ctx, s.ID); record != nil && record.State.Final() {
 		return r.transition(ctx, s.withoutFinishing())
@@ -97,7 +97,7 @@ func (r Records) commitFailed(ctx context.Context, s TransitionParams, cause err
 
 // commit runs s.Commit, the application's function that records the outcome, and stores its result
 // together with the operation's new state.
-func (r Records) commit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+func (r *Records) commit(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	record, err := r.Find(ctx, s.ID)
 	if err != nil {
 		return TransitionResult{}, err

@@ -34,7 +34,7 @@ func EndInherited(ctx context.Context, db store.DB, keys []store.Key, action *Ev
 		op := store.Op{Name: "operation.inherited", Now: action.At, Reads: part}
 		op.Decide = func(tx *store.Tx) error {
 			for _, key := range part {
-				c := change{tx: tx, now: action.At, row: recordTable.Get(tx, key.Values()...)}
+				c := change{Records: new(Records), tx: tx, now: action.At, row: recordTable.Get(tx, key.Values()...)}
 				c.Retention = inheritedRetention
 				c.endInherited(action)
 			}

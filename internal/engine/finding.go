@@ -70,7 +70,7 @@ func (f Finding) transition(id retrytype.ID, by string, now time.Time) Transitio
 		s.Reference = f.Reference
 		s.Result = f.Result
 		s.Commit = f.Commit
-		s.Evidence = NewEvidence(EvidenceResolution, "", by, f.String(), now)
+		s.source = f.Source
 	}
 	return s
 }

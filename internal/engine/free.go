@@ -14,7 +14,7 @@ import (
 // ReleaseRecord frees the key of an operation that had no effect, and reports whether it is free. It
 // frees the key if the [Record] counts no call but that of l.Owner, and has had no conflict. A RELEASED
 // record remains until l.Until, or forever in a Region, so that delayed writes of l.Owner have no effect.
-func (r Records) ReleaseRecord(ctx context.Context, l ReleaseParams) (bool, error) {
+func (r *Records) ReleaseRecord(ctx context.Context, l ReleaseParams) (bool, error) {
 	freed, err := r.freeKey(ctx, l)
 	if l.EvenIfUnknown && isHookError(err) {
 		_ = r.noteRejection(ctx, l) // the caller tries again in any case
@@ -24,7 +24,7 @@ func (r Records) ReleaseRecord(ctx context.Context, l ReleaseParams) (bool, erro
 
 // freeKey replaces the record with a RELEASED one, under the conditions of [Records.ReleaseRecord],
 // and runs l.Abort in the same transaction. It reports whether the key is free.
-func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err error) {
+func (r *Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err error) {
 	defer recoverHook(&err)
 	op := opOn("operation.release", l.RecordID, l.Now)
 	return update(ctx, r, op, l.RecordID, l.Abort, func(c *change) (bool, error) {
@@ -59,7 +59,7 @@ func (r Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err erro
 // noteRejection stores that the call of the attempt l.Owner had no effect, after Operation.Abort has
 // failed and kept the key from being freed. Any process can then free the key later; see
 // [Resolver.freeIfRejected].
-func (r Records) noteRejection(ctx context.Context, l ReleaseParams) error {
+func (r *Records) noteRejection(ctx context.Context, l ReleaseParams) error {
 	op := opOn("operation.rejected", l.RecordID, l.Now)
 	_, err := update(ctx, r, op, l.RecordID, nil, func(c *change) (bool, error) {
 		if c.row == nil || c.row.inOtherRegion(r.Service) {

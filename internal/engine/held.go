@@ -82,7 +82,7 @@ func ReleaseHeld(
 	ctx context.Context, db store.DB, service string, id retrytype.ID, loss restore.Loss, action *Evidence,
 ) error {
 	records := Records{DB: db, Service: service}
-	_, err := update(ctx, records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
+	_, err := update(ctx, &records, opOn("operation.unhold", id, action.At), id, nil, func(c *change) (bool, error) {
 		if c.row == nil || c.row.inOtherRegion(service) {
 			return false, nil
 		}

@@ -95,6 +95,6 @@ func (r *Resolver) markHung(ctx context.Context, id retrytype.ID) error {
 		return true, nil
 	}
 
-	_, err := update(ctx, r.Records, opOn("operation.renew", id, now), id, nil, mark)
+	_, err := update(ctx, &r.Records, opOn("operation.renew", id, now), id, nil, mark)
 	return err
 }

@@ -115,7 +115,7 @@ func Collision(state retrytype.State) error {
 
 // isThisOperation reports whether row, which may be nil, has the service and operation name of r, in
 // any Region. An ID does not depend on the name, so the row could be another operation's.
-func (r Records) isThisOperation(row *recordRow) bool {
+func (r *Records) isThisOperation(row *recordRow) bool {
 	if row == nil {
 		return false
 	}
@@ -127,7 +127,7 @@ func (r Records) isThisOperation(row *recordRow) bool {
 
 // takenByOtherOperation reports whether retryproof.Once or an operation with another name holds the
 // key, as when a deploy has changed an endpoint's handler between two retries.
-func (r Records) takenByOtherOperation(row *recordRow) bool {
+func (r *Records) takenByOtherOperation(row *recordRow) bool {
 	return row != nil && row.record.State != Released && !r.isThisOperation(row)
 }
 

@@ -173,7 +173,7 @@ const maxSearched = 10_000
 // MayHaveRecords reports whether an operation has a record or a tombstone, or the table is too large to
 // rule that out. An empty name stands for all of the service's requests.
 func MayHaveRecords(ctx context.Context, db store.DB, service, name string) (bool, error) {
-	matches := Records{Service: service, Name: name}.isThisOperation
+	matches := (&Records{Service: service, Name: name}).isThisOperation
 	if name == "" {
 		matches = func(row *recordRow) bool { return row.record.OfService(service) }
 	}

@@ -33,9 +33,10 @@ func (rec *Record) JobBeganAt() time.Time {
 // CancelJob cancels a job in a process that lacks the job's code. No hook has to run, because a job
 // reserves nothing. The whole input is dropped, since only Redact knows which parts are secret.
 // Repeating it is not an error.
-func (r Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason string, now time.Time) error {
-	r.Job = true
-	_, err := update(ctx, r, opOn("operation.cancel", id, now), id, nil, func(c *change) (bool, error) {
+func (r *Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason string, now time.Time) error {
+	jobs := *r
+	jobs.Job = true
+	_, err := update(ctx, &jobs, opOn("operation.cancel", id, now), id, nil, func(c *change) (bool, error) {
 		err := c.checkUncalled(time.Time{})
 		if err != nil && !errors.Is(err, errAttempted) {
 			return false, err

@@ -100,7 +100,7 @@ func (rec *Record) stateColumn(c *store.Columns) {
 
 // newRecord returns the record that b inserts. It is VOID if b.Void is set, SCHEDULED if b has no
 // owner, as for Start, and otherwise PENDING with one call counted for b.Owner.
-func (r Records) newRecord(b BeginParams) Record {
+func (r *Records) newRecord(b BeginParams) Record {
 	rec := Record{
 		ID:           b.RecordID,
 		Installation: r.DB.ID(),
@@ -158,7 +158,7 @@ func (r Records) newRecord(b BeginParams) Record {
 }
 
 // freedRecord returns what remains of a record whose key the attempt owner has freed.
-func (r Records) freedRecord(id retrytype.ID, owner string) Record {
+func (r *Records) freedRecord(id retrytype.ID, owner string) Record {
 	rec := Record{ID: id, Service: r.Service, Name: r.Name, State: Released}
 	rec.Owner = owner
 	return rec

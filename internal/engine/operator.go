@@ -171,7 +171,7 @@ func act(
 	ctx context.Context, db store.DB, service, name string, seen *Record, action *Evidence, apply func(*recordRow) (bool, error),
 ) (bool, error) {
 	records := Records{DB: db, Service: service}
-	return update(ctx, records, opOn(name, seen.ID, action.At), seen.ID, nil, func(c *change) (bool, error) {
+	return update(ctx, &records, opOn(name, seen.ID, action.At), seen.ID, nil, func(c *change) (bool, error) {
 		switch {
 		case c.row == nil || !c.row.belongsTo(service):
 			return false, ErrNotFound

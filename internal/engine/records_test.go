@@ -35,7 +35,7 @@ func begin(owner string, now time.Time) engine.BeginParams {
 // begun returns records in which "a" holds a lease for one second.
 func begun(t *testing.T) engine.Store {
 	t.Helper()
-	r := engine.Split(engine.Claims{DB: memory.New()}, engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
+	r := engine.Split(engine.Claims{DB: memory.New()}, &engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
 	must(r.Begin(t.Context(), begin("a", start)))
 	return r
 }
@@ -101,7 +101,7 @@ func TestComplete_RequiresOwnerAndKeepsFirstResponse(t *testing.T) {
 // After a second release, the takeover that the first one allowed must no longer insert the record.
 func TestTakeOver_OfReleasedKeyRequiresSameRelease(t *testing.T) {
 	t.Parallel()
-	r := engine.Split(engine.NoKeys{}, engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
+	r := engine.Split(engine.NoKeys{}, &engine.Records{DB: memory.New(), Service: "shop", Name: "pay"})
 	release := func(owner string) {
 		must(r.Release(t.Context(), engine.ReleaseParams{Scope: scope, RecordID: "op_1", Owner: owner, Until: start.Add(time.Hour)}))
 	}

@@ -94,7 +94,7 @@ func (r *Resolver) allowForLostCall(ctx context.Context, id retrytype.ID) (*Reco
 
 	now := r.Queue.Clock.Now()
 	op := opOn("operation.doubt", id, now)
-	return update(ctx, r.Records, op, id, nil, func(c *change) (*Record, error) {
+	return update(ctx, &r.Records, op, id, nil, func(c *change) (*Record, error) {
 		if !c.isThisOperation(c.row) || c.row.record.State == Released {
 			return nil, ErrNotFound
 		}

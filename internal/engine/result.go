@@ -203,7 +203,6 @@ func (e *Engine) finalTransition(a *attempt, r *result) TransitionParams {
 
 	// The library has inferred the outcome, so it is true only while no other attempt has begun.
 	params.Fenced = true
-	params.Evidence = nil
 	if !r.OfLaterCall {
 		params.Note = nil
 	}

@@ -17,7 +17,7 @@ import (
 
 // RequestCancel sets Record.CancelRequested and adds request to the audit trail, unless the record has
 // ended. It returns the record, or nil if there is none.
-func (r Records) RequestCancel(ctx context.Context, id retrytype.ID, request *Evidence) (*Record, error) {
+func (r *Records) RequestCancel(ctx context.Context, id retrytype.ID, request *Evidence) (*Record, error) {
 	return update(ctx, r, opOn("saga.cancel", id, request.At), id, nil, func(c *change) (*Record, error) {
 		if c.row == nil || c.row.record.State.Final() || c.row.record.CancelRequested {
 			return c.row.out(), nil
@@ -51,7 +51,7 @@ type SagaProgress struct {
 //
 // An undo that is called again can end concurrently with a later one. The status therefore comes from
 // this one row, rather than from the records of the undos.
-func (r Records) AdvanceSaga(ctx context.Context, root retrytype.ID, p SagaProgress, now time.Time) (string, error) {
+func (r *Records) AdvanceSaga(ctx context.Context, root retrytype.ID, p SagaProgress, now time.Time) (string, error) {
 	return update(ctx, r, opOn("saga.advance", root, now), root, nil, func(c *change) (string, error) {
 		if c.row == nil || c.row.record.SagaStatus == "" {
 			// The root has expired. That happens if an undo stayed owed for longer than the retention.

@@ -22,7 +22,7 @@ const NoItem = -1
 // that caused it, or [NoItem], and results must not be read.
 //
 // The batch is not empty. Its items have the same Now and no Owner, and all or none have a Prepare.
-func (r Records) Schedule(ctx context.Context, batch []BeginParams, results []Started) (int, error) {
+func (r *Records) Schedule(ctx context.Context, batch []BeginParams, results []Started) (int, error) {
 	schedule := func(c *change, i int) (err error) {
 		results[i], err = c.schedule(batch[i])
 		return err
@@ -44,7 +44,7 @@ func (r Records) Schedule(ctx context.Context, batch []BeginParams, results []St
 var errDryRun = errors.New("the batch was only checked")
 
 // prepareAndSchedule runs Prepare for each item whose operation does not exist, and stores the batch.
-func (r Records) prepareAndSchedule(
+func (r *Records) prepareAndSchedule(
 	ctx context.Context, batch []BeginParams, decide func(c *change, i int) error,
 ) (int, error) {
 	rows, err := r.DB.Read(ctx, keysOf(batch)...)
@@ -88,7 +88,7 @@ func (r Records) prepareAndSchedule(
 //
 // result is what the update returns once every item is accepted: nil commits it, and errDryRun
 // rolls it back.
-func (r Records) updateBatch(
+func (r *Records) updateBatch(
 	ctx context.Context, batch []BeginParams, decide func(c *change, i int) error, result error,
 ) (int, error) {
 	op := store.Op{Name: "operation.start", Now: batch[0].Now}
@@ -336,7 +336,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 		within.DB = db
 
 		if r.Abort != nil {
-			rec, err := update(ctx, within, op, id, nil, check) // this locks the record
+			rec, err := update(ctx, &within, op, id, nil, check) // this locks the record
 			if err != nil {
 				return err
 			}
@@ -345,7 +345,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			}
 		}
 
-		_, err := update(ctx, within, op, id, nil, func(c *change) (bool, error) {
+		_, err := update(ctx, &within, op, id, nil, func(c *change) (bool, error) {
 			if _, err := check(c); err != nil {
 				return false, err
 			}
@@ -381,7 +381,7 @@ func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParam
 	}
 
 	op := opOn("operation.reschedule", b.RecordID, b.Now)
-	_, err = update(ctx, records, op, b.RecordID, nil, func(c *change) (bool, error) {
+	_, err = update(ctx, &records, op, b.RecordID, nil, func(c *change) (bool, error) {
 		err := c.checkUncalled(lostBefore)
 		if c.Job && errors.Is(err, errCanceled) {
 			return false, c.row.record.endedError()
@@ -404,7 +404,7 @@ func (r *Resolver) Reschedule(ctx context.Context, records Records, b BeginParam
 }
 
 // successor returns the record that b inserts in place of freed, which may be nil.
-func (r Records) successor(freed *recordRow, b BeginParams) Record {
+func (r *Records) successor(freed *recordRow, b BeginParams) Record {
 	rec := r.newRecord(b)
 	if freed != nil {
 		rec.FreedBy = freed.record.Owner

@@ -190,7 +190,18 @@ type TransitionParams struct {
 	// trail whether or not the state changes.
 	Note func(*Record) *Evidence
 
-	cause string // of a failure, for the log
+	cause  string // of a failure, for the log
+	source string // as in [Finding]
+}
+
+// evidence returns the audit trail entry for the state change, or nil. It defaults to what the provider
+// has reported.
+func (s *TransitionParams) evidence() *Evidence {
+	if s.Evidence != nil || s.source == "" {
+		return s.Evidence
+	}
+	reported := Finding{Source: s.source, State: s.To, Reference: s.Reference}
+	return NewEvidence(EvidenceResolution, "", s.By, reported.String(), s.Now)
 }
 
 // Moves reports whether the conditions for the state change s hold for rec. If s.Fenced is set, s.By

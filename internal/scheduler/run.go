@@ -116,7 +116,7 @@ func (q *Queue[T]) Attempt(ctx context.Context, row *T) Result {
 func (q *Queue[T]) attempt(ctx context.Context, key *store.Key, row *T) (result Result) {
 	timed, cancel := q.Clock.WithTimeout(core.WithValuesOf(ctx), q.Timeout)
 	defer cancel()
-	defer q.Renew(ctx, *key, q.Table.item(row), q.Timeout)()
+	defer q.Renew(ctx, key, q.Table.item(row), q.Timeout)()
 
 	defer func() {
 		if value := recover(); value != nil {
@@ -129,7 +129,7 @@ func (q *Queue[T]) attempt(ctx context.Context, key *store.Key, row *T) (result 
 
 // Renew keeps extending the lease that item has on the row key, until stop is called or timeout has
 // passed. It uses only the shard key of ctx.
-func (q *Queue[T]) Renew(ctx context.Context, key store.Key, item *Item, timeout time.Duration) (stop func()) {
+func (q *Queue[T]) Renew(ctx context.Context, key *store.Key, item *Item, timeout time.Duration) (stop func()) {
 	// A short attempt fits in its first lease, and a renewal would shorten a lease that is already
 	// longer than maxLease.
 	began := q.Clock.Now()
@@ -142,7 +142,7 @@ func (q *Queue[T]) Renew(ctx context.Context, key store.Key, item *Item, timeout
 	return worker.After(q.Clock, interval, func(ctx context.Context) {
 		for ctx.Err() == nil && q.Clock.Now().Sub(began) < timeout {
 			// After an error, the next renewal may still be in time.
-			_, _ = q.updateLeased(core.WithShardKey(ctx, shardKey), "renew", key, owner, func(tx *store.Tx, row *T, now time.Time) {
+			_, _ = q.updateLeased(core.WithShardKey(ctx, shardKey), "renew", *key, owner, func(tx *store.Tx, row *T, now time.Time) {
 				q.Table.item(row).Extend(now.Add(maxLease))
 				q.Table.Save(tx, row, now)
 			})
