@@ -9,16 +9,16 @@ const maxLinearCells = 24
 // buffers is the working memory of a transaction. [Run] reuses it between updates.
 type buffers struct {
 	cells   []*cell       // one cache entry per row; spare capacity holds entries for reuse
-	byKey   map[Key]*cell // index of cells by row key; nil for up to maxLinearCells rows
+	byKey   map[Key]*cell // index of cells by row key; empty for up to maxLinearCells rows
 	changed []*cell
 	undo    []undoEntry
 }
 
-var bufferPool = sync.Pool{New: func() any { return new(buffers) }}
+var bufferPool = sync.Pool{New: func() any { return &buffers{byKey: map[Key]*cell{}} }}
 
 // lookup returns the transaction's cache entry (cell) for the row k, or nil if it has none.
 func (b *buffers) lookup(k *Key) *cell {
-	if b.byKey != nil {
+	if len(b.byKey) > 0 {
 		return b.byKey[*k]
 	}
 	for _, c := range b.cells {
@@ -42,11 +42,8 @@ func (b *buffers) newCell(k *Key, s state) *cell {
 	c.key, c.state = *k, s
 	b.cells = append(b.cells, c)
 
-	if b.byKey == nil && len(b.cells) > maxLinearCells {
-		b.byKey = make(map[Key]*cell, 2*len(b.cells))
-	}
-	if b.byKey != nil {
-		// Index the cells that the map lacks: all of them if it is new, and otherwise only c.
+	if len(b.cells) > maxLinearCells {
+		// Index the cells that the map lacks: all of them if it is empty, and otherwise only c.
 		for _, unindexed := range b.cells[len(b.byKey):] {
 			b.byKey[unindexed.key] = unindexed
 		}
@@ -70,7 +67,8 @@ func (tx *Tx) recycle() {
 		return
 	}
 
-	*b = buffers{cells: b.cells[:0], changed: b.changed[:0], undo: b.undo[:0]}
+	clear(b.byKey)
+	*b = buffers{cells: b.cells[:0], byKey: b.byKey, changed: b.changed[:0], undo: b.undo[:0]}
 	*tx = Tx{buffers: new(buffers), instance: tx.instance}
 	bufferPool.Put(b)
 }

@@ -91,6 +91,10 @@ type List struct {
 	// return NULL in its place.
 	Omit string
 
+	// Buffer, if set, is memory in which a driver may put the rows that it returns, for a caller that
+	// reads many pages and keeps none. A driver may ignore it, and must not use it after List returns.
+	Buffer []Value
+
 	// Summary, if set, asks for the number of matching rows and their smallest value in
 	// Summary.Column instead of the rows themselves, regardless of Limit. A driver either fills it in
 	// and returns no rows, or ignores it and returns rows as usual. [Table.Count] sets it.

@@ -261,7 +261,7 @@ func (q *Queue[T]) peek(row store.Row) *T {
 }
 
 // list returns up to limit of the queue's rows whose lane in [Index] is greater than afterLane,
-// without their large columns.
+// without their large columns. The rows are valid until the next call.
 func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]store.Row, error) {
 	prefix := []store.Value{blob(q.Service), blob(q.Name)}
 	return q.DB.List(ctx, store.List{
@@ -271,6 +271,7 @@ func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]stor
 		After:   append(slices.Clip(prefix), store.N(afterLane)),
 		Limit:   limit,
 		MaxBlob: maxScannedBlob,
+		Buffer:  q.page,
 	})
 }
 

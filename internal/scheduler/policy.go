@@ -63,6 +63,7 @@ const (
 func choose(current *load, due []candidate, bytes int, now time.Time) (chosen []candidate, wait time.Duration) {
 	planned := current.copyFor(due)
 	fresh, retries := planned.order(due, now)
+	chosen = slices.Grow(chosen, min(len(due), maxClaim))
 
 	for len(chosen) < maxClaim && len(fresh)+len(retries) > 0 {
 		retrysTurn := planned.started%retryShare == retryShare-1 || len(fresh) == 0

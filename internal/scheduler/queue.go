@@ -89,6 +89,7 @@ type queueState struct {
 	bookmarks bookmarks
 	rest      sample // see rest.go
 	pageSize  int
+	page      []store.Value           // memory that the scans of a backlog reuse
 	contended map[store.Key]time.Time // see [Queue.passOver]
 	settings  shared
 	rateAt    time.Time // when Queue.Rate allows the next call

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/store"
 )
 
 const (
@@ -26,6 +27,7 @@ func (q *Queue[T]) keepRest(ctx context.Context, found sample, chosen []candidat
 	// see the database as it is.
 	if !found.backlog || found.partial || found.resumed || !worker.Loops(ctx) {
 		q.pageSize = pageSize
+		q.page = nil
 		return
 	}
 
@@ -55,6 +57,9 @@ func (q *Queue[T]) takeRest(now time.Time) (sample, bool) {
 	case len(rest.candidates) == 0:
 		// Every turn sorts the whole sample, so it should not dwarf what one turn starts.
 		q.pageSize = max(min(2*q.pageSize, 8*q.Concurrency, maxPageSize), pageSize)
+		if size := q.pageSize * len(q.Table.Columns); len(q.page) < size {
+			q.page = make([]store.Value, size)
+		}
 	default:
 		q.wake.Expect(sampleLasts) // what has woken this turn may be work that only a scan can find
 		return rest, true

@@ -14,18 +14,28 @@ import (
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
-// decodeRow converts a query result row to a row of t. It accepts both the binary format and the
-// text format, which statements that were not prepared return.
-func decodeRow(t *store.Schema, result pgx.CollectableRow) (store.Row, error) {
-	row := make(store.Row, len(t.Columns))
-	fields := result.FieldDescriptions()
-	for i, raw := range result.RawValues() {
-		var ok bool
-		if row[i], ok = decodeValue(t.Columns[i].Kind, fields[i], raw); !ok {
-			return nil, sqltable.Undecodable(t, i)
+// decodeRows converts the result of a query to rows of t, which it puts in buffer while that has room.
+// It accepts both the binary format and the text format, which statements that were not prepared return.
+func decodeRows(t *store.Schema, result pgx.Rows, buffer []store.Value) ([]store.Row, error) {
+	width := len(t.Columns)
+	var rows []store.Row
+	for result.Next() {
+		if len(buffer) < width {
+			buffer = make([]store.Value, width)
 		}
+		row := buffer[:width:width]
+		buffer = buffer[width:]
+
+		fields := result.FieldDescriptions()
+		for i, raw := range result.RawValues() {
+			var ok bool
+			if row[i], ok = decodeValue(t.Columns[i].Kind, fields[i], raw); !ok {
+				return nil, sqltable.Undecodable(t, i)
+			}
+		}
+		rows = append(rows, row)
 	}
-	return row, nil
+	return rows, result.Err()
 }
 
 // decodeValue converts one column of a result, in the text or binary wire format, to a store value

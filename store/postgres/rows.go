@@ -284,7 +284,7 @@ func (d *database) list(ctx context.Context, to querier, b *pgx.Batch, l store.L
 	statement, values := d.ListQuery(l, sqltable.Names(l.Table.Columns))
 	b.Queue(statement, sqltable.Args(values)...).Query(func(got pgx.Rows) error {
 		rows, err = sqltable.ListResult(l, func(t *store.Schema) ([]store.Row, error) {
-			return pgx.CollectRows(got, func(row pgx.CollectableRow) (store.Row, error) { return decodeRow(t, row) })
+			return decodeRows(t, got, l.Buffer)
 		})
 		return err
 	})

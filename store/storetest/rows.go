@@ -206,6 +206,7 @@ func listed(fx *fixture) {
 		{store.List{Limit: 9}, "B2 a1 a5 b0 b4 b6 é3"},
 		{store.List{Limit: 3}, "B2 a1 a5"},
 		{store.List{Limit: 0}, ""},
+		{store.List{Limit: 9, Buffer: make([]store.Value, 25)}, "B2 a1 a5 b0 b4 b6 é3"}, // room for only some
 		{store.List{Limit: 9, Prefix: []store.Value{s("b")}}, "b0 b4 b6"},
 		{store.List{Limit: 9, After: []store.Value{s("a")}}, "b0 b4 b6 é3"},
 		{store.List{Limit: 9, After: []store.Value{s("a"), n(1)}}, "a5 b0 b4 b6 é3"},

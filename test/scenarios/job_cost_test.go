@@ -14,7 +14,7 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
-// countingDB counts the rows that scans return.
+// countingDB counts the rows that scans return. Like the PostgreSQL driver, it puts them in List.Buffer.
 type countingDB struct {
 	*memory.Store
 	listed atomic.Int64
@@ -23,6 +23,13 @@ type countingDB struct {
 func (d *countingDB) List(ctx context.Context, l store.List) ([]store.Row, error) {
 	rows, err := d.Store.List(ctx, l)
 	d.listed.Add(int64(len(rows)))
+
+	free := l.Buffer
+	for i, row := range rows {
+		if n := copy(free, row); n == len(row) {
+			rows[i], free = free[:n], free[n:]
+		}
+	}
 	return rows, err
 }
 
@@ -54,7 +61,7 @@ func TestJob_DrainingABacklogAllocatesLittle(t *testing.T) {
 		runtime.ReadMemStats(&after)
 
 		apptest.Equal(t, "jobs", ran.Load(), jobs)
-		a.AtMost("bytes per job", int64(after.TotalAlloc-before.TotalAlloc)/jobs, 28_000)
+		a.AtMost("bytes per job", int64(after.TotalAlloc-before.TotalAlloc)/jobs, 26_000)
 		a.AtMost("scanned rows", db.listed.Load(), jobs*7/4)
 	})
 }
