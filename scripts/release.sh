@@ -24,7 +24,7 @@ require_green_ci() {
   commit=$(git rev-parse HEAD)
   conclusion=$(gh run list --repo "$(git remote get-url origin)" --workflow ci.yml --branch main --commit "$commit" \
     --limit 1 --json conclusion --jq '.[].conclusion') || die "cannot read the result of CI; check gh auth status"
-  [[ $conclusion == success ]] || die "CI has not passed for $commit (${conclusion:-not finished}); wait for a green run"
+  [[ $conclusion == success ]] || die "CI has not passed for $commit (${conclusion:-not started or not finished}); wait for a green run"
 }
 
 try=no
@@ -37,12 +37,16 @@ version=${1:-}
 [[ $version == v[01].* ]] || die "$version: from v2 on, the modules' paths have to end in the major version"
 [[ -z ${2:-} || $2 == /* && ! -e $2 ]] || die "$2: expected an absolute path that does not exist"
 [[ -z $(git status --porcelain) ]] || die "commit or stash your changes first"
-[[ -z $(git tag --list "$version") ]] || die "$version already exists and is immutable; use the next version"
+[[ -z $(git tag --list "$version" "*/$version") ]] ||
+  die "$version is already tagged; use the next version or, if it was never pushed, run: git tag -d \$(git tag --list $version '*/$version')"
 
 if [[ $try == no ]]; then
   [[ $(git branch --show-current) == main ]] || die "releases are made from main"
   git fetch --quiet origin main
   [[ $(git rev-parse HEAD) == "$(git rev-parse FETCH_HEAD)" ]] || die "main differs from origin/main; push or pull first"
+  # The tags are not on main, so git pull does not fetch those that another maintainer has pushed.
+  published=$(git ls-remote --tags origin "$version")
+  [[ -z $published ]] || die "$version is already published and is immutable; use the next version"
   grep -qF "## [${version#v}]" CHANGELOG.md || die "CHANGELOG.md has no section for ${version#v}"
   ! git grep -n 'no release yet' -- '*.md' || die "replace the lines above, and the advice to import a checkout, with go get"
   require_green_ci
