@@ -232,9 +232,8 @@ func (q *Queue[T]) readPage(
 		return nil, false, err
 	}
 
-	// After failures the newest work goes first. The index can only be read from the oldest row, so
-	// reaching newer ones takes a longer page.
-	if len(rows) == size && q.wantsNewest(q.peek(rows[size-1]), now) {
+	// The index can only be read from the oldest row, so reaching newer ones takes a longer page.
+	if len(rows) == size && q.needsLaterRows(rows[size-1], now) {
 		size = probeDepth
 		rows, err = q.list(ctx, after, size)
 		if err != nil {
@@ -246,6 +245,13 @@ func (q *Queue[T]) readPage(
 		return rows, false, nil
 	}
 	return rows, !q.endsDueWork(q.peek(rows[size-1]), now), nil
+}
+
+// needsLaterRows reports whether a scan should read far beyond last, the end of a full page. After failures
+// the newest work goes first. And rows that the application has locked must not hide those behind them.
+func (q *Queue[T]) needsLaterRows(last store.Row, now time.Time) bool {
+	passedOver := now.Before(q.contended[q.Table.Of(last)])
+	return passedOver || q.wantsNewest(q.peek(last), now)
 }
 
 // endsDueWork reports whether no due row can follow row in the index. Only laterLane has rows that are

@@ -243,6 +243,23 @@ func TestJob_HugeLockedOrFailingItemDoesNotHoldUpItsBatch(t *testing.T) {
 	must(t, locker.Rollback(t.Context()))
 }
 
+func TestJob_ManyLockedJobsDoNotHideTheOthers(t *testing.T) {
+	t.Parallel()
+	m := newMailing(t, newStore)
+	items := letters(200, "news")
+	m.start(t, items[:50])
+
+	// A long transaction that cancels these jobs would hold the same locks.
+	locker, err := asSuperuser(t).Begin(t.Context())
+	must(t, err)
+	_, err = locker.Exec(t.Context(), "SELECT FROM "+m.schema+".operations FOR UPDATE")
+	must(t, err)
+	m.start(t, items[50:])
+
+	defer runUntil(t, m.Client, m.schema, 150)()
+	must(t, locker.Rollback(t.Context()))
+}
+
 func TestStatus_FetchesNoInputs(t *testing.T) {
 	t.Parallel()
 	m := newMailing(t, newStore)
