@@ -260,6 +260,23 @@ func TestJob_ManyLockedJobsDoNotHideTheOthers(t *testing.T) {
 	must(t, locker.Rollback(t.Context()))
 }
 
+// Many large rows would not fit in the one message that carries the COMMIT.
+func TestStart_LargeInputDoesNotWaitForTheCommit(t *testing.T) {
+	t.Parallel()
+	m := newMailing(t, newStore)
+
+	var inserted int
+	must(t, m.Transact(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
+		if _, err := m.job.Start(ctx, tx, strings.Repeat("x", 2<<20)); err != nil {
+			return err
+		}
+		return tx.QueryRow(ctx, "SELECT count(*) FROM "+m.schema+".operations").Scan(&inserted)
+	}))
+	if inserted != 1 {
+		t.Errorf("got %d rows before the commit, want 1", inserted)
+	}
+}
+
 func TestStatus_FetchesNoInputs(t *testing.T) {
 	t.Parallel()
 	m := newMailing(t, newStore)

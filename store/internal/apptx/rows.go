@@ -12,6 +12,10 @@ import (
 // with COMMIT.
 const maxDeferred = 256
 
+// maxDeferredValue is the size in bytes of the largest value in such a write. It bounds the memory of a
+// transaction, and the message that carries its COMMIT.
+const maxDeferredValue = 1 << 20
+
 // Rows accesses the store's tables inside an SQL transaction.
 type Rows interface {
 	// Read returns one row per key, nil if absent, without locking. The keys must be sorted.
@@ -160,7 +164,11 @@ func (t *transaction) canDefer(writes []store.Write, inserts bool) bool {
 	if len(t.scopes) > 1 || t.untracked || t.roleSet || len(t.deferred)+len(writes) > maxDeferred {
 		return false
 	}
+	isLarge := func(v store.Value) bool { return len(v.Text) > maxDeferredValue }
 	mustSendNow := func(w store.Write) bool {
+		if slices.ContainsFunc(w.Row, isLarge) {
+			return true
+		}
 		if w.Insert {
 			return !inserts || t.existing[w.Key]
 		}
