@@ -16,9 +16,9 @@ require (
 
 require (
 	github.com/retryproof/retryproof/contrib/internal/rpc v0.0.0
-	golang.org/x/net v0.60.0 // indirect
-	golang.org/x/sys v0.48.0 // indirect
-	golang.org/x/text v0.42.0 // indirect
+	golang.org/x/net v0.65.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )
 
 replace github.com/retryproof/retryproof/contrib/internal/rpc => ../internal/rpc
