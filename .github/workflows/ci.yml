@@ -53,8 +53,7 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      # The workspace selects the newest version that any module requires, which would hide an old one.
-      - run: GOWORK=off scripts/each-module.sh "$PWD/scripts/tool.sh" govulncheck ./...
+      - run: scripts/each-module.sh "$PWD/scripts/vulncheck.sh"
 
   # Together, these jobs run what scripts/test.sh --all runs. A test in internal/testing/tidy checks that.
   groups:
