@@ -253,7 +253,8 @@ test_flink() {
   if [[ -n ${RETRYPROOF_TEST_POSTGRES:-} ]]; then
     go run ./cmd/retryproof-payments migrate up --store "$RETRYPROOF_TEST_POSTGRES" >/dev/null || return 1
   fi
-  mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/flink" 2>&1 || status=1
+  # These short runs end before the optimizing compiler has paid for itself.
+  JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -XX:TieredStopAtLevel=1" mvn -B -ntp -f payments/flink/pom.xml test >"$tmp/flink" 2>&1 || status=1
   grep -E 'Tests run:|\[ERROR\]' "$tmp/flink"
 
   [[ $(grep -E "$total" "$tmp/flink") =~ $total ]] || return 1

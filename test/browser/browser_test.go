@@ -57,6 +57,10 @@ func start(t *testing.T) context.Context {
 		}
 		options := []chromedp.ExecAllocatorOption{chromedp.ExecPath(path), chromedp.UserDataDir(profile)}
 		options = append(options, chromedp.Flag("explicitly-allowed-ports", "10080")) // in the range of FreePort
+
+		// Each window would otherwise load the address bar's pop-ups, which take a quarter of the CPU time.
+		options = append(options, chromedp.Flag("disable-features", "WebUIOmniboxPopup,WebUIOmniboxAimPopup"))
+
 		for _, flag := range []string{
 			"headless", "no-sandbox", "disable-gpu", "disable-quic", "no-first-run", "disable-background-networking", "disable-component-update",
 			"disable-sync", "disable-default-apps", "disable-extensions", "disable-dev-shm-usage", "disable-background-timer-throttling",
