@@ -143,3 +143,30 @@ func TestRegion_RestoreLeavesStaleRecordToItsRegion(t *testing.T) {
 	a.Must(apptest.ErrOf(restore.Request(t.Context(), east.Op, apptest.Scope, 10, calledAt)))
 	apptest.Equal(t, "east has recorded a loss", restore.MayHaveLost(east.Op, calledAt), true)
 }
+
+// Starting work reserves its key for the Region, and a rollback does not undo that.
+func TestRegion_WebhookInTheWrongRegionDoesNotBlockFollowUpWork(t *testing.T) {
+	t.Parallel()
+	keys := memory.New()
+	define := func(a *apptest.App) *apptest.TopUp {
+		mail := apptest.NewMailer(a)
+		return apptest.NewTopUp(a, func(op *apptest.TopUpOperation) {
+			op.Commit = func(ctx context.Context, tx store.DB, _ int, charge string) (string, error) {
+				_, err := mail.Op.Start(ctx, tx, retrytype.Scope{Caller: "ann", Key: "receipt"}, "ann")
+				return charge, err
+			}
+		})
+	}
+	east := define(apptest.NewApp(t, inRegion("east", keys)))
+	west := define(east.Replica(inRegion("west", keys)))
+
+	east.Call = func() error { return apptest.ErrBoom }
+	east.WantUnknown(east.Do())
+
+	webhook := retryproof.Report[string]{Source: "webhook", Reply: "ch_1"}
+	_, err := west.Op.Report(t.Context(), east.ID, webhook)
+	apptest.Equal(t, "accepted in the west", err == nil, false)
+
+	east.Must(apptest.ErrOf(east.Op.Report(t.Context(), east.ID, webhook)))
+	east.Must(east.Do())
+}

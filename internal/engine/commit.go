@@ -102,7 +102,10 @@ func (r *Records) commit(ctx context.Context, s TransitionParams) (TransitionRes
 	if err != nil {
 		return TransitionResult{}, err
 	}
-	if record == nil || !s.Moves(record) {
+
+	// In another Region, s.Commit must not even be tried. If it starts work, it reserves that work's
+	// key for this Region, and the rollback would not free the key for the record's own Region.
+	if record == nil || record.Service != r.Service || !s.Moves(record) {
 		return r.transition(ctx, s.withoutFinishing())
 	}
 
