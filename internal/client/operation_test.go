@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -117,6 +118,30 @@ func TestDo_UnacknowledgedCommitTakesEffectOnce(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestDo_RejectedRequestFencesItsDelayedInsert(t *testing.T) {
+	t.Parallel()
+	keys := &apptest.FaultyDB{Store: memory.New(), T: t}
+	u := apptest.NewTopUp(apptest.NewApp(t, func(c *retryproof.Config) { c.KeyStore = keys }))
+
+	// The request gets no claim, and its insert is delayed. Before it tries again, a request with another
+	// amount claims the key.
+	keys.On("claim.begin", func(func() error) error { return store.Unavailable(apptest.ErrBoom) })
+	u.Database.On("operation.begin", func(func() error) error {
+		claims := engine.Claims{DB: keys, Service: "shop", Name: "top-up"}
+		other := engine.BeginParams{Scope: apptest.Scope, Owner: "other", Until: u.Clock.Now().Add(time.Second)}
+		u.Must(apptest.ErrOf(claims.ClaimKey(t.Context(), other)))
+		return store.Unconfirmed(apptest.ErrBoom)
+	})
+	u.WantError(u.Do(), retrytype.NotDone, retrytype.CodeKeyReused)
+
+	// If the insert took effect now, recovery would charge for a request that was rejected.
+	records := engine.Records{DB: u.Database.Store, Service: "shop", Name: "top-up"}
+	delayed := engine.BeginParams{Scope: apptest.Scope, RecordID: u.ID, Owner: "delayed", Now: u.Clock.Now()}
+	record, err := records.InsertRecord(t.Context(), delayed)
+	u.Must(err)
+	apptest.Equal(t, "state", record.State, engine.Released)
 }
 
 func TestDo_SlowOwnerIsTakenOverAndFenced(t *testing.T) {

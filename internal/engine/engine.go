@@ -99,7 +99,8 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	// In two cases, the record may count a call that the request will not make. The request's write was
 	// not acknowledged and may still commit, or recovery has taken the record over. Withdraw that call
 	// from the count. If the database fails now, storeOrKeep tries again later.
-	mayStillClaim := d.Action == Busy && a.unconfirmed
+	turnedAway := d.Action == Busy || d.Action == Mismatch || d.Action == Incomparable
+	mayStillClaim := turnedAway && a.unconfirmed
 	overtaken := d.Action == NotFinal && d.Record.counts(a.owner)
 	if mayStillClaim || overtaken {
 		_, _ = e.storeOrKeep(ctx, a, result{unstarted: true})
