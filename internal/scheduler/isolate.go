@@ -15,7 +15,7 @@ type slot struct {
 }
 
 func (s *slot) report(result Result) report {
-	return report{Result: result, flow: s.flow, due: s.due, began: s.began, retry: s.retry}
+	return report{Result: result, flow: s.flow, due: s.due, began: s.began, retry: s.retry, staked: s.staked}
 }
 
 // maxHung is how many attempts of a queue may be running without a worker. It bounds what they leak.

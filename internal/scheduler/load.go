@@ -154,10 +154,11 @@ func (l *load) count(c candidate, n int) {
 // A report is the result of one attempt.
 type report struct {
 	Result
-	flow  flow
-	due   time.Time
-	began time.Time
-	retry bool
+	flow   flow
+	due    time.Time
+	began  time.Time
+	retry  bool
+	staked bool
 }
 
 func (r report) throttled() bool { return retrytype.CodeOf(r.Cause) == retrytype.CodeRateLimited }

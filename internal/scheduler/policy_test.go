@@ -211,3 +211,22 @@ func TestBreaker_ProbeOfOldWorkDoesNotDelayNewWork(t *testing.T) {
 		t.Errorf("old work waits %v, want %v", got, harmfulPause.Max)
 	}
 }
+
+// The breaker does not ration the extra calls that follow empty searches, so a backlog makes many.
+func TestChoose_FailedExtraCallsDoNotPostponeTheProbe(t *testing.T) {
+	t.Parallel()
+	l := newLoad(limits{concurrency: 8, callTimeout: time.Minute})
+	for _, c := range parseWork("a! b! c! d! e!") {
+		l.record((&slot{candidate: c, began: epoch}).report(inDoubt), epoch)
+	}
+
+	now := epoch
+	for _, c := range parseWork("A B C D E") {
+		now = now.Add(time.Second)
+		l.record((&slot{candidate: c, began: now}).report(inDoubt), now)
+	}
+
+	if chosen, wait := choose(l, parseWork("f!"), 0, now); len(chosen) == 0 {
+		t.Errorf("a healthy tenant waits for %v, want it to probe now", wait)
+	}
+}

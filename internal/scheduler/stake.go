@@ -36,6 +36,12 @@ func (d *doubts) add(r report, promising bool, now time.Time) {
 		*d = doubts{}
 	}
 
+	// The extra calls after empty searches do not wait for this breaker. If each counted as a probe, a
+	// backlog of them would postpone the real probe again and again.
+	if d.isOpen() && r.retry && !r.staked {
+		return
+	}
+
 	// Calls that were already running are not probes.
 	if d.isOpen() && r.began.After(d.lastAt) {
 		d.probes++
