@@ -42,6 +42,7 @@ func (r *Runner) provider() engine.Provider {
 	p := engine.Provider{
 		Gate:      r.client.control.Scheduler.Restore.Open,
 		Loss:      r.client.control.Scheduler.Restore.Loss,
+		ReadLoss:  r.client.control.Scheduler.Restore.ReadLoss,
 		ProveLoss: r.client.control.Scheduler.Restore.Prove,
 		Ready:     r.ready,
 		Saved:     r.restore,

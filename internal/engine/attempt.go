@@ -21,6 +21,9 @@ type Provider struct {
 	// Loss returns what the process knows about lost commits. It performs no I/O.
 	Loss func() restore.Loss
 
+	// ReadLoss is like Loss, but reads the database, and so includes a failover that has just happened.
+	ReadLoss func(context.Context) (restore.Loss, error)
+
 	// ProveLoss records that the provider has a call of the record id, which was due at the given
 	// time and showed none.
 	ProveLoss func(ctx context.Context, id retrytype.ID, dueAt time.Time) error
@@ -113,7 +116,7 @@ type result struct {
 	reason    Reason // why that call's outcome is unknown
 	contacted bool   // it has made a call or a lookup
 	unstarted bool   // it gives its claim back untouched
-	gated     bool   // the reason is that the database has to be checked
+	gated     bool   // the reason is that the database may have lost commits
 	gaveUp    bool   // it ends a job without evidence
 
 	lastError string // of the earlier attempts, if this one ends the record without a reply

@@ -102,7 +102,7 @@ func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.Strong
 // mayFreeKey reports whether a request that had no effect should try to free its key. After a takeover
 // it must not, because the earlier attempt may have called.
 //
-// While the database awaits its check for lost commits (r.gated), the record may be the only trace of a
+// If the database may have lost commits (r.gated), the record may be the only trace of a
 // lost call. The key is then freed only if the scheduler could not finish the operation.
 func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 	if a.inherited {

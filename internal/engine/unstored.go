@@ -230,6 +230,25 @@ func (e *Engine) ResultsTask(name string) worker.Loop {
 	}
 }
 
+// storeKept stores a result that has waited for the database.
+func (e *Engine) storeKept(ctx context.Context, a *attempt, r *result) (stored, error) {
+	// Meanwhile a retry may have taken over and called, in commits that are now lost. Freeing the key would
+	// erase the last trace of that call, so recovery gets the record instead.
+	requestHadNoEffect := a.request != nil && !r.sent && !r.decisive()
+	if requestHadNoEffect && !e.needsRequest() {
+		loss, err := e.provider.ReadLoss(ctx)
+		if err != nil {
+			return stored{}, err
+		}
+		if loss.MayHaveRun(r.at) {
+			r.unstarted, r.gated = true, true
+		}
+	}
+
+	onShard := core.WithShardKey(core.WithValuesOf(ctx), a.shardKey)
+	return e.storeResult(onShard, a, r)
+}
+
 // StoreResults tries once to store some of the waiting results, and returns how many it stored.
 func (e *Engine) StoreResults(ctx context.Context) (int, error) {
 	u := &e.unstored
@@ -242,8 +261,7 @@ func (e *Engine) StoreResults(ctx context.Context) (int, error) {
 			return
 		}
 
-		onShard := core.WithShardKey(core.WithValuesOf(ctx), kept.attempt.shardKey)
-		out, err := e.storeResult(onShard, &kept.attempt, &kept.result)
+		out, err := e.storeKept(ctx, &kept.attempt, &kept.result)
 		switch {
 		case out.replyUnsaved, isHookError(err):
 			kept.hookFailures++

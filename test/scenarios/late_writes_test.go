@@ -2,6 +2,8 @@ package scenarios
 
 import (
 	"context"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,4 +143,43 @@ func TestAbort_ThatOutlastsItsProcessStillFreesTheKey(t *testing.T) {
 		next.After(0, 1, retrytype.StateSucceeded)
 		next.WantBalance("ann", 1)
 	}
+}
+
+func TestFailover_RejectionThatIsStoredLateDoesNotFreeTheKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := apptest.NewApp(t, apptest.SystemClock)
+		a.Database.Timeline.Store(1)
+		u := apptest.NewTopUp(a)
+		u.WantStep("recover:top-up", 0) // records the first timeline
+
+		// The first call is rejected, but the process cannot store that yet.
+		var stalled atomic.Bool
+		stalled.Store(true)
+		u.Database.Intercept = func(name string, call func() error) error {
+			if name == "operation.release" && stalled.Load() {
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+		u.Call = func() error { return retryproof.NoEffect(apptest.ErrBoom) }
+		u.WantUnknown(u.Do())
+		rewind := u.Snapshot()
+
+		// The client's retry takes over and pays. A failover loses that.
+		apptest.Elapse(20 * time.Second)
+		u.Must(u.Do())
+		synctest.Wait()
+		rewind()
+		u.Database.Timeline.Add(1)
+		stalled.Store(false)
+
+		apptest.Elapse(10 * time.Second)
+		u.Background()
+		u.Pass(time.Minute)
+		record, err := u.Op.Get(t.Context(), u.ID)
+		u.Must(err)
+		apptest.Equal(t, "state", record.State, retrytype.StateSucceeded)
+		apptest.Equal(t, "distinct keys at the provider", len(slices.Compact(u.Keys)), 1)
+	})
 }
