@@ -157,7 +157,7 @@ func TestFailover_RejectionThatIsStoredLateDoesNotFreeTheKey(t *testing.T) {
 		var stalled atomic.Bool
 		stalled.Store(true)
 		u.Database.Intercept = func(name string, call func() error) error {
-			if name == "operation.release" && stalled.Load() {
+			if stalled.Load() && name == "operation.release" { // the load also orders each call after rewind
 				return store.Unavailable(apptest.ErrBoom)
 			}
 			return call()
