@@ -235,7 +235,8 @@ func (e *Engine) storeKept(ctx context.Context, a *attempt, r *result) (stored, 
 	// Meanwhile a retry may have taken over and called, in commits that are now lost. Freeing the key would
 	// erase the last trace of that call, so recovery gets the record instead.
 	requestHadNoEffect := a.request != nil && !r.sent && !r.decisive()
-	if requestHadNoEffect && !e.needsRequest() {
+	repeatsCalls := e.config.Repeat != Repeat{}
+	if requestHadNoEffect && repeatsCalls && !e.needsRequest() {
 		loss, err := e.provider.ReadLoss(ctx)
 		if err != nil {
 			return stored{}, err

@@ -183,3 +183,42 @@ func TestFailover_RejectionThatIsStoredLateDoesNotFreeTheKey(t *testing.T) {
 		apptest.Equal(t, "distinct keys at the provider", len(slices.Compact(u.Keys)), 1)
 	})
 }
+
+func TestFailover_LateRejectionFreesTheKeyIfNoCallIsRepeated(t *testing.T) {
+	t.Parallel()
+	for _, lag := range []time.Duration{0, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			a := apptest.NewApp(t, apptest.SystemClock)
+			a.Database.Timeline.Store(1)
+			u := apptest.NewTopUp(a, func(op *apptest.TopUpOperation) {
+				op.Repeat = retryproof.Never()
+				op.SearchLag = lag
+			})
+			u.LookupErr = retryproof.ErrNotAtProvider
+			u.WantStep("recover:top-up", 0) // records the first timeline
+
+			// A switchover starts while the provider rejects the call.
+			var down atomic.Bool
+			u.Database.Intercept = func(_ string, call func() error) error {
+				if down.Load() {
+					return store.Unavailable(apptest.ErrBoom)
+				}
+				return call()
+			}
+			u.Call = func() error {
+				down.Store(true)
+				return retryproof.NoEffect(apptest.ErrBoom)
+			}
+			u.Background()
+			u.WantUnknown(u.Do())
+
+			apptest.Elapse(3 * time.Second)
+			u.Database.Timeline.Add(1)
+			down.Store(false)
+			u.Pass(10 * time.Minute)
+
+			u.Must(u.Do())
+			u.WantBalance("ann", 10)
+		})
+	}
+}
