@@ -144,6 +144,29 @@ func TestDo_RejectedRequestFencesItsDelayedInsert(t *testing.T) {
 	apptest.Equal(t, "state", record.State, engine.Released)
 }
 
+func TestDo_RejectedRequestIsUnknownUntilItsInsertIsFenced(t *testing.T) {
+	t.Parallel()
+	keys := &apptest.FaultyDB{Store: memory.New(), T: t}
+	u := apptest.NewTopUp(apptest.NewApp(t, func(c *retryproof.Config) { c.KeyStore = keys }))
+
+	// The insert is delayed, a request with another amount claims the key, and the fence cannot be written.
+	keys.On("claim.begin", func(func() error) error { return store.Unavailable(apptest.ErrBoom) })
+	u.Database.Intercept = func(name string, call func() error) error {
+		switch name {
+		case "operation.begin":
+			claims := engine.Claims{DB: keys, Service: "shop", Name: "top-up"}
+			other := engine.BeginParams{Scope: apptest.Scope, Owner: "other", Until: u.Clock.Now().Add(time.Second)}
+			u.Must(apptest.ErrOf(claims.ClaimKey(t.Context(), other)))
+			return store.Unconfirmed(apptest.ErrBoom)
+		case "operation.release":
+			return store.Unavailable(apptest.ErrBoom)
+		}
+		return call()
+	}
+
+	u.WantError(u.Do(), retrytype.Unknown, retrytype.CodeUnknown)
+}
+
 func TestDo_SlowOwnerIsTakenOverAndFenced(t *testing.T) {
 	t.Parallel()
 	eachKeyStore(t, func(a *apptest.App) {

@@ -103,7 +103,13 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	mayStillClaim := turnedAway && a.unconfirmed
 	overtaken := d.Action == NotFinal && d.Record.counts(a.owner)
 	if mayStillClaim || overtaken {
-		_, _ = e.storeOrKeep(ctx, a, result{unstarted: true})
+		out, err := e.storeOrKeep(ctx, a, result{unstarted: true})
+
+		// A mismatch promises that the request will never run, but recovery would run a delayed insert.
+		insertMayArrive := d.Record == nil && !out.freed
+		if d.Action == Mismatch && insertMayArrive {
+			return Decision{}, perhapsRecorded(err)
+		}
 	}
 	if d.Action != Run {
 		return d, nil
