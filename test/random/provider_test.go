@@ -479,6 +479,11 @@ func (p *provider) lookup(ctx context.Context, key string) (reply *receipt, err 
 	if found == nil {
 		return nil, retryproof.ErrNotAtProvider
 	}
+
+	// idempotency.External.Lookup cannot report a wait: any error but ErrNotAtProvider is a failed search.
+	if j.api == viaMiddleware && time.Now().Before(found.readyAt) {
+		j.note(func(f *facts) { f.searchFailedAt = time.Now() })
+	}
 	return found.reply()
 }
 
