@@ -379,6 +379,13 @@ func (r *Runner) Void(ctx context.Context, scope retrytype.Scope, out any, info 
 	if err != nil {
 		return err
 	}
+
+	// A missing record counts only on a database that has passed its check. If a failover follows the
+	// gate, the new primary may lack a request that has run.
+	if r.client.control.Scheduler.Restore.RequiresCheck() {
+		pinned := core.PinLineage(ctx, r.client.db)
+		request.Prepare = func(context.Context, *engine.Record) error { return core.CheckLineage(pinned) }
+	}
 	if err := r.client.passGate(ctx); err != nil {
 		return err
 	}

@@ -80,5 +80,5 @@ func CheckLineage(ctx context.Context) error {
 	if pinned.lineage == "" || pinned.lineage == Lineage(pinned.db) {
 		return nil
 	}
-	return retrytype.Reject(retrytype.CodeUnavailable, "the database has failed over since the event was read", nil)
+	return retrytype.Reject(retrytype.CodeUnavailable, "the database has failed over since it was read", nil)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -304,6 +305,7 @@ var errCanceled = stateChanged("the operation was canceled", "start it with a ne
 // Cancel voids an operation in records that has never been called, or an unfinished job. Repeating it
 // is not an error.
 func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID, by, reason string) error {
+	pinned := core.PinLineage(ctx, r.Records.DB)
 	lostBefore, err := r.lostBefore(ctx, records.DB)
 	if err != nil {
 		return err
@@ -352,7 +354,12 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 			c.cancel(by, reason)
 			return true, nil
 		})
-		return err
+		if err != nil {
+			return err
+		}
+
+		// After a failover, lostBefore is out of date, and the record may lack its call.
+		return core.CheckLineage(pinned)
 	})
 
 	// Canceling twice succeeds. The same error from Abort is about some other operation.

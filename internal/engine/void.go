@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -13,8 +14,8 @@ import (
 // plain read would not be enough: it could report "not found" just before a delayed request runs.
 // If that request arrives concurrently, whichever of the two inserts the [Record] first wins.
 //
-// Only r.Scope and r.RecordID are used. The returned Decision.Action is Voided, Replay, NotFinal or
-// Busy.
+// Only r.Scope, r.RecordID and r.Prepare are used. If r.Prepare fails, the database counts as
+// unavailable. The returned Decision.Action is Voided, Replay, NotFinal or Busy.
 func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 	owner := entropy.Token(e.config.Rand)
 
@@ -28,9 +29,13 @@ func (e *Engine) Void(ctx context.Context, r Request) (Decision, error) {
 			Now:      now,
 			Until:    now.Add(e.config.ResponseTTL),
 			Void:     true,
+			Prepare:  r.Prepare,
 		})
 		return err
 	})
+	if hook, ok := errors.AsType[*HookError](err); ok {
+		return Decision{}, DatabaseFailed(hook.Err)
+	}
 	switch {
 	case retrytype.OutcomeOf(err) == retrytype.Unknown:
 		return Decision{}, retryable(retrytype.CodeUnknown, "it is not known whether the key was voided", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -221,4 +222,44 @@ func TestFailover_LateRejectionFreesTheKeyIfNoCallIsRepeated(t *testing.T) {
 			u.WantBalance("ann", 10)
 		})
 	}
+}
+
+func TestVoid_ThatAFailoverOvertakesWaitsForTheCheck(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t))
+	m.Database.Timeline.Store(1)
+	restore.RequireCheck(m.Client, func(context.Context, bool) error { return nil })
+	m.Must(restore.Checked(t.Context(), m.Client))
+
+	rewind := m.Snapshot()
+	m.Must(apptest.ErrOf(m.Op.Do(t.Context(), apptest.Scope, "ann")))
+
+	// The status check is admitted on the old primary, and writes to one that lacks the request.
+	m.Database.On("operation.begin", func(call func() error) error {
+		rewind()
+		m.Database.Timeline.Add(1)
+		return call()
+	})
+	_, _, err := m.Op.Void(t.Context(), apptest.Scope)
+	m.WantError(err, retrytype.Unknown, retrytype.CodeUnavailable)
+
+	_, err = m.Op.Get(t.Context(), m.Op.ID(apptest.Scope))
+	apptest.Equal(t, "code of Get", retrytype.CodeOf(err), retrytype.CodeNotFound)
+}
+
+func TestCancel_ThatAFailoverOvertakesIsNotApplied(t *testing.T) {
+	t.Parallel()
+	m := apptest.WatchedMailer(apptest.NewApp(t))
+	m.Must(m.Start("ann"))
+	rewind := m.Snapshot()
+	m.After(time.Second, 1, retrytype.StateSucceeded)
+
+	// The action finds no loss on the old primary, and writes to one that lacks the call.
+	m.Database.On("operation.cancel", func(call func() error) error {
+		rewind()
+		m.Database.Timeline.Add(1)
+		return call()
+	})
+	m.Submit(admin.Cancel, admin.Queued)
+	m.After(time.Minute, 1, retrytype.StateUnknown)
 }
