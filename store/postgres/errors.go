@@ -28,6 +28,11 @@ var (
 			"if it is meant to be the primary again, restart the application",
 	)
 
+	errFailedOver = sqltable.Reject(retrytype.CodeUnavailable,
+		"postgres: the database has failed over",
+		"a retry uses the new primary",
+	)
+
 	errAborted = apptx.Aborted("an earlier statement in the transaction failed; return its error or use a savepoint")
 )
 
@@ -133,6 +138,8 @@ func notDone(err error) error {
 	// names the problem.
 	case state == "22P02" && strings.Contains(err.Error(), formerPrimary):
 		return errFormerPrimary
+	case state == "22P02" && strings.Contains(err.Error(), promotedPrimary):
+		return errFailedOver
 	case state == "22P02" && strings.Contains(err.Error(), replacedTables):
 		return errReplaced
 	case state == "22P02": // primary.check

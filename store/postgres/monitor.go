@@ -116,6 +116,9 @@ func (d *database) acquire(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Co
 // release returns conn to its pool, unless the call that ended with err showed it to be unusable.
 func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 	d.observe(ctx, err)
+	if errors.Is(err, errFailedOver) {
+		d.followPrimary(ctx, conn.Conn())
+	}
 	if conn.Conn().IsClosed() || readOnly(err) {
 		discard(ctx, conn)
 	}

@@ -2,10 +2,12 @@ package postgres
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"strconv"
 	"sync/atomic"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -22,8 +24,8 @@ type primary struct {
 	// server does not expose it.
 	timeline int64
 
-	// check is a SELECT that fails with SQLSTATE 22P02 on a replica or on a former primary, which has
-	// an older timeline. The failure also stops the statements pipelined after it.
+	// check is a SELECT that fails with SQLSTATE 22P02 on a replica or on a server with another
+	// timeline. The failure also stops the statements pipelined after it.
 	check string
 
 	// enter is the first query of an application transaction that beginScript does not start. It
@@ -44,14 +46,23 @@ const (
 	// a replica. The query in primary.check fails with this text in its error message if the server's
 	// WAL timeline is older than the current primary's.
 	formerPrimary = "a former primary"
+
+	// promotedPrimary is the corresponding text for a server with a newer timeline.
+	promotedPrimary = "a new primary"
 )
 
 // newPrimary describes the primary of a cluster on the given WAL timeline, which every promotion
-// increments. It builds the query that fails on a replica, or on a server with an older timeline.
+// increments. It builds the query that fails on a replica, or on a server with another timeline.
 func newPrimary(cluster string, timeline int64) *primary {
 	cases := "WHEN pg_is_in_recovery() THEN 'a replica'"
 	if timeline > 1 {
 		cases += fmt.Sprintf(` WHEN %s < '%08X' COLLATE "C" THEN '%s'`, currentTimeline, timeline, formerPrimary)
+	}
+
+	// The application's pool or a pooler can reach a new primary before the store has connected to it.
+	// Work must not run there until [Store.Lineage] shows that commits may have been lost.
+	if timeline > 0 {
+		cases += fmt.Sprintf(` WHEN %s <> '%08X' THEN '%s'`, currentTimeline, timeline, promotedPrimary)
 	}
 
 	// Plain SQL cannot raise an error, so the query casts the problem's description to an integer.
@@ -97,6 +108,27 @@ func (d *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) erro
 		_, err = d.accept(found)
 	}
 	return err
+}
+
+// followPrimary adopts the server behind conn, on which a call has failed with errFailedOver. If that
+// fails, the next call tries again.
+func (d *database) followPrimary(ctx context.Context, conn *pgx.Conn) {
+	rollback(ctx, conn)
+	_ = d.requirePrimary(ctx, conn.PgConn())
+}
+
+// followPrimarySQL is the database/sql counterpart of followPrimary. conn must not be in a transaction.
+func (d *database) followPrimarySQL(ctx context.Context, conn *sql.Conn) {
+	var found server
+	var timeline string
+	err := conn.QueryRowContext(ctx, selectServer).Scan(&found.standby, &found.cluster, &timeline)
+	if err != nil {
+		return
+	}
+	if found.timeline, err = strconv.ParseInt(timeline, 16, 64); err != nil {
+		return
+	}
+	_, _ = d.accept(found)
 }
 
 // accept returns the current primary if found is that server, and an error if found is a standby or

@@ -208,6 +208,9 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	config := s.db.txConfig(conn, opts)
 	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
 		_, _ = conn.Rollback(ctx, nil) // On failure, it discards the connection.
+		if errors.Is(err, errFailedOver) {
+			s.db.followPrimarySQL(ctx, raw)
+		}
 		return err
 	}
 	return s.pool.Run(ctx, config, raw, func() { _ = raw.Close() }, f)
