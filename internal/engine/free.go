@@ -29,8 +29,12 @@ func (r *Records) freeKey(ctx context.Context, l ReleaseParams) (_ bool, err err
 	op := opOn("operation.release", l.RecordID, l.Now)
 	return update(ctx, r, op, l.RecordID, l.Abort, func(c *change) (bool, error) {
 		switch {
-		case c.row == nil || c.released():
-		// The key is free already, but a delayed insert must still find a RELEASED record.
+		case c.vacant():
+			// The key is free already, but a delayed insert must still find a RELEASED record. Only the
+			// caller's home Region may write it. Any other's would replicate over the home's record.
+			if err := c.admitScope(l.Scope); err != nil {
+				return false, err
+			}
 		case !c.row.record.countsOnly(l.Owner):
 			return false, nil
 		case c.row.record.providerHasIt():

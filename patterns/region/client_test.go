@@ -9,6 +9,8 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -187,5 +189,29 @@ func TestStartMany_AdmitsEachCaller(t *testing.T) {
 	err = start("june")
 	if item, ok := errors.AsType[*retryproof.ItemError](err); !ok || item.Index != 250 {
 		t.Errorf("got %v, want an error about item 250", err)
+	}
+}
+
+// A row that another Region writes would replicate over the home's record, and the call would be made again.
+func TestFenced_UnacknowledgedRequestWritesNothingAwayFromHome(t *testing.T) {
+	t.Parallel()
+	db := &apptest.FaultyDB{Store: memory.New(), T: t}
+	fence := region.NewFenced(db, region.Fence{Here: "R2", Homes: atR1})
+	client, err := retryproof.New(fence, retryproof.Config{Service: "orders@R2"})
+	wantCode(t, "New", err, "")
+	charge, err := retryproof.Define(client, "charge", retryproof.Operation[store.DB, string, string, string]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, string) (string, error) { return "ch_1", nil },
+	})
+	wantCode(t, "Define", err, "")
+
+	db.On("operation.begin", func(func() error) error { return store.Unconfirmed(apptest.ErrBoom) })
+	_, err = charge.Do(t.Context(), order, "tea")
+	wantCode(t, "Do", err, retrytype.CodeUnknown)
+
+	rows, err := db.Read(t.Context(), engine.RecordsTable().At(store.S(charge.ID(order))))
+	wantCode(t, "Read", err, "")
+	if rows[0] != nil {
+		t.Error("R2 has written the record of a caller whose home is R1")
 	}
 }
