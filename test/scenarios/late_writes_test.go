@@ -263,3 +263,31 @@ func TestCancel_ThatAFailoverOvertakesIsNotApplied(t *testing.T) {
 	m.Submit(admin.Cancel, admin.Queued)
 	m.After(time.Minute, 1, retrytype.StateUnknown)
 }
+
+func TestClaim_ThatAFailoverOvertakesCallsOnlyIfItSurvived(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []bool{false, true} {
+		m := apptest.WatchedMailer(apptest.NewApp(t))
+		rewind := m.Snapshot()
+		m.Must(m.Start("ann"))
+
+		// The claim commits on the old primary, and its acknowledgement arrives after the failover.
+		m.Database.On("operation.claim", func(call func() error) error {
+			err := call()
+			if lost {
+				rewind()
+			}
+			m.Database.Timeline.Add(1)
+			return err
+		})
+		calls := 0
+		m.Send = func() error {
+			calls++
+			return nil
+		}
+		_, _ = m.Step("recover:mail") // a lost claim is an error
+
+		// Without the record, nothing would keep the client's retry from calling too.
+		apptest.Equal(t, "called", calls > 0, !lost)
+	}
+}
