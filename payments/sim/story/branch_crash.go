@@ -105,13 +105,13 @@ var crashBranches = []scenario{{
 	},
 	expect: func(p Params, r *Result) {
 		s := r.snapshot("crashed")
-		r.chosen("after the crash: the key record", s.KeyRecord,
+		r.check("after the crash: the key record", s.KeyRecord,
 			KeyRecord{State: "IN_PROGRESS", Owner: "A1", Until: Seconds(p.Network + p.Deadline)})
-		r.chosen("after the crash: the ledger", s.Ledger, "no row")
-		r.expectResponse(chosen, "A1′, before the lease expires", "A1′", "409 in-progress", p.CopyAt)
-		expectCharge(p, r, chosen, takeoverDoneAt(p)-p.PSPLatency, 1)
-		r.expectResponse(chosen, "A2, the phone's retry", "A2", "201 SUCCEEDED", p.ClientTimeout)
-		r.expectTransitions(chosen, "payment transitions",
+		r.check("after the crash: the ledger", s.Ledger, "no row")
+		r.expectResponse("A1′, before the lease expires", "A1′", "409 in-progress", p.CopyAt)
+		expectCharge(p, r, takeoverDoneAt(p)-p.PSPLatency, 1)
+		r.expectResponse("A2, the phone's retry", "A2", "201 SUCCEEDED", p.ClientTimeout)
+		r.expectTransitions("payment transitions",
 			transition("PENDING", p.ClientTimeout+p.Network, "A2"),
 			transition("SUCCEEDED", takeoverDoneAt(p), "A2"))
 	},
@@ -129,7 +129,7 @@ var crashBranches = []scenario{{
 			pay(p.ClientTimeout, "api-2", "A2"))
 	},
 	expect: func(p Params, r *Result) {
-		r.given("after the resolver ran: the ledger", r.snapshot("swept").Ledger, "PENDING")
+		r.check("after the resolver ran: the ledger", r.snapshot("swept").Ledger, "PENDING")
 		expectTakeover(p, r, p.Network+p.PSPLatency, 2)
 	},
 }, {
@@ -143,10 +143,10 @@ var crashBranches = []scenario{{
 			snapshot(p.SweepAt+2*p.PSPLatency, "swept", 0))
 	},
 	expect: func(p Params, r *Result) {
-		r.given("after the sweep: the ledger", r.snapshot("swept").Ledger, "SUCCEEDED")
-		r.given("responses to the phone", len(r.Responses), 0)
-		expectCharge(p, r, given, p.Network+p.PSPLatency, 2)
-		r.expectTransitions(given, "payment transitions",
+		r.check("after the sweep: the ledger", r.snapshot("swept").Ledger, "SUCCEEDED")
+		r.check("responses to the phone", len(r.Responses), 0)
+		expectCharge(p, r, p.Network+p.PSPLatency, 2)
+		r.expectTransitions("payment transitions",
 			transition("PENDING", p.Network, "A1"),
 			transition("SUCCEEDED", p.SweepAt+2*p.PSPLatency, "resolver"))
 	},
@@ -176,26 +176,22 @@ var crashBranches = []scenario{{
 // expectCharge checks that there is exactly one charge, one merchant credit and one notification.
 // at is the time of the charge, and attempts the number of requests that the provider received for
 // it.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
-func expectCharge(p Params, r *Result, given bool, at time.Duration, attempts int) {
-	r.expectCharges(given, charge(p, "pay_7:charge", at))
-	r.check(given, "total charged", r.ChargedTotal, p.Amount)
-	r.expectRequests(given, attempts)
+func expectCharge(p Params, r *Result, at time.Duration, attempts int) {
+	r.expectCharges(charge(p, "pay_7:charge", at))
+	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.expectRequests(attempts)
 	r.expectViolation("none")
-	r.expectCredits(chosen, p, 1)
-	r.expectBalance(chosen, p, 1)
-	r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
+	r.expectCredits(p, 1)
+	r.expectBalance(p, 1)
+	r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
 }
 
 // expectTakeover checks that the phone's retry (A2) takes over the PENDING payment that the first
 // request has inserted, and settles it. at and attempts are as in [expectCharge].
-//
-// A "given" check is one whose value the specification prescribes.
 func expectTakeover(p Params, r *Result, at time.Duration, attempts int) {
-	expectCharge(p, r, given, at, attempts)
-	r.expectResponse(given, "A2, the phone's retry", "A2", "201 SUCCEEDED", p.ClientTimeout)
-	r.expectTransitions(given, "payment transitions",
+	expectCharge(p, r, at, attempts)
+	r.expectResponse("A2, the phone's retry", "A2", "201 SUCCEEDED", p.ClientTimeout)
+	r.expectTransitions("payment transitions",
 		transition("PENDING", p.Network, "A1"),
 		transition("SUCCEEDED", takeoverDoneAt(p), "A2"))
 }
@@ -203,17 +199,15 @@ func expectTakeover(p Params, r *Result, at time.Duration, attempts int) {
 // expectWake checks the outcome when a paused server resumes after losing its lease: its write is
 // rejected, and it responds with the stored result. requests is the expected number of charge
 // requests.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectWake(requests int) expectation {
 	return func(p Params, r *Result) {
 		expectTakeover(p, r, takeoverDoneAt(p)-p.PSPLatency, requests)
-		r.expectResponse(given, "A1, after resuming", "A1", "201 SUCCEEDED", p.WakeAt)
+		r.expectResponse("A1, after resuming", "A1", "201 SUCCEEDED", p.WakeAt)
 
 		// The paused request (A1) finds the result in the idempotency key's record. If that record has
 		// expired by the time A1 resumes, it reads the payment's row instead.
 		from := choose(takeoverDoneAt(p)+p.KeyWindow < p.WakeAt, fromLedgerRow, fromKeyRecord)
-		r.given("source of A1's response", r.response("A1").From, from)
-		r.given("writes rejected by fencing", r.Fenced, 1)
+		r.check("source of A1's response", r.response("A1").From, from)
+		r.check("writes rejected by fencing", r.Fenced, 1)
 	}
 }

@@ -187,8 +187,6 @@ func plainKey(key string) string {
 
 // expectSixWays checks the comparison of six alternative designs, such as a lock or two-phase
 // commit, with the real payment service: what each one charged, and its last response to the phone.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectSixWays(p Params, r *Result) {
 	first := Seconds(p.Network + p.PSPLatency)
 	for _, w := range designs {
@@ -199,20 +197,20 @@ func expectSixWays(p Params, r *Result) {
 			at += " " + Seconds(p.ClientTimeout+p.Network+p.PSPLatency).String()
 		}
 
-		r.given(w.approach+": charged", dollars(row.ChargedTotal), dollars(want))
-		r.chosen(w.approach+": charged at", chargeTimes(row.Charges), at)
-		r.given(w.approach+": last response",
+		r.check(w.approach+": charged", dollars(row.ChargedTotal), dollars(want))
+		r.check(w.approach+": charged at", chargeTimes(row.Charges), at)
+		r.check(w.approach+": last response",
 			fmt.Sprintf("%s; order: %v", row.LastResponse, row.Order),
 			choose(w.noRetry, "it failed; order: false", "201 SUCCEEDED; order: true"))
 		if w.records > 0 {
-			r.chosen(w.approach+": records in the log", row.Records, w.records)
+			r.check(w.approach+": records in the log", row.Records, w.records)
 		}
 	}
 
 	row := r.variant("this design")
-	r.given("this design: charged", dollars(row.ChargedTotal), dollars(p.Amount))
-	r.chosen("this design: charged at", chargeTimes(row.Charges), first)
-	r.chosen("this design: an order", row.Order, true)
+	r.check("this design: charged", dollars(row.ChargedTotal), dollars(p.Amount))
+	r.check("this design: charged at", chargeTimes(row.Charges), first)
+	r.check("this design: an order", row.Order, true)
 }
 
 var designBranches = []scenario{{

@@ -153,8 +153,6 @@ var deviceBranches = []scenario{{
 
 // expectLikes checks the scenario in which a like is retried around an unlike. With sequence
 // numbers, the post ends up unliked. Without them, the request that arrives last wins.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLikes(p Params, r *Result) {
 	like := fmt.Sprintf("sends LIKE(%d) about %s", p.FirstNumber, post)
 	unlike := fmt.Sprintf("sends UNLIKE(%d) about %s", p.FirstNumber+1, post)
@@ -174,25 +172,23 @@ func expectLikes(p Params, r *Result) {
 		}
 	}
 
-	r.given("requests from the device", sent, want)
-	r.given("final state with versions", r.final(post+", with versions"), "unliked")
-	r.given("final state without versions", r.final(post+", without versions"), unversioned)
-	r.expectResponse(chosen, "LIKE", "LIKE", "200 applied liked", 0)
-	r.expectResponse(chosen, "UNLIKE", "UNLIKE", "200 applied unliked", p.UnlikeAt)
-	r.expectResponse(chosen, "LIKE again", "LIKE again", again, p.ClientTimeout)
+	r.check("requests from the device", sent, want)
+	r.check("final state with versions", r.final(post+", with versions"), "unliked")
+	r.check("final state without versions", r.final(post+", without versions"), unversioned)
+	r.expectResponse("LIKE", "LIKE", "200 applied liked", 0)
+	r.expectResponse("UNLIKE", "UNLIKE", "200 applied unliked", p.UnlikeAt)
+	r.expectResponse("LIKE again", "LIKE again", again, p.ClientTimeout)
 }
 
 // expectReinstall checks that the reinstalled app learns of its last payment from the server and
 // continues its sequence numbers, and that the card is charged once.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectReinstall(p Params, r *Result) {
 	status := choose(p.ReinstallAt > paidAfter(p), "200 SUCCEEDED", "200 PROCESSING")
-	r.expectFinal(given, "the device's last action", fmt.Sprintf("%d: pay_7", p.FirstNumber))
-	r.expectResponse(given, "status of the last action", "last?", status, p.ReinstallAt)
-	r.chosen("next sequence number", r.final("the device's next number"), p.FirstNumber+1)
-	r.expectCharges(chosen, firstCharge(p))
-	r.expectTotal(given, p, 1)
-	r.expectBalance(chosen, p, 1)
+	r.expectFinal("the device's last action", fmt.Sprintf("%d: pay_7", p.FirstNumber))
+	r.expectResponse("status of the last action", "last?", status, p.ReinstallAt)
+	r.check("next sequence number", r.final("the device's next number"), p.FirstNumber+1)
+	r.expectCharges(firstCharge(p))
+	r.expectTotal(p, 1)
+	r.expectBalance(p, 1)
 	r.expectViolation("none")
 }

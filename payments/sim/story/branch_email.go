@@ -161,8 +161,7 @@ var emailBranches = []scenario{{
 	expect: func(_ Params, r *Result) {
 		for _, row := range mailRows {
 			for i, first := range mailCases {
-				prescribed := row.record && row.policy != notify.Lookup
-				r.expectFinal(prescribed, row.name+", first attempt "+first+": emails", row.want[i])
+				r.expectFinal(row.name+", first attempt "+first+": emails", row.want[i])
 			}
 		}
 	},

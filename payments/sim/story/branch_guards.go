@@ -17,9 +17,9 @@ var guardBranches = []scenario{{
 	rerunFixed:  true,
 	expect: func(p Params, r *Result) {
 		calls := predict(p, byID).pspRequests
-		r.expectTotal(chosen, p, calls)
-		r.expectRequests(chosen, calls)
-		r.chosen("payments in the ledger", len(r.Payments), 1)
+		r.expectTotal(p, calls)
+		r.expectRequests(calls)
+		r.check("payments in the ledger", len(r.Payments), 1)
 	},
 }, {
 	id:    "no-state-check",
@@ -38,8 +38,8 @@ var guardBranches = []scenario{{
 	measures:   []measure{finalState},
 	rerunFixed: true,
 	expect: func(p Params, r *Result) {
-		r.expectCharges(chosen, firstCharge(p))
-		r.chosen("the last change of state", r.lastMove().From+" → "+r.lastMove().To, "SUCCEEDED → UNKNOWN")
+		r.expectCharges(firstCharge(p))
+		r.check("the last change of state", r.lastMove().From+" → "+r.lastMove().To, "SUCCEEDED → UNKNOWN")
 	},
 }, {
 	id:          "no-event-id",
@@ -57,8 +57,8 @@ var guardBranches = []scenario{{
 	measures:   []measure{credited},
 	rerunFixed: true,
 	expect: func(p Params, r *Result) {
-		r.chosen("deliveries", r.times("receive"), instants{firstSendAt(p) + stepGap, secondSendAt(p) + stepGap})
-		r.expectBalance(chosen, p, 2)
+		r.check("deliveries", r.times("receive"), instants{firstSendAt(p) + stepGap, secondSendAt(p) + stepGap})
+		r.expectBalance(p, 2)
 	},
 }, {
 	id:          "no-inbox",
@@ -76,8 +76,8 @@ var guardBranches = []scenario{{
 	rerunFixed: true,
 	expect: func(p Params, r *Result) {
 		at := firstSendAt(p) + stepGap
-		r.chosen("deliveries", r.times("receive"), instants{at, at + stepGap + p.Visibility})
-		r.expectBalance(chosen, p, 2)
+		r.check("deliveries", r.times("receive"), instants{at, at + stepGap + p.Visibility})
+		r.expectBalance(p, 2)
 	},
 }}
 

@@ -36,9 +36,9 @@ var keyBranches = []scenario{{
 		q := predict(p, byID)
 		expectSettlement(p, r, q)
 		expectDelivery(p, r, q)
-		r.expectResponse(given, "A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
-		r.given("source of A3's response", r.response("A3").From, fromLedgerRow)
-		r.chosen("P6: the key record", r.snapshot("P6").KeyRecord, "unreachable")
+		r.expectResponse("A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
+		r.check("source of A3's response", r.response("A3").From, fromLedgerRow)
+		r.check("P6: the key record", r.snapshot("P6").KeyRecord, "unreachable")
 	},
 }, noGuardBranch, {
 	id:    "W",
@@ -78,8 +78,6 @@ var noGuardBranch = scenario{
 
 // expectKeyReuse checks that reusing an idempotency key with a different amount is rejected, and
 // that reordering the JSON fields is not.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectKeyReuse(p Params, r *Result) {
 	q := predict(p, byID)
 
@@ -90,29 +88,27 @@ func expectKeyReuse(p Params, r *Result) {
 		first, fingerprint = q.responseTo(p, p.ClientTimeout), "H1"
 	}
 
-	r.expectResponse(given, "A2, with a different amount", "A2", first, p.ClientTimeout)
-	r.given("A2's fingerprint", r.response("A2").Fingerprint, fingerprint)
+	r.expectResponse("A2, with a different amount", "A2", first, p.ClientTimeout)
+	r.check("A2's fingerprint", r.response("A2").Fingerprint, fingerprint)
 	at := p.ClientTimeout + stepGap
-	r.expectResponse(given, "A2b, with reordered fields", "A2b", q.responseTo(p, at), at)
-	r.given("A2b's fingerprint", r.response("A2b").Fingerprint, "H1")
+	r.expectResponse("A2b, with reordered fields", "A2b", q.responseTo(p, at), at)
+	r.check("A2b's fingerprint", r.response("A2b").Fingerprint, "H1")
 
 	// The snapshot P2 is taken after A2. It must show that A2 has neither changed the key's record nor
 	// called the provider.
 	if q.unknownAtRetry {
-		r.given("after A2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
-		r.given("after A2: requests at the PSP", r.snapshot("P2").PSPRequests, 1)
+		r.check("after A2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
+		r.check("after A2: requests at the PSP", r.snapshot("P2").PSPRequests, 1)
 	}
 
-	r.expectCharges(given, firstCharge(p))
-	r.given("payments in the ledger", len(r.Payments), 1)
+	r.expectCharges(firstCharge(p))
+	r.check("payments in the ledger", len(r.Payments), 1)
 	r.expectViolation("none")
 }
 
 // expectNoGuard checks a service that has no permanent record of an idempotency key. If the buyer's
 // last retry (A3) arrives after the key's record has expired, it creates a second payment (pay_9), and
 // the card is charged again.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNoGuard(p Params, r *Result) {
 	q := predict(p, byID)
 	arrival := p.RetryAt + p.Network
@@ -122,44 +118,42 @@ func expectNoGuard(p Params, r *Result) {
 		violation = "double-charge"
 	}
 
-	r.expectCharges(given, charges...)
-	r.given("total charged", r.ChargedTotal, p.Amount*int64(len(charges)))
+	r.expectCharges(charges...)
+	r.check("total charged", r.ChargedTotal, p.Amount*int64(len(charges)))
 	summary := q.responseTo(p, p.RetryAt)
 	if len(charges) == 2 && 2*p.PSPLatency > p.Deadline {
 		summary = "202 PROCESSING" // the second payment also times out
 	}
 
-	r.expectResponse(given, "A3, hours later", "A3", summary, p.RetryAt)
-	r.given("notifications of the first payment", r.Notifications.Shown, 1)
-	r.expectResponse(chosen, "A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
+	r.expectResponse("A3, hours later", "A3", summary, p.RetryAt)
+	r.check("notifications of the first payment", r.Notifications.Shown, 1)
+	r.expectResponse("A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
 	r.expectViolation(violation)
 }
 
 // expectWebhookFirst checks that the provider's webhook (evt_1), not recovery, settled the payment,
 // and that its redelivery was dropped. An extra retry (A2b) is sent just after recovery has run, and
 // the snapshot "after 11" shows the state after that retry.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectWebhookFirst(p Params, r *Result) {
 	q := predict(p, byID)
 	expectSettlement(p, r, q)
 	want := []Webhook{q.webhook, {Seconds(p.WebhookAgainAt), "dropped"}}
-	r.given("deliveries of evt_1", r.Webhooks, want)
+	r.check("deliveries of evt_1", r.Webhooks, want)
 	at := p.ResolveAt + stepGap
 
 	// If the payment has settled and the relay has not run yet, its event is still in the outbox.
 	if p.RelayAt > at && at > q.settledAt {
-		r.given("after 11: the ledger", r.snapshot("after 11").Ledger, "SUCCEEDED")
-		r.given("after 11: outbox rows", r.snapshot("after 11").OutboxRows, 1)
+		r.check("after 11: the ledger", r.snapshot("after 11").Ledger, "SUCCEEDED")
+		r.check("after 11: outbox rows", r.snapshot("after 11").OutboxRows, 1)
 	}
 
-	r.expectResponse(given, "A2b, after the resolver ran", "A2b", q.responseTo(p, at), at)
+	r.expectResponse("A2b, after the resolver ran", "A2b", q.responseTo(p, at), at)
 
 	// The first request timed out and stored a pending response in the key's record. A webhook does
 	// not update that record, so A2b has to read the result from the payment's row.
 	if q.settledBy == "webhook" && q.leaseEnd < min(p.WebhookAt, at) && q.keyRetained(at+p.Network) {
-		r.given("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord, q.pendingRecord())
-		r.given("source of A2b's response", r.response("A2b").From, fromLedgerRow)
+		r.check("after 11: the key record, not rewritten", r.snapshot("after 11").KeyRecord, q.pendingRecord())
+		r.check("source of A2b's response", r.response("A2b").From, fromLedgerRow)
 	}
 
 	expectDelivery(p, r, q)

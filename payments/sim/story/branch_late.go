@@ -147,43 +147,37 @@ func lateCharges(p Params, runs bool) []Charge {
 
 // expectOriginal checks the charges and the merchant's balance after a delayed first request (A1).
 // runs reports whether that request is expected to execute.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectOriginal(p Params, r *Result, runs bool) {
 	charges := lateCharges(p, runs)
-	r.expectCharges(given, charges...)
-	r.expectTotal(given, p, len(charges))
+	r.expectCharges(charges...)
+	r.expectTotal(p, len(charges))
 	_, requests := sumCharges(r.Charges)
-	r.given("requests at the PSP", requests, len(charges))
-	r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
-	r.expectBalance(chosen, p, len(charges))
+	r.check("requests at the PSP", requests, len(charges))
+	r.expectResponse("B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
+	r.expectBalance(p, len(charges))
 	r.expectViolation(choose(runs, "double-charge", "none"))
 }
 
 // expectDeadline checks the scenario in which the first request (A1, key K1) waits in a queue while
 // the buyer pays again (B1, payment pay_9). If A1 leaves the queue after its deadline, it must be
 // rejected before it claims its key. Otherwise it charges the card too.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectDeadline(p Params, r *Result) {
 	late := tooLate(p)
 	want, at := "201 SUCCEEDED", p.QueuedUntil+p.HandOver+2*p.PSPLatency
 	if late {
 		want, at = "503 too-late", p.QueuedUntil
-		r.given("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord, keyAbsent)
-		r.given("A1's claims", r.timesInStep("A1", "claim"), "never")
+		r.check("before any claim: K1's record after A1", r.snapshot("after A1").KeyRecord, keyAbsent)
+		r.check("A1's claims", r.timesInStep("A1", "claim"), "never")
 		r.expectPayments("pay_9 SUCCEEDED")
 	}
 
-	r.expectResponse(given, "A1, from the queue", "A1", want, at)
-	r.expectResponse(given, "response to the status check", "ask", "404 not-found", p.ClientTimeout)
+	r.expectResponse("A1, from the queue", "A1", want, at)
+	r.expectResponse("response to the status check", "ask", "404 not-found", p.ClientTimeout)
 	expectOriginal(p, r, !late)
 }
 
 // expectVoid checks that a status check ("ask") voids the key (K1) of the queued first request (A1,
 // payment pay_7). A1 is then rejected, and only the buyer's second payment (pay_9) succeeds.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectVoid(p Params, r *Result) {
 	expires := p.ClientTimeout + p.KeyWindow
 
@@ -191,12 +185,12 @@ func expectVoid(p Params, r *Result) {
 	// permanent VOID row rejects A1 instead.
 	from := choose(expires < p.QueuedUntil, fromLedgerRow, fromKeyRecord)
 
-	r.expectResponse(given, "the status check voids K1", "ask", "200 VOID", p.ClientTimeout)
-	r.expectTransitions(given, "pay_7 transitions", transition("VOID", p.ClientTimeout, "ask"))
-	r.given("K1's record before A1", r.snapshot("before A1").KeyRecord,
+	r.expectResponse("the status check voids K1", "ask", "200 VOID", p.ClientTimeout)
+	r.expectTransitions("pay_7 transitions", transition("VOID", p.ClientTimeout, "ask"))
+	r.check("K1's record before A1", r.snapshot("before A1").KeyRecord,
 		KeyRecord{State: "VOID", ExpiresAt: Seconds(expires)})
-	r.expectResponse(given, "A1, from the queue", "A1", "409 void", p.QueuedUntil)
-	r.given("A1 is rejected by", r.response("A1").From, from)
+	r.expectResponse("A1, from the queue", "A1", "409 void", p.QueuedUntil)
+	r.check("A1 is rejected by", r.response("A1").From, from)
 	r.expectPayments("pay_7 VOID, pay_9 SUCCEEDED")
 	expectOriginal(p, r, false)
 }
@@ -250,20 +244,18 @@ func raceConstraints(p Params) []constraint {
 // expectRace checks the outcome of a race between a delayed payment request and a status query that
 // voids the request's idempotency key if it is unused. The first to insert the payment's unique row
 // wins.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectRace(p Params, r *Result) {
 	claim, row, settled := raceTimes(p)
 	ask := p.StatusCheckAt
 	if ask > row {
-		r.expectResponse(given, "the original wins: status check", "ask", "409 in-progress", ask)
-		r.expectTransitions(given, "pay_7 transitions",
+		r.expectResponse("the original wins: status check", "ask", "409 in-progress", ask)
+		r.expectTransitions("pay_7 transitions",
 			transition("PENDING", row, "A1"),
 			transition("SUCCEEDED", settled, "A1"))
-		r.expectResponse(given, "the phone keeps K1: A2", "A2", "201 SUCCEEDED", max(ask, settled)+stepGap)
-		r.expectResponse(chosen, "A1", "A1", "201 SUCCEEDED", settled)
+		r.expectResponse("the phone keeps K1: A2", "A2", "201 SUCCEEDED", max(ask, settled)+stepGap)
+		r.expectResponse("A1", "A1", "201 SUCCEEDED", settled)
 		r.expectPayments("pay_7 SUCCEEDED")
-		r.expectCharges(given, charge(p, "pay_7:charge", row+p.PSPLatency))
+		r.expectCharges(charge(p, "pay_7:charge", row+p.PSPLatency))
 	} else {
 		// The status check wins, so the payment request (A1) is rejected. Normally that happens when
 		// A1 tries to insert its row. But if the check came before A1's claim, and the VOID key record
@@ -273,16 +265,16 @@ func expectRace(p Params, r *Result) {
 			rejectedAt, from = claim, fromKeyRecord
 		}
 
-		r.expectResponse(given, "the status check wins", "ask", "200 VOID", ask)
-		r.expectTransitions(given, "pay_7 transitions", transition("VOID", ask, "ask"))
-		r.expectResponse(given, "A1", "A1", "409 void", rejectedAt)
-		r.given("A1 is rejected by", r.response("A1").From, from)
-		r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", ask)
+		r.expectResponse("the status check wins", "ask", "200 VOID", ask)
+		r.expectTransitions("pay_7 transitions", transition("VOID", ask, "ask"))
+		r.expectResponse("A1", "A1", "409 void", rejectedAt)
+		r.check("A1 is rejected by", r.response("A1").From, from)
+		r.expectResponse("B1, the second attempt", "B1", "201 SUCCEEDED", ask)
 		r.expectPayments("pay_7 VOID, pay_9 SUCCEEDED")
-		r.expectCharges(given, charge(p, "pay_9:charge", ask+p.Network+p.PSPLatency))
+		r.expectCharges(charge(p, "pay_9:charge", ask+p.Network+p.PSPLatency))
 	}
 
-	r.expectTotal(given, p, 1)
-	r.expectBalance(chosen, p, 1)
+	r.expectTotal(p, 1)
+	r.expectBalance(p, 1)
 	r.expectViolation("none")
 }

@@ -190,11 +190,9 @@ var mailBranches = []scenario{{
 // expectMail checks both mailbox designs after each delivery of the job that parses an email. With
 // a locator (a row that records where the email is), only the first delivery inserts it. The naive
 // design puts it back in the inbox every time.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectMail(p Params, r *Result) {
 	t := parseTimes(p)
-	r.given("deliveries of the parse job", r.times("receive"), t)
+	r.check("deliveries of the parse job", r.times("receive"), t)
 	for i, at := range t {
 		// The first delivery (i == 0) creates the locator. A redelivery finds the locator or, after
 		// the user has deleted the email, its tombstone.
@@ -207,13 +205,13 @@ func expectMail(p Params, r *Result) {
 		}
 
 		tag := fmt.Sprintf("parse %d", i+1)
-		r.given(tag+", condition on the locator M#m9", r.final(tag+", locator"), outcome)
-		r.given(tag+", condition on the folder's item: the mail is in", r.final(tag+", naive"),
+		r.check(tag+", condition on the locator M#m9", r.final(tag+", locator"), outcome)
+		r.check(tag+", condition on the folder's item: the mail is in", r.final(tag+", naive"),
 			folders{inboxFolder: true, archive: p.MoveAt < at && at < p.DeleteAt})
 	}
 
 	// In the naive design, a parse after the deletion brings the email back.
-	r.given("at the end, condition on the folder's item", r.final("condition on the folder's item"),
+	r.check("at the end, condition on the folder's item", r.final("condition on the folder's item"),
 		folders{inboxFolder: t[parses-1] > p.DeleteAt})
-	r.given("at the end, condition on the locator", r.final("condition on the locator"), "deleted")
+	r.check("at the end, condition on the locator", r.final("condition on the locator"), "deleted")
 }

@@ -90,8 +90,6 @@ func (st *stage) readLog(name string, level topic.Isolation) {
 // expectLog checks the Kafka-like log after the outbox relay has crashed on its first run and
 // resent the event once its lease expired. transactional reports whether its producer is
 // transactional, and open whether the crash left the first log transaction uncommitted.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLog(transactional, open bool) expectation {
 	return func(p Params, r *Result) {
 		// sends lists when the relay sends the event. Its first run, which crashes, has an event to
@@ -123,14 +121,14 @@ func expectLog(transactional, open bool) expectation {
 			}
 		}
 
-		r.expectFinal(given, "read_uncommitted sees", strings.Join(all, ", "))
-		r.expectFinal(given, "read_committed sees", strings.Join(committed, ", "))
-		r.chosen("deliveries", r.times("receive"), deliveries)
+		r.expectFinal("read_uncommitted sees", strings.Join(all, ", "))
+		r.expectFinal("read_committed sees", strings.Join(committed, ", "))
+		r.check("deliveries", r.times("receive"), deliveries)
 
 		// Only the first delivery causes a push notification.
-		r.chosen("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
+		r.check("pushes", r.times("push"), deliveries[:min(1, len(deliveries))])
 		expectEnd(p, r)
-		r.given("total charged", r.ChargedTotal, p.Amount)
+		r.check("total charged", r.ChargedTotal, p.Amount)
 		r.expectViolation("none")
 	}
 }

@@ -165,7 +165,7 @@ var mainBranch = scenario{
 		expectSettlement(p, r, q)
 		expectKeys(p, r, q)
 		expectDelivery(p, r, q)
-		r.given("the webhook", r.Webhooks, []Webhook{q.webhook})
+		r.check("the webhook", r.Webhooks, []Webhook{q.webhook})
 		expectLate(p, r, q)
 	},
 }
@@ -173,56 +173,52 @@ var mainBranch = scenario{
 // expectSettlement checks that the card was charged once, and that the payment's state changes and
 // the responses to the network's duplicate (A1′) and the phone's retry (A2) are as predicted in q.
 // The snapshots P1 and P2 are taken after those two requests.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectSettlement(p Params, r *Result, q prediction) {
-	r.expectCharges(given, firstCharge(p))
-	r.given("total charged", r.ChargedTotal, p.Amount)
-	r.expectResponse(given, "A1′, the network duplicate", "A1′",
+	r.expectCharges(firstCharge(p))
+	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.expectResponse("A1′, the network duplicate", "A1′",
 		choose(p.CopyAt < q.leaseEnd, "409 in-progress", "202 PROCESSING"), p.CopyAt)
-	r.expectResponse(given, "A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
+	r.expectResponse("A2, the phone's retry", "A2", q.responseTo(p, p.ClientTimeout), p.ClientTimeout)
 
 	p1, p2 := r.snapshot("P1"), r.snapshot("P2")
 	chargedAtP1 := choose(p.Network+p.PSPLatency <= p.CopyAt, 1, 0)
 	if p.CopyAt < q.leaseEnd {
-		r.given("P1: the ledger", p1.Ledger, "PENDING")
-		r.given("P1: the phone's last response", p1.LastResponse, "nothing")
+		r.check("P1: the ledger", p1.Ledger, "PENDING")
+		r.check("P1: the phone's last response", p1.LastResponse, "nothing")
 	}
 
-	r.given("P1: charges", p1.Charges, chargedAtP1)
+	r.check("P1: charges", p1.Charges, chargedAtP1)
 	if q.unknownAtRetry {
-		r.given("P2: the ledger", p2.Ledger, "UNKNOWN")
-		r.given("P2: requests at the PSP", p2.PSPRequests, 1)
+		r.check("P2: the ledger", p2.Ledger, "UNKNOWN")
+		r.check("P2: requests at the PSP", p2.PSPRequests, 1)
 	}
 
-	r.expectTransitions(given, "payment transitions",
+	r.expectTransitions("payment transitions",
 		transition("PENDING", p.Network, "A1"),
 		transition("UNKNOWN", q.leaseEnd, "A1"),
 		transition("SUCCEEDED", q.settledAt, q.settledBy))
-	r.expectRequests(given, q.pspRequests)
-	r.given("P1: requests at the PSP", p1.PSPRequests, chargedAtP1)
+	r.expectRequests(q.pspRequests)
+	r.check("P1: requests at the PSP", p1.PSPRequests, chargedAtP1)
 
 	// A second request at the provider means that recovery (the resolver) has repeated the call.
 	if q.pspRequests == 2 {
-		r.given("the resolver takes over", r.times("adopt"), instants{p.ResolveAt})
+		r.check("the resolver takes over", r.times("adopt"), instants{p.ResolveAt})
 	}
 
 	id := first(r.IDs, func(n Name) bool { return n.Name == "pay_7" }).ID
-	r.given("pay_7 is derived from the scope", id, payments.PaymentID(scopeK1))
+	r.check("pay_7 is derived from the scope", id, payments.PaymentID(scopeK1))
 	r.expectViolation("none")
 }
 
 // expectKeys checks the idempotency key's record while the first request is in progress and after
 // the phone's retry. Those are the snapshots P1 and P2.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectKeys(p Params, r *Result, q prediction) {
 	if p.CopyAt < q.leaseEnd {
-		r.given("P1: the key record", r.snapshot("P1").KeyRecord,
+		r.check("P1: the key record", r.snapshot("P1").KeyRecord,
 			KeyRecord{State: "IN_PROGRESS", Owner: "A1", Until: Seconds(q.leaseEnd)})
 	}
 	if q.unknownAtRetry {
-		r.given("P2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
+		r.check("P2: the key record", r.snapshot("P2").KeyRecord, q.pendingRecord())
 	}
 }
 
@@ -230,70 +226,66 @@ func expectKeys(p Params, r *Result, q prediction) {
 // rows, the queue's messages, the merchant's credit and the buyer's notification. The snapshots are
 // taken after the relay's second run (P3), the redelivery to the second worker (P4) and the relay's
 // last run ("after 19").
-//
-// A "given" check is one whose value the specification prescribes.
 func expectDelivery(p Params, r *Result, q prediction) {
 	p3, p4, last := r.snapshot("P3"), r.snapshot("P4"), r.snapshot("after 19")
 	sent, stored := q.sends.countUntil(p.RelayAgainAt), q.stored.countUntil(p.RelayAgainAt)
-	r.given("P3: sends and messages", fmt.Sprint(p3.Queue.Sends, p3.Queue.Stored),
+	r.check("P3: sends and messages", fmt.Sprint(p3.Queue.Sends, p3.Queue.Stored),
 		fmt.Sprint(sent, stored))
-	r.given("P3: outbox rows", p3.OutboxRows, choose(q.settledAt <= p.RelayAgainAt, 1, 0))
+	r.check("P3: outbox rows", p3.OutboxRows, choose(q.settledAt <= p.RelayAgainAt, 1, 0))
 
 	// P4 is checked only if the redelivery comes before the relay's last run.
 	if work := p.WorkAt + p.Visibility; work < p.RelayLastAt {
 		credits, alerts := min(1, q.deliveries.countUntil(work)), q.alerts.countUntil(work)
-		r.given("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits)
-		r.given("P4: notifications shown, alerts",
+		r.check("P4: m1", p4.Balances[merchant], p.Opening+p.Amount*credits)
+		r.check("P4: notifications shown, alerts",
 			fmt.Sprint(p4.Notifications.Shown, p4.Notifications.Alerts),
 			fmt.Sprint(min(1, alerts), alerts))
-		r.given("P4: outbox rows", p4.OutboxRows, choose(q.settledAt <= work, 1, 0))
-		r.given("P4: the notification record", p4.Intent,
+		r.check("P4: outbox rows", p4.OutboxRows, choose(q.settledAt <= work, 1, 0))
+		r.check("P4: the notification record", p4.Intent,
 			q.notificationAt(work))
 	}
 
-	r.given("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, last.Queue.Stored),
+	r.check("after 19: sends and messages", fmt.Sprint(last.Queue.Sends, last.Queue.Stored),
 		fmt.Sprint(len(q.sends), len(q.stored)))
 	rows := choose(q.settledAt <= p.RelayLastAt, 1, 0)
 	if n := len(q.sends); n > 0 && q.sends[n-1] == p.RelayLastAt {
 		rows = 0 // the relay survives this send and deletes the row
 	}
 
-	r.given("after 19: outbox rows", last.OutboxRows, rows)
-	r.given("deliveries", r.times("receive"), q.deliveries)
-	r.given("pushes", r.times("push"), q.alerts)
+	r.check("after 19: outbox rows", last.OutboxRows, rows)
+	r.check("deliveries", r.times("receive"), q.deliveries)
+	r.check("pushes", r.times("push"), q.alerts)
 	body := fmt.Sprintf("USD %d.%02d for order %s", p.Amount/100, p.Amount%100, order)
-	r.given("the screen", r.Screen, []Shown{{ReplaceID: "pay_7", Body: body}})
+	r.check("the screen", r.Screen, []Shown{{ReplaceID: "pay_7", Body: body}})
 	expectEnd(p, r)
 }
 
 // expectEnd checks that a scenario ends with exactly one merchant credit and one notification.
 func expectEnd(p Params, r *Result) {
-	r.expectCredits(given, p, 1)
-	r.expectBalance(given, p, 1)
-	r.given("notifications on the screen", r.Notifications.Shown, 1)
+	r.expectCredits(p, 1)
+	r.expectBalance(p, 1)
+	r.check("notifications on the screen", r.Notifications.Shown, 1)
 }
 
 // expectLate checks that the retry that the buyer sends hours later (A3) gets the payment's result
 // without a new charge. P6 is the snapshot taken after that retry.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectLate(p Params, r *Result, q prediction) {
 	arrival := p.RetryAt + p.Network
-	r.expectResponse(given, "A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
+	r.expectResponse("A3, hours later", "A3", q.responseTo(p, p.RetryAt), p.RetryAt)
 
 	// Recovery stores the final response in the key's record, but a webhook does not. The retry is
 	// served from that record only if the response was stored and has not expired. Otherwise the retry
 	// reads the payment's row.
 	stored, retained := arrival >= q.settledAt && q.settledBy == "resolver", q.keyRetained(arrival)
-	r.given("source of A3's response", r.response("A3").From,
+	r.check("source of A3's response", r.response("A3").From,
 		choose(stored && retained, fromKeyRecord, fromLedgerRow))
 	if stored {
 		// If the record had expired, the retry has written it again with a new expiry time.
 		expires := Seconds(choose(retained, q.expires, arrival+p.KeyWindow))
-		r.given("P6: the key record", r.snapshot("P6").KeyRecord,
+		r.check("P6: the key record", r.snapshot("P6").KeyRecord,
 			KeyRecord{State: "COMPLETE", Holds: holdsFinal, ExpiresAt: expires})
 	}
 
-	r.given("P6: requests at the PSP", r.snapshot("P6").PSPRequests, q.pspRequests)
-	r.given("P6: charges", r.snapshot("P6").Charges, 1)
+	r.check("P6: requests at the PSP", r.snapshot("P6").PSPRequests, q.pspRequests)
+	r.check("P6: charges", r.snapshot("P6").Charges, 1)
 }

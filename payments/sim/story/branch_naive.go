@@ -185,8 +185,6 @@ var naiveBranches = []scenario{{
 }}
 
 // expectNaive checks the number and times of the charges in the scenario without idempotency keys.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNaive(p Params, r *Result) {
 	// The delayed first request (A1) charges the card at charged, and creates the order at ordered. If
 	// there is no order yet when the phone times out, the buyer pays again (B1).
@@ -196,17 +194,17 @@ func expectNaive(p Params, r *Result) {
 
 	// The phone checks the order's status only if A1's response has not arrived in time.
 	if ordered+p.Network > p.ClientTimeout {
-		r.expectResponse(given, "response to the status check", "ask",
+		r.expectResponse("response to the status check", "ask",
 			choose(again, "404 not-found", "200 SUCCEEDED"), p.ClientTimeout)
 	}
 
 	charges := []Charge{charge(p, "", charged)}
 	if again {
 		charges = append(charges, charge(p, "", p.ClientTimeout+p.Network+p.PSPLatency))
-		r.expectResponse(chosen, "B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
+		r.expectResponse("B1, the second attempt", "B1", "201 SUCCEEDED", p.ClientTimeout)
 	}
 
-	r.expectCharges(given, charges...)
-	r.expectTotal(given, p, len(charges))
-	r.expectResponse(chosen, "A1, from the queue", "A1", "201 SUCCEEDED", ordered)
+	r.expectCharges(charges...)
+	r.expectTotal(p, len(charges))
+	r.expectResponse("A1, from the queue", "A1", "201 SUCCEEDED", ordered)
 }

@@ -41,13 +41,11 @@ var queueBranches = []scenario{{
 // expectDuplicates checks the outcome when the queue fails to deduplicate a resent event: it stores
 // every copy, but the merchant is credited only once. If d is newGroup, each send after the first goes
 // to a new message group.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectDuplicates(d dedup) expectation {
 	return func(p Params, r *Result) {
 		q := predict(p, d)
-		r.given("duplicates dropped by the queue", r.Queue.Dropped, 0)
-		r.given("messages", r.Queue.Stored, len(q.sends))
+		r.check("duplicates dropped by the queue", r.Queue.Dropped, 0)
+		r.check("messages", r.Queue.Stored, len(q.sends))
 		var want []Send
 		for i, at := range q.sends {
 			group := merchant
@@ -57,9 +55,9 @@ func expectDuplicates(d dedup) expectation {
 			want = append(want, Send{At: Seconds(at), Event: "ev_7", Group: group, New: true})
 		}
 
-		r.chosen("the sends", r.Sends, want)
+		r.check("the sends", r.Sends, want)
 		expectDelivery(p, r, q)
-		r.given("total charged", r.ChargedTotal, p.Amount)
+		r.check("total charged", r.ChargedTotal, p.Amount)
 	}
 }
 
@@ -108,8 +106,6 @@ var notificationBranches = []scenario{{
 // event. replaced reports whether each notification replaces the previous one on the screen. The
 // screen is checked after the redelivery to the second worker (timeline event 18, snapshot P4), and
 // after the relay's last send (event 19).
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectPushes(replaced bool) expectation {
 	return func(p Params, r *Result) {
 		show := func(n Notifications) string { return fmt.Sprintf("%d shown, %d alerts", n.Shown, n.Alerts) }
@@ -120,19 +116,17 @@ func expectPushes(replaced bool) expectation {
 
 		second := p.WorkAt + p.Visibility
 		if second < p.RelayLastAt {
-			r.given("after 18: the screen", show(r.snapshot("P4").Notifications), want(second))
+			r.check("after 18: the screen", show(r.snapshot("P4").Notifications), want(second))
 		}
-		r.given("after 19: the screen", show(r.Notifications), want(max(p.RelayLastAt, second)))
-		r.expectBalance(given, p, 1)
-		r.expectCredits(chosen, p, 1)
+		r.check("after 19: the screen", show(r.Notifications), want(max(p.RelayLastAt, second)))
+		r.expectBalance(p, 1)
+		r.expectCredits(p, 1)
 	}
 }
 
 // expectNotified checks the outcome when a worker crashes before sending its push notification. If
 // rule is true, the safeguard that retries unsent notifications ("finish-unfinished") is enabled,
 // so the redelivered message sends it; otherwise it is never sent.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectNotified(rule bool) expectation {
 	return func(p Params, r *Result) {
 		q := predict(p, byID)
@@ -149,13 +143,13 @@ func expectNotified(rule bool) expectation {
 		}
 		second := p.WorkAt + p.Visibility
 		if second < p.RelayLastAt {
-			r.given("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
+			r.check("after 18: shown and alerts", r.snapshot("P4").Notifications, count(second))
 		}
 
-		r.given("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, resendAt(p))))
-		r.expectBalance(given, p, 1)
-		r.expectCredits(chosen, p, 1)
-		r.given("pushes", r.times("push"), alerts)
+		r.check("at the end: shown and alerts", r.Notifications, count(max(p.RelayLastAt, resendAt(p))))
+		r.expectBalance(p, 1)
+		r.expectCredits(p, 1)
+		r.check("pushes", r.times("push"), alerts)
 	}
 }
 

@@ -170,8 +170,6 @@ var refundBranches = []scenario{{
 // expectRefund checks the scenario in which every response about a refund (request C1) is lost. The
 // provider must refund once, and the refund must stay UNKNOWN, with one alert, until the
 // reconciliation settles it.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectRefund(p Params, r *Result) {
 	arrived := p.CancelAt + p.Network
 	refund := Refund{}
@@ -179,36 +177,36 @@ func expectRefund(p Params, r *Result) {
 		refund = r.Refunds[0]
 	}
 
-	r.expectResponse(chosen, "A1", "A1", "201 SUCCEEDED", 0)
-	r.expectCharges(chosen, firstCharge(p))
-	r.expectResponse(given, "C1, the cancellation that timed out", "C1", "202 PROCESSING", p.CancelAt)
-	r.given("refund transitions", transitionList(refund.Transitions...), transitionList(
+	r.expectResponse("A1", "A1", "201 SUCCEEDED", 0)
+	r.expectCharges(firstCharge(p))
+	r.expectResponse("C1, the cancellation that timed out", "C1", "202 PROCESSING", p.CancelAt)
+	r.check("refund transitions", transitionList(refund.Transitions...), transitionList(
 		transition("PENDING", arrived, "C1"),
 		transition("UNKNOWN", arrived+p.Deadline, "C1"),
 		transition("SUCCEEDED", p.ReconcileAt, "reconciliation")))
-	r.given("refund ID and PSP key", refund.ID+", "+refund.Key, "pay_7:cancel, pay_7:cancel:refund")
+	r.check("refund ID and PSP key", refund.ID+", "+refund.Key, "pay_7:cancel, pay_7:cancel:refund")
 
 	// The provider receives the original request, RetryBudget retries before the alert, and one after
 	// it.
-	r.given("PSP requests with the refund's key", refund.Requests, 2+p.RetryBudget)
-	r.given("refunds that the PSP made",
+	r.check("PSP requests with the refund's key", refund.Requests, 2+p.RetryBudget)
+	r.check("refunds that the PSP made",
 		fmt.Sprintf("%s %s at %s", refund.PSPID, amount(refund.Amount), refund.At),
 		fmt.Sprintf("re_1 %s at %s", amount(p.Amount), Seconds(arrived+p.PSPLatency)))
-	r.given("operator alert", r.times("alert"), instants{recoveryAt(p, p.RetryBudget) + recoveryTimeout})
+	r.check("operator alert", r.times("alert"), instants{recoveryAt(p, p.RetryBudget) + recoveryTimeout})
 	var stays instants
 	for i := range p.RetryBudget + 1 {
 		stays = append(stays, recoveryAt(p, i+1)+recoveryTimeout)
 	}
 
-	r.given("the state stays UNKNOWN after each attempt", r.times("unknown"), stays)
-	r.expectFinal(given, "unknown refunds that the reconciliation settled", "1")
-	r.expectFinal(chosen, "unknown payments that the reconciliation settled", "0")
-	r.chosen("m1, credited and debited", creditList(r.Credits),
+	r.check("the state stays UNKNOWN after each attempt", r.times("unknown"), stays)
+	r.expectFinal("unknown refunds that the reconciliation settled", "1")
+	r.expectFinal("unknown payments that the reconciliation settled", "0")
+	r.check("m1, credited and debited", creditList(r.Credits),
 		fmt.Sprintf("%s to m1 for ev_7, %s to m1 for pay_7:cancel:SUCCEEDED", amount(p.Amount),
 			amount(-p.Amount)))
-	r.chosen("before the reconciliation: m1", r.snapshot("at night").Balances[merchant],
+	r.check("before the reconciliation: m1", r.snapshot("at night").Balances[merchant],
 		p.Opening+p.Amount)
-	r.expectBalance(chosen, p, 0)
-	r.chosen("notifications shown, for the payment and the refund", r.Notifications.Shown, 2)
+	r.expectBalance(p, 0)
+	r.check("notifications shown, for the payment and the refund", r.Notifications.Shown, 2)
 	r.expectViolation("none")
 }

@@ -119,7 +119,7 @@ var regionBranches = []scenario{{
 	measures:    []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
-		r.chosen("R2's forwarded request reaches R1", r.timesInStep("from api R2", "claim"),
+		r.check("R2's forwarded request reaches R1", r.timesInStep("from api R2", "claim"),
 			instants{p.CopyAt + p.Network})
 	},
 }, {
@@ -138,7 +138,7 @@ var regionBranches = []scenario{{
 	measures: []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
-		r.expectFinal(chosen, "K1's record is in", "the shared key store")
+		r.expectFinal("K1's record is in", "the shared key store")
 	},
 }, {
 	id:          "F2-single-writer",
@@ -150,8 +150,8 @@ var regionBranches = []scenario{{
 	measures:    []measure{credited},
 	expect: func(p Params, r *Result) {
 		expectClaims(p, r, false)
-		r.expectFinal(chosen, "K1's record is in", "the ledger's database")
-		r.chosen("R2 attempts its claim", r.timesInStep("A1′", "claim"), instants{p.CopyAt})
+		r.expectFinal("K1's record is in", "the ledger's database")
+		r.check("R2 attempts its claim", r.timesInStep("A1′", "claim"), instants{p.CopyAt})
 	},
 }, {
 	id:    "windows",
@@ -169,8 +169,6 @@ var regionBranches = []scenario{{
 // expectFailure checks the outcome of a Region failover. lostCharges and lostCredits are the
 // numbers of card charges and merchant credits to expect if the payment's SUCCEEDED state was not
 // replicated before the failure.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectFailure(lostCharges, lostCredits int) expectation {
 	return func(p Params, r *Result) {
 		// settled reports whether the payment's SUCCEEDED state reached the second Region (R2) before
@@ -186,12 +184,12 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 		}
 
 		want := []Charge{firstCharge(p), charge(p, "pay_7:R2:1", p.TakeoverAt+p.PSPLatency)}
-		r.expectCharges(given, want[:charges]...)
-		r.given("total charged", r.ChargedTotal, p.Amount*int64(charges))
+		r.expectCharges(want[:charges]...)
+		r.check("total charged", r.ChargedTotal, p.Amount*int64(charges))
 		requests := mapSlice(r.Charges, func(c Charge) int { return c.Requests })
-		r.given("requests with each key", requests, attempts[:charges])
-		r.given("credits", len(r.Credits), credits)
-		r.expectBalance(given, p, credits)
+		r.check("requests with each key", requests, attempts[:charges])
+		r.check("credits", len(r.Credits), credits)
+		r.expectBalance(p, credits)
 
 		// The message in R1's queue is delivered when that queue is reachable again. If the outbox row
 		// was not deleted in R2, R2 has sent and delivered the event before that.
@@ -200,9 +198,9 @@ func expectFailure(lostCharges, lostCredits int) expectation {
 			leftover = append(instants{p.TakeoverAt + 2*p.PSPLatency + 2*stepGap}, leftover...)
 		}
 
-		r.given("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
-		r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
-		r.expectResponse(chosen, "A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
+		r.check("deliveries from R2's queue and R1's backlog", r.times("receive"), leftover)
+		r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: 1})
+		r.expectResponse("A3, hours later, in R2", "A3", "201 SUCCEEDED", p.RetryAt)
 		violation := "none"
 		switch {
 		case charges > 1:
@@ -250,8 +248,6 @@ func claimSteps(p Params) []step {
 
 // expectClaims checks the outcome when two Regions, R1 and R2, receive the same payment request. both
 // is true if each Region is expected to succeed in claiming the request's idempotency key.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectClaims(p Params, r *Result, both bool) {
 	// The scenario also has an operator add p.OtherAmount to the balance of merchant m1 in R1.
 	calls, response, balance := 1, "409 in-progress", p.Opening+p.Amount+p.OtherAmount
@@ -263,13 +259,13 @@ func expectClaims(p Params, r *Result, both bool) {
 		credits, violation = 2, "double-credit"
 	}
 
-	r.expectResponse(given, "A1′, the network duplicate, in R2", "A1′", response, p.CopyAt)
-	r.expectCharges(given, firstCharge(p))
-	r.expectCredits(given, p, credits)
-	r.given("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
+	r.expectResponse("A1′, the network duplicate, in R2", "A1′", response, p.CopyAt)
+	r.expectCharges(firstCharge(p))
+	r.expectCredits(p, credits)
+	r.check("m1 in both Regions after replication", r.final("m1 in R1")+" "+r.final("m1 in R2"),
 		amount(balance)+" "+amount(balance))
-	r.expectRequests(chosen, calls)
-	r.chosen("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: int64(credits)})
+	r.expectRequests(calls)
+	r.check("notifications shown, alerts", r.Notifications, Notifications{Shown: 1, Alerts: int64(credits)})
 	r.expectViolation(violation)
 }
 
@@ -315,8 +311,6 @@ func windowSteps(p Params) []step {
 // second (R2). R2's queue, cache and Kafka-like log start empty, so they treat a duplicate event and a
 // duplicate reminder as new. The inbox is replicated, so the merchant must still be credited only
 // once.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectWindows(p Params, r *Result) {
 	// The relay sends the event twice to R1's queue, and then to R2's. R1's queue stores the second send
 	// only if its deduplication window has passed since the first.
@@ -326,7 +320,7 @@ func expectWindows(p Params, r *Result) {
 		{At: Seconds(p.RelayAgainAt), Event: "ev_7", Group: merchant, New: again},
 		{At: Seconds(p.TakeoverAt), Event: "ev_7", Group: merchant, New: true},
 	}
-	r.given("sends, the last to R2's queue", r.Sends, sends)
+	r.check("sends, the last to R2's queue", r.Sends, sends)
 
 	// Each stored send is delivered once: R1's two messages at WorkAt, and R2's after the takeover. If
 	// R1's queue dropped the second send, there is only one delivery at WorkAt.
@@ -335,17 +329,17 @@ func expectWindows(p Params, r *Result) {
 		deliveries = deliveries[1:]
 	}
 
-	r.given("deliveries", r.times("receive"), deliveries)
+	r.check("deliveries", r.times("receive"), deliveries)
 
 	// In R1, the duplicate reminder comes stepGap after the original. If RemindWindow is shorter than
 	// that, the original has already expired from the cache. R1's log detects the duplicate in either
 	// case.
 	known := choose(p.RemindWindow < stepGap, "new", "known") + " to the cache, known to the log"
-	r.given("duplicate reminder in R1", r.final("again in R1"), known)
-	r.given("duplicate reminder in R2", r.final("again in R2"),
+	r.check("duplicate reminder in R1", r.final("again in R1"), known)
+	r.check("duplicate reminder in R2", r.final("again in R2"),
 		"new to the cache, new to the log")
 	expectEnd(p, r)
-	r.given("total charged", r.ChargedTotal, p.Amount)
-	r.chosen("alerts", r.Notifications.Alerts, 1)
+	r.check("total charged", r.ChargedTotal, p.Amount)
+	r.check("alerts", r.Notifications.Alerts, 1)
 	r.expectViolation("none")
 }

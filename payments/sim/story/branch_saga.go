@@ -76,7 +76,7 @@ var sagaBranches = []scenario{{
 	program:     runSagaDeclined,
 	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
-		r.expectResponse(chosen, "A1", "A1", "409 UNDONE", 0)
+		r.expectResponse("A1", "A1", "409 UNDONE", 0)
 		expectFlight(p, r, "UNDONE", "FREE", 0,
 			"seat SUCCEEDED, charge FAILED, release SUCCEEDED")
 	},
@@ -90,8 +90,8 @@ var sagaBranches = []scenario{{
 	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
 		back := chargeSentAt(p) + 3*p.PSPLatency + 2*p.Network
-		r.expectResponse(chosen, "A1", "A1", "409 UNDONE", 0)
-		r.expectFinal(chosen, "refunds",
+		r.expectResponse("A1", "A1", "409 UNDONE", 0)
+		r.expectFinal("refunds",
 			fmt.Sprintf("re_1 (book_7:refund) %s at %s", amount(p.Amount), Seconds(back)))
 		expectFlight(p, r, "UNDONE", "FREE", 1,
 			"seat SUCCEEDED, charge SUCCEEDED, ticket FAILED, refund SUCCEEDED, release SUCCEEDED")
@@ -106,8 +106,8 @@ var sagaBranches = []scenario{{
 	program:     runSagaLostResponse,
 	measures:    []measure{charged, booked},
 	expect: func(p Params, r *Result) {
-		r.expectResponse(chosen, "A1, while the outcome is unknown", "A1", "202 RUNNING", 0)
-		r.expectResponse(chosen, "A2, the phone's retry", "A2", "201 COMPLETED", p.ClientTimeout)
+		r.expectResponse("A1, while the outcome is unknown", "A1", "202 RUNNING", 0)
+		r.expectResponse("A2, the phone's retry", "A2", "201 COMPLETED", p.ClientTimeout)
 		expectFlight(p, r, "COMPLETED", "SOLD", 2, bookedLog)
 	},
 }, {
@@ -124,7 +124,7 @@ var sagaBranches = []scenario{{
 	program:  runSagaCrash,
 	measures: []measure{charged, booked},
 	expect: func(p Params, r *Result) {
-		r.chosen("responses to the phone", len(r.Responses), 0)
+		r.check("responses to the phone", len(r.Responses), 0)
 		expectFlight(p, r, "COMPLETED", "SOLD", 2, bookedLog)
 	},
 }, {
@@ -149,14 +149,12 @@ const bookedLog = "seat SUCCEEDED, charge SUCCEEDED, ticket SUCCEEDED"
 
 // expectLateOriginal checks the booking whose seat reservation times out and reaches the airline
 // late. The saga must be undone and the seat free, whenever the reservation arrives.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectLateOriginal(p Params, r *Result) {
 	// The release, which undoes the reservation, reaches the airline at 2·Network + Deadline. A
 	// reservation that arrives earlier is made and then undone. One that arrives later is rejected.
 	late := choose(p.LateAt < 2*p.Network+p.Deadline, "done", "rejected, void")
-	r.expectFinal(chosen, "the delayed original", late)
-	r.expectResponse(chosen, "A1", "A1", "409 UNDONE", 0)
+	r.expectFinal("the delayed original", late)
+	r.expectResponse("A1", "A1", "409 UNDONE", 0)
 	expectFlight(p, r, "UNDONE", "FREE", 0,
 		"seat FAILED, release SUCCEEDED")
 }
@@ -164,18 +162,16 @@ func expectLateOriginal(p Params, r *Result) {
 // expectFlight checks the outcome of the flight booking saga: its final state, the seat's state,
 // the saga log and the card's charge. attempts is the number of requests for that charge, or 0 if
 // there is none.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectFlight(p Params, r *Result, state, seat string, attempts int, log string) {
 	var charges []Charge
 	if attempts > 0 {
 		charges = append(charges, charge(p, "book_7:charge", chargeSentAt(p)+p.PSPLatency))
 	}
 
-	r.expectFinal(chosen, "the saga", state)
-	r.expectFinal(chosen, "seat 12A", seat)
-	r.expectFinal(chosen, "the saga's log", log)
-	r.expectCharges(chosen, charges...)
-	r.expectTotal(chosen, p, len(charges))
-	r.expectRequests(chosen, attempts)
+	r.expectFinal("the saga", state)
+	r.expectFinal("seat 12A", seat)
+	r.expectFinal("the saga's log", log)
+	r.expectCharges(charges...)
+	r.expectTotal(p, len(charges))
+	r.expectRequests(attempts)
 }

@@ -208,9 +208,9 @@ var streamBranches = []scenario{{
 	steps:       copySteps,
 	measures:    []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
-		r.given("without a saved watermark",
+		r.check("without a saved watermark",
 			r.final("after the duplicate, without watermark-floor"), sinkWith(p, choose[int64](isLate(p), 2, 1)))
-		r.given("with a saved watermark", r.final("after the duplicate"), sinkWith(p, 1))
+		r.check("with a saved watermark", r.final("after the duplicate"), sinkWith(p, 1))
 	},
 }, {
 	id:       "processing-ttl",
@@ -245,9 +245,9 @@ var streamBranches = []scenario{{
 		if p.RestoreAt-savedAt(p) > sim.IDRetention {
 			want += p.Amount
 		}
-		r.given("by processing time", r.final("old changes again, without event-time-expiry"),
+		r.check("by processing time", r.final("old changes again, without event-time-expiry"),
 			"m1 "+amount(want))
-		r.given("by event time", r.final("old changes again"), sinkWith(p, 1))
+		r.check("by event time", r.final("old changes again"), sinkWith(p, 1))
 	},
 }, {
 	id:    "2pc-sink",
@@ -261,10 +261,10 @@ var streamBranches = []scenario{{
 	},
 	measures: []measure{sinkTotals},
 	expect: func(p Params, r *Result) {
-		r.expectFinal(given, "S2", sinkWith(p, 0))
-		r.expectFinal(given, "S4", sinkWith(p, 0))
-		r.expectFinal(given, "the next checkpoint", sinkWith(p, 1))
-		r.given("sink updates", r.times("sink"), instants{p.CheckpointAt, nextCheckpointAt(p)})
+		r.expectFinal("S2", sinkWith(p, 0))
+		r.expectFinal("S4", sinkWith(p, 0))
+		r.expectFinal("the next checkpoint", sinkWith(p, 1))
+		r.check("sink updates", r.times("sink"), instants{p.CheckpointAt, nextCheckpointAt(p)})
 	},
 }}
 
@@ -274,33 +274,29 @@ func sinkWith(p Params, n int64) string { return "m1 " + amount(p.Opening+n*p.Am
 // expectBrokenRestore checks the final totals of the correct stream job and of the one without the
 // safeguard named rule, whose expected output is broken.
 func expectBrokenRestore(p Params, r *Result, rule, broken string) {
-	r.given("S4, without the safeguard", r.final("S4, without "+rule), broken)
-	r.given("S4, with the safeguard", r.final("S4"), sinkWith(p, 1))
+	r.check("S4, without the safeguard", r.final("S4, without "+rule), broken)
+	r.check("S4, with the safeguard", r.final("S4"), sinkWith(p, 1))
 }
 
 // expectRestore checks the stream job's output totals at each step of a crash and restore. The
 // totals are named after the steps of [restoreSteps]: "c" is the first checkpoint, S1 and S2 follow
 // the two payments, S3 the restart and S4 the replay.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectRestore(p Params, r *Result) {
 	before, right := sinkWith(p, 0), sinkWith(p, 1)
-	r.given("checkpoint c", r.final("c"), before)
-	r.given("S1: pay_7's change is read", r.final("S1"), right)
-	r.given("S1: the sink is updated after stream_delay", slices.Contains(r.times("sink"), readAt(p)),
+	r.check("checkpoint c", r.final("c"), before)
+	r.check("S1: pay_7's change is read", r.final("S1"), right)
+	r.check("S1: the sink is updated after stream_delay", slices.Contains(r.times("sink"), readAt(p)),
 		true)
-	r.given("S2: version 1 counts a declined payment", r.final("S2"),
+	r.check("S2: version 1 counts a declined payment", r.final("S2"),
 		right+", m2 "+amount(p.DeclinedAmount))
-	r.given("S3: version 2 resets the sink", r.final("S3"), before)
-	r.given("S4: the replay", r.final("S4"), right)
-	r.given("P5: the sink", sinkList(r.snapshot("P5").Sink), right)
-	r.given("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
+	r.check("S3: version 2 resets the sink", r.final("S3"), before)
+	r.check("S4: the replay", r.final("S4"), right)
+	r.check("P5: the sink", sinkList(r.snapshot("P5").Sink), right)
+	r.check("the sink at the end", r.Sink, map[string]int64{merchant: p.Opening + p.Amount})
 }
 
 // expectHorizon checks that the stream job does not count a duplicate of the payment. It rejects
 // the duplicate as late if it is older than Params.Horizon, and otherwise recognizes its ID.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectHorizon(p Params, r *Result) {
 	// The job reads the duplicate once, and reports it either as late or as a duplicate ID. The list
 	// of times for the other kind of report stays empty.
@@ -308,7 +304,7 @@ func expectHorizon(p Params, r *Result) {
 	if isLate(p) {
 		late, duplicates = duplicates, late
 	}
-	r.given("rejected as late", r.times("late"), late)
-	r.given("deduplicated by ID", r.times("duplicate"), duplicates)
-	r.given("m1 after the duplicate", r.final("after the duplicate"), sinkWith(p, 1))
+	r.check("rejected as late", r.times("late"), late)
+	r.check("deduplicated by ID", r.times("duplicate"), duplicates)
+	r.check("m1 after the duplicate", r.final("after the duplicate"), sinkWith(p, 1))
 }

@@ -167,43 +167,37 @@ var formulaBranches = []scenario{{
 // expectGuarantee checks the number of charges of the compared design named approach. holds reports
 // whether the design should meet its timing condition, such as "key retention ≥ time of the last
 // retry". If so, it must make one charge. Otherwise it must make the given number of charges.
-//
-// A check is "given" if the specification prescribes its value, and "chosen" otherwise.
 func expectGuarantee(r *Result, approach string, holds bool, charges int) {
 	row := r.variant(approach)
 	got := choose(strings.HasSuffix(row.Why, " holds"), "holds", "fails")
-	r.chosen(approach+": guarantee", fmt.Sprintf("%s; charges: %d", got, len(row.Charges)),
+	r.check(approach+": guarantee", fmt.Sprintf("%s; charges: %d", got, len(row.Charges)),
 		choose(holds, "holds; charges: 1", fmt.Sprintf("fails; charges: %d", charges)))
 }
 
 // expectDeadlines checks each way of rejecting a delayed request: whether its deadline plus the
 // queue wait is below the client's timeout, and which charges result.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectDeadlines(p Params, r *Result) {
 	for _, w := range deadlinePolicies(p) {
 		row := r.variant(w.approach)
 		sum := p.Deadline + w.wait
 		holds := sum < p.ClientTimeout
-		r.given(w.approach+": deadline + wait < client timeout", row.Why,
+		r.check(w.approach+": deadline + wait < client timeout", row.Why,
 			inequality(sum, "<", p.ClientTimeout, holds))
 		charges := lateCharges(p, !w.stopped)
-		r.given(w.approach+": charges", chargeList(row.Charges), chargeList(charges))
+		r.check(w.approach+": charges", chargeList(row.Charges), chargeList(charges))
 		expectGuarantee(r, w.approach, holds, len(charges))
 	}
 }
 
 // expectRetention checks each way of detecting a late retry: whether its record is kept until the
 // retry, and that the card is charged twice only if the record has expired.
-//
-// A "given" check is one whose value the specification prescribes.
 func expectRetention(p Params, r *Result) {
 	expired := !predict(p, byID).keyRetained(p.RetryAt + p.Network)
 	for _, g := range guardsOf(p) {
 		row := r.variant(g.approach)
 		holds, charges := g.memory >= p.RetryAt, choose(expired && g.memory != deadline.Forever, 2, 1)
-		r.given(g.approach+": retention ≥ horizon", row.Why, inequality(g.memory, "≥", p.RetryAt, holds))
-		r.given(g.approach+": charged", dollars(row.ChargedTotal), dollars(p.Amount*int64(charges)))
+		r.check(g.approach+": retention ≥ horizon", row.Why, inequality(g.memory, "≥", p.RetryAt, holds))
+		r.check(g.approach+": charged", dollars(row.ChargedTotal), dollars(p.Amount*int64(charges)))
 		expectGuarantee(r, g.approach, holds, charges)
 	}
 }

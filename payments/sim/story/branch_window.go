@@ -176,10 +176,10 @@ var reminderBranches = []scenario{{
 	},
 	expect: func(p Params, r *Result) {
 		sent := choose(p.RemindAgainAt > p.RemindWindow, 2, 1)
-		r.expectFinal(given, "cache up: reminders sent", sent)
-		r.expectFinal(given, "cache up: counted against the cap", sent)
-		r.expectFinal(given, "cache down: reminders sent", 2)
-		r.expectFinal(given, "cache down: counted against the cap", 2)
-		r.chosen("alerts on the phone", r.Notifications.Alerts, sent+2)
+		r.expectFinal("cache up: reminders sent", sent)
+		r.expectFinal("cache up: counted against the cap", sent)
+		r.expectFinal("cache down: reminders sent", 2)
+		r.expectFinal("cache down: counted against the cap", 2)
+		r.check("alerts on the phone", r.Notifications.Alerts, sent+2)
 	},
 }}

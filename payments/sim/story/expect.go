@@ -9,69 +9,63 @@ import (
 )
 
 // check adds an expectation to r. Values are compared by their text representation.
-func (r *Result) check(given bool, what string, got, want any) {
+func (r *Result) check(what string, got, want any) {
 	g, w := fmt.Sprint(got), fmt.Sprint(want)
-	r.Checks = append(r.Checks, Check{What: what, Given: given, Got: g, Want: w, OK: g == w})
+	r.Checks = append(r.Checks, Check{What: what, Got: g, Want: w, OK: g == w})
 }
-
-// given adds an expectation that the reference scenario prescribes. The report marks it [G].
-func (r *Result) given(what string, got, want any) { r.check(given, what, got, want) }
-
-// chosen adds an expectation about behavior that the reference scenario leaves open.
-func (r *Result) chosen(what string, got, want any) { r.check(chosen, what, got, want) }
 
 // expectResponse checks the response to the request with the given label. want is its summary, such
 // as "409 in-progress", and at its Response.At.
-func (r *Result) expectResponse(given bool, what, request, want string, at time.Duration) {
-	r.check(given, what, r.response(request), want+" at "+Seconds(at).String())
+func (r *Result) expectResponse(what, request, want string, at time.Duration) {
+	r.check(what, r.response(request), want+" at "+Seconds(at).String())
 }
 
 // expectCharges checks the charges that the provider made. want may be in any order.
-func (r *Result) expectCharges(given bool, want ...Charge) {
-	r.check(given, "charges", chargeList(r.Charges), chargeList(sortCharges(want)))
+func (r *Result) expectCharges(want ...Charge) {
+	r.check("charges", chargeList(r.Charges), chargeList(sortCharges(want)))
 }
 
 // expectTotal checks that the card was charged the payment's amount n times.
-func (r *Result) expectTotal(given bool, p Params, n int) {
-	r.check(given, "total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(n)))
+func (r *Result) expectTotal(p Params, n int) {
+	r.check("total charged", dollars(r.ChargedTotal), dollars(p.Amount*int64(n)))
 }
 
 // expectRequests checks how many requests the provider received with the keys of its charges.
-func (r *Result) expectRequests(given bool, want int) {
+func (r *Result) expectRequests(want int) {
 	_, got := sumCharges(r.Charges)
-	r.check(given, "requests with the charge's key", got, want)
+	r.check("requests with the charge's key", got, want)
 }
 
 // expectTransitions checks the state changes of the first payment (pay_7).
-func (r *Result) expectTransitions(given bool, what string, want ...Transition) {
+func (r *Result) expectTransitions(what string, want ...Transition) {
 	got := first(r.Payments, func(p Payment) bool { return p.ID == "pay_7" }).Transitions
-	r.check(given, what, transitionList(got...), transitionList(want...))
+	r.check(what, transitionList(got...), transitionList(want...))
 }
 
 // expectPayments checks the payments' final states, given as "pay_7 VOID, pay_9 SUCCEEDED".
 func (r *Result) expectPayments(want string) {
 	got := listOf(r.Payments, func(p Payment) string { return p.ID + " " + p.State })
-	r.chosen("payments in the ledger", got, want)
+	r.check("payments in the ledger", got, want)
 }
 
 // expectCredits checks that the first payment's event credited the merchant n times.
-func (r *Result) expectCredits(given bool, p Params, n int) {
+func (r *Result) expectCredits(p Params, n int) {
 	want := []Credit{{Merchant: merchant, Amount: p.Amount, Event: "ev_7"}}
-	r.check(given, "credits", creditList(r.Credits), creditList(slices.Repeat(want, n)))
+	r.check("credits", creditList(r.Credits), creditList(slices.Repeat(want, n)))
 }
 
 // expectBalance checks that the merchant's balance has grown by n payments.
-func (r *Result) expectBalance(given bool, p Params, n int) {
-	r.check(given, "final balance of m1", r.Balances[merchant], p.Opening+p.Amount*int64(n))
+func (r *Result) expectBalance(p Params, n int) {
+	r.check("final balance of m1", r.Balances[merchant], p.Opening+p.Amount*int64(n))
 }
 
 // expectFinal checks the named entry of r.Finals.
-func (r *Result) expectFinal(given bool, name string, want any) {
-	r.check(given, name, r.final(name), want)
+func (r *Result) expectFinal(name string, want any) {
+	r.check(name, r.final(name), want)
 }
 
 // expectViolation checks the first invariant violation that the simulator detected, or "none".
-func (r *Result) expectViolation(want string) { r.chosen("invariant violation", r.Violation, want) }
+func (r *Result) expectViolation(want string) { r.check("invariant violation", r.Violation, want) }
 
 // charge returns the expected charge of the payment's amount with the given key and time.
 func charge(p Params, key string, at time.Duration) Charge {

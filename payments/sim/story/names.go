@@ -91,13 +91,18 @@ func (n *names) show(text string) string {
 // key returns the display form of a provider's idempotency key: the ID that it derives from and the call,
 // such as pay_7:charge.
 func (n *names) key(key string) string {
-	installation, _, _ := retrytype.CutInstallation(n.prefix)
 	for _, k := range n.known {
-		if key != "" && key == installation.ProviderKey(retrytype.ID(k.ID), retrytype.KeyCompact) {
+		if key != "" && key == n.providerKey(k.ID) {
 			return k.Name + choose(strings.HasPrefix(k.ID, "ref_"), ":refund", ":charge")
 		}
 	}
 	return n.show(key)
+}
+
+// providerKey returns the idempotency key that the provider receives for the payment or refund id.
+func (n *names) providerKey(id string) string {
+	installation, _, _ := retrytype.CutInstallation(n.prefix)
+	return installation.ProviderKey(retrytype.ID(id), retrytype.KeyCompact)
 }
 
 // list returns all display names with their IDs: keys first, then payments, then the rest.
@@ -110,7 +115,7 @@ func (n *names) list() []Name {
 	var payments, rest []Name
 	for _, k := range n.known {
 		if strings.HasPrefix(k.ID, "pay_") && strings.HasPrefix(k.Name, "pay_") {
-			payments = append(payments, k, Name{k.Name + ":charge", k.ID + ":charge"})
+			payments = append(payments, k, Name{k.Name + ":charge", n.providerKey(k.ID)})
 		} else {
 			rest = append(rest, k)
 		}

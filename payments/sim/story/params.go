@@ -39,9 +39,6 @@ type Parameter struct {
 	Unit string `json:"unit"`
 	// Default is the default value, in the syntax of --set.
 	Default string `json:"default"`
-	// Given reports whether the project's acceptance specification (the reference scenario)
-	// prescribes the default.
-	Given bool `json:"given"`
 	// About is a one-line description.
 	About string `json:"about"`
 }
@@ -49,7 +46,6 @@ type Parameter struct {
 // field binds a parameter name and its default to a field of Params.
 type field struct {
 	name, initial string
-	given         bool
 	value         any // a *time.Duration or an integer
 	about         string
 }
@@ -72,130 +68,124 @@ func (p *Params) fields() []field {
 	return append(p.commonFields(), p.branchFields()...)
 }
 
-// A parameter's default or an expected value is given if the project's acceptance specification (the
-// reference scenario) prescribes it, and chosen otherwise.
-const given, chosen = true, false
-
 // commonFields returns the parameters that many scenarios share. Each entry has a name, a default,
-// the origin of that default, the field and a description. The origin is given if the specification
-// prescribes the default, and chosen otherwise.
+// the field and a description.
 func (p *Params) commonFields() []field {
 	return []field{
-		{"amount", "3000", given, integer{&p.Amount, minCharge, minorUnits}, "payment amount"},
-		{"balance", "12000", given, integer{&p.Opening, 0, minorUnits}, "opening balance of merchant m1"},
-		{"other_amount", "3500", given, integer{&p.OtherAmount, minCharge, minorUnits},
+		{"amount", "3000", integer{&p.Amount, minCharge, minorUnits}, "payment amount"},
+		{"balance", "12000", integer{&p.Opening, 0, minorUnits}, "opening balance of merchant m1"},
+		{"other_amount", "3500", integer{&p.OtherAmount, minCharge, minorUnits},
 			"amount sent with a reused idempotency key (branch 3d), or of a manual balance correction (branch F2)"},
-		{"network", "0.02", given, &p.Network, "one-way latency from phone to load balancer"},
-		{"psp_latency", "0.26", chosen, &p.PSPLatency,
+		{"network", "0.02", &p.Network, "one-way latency from phone to load balancer"},
+		{"psp_latency", "0.26", &p.PSPLatency,
 			"one-way latency from API to payment provider (PSP)"},
-		{"client_timeout", "10", given, &p.ClientTimeout,
+		{"client_timeout", "10", &p.ClientTimeout,
 			"time the phone waits before retrying"},
-		{"deadline", "5", given, &p.Deadline,
+		{"deadline", "5", &p.Deadline,
 			"server-side request timeout, counted from the request's arrival at the load balancer"},
-		{"margin", "1", given, &p.Margin,
+		{"margin", "1", &p.Margin,
 			"extra wait, to allow for clock skew, before an expired lease is taken over"},
-		{"key_window", "3600", given, &p.KeyWindow,
+		{"key_window", "3600", &p.KeyWindow,
 			"how long the service keeps the response for an idempotency key"},
-		{"key_memory", "86400", given, &p.KeyMemory,
+		{"key_memory", "86400", &p.KeyMemory,
 			"how long the payment provider keeps an idempotency key"},
-		{"queue_window", "300", given, &p.QueueWindow,
+		{"queue_window", "300", &p.QueueWindow,
 			"how long after a send the queue drops duplicates of that message"},
-		{"visibility", "30", given, &p.Visibility,
+		{"visibility", "30", &p.Visibility,
 			"how long the queue waits before it redelivers an unacknowledged message (visibility timeout)"},
-		{"copy_at", "0.45", given, &p.CopyAt,
+		{"copy_at", "0.45", &p.CopyAt,
 			"when a network duplicate of the first payment request (A1 in the timeline) arrives"},
-		{"resolve_at", "11", given, &p.ResolveAt,
+		{"resolve_at", "11", &p.ResolveAt,
 			"when recovery of unknown outcomes (the resolver) runs"},
-		{"sweep_at", "8", chosen, &p.SweepAt,
+		{"sweep_at", "8", &p.SweepAt,
 			"when recovery runs after a server crash (branches 3b and 3b-sweep)"},
-		{"relay_at", "12", chosen, &p.RelayAt,
+		{"relay_at", "12", &p.RelayAt,
 			"when the outbox relay first sends the payment's event"},
-		{"relay_again_at", "14", given, &p.RelayAgainAt,
+		{"relay_again_at", "14", &p.RelayAgainAt,
 			"when the restarted outbox relay sends the payment's event again"},
-		{"relay_last_at", "400", chosen, &p.RelayLastAt,
+		{"relay_last_at", "400", &p.RelayLastAt,
 			"when the outbox relay sends the payment's event a third time and a worker receives it"},
-		{"relay_lease", "1.5", chosen, &p.RelayLease,
+		{"relay_lease", "1.5", &p.RelayLease,
 			"how long the outbox relay holds an event before it may be claimed and sent again"},
-		{"webhook_at", "12.5", chosen, &p.WebhookAt,
+		{"webhook_at", "12.5", &p.WebhookAt,
 			"when the payment provider's webhook arrives (10.5 in branch W)"},
-		{"webhook_again_at", "10.9", given, &p.WebhookAgainAt,
+		{"webhook_again_at", "10.9", &p.WebhookAgainAt,
 			"when the payment provider's webhook is redelivered (branch W)"},
-		{"work_at", "14.5", given, &p.WorkAt,
+		{"work_at", "14.5", &p.WorkAt,
 			"when a worker first receives the payment's event; it is redelivered after the visibility timeout"},
-		{"queued_until", "12", given, &p.QueuedUntil,
+		{"queued_until", "12", &p.QueuedUntil,
 			"when the delayed first request leaves the server's queue (branches naive and D-*)"},
-		{"hand_over", "0.02", chosen, &p.HandOver,
+		{"hand_over", "0.02", &p.HandOver,
 			"delay between a queued request leaving the server's queue and starting to run"},
-		{"retry_at", "7200", given, &p.RetryAt,
+		{"retry_at", "7200", &p.RetryAt,
 			"when the buyer sends the last retry of the payment request (A3 in the timeline)"},
-		{"wake_at", "12", chosen, &p.WakeAt,
+		{"wake_at", "12", &p.WakeAt,
 			"when the API server that paused in the middle of a request resumes (branch 3c)"},
-		{"lag", "1", given, &p.Lag, "replication lag between Regions"},
-		{"stream_delay", "4", given, &p.StreamDelay,
+		{"lag", "1", &p.Lag, "replication lag between Regions"},
+		{"stream_delay", "4", &p.StreamDelay,
 			"delay until a ledger commit reaches the stream job that sums payments by merchant"},
-		{"horizon", "7200", given, &p.Horizon,
+		{"horizon", "7200", &p.Horizon,
 			"age beyond which the stream job that sums payments rejects an event as late"},
 	}
 }
 
 // branchFields returns the parameters that only a few scenarios (branches) use. Each entry has a
-// name, a default, the origin of that default, the field and a description. The origin is given if
-// the specification prescribes the default, and chosen otherwise.
+// name, a default, the field and a description.
 func (p *Params) branchFields() []field {
 	return []field{
-		{"shed_after", "2", given, &p.ShedAfter,
+		{"shed_after", "2", &p.ShedAfter,
 			"longest queue wait before load shedding rejects a request (branch formula-2)"},
-		{"ask_at", "10", chosen, &p.StatusCheckAt,
+		{"ask_at", "10", &p.StatusCheckAt,
 			"when the phone checks the payment's status (branch D-race; other D branches use client_timeout)"},
-		{"row_after", "0.02", chosen, &p.RowAfter,
+		{"row_after", "0.02", &p.RowAfter,
 			"delay between the first request claiming its key and inserting its payment row (branch D-race)"},
-		{"cancel_at", "20", chosen, &p.CancelAt,
+		{"cancel_at", "20", &p.CancelAt,
 			"when the buyer requests the refund (branch refund)"},
-		{"ask_every", "60", chosen, &p.RecoveryInterval,
+		{"ask_every", "60", &p.RecoveryInterval,
 			"interval between retries of a refund whose outcome is unknown (branch refund)"},
-		{"retry_budget", "3", chosen, integer{&p.RetryBudget, 1, plainNumber},
+		{"retry_budget", "3", integer{&p.RetryBudget, 1, plainNumber},
 			"retries of a refund with an unknown outcome before an operator is alerted (branch refund)"},
-		{"reconcile_at", "86400", chosen, &p.ReconcileAt,
+		{"reconcile_at", "86400", &p.ReconcileAt,
 			"when the ledger is reconciled with the payment provider's records (branch refund)"},
-		{"first_number", "41", given, integer{&p.FirstNumber, 1, plainNumber},
+		{"first_number", "41", integer{&p.FirstNumber, 1, plainNumber},
 			"sequence number that the phone gives its first action (branches V and reinstall)"},
-		{"unlike_at", "3", chosen, &p.UnlikeAt,
+		{"unlike_at", "3", &p.UnlikeAt,
 			"when the user withdraws a like of a social media post (branch V)"},
-		{"reinstall_at", "8", chosen, &p.ReinstallAt,
+		{"reinstall_at", "8", &p.ReinstallAt,
 			"when the phone app is reinstalled and loses its idempotency key (branch reinstall)"},
-		{"parse_at", "1", chosen, &p.ParseAt,
+		{"parse_at", "1", &p.ParseAt,
 			"when the job that parses an email is first delivered; it is redelivered twice (branch M)"},
-		{"move_at", "10", chosen, &p.MoveAt,
+		{"move_at", "10", &p.MoveAt,
 			"when the user moves an email from the inbox to the archive (branch M)"},
-		{"delete_at", "40", chosen, &p.DeleteAt, "when the user deletes the email (branch M)"},
-		{"resume_at", "20", chosen, &p.ResumeAt,
+		{"delete_at", "40", &p.DeleteAt, "when the user deletes the email (branch M)"},
+		{"resume_at", "20", &p.ResumeAt,
 			"when a second server resumes the crashed booking saga (branch saga-crash)"},
-		{"late_at", "60", chosen, &p.LateAt,
+		{"late_at", "60", &p.LateAt,
 			"when the delayed seat reservation reaches the airline (branch saga-late)"},
-		{"remind_again_at", "21600", chosen, &p.RemindAgainAt,
+		{"remind_again_at", "21600", &p.RemindAgainAt,
 			"when the same overdue-invoice reminder is requested a second time (branch window)"},
-		{"remind_window", "86400", chosen, &p.RemindWindow,
+		{"remind_window", "86400", &p.RemindWindow,
 			"how long duplicates of an overdue-invoice reminder are dropped (branch window)"},
-		{"fail_at", "12.1", chosen, &p.FailAt,
+		{"fail_at", "12.1", &p.FailAt,
 			"when the first Region fails (branches F, F-* and windows)"},
-		{"takeover_at", "30", chosen, &p.TakeoverAt,
+		{"takeover_at", "30", &p.TakeoverAt,
 			"when the second Region takes over from the failed one"},
-		{"back_at", "60", chosen, &p.BackAt, "when the failed Region's queue is reachable again"},
-		{"declined_amount", "500", given, integer{&p.DeclinedAmount, minCharge, minorUnits},
+		{"back_at", "60", &p.BackAt, "when the failed Region's queue is reachable again"},
+		{"declined_amount", "500", integer{&p.DeclinedAmount, minCharge, minorUnits},
 			"amount of a declined payment that version 1 of the stream job wrongly adds to its totals"},
-		{"decline_at", "13", chosen, &p.DeclineAt,
+		{"decline_at", "13", &p.DeclineAt,
 			"when the buyer sends a payment that is declined (stream branches)"},
-		{"checkpoint_at", "10", chosen, &p.CheckpointAt,
+		{"checkpoint_at", "10", &p.CheckpointAt,
 			"when the stream job starts and writes its first checkpoint"},
-		{"checkpoint_every", "60", chosen, &p.CheckpointEvery,
+		{"checkpoint_every", "60", &p.CheckpointEvery,
 			"interval between the stream job's checkpoints"},
-		{"crash_at", "20", chosen, &p.CrashAt,
+		{"crash_at", "20", &p.CrashAt,
 			"when the stream job that sums payments by merchant crashes"},
-		{"restore_at", "21", chosen, &p.RestoreAt,
+		{"restore_at", "21", &p.RestoreAt,
 			"when the stream job restarts from its last checkpoint, as the fixed version 2"},
-		{"late_copy_at", "7300", chosen, &p.LateCopyAt,
+		{"late_copy_at", "7300", &p.LateCopyAt,
 			"when the stream job receives a duplicate of the payment (branches horizon and no-floor)"},
-		{"seed", "1", chosen, integer{&p.Seed, 0, plainNumber}, "random seed for choices that the scenario leaves open"},
+		{"seed", "1", integer{&p.Seed, 0, plainNumber}, "random seed for choices that the scenario leaves open"},
 	}
 }
 
@@ -227,7 +217,7 @@ func ParametersOf(id string) ([]Parameter, error) {
 func (p Params) list() []Parameter {
 	return mapSlice(p.fields(), func(f field) Parameter {
 		text, unit := f.show()
-		return Parameter{Name: f.name, Unit: unit, Default: text, Given: f.given, About: f.about}
+		return Parameter{Name: f.name, Unit: unit, Default: text, About: f.about}
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -363,7 +364,7 @@ func TestResult_TextIncludesAllSections(t *testing.T) {
 
 	story.Summary(&out, all)
 	for _, want := range []string{"$42.00", "$84.00", "resolver", "Snapshots", "pay_7:charge",
-		"With amount = 4200.", "✓ [G]", "[G] values match", "two-phase commit", "16,200"} {
+		"With amount = 4200.", "✓ charges", "expected values match", "two-phase commit", "16,200"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output does not contain %q", want)
 		}
@@ -381,6 +382,22 @@ func TestResult_TextIncludesAllSections(t *testing.T) {
 	story.Summary(&out, all)
 	if !strings.Contains(out.String(), "✗") || !strings.Contains(out.String(), "expected") {
 		t.Error("output does not show the failed expectation")
+	}
+}
+
+func TestRun_ListsTheKeyThatTheProviderReceives(t *testing.T) {
+	t.Parallel()
+	result, err := story.Run("main")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	i := slices.IndexFunc(result.IDs, func(n story.Name) bool { return n.Name == "pay_7:charge" })
+	if i < 0 {
+		t.Fatalf("got the IDs %v, want the key of the charge among them", result.IDs)
+	}
+	if key := result.IDs[i].ID; len(key) != 26 || strings.Contains(key, "pay_") {
+		t.Errorf("got the key %q, want 26 opaque characters", key)
 	}
 }
 

@@ -298,12 +298,9 @@ type Name struct {
 // parameters) with the observed one (Got).
 type Check struct {
 	What string `json:"what"`
-	// Given reports whether the project's acceptance specification (the reference scenario)
-	// prescribes the expected value.
-	Given bool   `json:"given"`
-	Got   string `json:"got"`
-	Want  string `json:"want"`
-	OK    bool   `json:"ok"`
+	Got  string `json:"got"`
+	Want string `json:"want"`
+	OK   bool   `json:"ok"`
 }
 
 // summary formats the status, error code and state.

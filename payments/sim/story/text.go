@@ -30,10 +30,9 @@ func (r *Result) Text(out io.Writer) {
 		w.line("  Fixed:  %s", fix)
 	}
 	r.idTable(w)
-	w.line("\nExpectations, computed from the parameters ([G]: prescribed by the reference scenario)")
+	w.line("\nExpectations, computed from the parameters")
 	for _, c := range r.Checks {
-		w.line("  %s %s %s: %s%s", choose(c.OK, "✓", "✗"), choose(c.Given, "[G]", "   "), c.What, c.Got,
-			choose(c.OK, "", " — expected "+c.Want))
+		w.line("  %s %s: %s%s", choose(c.OK, "✓", "✗"), c.What, c.Got, choose(c.OK, "", " — expected "+c.Want))
 	}
 
 	w.line("")
@@ -225,22 +224,18 @@ func Summary(out io.Writer, results []Result) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	w := writer{table}
 	w.line("branch\tok\tviolation\tresult\tfixed\tscenario")
-	given, met, all := 0, 0, 0
+	met, all := 0, 0
 	for _, r := range results {
 		w.line("%s\t%s\t%s\t%s\t%s\t%s", r.ID, choose(r.OK, "✓", "✗"), r.Violation, r.Figure, r.fix(), r.Title)
 		for _, c := range r.Checks {
 			all++
-			if c.Given {
-				given++
-				if c.OK {
-					met++
-				}
+			if c.OK {
+				met++
 			}
 		}
 	}
 
 	_ = table.Flush() // as with every line, a failed write cannot be reported
 
-	writer{out}.line("\n%d branches; %d of %d [G] values match; %d expectations in total.", len(results), met,
-		given, all)
+	writer{out}.line("\n%d branches; %d of %d expected values match.", len(results), met, all)
 }

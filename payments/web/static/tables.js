@@ -47,7 +47,7 @@ export function checks(list) {
   at('checked').className = `badge ${met === list.length ? 'done' : 'failed'}`;
   at('checks').replaceChildren(...list.map((c) => element('li', { class: c.ok ? 'ok' : 'failed' },
     element('b', {}, c.ok ? '✓ ' : '✗ '),
-    element('span', {}, `${c.what}: `, element('em', {}, c.got), c.ok ? '' : `, expected ${c.want}`, c.given ? element('small', {}, ' given') : ''))));
+    element('span', {}, `${c.what}: `, element('em', {}, c.got), c.ok ? '' : `, expected ${c.want}`))));
 }
 
 export function ways(list = []) {
