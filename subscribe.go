@@ -112,6 +112,9 @@ type SubscriptionConfig struct {
 	// acknowledged without a transaction or, without Config.Queue, never stored. During a deployment
 	// that adds a type, old replicas leave its messages to new ones. Nil means all types, and an empty
 	// list is an error.
+	//
+	// A message without a type is dead-lettered, unless retryproof published it. To handle such
+	// messages, add "" to the list.
 	Types []string
 
 	// MaxAttempts is the number of attempts after which a failing message is dead-lettered. Only an error

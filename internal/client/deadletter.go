@@ -64,7 +64,8 @@ var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not 
 // It must not be called in a transaction.
 //
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
-// not a duplicate. One that is older than Config.Retention.Inbox is rejected, unless force is set.
+// not a duplicate. One that is older than Config.Retention.Inbox, or lacks the type that the
+// subscription selects by, is rejected unless force is set.
 func (c *Client) redrive(ctx context.Context, subscription, id string, body []byte, force bool) error {
 	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
 	if _, nested := c.Tx(ctx); nested {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -31,6 +32,13 @@ var (
 		Code:    retrytype.CodePermanent,
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or set SubscriptionConfig.MessageID",
+	}
+	errNoType = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "the message has no type, so SubscriptionConfig.Types cannot select it",
+		Hint: `send the CloudEvents type as a header, or add "" to Types; ` +
+			`to handle this message anyway, redrive it with --force or "Override the checks"`,
 	}
 	errTooOld = &retrytype.Error{
 		Outcome: retrytype.NotDone,
@@ -54,10 +62,8 @@ func (b *batchCall) run(ctx context.Context) error {
 		m := newMessage(d.Message, d.Attempt)
 		m.SentAt, m.Consumer = d.SentAt, b.identity
 
-		// Client.ignored has already removed the types that no release subscribes to. So if this
-		// release does not handle the type, a newer release may.
-		if !b.Types.Has(m.Type) {
-			return inbox.ErrUnknownType
+		if err := b.checkType(d.Message); err != nil {
+			return err
 		}
 
 		if b.MessageID != nil {
@@ -101,6 +107,25 @@ func (b *batchCall) run(ctx context.Context) error {
 		return retrytype.Reject(retrytype.CodePermanent, "the subscriber returned a Failure", err)
 	}
 	return err
+}
+
+// checkType returns an error unless the subscription's handler should get m.
+func (b *batchCall) checkType(m queue.Message) error {
+	if b.Types.Has(m.Type) {
+		return nil
+	}
+
+	// Client.ignored has already removed the types that no release subscribes to. So if this
+	// release does not handle the type, a newer release may.
+	if !lacksType(m) {
+		return inbox.ErrUnknownType
+	}
+
+	// The handler may rely on getting only its types, so an operator must vouch for the message.
+	if !b.batch.Forced {
+		return errNoType
+	}
+	return nil
 }
 
 // blame marks message i as the one being handled, so that the consumer attributes a later error or

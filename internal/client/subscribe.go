@@ -51,6 +51,17 @@ func newMessage(m queue.Message, attempt int) core.Message {
 	return message
 }
 
+// lacksType reports whether m is from another producer and has no type, so that it is unknown whether
+// a subscription wants it. The type may be in the body, or in a header that is not read. An event that
+// retryproof has published without a type is known to have none.
+func lacksType(m queue.Message) bool {
+	if m.Type != "" {
+		return false
+	}
+	_, _, published := retrytype.CutInstallation(m.ID)
+	return !published
+}
+
 // Subscription holds the handler and the configuration of retryproof.Client.Subscribe.
 type Subscription struct {
 	Handle func(ctx context.Context, tx any, m core.Message) error
@@ -216,7 +227,7 @@ func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled in
 func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) ([]queue.Delivery, error) {
 	var others []queue.Delivery
 	for _, d := range all {
-		if !s.Types.Has(d.Type) {
+		if !s.Types.Has(d.Type) && !lacksType(d.Message) {
 			others = append(others, d)
 		}
 	}

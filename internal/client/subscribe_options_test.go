@@ -9,6 +9,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -158,4 +159,40 @@ func TestWithPreload_PassesItsContextToEachHandler(t *testing.T) {
 		a.WantBalance("paid", 60)
 		a.WantBalance("bad", 0)
 	})
+}
+
+func TestTypes_OtherProducersMessageWithoutTypeIsDeadLettered(t *testing.T) {
+	t.Parallel()
+	config := retryproof.SubscriptionConfig{Types: []string{"placed"}, BatchSize: 8}
+	s := apptest.NewSubscriber(t, nil, config)
+	s.Drain()
+	s.Must(s.Queue.Send(t.Context(),
+		queue.Message{ID: "1", Group: "g", Type: "placed"},
+		queue.Message{ID: "2", Group: "g", Type: "viewed"},
+		queue.Message{ID: "3", Group: "g"},
+		queue.Message{ID: "4", Group: "g", Type: "placed"},
+	))
+	s.Must(s.PublishInTx(nil, ofTypes("")...)) // its publisher has chosen to give it no type
+
+	s.Drain()
+	letter := s.Want(2, 0, 1)[0]
+	apptest.Equal(s, "dead letter", letter.Message.ID, "3")
+
+	// The message still has no type, so only an operator can state that the handler should get it.
+	err := s.Control().Redrive(t.Context(), "billing", letter.ID, nil, false)
+	s.WantError(err, retrytype.NotDone, retrytype.CodePermanent)
+	s.Want(2, 0, 1)
+
+	s.Must(s.Control().Redrive(t.Context(), "billing", letter.ID, nil, true))
+	s.Want(3, 0, 0)
+}
+
+func TestTypes_EmptyNameSelectsMessagesWithoutType(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewSubscriber(t, nil, retryproof.SubscriptionConfig{Types: []string{"placed", ""}})
+	s.Drain()
+	s.Send("a1", "")
+
+	s.Drain()
+	s.Want(1, 0, 0)
 }

@@ -51,7 +51,8 @@ type Batch struct {
 	// FallbackID is the ID used for deduplication when a redriven dead letter has no message ID.
 	FallbackID string
 
-	// Forced reports that an operator has accepted that a redriven dead letter may be handled twice.
+	// Forced reports that an operator has accepted that a redriven dead letter may be handled twice,
+	// or without a type.
 	Forced bool
 
 	// First is set by a successful handler. First[i] is false if Deliveries[i] was a duplicate.
