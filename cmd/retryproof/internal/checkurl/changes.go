@@ -22,16 +22,19 @@ const maxVariants = 40
 // variant is a way to change one part of the request, such as one body field, to test how the
 // server treats a different request with the same idempotency key.
 type variant struct {
-	name   string
-	apply  func(*trial, request) request
-	field  field
-	query  bool // the changed field is a query parameter, not part of the body
-	unique bool // the variant gives the {unique} placeholder a new value
+	name     string
+	apply    func(*trial, request) request
+	field    field
+	unique   bool // the variant gives the {unique} placeholder a new value
+	prepared bool // the variant gives the {prepared} placeholder a new value
+
+	// outsideBody reports that the change is in the URL or a header, by which a server may scope its keys.
+	outsideBody bool
 }
 
 // variants returns the changes used to test a reused idempotency key: one for each body field and
-// query parameter, and one that replaces the body with --other-body. It skips the fields named by
-// --ignore-field and the one that holds the key.
+// query parameter, one for {prepared}, and one that replaces the body with --other-body. It skips
+// the fields named by --ignore-field and the one that holds the key.
 func (r *recipe) variants() []variant {
 	var all []variant
 	if r.OtherBody != "" {
@@ -42,9 +45,14 @@ func (r *recipe) variants() []variant {
 	}
 
 	body := bodyFields(r.Body, r.Headers["Content-Type"])
+	fields := slices.Concat(body, queryFields(r.URL))
+	if v, ok := r.preparedVariant(fields); ok {
+		all = append(all, v)
+	}
+
 	path, _, _ := strings.Cut(r.URL, "?")
-	for i, f := range slices.Concat(body, queryFields(r.URL)) {
-		v := variant{name: f.path, field: f, query: i >= len(body), unique: strings.Contains(f.value, uniqueMark)}
+	for i, f := range fields {
+		v := variant{name: f.path, field: f, outsideBody: i >= len(body), unique: strings.Contains(f.value, uniqueMark)}
 		// A new {unique} value would also change a path that contains it, and so address another
 		// resource.
 		if r.ignores(f) || f.null() || strings.Contains(f.value, keyMark) ||
@@ -52,17 +60,15 @@ func (r *recipe) variants() []variant {
 			continue
 		}
 
-		if hasPrepared(f.value) && hasPrepared(path) {
-			continue
+		if hasPrepared(f.value) {
+			continue // preparedVariant changes it
 		}
 
 		v.apply = func(t *trial, req request) request {
 			switch {
-			case hasPrepared(f.value):
-				req.prepared = t.prepare(uuid.NewString())
 			case v.unique:
 				req.unique = uuid.NewString()
-			case v.query:
+			case v.outsideBody:
 				req.url = f.set(req.url, f.changed())
 			default:
 				req.body = f.set(req.body, f.changed())
@@ -75,10 +81,39 @@ func (r *recipe) variants() []variant {
 	return all
 }
 
+// preparedVariant returns the change that prepares a second cart, wherever the request names its cart.
+// fields are those of the body and the query. It returns false without --prepare, or if --ignore-field
+// names the field that holds {prepared}.
+func (r *recipe) preparedVariant(fields []field) (variant, bool) {
+	if r.Prepare == "" {
+		return variant{}, false
+	}
+
+	v := variant{name: preparedMark, prepared: true, outsideBody: hasPrepared(r.URL)}
+	for _, value := range r.Headers { // order: independent
+		v.outsideBody = v.outsideBody || hasPrepared(value)
+	}
+
+	if i := slices.IndexFunc(fields, func(f field) bool { return hasPrepared(f.value) }); i >= 0 {
+		if r.ignores(fields[i]) {
+			return variant{}, false
+		}
+		v.name, v.field = fields[i].path, fields[i]
+	}
+
+	v.apply = func(t *trial, req request) request {
+		second := request{unique: uuid.NewString()}
+		req.prepared = t.prepare(second.unique)
+		t.watch(second) // a counter may select the records of one cart
+		return req
+	}
+	return v, true
+}
+
 // valid reports whether the server accepts a request with the change v and a new idempotency key.
 // That request may have a side effect, so the caller must restart the count with t.reset.
 func (t *trial) valid(v variant) bool {
-	if v.unique || hasPrepared(v.field.value) {
+	if v.unique || v.prepared {
 		return true
 	}
 	return t.attempt(v.apply(t, t.request()), "a request with a changed "+v.name).accepted()
@@ -164,8 +199,8 @@ func reuseKey(t *trial, v variant) (got response, unnoticed bool) {
 		t.note("a PUT with a reused key and changed content updates the record")
 	case !executed:
 		return got, true
-	case v.query:
-		t.note("a request with a reused key is executed again if its query parameter %s differs", v.name)
+	case v.outsideBody:
+		t.note("a request with a reused key is executed again if %s differs in its URL or headers", v.name)
 	case v.unique && ignoresKey(t, r, first):
 		t.warn(paidTwice, "%s was executed as a second request "+
 			"(if the changed field is the idempotency key, put the {key} placeholder in it)", when)

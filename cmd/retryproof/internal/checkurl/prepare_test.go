@@ -75,6 +75,56 @@ func TestPrepare_BuggyCheckoutFails(t *testing.T) {
 	}
 }
 
+// cartInHeader is like checkout, for a request that names its cart in the header Cart.
+func cartInHeader(s *shop) {
+	checkout(s)
+	execute := s.execute
+	s.execute = func(c *call, e *entry) {
+		c.body["cart"] = c.Header.Get("Cart")
+		execute(c, e)
+	}
+}
+
+func TestPrepare_IsVariedInThePathAndInHeaders(t *testing.T) {
+	t.Parallel()
+	header := []string{"-H", "Cart: {prepared}"}
+	withoutID := func(s *shop) {
+		s.render = func(order) reply { return reply{status: 201, body: order{"paid": true}} }
+	}
+
+	for name, c := range map[string]struct {
+		server server
+		want   string
+	}{
+		"path is ignored": {server{path: "/carts/{prepared}", change: func(s *shop) {
+			checkout(s)
+			s.scope = func(c *call) string { return c.user + c.key }
+		}}, outcomeFail},
+		"path is fingerprinted": {server{path: "/carts/{prepared}", change: func(s *shop) {
+			checkout(s)
+			s.scope = func(c *call) string { return c.user + c.key }
+			s.fingerprint = func(c *call) string { return canonical(c.body) + c.URL.Path }
+		}}, outcomePass},
+		"path scopes the key, and only the counter shows it": {server{path: "/carts/{prepared}", change: func(s *shop) {
+			checkout(s)
+			withoutID(s)
+		}}, outcomePass},
+		"header is ignored": {server{args: header, change: cartInHeader}, outcomeFail},
+		"header is fingerprinted": {server{args: header, change: func(s *shop) {
+			cartInHeader(s)
+			s.fingerprint = func(c *call) string { return canonical(c.body) + c.Header.Get("Cart") }
+		}}, outcomePass},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := c.server.check(t, "--prepare", "cart", "--count", "/orders?cart={prepared}", "--only", "other-body")
+			if r.Outcome != c.want {
+				t.Errorf("got %s, want %s\n%s", r.Outcome, c.want, text(r))
+			}
+		})
+	}
+}
+
 func TestPrepare_IsSuggestedForAUsedCart(t *testing.T) {
 	t.Parallel()
 	r := server{path: "/carts/7", change: checkout}.check(t)
