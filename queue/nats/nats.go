@@ -126,7 +126,8 @@ type Queue struct {
 }
 
 // Dial connects to url, a comma-separated list of nats://host:port. It creates the stream, or
-// returns an error if an existing one has settings that could lose messages.
+// returns an error if an existing one has settings that could lose messages. While a cluster
+// elects a leader, Dial retries until ctx ends, or for 30 seconds if ctx has no deadline.
 //
 // The connection reconnects indefinitely and is replaced after 15 seconds of silence. options,
 // such as credentials, override the driver's defaults.

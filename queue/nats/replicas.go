@@ -21,7 +21,7 @@ func createReplicated[T any](configured int, create func(replicas int) (T, error
 	const codeNotClustered = 10074
 	created, err := create(clusterReplicas)
 	rejection, rejected := errors.AsType[*jetstream.APIError](err)
-	if !rejected {
+	if !rejected || isTemporary(err) {
 		return created, err
 	}
 	if rejection.ErrorCode == codeNotClustered {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -41,8 +42,8 @@ func (c Config) bucketStream() string { return "KV_" + c.bucket() }
 // filter returns the wildcard subject that matches all messages of a partition.
 func (c Config) filter(partition int) string { return fmt.Sprintf("%s.%d.*", c.Subject, partition) }
 
-// open finds or creates the stream and the key-value bucket of the subscriptions. It verifies the
-// stream's settings, and determines the size limit of a message.
+// open prepares the queue for use. A cluster drops or rejects requests while it elects a leader, so
+// open retries those until ctx ends, or for 30 seconds if ctx has no deadline.
 func (q *Queue) open(ctx context.Context) (err error) {
 	ctx, cancel := broker.Bounded(ctx, 30*time.Second)
 	defer cancel()
@@ -51,6 +52,39 @@ func (q *Queue) open(ctx context.Context) (err error) {
 	if q.js, err = jetstream.New(q.nc, timeout); err != nil {
 		return err
 	}
+
+	// Each attempt gets more time, in case the server is only slow.
+	for limit := 2 * time.Second; ; limit = min(limit+time.Second, 30*time.Second) {
+		err := q.setUp(ctx, limit)
+		if !isTemporary(err) {
+			return err
+		}
+		if !broker.Sleep(ctx, 250*time.Millisecond, nil) {
+			return fmt.Errorf("%w; stopped retrying: %w", err, ctx.Err())
+		}
+	}
+}
+
+// isTemporary reports whether a request got no response, or was rejected for lack of a leader.
+func isTemporary(err error) bool {
+	const (
+		codeNoLeader      = 10008
+		codeStreamOffline = 10118
+	)
+	if api, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return api.ErrorCode == codeNoLeader || api.ErrorCode == codeStreamOffline
+	}
+
+	// The client has no reconnect buffer, so a request fails immediately while it changes servers.
+	reconnecting := errors.Is(err, natsgo.ErrReconnectBufExceeded)
+	return reconnecting || errors.Is(err, context.DeadlineExceeded)
+}
+
+// setUp finds or creates the stream and the key-value bucket of the subscriptions. It verifies the
+// stream's settings, and determines the size limit of a message. It is safe to repeat.
+func (q *Queue) setUp(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 
 	stream, err := q.stream(ctx)
 	if err != nil {

@@ -100,7 +100,7 @@ func (c *cluster) changeLeader() {
 	})
 }
 
-// dial connects to the first server. It retries, because a request during an election gets no response.
+// dial connects to the first server. It retries, because a new cluster may not place replicas yet.
 func (c *cluster) dial(cfg nats.Config) (q *nats.Queue) {
 	until(c.t, "the stream", func() bool {
 		ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Second)
