@@ -81,7 +81,8 @@ var ErrUnknownType = inbox.ErrUnknownType
 // reported as a conflict in package admin.
 //
 // Messages come from Config.Queue. Without one, they are the service's own events, which are then
-// queued in the database.
+// queued in the database. With a broker, a replica whose readiness check has failed for 20 seconds leaves
+// its share of the messages to the other replicas, until the check passes.
 //
 // An error or panic rolls back, and the message is retried with backoff and finally dead-lettered.
 // A [Failure], or a rejection with [retrytype.CodePermanent] or [retrytype.CodeInvalid], dead-letters it immediately. handle

@@ -15,10 +15,7 @@ import (
 // ready is the probe behind [Admin.ReadyHandler]. It returns an error if this release is unsafe to run,
 // or if the database does not accept a write within 2 seconds. A conflict with another writer passes.
 func (a *Admin) ready(ctx context.Context) error {
-	ctx, cancel := a.service.Clock.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-
-	err := a.service.Manifest.Probe(ctx)
+	err := a.service.Manifest.Ready(ctx)
 	if errors.Is(err, retryproof.ErrUnsafeRelease) {
 		return err
 	}

@@ -18,6 +18,7 @@ type Task struct {
 	//	check                   runs the function of restore.RequireCheck
 	//	heartbeat               watches the database for Config.Topology.LosslessFailovers
 	//	manifest                compares the names with earlier releases, and marks them as running
+	//	membership              leaves the broker's subscriptions while the process is not ready
 	//	prune                   deletes expired rows
 	//	subscriptions           marks subscriptions as live, and reports abandoned ones
 	//	relay                   sends outbox events

@@ -99,6 +99,12 @@ type Queue interface {
 	// The result may contain several messages of one group, in order.
 	Receive(ctx context.Context, subscription string, limit int, wait time.Duration) ([]Delivery, error)
 
+	// Leave gives this receiver's share of a subscription, such as its partitions, to the other
+	// receivers. Its deliveries may become stale. The subscription keeps its messages even if no
+	// receiver is left, and the next Receive joins it again. Leave does nothing if the receiver has not
+	// joined, or if the broker assigns no shares.
+	Leave(ctx context.Context, subscription string) error
+
 	// Ack removes delivered messages from their subscription. It skips deliveries whose
 	// [Delivery.Receipt] is stale, and returns true if it skipped none. A crash may lose the latest
 	// acknowledgements, which causes redeliveries.

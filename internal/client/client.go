@@ -56,6 +56,7 @@ type Client struct {
 	stepped atomic.Bool
 
 	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
+	membership membership
 
 	wakeRelay *worker.Signal
 	unsent    worker.Shortlist[string] // the ordering groups that the relay should look at

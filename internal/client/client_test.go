@@ -62,7 +62,7 @@ func TestTasks_Defaults(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s %v %d", task.Name, task.Interval, task.Concurrency))
 	}
 	apptest.Equal(t, "tasks", strings.Join(got, ", "),
-		"manifest 1m0s 1, poll:action 5s 1, admin 5s 1, prune 1m0s 1, subscriptions 1m0s 1, relay 1s 1, queue 1m0s 1, consume:billing 20ms 16, results:top-up 250ms 1, poll:operation 1s 1, recover:top-up 1s 1, lookups:top-up 10m0s 1")
+		"manifest 1m0s 1, poll:action 5s 1, admin 5s 1, prune 1m0s 1, subscriptions 1m0s 1, relay 1s 1, membership 1s 1, queue 1m0s 1, consume:billing 20ms 16, results:top-up 250ms 1, poll:operation 1s 1, recover:top-up 1s 1, lookups:top-up 10m0s 1")
 }
 
 func TestRun_StartsLateTasksAndDrains(t *testing.T) {

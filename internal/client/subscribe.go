@@ -165,9 +165,15 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 // one for each shard of the database's queue.
 func (c *Client) addConsumer(task string, s *subscription) {
 	loop := func(source inbox.Source) worker.Loop {
+		consume := func(ctx context.Context) (int, error) {
+			if c.membership.left.Load() {
+				return 0, nil // receiving would join the subscription again
+			}
+			return s.RunOnce(ctx, source)
+		}
 		return worker.Loop{
 			Name:        task,
-			Step:        c.afterSubscribing(func(ctx context.Context) (int, error) { return s.RunOnce(ctx, source) }),
+			Step:        c.afterSubscribing(consume),
 			Idle:        20 * time.Millisecond, // a broker's Receive blocks
 			Concurrency: s.Concurrency,
 		}
@@ -187,6 +193,10 @@ func (c *Client) addConsumer(task string, s *subscription) {
 
 // addQueueTasks adds the tasks that all subscriptions share.
 func (c *Client) addQueueTasks() {
+	if broker, ok := c.config.Queue.(queue.Queue); ok {
+		c.addMembershipTask(broker)
+	}
+
 	idle := time.Minute
 	if c.config.Queue == nil {
 		c.addRelays()

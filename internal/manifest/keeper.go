@@ -395,6 +395,13 @@ func (k *Keeper) Remove(ctx context.Context, kind, name string) error {
 	})
 }
 
+// Ready is the readiness check: a [Keeper.Probe] that must pass within 2 seconds.
+func (k *Keeper) Ready(ctx context.Context) error {
+	ctx, cancel := k.Clock.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return k.Probe(ctx)
+}
+
 // Probe returns nil if the release is accepted and the database is writable.
 func (k *Keeper) Probe(ctx context.Context) error {
 	if err := k.Check(ctx); err != nil {

@@ -243,3 +243,11 @@ func (g *Group) Failing(since time.Time) (names []string) {
 	slices.Sort(names)
 	return names
 }
+
+// ErredSince reports whether any step or call has returned an error since the given time. Unlike
+// [Group.Failing], it also counts the steps that have processed an item.
+func (g *Group) ErredSince(t time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.ContainsFunc(g.health, func(h *health) bool { return h.erredSince(t) })
+}

@@ -27,6 +27,7 @@ type health struct {
 	episodes int       // how often the loop has started failing since its last quietPeriod
 	failures int       // since the loop last recovered
 	failedAt time.Time // the latest of them
+	erredAt  time.Time // when a step last returned an error, even one that is not logged
 	stuckAt  time.Time // since when every step has failed without processing an item, or zero
 }
 
@@ -49,6 +50,7 @@ func (h *health) record(n int, err error) {
 	}
 
 	if err != nil {
+		h.erredAt = now
 		for _, unlogged := range h.config.Unlogged {
 			if errors.Is(err, unlogged) {
 				return
@@ -82,4 +84,10 @@ func (h *health) stuckSince(t time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return !h.stuckAt.IsZero() && !h.stuckAt.After(t)
+}
+
+func (h *health) erredSince(t time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !h.erredAt.IsZero() && !h.erredAt.Before(t)
 }

@@ -241,6 +241,9 @@ func (q *Queue) Receive(ctx context.Context, name string, limit int, wait time.D
 	return nil, nil
 }
 
+// Leave implements [queue.Queue]. It does nothing, because any receiver can get any message.
+func (q *Queue) Leave(context.Context, string) error { return nil }
+
 // Ack implements [queue.Queue]: it removes the messages from their subscription, and returns false
 // if any receipt is stale.
 func (q *Queue) Ack(_ context.Context, deliveries ...queue.Delivery) (bool, error) {

@@ -33,7 +33,12 @@ type member struct {
 	q        *Queue
 	key, id  string
 	receiver *broker.Receiver
+	pings    *natsgo.Subscription
 	done     chan struct{} // closed when the background goroutine (member.run) exits
+
+	// life is the context of member.run and the readers. member.Close cancels it.
+	life context.Context
+	end  context.CancelFunc
 
 	mu         sync.Mutex
 	state      state
@@ -54,11 +59,14 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (broker.Feed, erro
 		done:     make(chan struct{}),
 		readers:  map[int]*reader{},
 	}
-	if _, err := q.nc.Subscribe(m.subject(m.id), func(ping *natsgo.Msg) { _ = ping.Respond(nil) }); err != nil {
+	pings, err := q.nc.Subscribe(m.subject(m.id), func(ping *natsgo.Msg) { _ = ping.Respond(nil) })
+	if err != nil {
 		return nil, err
 	}
+	m.pings = pings
+	m.life, m.end = context.WithCancel(q.life)
 
-	go m.run(q.life)
+	go m.run(m.life)
 	q.trimming.Do(func() { go q.trimLoop(q.life) })
 	return m, nil
 }
@@ -128,9 +136,13 @@ func (m *member) ping(ctx context.Context, before map[string]int) map[string]int
 
 func (m *member) Save(ctx context.Context) error { return m.sync(ctx, false, nil) }
 
-// Close implements broker.Feed. It waits for member.run, which Queue.Close has stopped. It then
-// saves the checkpoints and removes this process from the subscription, which frees its partitions.
+// Close implements broker.Feed. It stops member.run and the readers. It then saves the checkpoints
+// and removes this process from the subscription, which frees its partitions.
 func (m *member) Close() {
+	// If the update below fails, the other members remove this one when it stops responding.
+	defer func() { _ = m.pings.Unsubscribe() }()
+
+	m.end()
 	<-m.done
 	if err := m.sync(context.Background(), true, []string{m.id}); err != nil {
 		m.q.cfg.Logger.Warn("could not save acknowledgements while closing; recent messages will be redelivered",

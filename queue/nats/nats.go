@@ -44,7 +44,7 @@ var _ queue.Queue = (*Queue)(nil)
 
 const maxNackDelay = 24 * time.Hour
 
-// receivers provides Receive, Ack, Nack and Extend.
+// receivers provides Receive, Leave, Ack, Nack and Extend.
 type receivers = broker.Receivers
 
 // Config configures a [Queue]. The zero value is valid.
@@ -104,8 +104,8 @@ func (c Config) validate() error {
 // Queue is a [queue.Queue] on one JetStream stream.
 //
 // The first Receive joins the subscription, and the process consumes its share of the partitions
-// until Close. Visibility timeouts and Nack delays are kept in this process, so they end early if a
-// partition moves. Acknowledgements are saved to NATS in the background after 200 ms.
+// until Leave or Close. Visibility timeouts and Nack delays are kept in this process, so they end
+// early if a partition moves. Acknowledgements are saved to NATS in the background after 200 ms.
 type Queue struct {
 	*receivers
 

@@ -67,7 +67,7 @@ type reader struct {
 // was merely out of sync.
 func (m *member) startReader(index int, saved partitionState) *reader {
 	from := broker.ParseCheckpoint(saved.Checkpoint)
-	ctx, cancel := context.WithCancel(m.q.life)
+	ctx, cancel := context.WithCancel(m.life)
 	r := &reader{
 		member:      m,
 		index:       index,

@@ -89,6 +89,27 @@ func subscriptionReplicasShare(r *run) {
 		"want each consumer to receive some of the messages, and every message to be acknowledged exactly once")
 }
 
+// subscriptionLeaveHandsOver tests that a client which leaves a subscription keeps none of its
+// messages, and joins again when it next receives. Messages that are sent while no client is a
+// member must wait.
+func subscriptionLeaveHandsOver(r *run) {
+	r.needs(r.d.Replica != nil, "Driver.Replica")
+	first, second := r.q, r.d.Replica(r.TB)
+
+	const n = 20
+	for turn, replica := range []queue.Queue{first, second, first} {
+		r.q = replica
+		r.sendBatch(batchOf(fmt.Sprint(turn, "-"), n, n))
+		r.drain(n)
+
+		for range 2 { // The second call has nothing to leave.
+			if err := replica.Leave(r.Context(), r.subscription); err != nil {
+				r.Fatalf("Leave: got error %v, want nil", err)
+			}
+		}
+	}
+}
+
 // subscriptionNoneLosesNothing tests a Send before any subscription exists. The driver must either
 // keep the message for the first subscription, or reject it with a retryable error.
 func subscriptionNoneLosesNothing(r *run) {

@@ -24,6 +24,8 @@ var eventMutants = []mutant{
 		private := rand.Text()
 		return renaming{q, func(string) string { return private }}
 	})},
+	{"a replica that has left never joins again", "Subscription_LeaveHandsOver",
+		wrapped(func(q queue.Queue) queue.Queue { return &leavingForGood{Queue: q} })},
 	{"messages without a subscriber are dropped", "Subscription_NoneLosesNothing",
 		fault{send: func(ctx context.Context, q *state, m queue.Message) error {
 			return cmp.Or(q.Subscribe(ctx, "sink"), q.Send(ctx, m))
@@ -85,6 +87,23 @@ func (q renaming) Subscribe(ctx context.Context, name string) error {
 
 func (q renaming) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
 	return q.Queue.Receive(ctx, q.rename(name), limit, wait)
+}
+
+type leavingForGood struct {
+	queue.Queue
+	left bool
+}
+
+func (q *leavingForGood) Leave(context.Context, string) error {
+	q.left = true
+	return nil
+}
+
+func (q *leavingForGood) Receive(ctx context.Context, name string, limit int, wait time.Duration) ([]queue.Delivery, error) {
+	if q.left {
+		return nil, nil
+	}
+	return q.Queue.Receive(ctx, name, limit, wait)
 }
 
 type noLag struct{ queue.Queue }

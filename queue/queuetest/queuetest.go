@@ -165,6 +165,7 @@ var cases = []testCase{
 	{"Restart_KeepsAcksBehindFailure", openShort, restartKeepsAcksBehindFailure},
 	{"Subscription_EachReceivesAll", openLong, subscriptionEachReceivesAll},
 	{"Subscription_ReplicasShare", openLong, subscriptionReplicasShare},
+	{"Subscription_LeaveHandsOver", openLong, subscriptionLeaveHandsOver},
 	{"Subscription_NoneLosesNothing", openUnsubscribed, subscriptionNoneLosesNothing},
 	{"Lag_CountsUnacknowledged", openLong, lagCountsUnacknowledged},
 	{"Identity_IncludesSourceAndType", openLong, identityIncludesSourceAndType},

@@ -183,11 +183,16 @@ func (m *member) Save(ctx context.Context) error {
 	return nil
 }
 
-// Close implements broker.Feed: it stops rebalancing, and closes the consumers' channels. It waits
+// Close implements broker.Feed: it stops rebalancing, and closes the member's channels. It waits
 // at most two seconds for them, and ignores errors, which only cause redeliveries.
 func (m *member) Close() {
 	m.cancel()
 	<-m.done
+
+	// While this channel is open, the other processes leave a share of the partitions to this one.
+	if m.presence != nil {
+		discard(m.presence)
+	}
 
 	// Closing the channels first lets the server process the acknowledgements that were sent.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

@@ -33,7 +33,7 @@ var _ queue.Queue = (*Queue)(nil)
 
 const maxNackDelay = 10 * time.Minute
 
-// receivers provides Receive, Ack, Nack and Extend.
+// receivers provides Receive, Leave, Ack, Nack and Extend.
 type receivers = broker.Receivers
 
 // Config configures a [Queue]. The zero value is valid.
@@ -86,9 +86,9 @@ func (c Config) validate() error {
 // Queue is a [queue.Queue] on one RabbitMQ exchange.
 //
 // The first Receive joins the subscription, and the process consumes its share of the partitions
-// until Close. Visibility timeouts and Nack delays are kept in this process, so they end early if a
-// partition moves. The server does not confirm acknowledgements, so a connection failure can still
-// cause a redelivery.
+// until Leave or Close. Visibility timeouts and Nack delays are kept in this process, so they end
+// early if a partition moves. The server does not confirm acknowledgements, so a connection failure can
+// still cause a redelivery.
 type Queue struct {
 	*receivers
 

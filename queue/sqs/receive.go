@@ -112,6 +112,9 @@ func (q *Queue) Ack(ctx context.Context, deliveries ...queue.Delivery) (bool, er
 	return ok && len(leases) == len(deliveries), err
 }
 
+// Leave implements [queue.Queue]. It does nothing, because SQS gives any message to any receiver.
+func (q *Queue) Leave(context.Context, string) error { return nil }
+
 // Nack implements [queue.Queue]: it sets the SQS visibility timeout of d, and of the later messages
 // of its group from the same Receive, to delay. The delay is rounded up to whole seconds.
 func (q *Queue) Nack(ctx context.Context, d queue.Delivery, delay time.Duration) error {

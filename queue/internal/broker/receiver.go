@@ -26,7 +26,8 @@ type Feed interface {
 	// Save stores at the broker the [Checkpoint] of each partition that this process owns. Calls do
 	// not overlap.
 	Save(ctx context.Context) error
-	// Close saves the checkpoints and releases all partitions.
+	// Close saves the checkpoints and releases all partitions. The queue's connections may stay open,
+	// so it must also end whatever makes other processes count this one as a member.
 	Close()
 }
 

@@ -13,7 +13,7 @@ import (
 // ErrClosed is the error of a call on a closed queue.
 var ErrClosed = Unavailable("queue is closed", nil)
 
-// Receivers implements Receive, Ack, Nack and Extend of queue.Queue for a partitioned broker. A
+// Receivers implements Receive, Leave, Ack, Nack and Extend of queue.Queue for a partitioned broker. A
 // driver embeds it under an unexported name.
 type Receivers struct {
 	visibility, maxNackDelay time.Duration
@@ -22,6 +22,8 @@ type Receivers struct {
 	mu     sync.Mutex
 	byName map[string]*Receiver
 	closed bool
+
+	closing sync.WaitGroup // the receivers that are still releasing their partitions
 }
 
 // Join creates the [Feed] that supplies r with a subscription's messages. It must not block. It is
@@ -74,6 +76,30 @@ func (rs *Receivers) start(name string) (*Receiver, error) {
 
 	rs.byName[name] = r
 	return r, nil
+}
+
+// Leave implements queue.Queue: it saves the subscription's checkpoints, releases its partitions and
+// discards its buffer. If ctx ends first, that continues in the background.
+func (rs *Receivers) Leave(ctx context.Context, name string) error {
+	rs.mu.Lock()
+	r := rs.byName[name]
+	if r == nil {
+		rs.mu.Unlock()
+		return nil
+	}
+	delete(rs.byName, name)
+	rs.closing.Add(1)
+	rs.mu.Unlock()
+
+	_, err := Await(ctx, func() (struct{}, error) {
+		defer rs.closing.Done()
+		r.close()
+		return struct{}{}, nil
+	})
+	if err != nil {
+		return Unknown("the broker has not confirmed leaving subscription "+name, err)
+	}
+	return nil
 }
 
 func (rs *Receivers) find(name string) *Receiver {
@@ -134,15 +160,13 @@ func (rs *Receivers) Extend(_ context.Context, deliveries ...queue.Delivery) (bo
 // Close stops all subscriptions and wakes blocked receivers. It may be called more than once.
 func (rs *Receivers) Close() {
 	rs.mu.Lock()
-	all := rs.byName
+	for _, r := range rs.byName {
+		rs.closing.Go(r.close)
+	}
 	rs.byName, rs.closed = nil, true
 	rs.mu.Unlock()
 
-	var wg sync.WaitGroup
-	for _, r := range all {
-		wg.Go(r.close)
-	}
-	wg.Wait()
+	rs.closing.Wait()
 }
 
 // Buffered returns the number of a subscription's unacknowledged messages in this process. It is a

@@ -38,10 +38,9 @@ var (
 	topic    = flag.String("topic", "", "name of the stream, topic or exchange")
 	replicas = flag.Int("replicas", 1, "replication factor at the broker")
 	perOrder = flag.Int("events", 1, "number of events to publish for each order")
+	groups   = flag.Int64("groups", 13, "number of ordering groups")
 	skew     = flag.Duration("skew", 0, "duration added to this process's clock, to simulate clock skew")
 )
-
-const groups = 13
 
 func main() {
 	flag.Parse()
@@ -121,7 +120,7 @@ func placeOrder(client *retryproof.Client[pgx.Tx]) func(http.ResponseWriter, *ht
 		}
 
 		var last int
-		group := fmt.Sprint("g", order.Number%groups)
+		group := fmt.Sprint("g", order.Number%*groups)
 		if err := tx.QueryRow(r.Context(), reserve, group, *perOrder).Scan(&last); err != nil {
 			return err
 		}
