@@ -169,6 +169,7 @@ func (a *attempt) send(w http.ResponseWriter, r *http.Request) {
 			_ = got.Conn.Close()
 		}
 	}})
+	ctx = discardIfAbandoned(ctx)
 
 	body, _ := io.ReadAll(r.Body) // the middleware has buffered it
 	a.graphQL = isGraphQL(body)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
@@ -15,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/cmd/internal/cli"
@@ -45,6 +47,34 @@ func (c *Config) newTransport() (*http.Transport, error) {
 		// does not close a connection just as it is reused.
 		IdleConnTimeout: 1500 * time.Millisecond,
 	}, nil
+}
+
+// discardIfAbandoned returns the context for one request on a single-use connection. If that connection
+// closes before a response, as after a timeout or a crash of the proxy, the kernel discards what is left
+// of the request. It would otherwise retransmit it during a network outage, and could deliver it after
+// the proxy has resent the request.
+func discardIfAbandoned(ctx context.Context) context.Context {
+	var socket atomic.Pointer[net.TCPConn]
+	setLinger := func(seconds int) {
+		if tcp := socket.Load(); tcp != nil {
+			_ = tcp.SetLinger(seconds) // fails only if the connection is closed
+		}
+	}
+
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(got httptrace.GotConnInfo) {
+			conn := got.Conn
+			if secure, ok := conn.(*tls.Conn); ok {
+				conn = secure.NetConn()
+			}
+			tcp, _ := conn.(*net.TCPConn)
+			socket.Store(tcp)
+			setLinger(0)
+		},
+
+		// The request has arrived, so spare the upstream a reset.
+		GotFirstResponseByte: func() { setLinger(-1) },
+	})
 }
 
 // httpUpgrade matches Upgrade header values, such as h2c, after which a connection still carries
