@@ -120,7 +120,7 @@ type Operation[T, S, Reply any] struct {
 	Lookup func(ctx context.Context, key string, state S) (Reply, error)
 
 	// SearchLag declares that a call which Lookup does not show this long after it has ended will never
-	// take effect. It requires Lookup and Reference.
+	// take effect. It requires Lookup and Reference. See [retryproof.Operation] for what it must cover.
 	SearchLag time.Duration
 
 	// Reference extracts the provider's ID, such as a charge ID, from a reply.

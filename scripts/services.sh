@@ -779,6 +779,9 @@ install_tools() {
   command -v curl >/dev/null || install curl ca-certificates || true
   command -v sqlite3 >/dev/null || install sqlite3 || true
   command -v promtool >/dev/null || install prometheus || true
+  export PATH=$PATH:/usr/sbin
+  command -v nft >/dev/null || install nftables || true
+  command -v ip >/dev/null || install iproute2 || true
 }
 
 # The proxy's tests run Django behind nginx, and Rails.

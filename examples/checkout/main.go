@@ -98,10 +98,14 @@ func run(ctx context.Context, c config) error {
 	if err != nil {
 		return err
 	}
+
+	// An operation with a SearchLag sets a timeout on its connections, so other requests must not share them.
+	stripeHTTP := &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone(), Timeout: 80 * time.Second}
+	carrierHTTP := &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()}
 	s := &shop{
 		client:  client,
-		cards:   newCards(c.stripeKey, &stripe.BackendConfig{URL: &c.stripeURL}),
-		carrier: carrier{url: c.carrierURL, secret: c.carrierSecret, http: http.DefaultClient},
+		cards:   newCards(c.stripeKey, &stripe.BackendConfig{URL: &c.stripeURL, HTTPClient: stripeHTTP}),
+		carrier: carrier{url: c.carrierURL, secret: c.carrierSecret, http: carrierHTTP},
 		mail:    mailer{c.smtpPort}.sendReceipt,
 	}
 	if err := errors.Join(s.defineCheckout(), s.defineReceipt(), s.defineNightlyJob()); err != nil {

@@ -148,6 +148,7 @@ func (r *Runner) call(ctx context.Context, rec *engine.Record, repeat bool) (eng
 	ctx, end := r.startSpan(r.withTrace(ctx, rec), "call", rec.ID)
 	ctx = core.WithOrigin(ctx, originOfCall(rec))
 	ctx = r.client.route(ctx, rec.Scope)
+	ctx = r.limitSockets(ctx)
 	ctx, seen := watchSends(ctx)
 	reply, err := call(withAttempt(ctx, rec, rec.PublicState(), repeat), r.providerKey(rec.ID), in)
 
@@ -170,6 +171,9 @@ func (r *Runner) lookup(ctx context.Context, rec *engine.Record) (engine.Finding
 	}
 
 	ctx, end := r.startSpan(r.withTrace(ctx, rec), "lookup", rec.ID)
+	// Over HTTP/2, a call may queue behind a stalled lookup. The kernel would notice a limit that is
+	// set only then at its next retransmission, up to two minutes later.
+	ctx = r.limitSockets(ctx)
 	reply, err := r.op.Lookup(withAttempt(ctx, rec, rec.State, true), r.providerKey(rec.ID), in)
 	switch {
 	case err != nil:

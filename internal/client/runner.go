@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/backoff"
@@ -32,7 +33,8 @@ type Runner struct {
 	engine   *engine.Engine
 	resolver *engine.Resolver
 
-	droppedInputs failing.Log
+	droppedInputs  failing.Log
+	warnedOfSocket atomic.Bool
 }
 
 // Define implements retryproof.Define.

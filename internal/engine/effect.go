@@ -13,6 +13,15 @@ import (
 // DefaultSearchLag is the search lag of an operation that declares none.
 const DefaultSearchLag = time.Minute
 
+const (
+	// SendTimeout is how long the kernel retransmits the request of an operation with a SearchLag.
+	SendTimeout = 10 * time.Second
+
+	// socketTime is how long after the end of its call such a request can still leave the socket. The
+	// request may be written just before that end, and the kernel counts from its first retransmission.
+	socketTime = SendTimeout + 5*time.Second
+)
+
 // Effect is what the evidence shows about the calls of an unfinished record.
 type Effect string
 
@@ -75,7 +84,11 @@ func (rec *Record) providerHasIt() bool {
 // VisibleAt returns the time by which the provider must show every call of rec that may have taken
 // effect. Before that time, neither a lookup nor an operator can know that no call has arrived.
 func (rec *Record) VisibleAt(facts Facts) time.Time {
-	return latest(rec.FirstCallAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil).Add(facts.Lag)
+	lastSend := latest(rec.FirstCallAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil)
+	if rec.SearchLag > 0 {
+		lastSend = lastSend.Add(socketTime)
+	}
+	return lastSend.Add(facts.Lag)
 }
 
 // settlesAt returns the time from which an empty lookup shows that no call of rec has taken effect,
