@@ -149,6 +149,19 @@ func TestLookup_InconclusiveResultKeepsOutcomeUnknown(t *testing.T) {
 	}
 }
 
+func TestLookup_MismatchOpensConflict(t *testing.T) {
+	t.Parallel()
+	lookup := func(context.Context, string, string) (*idempotency.Response, error) {
+		return nil, &retryproof.MismatchError{Detail: "two orders have this key"}
+	}
+	w := newExternal(t, idempotency.External{Repeat: retryproof.Never(), Lookup: lookup}, withStatus(500))
+
+	w.send(req{key: "K1"})
+	w.runTasks(time.Minute)
+	w.wantState(retrytype.StateUnknown)
+	w.wantLog("ERROR", "conflict")
+}
+
 func TestResolve_RejectsFieldsItWouldIgnore(t *testing.T) {
 	t.Parallel()
 	w := newExternal(t, idempotency.External{Repeat: retryproof.Never()}, withStatus(500))

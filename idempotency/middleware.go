@@ -35,6 +35,9 @@ type External struct {
 	//
 	// If its search works and finds nothing, it returns [retryproof.ErrNotAtProvider]. Any other error, a 5xx,
 	// and a nil or empty response are failed searches. In all these cases it is called again later.
+	//
+	// If the request has taken effect several times, it returns a [retryproof.MismatchError], which
+	// records a conflict for an operator.
 	Lookup func(ctx context.Context, derivedKey, endpoint string) (*Response, error)
 
 	// Pending returns the response to send while a request's outcome is unknown. Its status
@@ -270,6 +273,9 @@ func (m *Middleware) call(ctx context.Context, key string, _ handlerInput) (stor
 func (m *Middleware) lookup(ctx context.Context, key string, _ handlerInput) (storedResponse, error) {
 	current, _ := retryproof.AttemptFromContext(ctx)
 	found, err := m.external.Lookup(ctx, key, current.Scope.Endpoint)
+	if mismatch, ok := core.Stated[*retryproof.MismatchError](err); ok {
+		return storedResponse{}, mismatch
+	}
 	if err != nil {
 		// The wrapper's outcome is Unknown, whatever the outcome of err.
 		return storedResponse{}, &retrytype.Error{Message: "External.Lookup", Err: err}
