@@ -136,7 +136,7 @@ const (
 	byAPIKey    = "caller: {api_key: Authorization}\n"
 	forLookup   = "anonymous: true, outcomes: [{status: 201, outcome: succeeded}], "
 	plainRoute  = "routes: [{match: POST /orders}]\n"
-	lookupRoute = "routes: [{match: POST /orders, " + forLookup + "lookup: {path: '/orders?key={key}', select: '$.orders[0]'}}]\n"
+	lookupRoute = "routes: [{match: POST /orders, " + forLookup + "lookup: {path: '/orders?key={key}', select: '$.orders[*]'}}]\n"
 	noWait      = "duplicates: {wait: 0s}\nclock_skew: 100ms\n"
 )
 

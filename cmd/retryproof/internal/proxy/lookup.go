@@ -108,12 +108,13 @@ func (l *lookup) target(key string, values map[string][]string) string {
 }
 
 // container captures the top-level member that a JSONPath descends into, such as "orders" in
-// $.orders[0].
+// $.orders[*].
 var container = regexp.MustCompile(`^\$\.(\w+)[.\[]`)
 
 // record extracts the upstream's record of a request (such as an order) from value, the decoded
 // response to the proxy's lookup request, and returns it as JSON. It applies the JSONPath in
-// lookup.select and takes the first element of a list. It returns nil for an empty result.
+// lookup.select and takes the first element of a list. It returns nil for an empty result. If the list
+// has further elements, it returns the first together with errSeveralRecords.
 func (l *lookup) record(value any) ([]byte, error) {
 	// The top-level member that lookup.select descends into must exist. Otherwise a body such as
 	// {"error": "timeout"} would pass for an empty list.
@@ -129,11 +130,13 @@ func (l *lookup) record(value any) ([]byte, error) {
 	if l.find != nil {
 		value = []any(l.find.Select(value))
 	}
+	several := false
 	for { // Select returns a list, and what it has selected may be a list too
 		list, _ := value.([]any)
 		if len(list) == 0 {
 			break
 		}
+		several = several || len(list) > 1
 		value = list[0]
 	}
 	if !present(value) {
@@ -147,8 +150,13 @@ func (l *lookup) record(value any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	return text.Bytes(), err
+	if err := encoder.Encode(value); err != nil {
+		return nil, err
+	}
+	if several {
+		return text.Bytes(), errSeveralRecords
+	}
+	return text.Bytes(), nil
 }
 
 // reportsError reports whether a JSON value is an error body such as {"error": "timeout"}. An
@@ -233,6 +241,8 @@ func (s search) query(ctx context.Context, key string) ([]byte, absence, error) 
 }
 
 var (
+	errSeveralRecords = &retryproof.MismatchError{Detail: "the upstream has several records " +
+		"for this request's idempotency key, so the request may have run more than once"}
 	errIgnoresKey = errors.New("the lookup query to the upstream finds a record for a key that " +
 		"was never sent; check that the upstream filters by the whole idempotency key, " +
 		"and that lookup.select picks one record")
@@ -251,16 +261,20 @@ func (s search) run(ctx context.Context) (*idempotency.Response, absence, error)
 	if record == nil {
 		return nil, none, err
 	}
+	several := errors.Is(err, errSeveralRecords)
 
 	// Query the unused key only after the real key has found a record. At that point the upstream has a
 	// record, which it returns again if it ignores the key.
 	other, none, err := s.query(ctx, decoy(s.key))
-	if err != nil {
-		return nil, "", err
-	}
 	if other != nil {
 		s.distrust(ctx, errIgnoresKey)
 		return nil, "", errIgnoresKey
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	if several {
+		return nil, "", errSeveralRecords
 	}
 
 	header := http.Header{"Content-Type": {"application/json"}}
@@ -285,7 +299,7 @@ func (s search) poll(
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		remaining := time.Until(until)
 		found, none, err := s.run(ctx)
-		conclusive := found != nil || errors.Is(err, errIgnoresKey)
+		conclusive := found != nil || errors.Is(err, errIgnoresKey) || errors.Is(err, errSeveralRecords)
 		if conclusive || remaining <= 0 || givesUp(none) {
 			return found, none, err
 		}

@@ -105,6 +105,21 @@ func TestLookup_VerifiedNotFoundIsPolled(t *testing.T) {
 	p.want(p.order("k1"), 200)
 }
 
+func TestLookup_SeveralRecordsAreAConflict(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.on("POST", func(w http.ResponseWriter, r *http.Request) {
+		s.place(r)
+		s.createAndCrash(w, r)
+	})
+	p := start(t, s.URL, lookupRoute+noWait)
+
+	p.want(p.order("k1"), 503)
+	eventually(t, "recovery", func() bool { return p.counted(`"conflict"`) || p.counted(`"recovered"`) })
+	p.want(p.order("k1"), 503)
+	s.wantOrders(t, 2)
+}
+
 func TestLookup_BackgroundReportsOnlyBelievableAbsence(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)

@@ -14,5 +14,5 @@ routes:
   - match: POST /orders/
     lookup:
       path: /orders/?key={key}
-      select: $.orders[0]
+      select: $.orders[*]
       status: 201
