@@ -83,6 +83,10 @@ func ExampleOperation_lookup() {
 			if len(charges) == 0 {
 				return Charge{}, retryproof.ErrNotAtProvider
 			}
+			if len(charges) > 1 {
+				detail := fmt.Sprintf("the order was charged %d times", len(charges))
+				return Charge{}, &retryproof.MismatchError{Reference: charges[1].ID, Detail: detail}
+			}
 			return charges[0], nil
 		},
 		SearchLag: time.Minute, // a call that is not visible by then will never take effect

@@ -116,7 +116,8 @@ type Operation[T, S, Reply any] struct {
 	// Abort runs instead of Commit when the step ends without success. An undo cannot have it.
 	Abort func(ctx context.Context, tx T, state S, failure *retryproof.Failure) error
 
-	// Lookup returns the outcome of an earlier call, or [retryproof.ErrNotAtProvider].
+	// Lookup returns the outcome of an earlier call, or [retryproof.ErrNotAtProvider]. If the call has
+	// taken effect several times, it returns a [retryproof.MismatchError].
 	Lookup func(ctx context.Context, key string, state S) (Reply, error)
 
 	// SearchLag declares that a call which Lookup does not show this long after it has ended will never

@@ -187,21 +187,28 @@ func (p *provider) remembers(key string) bool {
 	return len(times) > 0 && time.Since(times[len(times)-1]) < p.offer.keyLifetime
 }
 
-func (p *provider) shows(key string) bool {
-	times := p.effects[key]
-	return len(times) > 0 && time.Since(times[0]) >= p.offer.searchLag
+func (p *provider) shows(key string) (effects int) {
+	for _, at := range p.effects[key] {
+		if time.Since(at) >= p.offer.searchLag {
+			effects++
+		}
+	}
+	return effects
 }
 
-// search responds with 200 if the provider's search, which may lag, shows an effect for the key,
-// and otherwise with 404.
+// search responds with 200 if the provider's search, which may lag, shows one effect for the key,
+// with 300 if it shows several, and otherwise with 404.
 func (p *provider) search(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.health == allFails {
+	switch effects := p.shows(r.PathValue("key")); {
+	case p.health == allFails:
 		w.WriteHeader(http.StatusInternalServerError)
-	} else if !p.shows(r.PathValue("key")) {
+	case effects == 0:
 		w.WriteHeader(http.StatusNotFound)
+	case effects > 1:
+		w.WriteHeader(http.StatusMultipleChoices)
 	}
 }
 
@@ -210,6 +217,8 @@ func (p *provider) snapshot() []history {
 	defer p.mu.Unlock()
 	return slices.Clone(p.histories)
 }
+
+var errSeveral = errors.New("the call has taken effect several times")
 
 // providerClient is the SDK that every library uses. It never resends a request.
 type providerClient struct {
@@ -242,7 +251,11 @@ func (c providerClient) search(ctx context.Context, key string) error {
 // allows.
 func (c providerClient) callUnlessFound(ctx context.Context, key string, number int) error {
 	if c.offer.hasSearch {
-		if err := c.search(ctx, key); !errors.Is(err, errNotFound) {
+		err := c.search(ctx, key)
+		if errors.Is(err, errSeveral) {
+			return nil
+		}
+		if !errors.Is(err, errNotFound) {
 			return err
 		}
 	}
@@ -266,6 +279,8 @@ func (c providerClient) send(ctx context.Context, method, path string) error {
 		return nil
 	case http.StatusNotFound:
 		return errNotFound
+	case http.StatusMultipleChoices:
+		return errSeveral
 	}
 	return fmt.Errorf("the provider returned %s", response.Status)
 }

@@ -67,6 +67,9 @@ func (l retryproofLibrary) open(
 			if errors.Is(err, errNotFound) {
 				return "", retryproof.ErrNotAtProvider
 			}
+			if errors.Is(err, errSeveral) {
+				return "", &retryproof.MismatchError{Detail: err.Error()}
+			}
 			return key, err
 		}
 	}

@@ -66,6 +66,9 @@ func (c carrier) find(ctx context.Context, key string, _ Order) (string, error) 
 	if len(found) == 0 {
 		return "", retryproof.ErrNotAtProvider
 	}
+	if len(found) > 1 {
+		return "", &retryproof.MismatchError{Detail: fmt.Sprintf("the carrier has %d parcels for this order", len(found))}
+	}
 	return found[0].outcome()
 }
 

@@ -224,6 +224,47 @@ func TestCancel_RefundsDaysAfterASwitchover(t *testing.T) {
 	}
 }
 
+func TestLookups_ReportSeveralMatches(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t).startWithoutFaults()
+	var order Order
+	must(t, json.Unmarshal([]byte(tea), &order))
+
+	// Stripe has expired the idempotency key before the second charge.
+	for range 2 {
+		_, _ = s.carrier.ship(t.Context(), "k1", order)
+		intent, err := s.cards.api.V1PaymentIntents.Create(t.Context(), &stripe.PaymentIntentCreateParams{
+			Amount:             &order.Cents,
+			Currency:           new("usd"),
+			PaymentMethod:      &order.Card,
+			PaymentMethodTypes: []*string{new("card")},
+			Confirm:            new(true),
+			Metadata:           map[string]string{"key": "k1"},
+		})
+		must(t, err)
+		order.Payment = intent.ID
+	}
+	for range 2 {
+		_, err := s.cards.api.V1Refunds.Create(t.Context(), &stripe.RefundCreateParams{
+			PaymentIntent: &order.Payment,
+			Amount:        new(int64(100)),
+			Metadata:      map[string]string{"key": "k1"},
+		})
+		must(t, err)
+	}
+
+	for name, find := range map[string]func(context.Context, string, Order) (string, error){
+		"charges": s.cards.findCharge,
+		"refunds": s.cards.findRefund,
+		"parcels": s.carrier.find,
+	} {
+		_, err := find(t.Context(), "k1", order)
+		if _, ok := errors.AsType[*retryproof.MismatchError](err); !ok {
+			t.Errorf("two %s: got %v, want a MismatchError", name, err)
+		}
+	}
+}
+
 func TestRoutes_RejectBadRequests(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

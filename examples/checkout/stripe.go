@@ -43,13 +43,48 @@ func (c cards) findCharge(ctx context.Context, key string, _ Order) (string, err
 	params := &stripe.PaymentIntentSearchParams{}
 	params.Query = fmt.Sprintf("metadata['key']:'%s'", key)
 
+	var found matches
 	for intent, err := range c.api.V1PaymentIntents.Search(ctx, params).All(ctx) {
 		if err != nil {
 			return "", err
 		}
 		if intent.Metadata["key"] == key { // the search ignores case
-			return chargeOutcome(intent)
+			found.add(chargeOutcome(intent))
 		}
+	}
+	return found.outcome()
+}
+
+// matches collects the outcomes of the records that a search has found for one key.
+type matches struct {
+	succeeded []string
+	pending   []error
+	failure   error
+}
+
+func (m *matches) add(id string, err error) {
+	_, failed := errors.AsType[*retryproof.Failure](err)
+	switch {
+	case err == nil:
+		m.succeeded = append(m.succeeded, id)
+	case failed:
+		m.failure = err
+	default:
+		m.pending = append(m.pending, err)
+	}
+}
+
+// outcome returns the result of the lookup. A record that has failed moved no money, so it is no duplicate.
+func (m *matches) outcome() (string, error) {
+	switch live := len(m.succeeded) + len(m.pending); {
+	case live > 1:
+		return "", &retryproof.MismatchError{Detail: fmt.Sprintf("Stripe has %d records for this key", live)}
+	case len(m.succeeded) == 1:
+		return m.succeeded[0], nil
+	case len(m.pending) == 1:
+		return "", m.pending[0]
+	case m.failure != nil:
+		return "", m.failure
 	}
 	return "", retryproof.ErrNotAtProvider
 }
@@ -82,15 +117,17 @@ func (c cards) refund(ctx context.Context, key string, order Order) (string, err
 
 func (c cards) findRefund(ctx context.Context, key string, order Order) (string, error) {
 	params := &stripe.RefundListParams{PaymentIntent: &order.Payment}
+
+	var found matches
 	for refund, err := range c.api.V1Refunds.List(ctx, params).All(ctx) {
 		if err != nil {
 			return "", err
 		}
 		if refund.Metadata["key"] == key {
-			return refundOutcome(refund)
+			found.add(refundOutcome(refund))
 		}
 	}
-	return "", retryproof.ErrNotAtProvider
+	return found.outcome()
 }
 
 func refundOutcome(refund *stripe.Refund) (string, error) {
