@@ -110,12 +110,17 @@ type Status struct {
 	OldestUnknownAt time.Time `json:"oldest_unknown_at,omitzero"`
 
 	// OldestWaitingAt is the earliest due time of the counted operations that wait for a call. It omits
-	// jobs whose receiver is failing, because the scheduler slows those down and they end by themselves.
+	// work that is being retried. It also omits jobs whose receiver is failing, because the scheduler
+	// slows those down and they end by themselves.
 	OldestWaitingAt time.Time `json:"oldest_waiting_at,omitzero"`
 
-	// OldestRetryingAt is the earliest first attempt of the counted jobs that are being retried.
-	// Unlike FailingQueues, it shows a single job, and survives a restart.
+	// OldestRetryingAt is the earliest first attempt of the counted operations, saga steps, jobs and
+	// webhooks that are being retried. Unlike FailingQueues, it shows a single item, and survives a
+	// restart. It omits unknown outcomes, and the queues in NotRunning.
 	OldestRetryingAt time.Time `json:"oldest_retrying_at,omitzero"`
+
+	// LongRetrying is how much of that work has been failing for at least 15 minutes.
+	LongRetrying int64 `json:"long_retrying"`
 
 	Conflicts         int64     `json:"conflicts"`
 	OutboxDeadLetters int64     `json:"outbox_dead_letters"`
@@ -148,7 +153,7 @@ type Status struct {
 
 // Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
 // waiting events. If urgent names any operations, Unknown, OldestUnknownAt, OldestWaitingAt,
-// OldestRetryingAt and FailingQueues omit the other operations.
+// OldestRetryingAt, LongRetrying and FailingQueues omit the other operations.
 func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()

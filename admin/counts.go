@@ -31,7 +31,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		}
 		if len(urgent) == 0 || slices.Contains(urgent, rec.Name) {
 			s.addDelayed(rec, jobs, now)
-			s.addRetrying(rec, now)
+			s.addRetrying(rec, queues[id], now)
 		}
 		return scheduler.Passed
 	}
@@ -81,20 +81,33 @@ func (s *Status) addDelayed(rec *engine.Record, jobs backlogs, now time.Time) {
 	case scheduler.Waiting, scheduler.Retrying:
 		if rec.Job {
 			jobs.add(rec, now)
-		} else if !rec.Due().After(now) {
+		} else if isOverdue(rec, now) {
 			s.OldestWaitingAt = earliest(s.OldestWaitingAt, rec.Due())
 		}
 	}
 }
 
-// addRetrying updates s.OldestRetryingAt if rec is a job that is being retried.
-func (s *Status) addRetrying(rec *engine.Record, now time.Time) {
-	// A job that has failed before also counts while its next attempt is running. Otherwise it would drop
-	// out of OldestRetryingAt during each slow attempt, and an alert on that field would reset.
-	stage := rec.Stage(now)
-	runsAgain := stage == scheduler.Running && rec.LastError() != ""
-	if rec.Job && (stage == scheduler.Retrying || runsAgain) {
-		s.OldestRetryingAt = earliest(s.OldestRetryingAt, rec.JobBeganAt())
+// isOverdue reports whether rec counts toward Status.OldestWaitingAt. Work that is being retried has
+// its own age, and must not raise two alerts.
+func isOverdue(rec *engine.Record, now time.Time) bool {
+	return !rec.Due().After(now) && rec.RetryingSince(now).IsZero()
+}
+
+// longRetryingAfter is how long work is retried before it needs an operator. The alert rule
+// RetryproofWorkRetrying takes as long.
+const longRetryingAfter = 15 * time.Minute
+
+// addRetrying updates s and the counts of rec's queue if rec is being retried.
+func (s *Status) addRetrying(rec *engine.Record, queue *control.Queue, now time.Time) {
+	since := rec.RetryingSince(now)
+	if since.IsZero() || slices.Contains(s.NotRunning, queue.ID) {
+		return
+	}
+
+	s.OldestRetryingAt = earliest(s.OldestRetryingAt, since)
+	if now.Sub(since) >= longRetryingAfter {
+		s.LongRetrying++
+		queue.LongRetrying++
 	}
 }
 
@@ -121,7 +134,7 @@ type backlogs map[receiver]backlog
 func (all backlogs) add(rec *engine.Record, now time.Time) {
 	to := receiver{job: rec.Name, name: cmp.Or(rec.Destination, rec.Scope.Caller, rec.Tenant)}
 	b := all[to]
-	if !rec.Due().After(now) {
+	if isOverdue(rec, now) {
 		b.dueAt = earliest(b.dueAt, rec.Due())
 	}
 	if now.Sub(rec.UpdatedAt) < failingWithin && rec.LastError() != "" {

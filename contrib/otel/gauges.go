@@ -34,7 +34,7 @@ func (o *observer) gauges(s admin.Status) []gauge {
 		{"retryproof.work.held", "", "External calls that are not made because the database may have lost commits.", s.Held},
 		{"retryproof.work.failed", "", "Started operations that have failed and await an operator's review.", s.Failed},
 		{"retryproof.work.oldest_waiting_age", "s", "How long the most overdue external call has been due, or 0.", age(s.OldestWaitingAt)},
-		{"retryproof.work.oldest_retrying_age", "s", "Age of the oldest job that is being retried, or 0.", age(s.OldestRetryingAt)},
+		{"retryproof.work.oldest_retrying_age", "s", "How long the oldest work that is being retried has been failing, or 0.", age(s.OldestRetryingAt)},
 		{"retryproof.tasks.failing", "", "Background tasks of this process that have failed for a minute.", int64(len(s.FailingTasks))},
 		{"retryproof.queues.failing", "", "Kinds of work whose every attempt in this process fails.", int64(len(s.FailingQueues))},
 		{"retryproof.queues.not_running", "", "Kinds of unfinished work that no process runs.", int64(len(s.NotRunning))},

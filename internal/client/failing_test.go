@@ -147,7 +147,11 @@ func TestFailingJob_SingleOneShowsInAnotherProcess(t *testing.T) {
 		due := a.Clock.Now().Add(time.Minute)
 		mail.start(t.Context(), "shop", 1, retryproof.At(due))
 		apptest.Equal(t, "absent at first", retryingSince().IsZero(), true)
-		stepFor(a, "recover:mail", 16*time.Minute)
+		for range 16 {
+			_, err := a.Step("manifest") // marks the job as running, as Client.Run does
+			a.Must(err)
+			stepFor(a, "recover:mail", time.Minute)
+		}
 		apptest.Equal(t, "shown between attempts", retryingSince().Equal(due), true)
 		apptest.Equal(t, "shown during an attempt", duringAttempt.Equal(due), true)
 		apptest.Equal(t, "absent unless urgent", retryingSince("charge").IsZero(), true)

@@ -30,6 +30,9 @@ type Queue struct {
 	Counts    map[scheduler.State]int `json:"counts"`
 	Truncated bool                    `json:"truncated,omitempty"`
 
+	// LongRetrying is the queue's share of admin.Status.LongRetrying.
+	LongRetrying int `json:"long_retrying,omitempty"`
+
 	// Schedule is set for a job of Client.Every.
 	Schedule *periodic.Status `json:"schedule,omitempty"`
 

@@ -20,8 +20,8 @@ const jobNoEffectLimit = 72 * time.Hour
 // CancelableJob reports whether rec is a job that has no outcome yet. An attempt may be running.
 func (rec *Record) CancelableJob() bool { return rec.Job && !rec.hasOutcome() && !rec.State.Final() }
 
-// JobBeganAt returns when a job that has been attempted first ran.
-func (rec *Record) JobBeganAt() time.Time {
+// jobBeganAt returns when a job that has been attempted first ran.
+func (rec *Record) jobBeganAt() time.Time {
 	if rec.FirstCallBy.IsZero() {
 		return rec.FirstCallAt
 	}
@@ -63,7 +63,7 @@ func (rec *Record) lastTryAt() time.Time {
 	}
 
 	// The attempt has to wait for a poll and a worker.
-	lifetime := rec.GiveUpAt.Sub(rec.JobBeganAt())
+	lifetime := rec.GiveUpAt.Sub(rec.jobBeganAt())
 	lead := min(max(lifetime/10, 2*time.Second), time.Minute)
 	return micro(rec.GiveUpAt.Add(-lead))
 }

@@ -52,6 +52,36 @@ func (rec *Record) Stage(now time.Time) scheduler.State {
 	return scheduler.Waiting
 }
 
+// RetryingSince returns since when the record has been due and failing, or zero if it is not being
+// retried. A record with an unknown outcome is not, unless it is a job.
+func (rec *Record) RetryingSince(now time.Time) time.Time {
+	stage := rec.Stage(now)
+	if stage != scheduler.Retrying && stage != scheduler.Running {
+		return time.Time{}
+	}
+	attempts := rec.History()
+	if len(attempts) == 0 || rec.Waiting(now) {
+		return time.Time{}
+	}
+
+	// A provider can ask for a long pause after the first failure.
+	if len(attempts) == 1 && rec.Due().After(now) {
+		return time.Time{}
+	}
+
+	// Work also counts during an attempt, or each slow attempt would reset an alert. The second attempt
+	// is exempt: a long job that one deploy has interrupted may then run for hours.
+	if stage == scheduler.Running && len(attempts) <= 2 {
+		return time.Time{}
+	}
+
+	// Reschedule keeps the attempts that were made before it.
+	if attempts[len(attempts)-1].At.Before(rec.StartAt) {
+		return time.Time{}
+	}
+	return latest(rec.FirstTriedAt(), rec.StartAt)
+}
+
 // Early reports whether an attempt now would come before the time that the application has chosen.
 func (rec *Record) Early(now time.Time) bool {
 	return rec.State == Scheduled && rec.StartAt.After(now) && rec.Due().After(now)

@@ -30,7 +30,7 @@ type Failure struct {
 	// Source is what could explain the failure by itself, such as the item or its receiver.
 	Source string
 
-	// FirstTriedAt is the time of the item's first attempt, or zero if that was too long ago to know.
+	// FirstTriedAt is the time of the item's first attempt.
 	FirstTriedAt time.Time
 
 	Cause string

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -75,6 +76,10 @@ type Attempt struct {
 
 	// Error is empty if the attempt is running, or its process stopped.
 	Error string `json:"error,omitempty"`
+
+	// FirstAt is the time of the item's first attempt. Only the oldest entry has it, and only once the
+	// first attempt's own entry has been dropped.
+	FirstAt time.Time `json:"first_at,omitzero"`
 }
 
 // maxHistory is the number of attempts that a row keeps.
@@ -91,17 +96,23 @@ func (i *Item) History() []Attempt {
 }
 
 func (i *Item) setHistory(attempts []Attempt) {
-	data, _ := json.Marshal(attempts[max(0, len(attempts)-maxHistory):])
+	if dropped := len(attempts) - maxHistory; dropped > 0 {
+		attempts[dropped].FirstAt = attempts[0].earliestAt()
+		attempts = attempts[dropped:]
+	}
+	data, _ := json.Marshal(attempts)
 	i.history = string(data)
 }
 
-// FirstTriedAt returns the time of the first attempt, or zero if the history does not go back that far.
+func (a Attempt) earliestAt() time.Time { return cmp.Or(a.FirstAt, a.At) }
+
+// FirstTriedAt returns the time of the first attempt, or zero if there has been none.
 func (i *Item) FirstTriedAt() time.Time {
 	attempts := i.History()
-	if len(attempts) == 0 || i.Tries > maxHistory {
+	if len(attempts) == 0 {
 		return time.Time{}
 	}
-	return attempts[0].At
+	return attempts[0].earliestAt()
 }
 
 // LastError returns the error of the latest attempt that has one.

@@ -189,6 +189,9 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		t.Row("held", count(s.Held), "-")
 		t.Row("unknown outcomes", count(s.Unknown), stamp(s.OldestUnknownAt))
 		t.Row("failed", count(s.Failed), "-")
+		if s.LongRetrying > 0 {
+			t.Row("failing for 15 minutes", count(s.LongRetrying), stamp(s.OldestRetryingAt))
+		}
 		t.Row("unsent events", s.OutboxEvents, stamp(s.OldestEventAt))
 		t.Row("conflicts", s.Conflicts)
 		t.Row("dead letters", s.OutboxDeadLetters+s.InboxDeadLetters)
