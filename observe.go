@@ -59,8 +59,9 @@ type Observation struct {
 	//	resolved          an operator recorded the outcome
 	//
 	// For "outbox": sent, failed, dead_lettered, and fenced (sent after another relay had taken the
-	// event over). For "inbox": applied (handled), duplicate, failed, dead_lettered, and late (the
-	// delivery expired before it was acknowledged).
+	// event over). For "inbox": applied (handled), duplicate, skipped (its type is not in
+	// SubscriptionConfig.Types), failed, dead_lettered, and late (the delivery expired before it was
+	// acknowledged).
 	Event string
 
 	// ID identifies the request, event or message that the observation is about.

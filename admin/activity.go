@@ -42,6 +42,10 @@ type event struct {
 // Observe implements retryproof.Observer. It adds o to the recent events and to the current
 // minute's counts.
 func (a *activity) Observe(o retryproof.Observation) {
+	if o.Component == "inbox" && o.Event == "skipped" { // on a shared topic, these would hide all else
+		return
+	}
+
 	now := a.clock.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -133,6 +133,11 @@ type Status struct {
 	// Admin from [Open].
 	ConsumerLag int64 `json:"consumer_lag"`
 
+	// SubscriptionLags is the number of unhandled messages of each subscription that this process defines,
+	// by name. Without a broker, it also has the subscriptions that no process has run for 10 minutes.
+	// It is nil if ConsumerLag is -1.
+	SubscriptionLags map[string]int64 `json:"subscription_lags,omitempty"`
+
 	// FailingTasks names the background tasks of this process whose every run has failed for at
 	// least a minute.
 	FailingTasks []string `json:"failing_tasks,omitempty"`
@@ -165,7 +170,7 @@ func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 // status computes the result of [Admin.Status]. It also returns the counts of each operation's queue,
 // by queue ID, so that the overview need not read them again.
 func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string]*control.Queue, error) {
-	stats, err := a.Stats(ctx)
+	stats, lags, err := a.service.Stats(ctx)
 	if err != nil {
 		return Status{}, nil, err
 	}
@@ -177,11 +182,12 @@ func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string
 		OutboxEvents:      stats.OutboxEvents,
 		OldestEventAt:     stats.OldestEventAt,
 		ConsumerLag:       stats.ConsumerLag,
+		SubscriptionLags:  lags,
 		FailingTasks:      a.FailingTasks(time.Minute),
 		FailingQueues:     a.service.FailingQueues(urgent),
 	}
 	if a.service.Detached {
-		s.ConsumerLag = -1
+		s.ConsumerLag, s.SubscriptionLags = -1, nil
 	}
 	s.NotRunning, err = a.service.NotRunning(ctx, s.OutboxEvents > 0)
 	if err != nil {

@@ -31,7 +31,7 @@ type Stats struct {
 // with conflicting evidence that awaits an operator's review.
 // It is cheaper than [Admin.Status], which also counts operations.
 func (a *Admin) Stats(ctx context.Context) (Stats, error) {
-	stats, err := a.service.Stats(ctx)
+	stats, _, err := a.service.Stats(ctx)
 	return Stats(stats), err
 }
 

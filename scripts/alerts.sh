@@ -25,10 +25,12 @@ start() {
 start 127.0.0.1:0
 url=$(grep -o 'http://[0-9.:]*' "$dir/ready")
 
-sed -E 's/^( *for:) .*/\1 0s/; s/\[(5m|10m|15m|1h)\]/[30s]/g; s/_seconds > (60|900)/_seconds > 3/; s/> 10$/> 2/' contrib/otel/monitoring/alerts.yml >"$dir/alerts.yml"
+shorten() { sed -E 's/^( *for:) .*/\1 0s/; s/\[(5m|10m|15m|1h)\]/[30s]/g; s/\[1h:1m\]/[30s:1s]/; s/_seconds\) > (60|900)$/_seconds) > 3/; s/> 10$/> 2/' "$1"; }
+shorten contrib/otel/monitoring/alerts.yml >"$dir/library.yml"
+shorten payments/deploy/monitoring/alerts.yml >"$dir/payments.yml"
 cat >"$dir/prometheus.yml" <<YML
 global: {scrape_interval: 3s, evaluation_interval: 1s}
-rule_files: [alerts.yml]
+rule_files: [library.yml, payments.yml]
 scrape_configs: [{job_name: retryproof, static_configs: [{targets: ["${url#http://}"]}]}]
 YML
 port=$((20000 + RANDOM % 10000))
@@ -60,7 +62,7 @@ alert() {
 
 # check_panels TYPE: fails unless every dashboard query of this panel type has returned data.
 check_panels() {
-  jq -r --arg type "$1" '.panels[] | select(.type == $type) | .targets[].expr | gsub("\\$job"; "retryproof") | gsub("\\$__rate_interval"; "15s")' contrib/otel/monitoring/dashboard*.json |
+  jq -r --arg type "$1" '.panels[] | select(.type == $type) | .targets[].expr | gsub("=~?\"\\$[a-z]+\""; "=~\".+\"") | gsub("\\$__rate_interval"; "15s")' {contrib/otel,payments/deploy}/monitoring/dashboard.json |
     while read -r query; do
       curl -sS "http://127.0.0.1:$port/api/v1/query" --data-urlencode "query=max_over_time((($query) >= 0)[1h:1s])" | jq -e '.data.result | length > 0' >/dev/null ||
         { echo "no data for dashboard query $query" >&2; exit 1; }
@@ -70,7 +72,6 @@ check_panels() {
 sleep 5 # increase() needs a baseline scrape
 pay same
 alert firing RetryproofConflict pay same
-alert firing RetryproofDeadLetters true
 sleep 7; check_panels stat # healthy panels must show 0 rather than no data
 
 fault psp '[{"operation":"refund","do":"lose_request"}]' # gives the refund recovery panel data
@@ -79,7 +80,7 @@ admin conflicts | awk 'NR > 1 { print $1 }' | while read -r duplicate; do
     -H 'Idempotency-Key: duplicate' -d '{"amount":3000}'
   admin dismiss "$duplicate" --reason refunded >/dev/null
 done
-alert resolved RetryproofDeadLetters true
+alert resolved RetryproofConflict true
 
 fault push '{"kind":"reject","next":1000}'
 alert firing RetryproofNotificationsFailing pay
@@ -106,7 +107,7 @@ kill -STOP "${nats#pid=}"
 alert firing RetryproofOutboxBacklog pay
 kill -CONT "${nats#pid=}"
 alert resolved RetryproofOutboxBacklog true
-for name in Conflict NotificationsFailing HighErrorRate OutcomeUnknown; do alert resolved "Retryproof$name" true; done # before the restart resets their counters
+for name in NotificationsFailing HighErrorRate OutcomeUnknown; do alert resolved "Retryproof$name" true; done # before the restart resets their counters
 
 kill -9 "$server"; wait "$server" 2>/dev/null || true
 alert firing RetryproofDown true

@@ -220,7 +220,7 @@ func TestConsole_RedrivesDeadLetters(t *testing.T) {
 	s := startServe(t, dir)
 	defer s.stop()
 
-	s.eventually("/metrics", "retryproof_inbox_dead_letters 2") // omitted if counting times out
+	s.eventually("/metrics", s.gauge("retryproof_inbox_dead_letters", 2)) // omitted if counting times out
 	for id, want := range map[string]admin.ActionStatus{"pay_old": admin.Done, "pay_bad": admin.Failed} {
 		redrive := admin.Command{Kind: admin.Redrive, Targets: []string{"merchant-credit/" + id + ":SUCCEEDED"}, Reason: "fixed"}
 		if got := s.act(redrive); got != want {

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -162,6 +163,14 @@ func (s *served) eventually(path, text string) {
 	}
 }
 
+// gauge returns the line of /metrics in which one of the library's gauges has this value.
+func (s *served) gauge(name string, value int) string {
+	s.t.Helper()
+	_, labels, _ := strings.Cut(s.get("/metrics").body, "\nretryproof_status_up")
+	labels, _, _ = strings.Cut(labels, " ")
+	return name + labels + " " + strconv.Itoa(value) + "\n"
+}
+
 // wantCharges asserts the number of charges recorded by the provider emulator.
 func (s *served) wantCharges(want int) {
 	s.t.Helper()
@@ -307,8 +316,8 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 		`retryproof_payments_total{result="first"} 1`,
 		`retryproof_payments_total{result="unknown"} 1`,
 		`retryproof_outbox_events_total{result="sent"} 1`,
-		`retryproof_inbox_messages_total{result="applied"} 1`, "retryproof_outbox_waiting 0",
-		"retryproof_outbox_dead_letters 0", "go_goroutines",
+		`retryproof_inbox_messages_total{result="applied"} 1`,
+		s.gauge("retryproof_outbox_waiting", 0), s.gauge("retryproof_outbox_dead_letters", 0), "go_goroutines",
 	} {
 		s.eventually("/metrics", name) // counters are updated after each commit
 	}

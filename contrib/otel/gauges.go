@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/retryproof/retryproof/admin"
@@ -13,7 +14,7 @@ const statusTimeout = 5 * time.Second
 
 type gauge struct {
 	name, unit, help string
-	value            int64 // the current reading; negative if it is unknown and must not be reported
+	value            int64
 }
 
 // gauges converts a service's status, such as its outbox backlog, to gauge readings. The gauge
@@ -44,7 +45,6 @@ func (o *observer) gauges(s admin.Status) []gauge {
 		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent outbox event, " +
 			"or 0 if there is none.", age(s.OldestEventAt)},
 		{"retryproof.outbox.dead_letters", "", "Outbox events that could not be sent and were dead-lettered.", s.OutboxDeadLetters},
-		{"retryproof.inbox.waiting", "", "Unhandled messages of the subscription that is furthest behind.", s.ConsumerLag},
 		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled and were dead-lettered.", s.InboxDeadLetters},
 	}
 }
@@ -64,30 +64,41 @@ func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error
 		instruments, observables = append(instruments, instrument), append(observables, instrument)
 	}
 
+	waiting, err := meter.Int64ObservableGauge("retryproof.inbox.waiting",
+		metric.WithDescription("Unhandled messages of a subscription."))
+	if err != nil {
+		return err
+	}
+
 	labels := metric.WithAttributes(o.config.Attributes...)
-	_, err := meter.RegisterCallback(func(ctx context.Context, out metric.Observer) error {
-		for i, g := range o.read(ctx, source) {
-			if g.value >= 0 {
-				out.ObserveInt64(instruments[i], g.value, labels)
-			}
+	_, err = meter.RegisterCallback(func(ctx context.Context, out metric.Observer) error {
+		status, ok := o.readStatus(ctx, source)
+		if !ok {
+			out.ObserveInt64(instruments[0], 0, labels) // zeros for the others would look healthy
+			return nil
+		}
+
+		for i, g := range o.gauges(status) {
+			out.ObserveInt64(instruments[i], g.value, labels)
+		}
+		for name, lag := range status.SubscriptionLags {
+			out.ObserveInt64(waiting, lag, labels, metric.WithAttributes(attribute.String("name", name)))
 		}
 		return nil
-	}, observables...)
+	}, append(observables, waiting)...)
 	return err
 }
 
-// read queries the service's outbox, inbox and operation counts and returns them as gauge readings.
-// If the query fails, it returns only the gauge retryproof.status.up, with the value 0. It logs the
-// error instead of returning it, because an error from a callback can make the OpenTelemetry SDK
-// drop the whole export.
-func (o *observer) read(ctx context.Context, source *admin.Admin) []gauge {
+// readStatus queries the service's outbox, inbox and operation counts, and reports whether that has
+// succeeded. It logs the error instead of returning it, because an error from a callback can make the
+// OpenTelemetry SDK drop the whole export.
+func (o *observer) readStatus(ctx context.Context, source *admin.Admin) (admin.Status, bool) {
 	ctx, cancel := o.client.Clock.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 
 	status, err := source.Status(ctx, o.config.Urgent...)
 	if err != nil {
 		o.client.Logger.Warn("cannot read the outbox, inbox and operation counts; their gauges are omitted", "error", err)
-		return []gauge{{value: 0}} // zeros for the others would look healthy
 	}
-	return o.gauges(status)
+	return status, err == nil
 }

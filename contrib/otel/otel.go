@@ -17,11 +17,13 @@
 //	retryproof_outbox_waiting
 //	retryproof_outbox_oldest_event_age_seconds
 //	retryproof_outbox_dead_letters
-//	retryproof_inbox_waiting
+//	retryproof_inbox_waiting                    by name; see admin.Status.SubscriptionLags
 //	retryproof_inbox_dead_letters
 //
-// Every replica reports the same gauges, so aggregate them with max. No label comes from a request or
-// message. Spans carry the request's ID and error code, but no key, caller, input or error text.
+// Every metric has the labels retryproof_service, which is retryproof.Config.Service, and
+// retryproof_installation, the ID of the database. All processes of a service in one environment share
+// both, and report the same gauges, so aggregate those with max. No label comes from a request or message.
+// Spans carry the request's ID and error code, but no key, caller, input or error text.
 //
 // Like the API for driver authors, this package may change in a minor release.
 package retryotel
@@ -61,8 +63,8 @@ type Config struct {
 	// Propagator carries the trace from Publish to subscribers. Defaults to W3C Trace Context.
 	Propagator propagation.TextMapPropagator
 
-	// Attributes are added to every metric and span. Use them to distinguish several retryproof
-	// clients in one process.
+	// Attributes are added to every metric and span. The attributes retryproof.service and
+	// retryproof.installation are always added.
 	Attributes []attribute.KeyValue
 
 	// Urgent names the operations that the gauges of unknown outcomes, waiting calls and failing work
@@ -83,6 +85,13 @@ func Instrument[Tx any](client *retryproof.Client[Tx], config Config) error {
 	if config.Propagator == nil {
 		config.Propagator = propagation.TraceContext{}
 	}
+
+	// The names have a prefix, because Prometheus renames a label that the scrape target has too, and
+	// Kubernetes targets often have "service".
+	config.Attributes = append(slices.Clone(config.Attributes),
+		attribute.String("retryproof.service", extend.Config(client).Service),
+		attribute.String("retryproof.installation", string(client.DB().ID())),
+	)
 
 	meter := config.MeterProvider.Meter(scopeName)
 	o := &observer{config: config, client: extend.Config(client), tracer: config.TracerProvider.Tracer(scopeName)}

@@ -120,7 +120,14 @@ func (s *shop) collect() map[string]float64 {
 
 	values := map[string]float64{}
 	for _, m := range data.ScopeMetrics[0].Metrics {
-		name := func(labels attribute.Set) string { return m.Name + " " + labels.Encoded(attribute.DefaultEncoder()) }
+		name := func(labels attribute.Set) string {
+			service := ",retryproof.installation=" + string(s.db.ID()) + ",retryproof.service=shop"
+			own, ok := strings.CutSuffix(labels.Encoded(attribute.DefaultEncoder()), service)
+			if !ok {
+				s.Errorf("%s does not name the service: %s", m.Name, own)
+			}
+			return m.Name + " " + own
+		}
 		switch data := m.Data.(type) {
 		case metricdata.Gauge[int64]:
 			values[m.Name] = float64(data.DataPoints[0].Value)

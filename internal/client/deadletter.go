@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/control"
@@ -132,27 +133,28 @@ func (c *Client) discard(ctx context.Context, subscription, id string) error {
 }
 
 // stats implements admin.Admin.Stats.
-func (c *Client) stats(ctx context.Context) (control.Stats, error) {
+func (c *Client) stats(ctx context.Context) (_ control.Stats, lags map[string]int64, _ error) {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
 	events, err := c.outbox().Stats(ctx)
 	if err != nil {
-		return control.Stats{}, err
+		return control.Stats{}, nil, err
 	}
 	conflicts, err := engine.CountConflicts(ctx, c.db, c.config.Service)
 	if err != nil {
-		return control.Stats{}, err
+		return control.Stats{}, nil, err
 	}
 	messages, err := inbox.CountDeadLetters(ctx, c.db, c.config.Service)
+	largestLag, lags := c.lags(ctx)
 	return control.Stats{
 		OutboxEvents:      events.Waiting,
 		OldestEventAt:     events.OldestAt,
 		OutboxDeadLetters: events.DeadLetters,
 		InboxDeadLetters:  messages,
 		Conflicts:         conflicts,
-		ConsumerLag:       c.maxLag(ctx),
-	}, err
+		ConsumerLag:       largestLag,
+	}, lags, err
 }
 
 // lagOf implements admin.Admin.Lag.
@@ -183,28 +185,39 @@ func (c *Client) lag(ctx context.Context, name string) (int64, error) {
 // a broker outage does not delay the other statistics, which matter most at that time.
 const lagTimeout = 2 * time.Second
 
-// maxLag returns the largest backlog of any subscription, or -1 if one cannot be measured. Without a
-// broker, it includes the subscriptions that only other processes consume.
-func (c *Client) maxLag(ctx context.Context) (largest int64) {
-	names := slices.Sorted(maps.Keys(c.subscriptions()))
+// lags returns admin.Status.ConsumerLag and SubscriptionLags, or -1 and nil if a backlog cannot be
+// measured. Without a broker, the largest includes the subscriptions that only other processes consume.
+func (c *Client) lags(ctx context.Context) (largest int64, byName map[string]int64) {
+	own := c.subscriptions()
+	consumers := slices.Sorted(maps.Keys(own))
+	var stored outbox.Subscriptions
 	if c.config.Queue == nil {
-		stored, err := c.local.Subscriptions(ctx)
-		if err != nil {
-			return -1
+		var err error
+		if stored, err = c.local.Subscriptions(ctx); err != nil {
+			return -1, nil
 		}
-		names = stored.Names()
+		consumers = stored.Names()
 	} else {
 		var cancel context.CancelFunc
 		ctx, cancel = c.config.Clock.WithTimeout(ctx, lagTimeout)
 		defer cancel()
 	}
 
-	for _, name := range names {
-		lag, err := c.lag(ctx, name)
+	byName = map[string]int64{}
+	for _, consumer := range consumers {
+		lag, err := c.lag(ctx, consumer)
 		if err != nil {
-			return -1
+			return -1, nil
 		}
 		largest = max(largest, lag)
+
+		// A renamed subscription is stored under its former name. Only the processes that define it know
+		// the name under which its messages are observed, so the others leave it to them.
+		if s := own[consumer]; s != nil {
+			byName[s.label] = lag
+		} else if !stored.Live(consumer, c.config.Clock.Now()) {
+			byName[strings.TrimPrefix(consumer, c.config.Service+"/")] = lag
+		}
 	}
-	return largest
+	return largest, byName
 }

@@ -71,7 +71,7 @@ func TestRecordConflict_IsDeduplicated(t *testing.T) {
 		if open := page.Items; err != nil || len(open) != 1 || (open[0].Operation == "top-up") != exists {
 			t.Errorf("exists=%v: got %+v, %v; want one conflict", exists, open, err)
 		}
-		stats, err := u.Control().Stats(t.Context())
+		stats, _, err := u.Control().Stats(t.Context())
 		u.Must(err)
 		apptest.Equal(t, "Stats.Conflicts", stats.Conflicts, 1)
 

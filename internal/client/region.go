@@ -67,7 +67,7 @@ func (c *Client) checkFinished(ctx context.Context) error {
 	former := Client{db: c.db, config: c.config, local: &outbox.Queue{DB: c.db, Service: name}}
 	former.config.Service, former.config.Queue = name, nil
 
-	s, err := former.stats(ctx)
+	s, _, err := former.stats(ctx)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 // Operator holds the functions of a retryproof.Client that package admin offers to its users.
 // An empty subscription stands for the outbox.
 type Operator struct {
-	Stats        func(context.Context) (Stats, error)
+	Stats        func(context.Context) (_ Stats, subscriptionLags map[string]int64, _ error)
 	Lag          func(ctx context.Context, subscription string) (int64, error)
 	FailingTasks func(time.Duration) []string
 

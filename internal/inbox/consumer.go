@@ -131,6 +131,7 @@ type Config struct {
 const (
 	ObservedApplied      = "applied"
 	ObservedDuplicate    = "duplicate"
+	ObservedSkipped      = "skipped"
 	ObservedFailed       = "failed"
 	ObservedDeadLettered = "dead_lettered"
 	// ObservedLate is reported when a message's visibility timeout expired before it was

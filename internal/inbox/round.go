@@ -101,6 +101,7 @@ func (r *round) skipIgnored(ctx context.Context) {
 		r.pending = slices.DeleteFunc(r.pending, func(other queue.Delivery) bool {
 			return other.Receipt == d.Receipt
 		})
+		r.config.Observe(ObservedSkipped, d)
 		r.succeed(ctx, d)
 	}
 }

@@ -96,7 +96,7 @@ func (a *App) WantLog(text string) {
 // Stats returns the statistics that an operator would see.
 func (a *App) Stats() control.Stats {
 	a.Helper()
-	stats, err := a.Control().Stats(a.Context())
+	stats, _, err := a.Control().Stats(a.Context())
 	a.Must(err)
 	return stats
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/cmd/internal/server"
+	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -52,30 +53,40 @@ func TestMetrics_AllHaveHelp(t *testing.T) {
 	}
 }
 
+// The directories with the alert rules and the dashboard of the library and of the payment service.
+const (
+	libraryMonitoring  = "../../../../contrib/otel/monitoring"
+	paymentsMonitoring = "../../../../payments/deploy/monitoring"
+)
+
 func TestAlerts_PassPromtoolTests(t *testing.T) {
 	t.Parallel()
-	test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules",
-		"alerts_test.yml")
-	test.Dir = "../../../../contrib/otel/monitoring"
-	if out, err := test.CombinedOutput(); err != nil {
-		t.Errorf("promtool: %v\n%s", err, out)
+	for _, dir := range []string{libraryMonitoring, paymentsMonitoring} {
+		test := exec.CommandContext(t.Context(), testservice.Tool(t, "promtool"), "test", "rules", "alerts_test.yml")
+		test.Dir = dir
+		if out, err := test.CombinedOutput(); err != nil {
+			t.Errorf("promtool in %s: %v\n%s", dir, err, out)
+		}
 	}
 }
 
 func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 	t.Parallel()
 	library := libraryMetrics(t)
-	for _, file := range []string{"alerts.yml", "dashboard.json", "dashboard-payments.json"} {
-		text, err := os.ReadFile(filepath.Join("../../../../contrib/otel/monitoring", file))
+	for _, file := range []string{
+		libraryMonitoring + "/alerts.yml", libraryMonitoring + "/dashboard.json",
+		paymentsMonitoring + "/alerts.yml", paymentsMonitoring + "/dashboard.json",
+	} {
+		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		names := regexp.MustCompile(`retryproof_[a-z_]+`).FindAllString(string(text), -1)
 		for _, name := range names {
-			ofPayments := metricHelp[name] != "" && file != "dashboard.json"
+			ofPayments := metricHelp[name] != "" && strings.HasPrefix(file, paymentsMonitoring)
 			if !ofPayments && !slices.Contains(library, name) {
-				t.Errorf("%s: there is no metric %s", file, name)
+				t.Errorf("%s: there is no metric or label %s", file, name)
 			}
 		}
 
@@ -95,13 +106,22 @@ func TestMonitoring_ReferencesExistingMetricsAndRunbooks(t *testing.T) {
 // libraryMetrics returns the names that Prometheus scrapes from a service that uses contrib/otel.
 func libraryMetrics(t *testing.T) []string {
 	t.Helper()
-	m := newPromMetrics()
+	m := server.NewMetrics(nil)
 	client, err := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := server.Instrument(m, client); err != nil {
 		t.Fatal(err)
+	}
+
+	if err := client.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	for _, task := range extend.Tasks(client) { // one of them stores the subscription
+		if _, err := task.RunOnce(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 
 	nothing := func(context.Context, store.DB) (int, error) { return 0, nil }

@@ -104,9 +104,11 @@ func TestGauges_ReportQueueSizeAndOldestEvent(t *testing.T) {
 	}
 	page := httptest.NewRecorder()
 	m.Handler().ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+	labels := `{retryproof_installation="` + string(s.ID()) + `",retryproof_service="test"}`
 	for _, want := range []string{
 		"\nretryproof_queue_messages 1\n", "\nretryproof_queue_bytes 1",
-		"\nretryproof_outbox_oldest_event_age_seconds 90\n", "\nretryproof_outbox_waiting 1\n",
+		"\nretryproof_outbox_oldest_event_age_seconds" + labels + " 90\n",
+		"\nretryproof_outbox_waiting" + labels + " 1\n",
 	} {
 		if !strings.Contains(page.Body.String(), want) {
 			t.Errorf("got no line %q in:\n%s", want, page.Body)
