@@ -60,7 +60,8 @@ type bookmarks struct {
 // A sample is the due work that one turn has found.
 type sample struct {
 	candidates []candidate
-	keys       []store.Key // by candidate.row
+	keys       []store.Key        // by candidate.row
+	earlier    map[store.Key]bool // the keys from all pages but the last; nil while there is one page
 
 	backlog bool // there may be more due rows
 	partial bool // some of those may be able to start although none of the candidates can
@@ -283,7 +284,13 @@ func (q *Queue[T]) list(ctx context.Context, afterLane int64, limit int) ([]stor
 
 // collect adds the rows that this process could claim to a sample.
 func (q *Queue[T]) collect(found *sample, rows []store.Row, now time.Time) {
-	earlier := found.keys
+	if found.earlier == nil && len(found.keys) > 0 {
+		found.earlier = make(map[store.Key]bool, len(found.keys))
+	}
+	for _, key := range found.keys[len(found.earlier):] {
+		found.earlier[key] = true
+	}
+
 	found.keys = slices.Grow(found.keys, len(rows))
 	found.candidates = slices.Grow(found.candidates, len(rows))
 	for _, r := range rows {
@@ -293,7 +300,7 @@ func (q *Queue[T]) collect(found *sample, rows []store.Row, now time.Time) {
 		}
 
 		// A row that changes lanes between two queries is in both pages.
-		if slices.Contains(earlier, key) {
+		if found.earlier[key] {
 			continue
 		}
 		if now.Before(q.contended[key]) { // a recent turn could not claim it; see passOver
