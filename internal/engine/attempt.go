@@ -102,7 +102,8 @@ type attempt struct {
 	// inherited is set when a request has taken over from an earlier attempt.
 	inherited bool
 
-	// overdue is set if the record was due a whole search lag ago, until a lookup has found no call.
+	// overdue is set if the record was due a whole search lag ago, until the queue's watch or a lookup
+	// has shown that it lacks no call.
 	overdue bool
 }
 

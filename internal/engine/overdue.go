@@ -4,6 +4,7 @@ package engine
 //
 // A restored disk snapshot looks like downtime: its work is merely overdue. And an operator who states
 // that a failover has lost nothing may be wrong. In both cases a lookup precedes the first call.
+// Work that has only waited in a backlog needs none; see [scheduler.Queue.Watched].
 
 import (
 	"context"

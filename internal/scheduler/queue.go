@@ -50,6 +50,9 @@ type Queue[T any] struct {
 	// Guarded stops the queue while the database needs a check; see [restore.Gate.RequireCheck].
 	Guarded bool
 
+	// WatchBacklog records that the queue is being served while work is late; see [Queue.Watched].
+	WatchBacklog bool
+
 	// Skip, if set, reports that this process must leave a row to another one. Such rows need tenants of
 	// their own, or they hold back the others.
 	Skip func(*T) bool
@@ -94,6 +97,7 @@ type queueState struct {
 	settings  shared
 	rateAt    time.Time // when Queue.Rate allows the next call
 	claimedAt time.Time
+	watchedAt time.Time // see [Queue.watchBacklog]
 	fullAt    time.Time // when a turn last left work waiting for a worker
 
 	breakerLog, takeoverLog, hungLog failing.Log

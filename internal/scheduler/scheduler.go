@@ -94,6 +94,8 @@ type settings struct {
 	rateAt   time.Time // when Queue.Rate allows the next attempt
 
 	database restore.State // only in that row
+
+	watch watch
 }
 
 var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
@@ -106,6 +108,8 @@ var queues = store.NewTable("work_queues", func(s *settings, c *store.Columns) {
 	store.Int(c, "switches", &s.switches)
 	c.Time("rate_at", &s.rateAt)
 	s.database.Columns(c)
+	c.Time("watched_since", &s.watch.since)
+	c.Time("watched_at", &s.watch.at)
 })
 
 // Tables returns the scheduler's own table.

@@ -43,6 +43,7 @@ func (q *Queue[T]) RunOnce(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	if len(found.candidates) > 0 {
+		q.watchBacklog(timed, found.candidates)
 		paused, err := q.isPaused(timed)
 		if err != nil || paused {
 			return 0, err
