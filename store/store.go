@@ -49,6 +49,10 @@ type Op struct {
 	// locked as absent, instead of waiting for them.
 	SkipLocked bool
 
+	// LockOnWrite lets a driver, inside [Transactor.Transact], first run Decide on the rows of
+	// [TxOptions.Reads] without locking them. If Decide then writes, it runs again with locks.
+	LockOnWrite bool
+
 	// Decide reads and writes rows through the Tx. It may run several times and must have no side
 	// effects; only the last run counts, and only if Update returns nil. If Decide returns an
 	// error, nothing is written and Update returns that error.

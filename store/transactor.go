@@ -53,6 +53,10 @@ type TxOptions struct {
 	// with COMMIT, as described at [Op.Deferred].
 	ForUpdate bool
 
+	// NoWait, with ForUpdate, lets a driver fail with CodeInProgress instead of waiting for a row in
+	// Reads. It may also do so if such a row is absent.
+	NoWait bool
+
 	// Now is the caller's current time. Updates in the transaction use it as the default for [Op.Now],
 	// the lower bound of their timestamps and row versions.
 	Now time.Time

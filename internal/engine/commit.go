@@ -15,6 +15,9 @@ import (
 var errNotMoved = retrytype.Reject(retrytype.CodeStateChanged,
 	"the operation's state was changed concurrently", nil)
 
+// errRecordLocked reports that a transition with TransitionParams.noWait has not begun.
+var errRecordLocked = retrytype.Reject(retrytype.CodeInProgress, "another transaction has locked the operation", nil)
+
 // Transition implements [RecordStore]: it changes the operation's state. The application's function
 // s.Commit, if set, runs in the same transaction.
 func (r *Records) Transition(ctx context.Context, s TransitionParams) (_ TransitionResult, err error) {
@@ -34,6 +37,7 @@ func (r *Records) transitionWithCommit(ctx context.Context, s TransitionParams) 
 		Now:       s.Now,
 		Reads:     []store.Key{recordTable.At(store.S(s.ID))},
 		ForUpdate: true,
+		NoWait:    s.noWait,
 	}
 	err := r.Transact(ctx, opts, func(ctx context.Context, db store.DB) (err error) {
 		ran.Store(true)
@@ -48,6 +52,8 @@ func (r *Records) transitionWithCommit(ctx context.Context, s TransitionParams) 
 		return r.transition(ctx, s.withoutFinishing())
 	case errors.Is(err, store.ErrEnded):
 		return TransitionResult{}, r.halt(ctx, s, err)
+	case retrytype.CodeOf(err) == retrytype.CodeInProgress && s.noWait && !ran.Load():
+		return TransitionResult{}, errRecordLocked
 	case retrytype.CodeOf(err) == retrytype.CodeInProgress:
 		// Another transaction holds the operation's lock. As a conflict, this one is retried.
 		return TransitionResult{}, store.Conflict(err)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -134,9 +133,6 @@ func isHookError(err error) bool {
 //
 // If the application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
-	release := e.awaitConnection(a, r)
-	defer release()
-
 	params := e.finalTransition(a, r)
 	out, err := e.Transition(ctx, params)
 	stillUnknown := !out.Moved && out.Record != nil && out.Record.State == Unknown
@@ -153,9 +149,6 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 	if rolledBack && commitWasOnlyEffect {
 		r.Finding, r.err = e.provider.RolledBack(err)
 		r.sent = false
-		// Release the connection first. The write below may run the step's Abort, which waits for a
-		// connection too, and the budget may have only one.
-		release()
 		return e.writeResult(ctx, a, r)
 	}
 
@@ -192,6 +185,9 @@ func (e *Engine) finalTransition(a *attempt, r *result) TransitionParams {
 	params.Complete = e.completion(a)
 	params.Unsent = !r.sent
 	params.cause = cmp.Or(r.lastError, r.Summary)
+	if a.request == nil && r.Commit != nil {
+		params.awaitConnection = func() func() { return e.awaitConnection(a) }
+	}
 
 	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
 	if e.provider.RolledBack != nil {
@@ -223,13 +219,8 @@ func (e *Engine) finalTransition(a *attempt, r *result) TransitionParams {
 	return params
 }
 
-// awaitConnection waits until a background attempt may run the application's transaction for r.
-// release may be called more than once.
-func (e *Engine) awaitConnection(a *attempt, r *result) (release func()) {
-	if a.request != nil || r.Commit == nil {
-		return func() {}
-	}
-
+// awaitConnection waits until a background attempt may run the application's transaction.
+func (e *Engine) awaitConnection(a *attempt) (release func()) {
 	// The wait ends with the attempt's lease, or when a shutdown runs out of time. Exceeding the budget
 	// is better than an unknown outcome.
 	maxWait := a.until.Sub(e.config.Clock.Now())
@@ -237,7 +228,7 @@ func (e *Engine) awaitConnection(a *attempt, r *result) (release func()) {
 	if err != nil {
 		return func() {}
 	}
-	return sync.OnceFunc(release)
+	return release
 }
 
 // saveReply handles an outcome whose Commit or Abort has failed with cause. It stores the

@@ -192,6 +192,12 @@ type TransitionParams struct {
 
 	cause  string // of a failure, for the log
 	source string // as in [Finding]
+
+	// noWait makes the transaction for Commit fail with errRecordLocked rather than wait for the record.
+	noWait bool
+
+	// awaitConnection, if set, waits until the transaction for Commit may take a connection.
+	awaitConnection func() (release func())
 }
 
 // evidence returns the audit trail entry for the state change, or nil. It defaults to what the provider

@@ -15,13 +15,34 @@ import (
 // and unacknowledged commits. The result's Moved field is also true if a retry finds, from
 // Record.ChangedBy, that an unacknowledged commit applied s. Every error has the outcome Unknown.
 func (e *Engine) Transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
+	s.noWait = s.Commit != nil
+	out, err := e.transition(ctx, s)
+	if !errors.Is(err, errRecordLocked) {
+		return out, err
+	}
+
+	// s.Commit needs one of the application's connections, which is too scarce to hold while the record is
+	// locked. So wait in an update that changes nothing. The store limits the connections for those.
+	if _, err := e.transition(ctx, TransitionParams{ID: s.ID, Now: s.Now}); err != nil {
+		return TransitionResult{}, err
+	}
+	s.noWait = false
+	return e.transition(ctx, s)
+}
+
+func (e *Engine) transition(ctx context.Context, s TransitionParams) (TransitionResult, error) {
 	s.Keep = e.config.ResponseTTL
+	if s.awaitConnection != nil {
+		release := s.awaitConnection()
+		defer release()
+	}
 
 	var out TransitionResult
 	unconfirmed := false
 	err := e.retry(ctx, s.ID, func(ctx context.Context) (err error) {
 		out, err = e.store.Transition(ctx, s)
 		unconfirmed = unconfirmed || retrytype.OutcomeOf(err) == retrytype.Unknown
+		s.noWait = s.noWait && !unconfirmed // the lock may be that of the unacknowledged commit
 		return err
 	})
 	if errors.Is(err, core.ErrEnded) {

@@ -32,6 +32,8 @@ type database struct {
 	shards *atomic.Pointer[map[string]store.DB]
 	shard  string // set in the copy of the database that is a view of one shard, such as "shop:-80"
 
+	lockWaits *sqltable.LockWaits // unused on Vitess
+
 	grouped bool // set in the copy that runs group commits
 }
 
@@ -102,6 +104,19 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	ctx, cancel := d.bound(ctx, wait)
 	defer cancel()
 
+	if d.settings.vitess { // It has its own timeouts.
+		return d.update(ctx, op, wait)
+	}
+	return d.lockWaits.Run(ctx, wait, func(timeout time.Duration) error {
+		// The application's transactions may have left only this connection, so give it back each second.
+		return d.update(ctx, op, min(timeout, time.Second))
+	})
+}
+
+func lockTimedOut(err error) bool { return number(err) == erLockTimeout || number(err) == erLockNowait }
+
+// update runs op, which waits for a lock for at most wait.
+func (d *database) update(ctx context.Context, op store.Op, wait time.Duration) error {
 	return store.Run(ctx, d.Instance, op, func(ctx context.Context) (store.Session, error) {
 		c, err := d.acquire(ctx, d.target(op.Reads...))
 		if err != nil {
@@ -116,12 +131,11 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 		isolation := store.ReadCommitted
 		if d.settings.vitess {
 			// On Vitess, setting a session variable would make every update depend on the first shard
-			// being up. So keep the default isolation level, and use NOWAIT in place of a short lock
-			// timeout.
+			// being up. So keep the default isolation level.
 			isolation = d.settings.isolation
-			if wait <= store.ShortWait {
-				c.noWait = " NOWAIT"
-			}
+		}
+		if wait <= store.ShortWait { // The shortest lock timeout is a second.
+			c.noWait = " NOWAIT"
 		}
 		c.avoidGaps = isolation == store.RepeatableRead
 

@@ -131,6 +131,7 @@ func New(ctx context.Context, handle *sql.DB, config Config) (*Store, error) {
 
 		sealBroke: make(chan struct{}, 1),
 		detaching: new(atomic.Bool),
+		lockWaits: sqltable.NewLockWaits(handle.Stats().MaxOpenConnections, lockTimedOut),
 	}
 	d.Start(clock.System().Now())
 	d.shards.Store(new(map[string]store.DB))

@@ -74,12 +74,25 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 
 	if opts.ForUpdate && !missing { // Locking an absent row would lock the gap around it.
 		config.Stale, config.Locked = false, true
-		if config.Rows, err = c.lock(starting, config.Keys); err != nil {
+		if config.Rows, err = c.lockFirst(starting, config.Keys, opts.NoWait); err != nil {
 			_, _ = c.Rollback(ctx, nil) // On failure, release closes the connection.
 			return err
 		}
 	}
 	return s.pool.Run(ctx, config, c.raw, release, f)
+}
+
+// lockFirst locks the rows of a transaction's TxOptions.Reads. noWait is as in [store.TxOptions].
+func (c *conn) lockFirst(ctx context.Context, keys []store.Key, noWait bool) ([]store.Row, error) {
+	if !noWait || c.db.settings.vitess {
+		return c.lock(ctx, keys)
+	}
+
+	rows, err := c.read(ctx, keys, " FOR UPDATE SKIP LOCKED")
+	if slices.ContainsFunc(rows, func(r store.Row) bool { return r == nil }) {
+		return nil, apptx.ErrInProgress
+	}
+	return rows, err
 }
 
 // Within implements [store.Transactor]: it returns a DB whose reads and updates are part of tx. tx

@@ -149,7 +149,7 @@ func (d *database) target(keys ...store.Key) string {
 // once. The caller then splits the update. That read must fail here, outside the transaction, because
 // vtgate leaks a transaction in which a read has failed.
 func (e *executor) locate(ctx context.Context, keys []store.Key) error {
-	mayBeTooLarge := e.noWait != ""
+	mayBeTooLarge := e.db.settings.vitess && e.noWait != ""
 	shardUnknown := e.db.sharded() && e.db.shard == "" && len(keys) > 0 && core.ShardKey(ctx) == ""
 	if !mayBeTooLarge && !shardUnknown {
 		return nil

@@ -9,7 +9,8 @@
 // The store implements [store.Transactor]. Concurrent updates share commits, and an update usually
 // takes one or two round trips. It works through a transaction pooler such as PgBouncer and rejects
 // read replicas. An update that needs a locked row fails after [Config.LockTimeout] and delays
-// unrelated updates only briefly (see [store.ShortWait]).
+// unrelated updates only briefly (see [store.ShortWait]). At most two updates hold a connection while
+// they wait. The others try again about once a second.
 //
 // A crash before COMMIT writes nothing. If the process or connection fails during COMMIT, either
 // everything or nothing is written, and the error is Unknown.

@@ -202,7 +202,10 @@ func eachDriver(t *testing.T, test func(*testing.T, openFixture)) {
 }
 
 func pgxFixture(t *testing.T, address string) txtest.Fixture {
-	s := newStore(t, address, configFor(t, address))
+	return fixtureOf(newStore(t, address, configFor(t, address)))
+}
+
+func fixtureOf(s *postgres.Store) txtest.Fixture {
 	wrap := func(tx pgx.Tx) txtest.Tx {
 		return txtest.Tx{DB: s.Within(tx), Native: tx, Exec: txtest.Execer(tx.Exec), Commit: tx.Commit, Rollback: tx.Rollback}
 	}

@@ -230,6 +230,9 @@ func lockIf(lock bool) readMode {
 	return func(t *statements) *statement { return t.read }
 }
 
+// skipLocked selects a table's SELECT FOR UPDATE SKIP LOCKED.
+func skipLocked(t *statements) *statement { return t.lockOrSkip }
+
 // queueRead adds the SELECTs for the sorted keys to b. The returned rows are filled in when
 // b is sent.
 func (d *database) queueRead(b *pgx.Batch, keys []store.Key, lock bool) []store.Row {

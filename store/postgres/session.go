@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
@@ -24,10 +25,16 @@ func (d *database) Update(ctx context.Context, op store.Op) error {
 	ctx, cancel := d.bound(ctx, wait)
 	defer cancel()
 
-	return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
-		return d.begin(ctx, wait)
+	return d.lockWaits.Run(ctx, wait, func(timeout time.Duration) error {
+		return store.Run(ctx, &d.Instance, op, func(ctx context.Context) (store.Session, error) {
+			return d.begin(ctx, timeout)
+		})
 	})
 }
+
+// lockTimedOut reports whether err is a lock timeout, 55P03. If the timeout expires just as one lock is
+// granted and the statement needs another, PostgreSQL reports a cancellation, 57014, instead.
+func lockTimedOut(err error) bool { return hasClass(apptx.SQLState(err), "55P03", "57014") }
 
 // writeSpeculative commits writes in one round trip, on the condition that the cached rows they are
 // based on are current. It implements [store.GroupConfig.WriteSpeculative].
@@ -152,7 +159,7 @@ func (s *session) ReadUnlocked(ctx context.Context, keys []store.Key) ([]store.R
 	b := s.next
 	s.next = &pgx.Batch{}
 
-	rows := s.db.queueSelect(b, keys, func(t *statements) *statement { return t.lockOrSkip })
+	rows := s.db.queueSelect(b, keys, skipLocked)
 	s.err = s.db.send(ctx, s.conn, b)
 	return rows, s.err
 }

@@ -206,7 +206,7 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 
 	conn := &sqlConn{sqlRows: sqlRows{db: s.db, tx: raw}, conn: raw}
 	config := s.db.txConfig(conn, opts)
-	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
+	if config.Rows, err = conn.begin(ctx, config, opts); err != nil {
 		_, _ = conn.Rollback(ctx, nil) // On failure, it discards the connection.
 		if errors.Is(err, errFailedOver) {
 			s.db.followPrimarySQL(ctx, raw)
@@ -223,10 +223,10 @@ type sqlConn struct {
 	conn *sql.Conn
 }
 
-// begin starts the transaction, tries to take the advisory lock named lock unless that is empty,
+// begin starts the transaction, tries to take the advisory lock opts.Lock unless that is empty,
 // and reads the rows with the primary keys config.Keys. It is the database/sql counterpart of
 // pgxConn.begin.
-func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
+func (c *sqlConn) begin(ctx context.Context, config apptx.Config, opts store.TxOptions) (rows []store.Row, err error) {
 	// Stale means that the rows must be read before the transaction; see database.txConfig.
 	if config.Stale {
 		if rows, err = c.Read(ctx, config.Keys); err != nil {
@@ -234,16 +234,16 @@ func (c *sqlConn) begin(ctx context.Context, config apptx.Config, lock string) (
 		}
 	}
 
-	acquired, err := c.enter(ctx, config.Isolation, lock)
+	acquired, err := c.enter(ctx, config.Isolation, opts.Lock)
 	if err != nil {
 		return nil, notDone(err)
 	}
 	if !config.Stale {
-		if rows, err = c.read(ctx, &pgx.Batch{}, config.Keys, config.Locked); err != nil {
+		if rows, err = c.selectRows(ctx, config.Keys, firstRead(config, opts)); err != nil {
 			return nil, err
 		}
 	}
-	return rows, checkLock(acquired, rows)
+	return rows, checkLocks(config, opts, acquired, rows)
 }
 
 // enter starts the transaction and, unless lock is empty, tries to take the advisory lock of that

@@ -64,13 +64,16 @@ func (r sqlRows) read(ctx context.Context, b *pgx.Batch, keys []store.Key, lock 
 	if _, err := r.write(ctx, b); err != nil {
 		return nil, err
 	}
+	return r.selectRows(ctx, keys, lockIf(lock))
+}
 
+// selectRows returns one row per sorted key, using the statement that mode chooses for each table.
+func (r sqlRows) selectRows(ctx context.Context, keys []store.Key, mode readMode) ([]store.Row, error) {
 	found := newFoundRows(keys)
 	for t, list := range byTable(keys) {
 		// The batch is never sent. It only captures the SQL and arguments of one SELECT.
 		var one pgx.Batch
-		selectRows := lockIf(lock)(r.db.statements(t))
-		selectRows.queue(&one, list, nil)
+		mode(r.db.statements(t)).queue(&one, list, nil)
 		if err := r.collect(ctx, t, one.QueuedQueries[0], found); err != nil {
 			return nil, r.db.Error(err)
 		}

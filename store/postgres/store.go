@@ -32,11 +32,12 @@ var _ store.Transactor[pgx.Tx] = (*Store)(nil)
 // when all of its connections are in transactions that wait for the store.
 type database struct {
 	sqltable.DB
-	pool     *pgxpool.Pool
-	config   Config
-	settings settings
-	regions  []string // the result of selectRegions
-	tables   sync.Map // maps each *store.Schema to its generated *statements
+	pool      *pgxpool.Pool
+	lockWaits *sqltable.LockWaits
+	config    Config
+	settings  settings
+	regions   []string // the result of selectRegions
+	tables    sync.Map // maps each *store.Schema to its generated *statements
 
 	// hiddenRoles is set once the application has switched database roles in a way that the store
 	// cannot see in the SQL text, such as inside an SQL function. From then on, the store always
@@ -171,6 +172,7 @@ func open(ctx context.Context, parsed *pgxpool.Config, config Config) (*Store, e
 	}
 	d.Dialect = sqltable.Postgres(d.config.Schema)
 	d.Error, d.Precondition = d.statementError, d.precondition
+	d.lockWaits = sqltable.NewLockWaits(d.config.MaxConns, lockTimedOut)
 	d.Start(d.config.Clock.Now())
 	if err := d.connect(ctx, parsed); err != nil {
 		return nil, setupError(err)

@@ -40,7 +40,7 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 	defer conn.closeLargeObjects(ctx)
 
 	config := s.db.txConfig(conn, opts)
-	if config.Rows, err = conn.begin(ctx, config, opts.Lock); err != nil {
+	if config.Rows, err = conn.begin(ctx, config, opts); err != nil {
 		rollback(ctx, conn.conn)
 		return err
 	}
@@ -106,12 +106,25 @@ func isolationOf(level pgx.TxIsoLevel) store.Isolation {
 	}
 }
 
-// checkLock returns a CodeInProgress error if the transaction did not acquire its advisory lock
-// (TxOptions.Lock). It makes an exception if every row requested in TxOptions.Reads exists: the
-// original request has then completed, and duplicates may read its stored result without the lock.
-func checkLock(acquired bool, rows []store.Row) error {
-	absent := func(row store.Row) bool { return row == nil }
-	if acquired || len(rows) > 0 && !slices.ContainsFunc(rows, absent) {
+// firstRead returns how a transaction reads the rows of opts.Reads. It implements opts.NoWait with SKIP
+// LOCKED, because NOWAIT would write an error to the server's log for every brief contention.
+func firstRead(config apptx.Config, opts store.TxOptions) readMode {
+	if config.Locked && opts.NoWait {
+		return skipLocked
+	}
+	return lockIf(config.Locked)
+}
+
+// checkLocks returns a CodeInProgress error if [firstRead] may have skipped one of the rows, or if the
+// transaction did not acquire its advisory lock (TxOptions.Lock). It makes an exception if every row
+// requested in TxOptions.Reads exists: the original request has then completed, and duplicates may read
+// its stored result without the lock.
+func checkLocks(config apptx.Config, opts store.TxOptions, acquired bool, rows []store.Row) error {
+	missing := slices.ContainsFunc(rows, func(row store.Row) bool { return row == nil })
+	if missing && config.Locked && opts.NoWait {
+		return apptx.ErrInProgress
+	}
+	if acquired || len(rows) > 0 && !missing {
 		return nil
 	}
 	return apptx.ErrInProgress
@@ -148,10 +161,10 @@ type pgxConn struct {
 	guarded      bool   // the statement guardCommit has been sent
 }
 
-// begin starts the transaction, tries to take the advisory lock named lock unless that is empty,
+// begin starts the transaction, tries to take the advisory lock opts.Lock unless that is empty,
 // and reads the rows with the primary keys config.Keys, all in one round trip.
-func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (rows []store.Row, err error) {
-	if lock == "" && len(config.Keys) == 0 {
+func (c *pgxConn) begin(ctx context.Context, config apptx.Config, opts store.TxOptions) (rows []store.Row, err error) {
+	if opts.Lock == "" && len(config.Keys) == 0 {
 		return nil, notDone(c.Exec(ctx, c.db.beginScript(ctx, config.Isolation)))
 	}
 
@@ -167,19 +180,19 @@ func (c *pgxConn) begin(ctx context.Context, config apptx.Config, lock string) (
 	}
 
 	acquired := true
-	b.Queue(c.db.primary.Load().enter, c.db.enterArgs(ctx, lock)...).QueryRow(func(row pgx.Row) error {
+	b.Queue(c.db.primary.Load().enter, c.db.enterArgs(ctx, opts.Lock)...).QueryRow(func(row pgx.Row) error {
 		// The first three columns check for the primary and set the two timeouts.
 		return row.Scan(nil, nil, nil, &acquired)
 	})
 	if !config.Stale {
 		// A separate statement has a new snapshot, which includes the previous lock holder's commit.
-		rows = c.db.queueRead(b, config.Keys, config.Locked)
+		rows = c.db.queueSelect(b, config.Keys, firstRead(config, opts))
 	}
 
 	if err := c.db.send(ctx, c.conn, b); err != nil {
 		return nil, err
 	}
-	return rows, checkLock(acquired, rows)
+	return rows, checkLocks(config, opts, acquired, rows)
 }
 
 func (c *pgxConn) Write(ctx context.Context, writes []store.Write) error {

@@ -72,9 +72,13 @@ func (s *Scope) Update(ctx context.Context, op store.Op) error {
 
 	return s.locked(ctx, func(ctx context.Context, t *transaction) error {
 		return t.asStoreRole(ctx, func() error {
+			maySkipLocks := op.LockOnWrite
 			return store.Run(ctx, t.Instance, op, func(context.Context) (store.Session, error) {
+				session := &lazySession{tx: t, deferInserts: op.Deferred, maySkipLocks: maySkipLocks}
+				maySkipLocks = false
+
 				// A retry must not begin if an earlier attempt has failed the whole transaction.
-				return &lazySession{tx: t, deferInserts: op.Deferred}, t.failure
+				return session, t.failure
 			})
 		})
 	})
@@ -184,6 +188,8 @@ func (t *transaction) canDefer(writes []store.Write, inserts bool) bool {
 type lazySession struct {
 	tx           *transaction
 	deferInserts bool
+	maySkipLocks bool // see store.Op.LockOnWrite
+	skippedLocks bool
 	session      store.Session // the real session; nil until the database is needed
 }
 
@@ -213,6 +219,10 @@ func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, 
 	if ok && (l.tx.Locked || !slices.ContainsFunc(rows, func(row store.Row) bool { return row != nil })) {
 		return rows, nil
 	}
+	if ok && l.maySkipLocks {
+		l.skippedLocks = true
+		return rows, nil
+	}
 
 	if err := l.open(ctx); err != nil {
 		return nil, err
@@ -225,6 +235,11 @@ func (l *lazySession) Read(ctx context.Context, keys []store.Key) ([]store.Row, 
 // Write implements store.Session. It holds the writes back until COMMIT if the update has not
 // needed the database so far and that is safe. Otherwise it sends them now.
 func (l *lazySession) Write(ctx context.Context, writes []store.Write) error {
+	if l.skippedLocks { // The rows may have changed since, so start over with locks.
+		l.Abort(ctx)
+		return store.ErrRaced
+	}
+
 	t := l.tx
 	deferred := l.session == nil && t.canDefer(writes, l.deferInserts)
 	// The prefetched copies of these rows are now outdated. Marking the keys as existing, even
