@@ -17,6 +17,7 @@ type Job[Tx, In any] struct{ core client.RunnerAPI }
 type JobConfig struct {
 	// MaxAttempts is how many times the function may fail or be interrupted before the job gives up.
 	// The pauses double from 5 seconds to 10 hours. Defaults to 20, which takes about three days.
+	// A run that returns nil does not count, so even with 1 a job can run again after a failover.
 	MaxAttempts int
 
 	// Timeout limits one attempt, and so how long a shutdown waits for it. Defaults to one minute.
@@ -67,6 +68,10 @@ type JobHooks[Tx, In any] struct {
 // work runs outside any transaction. After an error, a panic or a crash it runs again, although the
 // earlier run may have taken effect. If a second effect would do harm, use [Define] instead. The ID in
 // [AttemptFromContext] is the same for every run, so a receiver can use it to drop duplicates.
+//
+// work also runs again after returning nil if the database failed over during the run, because its
+// commits may be lost. Config.Topology.LosslessFailovers turns that off. If no further run succeeds, the
+// job keeps its success, and a warning is logged.
 //
 // A [*Failure] ends the job immediately. [Throttled] and [NoEffect] do not use up an attempt, and are
 // retried for three days. A job that has failed or given up needs no operator and pages none. The

@@ -70,6 +70,7 @@ func (r *Runner) provider() engine.Provider {
 			return r.op.CallAfterRestore == nil && r.predatesLoss(rec)
 		},
 
+		LossIsCurrent:  r.client.control.Scheduler.Restore.LossIsCurrent,
 		Irreversible:   r.isIrreversible,
 		InDoubtSince:   r.sagaInDoubtSince,
 		CheckNotPassed: r.checkNotPassed,

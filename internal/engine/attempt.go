@@ -24,6 +24,10 @@ type Provider struct {
 	// ReadLoss is like Loss, but reads the database, and so includes a failover that has just happened.
 	ReadLoss func(context.Context) (restore.Loss, error)
 
+	// LossIsCurrent reports whether Loss allows for every failover that the driver has seen. It performs
+	// no I/O.
+	LossIsCurrent func() bool
+
 	// ProveLoss records that the provider has a call of the record id, which was due at the given
 	// time and showed none.
 	ProveLoss func(ctx context.Context, id retrytype.ID, dueAt time.Time) error
@@ -91,6 +95,7 @@ type attempt struct {
 	shardKey string
 
 	request *Request // nil in the background
+	job     *jobRun  // nil unless the record is a job
 
 	// reinsert stores the claimed record again, if the database has lost it.
 	reinsert func(context.Context, *result) error

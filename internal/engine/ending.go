@@ -32,6 +32,8 @@ type Ending struct {
 	UnconfirmedFailure []byte // if set, it replaces that of the [Record]
 	search             search
 
+	succeeded *jobRun // set if a job has returned nil, but has to run again
+
 	// Schedule returns when the changed record is due, and an alert or nil. It has no side effects.
 	Schedule func(*Record) (time.Time, *Evidence)
 }
@@ -47,6 +49,10 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 	record := &c.row.record
 	holdsLease := record.Owner == by
 	hasNews := record.counts(by) || end.SavedState != ""
+	if end.succeeded != nil && !record.SucceededOnce {
+		record.addSuccess(end.succeeded)
+		hasNews = true // even if the database has lost the attempt's claim
+	}
 	if !holdsLease && !hasNews {
 		if end.Unconfirmed {
 			// The attempt's claim may still be on its way. Changing the row makes that claim fail,

@@ -335,6 +335,7 @@ func (rec *Record) move(s TransitionParams) {
 	rec.GiveUpAt = time.Time{}
 	rec.FirstCallBy = time.Time{}
 	rec.CallAgainIfHeld = false
+	rec.SucceededOnce = false
 
 	// Neither Abort nor an operator's decision about the call settles a debt.
 	if rec.Owed() {

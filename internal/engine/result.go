@@ -22,6 +22,11 @@ type stored struct {
 	replyUnsaved bool
 }
 
+// conditionFailed reports whether [Engine.finish] has left an unfinished record as it was.
+func (s stored) conditionFailed() bool {
+	return s.cause == nil && s.Record != nil && !s.Record.State.Final()
+}
+
 // storeResult writes an attempt's result. It may be called again after an error.
 func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
 	out, err := e.writeResult(ctx, a, r)
@@ -46,8 +51,11 @@ func (e *Engine) storeResult(ctx context.Context, a *attempt, r *result) (stored
 
 // writeResult finishes the operation, frees its key or schedules another attempt.
 func (e *Engine) writeResult(ctx context.Context, a *attempt, r *result) (stored, error) {
+	if r.conclusive() && a.job != nil {
+		return e.finishJob(ctx, a, r)
+	}
 	if r.conclusive() {
-		return e.finish(ctx, a, r)
+		return e.finish(ctx, a, r, nil)
 	}
 
 	requestHadNoEffect := a.request != nil && !r.sent
@@ -129,11 +137,12 @@ func isHookError(err error) bool {
 }
 
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
-// is evidence, so it counts even if the attempt has lost its lease.
+// is evidence, so it counts even if the attempt has lost its lease. onlyIf, if set, is a further
+// condition on the stored record of a job.
 //
 // If the application's transaction fails, finish saves the reply for a later attempt.
-func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, error) {
-	params := e.finalTransition(a, r)
+func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(*Record) bool) (stored, error) {
+	params := e.finalTransition(a, r, onlyIf)
 	out, err := e.Transition(ctx, params)
 	stillUnknown := !out.Moved && out.Record != nil && out.Record.State == Unknown
 	claimTakenOver := stillUnknown && params.Complete != nil
@@ -180,8 +189,9 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result) (stored, err
 }
 
 // finalTransition returns the write that stores the outcome r of the attempt a.
-func (e *Engine) finalTransition(a *attempt, r *result) TransitionParams {
+func (e *Engine) finalTransition(a *attempt, r *result, onlyIf func(*Record) bool) TransitionParams {
 	params := r.transition(a.id, a.owner, e.config.Clock.Now())
+	params.If = onlyIf
 	params.Complete = e.completion(a)
 	params.Unsent = !r.sent
 	params.cause = cmp.Or(r.lastError, r.Summary)

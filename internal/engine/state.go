@@ -156,6 +156,10 @@ type Record struct {
 	// Job is set if the record gives up instead of waiting for an operator; see job.go.
 	Job bool
 
+	// SucceededOnce is set while a job runs again, after a run that returned nil but may have lost its
+	// commits. The job then ends as SUCCEEDED where it would otherwise fail; see rerun.go.
+	SucceededOnce bool
+
 	// NoTombstone is set if the record is deleted when it expires, because no retry can bring its key.
 	NoTombstone bool
 

@@ -47,7 +47,7 @@ func (r *Resolver) lostBefore(ctx context.Context, db store.DB) (time.Time, erro
 // a copy, so the changes below are not stored.
 func (s *TransitionParams) uncalledSince(rec Record) time.Time {
 	reopened := rec.Grant != "" || rec.pastFailures != ""
-	if s.Manual || reopened || rec.State.Final() || rec.providerHasIt() {
+	if s.Manual || reopened || rec.State.Final() || rec.providerHasIt() || rec.SucceededOnce {
 		return time.Time{}
 	}
 	if rec.NeverAttempted() {

@@ -154,6 +154,7 @@ func recordColumns(r *recordRow, c *store.Columns) {
 	c.Bool("call_again_if_held", &rec.CallAgainIfHeld)
 	c.Bool("halted", &rec.Halted)
 	c.Bool("contested", &rec.Contested)
+	c.Bool("succeeded_once", &rec.SucceededOnce)
 	rec.Columns(c)
 }
 

@@ -317,6 +317,15 @@ func (g *Gate) Loss() Loss {
 	return Loss{}
 }
 
+// LossIsCurrent reports whether [Gate.Loss] allows for every failover that the driver has seen. It
+// performs no I/O.
+func (g *Gate) LossIsCurrent() bool {
+	if known := g.latest.Load(); known != nil {
+		return g.Current(*known)
+	}
+	return g.lineage() == ""
+}
+
 // PredatesLoss reports whether the database may have lost changes to work that began at t. It performs no I/O.
 func (g *Gate) PredatesLoss(t time.Time) bool { return t.Before(g.Loss().End()) }
 

@@ -42,9 +42,17 @@ func (d *database) writeSpeculative(ctx context.Context, writes []store.Write) e
 	ctx, cancel := d.bound(ctx, store.ShortWait)
 	defer cancel()
 
+	decidedOn := d.primary.Load()
 	s, err := d.begin(ctx, store.ShortWait)
 	if err != nil {
 		return err
+	}
+
+	// Connecting may have revealed a failover. The updates must then decide again, because they may
+	// depend on [Store.Lineage].
+	if d.primary.Load() != decidedOn {
+		s.Abort(ctx)
+		return store.ErrRaced
 	}
 	s.speculative = true
 	return s.Write(ctx, writes)

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -170,8 +171,11 @@ func loseCommits[Tx any](t *testing.T, open func() store.Transactor[Tx], stopFol
 	byJobs.startByJobs(3)
 	running.start(200)
 	replaced.start(3)
+	midJob := newPayer(t, open, payerConfig{service: "mid-job", searchable: true})
+	commit, finish := midJob.beginJob()
 
 	stopFollowing()
+	commit()
 	running.workUntilCalled(100)
 	replaced.workUntilCalled(3)
 	byJobs.workUntilCalled(3)
@@ -179,12 +183,13 @@ func loseCommits[Tx any](t *testing.T, open func() store.Transactor[Tx], stopFol
 		t.Fatal("no payout is left for the new primary")
 	}
 	failOver()
+	finish()
 
 	replaced.startProcess(open())
 	if replaced.succeeded() != 0 {
 		t.Fatal("the failover has lost no commits")
 	}
-	for _, p := range []*payer[Tx]{running, replaced, byJobs} {
+	for _, p := range []*payer[Tx]{running, replaced, byJobs, midJob} {
 		p.settle()
 		p.wantAllPaidOnce()
 	}
@@ -291,6 +296,59 @@ func (p *payer[Tx]) startByJobs(payouts int) {
 			return err
 		}))
 	}
+}
+
+// beginJob returns once a job with one attempt is running. commit lets that run start a payout, and
+// finish lets it return nil.
+func (p *payer[Tx]) beginJob() (commit, finish func()) {
+	scope := retrytype.Scope{Key: "invoice"}
+	p.started = append(p.started, retryproof.StartItem[int]{Scope: scope})
+
+	var runs atomic.Int64
+	paused, resume := make(chan struct{}), make(chan struct{})
+	pauseFirstRun := func() {
+		if runs.Load() == 1 {
+			paused <- struct{}{}
+			<-resume
+		}
+	}
+	settle := func(ctx context.Context, n int) error {
+		runs.Add(1)
+		pauseFirstRun()
+		defer pauseFirstRun()
+		return p.client.Transact(ctx, func(ctx context.Context, tx Tx) error {
+			_, err := p.payout.Start(ctx, tx, scope, n)
+			return err
+		})
+	}
+	job, err := retryproof.DefineJob(p.client, "settle", settle, retryproof.JobConfig{MaxAttempts: 1})
+	must(p.t, err)
+	must(p.t, p.client.Transact(p.t.Context(), func(ctx context.Context, tx Tx) error {
+		_, err := job.Start(ctx, tx, 0)
+		return err
+	}))
+
+	var worker sync.WaitGroup
+	worker.Go(func() {
+		for runs.Load() == 0 && p.t.Context().Err() == nil {
+			p.turn()
+		}
+	})
+	<-paused
+
+	commit = func() {
+		resume <- struct{}{}
+		<-paused
+		if _, err := p.payout.Get(p.t.Context(), p.payout.ID(scope)); err != nil {
+			p.t.Errorf("the job has not started its payout: %v", err)
+		}
+	}
+	finish = func() {
+		p.clock.Advance(time.Second) // a failover takes time
+		close(resume)
+		worker.Wait()
+	}
+	return commit, finish
 }
 
 // turn runs each task once, and reports whether any had work or failed.
