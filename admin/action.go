@@ -27,12 +27,13 @@ const (
 	// CallAgain is the action that has the call of an unknown, held or failed operation made once more,
 	// with the same key. If that may repeat the effect of an earlier call, Action.Detail says so.
 	// Otherwise an unknown call is repeated only while the window of retryproof.Within lasts.
+	// It fails if the service has been running for five minutes without defining the operation.
 	CallAgain Kind = control.CallAgain
 
 	// Cancel is the action that ends work without another attempt. An operation must be SCHEDULED, or a
 	// job between attempts, and becomes VOID. An event or message becomes a dead letter. With the ID of a
 	// [Saga] or of its unfinished step, it does what saga.Saga.Cancel does.
-	// A process that does not define a job cancels it immediately, and deletes its input.
+	// A job that no process runs is canceled without its code. That deletes its input, as Action.Detail reports.
 	// A job of Client.Every skips the time that is failing.
 	//
 	// To cancel several targets, [Pause] their queues first, or [Admin.Submit] returns CodeInvalid. Whole

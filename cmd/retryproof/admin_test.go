@@ -86,6 +86,16 @@ func newLibraryUser(t *testing.T, url string) *libraryUser {
 	return u
 }
 
+// announce records that the service runs the operations defined so far, as Client.Run does when it starts.
+func (u *libraryUser) announce() {
+	for _, task := range extend.Tasks(u.client) {
+		if task.Name == "manifest" {
+			_, err := task.RunOnce(u.t.Context())
+			u.must(err)
+		}
+	}
+}
+
 // admin runs a subcommand and returns the first word after the table's header.
 func (u *libraryUser) admin(wantCode int, wantText, args string) string {
 	u.t.Helper()
@@ -208,6 +218,7 @@ func TestAdmin_CallsAgainByFilter(t *testing.T) {
 		},
 	})
 	u.must(err)
+	u.announce()
 	for _, to := range []string{"ann@a.example", "bob@a.example", "cy@b.example"} {
 		u.must(u.client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
 			_, err := mail.Start(ctx, tx, retrytype.Scope{Caller: "shop", Key: retrytype.Key(to)}, to)
@@ -248,6 +259,7 @@ func (u *libraryUser) startTimingOut(name string) {
 		Call:   func(context.Context, string, string) (string, error) { return "", errors.New("timeout") },
 	})
 	u.must(err)
+	u.announce()
 	for _, key := range []retrytype.Key{"a", "b"} {
 		_, _ = op.Do(u.t.Context(), retrytype.Scope{Caller: name, Key: key}, "hello")
 	}

@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -77,3 +78,139 @@ func TestRemovedJob_CancelLeavesAnEndedJobAlone(t *testing.T) {
 		apptest.Equal(t, "cancel", cancelAsOperator(h.Replica(), h.job.ID(apptest.Scope)), admin.Failed)
 	}
 }
+
+// submitWithoutCode submits an action as the CLI does with --store, and returns a function that reads it.
+func submitWithoutCode(a *apptest.App, kind admin.Kind, ids ...retrytype.ID) (current func() admin.Action) {
+	a.Helper()
+	tool, err := admin.Open(a.Context(), a.Database, "")
+	a.Must(err)
+
+	command := admin.Command{Kind: kind, Actor: "olga", Reason: "checked"}
+	for _, id := range ids {
+		command.Targets = append(command.Targets, string(id))
+	}
+	actions, err := tool.Submit(a.Context(), command)
+	a.Must(err)
+
+	return func() admin.Action {
+		action, err := tool.Action(a.Context(), actions[len(actions)-1].ID)
+		a.Must(err)
+		return action
+	}
+}
+
+func inputOf(a *apptest.App, id retrytype.ID) string {
+	record, err := extend.Record(a.Context(), a.Client, id)
+	a.Must(err)
+	return string(record.Input)
+}
+
+// The tool has the system's clock, so these tests run in a bubble.
+func TestLiveJob_CancelWithoutItsCodeKeepsTheInput(t *testing.T) {
+	t.Parallel()
+	for _, jobs := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			h := runningHook(t)
+			var ids []retrytype.ID
+			for range jobs {
+				ids = append(ids, h.startOne(t.Context(), "ann", retryproof.At(time.Now().Add(time.Hour))).ID)
+			}
+
+			action := submitWithoutCode(h.App, admin.Cancel, ids...)
+			runFor(1, h.App)
+			apptest.Equal(t, "status", action().Status, admin.Done)
+			apptest.Equal(t, "warning", action().Detail, "")
+			for _, id := range ids {
+				h.wantCanceled(id)
+				apptest.Equal(t, "input", inputOf(h.App, id), `"ann"`)
+			}
+		})
+	}
+}
+
+func TestRemovedJob_CancelReportsThatItDeletesTheInput(t *testing.T) {
+	t.Parallel()
+	// Just after the deploy, the job still counts as running, and the cancel is queued.
+	for minutes, first := range map[int]admin.ActionStatus{0: admin.Queued, 10: admin.Done} {
+		synctest.Test(t, func(t *testing.T) {
+			h := runningHook(t)
+			id := h.startOne(t.Context(), "ann", retryproof.At(time.Now().Add(time.Hour))).ID
+			a := otherProgram(h)
+			runFor(minutes, a)
+
+			action := submitWithoutCode(a, admin.Cancel, id)
+			apptest.Equal(t, "first status", action().Status, first)
+			runFor(10, a)
+			apptest.Equal(t, "status", action().Status, admin.Done)
+			apptest.Equal(t, "warned", action().Detail != "", true)
+			apptest.Equal(t, "input", inputOf(a, id), "")
+		})
+	}
+}
+
+// The other program has not yet read that the job's workers are back.
+func TestLiveJob_IsNotTakenForRemovedByAnotherProgram(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := runningHook(t)
+		id := h.startOne(t.Context(), "ann", retryproof.At(time.Now().Add(time.Hour))).ID
+		other := otherProgram(h)
+		runFor(10, other)
+		h.WantStep("manifest", 0)
+
+		action := submitWithoutCode(other, admin.Cancel, id)
+		apptest.Elapse(10 * time.Second)
+		other.WantStep("admin", 1)
+		runFor(1, h.App)
+		apptest.Equal(t, "status "+action().Detail, action().Status, admin.Done)
+		apptest.Equal(t, "input", inputOf(h.App, id), `"ann"`)
+	})
+}
+
+func TestCallAgain_IsRejectedOnlyForARemovedJob(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		meanwhile func(*hookJob)
+		status    admin.ActionStatus
+		state     retrytype.State
+		explained bool
+	}{
+		"running": {func(h *hookJob) { runFor(10, h.App) }, admin.Done, retrytype.StateScheduled, false},
+		"stopped": {func(*hookJob) { apptest.Elapse(time.Hour) }, admin.Done, retrytype.StateScheduled, true},
+		"removed": {func(h *hookJob) { runFor(10, otherProgram(h)) }, admin.Failed, retrytype.StateFailed, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := runningHook(t)
+			id := h.startOne(t.Context(), "ann").ID
+			h.Drain()
+			test.meanwhile(h)
+
+			action := submitWithoutCode(h.App, admin.CallAgain, id)()
+			record, err := h.job.Get(t.Context(), id)
+			h.Must(err)
+			apptest.Equal(t, name+": status", action.Status, test.status)
+			apptest.Equal(t, name+": state", record.State, test.state)
+			apptest.Equal(t, name+": explained", action.Detail != "", test.explained)
+		})
+	}
+}
+
+// runningHook returns a process that has begun to run a job, which always fails.
+func runningHook(t *testing.T) *hookJob {
+	h := &hookJob{App: apptest.NewApp(t, apptest.SystemClock)}
+	h.job, h.err = retryproof.DefineJob(h.Client, "hook", func(context.Context, string) error { return errBounced })
+	h.Must(h.err)
+	h.Drain()
+	return h
+}
+
+// runFor runs the tasks of a process once a minute.
+func runFor(minutes int, a *apptest.App) {
+	for range minutes {
+		apptest.Elapse(time.Minute)
+		a.Drain()
+	}
+}
+
+// otherProgram returns a process of the same service that does not define the job.
+func otherProgram(h *hookJob) *apptest.App { return h.Replica(apptest.SystemClock) }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 // NotRunning returns the IDs of the queues that have unfinished operations or, if hasEvents is set,
@@ -53,11 +54,11 @@ func (s *Service) ReportAbandoned(ctx context.Context) error {
 		}
 
 		// This process's copy of the manifest is up to a minute old, and may lack a new release.
-		stored, err := manifest.Load(ctx, s.DB, s.Name)
+		runs, err := s.someProcessRuns(ctx, name)
 		if err != nil {
 			return err
 		}
-		if stored.Runs(manifest.Operation, name, s.Clock.Now()) {
+		if runs {
 			continue
 		}
 
@@ -89,17 +90,59 @@ func (s *Service) checkDefined(operation string) error {
 	if s.Operation(operation) != nil || !s.Manifest.Abandoned(manifest.Operation, operation) {
 		return nil
 	}
-	return fmt.Errorf("no program that calls Client.Run defines operation %q; "+
-		"define it until its requests are finished or canceled", operation)
+	return errNotDefined(operation, "define it until its requests are finished or canceled")
+}
+
+func errNotDefined(operation, hint string) error {
+	return fmt.Errorf("no program that calls Client.Run defines operation %q; %s", operation, hint)
+}
+
+// someProcessRuns reads whether any process has recently run the background work of an operation.
+func (s *Service) someProcessRuns(ctx context.Context, operation string) (bool, error) {
+	ctx, cancel := s.Clock.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return false, err
+	}
+	return stored.Runs(manifest.Operation, operation, s.Clock.Now()), nil
 }
 
 // checkRunnable returns an error if an action needs an operation that no running process defines.
 // Even a cancel needs the operation's code, because its Abort may have a reservation to release. For
-// jobs, see [Service.cancelJob].
+// jobs, see [Service.executeAbandoned].
 func (s *Service) checkRunnable(a *Action) error {
 	isQueueID := strings.Contains(a.Name, "/")
 	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve}, a.Kind) {
 		return nil
 	}
 	return s.checkDefined(a.Name)
+}
+
+// executeAbandoned handles a queued action for which [Service.checkRunnable] has returned problem. Only
+// the cancel of a job can do without the application's code.
+func (s *Service) executeAbandoned(ctx context.Context, a *Action, problem error) error {
+	// This process's copy of the manifest is up to a minute old, and may lack a new release.
+	runs, err := s.someProcessRuns(ctx, a.Name)
+	if err != nil {
+		return err
+	}
+	if runs {
+		return retrytype.Reject(retrytype.CodeUnavailable, "the action waits for a process that has its code", nil)
+	}
+
+	rec, err := engine.FindRecord(ctx, s.DB, s.Name, retrytype.ID(a.Target))
+	if err != nil {
+		return err
+	}
+	if a.Kind != Cancel || rec == nil || !rec.Job {
+		return problem
+	}
+
+	if err := s.checkNotRevived(ctx, a); err != nil {
+		return err
+	}
+	a.Detail, err = s.cancelJob(ctx, a)
+	return err
 }

@@ -20,12 +20,13 @@ import (
 
 // needsQueue reports whether the action may have to wait for a process with the application's code,
 // or scans too many records for one request.
-func (s *Service) needsQueue(a *Action) bool {
+func (s *Service) needsQueue(ctx context.Context, a *Action) (bool, error) {
 	cancelsJob := a.Kind == Cancel && a.seen != nil && a.seen.Job
-	if cancelsJob && s.Operation(a.Name) == nil { // it may be that no process has the job's code
-		return false
+	if cancelsJob && s.Operation(a.Name) == nil {
+		// A cancel without the job's code deletes the input, so leave it to a process that has the code.
+		return s.someProcessRuns(ctx, a.Name)
 	}
-	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost, Moved}, a.Kind)
+	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost, Moved}, a.Kind), nil
 }
 
 // Audit records a as the action that run carries out, and returns the error of run.
@@ -92,6 +93,8 @@ func (s *Service) saveEnded(ctx context.Context, a *Action, detail string, cause
 
 // These warn of what a successful action does not cover.
 const (
+	inputWarning   = "the job's input was deleted, because no running process has its code"
+	stoppedWarning = "the service has not been running, so the call waits until it starts"
 	pauseWarning   = "clients' requests still call the provider, and deadlines and the window of Within keep running"
 	restoreWarning = "this covers one service, and not lost requests, cancels, erasures or events that a broker has delivered; " +
 		"see https://github.com/retryproof/retryproof/blob/main/docs/library/lost-commits.md"
@@ -102,7 +105,7 @@ func (s *Service) apply(ctx context.Context, a *Action) (string, error) {
 	id := retrytype.ID(a.Target)
 	switch a.Kind {
 	case Cancel:
-		return "", s.cancelJob(ctx, a)
+		return s.cancelJob(ctx, a)
 	case CallAgain:
 		return s.callAgain(ctx, a)
 	case Pause, Resume:
@@ -135,11 +138,11 @@ func (s *Service) note(a *Action, what string) *engine.Evidence {
 	return note
 }
 
-// cancelJob cancels a job that this process does not define.
-func (s *Service) cancelJob(ctx context.Context, a *Action) error {
+// cancelJob cancels a job that no process runs, and returns a warning for the operator.
+func (s *Service) cancelJob(ctx context.Context, a *Action) (string, error) {
 	stored, err := manifest.Load(ctx, s.DB, s.Name)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	job := stored.Queue(manifest.Operation, a.Name)
@@ -151,12 +154,28 @@ func (s *Service) cancelJob(ctx context.Context, a *Action) error {
 		JobRetention: job.JobRetention,
 		Tombstones:   job.Tombstones,
 	}
-	return records.CancelJob(ctx, a.seen.ID, a.Actor, a.Reason, s.Clock.Now())
+	deleted, err := records.CancelJob(ctx, retrytype.ID(a.Target), a.Actor, a.Reason, s.Clock.Now())
+	if err != nil || !deleted {
+		return "", err
+	}
+	return inputWarning, nil
 }
 
 // callAgain carries out an operator's request to repeat the call of an operation. It returns a
-// warning for the operator if that call may be a duplicate.
+// warning for the operator if that call may be a duplicate, or has to wait for the service.
 func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
+	stored, err := manifest.Load(ctx, s.DB, s.Name)
+	if err != nil {
+		return "", err
+	}
+
+	// Only a service that has run without the operation shows that it was removed. One that is merely
+	// stopped makes the call when it starts.
+	hasRun := !stored.RunAt.IsZero()
+	if hasRun && !a.seen.Tombstone() && !stored.Runs(manifest.Operation, a.Name, stored.RunAt) {
+		return "", errNotDefined(a.Name, "deploy one that does, and then call again")
+	}
+
 	// Refresh what this process knows about lost commits, for LossEnd below.
 	if _, err := s.Scheduler.Restore.ReadLoss(ctx); err != nil {
 		return "", err
@@ -173,8 +192,13 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	}
 
 	s.Scheduler.Signal("operation", a.Name).Notify()
+
+	var warnings []string
 	if mayDuplicate || a.seen.MayHaveBeenReopened(s.Scheduler.Restore.LossEnd()) {
-		return "an earlier call may have taken effect, so this one may be a duplicate", nil
+		warnings = append(warnings, "an earlier call may have taken effect, so this one may be a duplicate")
 	}
-	return "", nil
+	if hasRun && !stored.Runs(manifest.Operation, a.Name, s.Clock.Now()) {
+		warnings = append(warnings, stoppedWarning)
+	}
+	return strings.Join(warnings, "; "), nil
 }

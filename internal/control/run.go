@@ -80,8 +80,14 @@ func (s *Service) Submit(ctx context.Context, a *Action, run bool) error {
 		return err
 	}
 
-	if a.Status == Queued && !s.needsQueue(a) {
-		return s.applyDirectly(ctx, a)
+	if a.Status == Queued {
+		queued, err := s.needsQueue(ctx, a)
+		if err != nil {
+			return err
+		}
+		if !queued {
+			return s.applyDirectly(ctx, a)
+		}
 	}
 
 	// The action is stored with its lease. Otherwise a worker could take it first, and the operator
@@ -183,7 +189,7 @@ func (s *Service) expired(a *Action) bool {
 // cannotRun reports whether this process must leave a queued action to another one, because it
 // lacks the operation, subscription or configuration that the action needs.
 func (s *Service) cannotRun(a *Action) bool {
-	if s.expired(a) || s.checkRunnable(a) != nil { // any process can fail it
+	if s.expired(a) || s.checkRunnable(a) != nil { // any process can end it
 		return false
 	}
 
@@ -275,8 +281,8 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return errors.New("the operator action expired after an hour without finishing; " +
 			"check that the service calls Client.Run, then submit the action again")
 	}
-	if err := s.checkRunnable(a); err != nil {
-		return err
+	if problem := s.checkRunnable(a); problem != nil {
+		return s.executeAbandoned(ctx, a, problem)
 	}
 
 	// Turn a panic into an error. The action would otherwise stay queued, and panic again in every

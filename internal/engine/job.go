@@ -32,11 +32,11 @@ func (rec *Record) jobBeganAt() time.Time {
 
 // CancelJob cancels a job in a process that lacks the job's code. No hook has to run, because a job
 // reserves nothing. The whole input is dropped, since only Redact knows which parts are secret.
-// Repeating it is not an error.
-func (r *Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason string, now time.Time) error {
+// CancelJob reports whether it has done that, because repeating a cancel is not an error.
+func (r *Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason string, now time.Time) (bool, error) {
 	jobs := *r
 	jobs.Job = true
-	_, err := update(ctx, &jobs, opOn("operation.cancel", id, now), id, nil, func(c *change) (bool, error) {
+	canceled, err := update(ctx, &jobs, opOn("operation.cancel", id, now), id, nil, func(c *change) (bool, error) {
 		err := c.checkUncalled(time.Time{})
 		if err != nil && !errors.Is(err, errAttempted) {
 			return false, err
@@ -50,9 +50,9 @@ func (r *Records) CancelJob(ctx context.Context, id retrytype.ID, by, reason str
 		return true, nil
 	})
 	if errors.Is(err, errCanceled) {
-		return nil
+		return false, nil
 	}
-	return err
+	return canceled, err
 }
 
 // lastTryAt returns when a job with a deadline gets one last attempt, so that it does not expire in a
