@@ -130,9 +130,9 @@ func DefineJobWithHooks[Tx, In any](
 // confirmed, that starts another job.
 //
 // With [OncePer], a second Start adds no job and is no error, whatever the job's state, time or input.
-// The result reports the duplicate. If the job is unfinished, the [GiveUpAt] of the second Start
-// replaces its deadline, and a second Start without GiveUpAt removes the deadline. The [At] of the
-// second Start is ignored, so the job expires if the new deadline is before its original start time.
+// The result reports the duplicate. If the second Start has the same [At] and the job is unfinished, it
+// replaces the deadline with the new [GiveUpAt], or removes the deadline if there is none. With another
+// At it changes nothing; to move the job, use [Job.Reschedule].
 // If [Once] or another operation has the key, the error is [retrytype.CodeKeyReused].
 func (j *Job[Tx, In]) Start(ctx context.Context, tx Tx, in In, opts ...StartOption) (StartResult, error) {
 	result, err := j.core.Start(ctx, tx, Scope{}, &in, applyStartOptions(opts))

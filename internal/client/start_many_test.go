@@ -71,7 +71,6 @@ func TestStartMany_BadItemRejectsTheBatch(t *testing.T) {
 		"invalid option":   {mailTo("c", "cy", retryproof.At(time.Unix(1<<40, 0))), retrytype.CodeInvalid},
 		"stored key":       {mailTo("a", "cy"), retrytype.CodeKeyReused},
 		"key of the batch": {mailTo("b", "cy"), retrytype.CodeKeyReused},
-		"another time":     {mailTo("a", "ann", retryproof.At(time.Unix(1<<33, 0))), retrytype.CodeStateChanged},
 	} {
 		for prepares, configure := range [][]func(*apptest.MailOperation){nil, {countPrepares}} {
 			t.Run(fmt.Sprint(name, prepares), func(t *testing.T) {

@@ -208,8 +208,8 @@ func (c *change) adoptIfRebuilt(b BeginParams) bool {
 }
 
 // startAgain handles the Start of an operation or saga whose key already has a record. It returns
-// an error unless that record has the same input and start time, and has done or will do the work.
-// An unfinished record gets the deadline of b.
+// an error unless that record has the same input, and has done or will do the work. The only change
+// is that of [change.moveDeadline].
 func (c *change) startAgain(b BeginParams) error {
 	rec := &c.row.record
 	if err := rec.Accepts(b.Fingerprint); err != nil {
@@ -222,7 +222,6 @@ func (c *change) startAgain(b BeginParams) error {
 		return c.moveDeadline(b)
 	}
 
-	inFuture := b.StartAt.After(b.Now) || rec.StartAt.After(b.Now)
 	switch {
 	case rec.State == Void, rec.State == Failed:
 		return rec.endedError()
@@ -230,8 +229,6 @@ func (c *change) startAgain(b BeginParams) error {
 		// A client's request holds the key, and may still end without an effect. If the provider
 		// rejects its call, the key is freed or the operation expires, and this Start would be lost.
 		return Decision{Action: Busy, RetryAfter: time.Second}.Err()
-	case inFuture && !micro(b.StartAt).Equal(rec.StartAt):
-		return stateChanged("the operation was started for another time", "use Reschedule, or a new key")
 	}
 	return c.moveDeadline(b)
 }
@@ -242,6 +239,8 @@ func (c *change) moveDeadline(b BeginParams) error {
 	rec := &c.row.record
 	switch {
 	case rec.State.Final(), rec.API != APIStart, micro(b.GiveUpAt).Equal(micro(rec.GiveUpAt)):
+		return nil
+	case !micro(b.StartAt).Equal(rec.StartAt): // the deadline of b could come before the stored start time
 		return nil
 	case rec.Grant != "" && rec.Grant != GrantSearch: // an operator has lifted the deadline
 		return nil

@@ -260,7 +260,8 @@ func (r *replica) submit(ctx context.Context, j *job, api feature, in order, nam
 func (r *replica) startAlone(ctx context.Context, j *job, in order) error {
 	if in != j.order {
 		return r.client.Transact(ctx, func(ctx context.Context, tx store.DB) error {
-			return r.runners[j.provider].start(ctx, tx, j.scope, in)
+			_, err := r.runners[j.provider].start(ctx, tx, j.scope, in)
+			return err
 		})
 	}
 
@@ -353,11 +354,13 @@ func (w *world) changeMind(j *job, u user) {
 
 	at := retryproof.At(time.Now().Add(10*time.Minute + w.upTo(time.Minute)))
 	w.onReplica(func(r *replica) {
-		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) error {
-			return r.runners[j.provider].start(ctx, tx, j.scope, j.order, at)
+		var duplicate bool
+		err := r.client.Transact(background, func(ctx context.Context, tx store.DB) (err error) {
+			duplicate, err = r.runners[j.provider].start(ctx, tx, j.scope, j.order, at)
+			return err
 		})
-		if err == nil {
-			w.violate(lost, j, "Start has accepted another time, at which it will not run")
+		if err == nil && !duplicate {
+			w.violate(lost, j, "Start has accepted another time, and has not reported the duplicate")
 		}
 	})
 }

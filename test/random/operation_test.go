@@ -50,7 +50,7 @@ func (orderWithoutTip) fromOrder(o order) (orderWithoutTip, error) {
 // runner is a retryproof.Runner of either release.
 type runner interface {
 	do(context.Context, retrytype.Scope, order, ...retryproof.DoOption) (string, error)
-	start(context.Context, store.DB, retrytype.Scope, order, ...retryproof.StartOption) error
+	start(context.Context, store.DB, retrytype.Scope, order, ...retryproof.StartOption) (duplicate bool, _ error)
 	restore(context.Context, retrytype.Scope, order, time.Time) (bool, error)
 	serve(*idempotency.Keys[store.DB], settings) http.Handler
 
@@ -134,13 +134,15 @@ func (t typedRunner[In]) do(ctx context.Context, scope retrytype.Scope, o order,
 	return t.Do(ctx, scope, in, opts...)
 }
 
-func (t typedRunner[In]) start(ctx context.Context, tx store.DB, scope retrytype.Scope, o order, opts ...retryproof.StartOption) error {
+func (t typedRunner[In]) start(
+	ctx context.Context, tx store.DB, scope retrytype.Scope, o order, opts ...retryproof.StartOption,
+) (duplicate bool, _ error) {
 	in, err := t.zero.fromOrder(o)
 	if err != nil {
-		return err
+		return false, err
 	}
-	_, err = t.Start(ctx, tx, scope, in, opts...)
-	return err
+	result, err := t.Start(ctx, tx, scope, in, opts...)
+	return result.Duplicate, err
 }
 
 func (t typedRunner[In]) restore(ctx context.Context, scope retrytype.Scope, o order, sentAt time.Time) (bool, error) {

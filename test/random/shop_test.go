@@ -180,7 +180,7 @@ func (r *replica) book(ctx context.Context, tx store.DB, j *job, value string) e
 // start stores a job's call for later, and records that the library has accepted it.
 func (r *replica) start(ctx context.Context, tx store.DB, j *job, scope retrytype.Scope) error {
 	r.world.byScope.Store(startedAs{scope, j.provider.name}, j)
-	err := r.runners[j.provider].start(ctx, tx, scope, j.order, retryproof.At(j.at), retryproof.GiveUpAt(j.giveUpAt))
+	_, err := r.runners[j.provider].start(ctx, tx, scope, j.order, retryproof.At(j.at), retryproof.GiveUpAt(j.giveUpAt))
 	if err != nil {
 		return err
 	}
