@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,9 +49,13 @@ func TestJobRetention_ShortensOnlySuccessesAndCancels(t *testing.T) {
 		for in, id := range ids {
 			_, err := h.job.Get(t.Context(), id)
 			apptest.Equal(t, in+" is deleted", errors.Is(err, retryproof.ErrNotFound), expired && in != "bounce")
+			apptest.Equal(t, in+" has an audit entry", h.auditEntries(id) > 0, !expired && strings.HasPrefix(in, "canceled"))
 		}
 	}
-	apptest.Equal(t, "audit entries", h.auditEntries(ids["canceled without the code"]), 1)
+
+	log, err := admin.New(h.Client).Actions(t.Context(), admin.Filter{})
+	h.Must(err)
+	apptest.Equal(t, "operator actions", len(log.Items), 1)
 }
 
 func TestJobRetention_NeverFreesAKeyEarly(t *testing.T) {

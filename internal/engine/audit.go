@@ -12,7 +12,8 @@ import (
 )
 
 // Evidence is an entry in the audit trail of an operation. It is permanent, except with
-// Record.NoTombstone: it is then deleted after [QuoteRetention], unless it is a conflict.
+// Record.NoTombstone: unless it is a conflict, it is then deleted with the record that it has ended, or
+// else after [QuoteRetention].
 type Evidence struct {
 	RecordID retrytype.ID
 	Name     string // deduplicates an operation's audit trail: a second entry with this name is ignored
@@ -21,7 +22,7 @@ type Evidence struct {
 	Detail   string
 	At       time.Time
 
-	quotedAt time.Time // At, for as long as Detail may quote a provider, or if the entry expires
+	quotedAt time.Time // [QuoteRetention] after this, Detail is cleared or the entry expires; may be zero
 }
 
 // QuoteRetention is how long audit records keep text from a provider or from the application, which
