@@ -431,7 +431,7 @@ func (r *replica) idle() bool {
 		return false
 	}
 
-	stats, err := r.stats(r.ctx)
+	stats, _, err := r.stats(r.ctx)
 	if err != nil {
 		r.note("cannot count the unsent outbox events: " + err.Error())
 	}
