@@ -19,6 +19,11 @@ type runnerHandle = unwrap.RunnerHandle
 
 // Do runs the operation once per scope (endpoint, caller and idempotency key) and returns its
 // result, which is the same whether this call, an earlier one or background recovery produced it.
+//
+// Do is for a client who may walk away, such as a buyer at a checkout. So a call that never reached the
+// provider can end as the [Failure] "not-received", instead of being made again. For work that must
+// happen, such as a payout, use [Runner.Start], or [Runner.Ensure] from another job queue or workflow engine.
+//
 // scope.Key is required, and scope.Endpoint defaults to the operation's name. Do must not be called
 // inside a transaction. Once the input is stored, canceling ctx no longer stops the external call.
 // Nor does ctx interrupt a write, so Do can outlast it while the database is stalled; see Config.Timeout.
@@ -36,6 +41,29 @@ func (r *Runner[Tx, In, Reply, Out]) Do(
 	ctx context.Context, scope Scope, in In, opts ...DoOption,
 ) (out Out, err error) {
 	err = r.core.Do(ctx, scope, &in, &out, core.Apply(opts))
+	return out, err
+}
+
+// Ensure starts the request in its own transaction, unless it exists, and waits until it has ended or
+// ctx is done. It is for a step of another job queue or workflow engine, which calls it again after an
+// error or a crash. The arguments are as in [Runner.Start]. scope.Key must be the business ID, such as
+// the payout's, and never that of a job or an attempt.
+//
+// [Client.Run] makes the call, in this process or another. Waiting holds no database connection. A result
+// from this process arrives immediately, and one from another process within about two seconds.
+// Ensure must not be called inside a transaction.
+//
+// The results and errors are those of [Runner.Do], except that a [NoEffect] error is retried in the
+// background. If ctx ends first, the error has the outcome [retrytype.Unknown] and a RetryAfter, and
+// stored work goes on. Call Ensure again to learn its result. To limit the work, use [GiveUpAt] or
+// [Runner.Cancel].
+//
+// Only the call that stores the request applies opts, so a retry never moves [At] or [GiveUpAt]. If Do has
+// stored the request, it keeps the rules of Do. If that frees the key, Ensure starts the request.
+func (r *Runner[Tx, In, Reply, Out]) Ensure(
+	ctx context.Context, scope Scope, in In, opts ...StartOption,
+) (out Out, err error) {
+	err = r.core.Ensure(ctx, scope, &in, &out, applyStartOptions(opts))
 	return out, err
 }
 

@@ -23,6 +23,8 @@ import (
 
 // Env is the environment of one unit test. Its clock stands still, and background work runs only
 // during [Env.Drain] and [Env.Advance]. Except for Now, call its methods on the test's goroutine.
+//
+// Runner.Ensure does not wait here. It returns the code in-progress until Drain has finished the work.
 type Env[Tx any] struct {
 	// Client is the client on which to build the application. Do not call its Run method.
 	Client *retryproof.Client[Tx]
@@ -89,6 +91,7 @@ func (e *environment) attach(service *control.Service, tasks func() []extend.Tas
 	e.control, e.tasks = service, tasks
 	service.Manifest.Off = true
 	service.Recorder = e.recorder
+	service.NoWaiting = true
 	tasks() // from here on, the client starts no background work by itself
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/retrytest"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/saga"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -37,6 +38,24 @@ func TestEnv_ListsOnlyCommittedWorkInOrder(t *testing.T) {
 		env.Drain()
 	}
 	must(t, env.Errors())
+}
+
+func TestEnv_EnsureReturnsItsResultAfterDrain(t *testing.T) {
+	t.Parallel()
+	env := retrytest.New(t, memory.New())
+	double, err := retryproof.Define(env.Client, "double", retryproof.Operation[store.DB, int, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(_ context.Context, _ string, n int) (int, error) { return 2 * n, nil },
+	})
+	must(t, err)
+
+	if _, err := double.Ensure(t.Context(), scopeOf("ann"), 2); retrytype.CodeOf(err) != retrytype.CodeInProgress {
+		t.Fatalf("before Drain: got %v, want CodeInProgress", err)
+	}
+	env.Drain()
+	if got, err := double.Ensure(t.Context(), scopeOf("ann"), 2); got != 4 || err != nil {
+		t.Errorf("after Drain: got %d, %v; want 4", got, err)
+	}
 }
 
 func TestEnv_DrainFollowsEventsThroughSagasToJobs(t *testing.T) {

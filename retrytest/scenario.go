@@ -130,6 +130,7 @@ func (s *scenario) start(ctx context.Context) (*replica, error) {
 	extend.AddObserver(client, r)
 	r.tasks = func() []extend.Task { return extend.Tasks(client) }
 	r.control = unwrap.Control(client)
+	r.control.NoWaiting = true
 	r.stats = r.control.Stats
 	extend.Tasks(client) // from here on, the client starts no background work by itself
 

@@ -42,6 +42,7 @@ type RunnerAPI interface {
 	Unresolved(ctx context.Context, limit int) ([]*Record, error)
 
 	Do(ctx context.Context, scope retrytype.Scope, in, out any, options core.Options) error
+	Ensure(ctx context.Context, scope retrytype.Scope, in, out any, options StartOptions) error
 	Void(ctx context.Context, scope retrytype.Scope, out any, info *core.Info) error
 
 	Start(ctx context.Context, tx any, scope retrytype.Scope, in any, options StartOptions) (StartResult, error)

@@ -32,6 +32,7 @@ type Runner struct {
 	records  engine.Records
 	engine   *engine.Engine
 	resolver *engine.Resolver
+	waiters  waiters
 
 	droppedInputs  failing.Log
 	warnedOfSocket atomic.Bool
@@ -143,6 +144,7 @@ func (r *Runner) build() {
 		r.records.Redact = r.redact
 	}
 
+	r.waiters.client = c
 	r.engine = engine.New(c.withKeyStore(&r.records), r.provider(), engine.Config{
 		Deadline:        op.Timeout,
 		Margin:          c.config.ClockSkew,
@@ -163,6 +165,7 @@ func (r *Runner) build() {
 		Rand:            c.config.Rand,
 		Logger:          c.config.Logger.With("operation", r.label),
 		Observe:         func(event string, id retrytype.ID) { c.Observe(r.observation(event, id)) },
+		Ended:           r.waiters.wake,
 		AwaitConnection: func(ctx context.Context, maxWait time.Duration) (func(), error) {
 			return c.budget.Acquire(ctx, "operation "+c.config.Service+"/"+r.name, maxWait)
 		},
@@ -424,9 +427,18 @@ func (r *Runner) identify(ctx context.Context, scope retrytype.Scope) (engine.Re
 	return engine.Request{Scope: scope, RecordID: id}, scope.Valid()
 }
 
-// newRequest derives the record ID for scope, and checks that the request may run now: outside a
-// transaction, in a safe release and in this Region. The request has its ID even with an error.
+// newRequest is like checkedRequest, but also checks that the request may run in this Region.
 func (r *Runner) newRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
+	request, err := r.checkedRequest(ctx, scope)
+	if err != nil {
+		return request, err
+	}
+	return request, r.reserve(ctx, request)
+}
+
+// checkedRequest derives the record ID for scope, and checks that the request may run now: outside a
+// transaction and in a safe release. The request has its ID even with an error.
+func (r *Runner) checkedRequest(ctx context.Context, scope retrytype.Scope) (engine.Request, error) {
 	request, scopeErr := r.identify(ctx, scope)
 	if ctx.Err() != nil {
 		// Unknown, because an earlier request with this key may have run.
@@ -446,5 +458,5 @@ func (r *Runner) newRequest(ctx context.Context, scope retrytype.Scope) (engine.
 	if err != nil {
 		return request, engine.DatabaseFailed(err)
 	}
-	return request, r.reserve(ctx, request)
+	return request, nil
 }

@@ -66,8 +66,8 @@ func (r *Runner) startAll(ctx context.Context, tx any, items []StartItem) ([]Sta
 	if err != nil || len(items) == 0 {
 		return nil, engine.NoItem, err
 	}
-	if r.op.Recovery.Timeout < r.op.Timeout {
-		return nil, engine.NoItem, invalid("Start requires a Recovery.Timeout of at least Operation.Timeout")
+	if err := r.checkTimeouts(); err != nil {
+		return nil, engine.NoItem, err
 	}
 
 	batch := make([]engine.BeginParams, len(items))
@@ -92,7 +92,16 @@ func (r *Runner) startAll(ctx context.Context, tx any, items []StartItem) ([]Sta
 
 	ctx, cancel := c.bound(c.route(ctx, batch[0].Scope))
 	defer cancel()
-	return r.scheduleAll(ctx, tx, batch)
+	results, position, err := r.scheduleAll(ctx, tx, batch)
+	return results, position, c.failedHook(ctx, err)
+}
+
+// checkTimeouts returns an error if a background attempt would cut the operation's call short.
+func (r *Runner) checkTimeouts() error {
+	if r.op.Recovery.Timeout < r.op.Timeout {
+		return invalid("Start and Ensure require a Recovery.Timeout of at least Operation.Timeout")
+	}
+	return nil
 }
 
 // startParams validates an item, and returns what is stored of it, except for the current time.
@@ -156,7 +165,7 @@ func (r *Runner) scheduleAll(ctx context.Context, tx any, batch []engine.BeginPa
 		b := &batch[i]
 		b.Now = now
 		b.DueAt = dueAt(b.StartAt, now)
-		b.Age = now.Sub(core.OriginTime(ctx, now))
+		b.Age = max(b.Age, now.Sub(core.OriginTime(ctx, now)))
 		anyDue = anyDue || !b.StartAt.After(now)
 
 		if prepare := b.Prepare; prepare != nil {
@@ -174,7 +183,7 @@ func (r *Runner) scheduleAll(ctx context.Context, tx any, batch []engine.BeginPa
 		if anyPrepared {
 			c.forceRollback(ctx, err)
 		}
-		return nil, position, c.failedHook(ctx, err)
+		return nil, position, err
 	}
 
 	r.logDroppedInputs(results)

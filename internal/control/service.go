@@ -67,6 +67,10 @@ type Service struct {
 	// Recorder is nil, except in a unit test. It is set before any use.
 	Recorder Recorder
 
+	// NoWaiting is set before any use if the caller of a request also runs the background tasks, so
+	// that a request would wait for them forever.
+	NoWaiting bool
+
 	Operator
 
 	abandonedJobs backoff.Throttle // limits the error of [Service.ReportAbandoned]

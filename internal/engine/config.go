@@ -56,6 +56,9 @@ type Config struct {
 	Logger  *slog.Logger
 	Observe func(event string, id retrytype.ID)
 
+	// Ended, if set, is called when the engine has stored or found the outcome of an operation.
+	Ended func(id retrytype.ID)
+
 	// CallContext returns the parent context of background calls, which a shutdown may cancel.
 	CallContext func() context.Context
 

@@ -56,6 +56,9 @@ func (e *Engine) transition(ctx context.Context, s TransitionParams) (Transition
 	if unconfirmed && s.alreadyApplied(out.Record) {
 		out.Moved = true
 	}
+	if e.config.Ended != nil && out.Record != nil && out.Record.State.Final() {
+		e.config.Ended(s.ID)
+	}
 	if !out.unrecordedCall.IsZero() {
 		e.proveLoss(ctx, s.ID, out.unrecordedCall)
 	}

@@ -1,0 +1,47 @@
+package engine
+
+// This file holds the reads and writes of a request that starts an operation and waits for its end.
+
+import (
+	"context"
+
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// Submit runs start, a transaction that calls [Records.Schedule] for the operation id. It retries and
+// reports errors as [Engine.Do] does for its first write.
+func (e *Engine) Submit(ctx context.Context, id retrytype.ID, start func(context.Context) error) error {
+	err := e.retry(ctx, id, start)
+	switch {
+	case err == nil:
+		return nil
+	case retrytype.OutcomeOf(err) == retrytype.Unknown:
+		return perhapsRecorded(err)
+	case retrytype.CodeOf(err) == retrytype.CodeOtherRegion:
+		return err
+	case retrytype.CodeOf(err) == retrytype.CodeStateChanged:
+		return hookFailed(err) // some stores check the conditions of Prepare only at commit
+	}
+	return unavailable(err)
+}
+
+// Unfinished reads the records with the given IDs together, and reports for each whether it exists and
+// has yet to end.
+func Unfinished(ctx context.Context, db store.DB, ids []retrytype.ID) ([]bool, error) {
+	keys := make([]store.Key, len(ids))
+	for i, id := range ids {
+		keys[i] = RecordKey(id)
+	}
+	rows, err := db.Read(ctx, keys...)
+	if err != nil {
+		return nil, err
+	}
+
+	unfinished := make([]bool, len(ids))
+	for i, row := range rows {
+		rec := recordTable.Decode(db.ID(), row).out().unlessReleased()
+		unfinished[i] = rec != nil && !rec.State.Final()
+	}
+	return unfinished, nil
+}
