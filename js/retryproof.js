@@ -79,7 +79,8 @@ export function classify({ status, code = '', state = '', readable = true, store
     case 307: case 308: case 407: case 421: case 425: case 429: return keep(false);
     case 401: return keep(false, 'authorize');
     case 402: return settle('declined');
-    case 408: case 409: return keep(true);
+    case 408: return keep(true);
+    case 409: return code === 'state-changed' ? settle('rejected') : keep(true);
   }
   // A redirect may lead to a result or to a login page, so it proves nothing.
   return status < 400 ? keep(true) : settle('rejected');

@@ -87,14 +87,16 @@ func dispositionOf(resp *http.Response, p idempotency.Problem, strict bool) disp
 }
 
 // conflictDisposition decides what follows a 409. The client retries while the first request is still
-// running, and treats a voided key or a stored 409 as a permanent failure. Any other 409 settles
-// nothing, so the key is kept.
+// running, and treats a voided key or a stored 409 as a permanent failure. A request that the
+// resource's state does not allow has not run. Any other 409 settles nothing, so the key is kept.
 func conflictDisposition(resp *http.Response, p idempotency.Problem) disposition {
 	switch {
 	case p.Code == retrytype.CodeInProgress:
 		return dispositionRetry
 	case p.Code == retrytype.CodeVoid, markedStored(resp.Header):
 		return dispositionDeclined
+	case p.Code == retrytype.CodeStateChanged:
+		return dispositionRejected // if it were kept, a later resend could run it unexpectedly
 	case p.Code == "" && resp.Header.Get("Retry-After") != "":
 		return dispositionRetry
 	}

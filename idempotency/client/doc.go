@@ -28,7 +28,8 @@
 //	3xx                                    done       kept         kept
 //	401, 407, 408, 421, 425, 429,
 //	  other 409                            released   kept         kept
-//	402, 403, 404, 422, other 4xx          released   released     kept
+//	402, 403, 404, 409 "state-changed",
+//	  422, other 4xx                       released   released     kept
 //
 // After a key is released, the next use of the intent generates a new one. "State" is the "state"
 // member of a JSON object in the first 64 KiB of a body without Content-Encoding. Every 5xx is an
