@@ -91,7 +91,7 @@ func PaymentID(scope retrytype.Scope) retrytype.ID {
 // empty o.State means that the request had no effect, so the row is deleted. While a 3-D Secure
 // challenge is open, only a success is accepted, because the buyer could still pay.
 func (s charging) save(tx *store.Tx, a retryproof.Attempt, t Transfer, o Outcome) error {
-	if err := holdOrder(tx, t, o.State); err != nil {
+	if err := s.holdOrder(tx, t, o.State); err != nil {
 		return err
 	}
 	if o.State == "" {

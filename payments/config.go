@@ -18,9 +18,6 @@ type Config struct {
 	// ResponseTTL is how long the response to a request is cached under its idempotency key. Later
 	// retries are served from the permanent record of the payment or refund. Defaults to 24 hours.
 	ResponseTTL time.Duration
-	// OrderWindow is how long a buyer's second payment for the same order is declined, if
-	// Deps.Window is set. Defaults to 10 minutes.
-	OrderWindow time.Duration
 	// ChallengeTimeout is how long after the request a buyer can complete 3-D Secure. The charge is
 	// then canceled and the payment fails. Defaults to 30 minutes.
 	ChallengeTimeout time.Duration
@@ -82,7 +79,6 @@ func (c Config) withDefaults() Config {
 	c.Deadline = cmp.Or(c.Deadline, 5*time.Second)
 	c.Margin = cmp.Or(c.Margin, time.Second)
 	c.ResponseTTL = cmp.Or(c.ResponseTTL, 24*time.Hour)
-	c.OrderWindow = cmp.Or(c.OrderWindow, 10*time.Minute)
 	c.ChallengeTimeout = cmp.Or(c.ChallengeTimeout, 30*time.Minute)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, 100_000)
 	c.MaxLag = cmp.Or(c.MaxLag, 30*time.Second)

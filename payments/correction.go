@@ -262,7 +262,7 @@ func (o *Operation) correctPayment(
 	case retrytype.StateFailed:
 		return o.s.reversePayment(ctx, tx, t, actual, actor)
 	}
-	if err := holdOrder(tx, t, retrytype.StateSucceeded); err != nil {
+	if err := o.s.holdOrder(tx, t, retrytype.StateSucceeded); err != nil {
 		return err
 	}
 	return o.bookMissedSuccess(ctx, tx, t)

@@ -14,6 +14,7 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/webhook"
 )
@@ -122,12 +123,11 @@ type Deps struct {
 	// Currencies defines the currencies that the processor accepts and their minor units. Amounts
 	// are passed to the processor unchanged. Defaults to psp.CommonCurrencies().
 	Currencies psp.Currencies
-	// Window is a store that tracks the orders paid within Config.OrderWindow, so that a second
-	// payment for one of them, with a different idempotency key, is declined. It may lose data or be
-	// unavailable, so a cache such as Valkey is suitable. It needs the schemas in window.Tables.
-	// Without it, both payments succeed and the second is flagged for an operator. It applies only
-	// to buyers' payments: a merchant's second payment for an order is rejected with or without it.
-	Window store.DB
+
+	// SkipOrderGuard reports whether a new payment is accepted although its order has a live payment.
+	// It lets a demonstration show what idempotency keys alone prevent. Leave it nil in production,
+	// where it would charge a buyer twice. It must not block.
+	SkipOrderGuard func(payment retrytype.ID) bool
 
 	// Clock provides the time. Defaults to clock.System().
 	Clock clock.Clock
@@ -144,6 +144,9 @@ type Deps struct {
 func (d Deps) withDefaults() Deps {
 	if d.IsMerchant == nil {
 		d.IsMerchant = func(string) bool { return true }
+	}
+	if d.SkipOrderGuard == nil {
+		d.SkipOrderGuard = func(retrytype.ID) bool { return false }
 	}
 	if d.Currencies == nil {
 		d.Currencies = psp.CommonCurrencies()

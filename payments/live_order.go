@@ -19,7 +19,7 @@ import (
 // paid again until it has no live payment.
 //
 // Each caller has its own orders. Otherwise a buyer, who chooses the order ID and the amount, could
-// block others. A buyer's payment joins its order only on success, so a second one is flagged, not rejected.
+// block others.
 type liveOrder struct {
 	key     retrytype.ID
 	holders []byte // the order's live payments, as a JSON array of orderHolder
@@ -44,7 +44,7 @@ type orderHolder struct {
 
 type orderHolders []orderHolder
 
-// maxHolders bounds the row of an order that a buyer pays again and again. It keeps the latest.
+// maxHolders bounds the row of an order that is paid again and again. It keeps the latest.
 const maxHolders = 16
 
 func (h orderHolders) index(payment retrytype.ID) int {
@@ -65,6 +65,8 @@ func (t Transfer) orderKey() retrytype.ID {
 	return retrytype.Derive("order", t.caller(), t.MerchantID, t.OrderID)
 }
 
+func (p Payment) orderKey() retrytype.ID { return p.refundOf("", 0).orderKey() }
+
 // putHolders stores the payments that keep t's order from being paid again. It drops the fully
 // refunded ones, and deletes the row if none remains.
 func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
@@ -82,16 +84,11 @@ func putHolders(tx *store.Tx, t Transfer, holders orderHolders) {
 // holdOrder reserves an order for a payment that is pending or has succeeded, and
 // releases it if the payment has failed or is being deleted (an empty state). It rejects a new
 // payment if another one holds the order.
-func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
-	// A payment that a buyer created joins its order only on success, so it is never rejected here.
-	if !t.ByMerchant && state != retrytype.StateSucceeded {
-		return nil
-	}
-
-	// A merchant's payment is first added to its order when it is PENDING, and a buyer's when it
-	// succeeds. The order's row is then probably absent, and GetFresh saves a read by assuming so.
+func (s *System) holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
+	// A payment is first added to its order when it is PENDING. The order's row is then probably
+	// absent, and GetFresh saves a read by assuming so.
 	get := liveOrders.Get
-	if state == retrytype.StatePending || !t.ByMerchant {
+	if state == retrytype.StatePending {
 		get = liveOrders.GetFresh
 	}
 	holders, err := holdersOf(get(tx, store.S(t.orderKey())))
@@ -102,10 +99,11 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 	others := slices.DeleteFunc(slices.Clone(holders), func(h orderHolder) bool {
 		return h.Payment == t.PaymentID
 	})
-	if state == retrytype.StatePending && !t.rebuilt() { // a rebuilt payment has already been charged
+	isNew := state == retrytype.StatePending && !t.rebuilt() // a rebuilt payment has already been charged
+	if isNew && !s.deps.SkipOrderGuard(t.PaymentID) {
 		for _, other := range others {
 			if other.Unrefunded > 0 {
-				return orderTaken(other.Payment)
+				return orderTaken(tx, other.Payment)
 			}
 		}
 	}
@@ -121,13 +119,23 @@ func holdOrder(tx *store.Tx, t Transfer, state retrytype.State) error {
 	return nil
 }
 
-func orderTaken(by retrytype.ID) error {
+// orderTaken returns the error for a new payment of an order that the payment id holds.
+func orderTaken(tx *store.Tx, id retrytype.ID) error {
+	if p := PaymentsTable.Get(tx, store.S(id)); p != nil && p.State == retrytype.StateSucceeded {
+		return &retrytype.Error{
+			Outcome: retrytype.NotDone,
+			Code:    retrytype.CodeStateChanged,
+			Message: "the order is already paid by payment " + string(id),
+			Hint: "this request charged nothing; " +
+				"the order can be paid again once that payment is fully refunded",
+		}
+	}
 	return &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
-		Message: "the order is already paid, or being paid, by payment " + string(by),
-		Hint: "nothing was charged; " +
-			"the order can be paid again once its existing payment has failed or is fully refunded",
+		Message: "the order is being paid by payment " + string(id),
+		Hint: "this request charged nothing; to pay in another way, " +
+			"repeat POST /payments/" + string(id) + "/cancel until it returns 200, then pay again",
 	}
 }
 

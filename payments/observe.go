@@ -94,10 +94,6 @@ func (s *System) observeOperation(o retryproof.Observation) {
 	}
 }
 
-func (s *System) observeWindow(event string, _ error) {
-	s.deps.Metrics.Add("retryproof_order_window_total", 1, "result", event)
-}
-
 // SendFailed reports whether this process's latest attempt to send an event to the queue failed.
 func (s *System) SendFailed() bool { return s.sendFailed.Load() }
 

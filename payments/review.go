@@ -71,8 +71,7 @@ func (s *System) reviewEvent(ctx context.Context, e eventBody) error {
 // reviewOrder checks whether p's order has several successful payments that are not fully refunded.
 // It flags all but the first for an operator.
 func (s *System) reviewOrder(ctx context.Context, p *Payment) error {
-	orderKey := p.refundOf("", 0).orderKey() // the Transfer serves only to derive the key
-	row, err := liveOrders.Find(ctx, s.deps.DB, store.S(orderKey))
+	row, err := liveOrders.Find(ctx, s.deps.DB, store.S(p.orderKey()))
 	if err != nil {
 		return err
 	}

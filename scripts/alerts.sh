@@ -39,7 +39,7 @@ pids+=($!)
 
 payments=0
 pay() { payments=$((payments + 1)); curl -sS -o /dev/null "$url/payments" -H 'Authorization: Bearer demo-u1' -H "Idempotency-Key: key-$payments" \
-  -d "{\"order_id\":\"${1:-$payments}\",\"amount\":3000,\"currency\":\"USD\",\"payment_method\":\"pm_1\",\"merchant_id\":\"m1\"}"; }
+  -H "Demo-Faults: ${2:-}" -d "{\"order_id\":\"${1:-$payments}\",\"amount\":3000,\"currency\":\"USD\",\"payment_method\":\"pm_1\",\"merchant_id\":\"m1\"}"; }
 fault() { curl -sS -o /dev/null "$url/outside/$1/_emulator/faults" -d "$2"; }
 export RETRYPROOF_OPERATOR_TOKEN=demo-operator
 admin() { "$dir/retryproof" admin --api "$url/admin" "$@"; }
@@ -71,7 +71,7 @@ check_panels() {
 
 sleep 5 # increase() needs a baseline scrape
 pay same
-alert firing RetryproofConflict pay same
+alert firing RetryproofConflict pay same no-order-guard
 sleep 7; check_panels stat # healthy panels must show 0 rather than no data
 
 fault psp '[{"operation":"refund","do":"lose_request"}]' # gives the refund recovery panel data

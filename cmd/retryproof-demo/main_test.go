@@ -35,7 +35,6 @@ func TestDemo_NamesTheCommandWithAMissingBackend(t *testing.T) {
 		"--store=postgres://u:secret@h/db",
 		"--queue=amqp://u:secret@h",
 		"--keys=etcd://u:secret@h",
-		"--window=redis://u:secret@h",
 		"--push=fcm",
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -57,12 +57,11 @@ func TestServe_RejectsSampleTokensBesideLiveKey(t *testing.T) {
 func TestServe_ErrorsOmitPasswordsInURLs(t *testing.T) {
 	t.Parallel()
 	for flag, schemes := range map[string][]string{
-		"--store":  {"postgress", "postgres", "mysql"},
-		"--queue":  {"natss", "amqp"},
-		"--keys":   {"valky", "etcd"},
-		"--window": {"valky"},
-		"--psp":    {"https", "ftp"},
-		"--push":   {"https"},
+		"--store": {"postgress", "postgres", "mysql"},
+		"--queue": {"natss", "amqp"},
+		"--keys":  {"valky", "etcd"},
+		"--psp":   {"https", "ftp"},
+		"--push":  {"https"},
 	} {
 		for _, scheme := range schemes {
 			for _, rest := range []string{":x/db?password=hunter2", ":x/db?password=a@hunter2", ":x/db password=hunter2"} {

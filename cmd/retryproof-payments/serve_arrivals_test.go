@@ -12,7 +12,7 @@ import (
 func (s *served) stamped(key string, age time.Duration) int {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+"/payments",
-		strings.NewReader(`{"order_id":"42","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`))
+		strings.NewReader(`{"order_id":"`+key+`","amount":3000,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`))
 	if err != nil {
 		s.t.Fatal(err)
 	}

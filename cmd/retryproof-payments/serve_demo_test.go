@@ -8,6 +8,9 @@ import (
 	"testing"
 )
 
+// noOrderGuard is the demo's fault that lets an order be paid twice.
+const noOrderGuard = "no-order-guard"
+
 func orderWithoutMerchant(id string) string {
 	return fmt.Sprintf(`{"order_id":%q,"amount":3000,"currency":"USD","payment_method":"pm_1"}`, id)
 }
@@ -66,5 +69,8 @@ func wantNoDemoPayments(s *served, token string) {
 	got := s.do(http.MethodPost, "/payments", token, "key-3", order, "balancer", "processor")
 	if got.status != http.StatusCreated || got.replayed {
 		s.t.Errorf("with Demo-Faults: got %+v, want a first response of 201", got)
+	}
+	if got := s.do(http.MethodPost, "/payments", token, "key-4", order, noOrderGuard); got.status != http.StatusConflict {
+		s.t.Errorf("paying again with %s: got %+v, want 409", noOrderGuard, got)
 	}
 }

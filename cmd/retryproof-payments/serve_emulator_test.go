@@ -37,7 +37,7 @@ func TestServe_SecondProcessSharesEmulator(t *testing.T) {
 		for _, path := range []string{"/outside/psp", "", "/"} {
 			second := startServe(t, t.TempDir(), "--store",
 				"sqlite:"+filepath.Join(data, "ledger.db"), "--psp", first.url+path)
-			if got := second.pay("key-1"+path, 3000); got.status != http.StatusCreated {
+			if got := second.payOrder("paid"+strings.ReplaceAll(path, "/", "-"), "key-1"+path, 3000); got.status != http.StatusCreated {
 				t.Errorf("--psp …%s: got %+v, want 201", path, got)
 			}
 

@@ -201,7 +201,7 @@ func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
 		}
 	}
 
-	if got := s.pay("tap-2", 3000); got.status != http.StatusServiceUnavailable ||
+	if got := s.payOrder("43", "tap-2", 3000); got.status != http.StatusServiceUnavailable ||
 		!strings.Contains(got.body, "same") {
 		t.Errorf("without a majority: got %+v, want 503 and the key kept", got)
 	}
@@ -215,7 +215,7 @@ func TestRegions_LostQuorumRejectsPaymentsUntilRestored(t *testing.T) {
 	}
 
 	for range 100 {
-		got := s.pay("tap-2", 3000)
+		got := s.payOrder("43", "tap-2", 3000)
 		if got.status == http.StatusCreated {
 			s.wantCharges(2)
 			return

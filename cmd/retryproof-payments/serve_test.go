@@ -135,11 +135,16 @@ func (s *served) get(path string) reply {
 	return s.do(http.MethodGet, path, token, "", "")
 }
 
+// pay pays order 42.
 func (s *served) pay(key string, amount int) reply {
 	s.t.Helper()
-	return s.do(http.MethodPost, "/payments", "", key,
-		fmt.Sprintf(`{"order_id":"42","amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`,
-			amount))
+	return s.payOrder("42", key, amount)
+}
+
+func (s *served) payOrder(order, key string, amount int, faults ...string) reply {
+	s.t.Helper()
+	const body = `{"order_id":%q,"amount":%d,"currency":"USD","payment_method":"pm_1","merchant_id":"m1"}`
+	return s.do(http.MethodPost, "/payments", "", key, fmt.Sprintf(body, order, amount), faults...)
 }
 
 // eventually polls path until the response contains text.
@@ -326,7 +331,7 @@ func TestServe_DemoFaultLosesProviderResponse(t *testing.T) {
 		t.Error("a key is in /metrics")
 	}
 
-	s.pay("key-2", 3000)
+	s.payOrder("43", "key-2", 3000)
 	s.eventually("/metrics", "retryproof_webhooks_total")
 	if got := s.do(http.MethodPost, "/phone/faults", "", "", `{"slow":true}`); !strings.Contains(got.body, `"slow":true`) {
 		t.Errorf("got %s, want slow", got.body)

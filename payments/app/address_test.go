@@ -82,7 +82,7 @@ func TestAddress_EachDeviceIsNotifiedOnce(t *testing.T) {
 	}
 
 	want(t, w.address("DELETE", "D1", ""), http.StatusNoContent, "")
-	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusCreated, "")
 	w.deliver()
 	if want := []string{"a1", "a2-new", "a2-new"}; !slices.Equal(provider.got, want) {
 		t.Errorf("after signing out on D1: got %v, want %v", provider.got, want)

@@ -190,7 +190,7 @@ func TestConflict_SurvivesLostCommitAck(t *testing.T) {
 // Both charges remain, and the later payment gets a conflict that names the first.
 func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newWorld(t, withoutOrderGuard)
 	const keyK5 = "0192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e11"
 	want(t, w.send(request{key: keyK5}), http.StatusCreated, "")
 	w.clock.Advance(time.Second)
@@ -223,7 +223,7 @@ func TestDuplicateOrder_FlaggedOnce(t *testing.T) {
 
 func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.config.MaxDeclines = -1 })
+	w := newWorld(t, withoutOrderGuard, func(w *world) { w.config.MaxDeclines = -1 })
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
 	want(t, w.send(request{key: keyK1}), http.StatusAccepted, "") // succeeds last, so it is the duplicate
 	w.clock.Advance(time.Millisecond)
@@ -245,7 +245,7 @@ func TestDuplicateOrder_FoundAmongManyAttempts(t *testing.T) {
 func TestDuplicateOrder_SurvivesLostCommitAck(t *testing.T) {
 	t.Parallel()
 	lost := false
-	w := newWorld(t, func(w *world) {
+	w := newWorld(t, withoutOrderGuard, func(w *world) {
 		w.deps.DB = faultyDB{DB: w.store, after: func(op string) error {
 			if lost && op == "conflict.record" {
 				lost = false

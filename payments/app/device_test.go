@@ -17,7 +17,7 @@ import (
 )
 
 func numbered(key, device, action string) request {
-	a := request{key: key, header: http.Header{}}
+	a := request{key: key, ownOrder: key != keyK1, header: http.Header{}}
 	if device != "" {
 		a.header.Set("Device-Id", device)
 	}

@@ -2,7 +2,7 @@ package app_test
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,81 +10,96 @@ import (
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
-	"github.com/retryproof/retryproof/store"
-	"github.com/retryproof/retryproof/store/memory"
 )
 
-func withWindow(w *world) { w.deps.Window = memory.New() }
-
-func wantDuplicate(t *testing.T, got response) {
-	t.Helper()
-	want(t, got, 402, "")
-	if !strings.Contains(got.body, `"decline_code":"duplicate_transaction"`) {
-		t.Errorf("got %s, want it declined as a duplicate", got.body)
-	}
+// withoutOrderGuard lets an order be paid twice, which otherwise takes a restore or a reversed refund.
+func withoutOrderGuard(w *world) {
+	w.deps.SkipOrderGuard = func(retrytype.ID) bool { return true }
 }
 
-func TestDuplicateOrder_DeclinedBeforeCharge(t *testing.T) {
+func TestDuplicateOrder_EightKeysChargeOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withWindow)
-	first := w.send(request{key: keyK1})
-	want(t, first, 201, "")
-	second := w.send(request{key: keyK2})
-	wantDuplicate(t, second)
-	wantSame(t, w.send(request{key: keyK1}), first)
-	wantSame(t, w.send(request{key: keyK2}), second)
+	w := paid(t)
+	for i := range 7 {
+		got := w.send(request{key: fmt.Sprint("tab-", i)})
+		want(t, got, 409, retrytype.CodeStateChanged)
+		if !strings.Contains(got.body, string(idOf("u1", keyK1))) || strings.Contains(got.body, "/cancel") {
+			t.Errorf("got %s, want the ID of the paid payment, which cannot be canceled", got.body)
+		}
+	}
 	w.wantCalls(1)
-	want(t, w.send(request{key: "another-buyer", token: "t-u2"}), 201, "")
-	w.clock.Advance(10*time.Minute + time.Microsecond)
-	want(t, w.send(request{key: "later"}), 201, "")
-	w.wantMetric("retryproof_order_window_total result=rejected", 1)
+
+	want(t, w.send(request{key: keyK1}), 201, "")
+	want(t, w.send(request{key: keyK1, token: "t-u2"}), 201, "") // each buyer has separate orders
+	w.wantCharges(2)
+}
+
+func TestDuplicateOrder_BuyerCancelsAsTheRejectionSays(t *testing.T) {
+	t.Parallel()
+	for name, block := range map[string]func(w *world) response{
+		"3-D Secure": func(w *world) response {
+			return w.send(request{key: keyK1, body: strings.Replace(order(3000), "pm_1", challengeCard, 1)})
+		},
+		"unknown": func(w *world) response {
+			w.fault(pspemulator.Fault{Do: pspemulator.LoseRequest})
+			return w.send(request{key: keyK1})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			want(t, block(w), 202, "")
+			got := w.send(request{key: keyK2})
+			want(t, got, 409, retrytype.CodeStateChanged)
+
+			advice := regexp.MustCompile(`POST (/payments/\w+/cancel)`).FindStringSubmatch(got.body)
+			if advice == nil {
+				t.Fatalf("got %s, want the request that cancels the payment", got.body)
+			}
+			w.send(request{path: advice[1]})
+			w.recoverFor(time.Minute)
+			want(t, w.send(request{path: advice[1]}), 200, "")
+
+			want(t, w.send(request{key: keyK2}), 201, "") // the rejection has not used up its key
+			w.wantProcessorBalance(3000)
+		})
+	}
 }
 
 func TestDuplicateOrder_AllowedAfterDeclineOrRefund(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]func(w *world){
 		"declined": func(w *world) {
-			want(t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "pm_1", "pm_declined", 1)}), 402, "")
+			want(w.t, w.send(request{key: keyK1, body: strings.Replace(order(3000), "pm_1", "pm_declined", 1)}), 402, "")
+		},
+		"not accepted": func(w *world) {
+			w.fault(pspemulator.Fault{Do: pspemulator.RateLimited})
+			want(w.t, w.send(request{key: keyK1}), 503, retrytype.CodeUnavailable)
 		},
 		"refunded": func(w *world) {
-			want(t, w.send(request{key: keyK1}), 201, "")
-			want(t, w.refundAll(), 201, "")
+			want(w.t, w.send(request{key: keyK1}), 201, "")
+			want(w.t, w.refund(keyRa, 2999), 201, "")
+			want(w.t, w.send(request{key: keyK2}), 409, retrytype.CodeStateChanged)
+			want(w.t, w.refund(keyRb, 1), 201, "")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, withWindow)
+			w := newWorld(t)
 			first(w)
 			want(t, w.send(request{key: keyK2}), 201, "")
-			wantDuplicate(t, w.send(request{key: "a-third"}))
+			want(t, w.send(request{key: "a-third"}), 409, retrytype.CodeStateChanged)
 			w.deliver()
 			w.wantMetric("retryproof_duplicate_orders_total ", 0)
 		})
 	}
 }
 
-// noWindow is an unavailable window store.
-type noWindow struct{ store.DB }
-
-func (noWindow) Update(context.Context, store.Op) error {
-	return store.Unavailable(errors.New("rejected"))
-}
-
-func TestDuplicateOrder_FlaggedIfWindowIsDown(t *testing.T) {
+func TestDuplicateOrder_RejectedWhileACrashedPaymentMayBeCharged(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world) { w.deps.Window = noWindow{} })
-	want(t, w.send(request{key: keyK1}), 201, "")
-	want(t, w.send(request{key: keyK2}), 201, "")
-	w.wantMetric("retryproof_order_window_total result=failed_open", 2)
-	w.deliver()
-	w.wantMetric("retryproof_duplicate_orders_total ", 1)
-}
-
-// After a takeover the card may already be charged, so the window must not be consulted.
-func TestDuplicateOrder_TakeoverIsNeverDeclined(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, withWindow)
+	w := newWorld(t)
 	first, die := w.crashable()
 	w.psp.set(func(ctx context.Context, r psp.ChargeRequest, next charging) (psp.Charge, error) {
 		_, _ = next(ctx, r)
@@ -93,19 +108,18 @@ func TestDuplicateOrder_TakeoverIsNeverDeclined(t *testing.T) {
 	})
 	dies(w, func() { sendTo(t, first, request{key: keyK1}) })
 	w.psp.set(nil)
-	w.deps.Window = memory.New() // the cache was flushed
+
 	second := w.process(w.deps)
-	want(t, sendTo(t, second, request{key: keyK2}), 201, "")
+	want(t, sendTo(t, second, request{key: keyK2}), 409, retrytype.CodeStateChanged)
 	w.clock.Advance(7 * time.Second)
 	want(t, sendTo(t, second, request{key: keyK1}), 201, "")
-	w.wantState(keyK1, retrytype.StateSucceeded)
-	w.wantCharges(2)
+	w.wantCharges(1)
 }
 
 func TestDuplicateOrder_FlaggedWhileAnyPaymentIsLive(t *testing.T) {
 	t.Parallel()
 	for _, refunded := range []string{keyK1, keyK2} {
-		w := newWorld(t)
+		w := newWorld(t, withoutOrderGuard)
 		want(t, w.send(request{key: keyK1}), 201, "")
 		w.deliver()
 		want(t, w.send(request{key: keyK2}), 201, "")
@@ -121,7 +135,7 @@ func TestDuplicateOrder_FlaggedWhileAnyPaymentIsLive(t *testing.T) {
 
 func TestDuplicateOrder_AdviceLeavesOneCharge(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
+	w := newWorld(t, withOperators, withoutOrderGuard)
 	for _, key := range []string{keyK1, keyK2, "a-third"} {
 		want(t, w.send(request{key: key}), 201, "")
 	}

@@ -63,7 +63,7 @@ func TestHome_PaymentsAndRefundsRunAtMerchantsHome(t *testing.T) {
 
 	first := sendTo(t, all["r1"], request{key: keyK1})
 	wantFrom(t, first, http.StatusCreated, "r1")
-	wantFrom(t, sendTo(t, all["r2"], request{key: keyK2}), http.StatusCreated, "r1")
+	wantFrom(t, sendTo(t, all["r2"], request{key: keyK2, ownOrder: true}), http.StatusCreated, "r1")
 
 	refund := request{path: first.header.Get("Location") + "/refunds", key: keyK1, body: `{"amount":500}`}
 	wantFrom(t, sendTo(t, all["r2"], refund), http.StatusCreated, "r1")

@@ -148,5 +148,5 @@ func TestVoids_AreLimitedButStatusChecksAreNot(t *testing.T) {
 	want(t, resolve("t-u1", keyK1), 200, "")
 	want(t, resolve("t-u1", "k0"), 200, "")
 	want(t, resolve("t-u2", keyK2), 200, "")
-	want(t, w.send(request{key: keyK2}), 201, "") // the rejected check voided nothing
+	want(t, w.send(request{key: keyK2, ownOrder: true}), 201, "") // the rejected check voided nothing
 }

@@ -251,7 +251,7 @@ func TestResolution_IsReplayedAndRecordedAsEvidence(t *testing.T) {
 			if a := w.audit(); a.WrongBalance != 0 {
 				t.Errorf("got %+v", a)
 			}
-			want(t, w.send(request{key: keyK2}), http.StatusCreated, "") // a new key still works
+			want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusCreated, "") // a new key still works
 		})
 	}
 }
@@ -364,7 +364,7 @@ func TestOperator_ListsUnresolved(t *testing.T) {
 	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseRequest})
 	want(t, w.refund(keyRa, 1000), http.StatusAccepted, "")
 	w.fault(pspemulator.Fault{Do: pspemulator.Error500})
-	want(t, w.send(request{key: keyK2, amount: 500}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK2, amount: 500, ownOrder: true}), http.StatusAccepted, "")
 	w.resolveFor(2 * time.Hour)
 	list := listed[admin.Request](w, "unknown")
 	if len(list) != 1 { // recovery has completed the refund

@@ -89,10 +89,10 @@ func TestOutage_KeyStoreDownFallsBackToDurableGuard(t *testing.T) {
 	want(t, w.send(request{key: keyK1, amount: 3500}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
 	w.psp.set(nil)
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
-	want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusAccepted, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusAccepted, "")
 	w.resolve(1)
-	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusCreated, "")
 	down = false
 	wantSame(t, w.send(request{key: keyK1}), first)
 	if c := w.claim(keyK1); c == nil || c.Result != retrytype.StateSucceeded {
@@ -215,7 +215,7 @@ func TestOutbox_UnsendableEventIsDeadLettered(t *testing.T) {
 	}
 
 	q.failSend = nil
-	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusCreated, "")
 	w.deliver()
 	w.wantBalance(15_000)
 	if a := w.audit(); a.OutboxDeadLetters != 1 || a.OutboxWaiting != 0 {
@@ -235,7 +235,7 @@ func TestOutbox_TwoRelaysKeepMerchantOrder(t *testing.T) {
 	var ids []string
 	for i := range 20 {
 		key := fmt.Sprintf("order-%d", i)
-		want(t, w.send(request{key: key}), http.StatusCreated, "")
+		want(t, w.send(request{key: key, ownOrder: true}), http.StatusCreated, "")
 		ids = append(ids, refOf("u1", key)+":SUCCEEDED")
 	}
 

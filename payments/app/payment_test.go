@@ -297,7 +297,7 @@ func TestKeyReuse_ReportsFirstOutcome(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	withCard := func(key, card string) response {
-		return w.send(request{key: key, body: strings.Replace(order(3000), `"pm_1"`, `"`+card+`"`, 1)})
+		return w.send(request{key: key, body: strings.Replace(order(3000), `"pm_1"`, `"`+card+`"`, 1), ownOrder: true})
 	}
 
 	reused := func(got response, state string, words ...string) {

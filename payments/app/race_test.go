@@ -25,7 +25,9 @@ func TestPayment_TwoAmountsRaceForOneKey(t *testing.T) {
 	responses := make([][2]response, keys)
 	for i := range keys {
 		for side, amount := range []int64{3000, 3500} {
-			racers.Go(func() { responses[i][side] = w.send(request{key: fmt.Sprintf("race-%d", i), amount: amount}) })
+			racers.Go(func() {
+				responses[i][side] = w.send(request{key: fmt.Sprintf("race-%d", i), amount: amount, ownOrder: true})
+			})
 		}
 	}
 

@@ -99,7 +99,7 @@ func withDifferences(t *testing.T) (*world, []string) {
 	late := w.open("late")
 	w.fault(pspemulator.Fault{Do: pspemulator.Decline})
 	w.fault(pspemulator.Fault{Do: pspemulator.LoseReply})
-	want(t, w.send(request{key: "declined"}), http.StatusAccepted, "")
+	want(t, w.send(request{key: "declined", ownOrder: true}), http.StatusAccepted, "")
 
 	missing := w.open("missing")
 	wantAction(t, w.succeedWrongly(string(missing), "ch_missing", "confirmed by support"), admin.Done)
@@ -112,7 +112,7 @@ func withDifferences(t *testing.T) (*world, []string) {
 		die()
 		return psp.Charge{}, nil
 	})
-	dies(w, func() { sendTo(t, process, request{key: "pending"}) })
+	dies(w, func() { sendTo(t, process, request{key: "pending", ownOrder: true}) })
 	w.psp.set(nil)
 	w.clock.Advance(2 * time.Minute)
 	w.chargeDirectly(late, 3000)
@@ -165,9 +165,9 @@ func TestReconcile_FindsEveryDifference(t *testing.T) {
 	charges, refunds = w.reconcile(true)
 	wantList(t, "charges", charges, append(closed, open...)...)
 	wantList(t, "refunds", refunds, "resolvable "+ra+" closed", "unresolved "+rb)
-	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1)}),
+	want(t, w.send(request{key: "resolvable", body: strings.Replace(order(3000), `"42"`, `"resolvable"`, 1), ownOrder: true}),
 		http.StatusCreated, "")
-	want(t, w.send(request{key: "declined"}), http.StatusPaymentRequired, "")
+	want(t, w.send(request{key: "declined", ownOrder: true}), http.StatusPaymentRequired, "")
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 	charges, refunds = w.reconcile(true) // again: the closed ones agree now
 	wantList(t, "charges", charges, open...)
@@ -193,7 +193,7 @@ func TestReconcile_ReadsAllPages(t *testing.T) {
 	w := newWorld(t, withLister)
 	const many = 1100
 	for i := range many {
-		want(t, w.send(request{key: fmt.Sprintf("key-%d", i), amount: int64(i + 50)}), http.StatusCreated, "")
+		want(t, w.send(request{key: fmt.Sprintf("key-%d", i), amount: int64(i + 50), ownOrder: true}), http.StatusCreated, "")
 		if i%3 == 0 {
 			w.clock.Advance(time.Second)
 		}

@@ -203,7 +203,7 @@ func TestRecovery_AlertsWithinAnHour(t *testing.T) {
 			w.psp.set(func(context.Context, psp.ChargeRequest, charging) (psp.Charge, error) {
 				return psp.Charge{}, context.DeadlineExceeded
 			})
-			want(t, w.send(request{key: keyK2}), http.StatusAccepted, "")
+			want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusAccepted, "")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -122,7 +122,7 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 		key := fmt.Sprintf("key-%d", round)
 		var original, resolved response
 		var both sync.WaitGroup
-		both.Go(func() { original = w.send(request{key: key}) })
+		both.Go(func() { original = w.send(request{key: key, ownOrder: true}) })
 		both.Go(func() { resolved = w.resolveKey(key) })
 		both.Wait()
 		later := w.resolveKey(key)
@@ -131,14 +131,14 @@ func TestResolve_RacesWithOriginalRequest(t *testing.T) {
 			voided++
 			wantBodyState(t, resolved, http.StatusOK, "VOID")
 			wantBodyState(t, later, http.StatusOK, "VOID")
-			want(t, w.send(request{key: key}), http.StatusConflict, retrytype.CodeVoid)
+			want(t, w.send(request{key: key, ownOrder: true}), http.StatusConflict, retrytype.CodeVoid)
 		default:
 			want(t, original, http.StatusCreated, "")
 			if resolved.code != retrytype.CodeInProgress {
 				wantBodyState(t, resolved, http.StatusOK, "SUCCEEDED")
 			}
 			wantBodyState(t, later, http.StatusOK, "SUCCEEDED")
-			wantSame(t, w.send(request{key: key}), original)
+			wantSame(t, w.send(request{key: key, ownOrder: true}), original)
 		}
 	}
 

@@ -107,7 +107,7 @@ func TestRestore_OrderStaysWithItsLatestPayment(t *testing.T) {
 func TestRestore_FlagsOnlyOrdersThatWerePaidTwice(t *testing.T) {
 	t.Parallel()
 	for conflicts, refund := range []bool{true, false} {
-		w := newWorld(t, withLister)
+		w := newWorld(t, withLister, withoutOrderGuard)
 		restore := w.backUp()
 		want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 		if refund {

@@ -232,7 +232,7 @@ func TestGate_LostReversalIsBookedAgain(t *testing.T) {
 	id := w.dispute(1000)
 	w.postWebhooks()
 	w.clock.Advance(48 * time.Hour)
-	w.send(request{key: keyK2})
+	w.send(request{key: keyK2, ownOrder: true})
 	w.catchUp()
 
 	restore := w.backUp()
@@ -269,12 +269,12 @@ func TestGate_AtMostOnceMailIsNotSentAgain(t *testing.T) {
 				backups["in flight"] = w.backUp()
 				w.recoverFor(10 * time.Second)
 				backups["before the credit"] = w.backUp()
-				w.send(request{key: keyK2})
+				w.send(request{key: keyK2, ownOrder: true})
 				w.deliver()
 				lose(backups[backUpAt])
 
 				w.catchUp()
-				w.send(request{key: "later"})
+				w.send(request{key: "later", ownOrder: true})
 				w.deliver()
 				w.wantProcessorBalance(9000)
 				if got := server.sent.Load(); got != 3 {

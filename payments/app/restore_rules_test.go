@@ -123,7 +123,7 @@ func TestRebuild_SecondPaymentOfAnOrderIsStillTheDuplicate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			shop := &shopEndpoint{status: http.StatusOK}
-			w := newWorld(t, withLister, shop.install)
+			w := newWorld(t, withLister, shop.install, withoutOrderGuard)
 			restore := w.backUp()
 			w.send(request{key: keyK1})
 			w.postWebhooks()
@@ -163,7 +163,7 @@ func TestRebuild_RefundedOrderWasNotPaidTwice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			shop := &shopEndpoint{status: http.StatusOK}
-			w := newWorld(t, withLister, shop.install)
+			w := newWorld(t, withLister, shop.install, withoutOrderGuard)
 			w.send(request{key: keyK1})
 			restore := refund(w)
 			w.postWebhooks()
@@ -184,6 +184,8 @@ func TestRebuild_RefundedOrderWasNotPaidTwice(t *testing.T) {
 func TestRebuild_DuplicateThatWasRefundedIsNoConflict(t *testing.T) {
 	t.Parallel()
 	eachLoss(t, func(t *testing.T, w *world, _ *bool, lose func(func())) {
+		withoutOrderGuard(w)
+		w.system = w.process(w.deps)
 		w.send(request{key: keyK1})
 		w.send(request{key: keyK2})
 		restore := w.backUp() // the event of the duplicate is in the outbox
@@ -199,6 +201,8 @@ func TestRebuild_DuplicateThatWasRefundedIsNoConflict(t *testing.T) {
 func TestRebuild_OrderIsPaidTwiceOnceItsRefundFails(t *testing.T) {
 	t.Parallel()
 	w, _ := guardedWorld(t)
+	withoutOrderGuard(w)
+	w.system = w.process(w.deps)
 	w.send(request{key: keyK1})
 	w.faultRefund(pspemulator.LoseRequest, 0)
 	w.refundAll()

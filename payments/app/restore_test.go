@@ -186,7 +186,7 @@ func TestRestore_ReconciliationBooksEveryPage(t *testing.T) {
 	const lost = 150
 	pay := func(w *world) {
 		for i := range lost {
-			want(t, w.send(request{key: fmt.Sprint("key-", i), amount: 100}), http.StatusCreated, "")
+			want(t, w.send(request{key: fmt.Sprint("key-", i), amount: 100, ownOrder: true}), http.StatusCreated, "")
 		}
 	}
 
@@ -265,7 +265,7 @@ func TestRestore_WithoutBackupNeedsTheClientOrAnOperator(t *testing.T) {
 	for i := range 2 {
 		w.clock.Advance(25 * time.Hour)
 		w.awaitCheck()
-		want(t, w.send(request{key: fmt.Sprint("later-", i)}), http.StatusCreated, "")
+		want(t, w.send(request{key: fmt.Sprint("later-", i), ownOrder: true}), http.StatusCreated, "")
 		w.compare()
 	}
 	w.wantMetric("retryproof_psp_conflicts_total ", 1)
@@ -340,7 +340,7 @@ func TestReconcileOnce_RunsDailyInOneProcess(t *testing.T) {
 	wantDays(w.system, 0)
 
 	// One payment is lost, and another is charged a second time behind the service's back.
-	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2, ownOrder: true}), http.StatusCreated, "")
 	again := psp.ChargeRequest{Key: "k", Reference: refOf("u1", keyK2), Amount: 3000, Currency: "USD", Method: "pm_1"}
 	if _, err := w.psp.Client.Charge(t.Context(), again); err != nil {
 		t.Fatal(err)

@@ -121,7 +121,7 @@ func TestRetry_SchedulesImmediateRecovery(t *testing.T) {
 
 func TestConflict_ListedUntilDismissed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators)
+	w := newWorld(t, withOperators, withoutOrderGuard)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
 	w.at(1)
 	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")

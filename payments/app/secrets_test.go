@@ -15,7 +15,7 @@ import (
 
 func TestSecrets_StayOutOfLogsMetricsAndEvidence(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, withOperators, withLister, func(w *world) {
+	w := newWorld(t, withOperators, withLister, withoutOrderGuard, func(w *world) {
 		w.deps.Logger = slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
 	const keyK5, keyVoid = "5192f0c4-5b7e-7c1a-9d3e-2f4b8a6c1e11", "key-of-a-void"

@@ -113,7 +113,7 @@ func TestShopWebhooks_OperatorSendsFailedOneAgain(t *testing.T) {
 func TestShopWebhooks_MarkASecondPaymentOfAnOrder(t *testing.T) {
 	t.Parallel()
 	shop := &shopEndpoint{status: http.StatusOK}
-	w := newWorld(t, shop.install)
+	w := newWorld(t, shop.install, withoutOrderGuard)
 	w.send(request{key: keyK1})
 	w.send(request{key: keyK2})
 

@@ -50,7 +50,7 @@ func TestTotals_PaymentsMinusRefunds(t *testing.T) {
 	w := newWorld(t, storyConfig)
 	first := w.send(request{key: keyK1})
 	want(t, first, http.StatusCreated, "")
-	want(t, w.send(request{key: "K2", amount: 500}), http.StatusCreated, "")
+	want(t, w.send(request{key: "K2", amount: 500, ownOrder: true}), http.StatusCreated, "")
 	want(t, w.send(request{key: "back", path: first.header.Get("Location") + "/refunds", body: `{"amount":1000}`}),
 		http.StatusCreated, "")
 	w.deliver()

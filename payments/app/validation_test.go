@@ -247,7 +247,7 @@ func TestValidation_AmountsAreExact(t *testing.T) {
 	w.wantNothing()
 	want(t, w.send(request{key: keyK1, amount: 99_999_999}), http.StatusCreated, "")
 	want(t, w.send(request{key: keyK1, amount: 99_999_998}), http.StatusUnprocessableEntity, retrytype.CodeKeyReused)
-	want(t, w.send(request{key: keyK2, amount: 50}), http.StatusCreated, "")
+	want(t, w.send(request{key: keyK2, amount: 50, ownOrder: true}), http.StatusCreated, "")
 	sent := w.psp.requests()
 	if len(sent) != 2 || sent[0].Amount != 99_999_999 || sent[1].Amount != 50 {
 		t.Errorf("sent to the processor: got %+v, want 99999999 and 50", sent)

@@ -237,7 +237,7 @@ func settleConcurrently(t *testing.T, w *world, other *app.App, key string, runn
 		}
 		return psp.Charge{}, errNoResponse
 	})
-	first := w.send(request{key: key})
+	first := w.send(request{key: key, ownOrder: true})
 	w.psp.set(nil)
 	if !running {
 		want(t, first, http.StatusAccepted, "")
@@ -247,12 +247,12 @@ func settleConcurrently(t *testing.T, w *world, other *app.App, key string, runn
 	}
 
 	settlers.Go(func() {
-		if got := w.send(request{key: key}); got.status != http.StatusCreated && got.status != http.StatusAccepted {
+		if got := w.send(request{key: key, ownOrder: true}); got.status != http.StatusCreated && got.status != http.StatusAccepted {
 			t.Errorf("the phone: got %d %s, want 201 or 202", got.status, got.body)
 		}
 	})
 	settlers.Wait()
-	want(t, w.send(request{key: key}), http.StatusCreated, "")
+	want(t, w.send(request{key: key, ownOrder: true}), http.StatusCreated, "")
 	w.wantState(key, retrytype.StateSucceeded)
 	w.clock.Advance(time.Second)
 }

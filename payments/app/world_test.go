@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -208,10 +209,11 @@ func (l *logText) lines(with string) int {
 	return strings.Count(l.text.String(), with)
 }
 
-// request is one request; empty fields get defaults: a payment of 3000 by u1.
+// request is one request; empty fields get defaults: a payment of 3000 for order 42 by u1.
 type request struct {
 	method, path, token, key, body string
 	amount                         int64
+	ownOrder                       bool // pay an order that is named after key
 	ctx                            context.Context
 	header                         http.Header
 }
@@ -225,6 +227,9 @@ func order(amount int64) string {
 
 func (a request) request() *http.Request {
 	body := cmp.Or(a.body, order(cmp.Or(a.amount, 3000)))
+	if a.ownOrder {
+		body = strings.Replace(body, `"42"`, strconv.Quote(a.key), 1)
+	}
 	method := cmp.Or(a.method, http.MethodPost)
 	if method == http.MethodGet {
 		body = ""

@@ -26,8 +26,8 @@ paths:
       operationId: pay
       summary: Charge a card, once per key
       description: >
-        With a merchant's token, an order can have one live payment. Another key for it gets 409 state-changed until
-        that payment has failed or is fully refunded.
+        Each order of a buyer or merchant can have one live payment. Another key for it gets 409 state-changed until
+        that payment has failed, is canceled or is fully refunded.
       parameters: [{$ref: "#/components/parameters/Key"}, {$ref: "#/components/parameters/Prefer"}, {$ref: "#/components/parameters/DeviceID"}, {$ref: "#/components/parameters/DeviceAction"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Order"}}}}
       responses:

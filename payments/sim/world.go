@@ -21,6 +21,7 @@ import (
 	"github.com/retryproof/retryproof/payments/sim/replicas"
 	"github.com/retryproof/retryproof/payments/sim/topic"
 	queuememory "github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -56,7 +57,7 @@ type Options struct {
 	// earlier run. [Shrink] uses it to find the faults that a failure depends on.
 	Suppress map[uint64]bool
 	// Mutants lists the deliberate defects to apply. Each disables one safeguard of the payment
-	// service.
+	// service. With any mutant, the service also runs without its guard of one live payment per order.
 	Mutants []Mutant
 
 	// DB is the payment service's database. Defaults to a new in-memory store.
@@ -330,6 +331,8 @@ func (w *World) startProcess(n *Node) (err error) {
 		w.configureTotals(n, in.Deps, &config)
 	}
 
+	// The guard of one live payment per order would hide a second charge that a mutant causes.
+	in.SkipOrderGuard = func(retrytype.ID) bool { return len(w.options.Mutants) > 0 }
 	for _, m := range w.options.Mutants {
 		if m.Deps != nil {
 			m.Deps(in)

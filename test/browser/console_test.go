@@ -24,7 +24,7 @@ import (
 )
 
 // post sends an authenticated POST and returns the status code.
-func (s *server) post(path, token, key, body string) int {
+func (s *server) post(path, token, key, body string, faults ...string) int {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.URL+path, strings.NewReader(body))
 	if err != nil {
@@ -33,6 +33,7 @@ func (s *server) post(path, token, key, body string) int {
 
 	r.Header.Set("Authorization", "Bearer "+token)
 	r.Header.Set("Content-Type", "application/json")
+	r.Header["Demo-Faults"] = faults
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
@@ -105,7 +106,7 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 		t.Fatalf("got %d, want 202", got)
 	}
 	for _, key := range []string{"tap-2", "tap-3", "tap-3"} {
-		if got := s.post("/payments", "demo-u2", key, orderOf("42")); got != http.StatusCreated {
+		if got := s.post("/payments", "demo-u2", key, orderOf("42"), "no-order-guard"); got != http.StatusCreated {
 			t.Fatalf("%s: got %d, want 201", key, got)
 		}
 	}

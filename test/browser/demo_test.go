@@ -110,26 +110,26 @@ func TestDemo_BothRunsAgreeWithProcessor(t *testing.T) {
 	}
 }
 
-func TestDemo_CountsOrderPaidAgainAfterJournalIsCleared(t *testing.T) {
+func TestDemo_RejectsOrderPaidAgainAfterJournalIsCleared(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	p := openTab(t, s.URL, dark())
 	const order = `<img src=x>&merchant_id=m2#`
-	for paid := 1; paid <= 2; paid++ {
-		p.order(order)
-		p.click("tap")
-		p.await(settled)
-		s.assertPayments(p.ctx, paid)
-		s.awaitOutcome(p, 0)
-		p.assert(`!document.getElementById('status').textContent.includes('once')`)
-		p.click("prune")
-		p.awaitJournal()
-	}
+	p.order(order)
+	p.click("tap")
+	p.await(settled)
+	s.awaitOutcome(p, 0)
+	p.click("prune")
+	p.awaitJournal()
 
 	p.order(order)
+	p.click("tap")
+	p.await(`document.querySelector('#journal li')?.dataset.state === 'rejected'`)
+	p.await(`/already paid by payment pay_/.test(document.getElementById('status').textContent)`)
+	s.assertPayments(p.ctx, 1)
 	s.awaitOutcome(p, 0)
 	p.assertAccessible()
-	p.screenshot("demo-paid-twice")
+	p.screenshot("demo-paid-again")
 
 	p.do(chromedp.SetValue(chromedp.CSS("#buyer"), "u2")) // whose orders are separate
 	p.await(`document.getElementById('charged').textContent === 'not yet'`)

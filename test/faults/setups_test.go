@@ -68,7 +68,7 @@ var setups = map[string]setup{
 
 	"valkey": {"kill", func(d *deployment) {
 		cache, _ := d.route("cache", testservice.Valkey(d.t))
-		startSingle(d, d.t.TempDir(), "", "--keys", cache, "--window", cache)
+		startSingle(d, d.t.TempDir(), "", "--keys", cache)
 	}},
 
 	"kafka": {"kill", func(d *deployment) {

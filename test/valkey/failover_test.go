@@ -32,7 +32,7 @@ import (
 	"github.com/retryproof/retryproof/store/valkey"
 )
 
-// shop is the payment service with its key store and deduplication window on Valkey.
+// shop is the payment service with its key store on Valkey.
 type shop struct {
 	*testing.T
 	core *pspemulator.Core
@@ -63,7 +63,6 @@ func newShop(t *testing.T, keys *valkey.DB) *shop {
 	system, err := app.New(payments.Deps{
 		DB:       s.db,
 		KeyStore: keys,
-		Window:   keys,
 		Queue:    queue,
 		PSP:      s.core.Client(),
 		Push:     s.push,

@@ -172,6 +172,7 @@ func (st *stage) build() error {
 	}
 
 	// Instrumentation is applied first so that it records calls after mutants have changed them.
+	// As a mutant, it also turns off the order guard, so that only idempotency keys stop a second charge.
 	mutants := []sim.Mutant{{Deps: st.instrument}}
 	for _, rule := range st.env.without {
 		mutants = append(mutants, without(rule))

@@ -16,6 +16,7 @@ import (
 func (r *Result) Text(out io.Writer) {
 	w := writer{out}
 	w.line("%s — %s\n%s", r.ID, r.Title, r.Lesson)
+	w.line("The guard of one live payment per order is off, so that only keys stop a second charge.")
 	if changed := r.params.changed(); changed != "" {
 		w.line("With %s.", changed)
 	}

@@ -24,9 +24,9 @@ export function breakEveryHop() {
   for (const input of document.querySelectorAll('#path input:enabled')) input.checked = true;
 }
 
-/** Resets the switches of the server's hops, and returns the headers that request their faults. */
-export function takeHeaders() {
-  const names = [...document.querySelectorAll('[data-server]')].map((input) => input.id).filter(take);
+/** Resets the switches of the server's hops, and returns the headers that request their faults and `more`. */
+export function takeHeaders(more) {
+  const names = [...document.querySelectorAll('[data-server]')].map((input) => input.id).filter(take).concat(more);
   return names.length > 0 ? { 'demo-faults': names.join() } : {};
 }
 

@@ -16,6 +16,7 @@ const LINGER_MS = 20_000; // keep polling fast for events that follow the respon
 const CHALLENGE_CARD = 'pm_card_authenticationRequired';
 const LOST_REPLIES = 2; // in "Retry without the key"
 const RETRY_MS = 1500; // time to see each of its charges
+const ONLY_THE_KEY = ['no-order-guard']; // both runs, so that nothing else stops a second charge
 const JOURNAL = 'retryproof-phone';
 
 const field = (id) => document.getElementById(id);
@@ -32,7 +33,7 @@ let reporting = 0; // actions in progress that report their own result
 const lateResponses = []; // shown after those actions, whose results would replace them
 let unreported = []; // pending keys whose outcome has not been shown
 
-// Start from a time-based order number to avoid duplicate-order conflicts with other browsers.
+// Start from a time-based order number to avoid orders that other browsers have paid.
 field('order').value = String(10_000 + (Math.floor(Date.now() / 1000) % 90_000));
 
 const otherTabs = channel(); // they share the journal
@@ -195,14 +196,14 @@ function validate() {
   return false;
 }
 
-function request() {
+function request(faults = []) {
   const amount = cents(field('amount').value);
   const order = field('order').value.trim();
   return {
     caller: field('buyer').value,
     intent: intent(),
     url: '/payments',
-    headers: isRetry() ? {} : takeHeaders(), // a retry sends those in the journal
+    headers: isRetry() ? {} : takeHeaders(faults), // a retry sends those in the journal
     body: { order_id: order, amount, currency: 'USD', payment_method: card(), merchant_id: field('payee').value },
   };
 }
@@ -228,10 +229,10 @@ async function endChallenge(button, result) {
 }
 
 // Taps during a request are ignored unless "Double tap" is on.
-async function tap(limits = attempts()) {
+async function tap(limits = attempts(), faults = []) {
   if (busy('tap') && !on('double')) return;
   if (!validate()) return;
-  const wanted = request();
+  const wanted = request(faults);
   const twice = take('double');
   const options = { ...limits, exclusive: !twice };
   setStatus(currentEntry()?.state === 'pending' ? 'Sending again, with the same key…' : 'The key is in the journal. Sending…');
@@ -256,13 +257,13 @@ async function payWithEveryFault() {
   if (!beginRun()) return;
   breakEveryHop();
   hopPath.play();
-  await tap(attempts(true));
+  await tap(attempts(true), ONLY_THE_KEY);
 }
 
 // Plays an app that forgets its key whenever a response is lost. Only the last key is journaled.
 async function payWithoutKey() {
   if (!beginRun()) return;
-  const wanted = request();
+  const wanted = request(ONLY_THE_KEY);
   await whileBusy('tap', async () => {
     for (let n = 1; n <= LOST_REPLIES; n++) {
       if (on('offline')) return 'Offline: the request was not sent. Go online and try again.';

@@ -28,6 +28,8 @@ var hopsByFault = map[string]string{
 	"worker":    hopWorker,
 	"push":      hopPush,
 	"unknown":   hopRecovery,
+
+	"no-order-guard": orderGuard,
 }
 
 // brokenHops parses the comma-separated fault names in the Demo-Faults header. It returns the

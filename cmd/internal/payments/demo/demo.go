@@ -27,6 +27,9 @@ const (
 	hopPush      = "push provider"
 )
 
+// orderGuard can be broken like a hop, but has no row in the hop table.
+const orderGuard = "order guard"
+
 // maxPayments is the number of recent payments whose faults and counts are kept.
 const maxPayments = 1000
 
@@ -89,6 +92,12 @@ func (in *Injector) find(id string) *payment {
 }
 
 func (p *payment) breaks(hop string) bool { return p != nil && slices.Contains(p.broken, hop) }
+
+// SkipsOrderGuard reports whether the payment's first request has asked to run without the guard of one
+// live payment per order. It implements payments.Deps.SkipOrderGuard.
+func (in *Injector) SkipsOrderGuard(id retrytype.ID) bool {
+	return in.find(string(id)).breaks(orderGuard)
+}
 
 // inject reports whether the caller should now inject the fault of a hop. Each fault occurs once.
 func (p *payment) inject(hop string) bool {

@@ -35,7 +35,6 @@ var metricHelp = map[string]string{
 	"retryproof_payments_total":                  "Steps in processing payments, by result, such as first attempt, replayed response, takeover of an expired attempt or unknown outcome.",
 	"retryproof_inbox_messages_total":            "Queue messages handled by consumers, by result, such as applied, duplicate or failed.",
 	"retryproof_notifications_total":             "Attempts to send a push notification, by result: sent, failed, rejected or skipped (such as one that is already sent or not yet due).",
-	"retryproof_order_window_total":              "Checks of whether a payment's order was recently paid with a different idempotency key (--window), by result. failed_open means the check was unavailable and the payment proceeded.",
 	"retryproof_outbox_events_total":             "Outbox events that the relays tried to send to the queue, by result.",
 	"retryproof_psp_conflicts_total":             "Payments and refunds for which the provider's records contradict the database. Each needs operator review.",
 	"retryproof_psp_errors_total":                "Error responses of the card processor, other than declines, by code.",
@@ -56,6 +55,6 @@ var metricHelp = map[string]string{
 	"retryproof_totals_lag_seconds":              "Age of the oldest ledger posting that is not yet included in merchants' saved daily totals; 0 if there is none.",
 	"retryproof_unauthorized_total":              "Requests with a missing or unknown bearer token, or one whose role may not use the endpoint.",
 	"retryproof_unknown_alerts_total":            "Payments and refunds that stayed UNKNOWN long enough to need manual resolution.",
-	"retryproof_valkey_errors_total":             "Failed calls to Valkey, which caches responses (--keys) or detects orders paid twice (--window). Payments continue without it.",
+	"retryproof_valkey_errors_total":             "Failed calls to Valkey, which caches responses (--keys). Payments continue without it.",
 	"retryproof_webhooks_total":                  "Webhooks received from the payment provider, by result.",
 }

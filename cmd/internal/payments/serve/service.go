@@ -105,11 +105,12 @@ func (s *service) compose(ctx context.Context, address string) (err error) {
 		s.config.API.DefaultMerchant = "m1"
 		s.faults = &demo.Injector{}
 		s.config.API.AmendHops = s.faults.AmendHops
+		s.deps.SkipOrderGuard = s.faults.SkipsOrderGuard
 	}
 
 	// The order matters: most steps need the database, whose installation ID they use.
 	for _, part := range []func(context.Context) error{
-		s.openStore, s.requireRegion, s.openProcessor, s.openWindow, s.openKeys, s.openQueue, s.openPush,
+		s.openStore, s.requireRegion, s.openProcessor, s.openKeys, s.openQueue, s.openPush,
 		s.openWebhooks, s.openRegion, s.openArrivals, s.openTraces, s.openTotals,
 	} {
 		if err := part(ctx); err != nil {
@@ -193,15 +194,6 @@ func (s *service) openQueue(ctx context.Context) error {
 	return nil
 }
 
-// openWindow connects to the Valkey server in --window, if set. That server remembers recently paid
-// orders, so that a second payment with a different idempotency key can be declined.
-func (s *service) openWindow(ctx context.Context) (err error) {
-	if s.flags.Window != "" {
-		s.deps.Window, err = s.openValkey(ctx, "window", s.flags.Window)
-	}
-	return err
-}
-
 // openKeys connects to the separate idempotency key store in --keys, if set. If that store is
 // Valkey, it is only a cache and the main database still detects duplicate requests. If it is etcd,
 // etcd detects them.
@@ -211,7 +203,7 @@ func (s *service) openKeys(ctx context.Context) (err error) {
 		s.deps.StrongClaims = true
 		s.deps.KeyStore, err = s.openEtcd(ctx, url)
 	case url != "":
-		s.deps.KeyStore, err = s.openValkey(ctx, "keys", url)
+		s.deps.KeyStore, err = s.openValkey(ctx, url)
 	}
 	return err
 }
@@ -237,24 +229,24 @@ func (s *service) openEtcd(ctx context.Context, url string) (store.DB, error) {
 
 // openValkey connects to the Valkey (or Redis) server at url. Payments work without it, so if it is
 // unavailable, openValkey only logs a warning.
-func (s *service) openValkey(ctx context.Context, flag, url string) (store.DB, error) {
+func (s *service) openValkey(ctx context.Context, url string) (store.DB, error) {
 	logLimit := rate.Sometimes{Interval: time.Minute}
 	onError := func(err error) {
-		s.metrics.Add("retryproof_valkey_errors_total", 1, "flag", flag)
+		s.metrics.Add("retryproof_valkey_errors_total", 1)
 		logLimit.Do(func() {
-			s.log.Warn("a call to Valkey failed; payments continue without it (this log line is rate-limited)",
-				"flag", flag, "error", err)
+			s.log.Warn("--keys: a call to Valkey failed; payments continue without it (this log line is rate-limited)",
+				"error", err)
 		})
 	}
 
 	db, err := s.backends.Valkey(url, s.prefix(), onError)
 	if err != nil {
-		return nil, cli.Misusef("--%s %q: %w", flag, cli.Redacted(url), err)
+		return nil, cli.Misusef("--keys %q: %w", cli.Redacted(url), err)
 	}
 
 	s.closers = append(s.closers, db.Close)
 	if err := db.CheckMemory(ctx); err != nil {
-		s.log.Warn("--"+flag+": Valkey is unavailable or may evict keys; payments continue without it", "error", err)
+		s.log.Warn("--keys: Valkey is unavailable or may evict keys; payments continue without it", "error", err)
 	}
 
 	return db, nil

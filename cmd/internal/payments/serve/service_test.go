@@ -16,7 +16,7 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/payments/backend/all"
 	"github.com/retryproof/retryproof/cmd/internal/payments/broker"
 	"github.com/retryproof/retryproof/internal/testing/testservice"
-	"github.com/retryproof/retryproof/patterns/window"
+	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -125,16 +125,16 @@ func TestOpenValkey_LogsFailedCallsAtALimitedRate(t *testing.T) {
 		metrics:  newPromMetrics(),
 		log:      slog.New(slog.NewTextHandler(&log, nil)),
 	}
-	db, err := s.openValkey(t.Context(), "window", "valkey://127.0.0.1:1")
+	db, err := s.openValkey(t.Context(), "valkey://127.0.0.1:1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.closers[0]() })
 
 	for range 3 {
-		_, _ = db.Read(t.Context(), window.Tables()[0].At(store.S("order")))
+		_, _ = db.Read(t.Context(), payments.PaymentsTable.At(store.S("pay_1")))
 	}
-	if got := strings.Count(log.String(), "flag=window"); got != 1 {
+	if got := strings.Count(log.String(), "a call to Valkey failed"); got != 1 {
 		t.Errorf("got %d lines, want 1: %s", got, &log)
 	}
 }

@@ -29,7 +29,7 @@ type Command struct {
 	From       uint64   `group:"Simulation:" default:"1" help:"First seed. Each further simulation uses the next one, and a seed always gives the same result."`
 	KeepGoing  bool     `group:"Execution:" name:"keep-going" help:"Continue after a violation."`
 	Store      string   `group:"Execution:" type:"address" default:"memory" help:"memory, sqlite, or the postgres:// URL of an empty database."`
-	Without    []string `group:"Simulation:" placeholder:"SAFEGUARD" help:"Safeguards to disable, such as inbox. An unknown name prints the valid ones."`
+	Without    []string `group:"Simulation:" placeholder:"SAFEGUARD" help:"Safeguards to disable, such as inbox. Any also disables the guard of one live payment per order. An unknown name prints the valid ones."`
 	Exhaustive bool     `group:"Simulation:" help:"Inject one fault at each I/O call of fixed scenarios. Excludes --seeds, --twice and --store."`
 	Twice      bool     `group:"Execution:" help:"Run every simulation twice, to check determinism."`
 	Workers    int      `group:"Execution:" default:"2" help:"Concurrent simulations; always 1 on PostgreSQL."`
