@@ -27,6 +27,10 @@ type Transfer struct {
 	ChargeID   string       `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
 	Trace      string       `json:"trace,omitempty"`
 
+	// Shown is the [Snapshot] with which an operator confirmed a refund. If the order no longer matches
+	// it, a new refund is rejected with CodeStateChanged. A retry may have another value. Optional.
+	Shown string `json:"shown,omitempty"`
+
 	// RebuiltFrom is set only if the database lost this charge or refund, for example in a restore,
 	// and it was rebuilt from the card processor's record. It is that record's creation time.
 	RebuiltFrom time.Time `json:"rebuilt_from,omitzero"`
@@ -78,7 +82,7 @@ func (t Transfer) ID() retrytype.ID { return cmp.Or(t.RefundID, t.PaymentID) }
 func (t Transfer) rebuilt() bool { return !t.RebuiltFrom.IsZero() }
 
 // Fingerprint implements [retryproof.Fingerprinter]: it hashes the fields that a retry must repeat.
-// It leaves out Trace, which differs on retries.
+// It leaves out Trace and Shown, which may differ on retries.
 func (t Transfer) Fingerprint() retrytype.Fingerprint {
 	if t.RefundID != "" {
 		return retrytype.FingerprintOf(

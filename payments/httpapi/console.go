@@ -77,10 +77,22 @@ type operatorPayment struct {
 	Disputed  int64           `json:"disputed,omitempty"`
 	CreatedAt time.Time       `json:"created_at"`
 	UpdatedAt time.Time       `json:"updated_at"`
+
+	Refundable int64 `json:"-"`
 }
 
 func operatorPaymentOf(p payments.Payment) operatorPayment {
-	return operatorPayment{p.View(), p.State, p.Caller, p.ChargeID, p.Refunded, p.Disputed, p.CreatedAt, p.UpdatedAt}
+	return operatorPayment{
+		PaymentView: p.View(),
+		State:       p.State,
+		Caller:      p.Caller,
+		ChargeID:    p.ChargeID,
+		Refunded:    p.Refunded,
+		Disputed:    p.Disputed,
+		CreatedAt:   p.CreatedAt,
+		UpdatedAt:   p.UpdatedAt,
+		Refundable:  p.Refundable(),
+	}
 }
 
 type operatorRefund struct {
@@ -143,9 +155,11 @@ func (s *Server) inspectPayment(ctx context.Context, query url.Values) (any, err
 	if d.Adjustments, err = s.reader.Adjustments(ctx, p.ID); err != nil {
 		return nil, err
 	}
-	if d.Others, err = s.otherPayments(ctx, p); err != nil {
+	others, err := s.reader.OtherPayments(ctx, p)
+	if err != nil {
 		return nil, err
 	}
+	d.Others = conv.Each(others, operatorPaymentOf)
 
 	// A key belongs to one operator and one payment, so the time makes it unique.
 	d.RefundKey = fmt.Sprint("console-", s.deps.Clock.Now().UnixMicro())

@@ -8,13 +8,15 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments"
+	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
 // An operator refunds in two steps. The payment's page sends an amount and an idempotency key to the
 // page "refund", which posts both once the operator confirms. The key is in that page's URL, so a
-// double click, a reload and the Back button all lead to the same refund.
+// double click, a reload and the Back button all lead to the same refund. The form also posts the
+// amounts that the page showed, and is rejected if they have changed.
 
 // refundPage is the data of the console's page "refund".
 type refundPage struct {
@@ -24,37 +26,10 @@ type refundPage struct {
 
 	// Others are the other payments that still pay the same order. They are set before the refund.
 	Others []operatorPayment `json:"others,omitempty"`
+	// Shown is the [payments.Snapshot] of Payment and Others. It is set before the refund.
+	Shown string `json:"shown,omitempty"`
 	// Refund is nil until the operator has confirmed.
 	Refund *payments.RefundView `json:"refund,omitempty"`
-}
-
-// Refundable returns the amount that can still be refunded, in minor units.
-func (p operatorPayment) Refundable() int64 {
-	if p.State != retrytype.StateSucceeded {
-		return 0
-	}
-	return max(0, p.Amount-p.Refunded-p.Disputed)
-}
-
-// otherPayments returns the other payments of p's order that are not fully refunded, out of its first
-// maxFound.
-func (s *Server) otherPayments(ctx context.Context, p payments.Payment) ([]operatorPayment, error) {
-	if p.OrderID == "" { // a voided key
-		return nil, nil
-	}
-	query := payments.Query{Caller: p.Caller, MerchantID: p.MerchantID, OrderID: p.OrderID, Limit: maxFound}
-	all, err := s.reader.Payments(ctx, query)
-	if err != nil {
-		return nil, err
-	}
-
-	var others []operatorPayment
-	for _, row := range all {
-		if other := operatorPaymentOf(row); other.ID != p.ID && other.Refundable() > 0 {
-			others = append(others, other)
-		}
-	}
-	return others, nil
 }
 
 // confirmRefund returns the confirmation for refunding the amount in the parameter decimal, such as
@@ -73,8 +48,14 @@ func (s *Server) confirmRefund(ctx context.Context, query url.Values) (any, erro
 	if err := s.deps.Currencies.CheckRefund(page.Amount, p.Currency); err != nil {
 		return nil, err
 	}
-	page.Others, err = s.otherPayments(ctx, p)
-	return page, err
+
+	others, err := s.reader.OtherPayments(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	page.Others = conv.Each(others, operatorPaymentOf)
+	page.Shown = payments.Snapshot(p, others)
+	return page, nil
 }
 
 // submitRefund handles the confirmed form. The audit log marks an action as failed only after
@@ -94,7 +75,8 @@ func (s *Server) submitRefund(ctx context.Context, actor string, input url.Value
 }
 
 // refundAs refunds the field amount, in minor units, from the payment id. The field key has the scope
-// that it would have in the operator's request to POST /payments/{id}/refunds.
+// that it would have in the operator's request to POST /payments/{id}/refunds. The field shown is
+// optional, because a script has been shown nothing.
 func (s *Server) refundAs(ctx context.Context, actor string, input url.Values) (*refundPage, error) {
 	amount, err := strconv.ParseInt(input.Get("amount"), 10, 64)
 	if err != nil {
@@ -126,6 +108,7 @@ func (s *Server) refundAs(ctx context.Context, actor string, input url.Values) (
 		return nil, err
 	}
 
+	transfer.Shown = input.Get("shown")
 	_, err = s.system.Refunds.Runner.Do(ctx, scope, transfer)
 	code := retrytype.CodeOf(err)
 	underWay := code == retrytype.CodeUnknown || code == retrytype.CodeInProgress

@@ -41,6 +41,7 @@ func (o *operation) Backup(ctx context.Context, t payments.Transfer) (string, er
 
 	// The processor rejects a retry with other parameters, so leave out what differs between them.
 	t.Trace = ""
+	t.Shown = ""
 	t.RebuiltFrom = time.Time{}
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	scope := attempt.Scope

@@ -1,0 +1,170 @@
+package app_test
+
+import (
+	"html"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
+)
+
+// confirmation is the form on the console's page "refund", as an operator's browser holds it.
+type confirmation struct {
+	w      *world
+	token  string
+	fields url.Values
+}
+
+var hiddenField = regexp.MustCompile(`<input type="hidden" name="(\w+)" value="([^"]*)">`)
+
+// openConfirmation opens the page for refunding decimal from the payment of u1's key.
+func (w *world) openConfirmation(token, key, decimal string) confirmation {
+	w.t.Helper()
+	query := url.Values{"id": {string(idOf("u1", key))}, "key": {"form-1"}, "decimal": {decimal}}
+	page := w.send(request{method: http.MethodGet, path: "/admin/refund?" + query.Encode(), token: token})
+	want(w.t, page, http.StatusOK, "")
+
+	fields := url.Values{"reason": {"ticket 7"}}
+	for _, field := range hiddenField.FindAllStringSubmatch(page.body, -1) {
+		fields.Set(field[1], html.UnescapeString(field[2]))
+	}
+	return confirmation{w, token, fields}
+}
+
+func (c confirmation) submit() response {
+	c.w.t.Helper()
+	c.w.clock.Advance(time.Millisecond) // orders the audit log
+	header := http.Header{"Sec-Fetch-Site": {"same-origin"}}
+	return c.w.send(request{path: "/admin/refund", token: c.token, body: c.fields.Encode(), header: header})
+}
+
+func (c confirmation) wantAccepted() {
+	c.w.t.Helper()
+	want(c.w.t, c.submit(), http.StatusOK, "")
+}
+
+// wantStale checks that the form is rejected with a page that shows each of the facts.
+func (c confirmation) wantStale(facts ...string) {
+	c.w.t.Helper()
+	got := c.submit()
+	if got.status != http.StatusBadRequest {
+		c.w.t.Fatalf("got %d, want the stale form rejected", got.status)
+	}
+	for _, fact := range facts {
+		if !strings.Contains(got.body, fact) {
+			c.w.t.Errorf("got %s, want %s in it", got.body, fact)
+		}
+	}
+	wantAction(c.w.t, listed[admin.Action](c.w, "actions")[0], admin.Failed)
+}
+
+func TestConfirmation_TwoOperatorsRefundOnce(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	alice := w.openConfirmation("op-alice", keyK1, "10")
+	bob := w.openConfirmation("op-bob", keyK1, "10")
+
+	alice.wantAccepted()
+	bob.wantStale(string(idOf("u1", keyK1)), "USD 10.00")
+	w.wantProcessorBalance(2000)
+
+	// Bob has now seen Alice's refund, and may still want his own.
+	w.openConfirmation("op-bob", keyK1, "10").wantAccepted()
+	w.wantProcessorBalance(1000)
+}
+
+func TestConfirmation_OrderPaidTwiceKeepsOnePayment(t *testing.T) {
+	t.Parallel()
+	for name, faults := range map[string][]pspemulator.Fault{
+		"succeeded": nil,
+		"unknown":   {{Do: pspemulator.LoseRequest}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := paid(t, withOperators, withoutOrderGuard)
+			want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+			alice := w.openConfirmation("op-alice", keyK1, "30")
+			bob := w.openConfirmation("op-bob", keyK2, "30")
+
+			for _, fault := range faults {
+				w.refundFault(fault)
+			}
+			alice.wantAccepted()
+			bob.wantStale(string(idOf("u1", keyK1)), "USD 30.00")
+
+			w.recoverFor(time.Minute)
+			w.wantProcessorBalance(3000)
+		})
+	}
+}
+
+func TestConfirmation_RechecksChangesFromElsewhere(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(w *world){
+		"the buyer's refund": func(w *world) { want(w.t, w.refund(keyRa, 100), http.StatusCreated, "") },
+		"a dashboard refund": func(w *world) {
+			if _, err := w.core.DashboardRefund(w.t.Context(), refOf("u1", keyK1), 100); err != nil {
+				w.t.Fatal(err)
+			}
+			w.postWebhooks()
+		},
+		"another payment": func(w *world) { want(w.t, w.send(request{key: keyK2}), http.StatusCreated, "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := paid(t, withOperators, withoutOrderGuard)
+			form := w.openConfirmation("op-alice", keyK1, "10")
+			change(w)
+			form.wantStale()
+			if calls := w.psp.count("refund"); calls > 1 {
+				t.Errorf("got %d refund calls, want none for the form", calls)
+			}
+		})
+	}
+}
+
+func TestConfirmation_AcceptedFormIsReplayed(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	form := w.openConfirmation("op-alice", keyK1, "10")
+	w.refundFault(pspemulator.Fault{Do: pspemulator.LoseReply})
+	form.wantAccepted()
+	form.wantAccepted() // while its own refund is pending
+
+	w.recoverFor(time.Minute)
+	want(t, w.refund(keyRa, 500), http.StatusCreated, "")
+	form.wantAccepted()
+	w.openConfirmation("op-alice", keyK1, "10").wantAccepted() // reloaded, so it shows other amounts
+	w.wantProcessorBalance(1500)
+}
+
+func TestConfirmation_IsRecheckedAfterTheProcessorRejectsItsCall(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	alice := w.openConfirmation("op-alice", keyK1, "10")
+	bob := w.openConfirmation("op-bob", keyK1, "10")
+
+	w.refundFault(pspemulator.Fault{Do: pspemulator.RateLimited})
+	if got := alice.submit(); got.status != http.StatusServiceUnavailable {
+		t.Fatalf("got %d, want 503", got.status)
+	}
+	bob.wantAccepted() // Alice's refund has left no trace
+	alice.wantStale()
+	w.wantProcessorBalance(2000)
+}
+
+func TestConfirmation_RejectsMalformedSnapshot(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	for _, shown := range []string{"x", "pay_other:0:3000", string(idOf("u1", keyK1)) + ":0:"} {
+		form := w.openConfirmation("op-alice", keyK1, "10")
+		form.fields.Set("shown", shown)
+		form.wantStale()
+	}
+	w.wantProcessorBalance(3000)
+}

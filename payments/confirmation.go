@@ -1,0 +1,171 @@
+package payments
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
+)
+
+// An operator decides on a refund from the amounts on its confirmation page. Two operators who see
+// the same page have different idempotency keys, so keys cannot stop both from refunding. The
+// refund's transaction therefore checks that the amounts are still as they were shown.
+
+// snapshot holds the amounts that a refund's confirmation shows: those of the payment to refund, and
+// of the other payments of its order.
+type snapshot []shownPayment
+
+type shownPayment struct {
+	id         retrytype.ID
+	refunded   int64 // includes pending refunds
+	refundable int64
+}
+
+func shownAs(p Payment) shownPayment { return shownPayment{p.ID, p.Refunded, p.Refundable()} }
+
+// Snapshot returns the value of [Transfer.Shown] for a confirmation that shows p and others, the result
+// of [Reader.OtherPayments]. An example is "pay_a:1000:2000,pay_b:0:3000".
+func Snapshot(p Payment, others []Payment) string {
+	var items []string
+	for _, payment := range append([]Payment{p}, others...) {
+		shown := shownAs(payment)
+		items = append(items, fmt.Sprintf("%s:%d:%d", shown.id, shown.refunded, shown.refundable))
+	}
+	return strings.Join(items, ",")
+}
+
+var errBadSnapshot = errs.Invalid("the amounts that the confirmation showed are malformed; " +
+	"start from the payment's page")
+
+// parseSnapshot reads the result of [Snapshot].
+func parseSnapshot(text string) (snapshot, error) {
+	var shown snapshot
+	for item := range strings.SplitSeq(text, ",") {
+		fields := strings.Split(item, ":")
+		if len(fields) != 3 || len(shown) > maxHolders {
+			return nil, errBadSnapshot
+		}
+		refunded, err := strconv.ParseInt(fields[1], 10, 64)
+		if err != nil {
+			return nil, errBadSnapshot
+		}
+		refundable, err := strconv.ParseInt(fields[2], 10, 64)
+		if err != nil {
+			return nil, errBadSnapshot
+		}
+		shown = append(shown, shownPayment{retrytype.ID(fields[0]), refunded, refundable})
+	}
+	return shown, nil
+}
+
+func (s snapshot) has(id retrytype.ID) bool {
+	return slices.ContainsFunc(s, func(p shownPayment) bool { return p.id == id })
+}
+
+// OtherPayments returns the other successful payments of p's order that have an amount left to refund.
+func (r Reader) OtherPayments(ctx context.Context, p Payment) ([]Payment, error) {
+	row, err := liveOrders.Find(ctx, r.db, store.S(p.orderKey()))
+	if err != nil {
+		return nil, err
+	}
+	holders, err := holdersOf(row)
+	if err != nil {
+		return nil, err
+	}
+
+	var others []Payment
+	for _, holder := range holders {
+		if holder.Payment == p.ID {
+			continue
+		}
+		other, err := PaymentsTable.Find(ctx, r.db, store.S(holder.Payment))
+		if err != nil {
+			return nil, err
+		}
+		if other != nil && other.Refundable() > 0 {
+			others = append(others, *other)
+		}
+	}
+	return others, nil
+}
+
+// recheckConfirmation rejects the new refund t if it was confirmed with amounts that have changed.
+func (s *System) recheckConfirmation(ctx context.Context, tx *store.Tx, t Transfer) error {
+	// A refund that is stored again after a loss of commits may already have been made.
+	attempt, _ := retryproof.AttemptFromContext(ctx)
+	if t.Shown == "" || t.rebuilt() || attempt.Later {
+		return nil
+	}
+
+	changes, err := s.changesSince(tx, t)
+	if err != nil {
+		return err
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+
+	// After a double click, the change may be this very refund, which the other request has committed
+	// since this transaction began. The insert of the key then fails, and the refund is replayed.
+	if RefundsTable.Get(tx, store.S(t.RefundID)) != nil {
+		return nil
+	}
+	return &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodeStateChanged,
+		Message: "the order has changed since the confirmation was shown: " + strings.Join(changes, "; "),
+		Hint:    "check on the payment's page whether the refund is still needed",
+	}
+}
+
+// changesSince describes how the order of the refund t differs from t.Shown.
+//
+// Every store commits only if the rows that were read are unchanged. Of two concurrent refunds of an
+// order, each reads the payment that the other writes, so the later one sees the earlier.
+func (s *System) changesSince(tx *store.Tx, t Transfer) ([]string, error) {
+	shown, err := parseSnapshot(t.Shown)
+	if err != nil {
+		return nil, err
+	}
+	if !shown.has(t.PaymentID) {
+		return nil, errBadSnapshot
+	}
+
+	// Read the order first. Where reads take locks, two refunds then cannot deadlock on its payments.
+	holders, err := holdersOf(liveOrders.Get(tx, store.S(t.orderKey())))
+	if err != nil {
+		return nil, err
+	}
+
+	var changes []string
+	for _, before := range shown {
+		p := PaymentsTable.Get(tx, store.S(before.id))
+		if p == nil {
+			changes = append(changes, fmt.Sprintf("payment %s is not in the database", before.id))
+		} else if now := shownAs(*p); now != before {
+			changes = append(changes, fmt.Sprintf("payment %s had %s, and now has %s",
+				p.ID, s.describe(before, p.Currency), s.describe(now, p.Currency)))
+		}
+	}
+
+	for _, holder := range holders {
+		if shown.has(holder.Payment) {
+			continue
+		}
+		if p := PaymentsTable.Get(tx, store.S(holder.Payment)); p != nil && p.Refundable() > 0 {
+			changes = append(changes, fmt.Sprintf("payment %s now also pays the order", p.ID))
+		}
+	}
+	return changes, nil
+}
+
+func (s *System) describe(p shownPayment, currency string) string {
+	format := s.deps.Currencies.Format
+	return fmt.Sprintf("%s in refunds and %s left", format(p.refunded, currency), format(p.refundable, currency))
+}
