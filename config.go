@@ -36,6 +36,9 @@ type Config struct {
 	// Queue is the message broker that published events are sent to. [Client.Subscribe] also
 	// receives from it, for which it must implement queue.Queue. If Queue is nil, events reach the
 	// service's own subscriptions through the database.
+	//
+	// This is the default topic, and [Client.Topic] adds others. Any process of the service may send an
+	// event that another has published, so all of them must set the same queue.
 	Queue Sender
 
 	// Retention sets how long keys, results and message IDs are stored. The defaults are 30 days or more.

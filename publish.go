@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/client"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 )
@@ -15,7 +16,7 @@ import (
 type Event struct {
 	ID      string            // subscribers deduplicate by ID and Type; see [Client.Publish] for the default
 	Type    string            // what happened, such as "order.placed"
-	Group   string            // events of one group are delivered in order; defaults to no ordering
+	Group   string            // the broker's ordering key: one group's events stay in order; defaults to ID
 	Body    []byte            // delivered byte for byte
 	Headers map[string]string // at most 8 KiB; see [queue.CheckHeaders]
 	At      time.Time         // when it happened, sent as the header "ce-time"; defaults to now
@@ -24,7 +25,7 @@ type Event struct {
 
 // Publish adds events to the outbox in tx. If tx commits, [Client.Run] delivers them at least once.
 // If it rolls back, they are never sent. tx may be any transaction on the client's database, or
-// nil for the one that ctx carries.
+// nil for the one that ctx carries. The events go to Config.Queue; for other destinations, see [Client.Topic].
 //
 // In a subscriber, in [Once] and in an operation's Prepare, Commit or Abort, an event's default ID is
 // derived from that work, and from the event's position among the events of its type. If the database
@@ -40,11 +41,15 @@ type Event struct {
 // their subscribers start are not ordered; see
 // https://github.com/retryproof/retryproof/blob/main/docs/library/events.md.
 func (c *Client[Tx]) Publish(ctx context.Context, tx Tx, events ...Event) error {
+	return publish(ctx, c.core.DefaultTopic(), tx, events)
+}
+
+func publish(ctx context.Context, topic client.TopicAPI, tx any, events []Event) error {
 	converted := make([]core.Event, len(events))
 	for i, e := range events {
 		converted[i] = core.Event(e)
 	}
-	return c.core.Publish(ctx, tx, converted)
+	return topic.Publish(ctx, tx, converted)
 }
 
 // Sender is the part of a broker that the outbox needs. Every [queue.Queue] is one; implement it to
@@ -60,7 +65,8 @@ type Sender interface {
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
-// OutboxConfig tunes the relay, which sends committed events to the broker.
+// OutboxConfig tunes the relay, which sends committed events to the broker. It applies to each [Topic]
+// separately.
 type OutboxConfig struct {
 	// Relays is the number of workers in this process that send outbox events. Defaults to 1.
 	Relays int

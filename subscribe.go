@@ -90,6 +90,13 @@ var ErrUnknownType = inbox.ErrUnknownType
 func (c *Client[Tx]) Subscribe(
 	name string, handle func(ctx context.Context, tx Tx, m Message) error, config ...SubscriptionConfig,
 ) error {
+	topic := Topic[Tx]{core: c.core.DefaultTopic()}
+	return topic.Subscribe(name, handle, config...)
+}
+
+func subscribe(
+	topic client.TopicAPI, name string, handle func(context.Context, any, Message) error, config []SubscriptionConfig,
+) error {
 	if len(config) > 1 {
 		return store.Invalid("retryproof: Subscribe takes at most one SubscriptionConfig")
 	}
@@ -100,10 +107,10 @@ func (c *Client[Tx]) Subscribe(
 	}
 	if handle != nil {
 		s.Handle = func(ctx context.Context, tx any, m core.Message) error {
-			return handle(ctx, tx.(Tx), messageOf(m))
+			return handle(ctx, tx, messageOf(m))
 		}
 	}
-	return c.core.Subscribe(name, s)
+	return topic.Subscribe(name, s)
 }
 
 // SubscriptionConfig changes the defaults of [Client.Subscribe], which takes at most one. Every field

@@ -170,7 +170,7 @@ func (a *Admin) Status(ctx context.Context, urgent ...string) (Status, error) {
 // status computes the result of [Admin.Status]. It also returns the counts of each operation's queue,
 // by queue ID, so that the overview need not read them again.
 func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string]*control.Queue, error) {
-	stats, lags, err := a.service.Stats(ctx)
+	stats, parts, err := a.service.Stats(ctx)
 	if err != nil {
 		return Status{}, nil, err
 	}
@@ -182,14 +182,14 @@ func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string
 		OutboxEvents:      stats.OutboxEvents,
 		OldestEventAt:     stats.OldestEventAt,
 		ConsumerLag:       stats.ConsumerLag,
-		SubscriptionLags:  lags,
+		SubscriptionLags:  parts.SubscriptionLags,
 		FailingTasks:      a.FailingTasks(time.Minute),
 		FailingQueues:     a.service.FailingQueues(urgent),
 	}
 	if a.service.Detached {
 		s.ConsumerLag, s.SubscriptionLags = -1, nil
 	}
-	s.NotRunning, err = a.service.NotRunning(ctx, s.OutboxEvents > 0)
+	s.NotRunning, err = a.service.NotRunning(ctx, parts.Topics)
 	if err != nil {
 		return Status{}, nil, err
 	}

@@ -83,7 +83,7 @@ func (a *Admin) checkPaused(ctx context.Context, c Command) error {
 	if err != nil {
 		return err
 	}
-	notRunning, err := a.service.NotRunning(ctx, false)
+	notRunning, err := a.service.NotRunning(ctx, nil)
 	if err != nil {
 		return err
 	}

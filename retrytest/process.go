@@ -94,7 +94,7 @@ type replica struct {
 	world   *world
 	handler http.Handler
 	tasks   func() []extend.Task
-	stats   func(context.Context) (control.Stats, map[string]int64, error)
+	stats   func(context.Context) (control.Stats, control.Breakdown, error)
 	control *control.Service
 	second  bool // set on the extra replica that handles a concurrent duplicate request without faults
 

@@ -19,12 +19,12 @@ type API interface {
 	AfterCommit(context.Context, func(context.Context)) error
 	Tx(context.Context) (any, bool)
 	Once(ctx context.Context, scope retrytype.Scope, in, out any, fn OnceFunc, options core.Options) error
-	Publish(ctx context.Context, tx any, events []core.Event) error
 	Record(context.Context, retrytype.ID) (*Record, error)
 
 	Define(name string, op Operation) (RunnerAPI, error)
 	DefineJob(name string, job Job) (RunnerAPI, error)
-	Subscribe(name string, s Subscription) error
+	Topic(name string, q Sender) (TopicAPI, error)
+	DefaultTopic() TopicAPI
 	Every(name string, p Periodic) error
 
 	RequireCheck(check func(ctx context.Context, lost bool) error)
@@ -32,6 +32,12 @@ type API interface {
 	AddObserver(Observer)
 	Observe(Observation)
 	Control() *control.Service
+}
+
+// TopicAPI is a [Topic] as the root package holds it. It must not mention a generic type.
+type TopicAPI interface {
+	Publish(ctx context.Context, tx any, events []core.Event) error
+	Subscribe(name string, s Subscription) error
 }
 
 // RunnerAPI is a [Runner] as the root package holds it. It must not mention a generic type.

@@ -46,25 +46,17 @@ type Client struct {
 	// connection pool.
 	running sync.Map //nolint:forbidigo // never iterated
 
-	// published is set by Publish. It is cleared when warnIfUnsent logs that events have no
-	// destination, so that the warning repeats only after another Publish.
-	published atomic.Bool
-
 	eventIDs core.EventIDs
 
 	// stepped is set once the program controls both the time and the tasks, as a simulation does.
 	stepped atomic.Bool
 
-	subscribed atomic.Int64 // the number of subscriptions that createSubscriptions has created
-	membership membership
-
-	wakeRelay *worker.Signal
-	unsent    worker.Shortlist[string] // the ordering groups that the relay should look at
-	local     *outbox.Queue            // stores the subscriptions and, if Config.Queue is nil, their messages
+	defaultTopic *Topic
 
 	mu         sync.Mutex
 	operations map[string]*Runner       // by name and by former name
 	consumers  map[string]*subscription // by name and by former name
+	topics     map[string]*Topic        // by name, which is empty for the default topic
 	jobs       []*periodic.Job
 }
 
@@ -86,9 +78,9 @@ func New(db store.DB, transactor Transactor, config Config) (API, error) {
 		transactor: transactor,
 		config:     config,
 		keyring:    core.NewKeyring(config.FingerprintSecrets),
-		local:      &outbox.Queue{DB: db, Service: config.Service, Clock: config.Clock, Rand: config.Rand},
 		operations: map[string]*Runner{},
 		consumers:  map[string]*subscription{},
+		topics:     map[string]*Topic{},
 	}
 	if err := c.initRegion(); err != nil {
 		return nil, err
@@ -97,17 +89,13 @@ func New(db store.DB, transactor Transactor, config Config) (API, error) {
 	c.budget = c.newBudget()
 	c.initManifest()
 	c.initControl()
-	c.wakeRelay = c.control.Scheduler.Signal("outbox", config.Service)
-	c.unsent.Wake = c.wakeRelay
 	c.control.Scheduler.EachShard("prune", nil, func(shard *scheduler.Scheduler) {
 		step := func(ctx context.Context) (int, error) { return c.prune(ctx, shard.DB) }
 		shard.AddTask(worker.Loop{Name: "prune", Idle: pruneInterval(db), MinBatch: minPruned, Step: step})
 	})
 	c.tasks.Add(worker.Loop{Name: "subscriptions", Idle: time.Minute, Step: c.checkSubscriptions})
 
-	if config.Queue != nil {
-		c.addRelays()
-	}
+	c.defaultTopic = c.addTopic("", config.Queue)
 	return c, nil
 }
 
@@ -264,7 +252,7 @@ func (c *Client) prune(ctx context.Context, db store.DB) (int, error) {
 		c.logOmitted()
 	}
 	if n < minPruned && err == nil {
-		err = errors.Join(c.warnIfUnsent(ctx), c.control.ReportAbandoned(ctx))
+		err = errors.Join(c.defaultTopic.warnIfUnsent(ctx), c.control.ReportAbandoned(ctx))
 	}
 	return n, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
@@ -86,11 +87,13 @@ func (c *Client) inspect(kind, name string) scheduler.Source {
 		return engine.Inspect(c.control.Scheduler, name)
 	case periodic.Kind:
 		return periodic.Inspect(c.control.Scheduler, name)
-	case "outbox":
-		return c.outbox().Work(gate, c.wakeRelay)
+	case control.OutboxKind:
+		return c.outbox("").Work(gate, c.relaySignal(""))
+	case manifest.Topic:
+		return c.outbox(name).Work(gate, c.relaySignal(name))
 	case "subscription":
 		records := inbox.Records{DB: c.db, Service: c.config.Service, Subscription: name}
-		return inbox.Work{Gate: gate, Records: records, Queued: c.local.Work(gate, records.Name())}
+		return inbox.Work{Gate: gate, Records: records, Queued: c.defaultTopic.local.Work(gate, records.Name())}
 	}
 	return nil
 }

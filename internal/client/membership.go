@@ -26,7 +26,8 @@ const (
 	recheckReadyAfter = 5 * time.Second
 )
 
-// membership is the state that decides whether this process receives from the broker.
+// membership is the state that decides whether this process receives from a topic's broker.
+// Each topic has its own, so that a broker which does not respond keeps no other from being left or rejoined.
 type membership struct {
 	left atomic.Bool
 
@@ -57,17 +58,17 @@ func (m *membership) lastChecks() (passedAt time.Time, failing bool) {
 	return m.passedAt, !m.failingSince.IsZero()
 }
 
-func (c *Client) addMembershipTask(broker queue.Queue) {
-	c.tasks.Add(worker.Loop{
-		Name:       "membership",
-		Step:       func(ctx context.Context) (int, error) { return 0, c.checkMembership(ctx, broker) },
+func (t *Topic) addMembershipTask(broker queue.Queue) {
+	t.client.tasks.Add(worker.Loop{
+		Name:       t.task("membership"),
+		Step:       func(ctx context.Context) (int, error) { return 0, t.checkMembership(ctx, broker) },
 		Idle:       time.Second,
 		MaxBackoff: time.Second,
 
 		// The process may live on after Client.Run has returned, as while its HTTP server drains.
 		Drain: func(ctx context.Context) {
-			if err := c.leave(ctx, broker); err != nil {
-				c.config.Logger.Warn("could not leave the subscriptions at shutdown", "error", err)
+			if err := t.leave(ctx, broker); err != nil {
+				t.logger.Warn("could not leave the subscriptions at shutdown", "error", err)
 			}
 		},
 	})
@@ -76,21 +77,21 @@ func (c *Client) addMembershipTask(broker queue.Queue) {
 // checkMembership leaves the broker's subscriptions once the readiness check has failed for
 // leaveAfter, and lets their tasks receive again when it passes. In between it returns the check's
 // error, so that the process does not look healthy while those tasks are idle.
-func (c *Client) checkMembership(ctx context.Context, broker queue.Queue) error {
-	began := c.config.Clock.Now()
-	if !c.readinessInDoubt(began) {
+func (t *Topic) checkMembership(ctx context.Context, broker queue.Queue) error {
+	began := t.client.config.Clock.Now()
+	if !t.readinessInDoubt(began) {
 		return nil
 	}
 
-	notReady := c.manifest.Ready(worker.UntilShutdown(ctx))
+	notReady := t.client.manifest.Ready(worker.UntilShutdown(ctx))
 	if worker.Stopping(ctx) {
 		return nil
 	}
-	failedFor := c.membership.record(began, notReady)
+	failedFor := t.membership.record(began, notReady)
 
 	if notReady == nil {
-		if c.membership.left.Swap(false) {
-			c.config.Logger.Info("rejoining the subscriptions: the readiness check has passed")
+		if t.membership.left.Swap(false) {
+			t.logger.Info("rejoining the subscriptions: the readiness check has passed")
 		}
 		return nil
 	}
@@ -98,35 +99,35 @@ func (c *Client) checkMembership(ctx context.Context, broker queue.Queue) error 
 		return nil
 	}
 
-	if !c.membership.left.Swap(true) {
-		c.config.Logger.Warn("leaving the subscriptions to the other replicas until the readiness check passes",
+	if !t.membership.left.Swap(true) {
+		t.logger.Warn("leaving the subscriptions to the other replicas until the readiness check passes",
 			"failed_for", failedFor.Round(time.Second), "error", notReady)
 	}
 
 	// Leave after every failed check, because a worker that was about to receive may have joined again.
-	return errors.Join(notReady, c.leave(ctx, broker))
+	return errors.Join(notReady, t.leave(ctx, broker))
 }
 
 // readinessInDoubt reports whether the readiness check should run now. The check is a write, so a
 // healthy process does without it. Other tasks poll the database anyway, and their errors reveal an
 // outage even if no message arrives or every handler hangs.
-func (c *Client) readinessInDoubt(now time.Time) bool {
-	passedAt, failing := c.membership.lastChecks()
+func (t *Topic) readinessInDoubt(now time.Time) bool {
+	passedAt, failing := t.membership.lastChecks()
 	if failing {
 		return true
 	}
-	return now.Sub(passedAt).Abs() >= recheckReadyAfter && c.tasks.ErredSince(passedAt)
+	return now.Sub(passedAt).Abs() >= recheckReadyAfter && t.client.tasks.ErredSince(passedAt)
 }
 
-// leave gives this process's share of every subscription to the other replicas.
-func (c *Client) leave(ctx context.Context, broker queue.Queue) error {
-	ctx, cancel := c.bound(ctx)
+// leave gives this process's share of the topic's subscriptions to the other replicas.
+func (t *Topic) leave(ctx context.Context, broker queue.Queue) error {
+	ctx, cancel := t.client.bound(ctx)
 	defer cancel()
 
 	var mu sync.Mutex
 	var errs []error
-	names := slices.Sorted(maps.Keys(c.subscriptions()))
-	worker.Each(c.config.Clock, names, len(names), func(name string) {
+	names := slices.Sorted(maps.Keys(t.subscriptions()))
+	worker.Each(t.client.config.Clock, names, len(names), func(name string) {
 		err := broker.Leave(ctx, name)
 
 		mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/outbox"
@@ -21,8 +22,9 @@ type Sender interface {
 	Send(ctx context.Context, messages ...queue.Message) error
 }
 
-// Publish implements retryproof.Client.Publish.
-func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error {
+// Publish implements retryproof.Topic.Publish.
+func (t *Topic) Publish(ctx context.Context, tx any, events []core.Event) error {
+	c := t.client
 	tx, err := c.orContextTx(ctx, tx)
 	if err != nil {
 		return err
@@ -33,7 +35,7 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 	for i, e := range events {
 		if e.ID == "" {
 			// In a hook, a subscriber or Once, derive an ID that a rerun after a restore gets too.
-			e.ID = c.eventIDs.Next(ctx, c.config.Logger, "event "+e.Type)
+			e.ID = t.defaultID(ctx, e)
 		}
 		if e.ID == "" {
 			e.ID = entropy.Token(c.config.Rand)
@@ -61,7 +63,7 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	if err := outbox.In(c.transactor.Within(tx), c.config.Service).Publish(ctx, now, complete...); err != nil {
+	if err := outbox.In(c.transactor.Within(tx), t.owner()).Publish(ctx, now, complete...); err != nil {
 		return err
 	}
 
@@ -69,10 +71,10 @@ func (c *Client) Publish(ctx context.Context, tx any, events []core.Event) error
 		recorder.Published(complete)
 	}
 	for _, e := range complete {
-		c.unsent.Announce(e.Group, e.ID)
+		t.unsent.Announce(e.Group, e.ID)
 	}
-	c.published.Store(true)
-	c.wakeAfterCommit(ctx, c.wakeRelay)
+	t.published.Store(true)
+	c.wakeAfterCommit(ctx, t.wakeRelay)
 	return nil
 }
 
@@ -92,19 +94,18 @@ func (c *Client) headersOf(ctx context.Context, e core.Event) map[string]string 
 	return headers
 }
 
-func (c *Client) outbox() outbox.Records { return outbox.In(c.db, c.config.Service) }
-
 // warnIfUnsent logs a warning if events have waited in the outbox for a minute and this client
 // publishes events but has nowhere to send them: neither a Config.Queue nor a subscription.
-func (c *Client) warnIfUnsent(ctx context.Context) error {
-	hasDestination := c.config.Queue != nil || len(c.subscriptions()) > 0
-	if hasDestination || !c.published.Load() {
+func (t *Topic) warnIfUnsent(ctx context.Context) error {
+	c := t.client
+	hasDestination := t.queue != nil || len(t.subscriptions()) > 0
+	if hasDestination || !t.published.Load() {
 		return nil
 	}
 
-	stats, err := c.outbox().Stats(ctx)
+	stats, err := c.outbox(t.name).Stats(ctx)
 	if stats.Waiting > 0 && c.config.Clock.Now().Sub(stats.OldestAt) >= time.Minute {
-		c.published.Store(false)
+		t.published.Store(false)
 		c.config.Logger.Warn("events are waiting in the outbox with no destination; call Subscribe or set Config.Queue",
 			"events", stats.Waiting)
 	}
@@ -130,33 +131,37 @@ func (c OutboxConfig) validate() error {
 
 func (c OutboxConfig) pollInterval() time.Duration { return cmp.Or(c.PollInterval, time.Second) }
 
-// addRelays adds the tasks that send events to Config.Queue or, without one, to the database's queue.
+// addRelays adds the tasks that send events to the topic's broker or, without one, to the database's queue.
 //
 // Each shard gets Config.Outbox.Relays of them. Commits wake the first, and the others help with a
 // backlog.
-func (c *Client) addRelays() {
+func (t *Topic) addRelays() {
+	c := t.client
+	kind, name := control.OutboxQueue(c.config.Service, t.name)
+
+	// The policy must be the topic's own. It takes an accepted event as evidence that the broker is up.
 	shared := outbox.Config{
 		Lease:   cmp.Or(c.config.Outbox.Lease, 15*time.Second),
 		Policy:  &poison.Policy{MaxAttempts: c.config.Outbox.MaxAttempts},
-		Gate:    &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "outbox", Name: c.config.Service},
-		Observe: c.observeEvent,
+		Gate:    &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: kind, Name: name},
+		Observe: t.observeEvent,
 		Clock:   c.config.Clock,
 		Rand:    c.config.Rand,
 	}
-	c.control.Scheduler.AddSource(c.outbox().Work(shared.Gate, c.wakeRelay))
+	c.control.Scheduler.AddSource(c.outbox(t.name).Work(shared.Gate, t.wakeRelay))
 
-	c.control.Scheduler.EachShard("relay", c.wakeRelay, func(shard *scheduler.Scheduler) {
+	c.control.Scheduler.EachShard(t.task("relay"), t.wakeRelay, func(shard *scheduler.Scheduler) {
 		config, idle := shared, c.config.Outbox.pollInterval()
-		config.Wake, config.Backlog = shard.Signal("outbox", c.config.Service), new(worker.Signal)
-		// c.unsent lists the groups that this process has published to, but not their shards. So only
+		config.Wake, config.Backlog = shard.Signal(kind, name), new(worker.Signal)
+		// t.unsent lists the groups that this process has published to, but not their shards. So only
 		// the relay of an unsharded database can use it.
 		if shard.Shard == "" {
-			config.Shortlist = &c.unsent
+			config.Shortlist = &t.unsent
 		}
 
 		for range cmp.Or(c.config.Outbox.Relays, 1) {
-			step := c.afterSubscribing(c.newRelay(shard, config).RunOnce)
-			shard.AddTask(worker.Loop{Name: "relay", Step: shard.Batching(step), Idle: idle, Polls: true, Wake: config.Wake})
+			step := t.afterSubscribing(t.newRelay(shard, config).RunOnce)
+			shard.AddTask(worker.Loop{Name: t.task("relay"), Step: shard.Batching(step), Idle: idle, Polls: true, Wake: config.Wake})
 
 			// Only a backlog wakes the additional relays, which would otherwise compete for a few events.
 			config.Wake = config.Backlog
@@ -166,16 +171,16 @@ func (c *Client) addRelays() {
 	})
 }
 
-func (c *Client) newRelay(shard *scheduler.Scheduler, config outbox.Config) *outbox.Relay {
-	if c.config.Queue == nil {
-		return c.local.On(shard.Shard, shard.DB).Relay(config)
+func (t *Topic) newRelay(shard *scheduler.Scheduler, config outbox.Config) *outbox.Relay {
+	if t.queue == nil {
+		return t.local.On(shard.Shard, shard.DB).Relay(config)
 	}
-	return outbox.NewRelay(outbox.In(shard.DB, c.config.Service), c.config.Queue.Send, config)
+	return outbox.NewRelay(outbox.In(shard.DB, t.owner()), t.queue.Send, config)
 }
 
-func (c *Client) observeEvent(event string, e core.Event) {
+func (t *Topic) observeEvent(event string, e core.Event) {
 	if event == outbox.ObservedDeadLettered {
-		c.config.Logger.Error("event dead-lettered; fix the cause and redrive it", "id", e.ID, "type", e.Type)
+		t.logger.Error("event dead-lettered; fix the cause and redrive it", "id", e.ID, "type", e.Type)
 	}
-	c.observe("outbox", "", event, e.ID)
+	t.client.observe("outbox", t.name, event, e.ID)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
-	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -64,8 +63,9 @@ func (c *Client) checkFinished(ctx context.Context) error {
 	name := core.WithoutRegion(c.config.Service)
 
 	// This partial client only reads the backlog that is stored under the name without a Region.
-	former := Client{db: c.db, config: c.config, local: &outbox.Queue{DB: c.db, Service: name}}
-	former.config.Service, former.config.Queue = name, nil
+	former := &Client{db: c.db, config: c.config}
+	former.config.Service = name
+	former.topics = map[string]*Topic{"": {client: former, local: former.localQueue("")}}
 
 	s, _, err := former.stats(ctx)
 	if err != nil {

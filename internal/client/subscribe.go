@@ -39,8 +39,8 @@ func newMessage(m queue.Message, attempt int) core.Message {
 		Attempt: attempt,
 	}
 
-	// A retryproof publisher prefixes the ID and group with its installation ID, and sends its service
-	// as the source. Other producers' messages stay as they are.
+	// A retryproof publisher prefixes the ID with its installation ID, and sends its service as the
+	// source. Earlier versions prefixed the group too. Other producers' messages stay as they are.
 	if source, id, ok := retrytype.CutInstallation(m.ID); ok {
 		message.Source = string(source)
 		message.Service = m.Source
@@ -86,14 +86,16 @@ type subscription struct {
 	Subscription
 	*inbox.Consumer
 
+	topic    *Topic
 	consumer string // the subscription's full name at the broker
 	identity string // its name in the inbox, which has no Region
 	label    string // the name given to Subscribe
 }
 
-// Subscribe implements retryproof.Client.Subscribe.
-func (c *Client) Subscribe(name string, definition Subscription) error {
-	s := &subscription{Subscription: definition}
+// Subscribe implements retryproof.Topic.Subscribe.
+func (t *Topic) Subscribe(name string, definition Subscription) error {
+	c := t.client
+	s := &subscription{Subscription: definition, topic: t}
 	if err := s.initSharding(c.config.Topology.ShardKey); err != nil {
 		return err
 	}
@@ -109,11 +111,11 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 		checkName("the subscription's name", name),
 		checkName("the subscription's former name", cmp.Or(s.RenamedFrom, "none")),
 		require(s.Handle != nil, "Subscribe requires a handler"),
-		require(c.source() != nil, "cannot subscribe: the value in Config.Queue has no methods for receiving messages; "+
-			"set it to a full queue.Queue, or to nil to deliver events through the database"),
-		require(c.region == "" || c.config.Queue == nil, "a service with a Region cannot subscribe at a broker, "+
+		t.checkReceives("subscribe"),
+		require(c.region == "" || t.queue == nil, "a service with a Region cannot subscribe at a broker, "+
 			"which could redeliver a message to another Region; set Config.Queue to nil"),
-		require(c.consumers[name] == nil && c.consumers[stored] == nil, "Subscribe was already called with this name; use a unique name"),
+		require(c.consumers[name] == nil && c.consumers[stored] == nil,
+			"Subscribe was already called with this name; use a name that is unique across all topics"),
 		notNegative("SubscriptionConfig.Concurrency", s.Concurrency),
 		require(s.Types == nil || len(s.Types) > 0, "SubscriptionConfig.Types is empty; name a type, or leave it nil for all"),
 		notNegative("SubscriptionConfig.BatchSize", s.BatchSize),
@@ -129,7 +131,7 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 		return call.run(ctx)
 	}
 	gate := &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: "subscription", Name: stored}
-	s.Consumer, err = inbox.New(c.source().Features(), records, apply, inbox.Config{
+	s.Consumer, err = inbox.New(t.source().Features(), records, apply, inbox.Config{
 		MaxBatch:    max(s.BatchSize, 1),
 		Concurrency: c.budget.Cap(s.Concurrency),
 		Budget:      c.budget,
@@ -137,9 +139,9 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 		Gate:        gate,
 		Timeout:     s.Timeout,
 		Clock:       c.config.Clock,
-		Logger:      c.config.Logger.With("subscription", name),
+		Logger:      t.logger.With("subscription", name),
 		Ignored: func(ctx context.Context, all []queue.Delivery) ([]queue.Delivery, error) {
-			return c.ignored(ctx, s, all)
+			return t.ignored(ctx, s, all)
 		},
 		Observe: func(event string, d queue.Delivery) {
 			c.observe("inbox", name, event, retrytype.EscapeID(newMessage(d.Message, d.Attempt).ID))
@@ -152,74 +154,82 @@ func (c *Client) Subscribe(name string, definition Subscription) error {
 	// Make the manifest compare the new name with earlier releases before the subscription's task does
 	// any work. The comparison waits for c.mu, so it also sees the queue that is added below.
 	c.manifest.Changed()
-	if len(c.consumers) == 0 {
-		c.addQueueTasks()
+	if !t.consumed {
+		t.consumed = true
+		t.addQueueTasks()
 	}
 	c.control.Scheduler.AddSource(c.inspect(gate.Kind, stored))
 	c.consumers[name], c.consumers[stored] = s, s
-	c.addConsumer("consume:"+name, s)
+	t.addConsumer("consume:"+name, s)
 	return nil
 }
 
 // addConsumer adds the task that receives and handles the messages of s: one for a broker, or else
 // one for each shard of the database's queue.
-func (c *Client) addConsumer(task string, s *subscription) {
+func (t *Topic) addConsumer(task string, s *subscription) {
+	c := t.client
 	loop := func(source inbox.Source) worker.Loop {
 		consume := func(ctx context.Context) (int, error) {
-			if c.membership.left.Load() {
+			if t.membership.left.Load() {
 				return 0, nil // receiving would join the subscription again
 			}
 			return s.RunOnce(ctx, source)
 		}
 		return worker.Loop{
 			Name:        task,
-			Step:        c.afterSubscribing(consume),
+			Step:        t.afterSubscribing(consume),
 			Idle:        20 * time.Millisecond, // a broker's Receive blocks
 			Concurrency: s.Concurrency,
 		}
 	}
-	if c.config.Queue != nil {
-		c.tasks.Add(loop(c.source()))
+	if t.queue != nil {
+		c.tasks.Add(loop(t.source()))
 		return
 	}
 
-	c.control.Scheduler.EachShard(task, c.local.Signal(s.consumer), func(shard *scheduler.Scheduler) {
-		local := c.local.On(shard.Shard, shard.DB)
+	c.control.Scheduler.EachShard(task, t.local.Signal(s.consumer), func(shard *scheduler.Scheduler) {
+		local := t.local.On(shard.Shard, shard.DB)
 		l := loop(local)
 		l.Idle, l.Wake, l.Passive = c.config.Outbox.pollInterval(), local.Signal(s.consumer), true // see pollQueue
 		shard.AddTask(l)
 	})
 }
 
-// addQueueTasks adds the tasks that all subscriptions share.
-func (c *Client) addQueueTasks() {
-	if broker, ok := c.config.Queue.(queue.Queue); ok {
-		c.addMembershipTask(broker)
+// addQueueTasks adds the tasks that the topic's subscriptions share.
+func (t *Topic) addQueueTasks() {
+	c := t.client
+	if broker, ok := t.queue.(queue.Queue); ok {
+		t.addMembershipTask(broker)
+	}
+
+	if t.name != "" {
+		return // only the default topic can have messages in the database
 	}
 
 	idle := time.Minute
-	if c.config.Queue == nil {
-		c.addRelays()
+	if t.queue == nil {
+		t.addRelays()
 		idle = 2 * c.config.Outbox.pollInterval() // it finds only what other processes have left
 	}
 
 	c.control.Scheduler.EachShard("queue", nil, func(shard *scheduler.Scheduler) {
-		step := func(ctx context.Context) (int, error) { return c.pollQueue(ctx, c.local.On(shard.Shard, shard.DB)) }
-		shard.AddTask(worker.Loop{Name: "queue", Step: c.afterSubscribing(step), Idle: idle, Polls: true})
+		step := func(ctx context.Context) (int, error) { return t.pollQueue(ctx, t.local.On(shard.Shard, shard.DB)) }
+		shard.AddTask(worker.Loop{Name: "queue", Step: t.afterSubscribing(step), Idle: idle, Polls: true})
 	})
 }
 
 // pollQueue wakes the subscriptions that have messages in the database's queue. If the service has
 // switched to a broker, their tasks no longer read that queue, so pollQueue handles the messages
 // itself and returns their number. Replicas that have not switched yet may keep adding messages.
-func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled int, _ error) {
+func (t *Topic) pollQueue(ctx context.Context, local *outbox.Queue) (handled int, _ error) {
+	c := t.client
 	bounded, cancel := c.bound(ctx)
 	defer cancel()
 
-	all := c.subscriptions()
+	all := t.subscriptions()
 	waiting, err := local.Waiting(bounded, slices.Sorted(maps.Keys(all)))
 	for _, name := range waiting {
-		if c.config.Queue == nil {
+		if t.queue == nil {
 			local.Signal(name).Notify()
 			continue
 		}
@@ -234,7 +244,8 @@ func (c *Client) pollQueue(ctx context.Context, local *outbox.Queue) (handled in
 // newer release of s subscribes to their types. If the stored subscriptions cannot be read, it is
 // unknown what a newer release wants. ignored then returns the error, together with all deliveries
 // that s does not want.
-func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Delivery) ([]queue.Delivery, error) {
+func (t *Topic) ignored(ctx context.Context, s *subscription, all []queue.Delivery) ([]queue.Delivery, error) {
+	c := t.client
 	var others []queue.Delivery
 	for _, d := range all {
 		if !s.Types.Has(d.Type) && !lacksType(d.Message) {
@@ -247,7 +258,7 @@ func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Deliv
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	stored, err := c.local.Subscriptions(ctx)
+	stored, err := t.local.Subscriptions(ctx)
 	if err != nil {
 		return others, err
 	}
@@ -255,33 +266,34 @@ func (c *Client) ignored(ctx context.Context, s *subscription, all []queue.Deliv
 	return slices.DeleteFunc(others, wantedByNewer), nil
 }
 
-// afterSubscribing wraps a background task so that it first creates all of the client's
+// afterSubscribing wraps a background task so that it first creates all of the topic's
 // subscriptions. A subscription that does not exist yet would miss the events that are sent in the
 // meantime.
-func (c *Client) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
+func (t *Topic) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
-		if err := c.createSubscriptions(ctx); err != nil {
+		if err := t.createSubscriptions(ctx); err != nil {
 			return 0, err
 		}
 		return step(ctx)
 	}
 }
 
-// createSubscriptions registers the client's subscriptions in the database and creates them at the
+// createSubscriptions registers the topic's subscriptions in the database and creates them at the
 // broker, if there is one. After a success, it repeats that only if Subscribe has added another.
-func (c *Client) createSubscriptions(ctx context.Context) error {
-	all := c.subscriptions()
+func (t *Topic) createSubscriptions(ctx context.Context) error {
+	c := t.client
+	all := t.subscriptions()
 	if err := c.manifest.Check(ctx); err != nil {
 		return err
 	}
-	if int(c.subscribed.Load()) == len(all) {
+	if int(t.subscribed.Load()) == len(all) {
 		return nil
 	}
-	if err := c.register(ctx, all); err != nil {
+	if err := t.register(ctx, all); err != nil {
 		return err
 	}
 
-	if broker, ok := c.config.Queue.(queue.Queue); ok {
+	if broker, ok := t.queue.(queue.Queue); ok {
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			ctx, cancel := c.bound(ctx)
 			err := broker.Subscribe(ctx, name)
@@ -291,13 +303,14 @@ func (c *Client) createSubscriptions(ctx context.Context) error {
 			}
 		}
 	}
-	c.subscribed.Store(int64(len(all)))
+	t.subscribed.Store(int64(len(all)))
 	return nil
 }
 
 // register stores the definitions of the subscriptions with the current time, in one write. That
 // shows other processes which subscriptions still have a consumer.
-func (c *Client) register(ctx context.Context, all map[string]*subscription) error {
+func (t *Topic) register(ctx context.Context, all map[string]*subscription) error {
+	c := t.client
 	if len(all) == 0 {
 		return nil
 	}
@@ -308,15 +321,15 @@ func (c *Client) register(ctx context.Context, all map[string]*subscription) err
 	names := slices.Sorted(maps.Keys(all))
 
 	// Look for a replaced topic only at start-up or after a new Subscribe, not at each renewal.
-	created := int(c.subscribed.Load()) == len(all)
+	created := int(t.subscribed.Load()) == len(all)
 
-	topic := c.source().Features().TopicID
+	topic := t.source().Features().TopicID
 	if !created && topic != "" {
-		if err := c.reportReplaced(ctx, names, topic); err != nil {
+		if err := t.reportReplaced(ctx, names, topic); err != nil {
 			return err
 		}
 	}
-	return c.local.Update(ctx, func(stored outbox.Subscriptions) error {
+	return t.local.Update(ctx, func(stored outbox.Subscriptions) error {
 		for _, name := range names {
 			stored.Register(name, outbox.Definition{Types: all[name].Types, TopicID: topic, SeenAt: now})
 		}
@@ -327,11 +340,11 @@ func (c *Client) register(ctx context.Context, all map[string]*subscription) err
 // reportReplaced records a conflict for each named subscription whose stored topic ID differs from
 // topic. The broker's topic was then recreated or replaced, and unhandled events may be lost. A broker
 // deletes a topic's offsets together with the topic, so only the ID in the database can show that.
-func (c *Client) reportReplaced(ctx context.Context, names []string, topic string) error {
-	stored, err := c.local.Subscriptions(ctx)
+func (t *Topic) reportReplaced(ctx context.Context, names []string, topic string) error {
+	stored, err := t.local.Subscriptions(ctx)
 	for _, name := range names {
 		if slices.ContainsFunc(stored[name], func(d outbox.Definition) bool { return d.TopicID != "" && d.TopicID != topic }) {
-			_, failed := c.control.ReportStranded(ctx, "topic of "+name,
+			_, failed := t.client.control.ReportStranded(ctx, "topic of "+name,
 				"the topic was recreated or replaced; publish again the events that were not handled before that")
 			err = errors.Join(err, failed)
 		}
@@ -352,7 +365,12 @@ func (c *Client) unsubscribe(ctx context.Context, name string) error {
 
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
-	if err := c.local.Unsubscribe(ctx, c.inbox(name).Name()); err != nil {
+	stored, err := manifest.Load(ctx, c.db, c.config.Service)
+	if err != nil {
+		return err
+	}
+	topic := stored.Queue(manifest.Subscription, name).Topic
+	if err := c.localQueue(topic).Unsubscribe(ctx, c.inbox(name).Name()); err != nil {
 		return err
 	}
 	return c.manifest.Remove(ctx, manifest.Subscription, name)
@@ -361,17 +379,29 @@ func (c *Client) unsubscribe(ctx context.Context, name string) error {
 // checkSubscriptions records that this client's subscriptions still have a consumer. It then opens a
 // conflict for each stored subscription that no process has consumed recently.
 func (c *Client) checkSubscriptions(ctx context.Context) (int, error) {
-	all := c.subscriptions()
 	if err := c.manifest.Check(ctx); err != nil {
 		return 0, err
 	}
-	if err := c.register(ctx, all); err != nil {
-		return 0, err
+	for _, t := range c.definedTopics() {
+		if err := t.register(ctx, t.subscriptions()); err != nil {
+			return 0, err
+		}
 	}
+
+	// A release may have removed a topic together with its subscriptions.
+	err := c.reportUnconsumed(ctx, "")
+	for _, topic := range c.manifest.Names(manifest.Topic) {
+		err = errors.Join(err, c.reportUnconsumed(ctx, topic))
+	}
+	return 0, err
+}
+
+// reportUnconsumed opens a conflict for each subscription of a topic that is not live.
+func (c *Client) reportUnconsumed(ctx context.Context, topic string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()
 
-	stored, err := c.local.Subscriptions(ctx)
+	stored, err := c.localQueue(topic).Subscriptions(ctx)
 	for _, name := range stored.Names() {
 		if !stored.Live(name, c.config.Clock.Now()) {
 			_, failed := c.control.ReportStranded(ctx, "subscription "+name,
@@ -379,7 +409,7 @@ func (c *Client) checkSubscriptions(ctx context.Context) (int, error) {
 			err = errors.Join(err, failed)
 		}
 	}
-	return 0, err
+	return err
 }
 
 // wrap runs apply inside the subscription's middleware chain, starting with the middleware at index
@@ -391,33 +421,11 @@ func (s *subscription) wrap(ctx context.Context, m core.Message, i int, apply fu
 	return s.Middleware[i](ctx, m, func(ctx context.Context) error { return s.wrap(ctx, m, i+1, apply) })
 }
 
-// source returns the queue that subscriptions receive from, or nil if Config.Queue implements only
-// [Sender] and so cannot receive.
-func (c *Client) source() inbox.Source {
-	if c.config.Queue == nil {
-		return c.local
-	}
-	source, _ := c.config.Queue.(queue.Queue)
-	return source
-}
-
 func (c *Client) inbox(subscription string) inbox.Records {
 	if consumer := c.consumer(subscription); consumer != nil {
 		return consumer.Records() // it may have a former name
 	}
 	return inbox.Records{DB: c.db, Service: c.config.Service, Subscription: subscription}
-}
-
-// subscriptions returns the client's subscriptions by their full names.
-func (c *Client) subscriptions() map[string]*subscription {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	all := map[string]*subscription{}
-	for _, s := range c.consumers { // order: the result is a map
-		all[s.consumer] = s
-	}
-	return all
 }
 
 func (c *Client) consumer(name string) *subscription {

@@ -14,9 +14,9 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// NotRunning returns the IDs of the queues that have unfinished operations or, if hasEvents is set,
+// NotRunning returns the IDs of the queues that have unfinished operations or, according to topics,
 // unsent events, and that no process has run recently.
-func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string, _ error) {
+func (s *Service) NotRunning(ctx context.Context, topics []TopicStats) (ids []string, _ error) {
 	stored, err := manifest.Load(ctx, s.DB, s.Name)
 	if err != nil {
 		return nil, err
@@ -32,15 +32,22 @@ func (s *Service) NotRunning(ctx context.Context, hasEvents bool) (ids []string,
 			ids = append(ids, QueueID(manifest.Operation, name))
 		}
 	}
-	if hasEvents && !stored.Runs("outbox", s.Name, now) {
-		ids = append(ids, QueueID("outbox", s.Name))
+	for _, topic := range topics {
+		kind, name := OutboxQueue(s.Name, topic.Name)
+		if topic.OutboxEvents > 0 && !stored.Runs(kind, name, now) {
+			ids = append(ids, QueueID(kind, name))
+		}
 	}
 	return ids, nil
 }
 
-// ReportAbandoned opens a conflict for each operation that has unfinished requests, but that no
+// ReportAbandoned opens a conflict for each operation or topic that has unfinished work, but that no
 // running process defines. For jobs it only logs an error, because no outcome needs a review.
 func (s *Service) ReportAbandoned(ctx context.Context) error {
+	if err := s.reportAbandonedTopics(ctx); err != nil {
+		return err
+	}
+
 	unfinished, err := engine.UnresolvedNames(ctx, s.DB, s.Name)
 	if err != nil {
 		return err

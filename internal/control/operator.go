@@ -9,9 +9,9 @@ import (
 )
 
 // Operator holds the functions of a retryproof.Client that package admin offers to its users.
-// An empty subscription stands for the outbox.
+// In place of a subscription, an [OutboxName] stands for a topic's outbox.
 type Operator struct {
-	Stats        func(context.Context) (_ Stats, subscriptionLags map[string]int64, _ error)
+	Stats        func(context.Context) (Stats, Breakdown, error)
 	Lag          func(ctx context.Context, subscription string) (int64, error)
 	FailingTasks func(time.Duration) []string
 
@@ -32,6 +32,22 @@ type Stats struct {
 	OutboxDeadLetters int64
 	InboxDeadLetters  int64
 	Conflicts         int64
+	ConsumerLag       int64
+}
+
+// Breakdown holds the parts of which [Stats] has the totals.
+type Breakdown struct {
+	Topics           []TopicStats // in order of name, so the default topic is first
+	SubscriptionLags map[string]int64
+}
+
+// TopicStats is admin.TopicStatus, which documents the fields.
+type TopicStats struct {
+	Name              string
+	OutboxEvents      int64
+	OldestEventAt     time.Time
+	OutboxDeadLetters int64
+	InboxDeadLetters  int64
 	ConsumerLag       int64
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/internal/periodic"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
@@ -108,7 +109,8 @@ func restage(e scheduler.Entry) scheduler.Entry {
 
 // Queues returns the queues of all of the service's processes in order of ID, without counts.
 //
-// It combines the queues in the stored manifest, those of this process, and those that are paused.
+// It combines the queues in the stored manifest, those of this process, the topics that have
+// events, and the queues that are paused.
 func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	stored, err := manifest.Load(ctx, s.DB, s.Name)
 	if err != nil {
@@ -129,6 +131,15 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 	}
 	for _, source := range s.Sources() {
 		queue(source.Names()).Source = source
+	}
+
+	// A process can publish in the application's own transaction without ever storing its manifest.
+	topics, err := outbox.TopicsWithEvents(ctx, s.DB, s.Name)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range topics {
+		queue(manifest.Topic, name)
 	}
 
 	err = s.Scheduler.EachPaused(ctx, func(kind, name string) { queue(kind, name).Paused = true })
@@ -222,6 +233,18 @@ func (s *Service) running(queueID string) scheduler.Source {
 		}
 	}
 	return nil
+}
+
+// steerable returns the source of a queue whose work this process can retry or cancel, or nil. A
+// topic's events need none of the application's code, and it may be that no process defines the topic.
+func (s *Service) steerable(queueID string) scheduler.Source {
+	if name, ok := strings.CutPrefix(queueID, manifest.Topic+"/"); ok {
+		return s.Inspect(manifest.Topic, name)
+	}
+	if queueID == QueueID(OutboxKind, s.Name) {
+		return s.Inspect(OutboxKind, s.Name)
+	}
+	return s.running(queueID)
 }
 
 // Sources returns the queues of this process, except that of the actions, which the audit log shows.

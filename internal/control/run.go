@@ -195,9 +195,9 @@ func (s *Service) cannotRun(a *Action) bool {
 
 	switch a.Kind {
 	case Retry, Cancel, Resolve:
-		return s.Operation(a.Name) == nil && s.running(a.Name) == nil
+		return s.Operation(a.Name) == nil && s.steerable(a.Name) == nil
 	case Redrive:
-		if a.Name == "" { // only the service knows the retention that the event's age is compared with
+		if _, isOutbox := CutOutboxName(a.Name); isOutbox { // only the service knows the retention that the event's age is compared with
 			return s.Detached && !a.Force
 		}
 		return !s.Subscribed(a.Name)
@@ -379,10 +379,10 @@ func (s *Service) steer(ctx context.Context, a *Action) error {
 	case op != nil:
 		return op.Cancel(ctx, a)
 	case a.Kind == Retry:
-		return s.running(a.Name).Retry(ctx, id)
+		return s.steerable(a.Name).Retry(ctx, id)
 	}
 
-	source := s.running(a.Name)
+	source := s.steerable(a.Name)
 	if kind, name := source.Names(); kind == periodic.Kind {
 		if err := periodic.CheckSkip(ctx, s.DB, s.Name, name, a.CreatedAt); err != nil {
 			return err

@@ -217,6 +217,12 @@ func CountDeadLetters(ctx context.Context, db store.DB, service string) (int64, 
 	return n, err
 }
 
+// CountDeadLetters counts the dead letters of the subscription.
+func (r Records) CountDeadLetters(ctx context.Context) (int64, error) {
+	n, _, err := deadLetters.Count(ctx, r.DB, "dead_lettered_at", store.S(r.Service), store.S(r.Subscription))
+	return n, err
+}
+
 // NextWithDeadLetters returns the service's first subscription that has dead letters and a name
 // greater than after, or "". It reads the database, so it also finds subscriptions that this
 // process does not handle.

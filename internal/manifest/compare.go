@@ -71,6 +71,9 @@ func compareKeys(r Release, m *Manifest) error {
 	if err := compareShardRules(r, m); err != nil {
 		return err
 	}
+	if err := compareTopics(r, m); err != nil {
+		return err
+	}
 	if differ(r.Homes, m.Homes) {
 		return Unsafe("Fence.Homes or Config.Topology.StrongClaims differs from what %q has used. Restore it", m.Service)
 	}
@@ -107,6 +110,28 @@ func compareShardRules(r Release, m *Manifest) error {
 		if stored != nil && differ(q.ShardRule, stored.ShardRule) {
 			return Unsafe("subscription %q has `%s`, unlike in earlier releases. Restore `%s` in its SubscriptionConfig",
 				q.Name, ShardField(q.ShardRule), ShardField(stored.ShardRule))
+		}
+	}
+	return nil
+}
+
+// compareTopics returns an error if r moves a subscription to another topic. Its handled IDs are stored
+// without a topic, so it would drop the new topic's messages that have the same IDs. Its backlog on the
+// former topic would be left behind too.
+func compareTopics(r Release, m *Manifest) error {
+	describe := func(topic string) string {
+		if topic == "" {
+			return "the default topic"
+		}
+		return fmt.Sprintf("topic %q", topic)
+	}
+
+	for _, q := range r.Queues {
+		stored := m.find(q.Kind, q.Name)
+		if stored != nil && q.Topic != stored.Topic {
+			return Unsafe("subscription %q reads %s, but read %s in earlier releases. "+
+				"If the messages are the same, restore its topic. Otherwise give it a new name",
+				q.Name, describe(q.Topic), describe(stored.Topic))
 		}
 	}
 	return nil

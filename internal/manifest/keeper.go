@@ -386,6 +386,15 @@ func (k *Keeper) Abandoned(kind, name string) bool {
 	return m != nil && k.settled(m.RunAt) && !m.Runs(kind, name, m.RunAt)
 }
 
+// Names returns the names of all releases' queues of a kind, as of the latest [Keeper.Renew]. It
+// performs no I/O.
+func (k *Keeper) Names(kind string) []string {
+	if m := k.snapshot().manifest; m != nil {
+		return m.Names(kind)
+	}
+	return nil
+}
+
 // Remove deletes a queue that has no stored work or keys left to protect.
 func (k *Keeper) Remove(ctx context.Context, kind, name string) error {
 	return k.edit(ctx, func(m *Manifest) error {

@@ -24,6 +24,9 @@ const (
 	Schedule     = "schedule"
 )
 
+// Topic is the kind of the queue that holds a named topic's unsent events.
+const Topic = "topic"
+
 const (
 	// RenewEvery is how often a running process marks its names as in use.
 	RenewEvery = time.Minute
@@ -66,6 +69,9 @@ type Queue struct {
 
 	// ShardRule is how a subscription's messages get their shard keys, if they have any.
 	ShardRule string `json:"shard_rule,omitempty"`
+
+	// Topic is the named topic that a subscription reads. It is empty for the default topic.
+	Topic string `json:"topic,omitempty"`
 }
 
 // label returns the queue as it is written in Release.Unrelated.
@@ -127,6 +133,16 @@ func (m *Manifest) Queue(kind, name string) Queue {
 		return entry.Queue
 	}
 	return Queue{}
+}
+
+// Names returns the names of the queues of a kind.
+func (m *Manifest) Names(kind string) (names []string) {
+	for _, entry := range m.Entries {
+		if entry.Kind == kind {
+			names = append(names, entry.Name)
+		}
+	}
+	return names
 }
 
 // Runs reports whether a process that defines the queue has recently run its background tasks.

@@ -24,7 +24,7 @@ import (
 // block; a consumer waits on [Queue.Signal] instead.
 type Queue struct {
 	DB      store.DB
-	Service string
+	Service string // an [Owner]; a named topic stores only its subscriptions here
 	Clock   clock.Clock
 	Rand    entropy.Source
 
@@ -129,7 +129,7 @@ func (q *Queue) move(ctx context.Context, rows []Row) error {
 						e := core.Event{
 							ID:      q.withoutInstallation(m.ID),
 							Type:    m.Type,
-							Group:   q.withoutInstallation(m.Group),
+							Group:   m.Group,
 							Headers: m.Headers,
 							Body:    m.Body,
 							At:      now,
@@ -180,7 +180,7 @@ func (q *Queue) Waiting(ctx context.Context, names []string) (waiting []string, 
 	return waiting, nil
 }
 
-// withoutInstallation strips the prefix that the relay added to a message's ID or ordering group.
+// withoutInstallation strips the prefix that the relay added to a message's ID.
 func (q *Queue) withoutInstallation(id string) string {
 	return strings.TrimPrefix(id, q.DB.ID().Name(""))
 }
@@ -276,7 +276,7 @@ func (q *Queue) lease(ctx context.Context, rows []Row, now time.Time) ([]queue.D
 // [Queue.rowsOf] parses.
 func (q *Queue) delivery(row *Row) queue.Delivery {
 	m := row.Message()
-	m.Source = core.WithoutRegion(q.Service)
+	m.Source = serviceOf(q.Service)
 	return queue.Delivery{
 		Message:      m,
 		Subscription: row.Owner,
@@ -293,7 +293,7 @@ func (q *Queue) rowsOf(deliveries ...queue.Delivery) []*Row {
 	for i, d := range deliveries {
 		seq, token, _ := strings.Cut(d.Receipt, "/")
 		row := &Row{
-			Event:   core.Event{ID: q.withoutInstallation(d.ID), Group: q.withoutInstallation(d.Group)},
+			Event:   core.Event{ID: q.withoutInstallation(d.ID), Group: d.Group},
 			Owner:   d.Subscription,
 			receipt: token,
 		}

@@ -15,14 +15,14 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
-// Records holds the events of one service until the queue has acknowledged them.
+// Records holds the events of one topic until the queue has acknowledged them.
 type Records struct {
-	db      store.DB
-	service string
+	db    store.DB
+	owner string
 }
 
-// In returns the outbox of a service in db, which may be a database or an open transaction.
-func In(db store.DB, service string) Records { return Records{db, service} }
+// In returns the outbox of an [Owner] in db, which may be a database or an open transaction.
+func In(db store.DB, owner string) Records { return Records{db, owner} }
 
 // maxHeaderBytes limits the encoded headers of an event. It is below maxListedBlob, the size above
 // which a scan of the outbox omits a value, so that headers are never omitted.
@@ -66,7 +66,7 @@ func (r Records) Publish(ctx context.Context, now time.Time, list ...core.Event)
 
 	return r.db.Update(ctx, store.Op{Name: "outbox.publish", Deferred: true, Now: now, Decide: func(tx *store.Tx) error {
 		for _, e := range list {
-			events.Insert(tx, newRow(tx, r.service, e))
+			events.Insert(tx, newRow(tx, r.owner, e))
 		}
 		return nil
 	}})
@@ -84,7 +84,7 @@ func (r Records) Claim(ctx context.Context, c ClaimParams) ([]Row, error) {
 	cursor := cmp.Or(c.Cursor, &Cursor{})
 	start := *cursor
 	// The first scan only finds candidates, so maxBlob omits their bodies.
-	s := &scan{db: r.db, table: events, owner: r.service, now: c.Now, limit: c.Limit, maxBlob: 1}
+	s := &scan{db: r.db, table: events, owner: r.owner, now: c.Now, limit: c.Limit, maxBlob: 1}
 
 	for range maxClaimRounds {
 		candidates, end, err := s.first(ctx, start, c.shortlist, c.clock)
@@ -170,7 +170,7 @@ func slotsIn(rows []Row) (list []int) {
 }
 
 func (r Records) heldSlots(ctx context.Context, now time.Time) (held slotSet, _ error) {
-	rows, err := leases.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(r.service)}, Limit: slots})
+	rows, err := leases.Rows(ctx, r.db, store.List{Prefix: []store.Value{store.S(r.owner)}, Limit: slots})
 	for _, l := range rows {
 		held[l.slot] = l.held(now)
 	}
@@ -180,7 +180,7 @@ func (r Records) heldSlots(ctx context.Context, now time.Time) (held slotSet, _ 
 func (r Records) leaseKeys(list []int) []store.Key {
 	keys := make([]store.Key, len(list))
 	for i, slot := range list {
-		keys[i] = leases.At(store.S(r.service), store.N(slot))
+		keys[i] = leases.At(store.S(r.owner), store.N(slot))
 	}
 	return keys
 }
@@ -193,10 +193,10 @@ func (r Records) lease(ctx context.Context, c ClaimParams, wanted []int) ([]int,
 		named := store.Named(r.db, "outbox.claim")
 		return store.UpdateResult(ctx, named, c.Now, func(tx *store.Tx) (mine []int, _ error) {
 			for _, slot := range wanted {
-				l := leases.Get(tx, store.S(r.service), store.N(slot))
+				l := leases.Get(tx, store.S(r.owner), store.N(slot))
 				available := !l.held(c.Now) || (again && l.relay == c.Relay)
 				if available {
-					leases.Put(tx, &slotRow{service: r.service, slot: slot, relay: c.Relay, until: c.Until})
+					leases.Put(tx, &slotRow{service: r.owner, slot: slot, relay: c.Relay, until: c.Until})
 					mine = append(mine, slot)
 				}
 			}
@@ -250,17 +250,17 @@ func (r Records) finish(ctx context.Context, f FinishParams) ([]Row, error) {
 		reads = append(reads, events.At(d.key()...))
 	}
 	for _, d := range f.DeadLetters {
-		reads = append(reads, events.At(d.key()...), deadLetters.At(store.S(r.service), store.S(d.ID)))
+		reads = append(reads, events.At(d.key()...), deadLetters.At(store.S(r.owner), store.S(d.ID)))
 	}
 
 	named := store.Named(r.db, "outbox.finish")
 	return store.UpdateResult(ctx, named, f.Now, func(tx *store.Tx) (lost []Row, _ error) {
 		var mine slotSet
 		for _, slot := range leased {
-			l := leases.Get(tx, store.S(r.service), store.N(slot))
+			l := leases.Get(tx, store.S(r.owner), store.N(slot))
 			mine[slot] = l != nil && l.relay == f.Relay
 			if mine[slot] && !slices.Contains(f.keep, slot) {
-				leases.Put(tx, &slotRow{service: r.service, slot: slot})
+				leases.Put(tx, &slotRow{service: r.owner, slot: slot})
 			}
 		}
 
@@ -329,7 +329,7 @@ func (r Records) Redrive(ctx context.Context, id string, body []byte) (bool, err
 
 // FindDeadLetter returns a dead letter, or nil if there is none.
 func (r Records) FindDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
-	return deadLetters.Find(ctx, r.db, store.S(r.service), store.S(id))
+	return deadLetters.Find(ctx, r.db, store.S(r.owner), store.S(id))
 }
 
 // Discard deletes a dead letter and reports whether it existed.
@@ -340,7 +340,7 @@ func (r Records) Discard(ctx context.Context, id string) (bool, error) {
 // remove deletes the dead letter id and passes its row to then, in one update with the name op. It
 // reports whether the dead letter existed.
 func (r Records) remove(ctx context.Context, op, id string, then func(*store.Tx, Row)) (bool, error) {
-	key := deadLetters.At(store.S(r.service), store.S(id))
+	key := deadLetters.At(store.S(r.owner), store.S(id))
 	return store.UpdateResult(ctx, store.Named(r.db, op), time.Time{}, func(tx *store.Tx) (bool, error) {
 		letter := deadLetters.Get(tx, key.Values()...)
 		if letter != nil {
@@ -351,15 +351,15 @@ func (r Records) remove(ctx context.Context, op, id string, then func(*store.Tx,
 	}, key)
 }
 
-// Stats counts the service's waiting events and dead letters, and finds the
+// Stats counts the topic's waiting events and dead letters, and finds the
 // time of the oldest waiting event.
 func (r Records) Stats(ctx context.Context) (Stats, error) {
-	waiting, oldest, err := events.Count(ctx, r.db, "at", store.S(r.service))
+	waiting, oldest, err := events.Count(ctx, r.db, "at", store.S(r.owner))
 	if err != nil {
 		return Stats{}, err
 	}
 
-	dead, _, err := deadLetters.Count(ctx, r.db, "dead_lettered_at", store.S(r.service))
+	dead, _, err := deadLetters.Count(ctx, r.db, "dead_lettered_at", store.S(r.owner))
 	s := Stats{Waiting: waiting, DeadLetters: dead}
 	if oldest.Kind != store.Null {
 		s.OldestAt = time.UnixMicro(oldest.Int).UTC()
@@ -370,9 +370,9 @@ func (r Records) Stats(ctx context.Context) (Stats, error) {
 // DeadLetters returns a page of dead letters, oldest first. after is the last dead letter of the
 // previous page, or the zero value for the first page.
 func (r Records) DeadLetters(ctx context.Context, after DeadLetter, limit int) ([]*DeadLetter, error) {
-	q := store.List{Index: "age", Prefix: []store.Value{store.S(r.service)}, Limit: limit}
+	q := store.List{Index: "age", Prefix: []store.Value{store.S(r.owner)}, Limit: limit}
 	if after.Key != "" {
-		q.After = []store.Value{store.S(r.service), store.N(after.DeadLetteredAt.UnixMicro()), store.S(after.Key)}
+		q.After = []store.Value{store.S(r.owner), store.N(after.DeadLetteredAt.UnixMicro()), store.S(after.Key)}
 	}
 	return deadLetters.Rows(ctx, r.db, q)
 }

@@ -4,9 +4,8 @@
 // Guarantees:
 //   - Every committed event is sent at least once. No offset marks events as sent, so neither a
 //     late commit nor a restore from backup can cause one to be skipped.
-//   - A relay sends only the events of its own service.
-//   - Event IDs and ordering groups are prefixed with the database's ID, so several databases can
-//     share a queue.
+//   - A relay sends only the events of its own service and topic.
+//   - Event IDs are prefixed with the database's ID, so several databases can share a queue.
 //   - Events of one group are sent in order with any number of relays. A failing event blocks only
 //     its group, until it is dead-lettered.
 //   - An event is never dead-lettered because the queue is unavailable (poison.IsOutage).

@@ -194,8 +194,9 @@ func messagesOf(rows []Row) []queue.Message {
 	return messages
 }
 
-// Message converts the event to a queue message. It prefixes the event's ID and ordering group with
-// the ID of the database (r.Installation), so that several databases can share a queue.
+// Message converts the event to a queue message. It prefixes the event's ID with the ID of the database
+// (r.Installation), so that several databases can share a queue. The group stays as it is, because
+// other teams partition and join by it.
 func (r *Row) Message() queue.Message {
 	headers := map[string]string{"ce-time": r.At.UTC().Format(time.RFC3339Nano)}
 	maps.Copy(headers, r.Headers)
@@ -207,10 +208,10 @@ func (r *Row) Message() queue.Message {
 	}
 
 	return queue.Message{
-		Source:  core.WithoutRegion(r.Owner),
+		Source:  serviceOf(r.Owner),
 		ID:      r.Installation.Name(r.ID),
 		Type:    r.Type,
-		Group:   r.Installation.Name(r.Group),
+		Group:   r.Group,
 		Headers: headers,
 		Body:    r.Body,
 	}

@@ -16,7 +16,7 @@ import (
 type Row struct {
 	core.Event
 	Installation retrytype.InstallationID
-	Owner        string // the publishing service's name; in a [Queue] table, the subscription's name
+	Owner        string // see [Owner]; in a [Queue] table, the subscription's name
 	Slot         int    // outbox partition, hashed from the event's ordering group
 	Seq          int64  // position of the event in its ordering group; lower numbers are sent first
 

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"context"
 	"hash/fnv"
 	"time"
 
@@ -120,15 +119,4 @@ var queued = store.NewTable("queue_messages", func(r *Row, c *store.Columns) {
 // Tables returns the tables of the outbox and of [Queue].
 func Tables() []*store.Schema {
 	return []*store.Schema{events.Schema, leases.Schema, deadLetters.Schema, queued.Schema, topics.Schema}
-}
-
-// HasEvents reports whether a service has unsent events, including dead letters.
-func HasEvents(ctx context.Context, db store.DB, service string) (bool, error) {
-	for _, table := range []*store.Schema{events.Schema, deadLetters.Schema} {
-		rows, err := db.List(ctx, store.List{Table: table, Prefix: []store.Value{store.S(service)}, Limit: 1})
-		if err != nil || len(rows) > 0 {
-			return len(rows) > 0, err
-		}
-	}
-	return false, nil
 }

@@ -25,7 +25,7 @@ type Work struct {
 
 // Work returns the unsent events. wake wakes the relay.
 func (r Records) Work(gate *scheduler.Gate, wake *worker.Signal) Work {
-	return Work{gate, events, r.service, wake}
+	return Work{gate, events, r.owner, wake}
 }
 
 // Work returns the messages of a subscription.

@@ -66,7 +66,7 @@ func TestDeadLetter_PoisonMessageDoesNotBlockMerchant(t *testing.T) {
 	w := newWorld(t, withOperators)
 	junk := queue.Message{
 		ID:    idOne.Name("pay_x:SUCCEEDED"),
-		Group: idOne.Name("m1"),
+		Group: "m1",
 		Type:  payments.EventSucceeded,
 		Body:  []byte(`{"amount":`),
 	}

@@ -32,7 +32,7 @@ func (w *world) forge(changes map[string]any) {
 	}
 	body, _ := json.Marshal(event)
 	id := idOne.Name(fmt.Sprintf("%s:SUCCEEDED", subject))
-	message := queue.Message{ID: id, Group: idOne.Name("m1"), Type: eventType, Body: body}
+	message := queue.Message{ID: id, Group: "m1", Type: eventType, Body: body}
 	if err := w.queue.Send(w.t.Context(), message); err != nil {
 		w.t.Fatal(err)
 	}

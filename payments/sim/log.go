@@ -86,7 +86,6 @@ func (l *logProducer) sendOne(ctx context.Context, m queue.Message) error {
 		l.open()
 	}
 
-	m.Group = localID(m.Group) // so that partitions do not depend on the installation ID
 	s, at := l.session, w.log.PartitionOf(m.Group)
 	sequence := l.next[at]
 	l.next[at]++

@@ -29,7 +29,7 @@ func publishAfterCommit(in *Incarnation) {
 			// The payment has committed, so a send error cannot fail it.
 			_ = in.Queue.Send(ctx, queue.Message{
 				ID:    db.ID().Name(Column(outboxTable, w.Row, "event_id").Text),
-				Group: db.ID().Name(Column(outboxTable, w.Row, "group_key").Text),
+				Group: Column(outboxTable, w.Row, "group_key").Text,
 				Type:  Column(outboxTable, w.Row, "type").Text,
 				Body:  []byte(Column(outboxTable, w.Row, "body").Text),
 			})
