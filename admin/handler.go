@@ -103,7 +103,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, file := path.Split(r.URL.Path)
 	name, api := strings.CutSuffix(file, ".json")
 	name = cmp.Or(name, h.config.Home, "overview")
-	v := &view{handler: h, Page: name, Actor: actor, Query: r.URL.Query()}
+	v := &view{handler: h, Page: name, Actor: actor, Query: r.URL.Query(), shownAt: h.admin.now()}
 	extension := h.extension(name)
 	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
 
@@ -226,6 +226,12 @@ func (h *handler) submit(r *http.Request, actor string, api bool) (Page[Action],
 	}
 
 	command.Actor = actor
+	if shown := r.PostForm.Get("shown"); shown != "" {
+		if err := h.admin.checkUnchanged(r.Context(), command, shown); err != nil {
+			return Page[Action]{}, err
+		}
+	}
+
 	actions, err := h.admin.Submit(r.Context(), command)
 	return Page[Action]{Items: actions}, err
 }

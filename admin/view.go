@@ -51,6 +51,8 @@ type view struct {
 
 	LossProven bool // on the page "held": NothingLost would fail
 	Reloaded   bool // on that page: the tables were restored, copied or moved
+
+	shownAt time.Time // before the page's data was read
 }
 
 func (v *view) render(w http.ResponseWriter, status int) {

@@ -1,0 +1,72 @@
+package admin
+
+// An operator checks the provider or the standby, and then confirms a form. That check says nothing
+// about a call or a failover that came after the page was shown, so the form is then rejected.
+
+import (
+	"context"
+	"time"
+
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Shown returns the value of a form's field "shown".
+func (v *view) Shown() string { return v.shownAt.UTC().Format(time.RFC3339Nano) }
+
+// checkUnchanged returns an error if c rests on facts that have changed since its page was shown, at
+// the time that [view.Shown] has returned.
+func (a *Admin) checkUnchanged(ctx context.Context, c Command, shown string) error {
+	if err := c.validate(); err != nil {
+		return err
+	}
+	shownAt, err := time.Parse(time.RFC3339Nano, shown)
+	if err != nil {
+		return invalid("the form is malformed; reload the page")
+	}
+
+	rulesOutEffect := c.Kind == Resolve && c.Outcome != retrytype.StateSucceeded
+	switch {
+	case c.Kind == NothingLost:
+		return a.checkNoLossSince(ctx, shownAt)
+	case c.Kind == CallAgain || rulesOutEffect:
+		return a.checkNoCallSince(ctx, c.Targets, shownAt)
+	}
+	return nil
+}
+
+func (a *Admin) checkNoLossSince(ctx context.Context, shownAt time.Time) error {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	loss, err := a.service.Scheduler.Restore.ReadLoss(ctx)
+	if err != nil {
+		return err
+	}
+	if loss.RestoredAt().After(shownAt) {
+		return invalid("the database has failed over since this page was shown; " +
+			"nothing was changed, so reload the page and check the latest failover")
+	}
+	return nil
+}
+
+func (a *Admin) checkNoCallSince(ctx context.Context, targets []string, shownAt time.Time) error {
+	ctx, cancel := a.bound(ctx)
+	defer cancel()
+
+	for _, id := range targets {
+		rec, err := a.service.IDs.Find(ctx, a.service.DB, retrytype.ID(id))
+		if err != nil {
+			return err
+		}
+
+		// A job may run twice, and the action on a missing record fails when it runs.
+		if rec == nil || rec.Job {
+			continue
+		}
+		if rec.CallingUntil.After(shownAt) || rec.DoubtUntil.After(shownAt) {
+			return invalid("%s has had a call that may have taken effect since this page was shown; "+
+				"nothing was changed, so reload the page and check the provider again", id)
+		}
+	}
+	return nil
+}
