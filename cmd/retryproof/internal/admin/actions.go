@@ -163,9 +163,12 @@ func unfinished(list []admin.Action) (err error) {
 		count[action.Status]++
 	}
 
-	if n := count[admin.Failed] + count[admin.Unconfirmed]; n > 0 {
-		err = fmt.Errorf("%d of %d operator actions failed or are unconfirmed "+
-			"(interrupted, and may have taken effect); see retryproof admin log", n, len(list))
+	if n := count[admin.Failed]; n > 0 {
+		err = fmt.Errorf("%d of %d operator actions failed (their detail has the reason)", n, len(list))
+	}
+	if n := count[admin.Unconfirmed]; n > 0 {
+		const hint = "they were interrupted and may have taken effect; see retryproof admin log"
+		err = errors.Join(err, fmt.Errorf("%d of %d operator actions are unconfirmed (%s)", n, len(list), hint))
 	}
 	if n := count[admin.Queued]; n > 0 {
 		const hint = "queued actions take effect when the running service's Client.Run picks them up; " +
