@@ -135,7 +135,8 @@ func orderTaken(tx *store.Tx, id retrytype.ID) error {
 		Code:    retrytype.CodeStateChanged,
 		Message: "the order is being paid by payment " + string(id),
 		Hint: "this request charged nothing; to pay in another way, " +
-			"repeat POST /payments/" + string(id) + "/cancel until it returns 200, then pay again",
+			"repeat POST /payments/" + string(id) + "/cancel while it returns 202; " +
+			"after 200 pay again, and after 409 state-changed the order is paid",
 	}
 }
 
