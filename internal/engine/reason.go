@@ -26,7 +26,7 @@ var reasonTexts = map[Reason]string{
 	ReasonRejected:     "The provider rejected every call, but its SDK may have made an unseen send.",
 	ReasonRepeatFailed: "The provider rejected a repeated call, which does not show the outcome of the first.",
 	ReasonWaiting:      "The provider has accepted the call and has not decided yet.",
-	ReasonMismatch:     "The provider's record differs from the input.",
+	ReasonMismatch:     "The provider's record differs from the input, or the provider has several records.",
 	ReasonLostCommits:  "The database may have lost the record of this call.",
 
 	ReasonCallerRejected: "The service rejected the caller. The client's retry will check the outcome.",
