@@ -69,6 +69,7 @@ func (r *Runner) startAndWait(
 type ensured struct {
 	runner *Runner
 	params engine.BeginParams
+	waited int // in ticks of the poller
 
 	// startedAt is when the request was started, if this call has stored or seen it.
 	startedAt time.Time
@@ -97,7 +98,7 @@ func (e *ensured) round(ctx context.Context) (*engine.Record, error) {
 	if r.client.control.NoWaiting {
 		return nil, notEnded(retrytype.CodeInProgress, "the operation has not ended yet", nil)
 	}
-	r.waiters.wait(w)
+	e.waited = r.waiters.wait(w, e.waited)
 	if ctx.Err() != nil {
 		return nil, notEnded(retrytype.CodeInProgress, "the operation has not ended yet", context.Cause(ctx))
 	}

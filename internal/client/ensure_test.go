@@ -310,6 +310,25 @@ func TestEnsure_WaitersShareTheirPolls(t *testing.T) {
 	})
 }
 
+// For example, one shard is down, or the records are too large to read together.
+func TestEnsure_FailingPollsKeepTheirBackoff(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(m *apptest.Mailer) {
+		var reads atomic.Int64
+		m.Database.Intercept = func(name string, call func() error) error {
+			// After a minute, the polls and the waiter's own reads take turns.
+			if name == "read" && reads.Load() > 0 && reads.Add(1)%2 == 0 {
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+		time.AfterFunc(time.Minute+time.Millisecond, func() { reads.Store(1) })
+
+		wantRetryAfter(m, ensureMail(m, 2*time.Minute+time.Millisecond), retrytype.CodeInProgress)
+		m.AtMost("reads in a minute", reads.Load(), 80)
+	})
+}
+
 func TestEnsure_DoesNotMoveAManualClock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -69,18 +69,23 @@ func (ws *waiters) remove(w *waiter) {
 	}
 }
 
-// wait blocks until w is woken.
-func (ws *waiters) wait(w *waiter) {
+// wait blocks until w is woken. waited is the number of ticks that its caller has waited before, and
+// the result is the new total, so that a needless wake does not restart the backoff.
+func (ws *waiters) wait(w *waiter, waited int) int {
 	clock := ws.client.config.Clock
 
 	ws.mu.Lock()
-	w.waiting, w.since = true, ws.tick
+	w.waiting, w.since = true, ws.tick-waited
 	if ws.stopPolling == nil {
 		ws.stopPolling = worker.Repeat(context.Background(), clock, pollTick, ws.poll)
 	}
 	ws.mu.Unlock()
 
 	clock.Wait(w.woken)
+
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	return ws.tick - w.since
 }
 
 // wake makes the waiters for a record read it again.
