@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -155,6 +156,34 @@ func TestDo_ReportsPermanentErrors(t *testing.T) {
 	x.next("TransactWriteItems", times(50, denied)...)
 	_, err = r.Do(t.Context(), scope("K2"), "other")
 	equal(t, "code without a grant", retrytype.CodeOf(err), retrytype.CodeMisconfigured)
+}
+
+func TestEnsure_ReportsAFailedConditionOrTheResult(t *testing.T) {
+	t.Parallel()
+	_, web := faultyApp(t)
+	web.put("taken")
+	op := operation{
+		Prepare: func(_ context.Context, tx *dynamodb.Tx, in string) error {
+			tx.Add(insert(web.table, in))
+			return nil
+		},
+		Abort: func(context.Context, *dynamodb.Tx, string, *retryproof.Failure) error { return nil },
+	}
+	r := web.define(op)
+
+	_, err := r.Ensure(t.Context(), scope("K1"), "taken")
+	equal(t, "code", retrytype.CodeOf(err), retrytype.CodeStateChanged)
+	equal(t, "outcome", retrytype.OutcomeOf(err), retrytype.NotDone)
+
+	worker := newApp(t, web.sdk, web.table, retryproof.Config{})
+	worker.define(op)
+	var run sync.WaitGroup
+	t.Cleanup(run.Wait)
+	run.Go(func() { _ = worker.Run(t.Context()) })
+
+	result, err := r.Ensure(t.Context(), scope("K1"), "free")
+	check(t, err)
+	equal(t, "result", result, "free")
 }
 
 func TestSubscribe_BlamesAFailedConditionOnItsMessage(t *testing.T) {
