@@ -60,6 +60,8 @@ func (r *Runner[Tx, In, Reply, Out]) Do(
 //
 // Only the call that stores the request applies opts, so a retry never moves [At] or [GiveUpAt]. If Do has
 // stored the request, it keeps the rules of Do. If that frees the key, Ensure starts the request.
+//
+// See https://github.com/retryproof/retryproof/blob/main/docs/library/existing-stack.md.
 func (r *Runner[Tx, In, Reply, Out]) Ensure(
 	ctx context.Context, scope Scope, in In, opts ...StartOption,
 ) (out Out, err error) {

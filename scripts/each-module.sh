@@ -15,5 +15,6 @@ while IFS= read -r mod; do
   fi
   printf '== %s\n' "$directory" >&2
   (cd "$directory" && "$@") </dev/null || rc=1
-done < <(find . -name go.mod -not -path '*/node_modules/*' -not -path '*/testdata/*' -not -path './.retryproof/*' -not -path './bench/*' | LC_ALL=C sort)
+done < <(find . -name go.mod -not -path '*/node_modules/*' -not -path '*/testdata/*' -not -path './.retryproof/*' \
+  -not -path './bench/*' -not -path './examples/engines/*' | LC_ALL=C sort)
 exit "$rc"

@@ -29,6 +29,7 @@
 #   RETRYPROOF_TEST_PATRONI           PostgreSQL binaries for Patroni (only if LIST has patroni)
 #   RETRYPROOF_TEST_REGIONS           two servers for logical replication (only if LIST has regions)
 #   RETRYPROOF_TEST_VITESS            command that controls a Vitess cluster (only if LIST has vitess)
+#   RETRYPROOF_TEST_TEMPORAL          Temporal's development server, from conda-forge (only if LIST has temporal)
 #   RETRYPROOF_TEST_CHROMIUM          path of the Chromium binary (not started)
 #   RETRYPROOF_TEST_INTEROP           lets tests download third-party libraries into bin/
 #
@@ -472,6 +473,26 @@ EOF
   log "nats-server $NATS_VERSION with JetStream on port $port"
 }
 
+# --- Temporal ----------------------------------------------------------------
+
+start_temporal() {
+  local temporal=$dir/temporal/bin/temporal try
+  if ! conda_install temporal temporalio-cli && ! temporal=$(command -v temporal); then
+    missing Temporal "install its CLI, or micromamba"
+    return
+  fi
+  for try in 1 2 3; do
+    free_port
+    "$temporal" server start-dev --headless --ip 127.0.0.1 --port "$port" >"$dir/temporal-server.log" 2>&1 </dev/null &
+    pids+=("$!")
+    if until_true 60 grep -q "Server: .*:$port" "$dir/temporal-server.log"; then break; fi
+    kill "$!" 2>/dev/null || true
+    ((try < 3)) || { log_of "$dir/temporal-server.log" && die "Temporal did not start"; }
+  done
+  export RETRYPROOF_TEST_TEMPORAL=127.0.0.1:$port
+  log "Temporal's development server on port $port"
+}
+
 # --- stripe-mock -------------------------------------------------------------
 
 start_stripe_mock() {
@@ -820,7 +841,7 @@ run_command() {
 
 main() {
   local all=postgres,replica,postgres16,repack,pgbouncer,mysql,mysql84,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd,chromium,interop
-  local service
+  local optional=patroni,vitess,regions,temporal service
   only=$all
   [[ ${1:-} == run ]] || usage
   shift
@@ -832,7 +853,7 @@ main() {
   [[ ${1:-} == -- && $# -ge 2 ]] || usage
   shift
   for service in ${only//,/ }; do
-    [[ ,$all,patroni,vitess,regions, == *,$service,* ]] || die "unknown service $service; choose from $all,patroni,vitess,regions"
+    [[ ,$all,$optional, == *,$service,* ]] || die "unknown service $service; choose from $all,$optional"
   done
 
   trap cleanup EXIT
@@ -863,6 +884,7 @@ main() {
   if wanted patroni RETRYPROOF_TEST_PATRONI; then find_or_install_patroni; fi
   if wanted regions RETRYPROOF_TEST_REGIONS; then start_regions; fi
   if wanted vitess RETRYPROOF_TEST_VITESS; then start_vitess; fi
+  if wanted temporal RETRYPROOF_TEST_TEMPORAL; then start_temporal; fi
   if wanted chromium RETRYPROOF_TEST_CHROMIUM; then find_or_install_chromium; fi
   if wanted interop RETRYPROOF_TEST_INTEROP; then allow_interop; fi
 

@@ -8,6 +8,7 @@
 #   long      the long variants of the Go tests: all seeds, killed processes and real timeouts
 #   services  Go tests on PostgreSQL, NATS, Kafka, RabbitMQ, Valkey, etcd, stripe-mock and AWS emulators
 #   versions  conformance and randomized tests on MySQL 8.4 and the newest PostgreSQL (need micromamba)
+#   engines   the examples for River, Temporal and JetStream, under kills (need micromamba)
 #   browser   Go tests that drive Chromium
 #   interop   Go tests that download third-party libraries and frameworks
 #   race      the race detector for library packages (needs a C compiler)
@@ -23,7 +24,7 @@
 # They start at a random seed and print it. --seed N sets the first seed, and --seeds N their number.
 # vitess and regions need micromamba. A weekly group fails if it cannot run or skips a test.
 #
-# long, versions and the weekly groups set the build tag integration, which adds test files that
+# long, versions, engines and the weekly groups set the build tag integration, which adds test files that
 # need a server or a browser.
 #
 # services, browser and interop imply long; long and race imply go. scripts/services.sh installs
@@ -36,7 +37,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly ALL_GROUPS=go,long,services,versions,browser,interop,race,js,flink,lint
+readonly ALL_GROUPS=go,long,services,versions,engines,browser,interop,race,js,flink,lint
 readonly WEEKLY_GROUPS=seeds,vitess,regions
 readonly SERVERS=postgres,replica,postgres16,repack,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
@@ -93,7 +94,7 @@ parse_arguments() {
   [[ -z ${CI:-} ]] || go_flags+=(-count=1)
   if [[ $groups =~ services|browser|interop ]]; then groups+=,long; fi
   if [[ $groups =~ long|race ]]; then groups+=,go; fi
-  if [[ $groups =~ long|versions|${WEEKLY_GROUPS//,/|} ]]; then tags=integration; fi
+  if [[ $groups =~ long|versions|engines|${WEEKLY_GROUPS//,/|} ]]; then tags=integration; fi
 }
 
 # compile_faster turns off debug information and inlining, unless GOFLAGS has its own -gcflags. That saves
@@ -233,6 +234,16 @@ test_versions() {
     go_test versions -count=1 "-run=^Test($tests)\$" -skip=Store_Conformance/unusual
 }
 
+# These examples have their own workspace, so that no other group compiles the engines' SDKs.
+test_engines() {
+  have micromamba || have temporal || { unavailable engines micromamba; return; }
+
+  # Temporal's server starts here, so that it does not use CPU during the other groups.
+  local wrapper=(scripts/services.sh run --only "postgres,nats,temporal" -- env "GOWORK=$PWD/examples/engines/go.work")
+  echo github.com/retryproof/retryproof/examples/engines >"$tmp/engines"
+  go_test engines -count=1 -parallel=4 # the drills mostly wait
+}
+
 test_js() {
   local status=0
   have node || { unavailable js Node.js; return; }
@@ -366,7 +377,7 @@ tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap cleanup EXIT
 trap 'exit 130' INT
 
-for group in go versions js flink seeds vitess regions lint; do
+for group in go versions engines js flink seeds vitess regions lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed

@@ -69,6 +69,9 @@ jobs:
           - name: MySQL 8.4 and the newest PostgreSQL
             groups: versions
             minutes: 60
+          - name: River, Temporal and JetStream
+            groups: engines
+            minutes: 30
           - name: Flink
             groups: flink
             minutes: 45
@@ -102,7 +105,7 @@ jobs:
           key: groups-${{ strategy.job-index }}-${{ hashFiles('**/go.sum', 'scripts/tool.sh') }}
           restore-keys: groups-${{ strategy.job-index }}-
       - run: apt-get update && apt-get install -y --no-install-recommends bzip2 python3-pip python3-venv
-      - name: Install micromamba, for MySQL 8.4 and the newest PostgreSQL
+      - name: Install micromamba, for MySQL 8.4, the newest PostgreSQL and Temporal
         run: |
           curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
             tar -xj -C /usr/local bin/micromamba

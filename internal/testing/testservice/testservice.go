@@ -36,6 +36,7 @@ const (
 	EnvStripeMock      = "RETRYPROOF_TEST_STRIPE_MOCK"
 	EnvEtcd            = "RETRYPROOF_TEST_ETCD"
 	EnvPatroni         = "RETRYPROOF_TEST_PATRONI"
+	EnvTemporal        = "RETRYPROOF_TEST_TEMPORAL"
 	EnvChromium        = "RETRYPROOF_TEST_CHROMIUM"
 	EnvInterop         = "RETRYPROOF_TEST_INTEROP"
 )
@@ -119,6 +120,12 @@ func Etcd(t testing.TB) string {
 func Patroni(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvPatroni, "Patroni")
+}
+
+// Temporal returns the host and port of Temporal's development server.
+func Temporal(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvTemporal, "Temporal")
 }
 
 // Chromium returns the path of a Chromium binary. As root it needs --no-sandbox.

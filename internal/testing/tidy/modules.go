@@ -17,8 +17,8 @@ func findRootRequirements(r *Repo) {
 }
 
 // findModulePaths reports modules whose path does not match their directory or that are
-// missing from go.work, where they would not be tested. The bench module stays outside, so that
-// the libraries it compares do not raise the versions of our dependencies.
+// missing from go.work, where they would not be tested. The modules bench and examples/engines stay
+// outside, so that their libraries do not raise the versions of our dependencies.
 func findModulePaths(r *Repo) {
 	work, _ := fs.ReadFile(r.FS, "go.work") // without it, every module is reported
 	listed := strings.Fields(string(work))
@@ -26,7 +26,8 @@ func findModulePaths(r *Repo) {
 		if want := "module " + path.Join(rootModule, f.Dir); !slices.Contains(f.Lines, want) {
 			r.report(f, 1, "the line %q is missing", want)
 		}
-		if f.Dir != "." && f.Dir != "bench" && !slices.Contains(listed, "./"+f.Dir) {
+		exempt := f.Dir == "." || f.Dir == "bench" || f.Dir == "examples/engines"
+		if !exempt && !slices.Contains(listed, "./"+f.Dir) {
 			r.report(f, 1, "go.work does not list this module")
 		}
 	}

@@ -1,0 +1,98 @@
+// Package payout holds what the three programs share: the operation that pays, and their settings.
+package payout
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/retryproof/retryproof"
+)
+
+// Payout is the operation's input.
+type Payout struct {
+	ID    string // the business ID, which is the idempotency key
+	Cents int64
+}
+
+// Transfer is the bank's record of a payout.
+type Transfer struct {
+	ID        string
+	Reference string
+	Payout    string
+	Cents     int64
+}
+
+// Runner pays, and returns the ID of the bank's transfer.
+type Runner = retryproof.Runner[pgx.Tx, Payout, Transfer, string]
+
+func define(client *retryproof.Client[pgx.Tx], bank bank) (*Runner, error) {
+	return retryproof.Define(client, "payout", retryproof.Operation[pgx.Tx, Payout, Transfer, string]{
+		Call:      bank.send,
+		Repeat:    retryproof.Never(), // the bank takes no idempotency keys
+		Lookup:    bank.find,
+		SearchLag: 5 * time.Second, // for the emulator; a real provider needs far more
+		Reference: func(t Transfer) string { return t.ID },
+		Commit:    markPaid,
+	})
+}
+
+func markPaid(ctx context.Context, tx pgx.Tx, p Payout, t Transfer) (string, error) {
+	_, err := tx.Exec(ctx, "INSERT INTO paid (payout, transfer) VALUES ($1, $2)", p.ID, t.ID)
+	return t.ID, err
+}
+
+type bank struct {
+	url  string
+	http *http.Client
+}
+
+func (b bank) send(ctx context.Context, key string, p Payout) (t Transfer, _ error) {
+	body, err := json.Marshal(Transfer{Reference: key, Payout: p.ID, Cents: p.Cents})
+	if err != nil {
+		return t, err
+	}
+
+	status, err := b.do(ctx, http.MethodPost, "/transfers", bytes.NewReader(body), &t)
+	if status == http.StatusUnprocessableEntity {
+		return t, &retryproof.Failure{Code: "declined", Conclusive: true} // the bank declines this amount every time
+	}
+	return t, err
+}
+
+func (b bank) find(ctx context.Context, key string, _ Payout) (Transfer, error) {
+	var found []Transfer
+	if _, err := b.do(ctx, http.MethodGet, "/transfers?reference="+key, nil, &found); err != nil {
+		return Transfer{}, err
+	}
+	if len(found) == 0 {
+		return Transfer{}, retryproof.ErrNotAtProvider
+	}
+	if len(found) > 1 {
+		return Transfer{}, &retryproof.MismatchError{Reference: found[1].ID, Detail: "the bank has several transfers"}
+	}
+	return found[0], nil
+}
+
+func (b bank) do(ctx context.Context, method, path string, body io.Reader, reply any) (status int, _ error) {
+	request, err := http.NewRequestWithContext(ctx, method, b.url+path, body)
+	if err != nil {
+		return 0, err
+	}
+	response, err := b.http.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = response.Body.Close() }()
+
+	if response.StatusCode != http.StatusOK {
+		return response.StatusCode, fmt.Errorf("the bank responded with %s", response.Status)
+	}
+	return response.StatusCode, json.NewDecoder(response.Body).Decode(reply)
+}
