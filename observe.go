@@ -22,7 +22,8 @@ type Observation struct {
 	// extend.Observe document their own components and events.
 	Component string
 
-	// Name is the name of the [Operation] or subscription that the observation is about, if any.
+	// Name is the name of the [Operation] or subscription that the observation is about, if any. For
+	// "outbox" it is the name of the [Topic], which is empty for the default topic.
 	Name string
 
 	// Event names what happened, as a metric label. When Component is "once" (a call to [Once]) or

@@ -81,7 +81,7 @@ const (
 	// settled by hand, and can no longer be called.
 	DismissFailure Kind = control.DismissFailure
 
-	// Redrive is the action that retries a dead letter: an unsent event returns to the outbox, and
+	// Redrive is the action that retries a dead letter: an unsent event returns to its topic's outbox, and
 	// an unhandled message is passed to its subscription's handler again. It needs Command.Force if
 	// the message is too old to be deduplicated, or has no type.
 	Redrive Kind = control.Redrive

@@ -135,8 +135,12 @@ type Status struct {
 
 	// SubscriptionLags is the number of unhandled messages of each subscription that this process defines,
 	// by name. Without a broker, it also has the subscriptions that no process has run for 10 minutes.
-	// It is nil if ConsumerLag is -1.
+	// It omits the subscriptions of a topic whose lag is not known.
 	SubscriptionLags map[string]int64 `json:"subscription_lags,omitempty"`
+
+	// Topics divides the numbers of events, messages and dead letters by topic, in order of name. The
+	// default topic is always first. It includes the topics that this process does not define.
+	Topics []TopicStatus `json:"topics"`
 
 	// FailingTasks names the background tasks of this process whose every run has failed for at
 	// least a minute.
@@ -154,6 +158,16 @@ type Status struct {
 	// NotRunning lists the queues that have work, but that no process has run for five minutes. Either
 	// Client.Run is not called, or not in a program that defines them.
 	NotRunning []string `json:"not_running,omitempty"`
+}
+
+// TopicStatus is one topic's share of the fields of [Status] that have the same names.
+type TopicStatus struct {
+	Name              string    `json:"name"` // as passed to retryproof.Client.Topic; empty for the default topic
+	OutboxEvents      int64     `json:"outbox_events"`
+	OldestEventAt     time.Time `json:"oldest_event_at,omitzero"`
+	OutboxDeadLetters int64     `json:"outbox_dead_letters"`
+	InboxDeadLetters  int64     `json:"inbox_dead_letters"`
+	ConsumerLag       int64     `json:"consumer_lag"` // -1 if its broker fails, or this process lacks the topic
 }
 
 // Status returns the service's current numbers of unknown outcomes, conflicts, dead letters and
@@ -188,6 +202,12 @@ func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string
 	}
 	if a.service.Detached {
 		s.ConsumerLag, s.SubscriptionLags = -1, nil
+	}
+	for _, topic := range parts.Topics {
+		if a.service.Detached {
+			topic.ConsumerLag = -1
+		}
+		s.Topics = append(s.Topics, TopicStatus(topic))
 	}
 	s.NotRunning, err = a.service.NotRunning(ctx, parts.Topics)
 	if err != nil {

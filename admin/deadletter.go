@@ -12,18 +12,25 @@ import (
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/inbox"
+	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/outbox"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
 // DeadLetter is an event that could not be sent, or a message that could not be handled.
 type DeadLetter struct {
 	// ID identifies the dead letter as a target of [Redrive] or [Discard]. It consists of the
-	// subscription's name, a slash and a percent-encoded key.
+	// subscription's name, a slash and a percent-encoded key. For an unsent event the name is empty, or
+	// "topic:NAME" if the event belongs to a named topic.
 	ID string `json:"id"`
 
 	// Subscription names the subscription that could not handle the message. It is empty for an
 	// event that the outbox could not send.
 	Subscription string `json:"subscription,omitempty"`
+
+	// Topic is the topic that the event was published to, or that the subscription reads. It is empty for
+	// the default topic.
+	Topic string `json:"topic,omitempty"`
 
 	Type  string `json:"type"`
 	Group string `json:"group"`
@@ -41,7 +48,8 @@ type DeadLetter struct {
 	Message retryproof.Message `json:"-"`
 }
 
-// DeadLetters lists the dead letters of the outbox and then of each subscription, oldest first.
+// DeadLetters lists the dead letters of each topic's outbox and then of each subscription, oldest
+// first. The Filter.Name "topic:NAME" selects the unsent events of a named topic.
 func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], error) {
 	f, err := a.withStoredName(ctx, "subscription", f)
 	if err != nil {
@@ -54,42 +62,73 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
+	stored, err := manifest.Load(ctx, a.service.DB, a.service.Name)
+	if err != nil {
+		return Page[DeadLetter]{}, err
+	}
+
 	if f.Name != "" {
-		err = a.addDeadLetters(ctx, p, f.Name)
+		err = a.addDeadLetters(ctx, p, stored, f.Name)
 		return p.Page, err
 	}
-	// Continue with the subscription at which the previous page ended. The empty name, which comes
-	// first, stands for the outbox.
+	// Continue with the outbox or subscription at which the previous page ended. The empty name, which
+	// comes first, stands for the default topic's outbox.
 	for name := p.last.Name; ; {
-		err = a.addDeadLetters(ctx, p, name)
+		err = a.addDeadLetters(ctx, p, stored, name)
 		if err != nil || p.Next != "" {
 			return p.Page, err
 		}
-		name, err = inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, name)
+		name, err = a.nextWithDeadLetters(ctx, name)
 		if name == "" { // no further subscription has any, or the query has failed
 			return p.Page, err
 		}
 	}
 }
 
-// addDeadLetters adds the dead letters of a subscription to the page, until that is full or none are
-// left. The empty name stands for the outbox.
-func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscription string) error {
+// nextWithDeadLetters returns the name of the next outbox or subscription that has dead letters, or "".
+func (a *Admin) nextWithDeadLetters(ctx context.Context, after string) (string, error) {
+	afterTopic, isOutbox := control.CutOutboxName(after)
+	if !isOutbox {
+		return inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, after)
+	}
+
+	topics, err := outbox.TopicsWithDeadLetters(ctx, a.service.DB, a.service.Name)
+	if err != nil {
+		return "", err
+	}
+	for _, topic := range topics {
+		if topic > afterTopic {
+			return control.OutboxName(topic), nil
+		}
+	}
+	return inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, "")
+}
+
+// addDeadLetters adds dead letters to the page, until that is full or none are left. name is that of
+// a subscription, or a control.OutboxName.
+func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], stored *manifest.Manifest, name string) error {
+	var subscription string
+	topic, isOutbox := control.CutOutboxName(name)
+	if !isOutbox {
+		subscription, topic = name, stored.Queue(manifest.Subscription, name).Topic
+	}
+
 	for {
 		// Continue after the last row that was examined, if it belongs to this subscription. Each
 		// p.offer advances p.last.
 		var after *control.DeadLetter
-		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == subscription && !p.last.At.IsZero() {
+		if id, err := url.PathUnescape(p.last.ID); err == nil && p.last.Name == name && !p.last.At.IsZero() {
 			after = &control.DeadLetter{ID: id, At: p.last.At}
 		}
 
-		rows, err := a.service.DeadLetters(ctx, subscription, after, engine.ScanPage)
+		rows, err := a.service.DeadLetters(ctx, name, after, engine.ScanPage)
 		for _, d := range rows {
 			message := publicMessage(d.Message)
 			item := DeadLetter{
 				Message:      message,
-				ID:           subscription + "/" + url.PathEscape(d.ID),
+				ID:           name + "/" + url.PathEscape(d.ID),
 				Subscription: subscription,
+				Topic:        topic,
 				Type:         retrytype.EscapeID(message.Type),
 				Group:        retrytype.EscapeID(message.Group),
 				Body:         codec.Display(message.Body),
@@ -97,8 +136,8 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], subscr
 				Reason:       d.Reason,
 				At:           d.At,
 			}
-			texts := append(p.searchable(message.Body), item.ID, message.ID, item.Type, item.Reason)
-			if !p.offer(item, cursor{Name: subscription, At: d.At, ID: url.PathEscape(d.ID)}, texts...) {
+			texts := append(p.searchable(message.Body), item.ID, message.ID, item.Topic, item.Type, item.Reason)
+			if !p.offer(item, cursor{Name: name, At: d.At, ID: url.PathEscape(d.ID)}, texts...) {
 				return err
 			}
 		}

@@ -30,6 +30,7 @@ type Task struct {
 	//	consume:<subscription>  handles messages
 	//	schedule:<name>         runs a job of Client.Every
 	//
+	// A named topic has its own "relay:<topic>" and "membership:<topic>".
 	// On a sharded database, most have a copy for each shard, such as "relay@shop:-80".
 	Name string
 

@@ -59,7 +59,11 @@ var (
 	deadLetters = table[admin.DeadLetter]{
 		[]any{"id", "from", "type", "attempts", "since", "reason"},
 		func(d admin.DeadLetter) []any {
-			return []any{d.ID, cmp.Or(d.Subscription, "outbox"), d.Type, d.Attempts, stamp(d.At), d.Reason}
+			from := cmp.Or(d.Subscription, "outbox")
+			if d.Topic != "" {
+				from += " (topic " + d.Topic + ")"
+			}
+			return []any{d.ID, from, d.Type, d.Attempts, stamp(d.At), d.Reason}
 		},
 	}
 	actions = table[admin.Action]{
@@ -204,8 +208,28 @@ func (*statusCommand) Run(ctx context.Context, c *Command, out cli.Output) error
 		for _, queue := range s.NotRunning {
 			t.Row("no process runs", queue)
 		}
-		return errors.Join(t.Flush(), printQueues(out, overview.Queues))
+		return errors.Join(t.Flush(), printTopics(out, s.Topics), printQueues(out, overview.Queues))
 	})
+}
+
+// printTopics prints nothing for a service that has only the default topic.
+func printTopics(out cli.Output, topics []admin.TopicStatus) error {
+	if len(topics) < 2 {
+		return nil
+	}
+
+	fmt.Fprintln(out.Stdout)
+	t := cli.NewTable(out.Stdout)
+	t.Row("topic", "unsent", "oldest", "unhandled", "dead letters")
+	for _, topic := range topics {
+		unhandled := "?"
+		if topic.ConsumerLag >= 0 {
+			unhandled = strconv.FormatInt(topic.ConsumerLag, 10)
+		}
+		t.Row(cmp.Or(topic.Name, "(default)"), topic.OutboxEvents, stamp(topic.OldestEventAt), unhandled,
+			topic.OutboxDeadLetters+topic.InboxDeadLetters)
+	}
+	return t.Flush()
 }
 
 func printQueues(out cli.Output, queues []*control.Queue) error {
