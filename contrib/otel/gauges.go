@@ -2,6 +2,7 @@ package retryotel
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -17,46 +18,54 @@ type gauge struct {
 	value            int64
 }
 
-// gauges converts a service's status, such as its outbox backlog, to gauge readings. The gauge
+// gauges converts a service's status, such as its unknown outcomes, to gauge readings. The gauge
 // retryproof.status.up must come first, because only the first one is reported when the status
 // query fails.
 func (o *observer) gauges(s admin.Status) []gauge {
-	age := func(t time.Time) int64 {
-		if t.IsZero() {
-			return 0
-		}
-		return max(0, int64(o.client.Clock.Now().Sub(t).Seconds()))
-	}
-
 	return []gauge{
 		{"retryproof.status.up", "", "1 if the other retryproof gauges could be read from the database, else 0.", 1},
 		{"retryproof.unknown.outcomes", "", "External calls whose outcome is unknown; a lower bound above 1,000.", s.Unknown},
-		{"retryproof.unknown.oldest_age", "s", "Age of the oldest external call whose outcome is unknown, or 0.", age(s.OldestUnknownAt)},
+		{"retryproof.unknown.oldest_age", "s", "Age of the oldest external call whose outcome is unknown, or 0.", o.age(s.OldestUnknownAt)},
 		{"retryproof.work.held", "", "External calls that are not made because the database may have lost commits.", s.Held},
 		{"retryproof.work.failed", "", "Started operations that have failed and await an operator's review.", s.Failed},
-		{"retryproof.work.oldest_waiting_age", "s", "How long the most overdue external call has been due, or 0.", age(s.OldestWaitingAt)},
-		{"retryproof.work.oldest_retrying_age", "s", "How long the oldest work that is being retried has been failing, or 0.", age(s.OldestRetryingAt)},
+		{"retryproof.work.oldest_waiting_age", "s", "How long the most overdue external call has been due, or 0.", o.age(s.OldestWaitingAt)},
+		{"retryproof.work.oldest_retrying_age", "s", "How long the oldest work that is being retried has been failing, or 0.", o.age(s.OldestRetryingAt)},
 		{"retryproof.tasks.failing", "", "Background tasks of this process that have failed for a minute.", int64(len(s.FailingTasks))},
 		{"retryproof.queues.failing", "", "Kinds of work whose every attempt in this process fails.", int64(len(s.FailingQueues))},
 		{"retryproof.queues.not_running", "", "Kinds of unfinished work that no process runs.", int64(len(s.NotRunning))},
 		{"retryproof.conflicts", "", "External calls whose recorded outcome is contradicted by other evidence and " +
 			"awaits an operator's review.", s.Conflicts},
+	}
+}
+
+// topicGauges is like [observer.gauges] for the gauges that each topic has.
+func (o *observer) topicGauges(s admin.TopicStatus) []gauge {
+	return []gauge{
 		{"retryproof.outbox.waiting", "", "Outbox events that are committed but not yet sent to the queue.", s.OutboxEvents},
 		{"retryproof.outbox.oldest_event_age", "s", "Age of the oldest unsent outbox event, " +
-			"or 0 if there is none.", age(s.OldestEventAt)},
+			"or 0 if there is none.", o.age(s.OldestEventAt)},
 		{"retryproof.outbox.dead_letters", "", "Outbox events that could not be sent and were dead-lettered.", s.OutboxDeadLetters},
 		{"retryproof.inbox.dead_letters", "", "Messages that could not be handled and were dead-lettered.", s.InboxDeadLetters},
 	}
 }
 
+// age returns the seconds since t, or 0 if t is zero.
+func (o *observer) age(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(0, int64(o.client.Clock.Now().Sub(t).Seconds()))
+}
+
 // registerGauges creates the gauges of the service's status, and a callback that reads them from
 // source for each collection. The readings and the instruments are matched by their position in
-// [observer.gauges].
+// [observer.gauges], followed by [observer.topicGauges].
 func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error {
 	var instruments []metric.Int64Observable
 	var observables []metric.Observable
 	// An empty status suffices, because only the names, units and descriptions are used here.
-	for _, g := range o.gauges(admin.Status{}) {
+	ofService := o.gauges(admin.Status{})
+	for _, g := range slices.Concat(ofService, o.topicGauges(admin.TopicStatus{})) {
 		instrument, err := meter.Int64ObservableGauge(g.name, metric.WithUnit(g.unit), metric.WithDescription(g.help))
 		if err != nil {
 			return err
@@ -80,6 +89,15 @@ func (o *observer) registerGauges(meter metric.Meter, source *admin.Admin) error
 
 		for i, g := range o.gauges(status) {
 			out.ObserveInt64(instruments[i], g.value, labels)
+		}
+		for _, topic := range status.Topics {
+			options := []metric.ObserveOption{labels}
+			if topic.Name != "" {
+				options = append(options, metric.WithAttributes(attribute.String("topic", topic.Name)))
+			}
+			for i, g := range o.topicGauges(topic) {
+				out.ObserveInt64(instruments[len(ofService)+i], g.value, options...)
+			}
 		}
 		for name, lag := range status.SubscriptionLags {
 			out.ObserveInt64(waiting, lag, labels, metric.WithAttributes(attribute.String("name", name)))

@@ -14,11 +14,13 @@
 //	retryproof_queues_failing                   of this process only
 //	retryproof_queues_not_running
 //	retryproof_conflicts
-//	retryproof_outbox_waiting
-//	retryproof_outbox_oldest_event_age_seconds
-//	retryproof_outbox_dead_letters
+//	retryproof_outbox_waiting                   by topic
+//	retryproof_outbox_oldest_event_age_seconds  by topic
+//	retryproof_outbox_dead_letters              by topic
 //	retryproof_inbox_waiting                    by name; see admin.Status.SubscriptionLags
-//	retryproof_inbox_dead_letters
+//	retryproof_inbox_dead_letters               by topic
+//
+// The label topic is the name of a retryproof.Topic. The default topic's series lack it.
 //
 // Every metric has the labels retryproof_service, which is retryproof.Config.Service, and
 // retryproof_installation, the ID of the database. All processes of a service in one environment share

@@ -130,7 +130,13 @@ func (s *shop) collect() map[string]float64 {
 		}
 		switch data := m.Data.(type) {
 		case metricdata.Gauge[int64]:
-			values[m.Name] = float64(data.DataPoints[0].Value)
+			for _, p := range data.DataPoints {
+				series := m.Name
+				if topic, ok := p.Attributes.Value("topic"); ok {
+					series += " topic=" + topic.AsString()
+				}
+				values[series] = float64(p.Value)
+			}
 		case metricdata.Sum[int64]:
 			for _, p := range data.DataPoints {
 				values[name(p.Attributes)] = float64(p.Value)
@@ -172,6 +178,34 @@ func TestMetrics_HaveBoundedLabels(t *testing.T) {
 	} {
 		if got[name] != want {
 			t.Errorf("%s: got %v, want %v", name, got[name], want)
+		}
+	}
+}
+
+func TestGauges_ShowEachTopic(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	q, err := queuememory.New(s.clock, queuememory.Config{})
+	s.must(err)
+	audit, err := s.client.Topic("audit", q)
+	s.must(err)
+	s.must(s.client.Transact(t.Context(), func(ctx context.Context, tx *store.Tx) error {
+		return audit.Publish(ctx, tx, retryproof.Event{}, retryproof.Event{})
+	}))
+	s.clock.Advance(time.Minute)
+	s.request(0)
+
+	got := s.collect()
+	for name, want := range map[string]float64{
+		"retryproof.outbox.waiting":                      1,
+		"retryproof.outbox.oldest_event_age":             0,
+		"retryproof.outbox.waiting topic=audit":          2,
+		"retryproof.outbox.oldest_event_age topic=audit": 60,
+		"retryproof.outbox.dead_letters topic=audit":     0,
+		"retryproof.inbox.dead_letters topic=audit":      0,
+	} {
+		if value, ok := got[name]; !ok || value != want {
+			t.Errorf("%s: got %v (exported: %v), want %v", name, value, ok, want)
 		}
 	}
 }

@@ -100,11 +100,11 @@ groups:
           runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkRetrying.md
 
       - alert: RetryproofOutboxBacklog
-        expr: max by (retryproof_service, retryproof_installation) (retryproof_outbox_oldest_event_age_seconds) > 60
+        expr: max by (retryproof_service, retryproof_installation, topic) (retryproof_outbox_oldest_event_age_seconds) > 60
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "The oldest unpublished outbox event is {{ $value | humanizeDuration }} old"
+          summary: "The oldest unpublished outbox event{{ with $labels.topic }} of the topic {{ . }}{{ end }} is {{ $value | humanizeDuration }} old"
           runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofOutboxBacklog.md
 
       - alert: RetryproofQueueNotRunning
@@ -136,11 +136,11 @@ groups:
 
       - alert: RetryproofDeadLetters
         expr: |
-          max by (retryproof_service, retryproof_installation) (retryproof_outbox_dead_letters + retryproof_inbox_dead_letters) > 0
+          max by (retryproof_service, retryproof_installation, topic) (retryproof_outbox_dead_letters + retryproof_inbox_dead_letters) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} dead letters need operator attention"
+          summary: "{{ $value }} dead letters{{ with $labels.topic }} of the topic {{ . }}{{ end }} need operator attention"
           runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofDeadLetters.md
 
       - alert: RetryproofConsumerStalled

@@ -81,6 +81,23 @@ tests:
           - {labels: '{alertname="RetryproofOutcomeUnknown"}', value: 1}
           - {labels: '{alertname="RetryproofOutboxBacklog"}', value: 1}
 
+  - name: an alert about events names their topic
+    interval: 1m
+    input_series:
+      - {series: 'retryproof_status_up{retryproof_service="shop"}', values: '1x10'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{retryproof_service="shop"}', values: '0x10'}
+      - {series: 'retryproof_outbox_oldest_event_age_seconds{retryproof_service="shop",topic="audit"}', values: '0+60x10'}
+      - {series: 'retryproof_outbox_dead_letters{retryproof_service="shop"}', values: '0x10'}
+      - {series: 'retryproof_inbox_dead_letters{retryproof_service="shop"}', values: '0x10'}
+      - {series: 'retryproof_outbox_dead_letters{retryproof_service="shop",topic="payments"}', values: '0x10'}
+      - {series: 'retryproof_inbox_dead_letters{retryproof_service="shop",topic="payments"}', values: '1x10'}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RetryproofOutboxBacklog",topic="audit"}', value: 1}
+          - {labels: '{alertname="RetryproofDeadLetters",topic="payments"}', value: 1}
+
   - name: a conflict is not a dead letter, and a short delay is no backlog
     interval: 1m
     input_series:
