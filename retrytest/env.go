@@ -17,7 +17,7 @@ import (
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/unwrap"
-	"github.com/retryproof/retryproof/queue/memory"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -39,13 +39,15 @@ type environment struct {
 	control  *control.Service
 	clock    *manualClock
 	recorder *recorder
+	topics   *topics
 }
 
 // New returns an environment whose keys, jobs, events and schedules are separate from those of every
 // other, so parallel tests can share db. It does not delete its rows, so use a test database.
 //
 // At most one config is allowed. Its Service and Queue are replaced, and its Clock only sets the time
-// at which the test begins. Its Logger defaults to the test's output.
+// at which the test begins. Its Logger defaults to the test's output. Each retryproof.Topic gets an
+// in-memory queue too, so the queue that the application passes is not used, and may be nil.
 func New[Tx any](t testing.TB, db store.Transactor[Tx], config ...retryproof.Config) *Env[Tx] {
 	t.Helper()
 	e, settings := newEnvironment(t, config)
@@ -71,12 +73,11 @@ func newEnvironment(t testing.TB, config []retryproof.Config) (*environment, ret
 
 	start := cmp.Or(settings.Clock, clock.System()).Now()
 	e := &environment{t: t, clock: &manualClock{Clock: clock.System(), now: start}}
-	messages, err := memory.New(e.clock, memory.Config{})
-	e.must(err)
-	e.recorder = &recorder{Queue: messages, t: t}
+	e.recorder = &recorder{t: t}
+	e.topics = &topics{clock: e.clock}
 
 	settings.Service = uniqueService()
-	settings.Queue = e.recorder
+	settings.Queue = e.topics.open("")
 	settings.Clock = e.clock
 	if settings.Logger == nil {
 		settings.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
@@ -91,6 +92,7 @@ func (e *environment) attach(service *control.Service, tasks func() []extend.Tas
 	e.control, e.tasks = service, tasks
 	service.Manifest.Off = true
 	service.Recorder = e.recorder
+	service.TopicQueue = func(name string) queue.Queue { return e.topics.open(name) }
 	service.NoWaiting = true
 	tasks() // from here on, the client starts no background work by itself
 }
@@ -144,12 +146,12 @@ func (e *environment) runEachTask(prefix string) (busy []string) {
 		}
 
 		// A subscriber's task leaves failed messages out of n, so also watch the number of deliveries.
-		delivered := e.recorder.Stats().Delivered
+		delivered := e.topics.delivered()
 		n, err := task.RunOnce(e.t.Context())
 		if err != nil {
 			e.recorder.fail(task.Name, err)
 		}
-		if n > 0 || e.recorder.Stats().Delivered > delivered {
+		if n > 0 || e.topics.delivered() > delivered {
 			busy = append(busy, task.Name)
 		}
 	}
@@ -198,8 +200,10 @@ func (e *environment) nextStop(end time.Time, pause time.Duration) time.Time {
 		}
 	}
 
-	if due, ok := e.recorder.NextDue(); ok {
-		include(due)
+	for _, topic := range e.topics.all() {
+		if due, ok := topic.NextDue(); ok {
+			include(due)
+		}
 	}
 	states := []scheduler.State{scheduler.Waiting, scheduler.Scheduled, scheduler.Retrying, scheduler.Running}
 	for _, source := range e.control.Scheduler.Sources() {

@@ -22,6 +22,7 @@ import (
 // retries.
 type intent struct {
 	message queue.Message
+	topic   string        // of the message
 	request *http.Request // the HTTP request under test; nil if the intent is a message
 	body    []byte
 
@@ -52,7 +53,7 @@ func newIntent(c testCase) (i *intent, err error) {
 	if c.Message != nil {
 		m := c.Message(key)
 		m.ID, m.Group = cmp.Or(m.ID, key), cmp.Or(m.Group, key)
-		return &intent{message: m}, nil
+		return &intent{message: m, topic: c.Topic}, nil
 	}
 
 	r := c.Request(key)
@@ -73,7 +74,7 @@ func (i *intent) deliver(to *replica) (final bool) {
 		return false
 	}
 	if i.request == nil {
-		to.world.fail(to.world.queue.Send(to.ctx, i.message))
+		to.world.fail(i.send(to))
 		return true
 	}
 
@@ -92,6 +93,14 @@ func (i *intent) deliver(to *replica) (final bool) {
 	faulted := len(to.world.plan) > 0
 	to.world.fail(i.check(got, faulted)) // a nil error records nothing
 	return true
+}
+
+func (i *intent) send(to *replica) error {
+	topic, err := to.world.topics.find(i.topic)
+	if err != nil {
+		return fmt.Errorf("Case.Topic: %w", err)
+	}
+	return topic.Queue.Send(to.ctx, i.message)
 }
 
 // requestContext is the context that the handler receives. It ends when the simulated process

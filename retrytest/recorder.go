@@ -2,6 +2,7 @@ package retrytest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,9 +15,9 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/entropy"
 	sagastep "github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/queue"
-	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -78,16 +79,50 @@ func (e *environment) inputType(name string) reflect.Type {
 }
 
 // Published returns the committed events of the given types, by default all, in the order in which
-// they were published. It runs no subscriber.
+// they were published. It covers every topic, and runs no subscriber.
 func (e *Env[Tx]) Published(types ...string) []retryproof.Event {
 	e.env.t.Helper()
-	return e.env.published(types)
+	return e.env.published(e.env.topics.all(), types)
+}
+
+// PublishedTo is like [Env.Published] for one topic. The default topic has the empty name. The test
+// fails if the topic is not defined.
+func (e *Env[Tx]) PublishedTo(name string, types ...string) []retryproof.Event {
+	e.env.t.Helper()
+	return e.env.published([]*topic{e.env.topic(name)}, types)
+}
+
+// Send puts messages on a topic as another producer would, and [Env.Drain] delivers them. The default
+// topic has the empty name. A message's ID defaults to a random one, and its group to the ID. The test
+// fails if the topic is not defined.
+func (e *Env[Tx]) Send(name string, messages ...queue.Message) {
+	e.env.t.Helper()
+	e.env.send(name, messages)
+}
+
+func (e *environment) send(name string, messages []queue.Message) {
+	e.t.Helper()
+	to := e.topic(name)
+	e.drain("relay") // this creates the subscriptions, which would otherwise miss the messages
+
+	for _, m := range messages {
+		m.ID = cmp.Or(m.ID, entropy.Token(entropy.System()))
+		m.Group = cmp.Or(m.Group, m.ID)
+		e.must(to.Queue.Send(e.t.Context(), m))
+	}
+}
+
+func (e *environment) topic(name string) *topic {
+	e.t.Helper()
+	found, err := e.topics.find(name)
+	e.must(err)
+	return found
 }
 
 // published implements [Env.Published]. The recorder has every event that was passed to Publish, even
-// in a transaction that rolled back. So this runs the relay, and keeps the events that have reached
-// the queue.
-func (e *environment) published(types []string) []retryproof.Event {
+// in a transaction that rolled back. So this runs the relays, and keeps the events that have reached
+// the queue of one of the topics.
+func (e *environment) published(topics []*topic, types []string) []retryproof.Event {
 	e.t.Helper()
 	e.drain("relay") // only committed events reach the queue
 
@@ -98,18 +133,21 @@ func (e *environment) published(types []string) []retryproof.Event {
 	// Match each sent message with one recorded event. A retried transaction publishes the same events
 	// again, and only its last run has committed, so go through the events from newest to oldest.
 	var events []retryproof.Event
-	unmatched := slices.Clone(r.sent)
+	unmatched := map[string][]queue.Message{}
+	for _, topic := range topics {
+		unmatched[topic.name] = topic.sentMessages()
+	}
 	for _, event := range slices.Backward(r.events) {
 		id := e.control.DB.ID().Name(event.ID)
-		i := slices.IndexFunc(unmatched, func(m queue.Message) bool {
+		i := slices.IndexFunc(unmatched[event.topic], func(m queue.Message) bool {
 			return m.ID == id && m.Type == event.Type && bytes.Equal(m.Body, event.Body)
 		})
 		if i < 0 {
 			continue
 		}
-		unmatched = slices.Delete(unmatched, i, i+1)
+		unmatched[event.topic] = slices.Delete(unmatched[event.topic], i, i+1)
 		if len(types) == 0 || slices.Contains(types, event.Type) {
-			events = append(events, retryproof.Event(event))
+			events = append(events, retryproof.Event(event.Event))
 		}
 	}
 	slices.Reverse(events)
@@ -125,16 +163,19 @@ func (e *Env[Tx]) Errors() error {
 	return errors.Join(r.errs...)
 }
 
-// recorder is the queue, the observer and the control.Recorder of an [Env].
+// recorder is the observer and the control.Recorder of an [Env].
 type recorder struct {
-	*memory.Queue
 	t testing.TB
 
 	mu     sync.Mutex
 	starts []recordedStart // committed or not
-	events []core.Event    // committed or not
-	sent   []queue.Message
+	events []recordedEvent // committed or not
 	errs   []error
+}
+
+type recordedEvent struct {
+	core.Event
+	topic string
 }
 
 type recordedStart struct {
@@ -164,20 +205,13 @@ func (r *recorder) startsOf(name string) []recordedStart {
 	return slices.DeleteFunc(slices.Clone(r.starts), func(s recordedStart) bool { return s.name != name })
 }
 
-func (r *recorder) Published(events []core.Event) {
+func (r *recorder) Published(topic string, events []core.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, event := range events {
 		event.Body = bytes.Clone(event.Body) // the application may reuse its buffer
-		r.events = append(r.events, event)
+		r.events = append(r.events, recordedEvent{Event: event, topic: topic})
 	}
-}
-
-func (r *recorder) Send(ctx context.Context, messages ...queue.Message) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.sent = append(r.sent, messages...)
-	return r.Queue.Send(ctx, messages...)
 }
 
 // Observe implements retryproof.Observer.

@@ -47,7 +47,8 @@
 // by their effect on the totals that Case.Count returns, and an Operation.Call that bypasses it
 // fails the test. A crash cancels the request's context, fails all further calls of the Process and
 // discards the response, but it cannot stop goroutines or reset global variables. Events pass
-// through an in-memory queue. time.Now advances by only a second between attempts.
+// through an in-memory queue for each topic, which replaces the one that is passed to Client.Topic.
+// time.Now advances by only a second between attempts.
 package retrytest
 
 import (
@@ -85,6 +86,9 @@ type Case[Tx any] struct {
 	// for each unique key that the test generates. The message's ID and group default to key.
 	Message func(key string) queue.Message
 
+	// Topic names the retryproof.Topic on which Message arrives. Defaults to the default topic.
+	Topic string
+
 	// Webhook builds the request with which a provider announces the outcome of a call, as after a
 	// retryproof.WaitError. key is what Operation.Call has received. It is called for every call that has
 	// ended without an outcome, and returns nil if the provider has nothing to announce for that key.
@@ -99,7 +103,7 @@ type Case[Tx any] struct {
 
 	// Want is the change that one request should cause in each total that Count returns. A total that
 	// is not listed should grow by 1. A key such as "event:order.placed" checks the number of distinct
-	// published events of that type.
+	// published events of that type, on all topics.
 	Want Counts
 
 	// Status is the HTTP status expected of the final response. Defaults to any 2xx or 3xx. The test
@@ -142,6 +146,7 @@ func Run[Tx any](t testing.TB, db store.Transactor[Tx], c Case[Tx]) {
 	untyped.Case = Case[any]{
 		Request:              c.Request,
 		Message:              c.Message,
+		Topic:                c.Topic,
 		Webhook:              c.Webhook,
 		Count:                c.Count,
 		Want:                 c.Want,

@@ -17,6 +17,7 @@ import (
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/unwrap"
+	"github.com/retryproof/retryproof/queue"
 )
 
 const (
@@ -60,11 +61,7 @@ func runScenario(ctx context.Context, c testCase, seq sequence) ([]step, error) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	w, err := newWorld(seq)
-	if err != nil {
-		return nil, err
-	}
-
+	w := newWorld(seq)
 	c.Config.Service = uniqueService()
 	s := &scenario{testCase: c, world: w}
 	w.ignored = c.IgnoreFields
@@ -94,9 +91,11 @@ func (s *scenario) run(ctx context.Context) error {
 
 	s.note("the process restarts; the request or message and all its events are delivered again")
 	s.current.crash()
-	for _, event := range s.events() {
-		if err := s.queue.Send(ctx, event); err != nil {
-			return err
+	for _, topic := range s.topics.all() {
+		for _, event := range topic.distinctEvents() {
+			if err := topic.Queue.Send(ctx, event); err != nil {
+				return err
+			}
 		}
 	}
 	if err := s.complete(ctx); err != nil {
@@ -120,7 +119,7 @@ func (s *scenario) start(ctx context.Context) (*replica, error) {
 	r.ctx, r.crash = context.WithCancel(ctx)
 
 	config := s.Config
-	config.Queue, config.Clock = broker{s.queue, r}, &s.clock
+	config.Queue, config.Clock = broker{s.topics.open(""), r}, &s.clock
 	config.Logger = slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	client, err := s.newClient(r, config)
 	if err != nil {
@@ -132,6 +131,7 @@ func (s *scenario) start(ctx context.Context) (*replica, error) {
 	r.control = unwrap.Control(client)
 	r.control.NoWaiting = true
 	r.stats = r.control.Stats
+	r.control.TopicQueue = func(name string) queue.Queue { return broker{s.topics.open(name), r} }
 	extend.Tasks(client) // from here on, the client starts no background work by itself
 
 	p := &Process[any]{Client: client, replica: r}
@@ -315,8 +315,10 @@ func (s *scenario) count() Counts {
 	})
 
 	events := Counts{}
-	for _, event := range s.events() {
-		events[eventPrefix+event.Type]++
+	for _, topic := range s.topics.all() {
+		for _, event := range topic.distinctEvents() {
+			events[eventPrefix+event.Type]++
+		}
 	}
 	for name := range s.Want {
 		if strings.HasPrefix(name, eventPrefix) {

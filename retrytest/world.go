@@ -16,11 +16,11 @@ import (
 )
 
 // world is the state that the replicas of one test scenario share: the planned faults, the clock,
-// the queue and the failure report.
+// the topics and the failure report.
 type world struct {
 	sequence
-	clock skippingClock
-	queue *memory.Queue
+	clock  skippingClock
+	topics *topics
 
 	// race delivers a duplicate of the request to a second replica, while the first is paused at a
 	// commit or external call.
@@ -36,20 +36,20 @@ type world struct {
 	lines         []string
 	round         round
 	failure       error
-	published     []queue.Message // every event that was sent to the queue, without duplicates
-	subscriptions []string
+	subscriptions map[string]*topic     // by name
 	operations    map[string]*operation // by ID
 	copies        Counts                // the effects of repeated calls that retryproof.UpTo allows
 }
 
 // newWorld returns the shared state for the scenario s. If s includes downtime, the clock starts just
 // before a midnight in the past, so that the retry comes on another date.
-func newWorld(s sequence) (w *world, err error) {
-	w = &world{
-		sequence:   s,
-		operations: map[string]*operation{},
-		copies:     Counts{},
-		totals:     func() Counts { return nil },
+func newWorld(s sequence) *world {
+	w := &world{
+		sequence:      s,
+		operations:    map[string]*operation{},
+		copies:        Counts{},
+		subscriptions: map[string]*topic{},
+		totals:        func() Counts { return nil },
 	}
 	if s.sequel.downtime() > 0 {
 		now := w.clock.Now()
@@ -59,8 +59,8 @@ func newWorld(s sequence) (w *world, err error) {
 	// Without deduplication or ordering, every duplicate reaches the subscriber.
 	features := memory.SQSFIFO()
 	features.DedupWindow, features.Order = 0, queue.Unordered
-	w.queue, err = memory.New(&w.clock, memory.Config{Features: &features})
-	return w, err
+	w.topics = &topics{clock: &w.clock, features: &features}
+	return w
 }
 
 func (w *world) locked(f func()) {
@@ -185,26 +185,23 @@ func (w *world) skip(d time.Duration) {
 	w.note(fmt.Sprintf("the clock advances by %v", d))
 }
 
-func (w *world) events() []queue.Message {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.published)
-}
-
 // hasMessages reports whether any subscription has an unacknowledged message.
 func (w *world) hasMessages(ctx context.Context) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.ContainsFunc(w.subscriptions, func(name string) bool {
-		lag, _ := w.queue.Lag(ctx, name) // the in-memory queue cannot fail
-		return lag > 0
-	})
+	for name, topic := range w.subscriptions { // order: any one suffices
+		lag, _ := topic.Lag(ctx, name) // the in-memory queue cannot fail
+		if lag > 0 {
+			return true
+		}
+	}
+	return false
 }
 
-// broker is one replica's connection to the test's in-memory queue. It records the events sent, and
-// fails sends and acknowledgements once the replica has crashed.
+// broker is one replica's connection to one of the test's topics. It fails sends and acknowledgements
+// once the replica has crashed.
 type broker struct {
-	queue.Queue
+	*topic
 	replica *replica
 }
 
@@ -212,17 +209,7 @@ func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 	if b.replica.crashed() {
 		return errCrashed
 	}
-
-	w := b.replica.world
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, m := range messages {
-		same := func(other queue.Message) bool { return other.ID == m.ID && other.Type == m.Type }
-		if !slices.ContainsFunc(w.published, same) {
-			w.published = append(w.published, m)
-		}
-	}
-	return b.Queue.Send(ctx, messages...)
+	return b.topic.Send(ctx, messages...)
 }
 
 // Receive returns the available messages without waiting for more. The test runs tasks one at a
@@ -230,9 +217,7 @@ func (b broker) Send(ctx context.Context, messages ...queue.Message) error {
 func (b broker) Receive(ctx context.Context, name string, limit int, _ time.Duration) ([]queue.Delivery, error) {
 	w := b.replica.world
 	w.mu.Lock()
-	if !slices.Contains(w.subscriptions, name) {
-		w.subscriptions = append(w.subscriptions, name)
-	}
+	w.subscriptions[name] = b.topic
 	w.mu.Unlock()
 
 	deliveries, err := b.Queue.Receive(ctx, name, limit, 0)

@@ -68,7 +68,7 @@ func (t *Topic) Publish(ctx context.Context, tx any, events []core.Event) error 
 	}
 
 	if recorder := c.control.Recorder; recorder != nil {
-		recorder.Published(complete)
+		recorder.Published(t.name, complete)
 	}
 	for _, e := range complete {
 		t.unsent.Announce(e.Group, e.ID)

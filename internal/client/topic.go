@@ -49,6 +49,9 @@ func (c *Client) Topic(name string, q Sender) (TopicAPI, error) {
 	if c.topics[name] != nil {
 		return nil, invalid("Client.Topic was already called with the name %q; share the Topic that it returned", name)
 	}
+	if replace := c.control.TopicQueue; replace != nil {
+		q = replace(name)
+	}
 	if q == nil {
 		return nil, invalid("topic %q has no queue; pass a queue.Queue or a Sender to Client.Topic", name)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/internal/worker"
+	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -67,6 +68,9 @@ type Service struct {
 	// Recorder is nil, except in a unit test. It is set before any use.
 	Recorder Recorder
 
+	// TopicQueue is nil, except in package retrytest. It returns the queue that replaces a named topic's.
+	TopicQueue func(topic string) queue.Queue
+
 	// NoWaiting is set before any use if the caller of a request also runs the background tasks, so
 	// that a request would wait for them forever.
 	NoWaiting bool
@@ -98,7 +102,7 @@ type actionQueue interface {
 // Recorder receives each Start and Publish, for package retrytest. Their transactions may still roll back.
 type Recorder interface {
 	Started(name string, id retrytype.ID, input []byte)
-	Published(events []core.Event)
+	Published(topic string, events []core.Event)
 }
 
 // Operation holds the functions with which operator actions retry or manually resolve requests of
