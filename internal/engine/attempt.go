@@ -107,6 +107,9 @@ type attempt struct {
 	// inherited is set when a request has taken over from an earlier attempt.
 	inherited bool
 
+	// followsInterrupted is set in the background if the previous attempt never stored a result.
+	followsInterrupted bool
+
 	// overdue is set if the record was due a whole search lag ago, until the queue's watch or a lookup
 	// has shown that it lacks no call.
 	overdue bool
@@ -218,7 +221,7 @@ func (e *Engine) consult(ctx context.Context, a *attempt, rec *Record, call Call
 		if a.request != nil {
 			return result{} // lookups are paced in the background
 		}
-		return e.withoutCall(ctx, rec)
+		return e.withoutCall(ctx, a, rec)
 
 	case rec.Calls == 1: // the count includes this attempt
 		return e.sendFirst(ctx, a, rec, call)

@@ -49,8 +49,8 @@ type Facts struct {
 	// that no search can tell.
 	SagaMayHaveTurned bool
 
-	// Only a claim sets these. ByRequest reports that a client's retry makes it, and Interrupted that the
-	// previous attempt never stored a result.
+	// Only a claim and its attempt set these. ByRequest reports that a client's retry makes it, and
+	// Interrupted that the previous attempt never stored a result.
 	ByRequest, Interrupted bool
 }
 

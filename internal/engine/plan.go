@@ -136,6 +136,8 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 
 	// Nothing allows another call, unless a settled search shows that the earlier ones never arrived.
 	switch {
+	case rec.Job && facts.Interrupted: // the former owner may be about to store its success
+		return Plan{Step: StepPause, Goal: StepGiveUp, Why: "its last attempt was interrupted"}
 	case rec.Job && rec.GivesUp(now):
 		return immediately(StepExpire, "its deadline has passed")
 	case rec.Job:

@@ -92,9 +92,12 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec *Record, forced bool)
 
 // withoutCall is a background attempt that may not call. It ends rec if that is the plan, and otherwise
 // looks the outcome up.
-func (e *Engine) withoutCall(ctx context.Context, rec *Record) result {
+func (e *Engine) withoutCall(ctx context.Context, a *attempt, rec *Record) result {
+	facts := e.facts(rec, search{})
+	facts.Interrupted = a.followsInterrupted
+	next := plan(rec, e.rules(), facts, e.config.Clock.Now())
+
 	var r result
-	next := e.Plan(rec, e.config.Clock.Now())
 	if next.Step == StepSearch || !next.At.IsZero() {
 		r = e.lookUp(ctx, rec, result{})
 		if !e.settled(rec, r.search) {

@@ -23,7 +23,8 @@ type recordRow struct {
 	shardKey string
 	nameTag  string // set only in a tombstone; see [tagOf]
 
-	wasDue time.Time // Record.Due before this process claimed the row; not stored
+	wasDue         time.Time // Record.Due before this process claimed the row; not stored
+	wasInterrupted bool      // that claim has found a call without a result; not stored
 
 	deleteAt time.Time // when the row is deleted; zero means never
 	prune    time.Time // when [pruneRecord] next changes the row

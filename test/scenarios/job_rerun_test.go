@@ -185,3 +185,39 @@ func TestJob_RunsOnceIfItBeginsAfterTheLoss(t *testing.T) {
 	m.SwitchOver()
 	s.wantSuccess(1)
 }
+
+// A failover usually takes longer than a lease. Afterwards, the claim of any replica races with the
+// result that the job's process has kept in memory.
+func TestJob_SuccessThatOutlastsItsLeaseIsNotAFailure(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		failsOver bool
+		deadline  time.Duration
+		runs      int
+	}{
+		"restart":                     {deadline: time.Hour, runs: 1},
+		"failover":                    {failsOver: true, deadline: time.Hour, runs: 2},
+		"failover, past its deadline": {failsOver: true, deadline: 30 * time.Second, runs: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := apptest.WatchedMailer(apptest.NewApp(t))
+			s := newSettlement(m, 1, func(context.Context, int) error { return nil })
+			s.start(retryproof.GiveUpAt(m.Clock.Now().Add(test.deadline)))
+			m.Database.Intercept = func(name string, call func() error) error {
+				if name == "operation.transition" {
+					return store.Unavailable(apptest.ErrBoom)
+				}
+				return call()
+			}
+			_, _ = m.Step("recover:settle") // storing fails
+			m.Database.Intercept = nil
+
+			m.Clock.Advance(time.Minute)
+			if test.failsOver {
+				m.SwitchOver()
+			}
+			s.wantSuccess(test.runs) // the claim comes first
+		})
+	}
+}
