@@ -185,7 +185,11 @@ func TestCallAgain_IsRejectedOnlyForARemovedJob(t *testing.T) {
 			h.Drain()
 			test.meanwhile(h)
 
-			action := submitWithoutCode(h.App, admin.CallAgain, id)()
+			current := submitWithoutCode(h.App, admin.CallAgain, id)
+			if current().Status == admin.Queued {
+				h.WantStep("admin", 1)
+			}
+			action := current()
 			record, err := h.job.Get(t.Context(), id)
 			h.Must(err)
 			apptest.Equal(t, name+": status", action.Status, test.status)
@@ -193,6 +197,26 @@ func TestCallAgain_IsRejectedOnlyForARemovedJob(t *testing.T) {
 			apptest.Equal(t, name+": explained", action.Detail != "", test.explained)
 		})
 	}
+}
+
+// Just after the deploy, the job still counts as running.
+func TestCallAgain_IsRejectedForAJobThatWasJustRemoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := runningHook(t)
+		id := h.startOne(t.Context(), "ann").ID
+		h.Drain()
+
+		a := otherProgram(h)
+		action := submitWithoutCode(a, admin.CallAgain, id)
+		apptest.Equal(t, "first status", action().Status, admin.Queued)
+		runFor(10, a)
+		apptest.Equal(t, "status", action().Status, admin.Failed)
+
+		record, err := h.job.Get(t.Context(), id)
+		h.Must(err)
+		apptest.Equal(t, "state", record.State, retrytype.StateFailed)
+	})
 }
 
 // runningHook returns a process that has begun to run a job, which always fails.

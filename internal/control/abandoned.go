@@ -121,7 +121,7 @@ func (s *Service) someProcessRuns(ctx context.Context, operation string) (bool, 
 // jobs, see [Service.executeAbandoned].
 func (s *Service) checkRunnable(a *Action) error {
 	isQueueID := strings.Contains(a.Name, "/")
-	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve}, a.Kind) {
+	if isQueueID || !slices.Contains([]string{Retry, Cancel, Resolve, CallAgain}, a.Kind) {
 		return nil
 	}
 	return s.checkDefined(a.Name)

@@ -21,9 +21,10 @@ import (
 // needsQueue reports whether the action may have to wait for a process with the application's code,
 // or scans too many records for one request.
 func (s *Service) needsQueue(ctx context.Context, a *Action) (bool, error) {
-	cancelsJob := a.Kind == Cancel && a.seen != nil && a.seen.Job
-	if cancelsJob && s.Operation(a.Name) == nil {
-		// A cancel without the job's code deletes the input, so leave it to a process that has the code.
+	lacksJob := a.seen != nil && a.seen.Job && s.Operation(a.Name) == nil
+	if lacksJob && (a.Kind == Cancel || a.Kind == CallAgain) {
+		// Leave these to a process that has the job's code. Without that, a cancel deletes the input, and
+		// only time shows whether anything can still make a call.
 		return s.someProcessRuns(ctx, a.Name)
 	}
 	return slices.Contains([]string{Retry, Cancel, Resolve, Redrive, Erase, NothingLost, Moved}, a.Kind), nil
@@ -159,6 +160,21 @@ func (s *Service) cancelJob(ctx context.Context, a *Action) (string, error) {
 		return "", err
 	}
 	return inputWarning, nil
+}
+
+// callJobAgain carries out a queued CallAgain. Only jobs get here, because the action has not kept the
+// record that the operator saw, and any other operation may have been called since then.
+func (s *Service) callJobAgain(ctx context.Context, a *Action) (err error) {
+	a.seen, err = engine.FindRecord(ctx, s.DB, s.Name, retrytype.ID(a.Target))
+	if err != nil {
+		return err
+	}
+	if a.seen == nil {
+		return engine.ErrNotFound
+	}
+
+	a.Detail, err = s.callAgain(ctx, a)
+	return err
 }
 
 // callAgain carries out an operator's request to repeat the call of an operation. It returns a

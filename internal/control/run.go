@@ -194,7 +194,7 @@ func (s *Service) cannotRun(a *Action) bool {
 	}
 
 	switch a.Kind {
-	case Retry, Cancel, Resolve:
+	case Retry, Cancel, Resolve, CallAgain:
 		return s.Operation(a.Name) == nil && s.steerable(a.Name) == nil
 	case Redrive:
 		if _, isOutbox := CutOutboxName(a.Name); isOutbox { // only the service knows the retention that the event's age is compared with
@@ -311,6 +311,8 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 		return s.steer(ctx, a)
 	case Resolve:
 		return s.Operation(a.Name).Resolve(ctx, a)
+	case CallAgain:
+		return s.callJobAgain(ctx, a)
 	}
 
 	// The only kind left is Redrive.
