@@ -114,9 +114,9 @@ type Status struct {
 	// slows those down and they end by themselves.
 	OldestWaitingAt time.Time `json:"oldest_waiting_at,omitzero"`
 
-	// OldestRetryingAt is the earliest first attempt of the counted operations, saga steps, jobs and
-	// webhooks that are being retried. Unlike FailingQueues, it shows a single item, and survives a
-	// restart. It omits unknown outcomes, and the queues in NotRunning.
+	// OldestRetryingAt is the earliest first attempt of the counted operations, saga steps, jobs,
+	// webhooks and messages that are being retried. Unlike FailingQueues, it shows a single item, and
+	// survives a restart. It omits unknown outcomes, and the queues in NotRunning.
 	OldestRetryingAt time.Time `json:"oldest_retrying_at,omitzero"`
 
 	// LongRetrying is how much of that work has been failing for at least 15 minutes.
@@ -215,6 +215,10 @@ func (a *Admin) status(ctx context.Context, urgent []string) (Status, map[string
 	}
 
 	queues, err := a.countOperations(ctx, &s, urgent)
+	if err != nil {
+		return Status{}, nil, err
+	}
+	err = a.countFailingMessages(ctx, &s, queues)
 	return s, queues, err
 }
 

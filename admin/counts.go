@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -31,7 +32,7 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		}
 		if len(urgent) == 0 || slices.Contains(urgent, rec.Name) {
 			s.addDelayed(rec, jobs, now)
-			s.addRetrying(rec, queues[id], now)
+			s.addRetrying(rec.RetryingSince(now), queues[id], now)
 		}
 		return scheduler.Passed
 	}
@@ -97,9 +98,8 @@ func isOverdue(rec *engine.Record, now time.Time) bool {
 // RetryproofWorkRetrying takes as long.
 const longRetryingAfter = 15 * time.Minute
 
-// addRetrying updates s and the counts of rec's queue if rec is being retried.
-func (s *Status) addRetrying(rec *engine.Record, queue *control.Queue, now time.Time) {
-	since := rec.RetryingSince(now)
+// addRetrying counts work of queue that has been failing since the given time, unless that is zero.
+func (s *Status) addRetrying(since time.Time, queue *control.Queue, now time.Time) {
 	if since.IsZero() || slices.Contains(s.NotRunning, queue.ID) {
 		return
 	}
@@ -109,6 +109,41 @@ func (s *Status) addRetrying(rec *engine.Record, queue *control.Queue, now time.
 		s.LongRetrying++
 		queue.LongRetrying++
 	}
+}
+
+// countFailingMessages adds the messages that are being retried to s, and their subscriptions to queues.
+// A message whose error looks like an outage blocks its group for a day before it is dead-lettered.
+func (a *Admin) countFailingMessages(ctx context.Context, s *Status, queues map[string]*control.Queue) error {
+	stored, err := manifest.Load(ctx, a.service.DB, a.service.Name)
+	if err != nil {
+		return err
+	}
+
+	now := a.now()
+	for _, entry := range stored.Entries {
+		if entry.Kind != manifest.Subscription {
+			continue
+		}
+		queue := &control.Queue{ID: control.QueueID(entry.Kind, entry.Name), Kind: entry.Kind, Name: entry.Name}
+		count := func(e scheduler.Entry) bool {
+			// A message may have left its row behind, so it counts only while it is still attempted.
+			if n := len(e.History); n > 1 && now.Sub(e.History[n-1].At) < failingWithin {
+				s.addRetrying(e.History[0].EarliestAt(), queue, now)
+			}
+			return true
+		}
+
+		source := a.service.Inspect(entry.Kind, entry.Name)
+		for _, state := range []scheduler.State{scheduler.Retrying, scheduler.Running} {
+			if err := source.Each(ctx, state, count); err != nil {
+				return err
+			}
+		}
+		if queue.LongRetrying > 0 {
+			queues[queue.ID] = queue
+		}
+	}
+	return nil
 }
 
 // A receiver is failing if this many of its jobs have failed recently. Those attempts also show that
@@ -185,9 +220,13 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 	}
 
 	for _, q := range registered {
-		if operations := counted[q.ID]; operations != nil {
-			operations.Paused = q.Paused
+		known := counted[q.ID]
+		if known != nil && q.Kind == operationKind {
+			known.Paused = q.Paused
 			continue
+		}
+		if known != nil {
+			q.LongRetrying = known.LongRetrying
 		}
 		if err := countOtherWork(ctx, q); err != nil {
 			return summary{}, err

@@ -220,3 +220,42 @@ func TestStatus_UnknownOutcomeIsNotAlsoRetrying(t *testing.T) {
 	equal(t, "unknown since", status.OldestUnknownAt, apptest.Epoch)
 	equal(t, "failing since", status.OldestRetryingAt, time.Time{})
 }
+
+// A message whose error looks like an outage is retried for a day. Meanwhile the subscription handles
+// the other groups, so it is neither failing nor stalled.
+func TestStatus_OneFailingMessageIsRetrying(t *testing.T) {
+	t.Parallel()
+	web := apptest.NewApp(t)
+	worker := web.Replica()
+	cause := retryproof.NoEffect(errTimeout)
+	worker.Must(worker.Subscribe("billing", func(_ context.Context, _ store.DB, m retryproof.Message) error {
+		if m.Type == "refunded" {
+			return cause
+		}
+		return nil
+	}))
+	worker.Drain()
+	web.Must(web.PublishInTx(nil, retryproof.Event{Type: "refunded", Group: "ann"}))
+	workWithTraffic := func(minutes int) {
+		for range minutes {
+			web.Must(web.PublishInTx(nil, retryproof.Event{Type: "paid", Group: "bob"}))
+			workFor(worker, time.Minute, 10*time.Second)
+		}
+	}
+
+	workWithTraffic(14)
+	equal(t, "listed after 14 minutes", needsYou(web), false)
+	since := statusOf(web).OldestRetryingAt
+	equal(t, "has an age", since.IsZero(), false)
+
+	workWithTraffic(30)
+	status := statusOf(web)
+	equal(t, "dead letters", status.InboxDeadLetters, 0)
+	equal(t, "failing since", status.OldestRetryingAt, since)
+	equal(t, "failing for long", status.LongRetrying, 1)
+	equal(t, "listed after 44 minutes", needsYou(web), true)
+
+	cause = nil
+	workWithTraffic(2)
+	equal(t, "failing after its success", statusOf(web).OldestRetryingAt, time.Time{})
+}

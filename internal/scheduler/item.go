@@ -97,14 +97,15 @@ func (i *Item) History() []Attempt {
 
 func (i *Item) setHistory(attempts []Attempt) {
 	if dropped := len(attempts) - maxHistory; dropped > 0 {
-		attempts[dropped].FirstAt = attempts[0].earliestAt()
+		attempts[dropped].FirstAt = attempts[0].EarliestAt()
 		attempts = attempts[dropped:]
 	}
 	data, _ := json.Marshal(attempts)
 	i.history = string(data)
 }
 
-func (a Attempt) earliestAt() time.Time { return cmp.Or(a.FirstAt, a.At) }
+// EarliestAt returns the time of the item's first attempt, if a is the oldest entry of its history.
+func (a Attempt) EarliestAt() time.Time { return cmp.Or(a.FirstAt, a.At) }
 
 // FirstTriedAt returns the time of the first attempt, or zero if there has been none.
 func (i *Item) FirstTriedAt() time.Time {
@@ -112,7 +113,7 @@ func (i *Item) FirstTriedAt() time.Time {
 	if len(attempts) == 0 {
 		return time.Time{}
 	}
-	return attempts[0].earliestAt()
+	return attempts[0].EarliestAt()
 }
 
 // LastError returns the error of the latest attempt that has one.

@@ -96,7 +96,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "An operation, saga step, job or webhook keeps failing"
+          summary: "An operation, saga step, job, webhook or message keeps failing"
           runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkRetrying.md
 
       - alert: RetryproofOutboxBacklog

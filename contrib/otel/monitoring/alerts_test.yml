@@ -30,7 +30,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, retryproof_service: shop}
             exp_annotations:
-              summary: An operation, saga step, job or webhook keeps failing
+              summary: An operation, saga step, job, webhook or message keeps failing
               runbook_url: https://github.com/retryproof/retryproof/blob/main/docs/runbooks/RetryproofWorkRetrying.md
 
   - name: work that needs an operator alerts, and a passing backlog or error does not
