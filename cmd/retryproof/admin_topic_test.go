@@ -18,6 +18,7 @@ func TestAdmin_CoversTopicsWithOnlyTheStore(t *testing.T) {
 	for name, database := range map[string]func(testing.TB) string{
 		"sqlite":   func(t testing.TB) string { return "sqlite:" + filepath.Join(t.TempDir(), "shop.db") },
 		"postgres": testservice.FreshPostgres,
+		"mysql":    testservice.FreshMySQL,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
