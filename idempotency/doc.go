@@ -27,7 +27,7 @@
 //
 // # Errors
 //
-// Errors are sent as a [Problem] and are never stored.
+// Errors are sent as a [Problem], or through Config.WriteError, and are never stored.
 //
 //	400 key-missing, key-malformed   the key is absent or invalid
 //	400 invalid, 413 too-large       the body is malformed, incomplete or too large

@@ -128,3 +128,21 @@ func ExampleWithStatusCheck() {
 	// 200
 	// 409
 }
+
+// WriteError gives the route's own errors the format of the API's other errors.
+func ExampleConfig_writeError() {
+	client, _ := retryproof.New(memory.New(), retryproof.Config{Service: "shop"})
+	keys := idempotency.New(client, idempotency.Config{
+		Caller: userID,
+		WriteError: func(w http.ResponseWriter, _ *http.Request, p idempotency.Problem) {
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(p.Status)
+			_ = json.NewEncoder(w).Encode(map[string]any{"error": p.Code, "message": p.Title})
+		},
+	})
+
+	w := httptest.NewRecorder()
+	keys.Tx(placeOrder).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/orders", nil))
+	fmt.Print(w.Code, " ", w.Body)
+	// Output: 400 {"error":"key-missing","message":"An idempotency key is required"}
+}

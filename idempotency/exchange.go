@@ -33,6 +33,7 @@ type exchange struct {
 	info    retryproof.Info
 
 	statusCheck bool        // the request only asks for the outcome of an earlier one
+	nested      bool        // the request is inside another idempotent route or a transaction
 	wrapsRoute  atomic.Bool // the handler passed this request to another idempotent route, which rejected it
 }
 
@@ -67,6 +68,11 @@ func (in *handlerInput) UnmarshalText(text []byte) error {
 // void (permanently block) the key if it is unused, and set x.info.
 func (x *exchange) admit(void func() error) bool {
 	if err := x.checkNesting(); err != nil {
+		x.nested = true
+		x.fail(err)
+		return false
+	}
+	if err := httpx.Rejection(x.r.Context()); err != nil {
 		x.fail(err)
 		return false
 	}

@@ -60,6 +60,14 @@ type Config struct {
 	// status or body. If CORS middleware runs inside the idempotent route, set this field to that
 	// middleware wrapped around an empty handler. Middleware outside the route does not need it.
 	PerRequestHeaders http.Handler
+
+	// WriteError sends the routes' own errors, such as a missing or reused key, in your API's format.
+	// By default, and if it writes nothing, they are sent with [Problem.Write]. It does not receive the
+	// responses that a handler writes, and cannot change what is stored.
+	//
+	// Keep p.Status and the headers that are already set, such as Retry-After: clients decide by them
+	// whether to retry with the same key. If it writes only a body, the status is p.Status.
+	WriteError func(w http.ResponseWriter, r *http.Request, p Problem)
 }
 
 const (

@@ -120,15 +120,20 @@ func (p Problem) Write(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Type", ProblemType)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
+	p.setHeaders(h)
+
+	w.WriteHeader(p.Status)
+	_, _ = w.Write(body) // fails only if the client has disconnected
+}
+
+// setHeaders sets the headers that do not depend on the body's format.
+func (p Problem) setHeaders(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Del("Content-Encoding")
 	if p.RetryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(p.RetryAfter))
 	}
-
-	w.WriteHeader(p.Status)
-	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
 // ParseProblem decodes problem details, ignoring unknown members (RFC 9457 §3.2). It reports false

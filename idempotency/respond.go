@@ -171,7 +171,44 @@ func (x *exchange) writeProblem(p Problem) {
 	if p.Status == http.StatusUnauthorized && x.config.Challenge != "" {
 		x.w.Header().Set("WWW-Authenticate", x.config.Challenge)
 	}
-	p.Write(x.w)
+	if x.config.WriteError == nil {
+		p.Write(x.w)
+		return
+	}
+
+	p.setHeaders(x.w.Header())
+	w := &errorWriter{ResponseWriter: x.w, status: p.Status, keepStatus: x.nested}
+	x.config.WriteError(w, x.r, p)
+	if !w.started {
+		p.Write(x.w)
+	}
+}
+
+// errorWriter is the writer that Config.WriteError receives. It keeps an error from getting the implicit
+// status 200.
+type errorWriter struct {
+	http.ResponseWriter
+	status  int
+	started bool
+
+	// keepStatus is set if an outer route is recording the response. With another status, that route
+	// could store the error as its handler's result.
+	keepStatus bool
+}
+
+func (w *errorWriter) WriteHeader(status int) {
+	if w.keepStatus {
+		status = w.status
+	}
+	w.started = true
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *errorWriter) Write(body []byte) (int, error) {
+	if !w.started {
+		w.WriteHeader(w.status)
+	}
+	return w.ResponseWriter.Write(body)
 }
 
 func (x *exchange) log(level slog.Level, message string, err error) {

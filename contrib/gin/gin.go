@@ -75,9 +75,7 @@ func middleware(route http.Handler) gin.HandlerFunc {
 
 		if !exposesRequestContext(c) {
 			_ = c.Error(errNoFallback)
-			c.Abort()
-			idempotency.ProblemOf(errNoFallback).Write(c.Writer)
-			return
+			c.Request = c.Request.WithContext(httpx.WithRejection(c.Request.Context(), errNoFallback))
 		}
 		serve(c, route)
 	}

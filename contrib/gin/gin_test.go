@@ -199,3 +199,22 @@ func TestHandler_ProvidesCallerAndRouteParameters(t *testing.T) {
 	})))
 	f.postTwice(router, http.StatusCreated, 1)
 }
+
+func TestTx_UsesWriteError(t *testing.T) {
+	t.Parallel()
+	keys := idempotency.New(newFixture(t).client, idempotency.Config{
+		Caller: func(*http.Request) (string, error) { return "ann", nil },
+		WriteError: func(w http.ResponseWriter, _ *http.Request, p idempotency.Problem) {
+			_, _ = io.WriteString(w, string(p.Code))
+		},
+	})
+
+	for want, router := range map[retrytype.Code]*gin.Engine{retrytype.CodeKeyMissing: newRouter(), retrytype.CodePermanent: gin.New()} {
+		router.POST("/", retrygin.Tx(keys), func(*gin.Context) { t.Error("the handler ran") })
+		w := httptest.NewRecorder()
+		router.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
+		if w.Code < 400 || w.Body.String() != string(want) {
+			t.Errorf("got %d %s, want %s", w.Code, w.Body, want)
+		}
+	}
+}
