@@ -78,8 +78,8 @@ func (c *Client[Tx]) DB() store.Transactor[Tx] { return c.db.(store.Transactor[T
 // work that it has claimed but not begun. Running calls may use their timeout and store their results,
 // and other steps get 10 seconds. Config.ShutdownTimeout shortens both. Then Run returns nil.
 //
-// Run returns an error only if it is already running, or one that wraps [ErrUnsafeRelease]. The program
-// should then exit. It waits for a database that is down.
+// Run returns an error only if it is already running, or one that wraps [ErrUnsafeRelease] or
+// queue.ErrCannotSubscribe. The program should then exit. It waits for a database or broker that is down.
 func (c *Client[Tx]) Run(ctx context.Context) error { return c.core.Run(ctx) }
 
 // Transact runs fn in a transaction without an idempotency key, and commits if fn returns nil.

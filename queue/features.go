@@ -39,6 +39,9 @@ type Features struct {
 	// TopicID identifies the topic as it was when the queue was opened. It differs for a topic that was
 	// deleted and created again, which loses messages. Empty means that the driver cannot tell.
 	TopicID string
+
+	// ReadOnly reports that the queue is configured only to receive, so that every Send fails.
+	ReadOnly bool
 }
 
 // DedupScope is the scope in which a broker detects duplicates, from weakest to strongest.

@@ -21,8 +21,14 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"time"
 )
+
+// ErrCannotSubscribe is wrapped by an error of Subscribe or Receive if a subscription cannot start
+// until its configuration or the broker's is changed. It ends retryproof.Client.Run, which retries
+// after any other error.
+var ErrCannotSubscribe = errors.New("the subscription cannot start")
 
 // Message is an event on the broker. Source, Type and ID together identify it.
 type Message struct {

@@ -8,6 +8,9 @@
 # Maven downloads the jars into bin/ on first use. The broker needs Java 17 and about 300 MB
 # of memory. Its PID is written to DIR/pid and its output to DIR/log. For one node of a
 # three-node cluster, set KAFKA_NODE=ID and KAFKA_VOTERS=ID@HOST:CONTROLLER_PORT,...
+#
+# KAFKA_SASL_PORT adds a listener for the user "service" with the password "secret" (SASL/PLAIN),
+# who may do only what ACLs allow. Clients on PORT may still do everything.
 set -euo pipefail
 
 fetch() {
@@ -66,7 +69,21 @@ broker.session.timeout.ms=4000
 broker.heartbeat.interval.ms=500
 controller.quorum.election.timeout.ms=300
 controller.quorum.fetch.timeout.ms=500
+
+# Compact soon after a segment is closed (15 s by default).
+log.cleaner.backoff.ms=1000
 END
+if [[ -n ${KAFKA_SASL_PORT:-} ]]; then
+  cat >>"$dir/server.properties" <<END
+listeners=PLAINTEXT://127.0.0.1:$port,CONTROLLER://127.0.0.1:$controller,SASL://127.0.0.1:$KAFKA_SASL_PORT
+advertised.listeners=PLAINTEXT://127.0.0.1:$port,SASL://127.0.0.1:$KAFKA_SASL_PORT
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL:SASL_PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.sasl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_service="secret";
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+END
+fi
 if [[ -n ${KAFKA_VOTERS:-} ]]; then # later properties override earlier ones
   cat >>"$dir/server.properties" <<END
 node.id=${KAFKA_NODE:?}

@@ -19,6 +19,7 @@
 #   RETRYPROOF_TEST_MYSQL_84          path of MySQL 8.4's mysqld, from conda-forge (not started)
 #   RETRYPROOF_TEST_NATS              nats-server with JetStream, syncing every write
 #   RETRYPROOF_TEST_KAFKA             a single Apache Kafka broker
+#   RETRYPROOF_TEST_KAFKA_SASL        that broker, for the user "service", who needs ACLs
 #   RETRYPROOF_TEST_RABBITMQ          RabbitMQ without plugins
 #   RETRYPROOF_TEST_DYNAMODB          moto, a DynamoDB and SNS emulator (see scripts/awslocal.py)
 #   RETRYPROOF_TEST_SQS               ElasticMQ, an SQS emulator
@@ -523,7 +524,7 @@ kafka_tools() {
 }
 
 start_kafka() {
-  local home=$dir/kafka jars controller
+  local home=$dir/kafka jars controller sasl
   if ! kafka_tools; then
     missing Kafka "it needs Java 17 and Maven (Debian: apt-get install default-jdk-headless maven; macOS: brew install openjdk maven)"
     return
@@ -534,17 +535,19 @@ start_kafka() {
     return
   fi
   free_port && controller=$port
+  free_port && sasl=$port
   free_port
   cp -r "$jars" "$dir/kafka-jars" # the unprivileged user may be unable to read the repository
   cp "$repo/scripts/kafka.sh" "$dir"
   as_server mkdir "$home"
   as_server tee "$home/crash" >/dev/null <<EOF
 #!/usr/bin/env bash
-exec '$dir/kafka.sh' '$dir/kafka-jars' '$home' $port $controller
+KAFKA_SASL_PORT=$sasl exec '$dir/kafka.sh' '$dir/kafka-jars' '$home' $port $controller
 EOF
   as_server chmod 755 "$home/crash"
   as_server "$home/crash" || { log_of "$home/log" && die "Kafka did not start"; }
   export RETRYPROOF_TEST_KAFKA="kafka://127.0.0.1:$port"
+  export RETRYPROOF_TEST_KAFKA_SASL="kafka://service:secret@127.0.0.1:$sasl?sasl=PLAIN"
   export RETRYPROOF_TEST_KAFKA_CRASH=$home/crash
   log "Kafka ${jars##*-} on port $port"
 }

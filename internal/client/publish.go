@@ -24,6 +24,10 @@ type Sender interface {
 
 // Publish implements retryproof.Topic.Publish.
 func (t *Topic) Publish(ctx context.Context, tx any, events []core.Event) error {
+	if broker, ok := t.queue.(queue.Queue); ok && broker.Features().ReadOnly {
+		return invalid("cannot publish: the topic's queue only receives; publish to another topic from Client.Topic")
+	}
+
 	c := t.client
 	tx, err := c.orContextTx(ctx, tx)
 	if err != nil {

@@ -268,14 +268,23 @@ func (t *Topic) ignored(ctx context.Context, s *subscription, all []queue.Delive
 
 // afterSubscribing wraps a background task so that it first creates all of the topic's
 // subscriptions. A subscription that does not exist yet would miss the events that are sent in the
-// meantime.
+// meantime. If the broker's driver rejects a subscription, it ends [Client.Run].
 func (t *Topic) afterSubscribing(step func(context.Context) (int, error)) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
 		if err := t.createSubscriptions(ctx); err != nil {
-			return 0, err
+			return 0, t.client.abortIfRejected(err)
 		}
-		return step(ctx)
+		n, err := step(ctx)
+		return n, t.client.abortIfRejected(err)
 	}
+}
+
+// abortIfRejected returns err, and ends [Client.Run] with it if a subscription can never start.
+func (c *Client) abortIfRejected(err error) error {
+	if errors.Is(err, queue.ErrCannotSubscribe) {
+		c.tasks.Abort(err)
+	}
+	return err
 }
 
 // createSubscriptions registers the topic's subscriptions in the database and creates them at the

@@ -38,10 +38,14 @@ func (m *member) Save(ctx context.Context) error {
 		m.mu.Unlock()
 
 		err := m.commit(ctx, m.client, owned)
+		if err == nil {
+			return nil
+		}
+
 		rebalancing := errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) ||
 			errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.StaleMemberEpoch)
 		if !rebalancing || !broker.Sleep(ctx, 50*time.Millisecond, nil) {
-			return err
+			return m.explain(err)
 		}
 	}
 }

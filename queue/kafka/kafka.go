@@ -2,7 +2,8 @@
 //
 // A message's Group is its record key. Each subscription is a consumer group named
 // TOPIC.SUBSCRIPTION. Its committed offset never passes an unacknowledged message; later
-// acknowledgements and delivery counts are stored in the offset's metadata.
+// acknowledgements and delivery counts are stored in the offset's metadata. For a topic that another
+// team owns, or to name the consumer groups, see [Foreign].
 //
 // A process reads up to 32 MiB ahead per subscription. A failing group delays the others in its
 // partition only when its backlog fills that buffer. The partitions of a crashed process move after
@@ -47,6 +48,10 @@ type Config struct {
 	// retryproof.events.
 	Topic string
 
+	// Foreign declares that another team owns the topic. Partitions and Replicas must then be zero, and
+	// InboxRetention has no effect.
+	Foreign *Foreign
+
 	// Partitions, if positive, creates a missing topic with that many partitions. It is the maximum
 	// number of processes that share a subscription. Adding partitions later moves message groups
 	// between partitions, which can reorder their messages.
@@ -87,6 +92,10 @@ func (c Config) validate() error {
 	p.Check(c.Replicas >= 0 && c.Replicas <= 100, "Replicas must be 0 to 100, got %d", c.Replicas)
 	p.Check(c.InboxRetention >= minRetention, "InboxRetention must be at least %v, got %v", minRetention, c.InboxRetention)
 	p.Check(c.Visibility >= 100*time.Millisecond, "Visibility must be at least 100ms, got %v", c.Visibility)
+	if c.Foreign != nil {
+		p.Check(c.Partitions == 0 && c.Replicas == 0, "Partitions and Replicas must be zero if Foreign is set")
+		c.Foreign.check(&p)
+	}
 	return p.Err()
 }
 
@@ -100,15 +109,20 @@ type Queue struct {
 
 	cfg       Config
 	options   []kgo.Opt // connection options for the admin, producer and consumer clients
-	admin     *kadm.Client
-	largest   int // the size limit of a Kafka record batch, in bytes
+	client    *kgo.Client
+	admin     *kadm.Client // uses client
+	largest   int          // the size limit of a Kafka record batch, in bytes
 	topicID   string
 	producers producerPool
+
+	// These are set only for a foreign topic.
+	groups     map[string]*foreignGroup // by the subscription's name
+	partitions int                      // their number when the queue was opened
 }
 
 // Open connects to url, such as kafka://host:9092,other:9092/topic. It returns an error if the
-// topic's settings could lose or duplicate messages. It waits for an unreachable broker until ctx
-// ends, or for 30 seconds if ctx has no deadline.
+// topic's settings could lose or duplicate messages, unless Config.Foreign is set. It waits for an
+// unreachable broker until ctx ends, or for 30 seconds if ctx has no deadline.
 //
 // The scheme kafka+ssl enables TLS. A user and password in the URL enable SASL with the mechanism in
 // ?sasl=: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN (the default with TLS). options override the
@@ -132,13 +146,19 @@ func Open(ctx context.Context, url string, cfg Config, options ...kgo.Opt) (*Que
 		kgo.RetryBackoffFn(func(tries int) time.Duration { return time.Duration(min(tries, 5)) * 100 * time.Millisecond }),
 	}
 	q.options = slices.Concat(defaults, connect, options)
-	if q.admin, err = kadm.NewOptClient(q.options...); err != nil {
+	if q.client, err = kgo.NewClient(q.options...); err != nil {
 		return nil, fmt.Errorf("queue/kafka: %w", err)
+	}
+	q.admin = kadm.NewClient(q.client)
+
+	find := q.findTopic
+	if cfg.Foreign != nil {
+		find = q.findForeignTopic
 	}
 
 	ctx, cancel := broker.Bounded(ctx, 30*time.Second)
 	defer cancel()
-	if err := q.findTopic(ctx); err != nil {
+	if err := find(ctx); err != nil {
 		q.admin.Close()
 		return nil, fmt.Errorf("queue/kafka: %w", err)
 	}
@@ -154,8 +174,9 @@ func (q *Queue) Features() queue.Features {
 		MaxNackDelay:      maxNackDelay,
 		Visibility:        q.cfg.Visibility,
 		ExtendsVisibility: true,
-		MaxMessageBytes:   q.largest - 4000, // leaves room for the key and headers
+		MaxMessageBytes:   max(q.largest-4000, 0), // leaves room for the key and headers
 		TopicID:           q.topicID,
+		ReadOnly:          q.readOnly(),
 	}
 }
 
@@ -167,12 +188,24 @@ func (q *Queue) Close() error {
 	return nil
 }
 
-// Subscribe implements [queue.Queue]. It only validates the name and does not contact Kafka,
-// because a new consumer group starts at the oldest record whenever it first reads.
-func (q *Queue) Subscribe(_ context.Context, subscription string) error {
-	return broker.CheckSubscription(subscription)
+// Subscribe implements [queue.Queue]. It creates nothing, because a new consumer group starts at the
+// oldest record whenever it first reads. For a [Foreign] topic, it checks that the subscription has a
+// consumer group that it may use, and a start in every partition.
+func (q *Queue) Subscribe(ctx context.Context, subscription string) error {
+	if err := broker.CheckSubscription(subscription); err != nil {
+		return err
+	}
+	group, err := q.foreignGroup(subscription)
+	if err != nil || group == nil {
+		return err
+	}
+	return q.checkGroup(ctx, group)
 }
 
-func (q *Queue) groupID(subscription string) string {
+// groupID returns the group.id of a subscription. foreign is the result of [Queue.foreignGroup].
+func (q *Queue) groupID(subscription string, foreign *foreignGroup) string {
+	if foreign != nil {
+		return foreign.ID
+	}
 	return q.cfg.Topic + "." + broker.SafeName(subscription, 200)
 }

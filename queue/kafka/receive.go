@@ -28,6 +28,7 @@ const (
 type member struct {
 	q        *Queue
 	group    string
+	foreign  *foreignGroup // nil unless the topic is foreign
 	receiver *broker.Receiver
 	client   *kgo.Client
 	cancel   context.CancelFunc // aborts the Kafka client's in-flight requests
@@ -46,9 +47,10 @@ type partition struct {
 	// member.committing.
 	committed string
 
-	// The fields read and inherited need no lock, because only the goroutine that fetches records from
-	// Kafka (member.fetch) uses them.
-	read int64 // the next offset to fetch; zero if nothing has been committed or read
+	// The other fields need no lock. Once fetching from the partition has begun, only the goroutine that
+	// fetches records from Kafka (member.fetch) uses them.
+	read       int64 // the next offset to fetch
+	positioned bool  // false while read only stands for the oldest record, whichever that is
 	// inherited is the partition's end offset at the first fetch. Another process may already have
 	// delivered the records before it.
 	inherited int64
@@ -70,8 +72,20 @@ func groupOptions(topic, group string) []kgo.Opt {
 // join implements broker.Join: it joins the subscription's consumer group, and starts fetching its
 // records into r. Offsets are committed only for acknowledged messages, never automatically.
 func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, err error) {
+	foreign, err := q.foreignGroup(subscription)
+	if err != nil {
+		return nil, err
+	}
+
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &member{q: q, group: q.groupID(subscription), receiver: r, cancel: cancel, owned: map[int32]*partition{}}
+	m := &member{
+		q:        q,
+		group:    q.groupID(subscription, foreign),
+		foreign:  foreign,
+		receiver: r,
+		cancel:   cancel,
+		owned:    map[int32]*partition{},
+	}
 
 	options := append(groupOptions(q.cfg.Topic, m.group),
 		kgo.WithContext(ctx),
@@ -85,7 +99,11 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, er
 		kgo.FetchMaxWait(time.Second),
 		kgo.FetchMaxPartitionBytes(256<<10),
 		kgo.MaxDecompressBatchBytes(maxBatch),
+		kgo.KeepControlRecords(), // so that the offset passes a transaction's marker at the end of a log
 	)
+	if foreign != nil {
+		options = append(options, m.foreignOptions(subscription)...)
+	}
 	if m.client, err = kgo.NewClient(append(options, q.options...)...); err != nil {
 		cancel()
 		return nil, err
@@ -98,25 +116,41 @@ func (q *Queue) join(subscription string, r *broker.Receiver) (_ broker.Feed, er
 // acquire runs when Kafka assigns partitions to this process. It restores the checkpoint of each
 // from its committed offset.
 func (m *member) acquire(_ context.Context, _ *kgo.Client, response *kmsg.OffsetFetchResponse) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	for _, p := range assigned(response) {
+		from := checkpointAt(p.Offset, p.Metadata)
+		m.own(p.Partition, &partition{
+			Partition:  m.receiver.Acquire(from),
+			committed:  from.Encode(maxMetadata),
+			read:       from.Floor(),
+			positioned: p.Offset >= 0,
+		})
+	}
+	return nil
+}
 
+// assigned returns the committed offsets in response. It omits those with an error, which the Kafka
+// client reports, because they would look like partitions without an offset.
+func assigned(response *kmsg.OffsetFetchResponse) (offsets []kmsg.OffsetFetchResponseGroupTopicPartition) {
 	for _, group := range response.Groups {
 		for _, topic := range group.Topics {
 			for _, p := range topic.Partitions {
-				if old := m.owned[p.Partition]; old != nil {
-					old.Release()
-				}
-				from := checkpointAt(p.Offset, p.Metadata)
-				m.owned[p.Partition] = &partition{
-					Partition: m.receiver.Acquire(from),
-					committed: from.Encode(maxMetadata),
-					read:      from.Floor(),
+				if p.ErrorCode == 0 {
+					offsets = append(offsets, p)
 				}
 			}
 		}
 	}
-	return nil
+	return offsets
+}
+
+func (m *member) own(id int32, p *partition) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if old := m.owned[id]; old != nil {
+		old.Release()
+	}
+	m.owned[id] = p
 }
 
 // revoked commits the final checkpoints of partitions that move to another process.
@@ -205,27 +239,38 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 	}
 
 	// p.read is the next offset that this process expects. Kafka may have deleted it by now.
-	if p.read > 0 && fetched.LogStartOffset > p.read {
-		m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase the topic's "+retentionMillis,
-			"group", m.group, "partition", fetched.Partition, "messages", fetched.LogStartOffset-p.read)
+	if p.positioned && fetched.LogStartOffset > p.read {
+		m.reportExpired(fetched.Partition, fetched.LogStartOffset-p.read)
 	}
-	p.read = records[len(records)-1].Offset + 1
+	last := records[len(records)-1]
+	p.read, p.positioned = last.Offset+1, true
 	// The records that existed at the first fetch may have been delivered by the previous owner.
 	if p.inherited == 0 {
 		p.inherited = fetched.HighWatermark
 	}
 
-	entries := make([]*broker.Entry, len(records))
-	for i, r := range records {
+	entries := make([]*broker.Entry, 0, len(records))
+	for _, r := range records {
+		if r.Attrs.IsControl() {
+			continue
+		}
+
 		e := &broker.Entry{Offset: r.Offset, Inherited: r.Offset < p.inherited}
 		e.Message = DecodeRecord(r)
+		if m.foreign != nil && len(r.Key) > 0 {
+			e.Group = string(r.Key) // the key has chosen the partition, whatever the headers contain
+		}
 		e.Body = bytes.Clone(e.Body) // a stuck message must not pin the whole fetch buffer
 		e.SentAt = r.Timestamp.UTC()
 		e.Position = fmt.Sprintf("%s/%d/%d", fetched.Topic, fetched.Partition, r.Offset)
-		entries[i] = e
+		entries = append(entries, e)
 	}
 
-	if full := p.Add(entries...); full {
+	full := p.Add(entries...)
+	if last.Attrs.IsControl() {
+		p.SkipTo(p.read)
+	}
+	if full {
 		paused := map[string][]int32{fetched.Topic: {fetched.Partition}}
 		m.client.PauseFetchPartitions(paused)
 		go func() {
@@ -233,6 +278,20 @@ func (m *member) buffer(ctx context.Context, fetched kgo.FetchTopicPartition) {
 			m.client.ResumeFetchPartitions(paused)
 		}()
 	}
+}
+
+// reportExpired logs that Kafka has deleted a number of offsets that the subscription had not read.
+func (m *member) reportExpired(id int32, offsets int64) {
+	m.q.cfg.Logger.Error("unacknowledged messages expired and are lost; increase the topic's "+retentionMillis,
+		"topic", m.q.cfg.Topic, "group", m.group, "partition", id, "messages", offsets)
+}
+
+// explain names the topic and the consumer group in an error of the Kafka client.
+func (m *member) explain(err error) error {
+	if m.foreign != nil {
+		err = m.foreign.explain(err)
+	}
+	return fmt.Errorf("topic %s, consumer group %s: %w", m.q.cfg.Topic, m.group, err)
 }
 
 // handleError handles a partition's fetch error. It logs data loss, and reports most other errors
@@ -249,7 +308,7 @@ func (m *member) handleError(fetched kgo.FetchTopicPartition) []*kgo.Record {
 	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fetched.Err); ok {
 		m.q.cfg.Logger.Error("Kafka truncated a partition's log; the removed messages are lost", "group", m.group, "error", loss)
 	} else if fetched.Err != nil {
-		m.receiver.Report(fetched.Err) // the client retries
+		m.receiver.Report(m.explain(fetched.Err)) // the client retries
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
+	"github.com/retryproof/retryproof/retrytype"
 )
 
 var binding = broker.Binding{Prefix: "ce_"}
@@ -26,6 +27,10 @@ const (
 // Send implements [queue.Queue]: it produces one record per message and waits until the brokers
 // have acknowledged them. The timeout is 5 seconds if ctx has no deadline.
 func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
+	if q.readOnly() {
+		return broker.Unavailable("queue/kafka: cannot send to topic "+q.cfg.Topic+", which Foreign.Groups makes read-only", nil)
+	}
+
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
 
@@ -42,7 +47,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	if client, err := q.producers.get(ctx, q.newProducer); err != nil {
 		batch.Set(batch.Valid, err)
 	} else {
-		healthy := produce(ctx, client, batch, records)
+		healthy := q.produce(ctx, client, batch, records)
 		q.producers.put(client, healthy)
 	}
 	return batch.Results.Err()
@@ -51,7 +56,7 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 // produce sends the batch's valid records, stores their results in batch, and reports whether all
 // succeeded. It buffers all records before it sends any: when one fails, the client then fails
 // every buffered record of that partition, so no later message of the same group is stored.
-func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
+func (q *Queue) produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, records []*kgo.Record) (ok bool) {
 	// The client fails the records that it has not sent when the context unsent ends, after three
 	// quarters of the remaining time. Those failures arrive before ctx ends, so the records can be
 	// reported as NotDone (not stored) instead of Unknown.
@@ -70,7 +75,7 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 	if len(results) > 0 {
 		// Nothing has been flushed, so a result this early is a failure, caused by a metadata error.
 		// Fail the whole batch: flushing now could store a later message of a failed record's group.
-		batch.Set(batch.Valid, broker.Unavailable("Kafka topic is unavailable", (<-results).err))
+		batch.Set(batch.Valid, broker.Unavailable("Kafka topic "+q.cfg.Topic+" is unavailable", (<-results).err))
 		return false
 	}
 
@@ -79,7 +84,7 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 	batch.Set(batch.Valid, broker.Unknown("Kafka did not confirm the message", err))
 	for len(results) > 0 {
 		r := <-results
-		batch.Results[r.index] = sendError(r.err)
+		batch.Results[r.index] = q.sendError(r.err)
 		err = cmp.Or(err, r.err)
 	}
 	return err == nil
@@ -90,7 +95,7 @@ func produce(ctx context.Context, client *kgo.Client, batch *broker.Batch, recor
 // can have stored it. A broker's rejection is usually Unknown, because an earlier attempt by the
 // client may have been stored. It is NotDone only if its cause, such as a missing topic, would have
 // failed every attempt.
-func sendError(err error) error {
+func (q *Queue) sendError(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -99,6 +104,17 @@ func sendError(err error) error {
 		return broker.Unavailable("no Kafka broker accepted the message in time", err)
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID):
 		return broker.Unavailable("Kafka topic does not exist", err)
+	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed):
+		// The message is not at fault. The right may have been revoked after an earlier attempt was stored.
+		return &retrytype.Error{
+			Outcome: retrytype.Unknown,
+			Code:    retrytype.CodeUnavailable,
+			Message: "Kafka rejected the message",
+			Err:     q.topicDenied(err),
+		}
+	case errors.Is(err, kerr.MessageTooLarge) && q.cfg.Foreign != nil:
+		return broker.Unavailable("a batch exceeds the max.message.bytes of topic "+q.cfg.Topic+
+			"; allow this Kafka user to DescribeConfigs, so that the driver knows the limit, and restart this process", err)
 	case errors.Is(err, kerr.MessageTooLarge):
 		return broker.Unavailable(
 			"message exceeds the topic's max.message.bytes, which was lowered after this process read it; "+

@@ -12,16 +12,22 @@ import (
 )
 
 // Lag implements [queue.Queue]: it counts the subscription's unacknowledged messages from its
-// committed offsets and the partitions' end offsets. Kafka's transaction markers occupy offsets, so
-// they are counted too.
+// committed offsets and the partitions' end offsets. Transaction markers, aborted records and the gaps
+// of a compacted topic occupy offsets, so they count until the subscription has passed them.
 func (q *Queue) Lag(ctx context.Context, subscription string) (lag int64, err error) {
 	ctx, cancel := broker.Bounded(ctx, broker.RequestTimeout)
 	defer cancel()
 
-	committed, err := q.admin.FetchOffsets(ctx, q.groupID(subscription))
+	foreign, err := q.foreignGroup(subscription)
+	if err != nil {
+		return 0, err
+	}
+	group := q.groupID(subscription, foreign)
+
+	committed, err := q.admin.FetchOffsets(ctx, group)
 	err = cmp.Or(err, committed.Error())
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return 0, broker.Unavailable("queue/kafka: cannot read committed offsets", err)
+		return 0, broker.Unavailable("queue/kafka: cannot read the offsets of consumer group "+group, err)
 	}
 
 	err = q.eachPartition(ctx, func(id int32, start, end int64) {
@@ -70,7 +76,7 @@ func (q *Queue) eachPartition(ctx context.Context, visit func(id int32, start, e
 	starts, startErr := q.admin.ListStartOffsets(ctx, q.cfg.Topic)
 	ends, endErr := q.admin.ListEndOffsets(ctx, q.cfg.Topic)
 	if err := cmp.Or(startErr, endErr, starts.Error(), ends.Error()); err != nil {
-		return broker.Unavailable("queue/kafka: cannot read partition offsets", err)
+		return broker.Unavailable("queue/kafka: cannot read the offsets of topic "+q.cfg.Topic, err)
 	}
 
 	for id, end := range ends[q.cfg.Topic] {

@@ -112,9 +112,10 @@ func (q *Queue) await(ctx context.Context, created bool) (t kadm.TopicDetail, se
 	}
 }
 
-// describe returns the topic's partitions and settings.
+// describe returns the topic's partitions and settings. The settings of a foreign topic are empty if
+// this user may not read them.
 func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[string]string, err error) {
-	topics, err := q.admin.ListTopics(ctx, q.cfg.Topic)
+	topics, err := q.admin.ListTopics(kadm.WithAuthorizedOps(ctx), q.cfg.Topic)
 	if err != nil {
 		return t, nil, err
 	}
@@ -123,6 +124,9 @@ func (q *Queue) describe(ctx context.Context) (t kadm.TopicDetail, settings map[
 		return t, nil, t.Err
 	}
 	described, err := q.admin.DescribeTopicConfigs(ctx, q.cfg.Topic)
+	if q.cfg.Foreign != nil && errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return t, nil, nil
+	}
 	if err != nil {
 		return t, nil, err
 	}

@@ -31,6 +31,7 @@ const (
 	EnvDynamoDB        = "RETRYPROOF_TEST_DYNAMODB"
 	EnvSQS             = "RETRYPROOF_TEST_SQS"
 	EnvKafka           = "RETRYPROOF_TEST_KAFKA"
+	EnvKafkaSASL       = "RETRYPROOF_TEST_KAFKA_SASL"
 	EnvRabbitMQ        = "RETRYPROOF_TEST_RABBITMQ"
 	EnvValkey          = "RETRYPROOF_TEST_VALKEY"
 	EnvStripeMock      = "RETRYPROOF_TEST_STRIPE_MOCK"
@@ -95,6 +96,13 @@ func SQS(t testing.TB) string {
 func Kafka(t testing.TB) string {
 	t.Helper()
 	return need(t, EnvKafka, "Kafka")
+}
+
+// KafkaSASL returns a URL of the broker of [Kafka] for the principal "User:service", who may do only
+// what ACLs allow.
+func KafkaSASL(t testing.TB) string {
+	t.Helper()
+	return need(t, EnvKafkaSASL, "Kafka")
 }
 
 // RabbitMQ returns the amqp:// URL of a RabbitMQ server.

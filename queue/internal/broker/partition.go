@@ -72,6 +72,17 @@ func (p *Partition) Add(entries ...*Entry) (full bool) {
 	return p.room != nil
 }
 
+// SkipTo records that the log has no more messages before offset than those already added, as when
+// it ends in a transaction's marker. It schedules a save of the checkpoint.
+func (p *Partition) SkipTo(offset int64) {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+
+	p.read = max(p.read, offset)
+	p.r.version++
+	p.r.saveSoon()
+}
+
 // buffer adds e to the partition's unacknowledged messages, and schedules its delivery behind the
 // others of its group. p.r.mu must be held.
 func (p *Partition) buffer(e *Entry) {
@@ -137,6 +148,9 @@ func (p *Partition) checkpoint() Checkpoint {
 	}
 
 	c := Checkpoint{Next: p.next, Attempts: map[int64]int{}}
+	if p.unacked == 0 {
+		c.Next = max(p.next, p.read) // see SkipTo
+	}
 	for _, e := range p.entries {
 		if !e.acked && e.Offset < p.next {
 			c.Pending = append(c.Pending, e.Offset)
