@@ -29,11 +29,32 @@ func (m *member) foreignOptions(subscription string) []kgo.Opt {
 		kgo.Balancers(exclusiveBalancer{kgo.CooperativeStickyBalancer(), subscription}),
 		kgo.OnOffsetsFetched(m.acquireForeign),
 		kgo.AdjustFetchOffsetsFn(m.seek),
+		kgo.OnPartitionsRevoked(m.drainRevoked),
+		kgo.RebalanceTimeout(session + m.q.cfg.Visibility),
 
 		// If Kafka loses the end of a log, do not go back to its start. The inbox does not know the
 		// records that the former consumer has handled.
 		kgo.ConsumeResetOffset(kgo.RewindOffset(time.Minute)),
 	}
+}
+
+// drainRevoked is [member.revoked] for a foreign topic: it first lets the deliveries in flight end.
+// Normally the next owner would read those records too, and the inbox would keep their order. But
+// compaction may have removed one, and its effect must not follow that of its successor.
+func (m *member) drainRevoked(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
+	var revoked []*broker.Partition
+	m.mu.Lock()
+	for _, id := range partitions[m.q.cfg.Topic] {
+		if p := m.owned[id]; p != nil {
+			revoked = append(revoked, p.Partition)
+		}
+	}
+	m.mu.Unlock()
+
+	draining, cancel := context.WithTimeout(ctx, m.q.cfg.Visibility)
+	defer cancel()
+	m.receiver.Drain(draining, revoked)
+	m.revoked(ctx, client, partitions)
 }
 
 // acquireForeign is [member.acquire] for a foreign topic. It also decides where to start in a partition

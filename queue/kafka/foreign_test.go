@@ -299,6 +299,39 @@ func TestForeign_GroupAdmitsOnlyReplicasOfItsSubscription(t *testing.T) {
 	})
 }
 
+// If compaction has removed a record that is in flight, the partition's next owner does not see it, and
+// would handle its successor first.
+func TestForeign_KeepsPartitionUntilItsDeliveriesEnd(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		o := newTheirs(t, url, 2, nil)
+		o.add(0, "first", "second")
+		o.add(1, "first", "second")
+		cfg := o.reader(longAgo)
+		cfg.Visibility = time.Minute
+		prompt := kgo.HeartbeatInterval(100 * time.Millisecond)
+
+		q := openForeign(t, url, cfg, prompt)
+		var inFlight []queue.Delivery
+		until(t, "a delivery from each partition", func() bool {
+			batch, _ := q.Receive(t.Context(), "test/credit", 1, 100*time.Millisecond)
+			inFlight = append(inFlight, batch...)
+			return len(inFlight) == 2
+		})
+
+		replica := openForeign(t, url, cfg, prompt)
+		if batch, _ := replica.Receive(t.Context(), "test/credit", 1, 3*time.Second); batch != nil {
+			t.Fatalf("the replica got %s while that partition had a delivery in flight", batch[0].Position)
+		}
+
+		for _, d := range inFlight {
+			ack(t, q, d, true)
+		}
+		expect(t, replica, "second")
+		expect(t, q, "second")
+	})
+}
+
 func TestForeign_SubscribesAtBrokerWithoutNewGroupProtocol(t *testing.T) {
 	t.Parallel()
 	url, _ := fake(t, kfake.MaxVersions(kversion.V3_5_0()))

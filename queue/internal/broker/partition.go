@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"slices"
+	"time"
 )
 
 // Limits of a subscription's read-ahead buffer, which lets other message groups proceed while one
@@ -27,6 +28,7 @@ type Partition struct {
 	bytes    int
 	read     int64 // one past the offset of the last message read from the broker
 	next     int64 // one past the highest offset delivered to the application
+	draining bool  // no more deliveries start; see Receiver.Drain
 	released bool
 	// room is closed when the buffer has space again. It is nil unless reading is paused.
 	room chan struct{}
@@ -169,6 +171,37 @@ func (p *Partition) checkpoint() Checkpoint {
 		}
 	}
 	return c
+}
+
+// Drain starts no more deliveries from partitions, and waits until those in flight have ended, ctx
+// ends or the receiver is closed. The caller must then release the partitions.
+func (r *Receiver) Drain(ctx context.Context, partitions []*Partition) {
+	r.mu.Lock()
+	for _, p := range partitions {
+		p.draining = true
+	}
+	r.mu.Unlock()
+
+	for r.awaitsDeliveries(partitions) {
+		if !Sleep(ctx, 10*time.Millisecond, nil) {
+			return
+		}
+	}
+}
+
+func (r *Receiver) awaitsDeliveries(partitions []*Partition) bool {
+	r.lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return false // acknowledgements no longer reach it
+	}
+
+	for _, e := range r.scheduler.receipts {
+		if slices.Contains(partitions, e.partition) {
+			return true
+		}
+	}
+	return false
 }
 
 // Release gives up the partition: it discards the buffered messages and invalidates the receipts of

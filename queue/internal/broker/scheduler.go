@@ -43,7 +43,7 @@ func Clone(m queue.Message) queue.Message {
 }
 
 // group is the backlog of one ordering key. It is either in Scheduler.ready or in
-// Scheduler.blocked, and is removed when it becomes empty.
+// Scheduler.blocked, unless its partition is draining. It is removed when it becomes empty.
 type group struct {
 	key     groupKey
 	entries []*Entry
@@ -130,6 +130,11 @@ func (s *Scheduler) Take(limit int) []queue.Delivery {
 	var out []queue.Delivery
 	for len(s.ready) > 0 && len(out) < limit {
 		g := s.ready[0]
+		if p := g.key.partition; p != nil && p.draining {
+			s.ready[0], s.ready = nil, s.ready[1:] // the partition's next owner delivers the group
+			continue
+		}
+
 		head := g.entries[0]
 		if head.Attempt > 0 { // A redelivery never shares a batch with another group.
 			if len(out) > 0 {
