@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
@@ -175,6 +176,33 @@ func TestEnsure_ReturnsTheErrorsOfDo(t *testing.T) {
 	}
 }
 
+// The caller may have paid in another way after the failure.
+func TestEnsure_AbortMakesAFailureFinal(t *testing.T) {
+	t.Parallel()
+	for _, hasAbort := range []bool{true, false} {
+		inBubble(t, func(m *apptest.Mailer) {
+			m.Send = func() error { return &retryproof.Failure{Code: "bounced"} }
+			m.Background()
+			wantFailureCode(m, ensureMail(m, time.Minute), "bounced")
+
+			m.Send = func() error { return nil }
+			again := admin.Command{
+				Kind:    admin.CallAgain,
+				Targets: []string{string(m.Op.ID(apptest.Scope))},
+				Actor:   "olga",
+				Reason:  "the address is fixed",
+			}
+			m.Must(apptest.ErrOf(admin.New(m.Client).Submit(m.Context(), again)))
+			m.Pass(time.Minute)
+			apptest.Equal(m, "is final", ensureMail(m, time.Minute) != nil, hasAbort)
+		}, func(op *apptest.MailOperation) {
+			if !hasAbort {
+				op.Abort = nil
+			}
+		})
+	}
+}
+
 func TestEnsure_KeyOfOnceIsReused(t *testing.T) {
 	t.Parallel()
 	m := apptest.NewMailer(apptest.NewApp(t))
@@ -326,6 +354,43 @@ func TestEnsure_FailingPollsKeepTheirBackoff(t *testing.T) {
 
 		wantRetryAfter(m, ensureMail(m, 2*time.Minute+time.Millisecond), retrytype.CodeInProgress)
 		m.AtMost("reads in a minute", reads.Load(), 80)
+	})
+}
+
+func TestEnsure_WaitersOutlastAShortOutage(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(web *apptest.Mailer) {
+		var down atomic.Bool
+		var failedReads, failedCalls atomic.Int64
+		web.Database.Intercept = func(_ string, call func() error) error {
+			if down.Load() {
+				failedReads.Add(1)
+				return store.Unavailable(apptest.ErrBoom)
+			}
+			return call()
+		}
+
+		var calls sync.WaitGroup
+		for i := range 200 {
+			calls.Go(func() {
+				_, err := web.Op.Ensure(web.Context(), retryproof.Scope{Key: retryproof.Key(strconv.Itoa(i))}, "ann")
+				if err != nil {
+					wantRetryAfter(web, err, retrytype.CodeUnavailable)
+					failedCalls.Add(1)
+				}
+			})
+		}
+		web.Pass(time.Minute)
+
+		down.Store(true)
+		web.Pass(5 * time.Second)
+		down.Store(false)
+		web.AtMost("reads during the outage", failedReads.Load(), 24)
+		web.AtMost("calls that have failed", failedCalls.Load(), 8)
+		apptest.Equal(web, "some call reports the outage", failedCalls.Load() > 0, true)
+
+		apptest.NewMailer(web.Replica(apptest.SystemClock)).Background()
+		calls.Wait()
 	})
 }
 

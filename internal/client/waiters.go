@@ -104,13 +104,32 @@ func (ws *waiters) poll(ctx context.Context) {
 			return
 		}
 
-		// After an error, each waiter reads its own record, and reports its own error if that fails too.
 		unfinished, err := ws.read(ids)
+		if err != nil {
+			ws.wakeAfterError(ids)
+			continue
+		}
 		for i, id := range ids {
-			if err != nil || !unfinished[i] {
+			if !unfinished[i] {
 				ws.wake(id)
 			}
 		}
+	}
+}
+
+// wakeAfterError wakes waiters whose records could not be read together. Each then reads its own record,
+// and returns an error if that fails too.
+//
+// If even one record cannot be read, the database is probably down, and more reads would only add to
+// its load. Then only that record's waiters are woken. They report the outage, and the others wait on.
+func (ws *waiters) wakeAfterError(ids []retrytype.ID) {
+	if len(ids) > 1 {
+		if _, err := ws.read(ids[:1]); err != nil {
+			ids = ids[:1]
+		}
+	}
+	for _, id := range ids {
+		ws.wake(id)
 	}
 }
 
