@@ -1,10 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"sync/atomic"
 
@@ -63,8 +65,24 @@ func (c *Client) Topic(name string, q Sender) (TopicAPI, error) {
 		return nil, err
 	}
 
+	c.warnIfQueueIsShared(name, q)
 	c.manifest.Changed()
 	return c.addTopic(name, q), nil
+}
+
+// warnIfQueueIsShared logs a warning if another topic has the queue q. That is usually a mistake, but it
+// cannot be an error, because a renamed topic keeps its former name until its events are sent. The caller
+// holds c.mu.
+func (c *Client) warnIfQueueIsShared(name string, q Sender) {
+	if !reflect.ValueOf(q).Comparable() {
+		return
+	}
+	for _, other := range slices.Sorted(maps.Keys(c.topics)) {
+		if c.topics[other].queue == q {
+			c.config.Logger.Warn("two topics have the same queue, so their events mix; open a queue for each, unless this is a rename",
+				"topic", name, "same_queue_as", cmp.Or(other, "Config.Queue"))
+		}
+	}
 }
 
 // DefaultTopic returns the topic of Config.Queue.

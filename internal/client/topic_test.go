@@ -75,6 +75,27 @@ func TestTopic_RejectsBadInput(t *testing.T) {
 	a.WantInvalid(apptest.ErrOf(regional.Topic("billing", new(apptest.Sender))), "Region")
 }
 
+func TestTopic_WarnsIfAnotherTopicHasItsQueue(t *testing.T) {
+	t.Parallel()
+	ofDefault, ofBilling := apptest.NewMemoryQueue(t), apptest.NewMemoryQueue(t)
+	a := apptest.NewApp(t, func(c *retryproof.Config) { c.Queue = ofDefault })
+	warnings := func() int { return strings.Count(a.Logs.String(), "same_queue_as") }
+
+	// A sender of a type that == cannot compare must not cause a panic.
+	type uncomparable struct {
+		retryproof.Sender
+		_ []int
+	}
+	defineTopic(a, "billing", ofBilling)
+	defineTopic(a, "audit", uncomparable{})
+	defineTopic(a, "mail", uncomparable{})
+	apptest.Equal(t, "warnings for separate queues", warnings(), 0)
+
+	defineTopic(a, "payments", ofBilling)
+	defineTopic(a, "refunds", ofDefault)
+	apptest.Equal(t, "warnings for shared queues", warnings(), 2)
+}
+
 func TestTopic_EqualIDsAndGroupsStayApart(t *testing.T) {
 	apptest.EachRunningQueue(t, func(a *apptest.App) {
 		event := retryproof.Event{ID: "1", Type: "paid", Group: "ann"}
