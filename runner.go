@@ -58,6 +58,10 @@ func (r *Runner[Tx, In, Reply, Out]) Do(
 // stored work goes on. Call Ensure again to learn its result. To limit the work, use [GiveUpAt] or
 // [Runner.Cancel].
 //
+// If the caller acts on a [Failure], as by paying in another way, define Operation.Abort. Without it, an
+// operator can still call the failed operation again. An error from Operation.Prepare is never final,
+// because it is not stored.
+//
 // Only the call that stores the request applies opts, so a retry never moves [At] or [GiveUpAt]. If Do has
 // stored the request, it keeps the rules of Do. If that frees the key, Ensure starts the request.
 //

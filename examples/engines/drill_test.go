@@ -99,11 +99,17 @@ func (d *drill) awaitEngine(engine string) {
 		return
 	}
 
-	d.worker.run("po_0=999", "too_much=2000000")
+	d.worker.run("po_0=999", "too_much=2000000", "=1200")
 	eventually(d.T, "the errors", func() bool {
 		stopped := d.worker.logged("stopped:")
-		return slices.Contains(stopped, "key-reused") && slices.Contains(stopped, "failed")
+		return slices.Contains(stopped, "key-reused") && slices.Contains(stopped, "failed") &&
+			slices.Contains(stopped, "key-missing")
 	})
+
+	// The engine now treats the declined payout as unpaid, so no operator may be asked to call it again.
+	if got := d.count("SELECT count(*) FROM retryproof.operations WHERE needs_review = 1"); got != 0 {
+		d.Errorf("the console lists %d failed payouts", got)
+	}
 	eventually(d.T, "the results", func() bool { return len(d.worker.logged("paid")) >= d.submitted })
 
 	transfers := map[string]bool{}

@@ -47,11 +47,14 @@ func settle(m jetstream.Msg, err error) error {
 	}
 	log.Println("not handled:", err)
 
-	code := retrytype.CodeOf(err)
-	switch {
-	case code == retrytype.CodeResultExpired:
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeResultExpired:
 		return m.Ack()
-	case errors.Is(err, retryproof.ErrAlreadyFailed), code == retrytype.CodeKeyReused, code == retrytype.CodeKeyMissing:
+	case retrytype.CodeVoid, retrytype.CodeKeyReused,
+		retrytype.CodeKeyMissing, retrytype.CodeKeyMalformed, retrytype.CodeTooLarge:
+		return m.TermWithReason(err.Error())
+	}
+	if errors.Is(err, retryproof.ErrAlreadyFailed) {
 		return m.TermWithReason(err.Error())
 	}
 	return m.NakWithDelay(5 * time.Second)

@@ -39,7 +39,8 @@ func forRiver(err error) error {
 	switch retrytype.CodeOf(err) {
 	case retrytype.CodeResultExpired:
 		return nil
-	case retrytype.CodeFailed, retrytype.CodeVoid, retrytype.CodeKeyReused:
+	case retrytype.CodeFailed, retrytype.CodeVoid, retrytype.CodeKeyReused,
+		retrytype.CodeKeyMissing, retrytype.CodeKeyMalformed, retrytype.CodeTooLarge:
 		log.Println("stopped:", retrytype.CodeOf(err))
 		return river.JobCancel(err)
 	}

@@ -35,7 +35,8 @@ func forTemporal(err error) error {
 	switch code {
 	case retrytype.CodeResultExpired:
 		return nil
-	case retrytype.CodeFailed, retrytype.CodeVoid, retrytype.CodeKeyReused:
+	case retrytype.CodeFailed, retrytype.CodeVoid, retrytype.CodeKeyReused,
+		retrytype.CodeKeyMissing, retrytype.CodeKeyMalformed, retrytype.CodeTooLarge:
 		log.Println("stopped:", code)
 		return temporal.NewNonRetryableApplicationError(err.Error(), string(code), nil)
 	}

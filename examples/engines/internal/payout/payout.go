@@ -40,12 +40,18 @@ func define(client *retryproof.Client[pgx.Tx], bank bank) (*Runner, error) {
 		SearchLag: 5 * time.Second, // for the emulator; a real provider needs far more
 		Reference: func(t Transfer) string { return t.ID },
 		Commit:    markPaid,
+		Abort:     markUnpaid, // makes a failure final
 	})
 }
 
 func markPaid(ctx context.Context, tx pgx.Tx, p Payout, t Transfer) (string, error) {
 	_, err := tx.Exec(ctx, "INSERT INTO paid (payout, transfer) VALUES ($1, $2)", p.ID, t.ID)
 	return t.ID, err
+}
+
+func markUnpaid(ctx context.Context, tx pgx.Tx, p Payout, _ *retryproof.Failure) error {
+	_, err := tx.Exec(ctx, "INSERT INTO unpaid (payout) VALUES ($1)", p.ID)
+	return err
 }
 
 type bank struct {

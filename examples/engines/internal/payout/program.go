@@ -30,6 +30,8 @@ func Connect(ctx context.Context) *pgxpool.Pool {
 func Open(ctx context.Context, pool *pgxpool.Pool) (*retryproof.Client[pgx.Tx], *Runner) {
 	_, err := pool.Exec(ctx, "CREATE TABLE IF NOT EXISTS paid (payout text, transfer text)")
 	Check(err)
+	_, err = pool.Exec(ctx, "CREATE TABLE IF NOT EXISTS unpaid (payout text)")
+	Check(err)
 	db, err := postgres.New(ctx, pool, postgres.Config{Migrate: true})
 	Check(err)
 	client, err := retryproof.New(db, retryproof.Config{Service: "payouts"})
