@@ -114,6 +114,28 @@ func (q *Queue) findForeignTopic(ctx context.Context) error {
 		q.groups[name] = &foreignGroup{ConsumerGroup: group, setting: groupSetting(name)}
 	}
 
+	q.largest = defaultMaxMessageBytes
+	if q.readOnly() {
+		return q.inspectForeignTopic(ctx)
+	}
+
+	// Events can wait in the outbox, so an outage of one topic that the service only writes must not keep
+	// it from starting, and from serving its other topics.
+	ctx, cancel := context.WithTimeout(ctx, broker.RequestTimeout)
+	defer cancel()
+
+	err := q.inspectForeignTopic(ctx)
+	misconfigured := errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.SaslAuthenticationFailed)
+	canceled := errors.Is(ctx.Err(), context.Canceled)
+	if err == nil || misconfigured || canceled {
+		return err
+	}
+	q.cfg.Logger.Error("cannot write to the topic; its events wait in the outbox", "topic", q.cfg.Topic, "error", err)
+	return nil
+}
+
+// inspectForeignTopic reads the topic's settings, and checks that this user may read or write it.
+func (q *Queue) inspectForeignTopic(ctx context.Context) error {
 	t, settings, err := q.await(ctx, false)
 	if errors.Is(err, kerr.TopicAuthorizationFailed) {
 		return q.topicDenied(err)
@@ -124,7 +146,6 @@ func (q *Queue) findForeignTopic(ctx context.Context) error {
 
 	q.topicID = t.ID.String()
 	q.partitions = len(t.Partitions)
-	q.largest = defaultMaxMessageBytes
 	if limit := number(settings, maxMessageBytes); limit > 0 {
 		q.largest = int(min(limit, maxBatch/2))
 	}
@@ -134,12 +155,12 @@ func (q *Queue) findForeignTopic(ctx context.Context) error {
 			"topic", q.cfg.Topic, "settings", strings.Join(risks, " "))
 	}
 
-	if q.readOnly() && denies(t, kmsg.ACLOperationRead) {
-		return q.topicDenied(kerr.TopicAuthorizationFailed)
+	needed := kmsg.ACLOperationWrite
+	if q.readOnly() {
+		needed = kmsg.ACLOperationRead
 	}
-	// Events can wait in the outbox, so one topic that rejects them must not keep the service from starting.
-	if !q.readOnly() && denies(t, kmsg.ACLOperationWrite) {
-		q.cfg.Logger.Error("every send will fail", "error", q.topicDenied(kerr.TopicAuthorizationFailed))
+	if denies(t, needed) {
+		return q.topicDenied(kerr.TopicAuthorizationFailed)
 	}
 	return nil
 }

@@ -122,7 +122,8 @@ type Queue struct {
 
 // Open connects to url, such as kafka://host:9092,other:9092/topic. It returns an error if the
 // topic's settings could lose or duplicate messages, unless Config.Foreign is set. It waits for an
-// unreachable broker until ctx ends, or for 30 seconds if ctx has no deadline.
+// unreachable broker until ctx ends, or for 30 seconds if ctx has no deadline. For a [Foreign] topic that
+// is only written, it waits 5 seconds, and only logs an unreachable broker or a missing right.
 //
 // The scheme kafka+ssl enables TLS. A user and password in the URL enable SASL with the mechanism in
 // ?sasl=: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN (the default with TLS). options override the
