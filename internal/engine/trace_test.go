@@ -82,6 +82,7 @@ type trace struct {
 
 	results       map[string]string // how "calls", "lookups" and "commits" end
 	happened      []string          // since the last decision
+	duringCall    string            // events that interrupt the next call
 	alerts        int
 	rewind, crash func()
 	tokens        atomic.Uint64
@@ -108,6 +109,19 @@ func (tr *trace) apply(verb, argument string) {
 	case "do":
 		_, _ = tr.op.Do(ctx, apptest.Scope, "ann")
 		tr.endCrash()
+	case "request": // like "do", but shows the response
+		_, err := tr.op.Do(ctx, apptest.Scope, "ann")
+		tr.note(response(err))
+	case "during": // the next call; the events are separated by commas
+		tr.duringCall = argument
+	case "outage": // of the database
+		tr.Database.Fail()
+	case "reconnect":
+		tr.Database.Intercept = nil
+	case "store": // the results that have waited in memory
+		tr.note(fmt.Sprint("stored ", must(tr.Step("results:pay"))))
+	case "inspect":
+		tr.inspect()
 	case "sleep": // no replica runs meanwhile
 		tr.Clock.Advance(must(time.ParseDuration(argument)))
 	case "run":
@@ -187,6 +201,14 @@ func (tr *trace) defineJob(attempts int) {
 
 func (tr *trace) call(ctx context.Context) error {
 	tr.note("call")
+	if events := tr.duringCall; events != "" {
+		tr.duringCall = ""
+		for event := range strings.SplitSeq(events, ", ") {
+			verb, argument, _ := strings.Cut(event, " ")
+			tr.apply(verb, argument)
+		}
+	}
+
 	switch tr.results["calls"] {
 	case "crash": // whatever the attempt stores from now on is undone
 		tr.crash = tr.Snapshot()
@@ -241,7 +263,33 @@ func (tr *trace) run(d time.Duration) {
 }
 
 func (tr *trace) record() *engine.Record {
-	return must(engine.FindRecord(tr.Context(), tr.Database, "shop", tr.id))
+	return must(engine.FindRecord(tr.Context(), tr.Database.Store, "shop", tr.id))
+}
+
+func response(err error) string {
+	if err == nil {
+		return "response ok"
+	}
+	return fmt.Sprintf("response %v (%s)", retrytype.OutcomeOf(err), retrytype.CodeOf(err))
+}
+
+// inspect notes what the Observer has received since the last inspection, and the record's count of calls.
+func (tr *trace) inspect() {
+	tr.Mu.Lock()
+	defer tr.Mu.Unlock()
+
+	var observed []string
+	for _, event := range tr.Events {
+		if name, ok := strings.CutPrefix(event, "operation "); ok {
+			observed = append(observed, name)
+		}
+	}
+	tr.Events = nil
+
+	tr.happened = append(tr.happened, fmt.Sprint("observed ", observed))
+	if rec := tr.record(); rec != nil && !rec.State.Final() {
+		tr.happened = append(tr.happened, fmt.Sprint(rec.Calls, " counted"))
+	}
 }
 
 func since(t time.Time) string { return t.Sub(apptest.Epoch).Round(time.Second).String() }
@@ -252,7 +300,7 @@ func (tr *trace) note(what string) {
 
 // noteChanges notes the new alerts and conflicts.
 func (tr *trace) noteChanges() {
-	trail := must(engine.ListEvidence(tr.Context(), tr.Database, tr.id))
+	trail := must(engine.ListEvidence(tr.Context(), tr.Database.Store, tr.id))
 	for _, entry := range trail[min(tr.alerts, len(trail)):] {
 		switch entry.Kind {
 		case engine.EvidenceAlert:
@@ -273,6 +321,9 @@ func (tr *trace) decision() []string {
 	}
 	tr.happened = nil
 
+	if rec := tr.record(); rec == nil || rec.State == engine.Released {
+		return append(lines, "> the key is unused")
+	}
 	r := must(admin.New(tr.Client).Request(tr.Context(), tr.id))
 	if r.State.Final() {
 		return append(lines, strings.TrimSpace(fmt.Sprint("> ", r.State, " at ", since(r.FinishedAt), " ", r.LastError)))
@@ -281,13 +332,16 @@ func (tr *trace) decision() []string {
 	if !r.NextAttemptAt.IsZero() {
 		due = "at " + since(r.NextAttemptAt)
 	}
+	lines = append(lines, fmt.Sprintf("> %s, due %s, offers %v", r.Stage, due, r.Actions))
+	if r.NextStep == "" { // an attempt is running
+		return lines
+	}
+
 	next := "next"
 	if !r.NextStepAt.IsZero() {
 		next += " at " + since(r.NextStepAt)
 	}
-	return append(lines,
-		fmt.Sprintf("> %s, due %s, offers %v", r.Stage, due, r.Actions),
-		fmt.Sprintf("> %s: %s, because %s", next, r.NextStep, r.NextStepReason))
+	return append(lines, fmt.Sprintf("> %s: %s, because %s", next, r.NextStep, r.NextStepReason))
 }
 
 func TestStatus_RejectedCallersDoNotHideOtherUnknownOutcomes(t *testing.T) {
