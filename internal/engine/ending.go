@@ -73,7 +73,8 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 		record.count(by)
 	}
 
-	uncalled := c.uncalled()
+	record.keepDoubt()
+	uncalled := record.uncalled()
 	leasedByOther := !holdsLease && record.Owner != ""
 	if leasedByOther && !uncalled {
 		c.put()
@@ -145,25 +146,23 @@ func (rec *Record) learn(by string, end *Ending, now time.Time) {
 	rec.saveReply(end.SavedState, end.SavedReply)
 }
 
-// uncalled reports whether no call of the record can have taken effect, so that it can go back to
-// waiting for its first call.
-//
-// If the count of calls is zero but the record must stay in doubt, as after a conflict, uncalled
-// sets the count to one and reports false.
-func (c *change) uncalled() bool {
-	rec := &c.row.record
+// keepDoubt counts one call if the count has dropped to zero, but rec must not go back to waiting for
+// its first call.
+func (rec *Record) keepDoubt() {
+	if !rec.uncalled() || rec.State == Scheduled {
+		return
+	}
+
 	switch {
-	case rec.Calls > 0:
-		return false
-	case rec.State == Scheduled:
-		return true
-	case c.row.record.Contested: // a conflict suggests that the provider has a call after all
+	case rec.Contested: // a conflict suggests that the provider has a call after all
 		rec.Reason = ReasonMismatch
 	case rec.API == APIMiddleware: // the scheduler could not call without the client's request
 		rec.Reason = ReasonInterrupted
 	case !rec.providerHasIt():
-		return true
+		return
 	}
 	rec.Calls = 1
-	return false
 }
+
+// uncalled reports whether rec counts no call that can have taken effect.
+func (rec *Record) uncalled() bool { return rec.Calls < 1 }

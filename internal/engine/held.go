@@ -102,7 +102,8 @@ func ReleaseHeld(
 		rec.Held = false
 		rec.withdrawLost()
 		rec.withdrawGrantedLoss()
-		if c.uncalled() {
+		rec.keepDoubt()
+		if rec.uncalled() {
 			rec.unclaim()
 		}
 
