@@ -81,7 +81,6 @@ func (e *Engine) scheduleRerun(ctx context.Context, a *attempt) (stored, error) 
 	now := e.config.Clock.Now()
 	out, err := e.Transition(ctx, TransitionParams{
 		ID:           a.id,
-		To:           Unknown,
 		By:           a.owner,
 		Now:          now,
 		Acknowledged: true, // if the record lacks this attempt, that proves the loss

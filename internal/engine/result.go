@@ -314,7 +314,6 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 	now := e.config.Clock.Now()
 	out, err := e.Transition(ctx, TransitionParams{
 		ID:       a.id,
-		To:       Unknown,
 		By:       a.owner,
 		Now:      now,
 		End:      &end,

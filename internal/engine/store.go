@@ -158,7 +158,8 @@ type TransitionParams struct {
 	// Acknowledged reports that the provider has a call, and has not decided yet.
 	Acknowledged bool
 
-	// End, if set, ends the attempt By without an outcome. From is then empty.
+	// End, if set, ends the attempt By without an outcome. From and To are then empty, because the
+	// count of calls decides the state.
 	End *Ending
 
 	// Manual marks an operator's decision, which clears Record.Halted. Halt sets that flag, even if the
@@ -231,7 +232,7 @@ func (s *TransitionParams) Moves(rec *Record) bool {
 // alreadyApplied reports whether the transition s has already been applied, as rec's latest state
 // change.
 func (s *TransitionParams) alreadyApplied(rec *Record) bool {
-	// The end of an attempt leaves the record UNKNOWN or SCHEDULED, whatever s.To says.
+	// The end of an attempt leaves the record UNKNOWN or SCHEDULED, and has no s.To.
 	return rec != nil && rec.ChangedBy == s.By && (rec.State == s.To || s.End != nil)
 }
 
