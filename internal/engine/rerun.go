@@ -84,7 +84,7 @@ func (e *Engine) scheduleRerun(ctx context.Context, a *attempt) (stored, error) 
 		By:           a.owner,
 		Now:          now,
 		Acknowledged: true, // if the record lacks this attempt, that proves the loss
-		End: &Ending{
+		Postpone: &Postponement{
 			Cause:     errRerun,
 			Schedule:  func(*Record) (time.Time, *Evidence) { return now, nil },
 			succeeded: a.job,

@@ -274,7 +274,7 @@ func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause err
 // postpone stores what the attempt a has learned without finishing the operation. In the same
 // update, it schedules the next attempt and raises an alert if one is due.
 func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
-	end := Ending{
+	end := Postponement{
 		Sent:        r.sent,
 		Reason:      r.reason,
 		Cause:       r.err,
@@ -316,7 +316,7 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 		ID:       a.id,
 		By:       a.owner,
 		Now:      now,
-		End:      &end,
+		Postpone: &end,
 		Unsent:   !r.sent,
 		Halt:     errors.Is(r.err, core.ErrEnded) && r.decisive(),
 		Note:     r.conflict(a.owner, now),

@@ -158,9 +158,9 @@ type TransitionParams struct {
 	// Acknowledged reports that the provider has a call, and has not decided yet.
 	Acknowledged bool
 
-	// End, if set, ends the attempt By without an outcome. From and To are then empty, because the
-	// count of calls decides the state.
-	End *Ending
+	// Postpone, if set, ends the attempt By without an outcome. From and To are then empty, because
+	// the count of calls decides the state.
+	Postpone *Postponement
 
 	// Manual marks an operator's decision, which clears Record.Halted. Halt sets that flag, even if the
 	// state change is rejected, so that only an operator can run the application's Commit function
@@ -233,7 +233,7 @@ func (s *TransitionParams) Moves(rec *Record) bool {
 // change.
 func (s *TransitionParams) alreadyApplied(rec *Record) bool {
 	// The end of an attempt leaves the record UNKNOWN or SCHEDULED, and has no s.To.
-	return rec != nil && rec.ChangedBy == s.By && (rec.State == s.To || s.End != nil)
+	return rec != nil && rec.ChangedBy == s.By && (rec.State == s.To || s.Postpone != nil)
 }
 
 // withoutFinishing returns what is still recorded of s when its state change is not allowed: the
@@ -241,8 +241,8 @@ func (s *TransitionParams) alreadyApplied(rec *Record) bool {
 // The end of one that sent none is dropped, because it could make the operation look uncalled.
 func (s *TransitionParams) withoutFinishing() TransitionParams {
 	rest := TransitionParams{ID: s.ID, By: s.By, Now: s.Now, Inbox: s.Inbox, Note: s.Note, Halt: s.Halt}
-	if s.End != nil && s.End.Sent {
-		rest.End = s.End
+	if s.Postpone != nil && s.Postpone.Sent {
+		rest.Postpone = s.Postpone
 	}
 	return rest
 }

@@ -98,7 +98,7 @@ func (s strong) Transition(ctx context.Context, set TransitionParams) (Transitio
 		// Another request may have taken over, so this write must not finish the operation. What the
 		// attempt has learned, such as a conflict, is still recorded.
 		return s.records.Transition(ctx, set.withoutFinishing())
-	case set.End != nil:
+	case set.Postpone != nil:
 		// split.Transition would write the claim a second time, to add the result. An unknown outcome
 		// has no result to add.
 		set.Complete = nil

@@ -7,8 +7,8 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// Ending describes the end of an attempt that has not finished its operation.
-type Ending struct {
+// A Postponement is what an attempt leaves for the next one, if it has not finished its operation.
+type Postponement struct {
 	// Sent reports that the attempt's call may have had an effect, and Reason why that is unknown.
 	Sent   bool
 	Reason Reason
@@ -38,14 +38,14 @@ type Ending struct {
 	Schedule func(*Record) (time.Time, *Evidence)
 }
 
-// end records that the attempt with the lease token by has ended without a final outcome. It stores
+// postpone records that the attempt with the lease token by has ended without a final outcome. It stores
 // what the attempt has learned, stops counting its call if that had no effect, and schedules the
 // next attempt.
 //
-// What the attempt has learned counts even if it has lost its lease, but end then leaves a running
+// What the attempt has learned counts even if it has lost its lease, but postpone then leaves a running
 // attempt alone. It reports whether it has scheduled the record, and returns the alert that it has
 // added, if any.
-func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
+func (c *change) postpone(by string, end *Postponement) (scheduled bool, alert *Evidence) {
 	record := &c.row.record
 	holdsLease := record.Owner == by
 	hasNews := record.counts(by) || end.SavedState != ""
@@ -114,7 +114,7 @@ func (c *change) end(by string, end *Ending) (scheduled bool, alert *Evidence) {
 }
 
 // learn adds what the attempt with the lease token by has found out.
-func (rec *Record) learn(by string, end *Ending, now time.Time) {
+func (rec *Record) learn(by string, end *Postponement, now time.Time) {
 	// A rejected repetition has added no effect, so it does not start the search lag again.
 	rejectedRepeat := end.Reason == ReasonRepeatFailed && rec.Calls > 1
 
