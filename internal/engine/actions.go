@@ -27,12 +27,7 @@ func (r *Resolver) RetryNow(ctx context.Context, id retrytype.ID, by string) err
 	e := r.Engine
 	now := e.config.Clock.Now()
 	defer r.Queue.Wake().Notify()
-	out, err := e.handToRecovery(ctx, rec, TransitionParams{
-		By:       by,
-		Manual:   true,
-		NextAt:   rec.dueBy(now),
-		Evidence: NewAction(by, "requested a recovery attempt", now),
-	})
+	out, err := e.Transition(ctx, e.retryParams(rec, by, now))
 	if err != nil || out.Moved {
 		return err
 	}

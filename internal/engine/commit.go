@@ -83,9 +83,7 @@ var errHalted = errors.New("the operation's Commit function must not commit or r
 // recovery nor a provider's webhook runs the function again. If this write fails, the caller sets
 // the flag again when it saves the provider's reply.
 func (r *Records) halt(ctx context.Context, s TransitionParams, cause error) error {
-	note := NewEvidence(EvidenceConflict, "halted "+s.By, s.By, errHalted.Error(), s.Now)
-	halt := TransitionParams{ID: s.ID, Now: s.Now, Halt: true, Note: func(*Record) *Evidence { return note }}
-	_, err := r.transition(ctx, halt)
+	_, err := r.transition(ctx, haltParams(s.ID, s.By, s.Now))
 	return &HookError{errors.Join(cause, err)}
 }
 

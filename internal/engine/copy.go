@@ -75,7 +75,7 @@ func (c *change) endInherited(action *Evidence) {
 	case rec.State == Pending:
 		rec.becomeUnknown()
 	case rec.State == Scheduled, rec.State == Unknown:
-		c.move(TransitionParams{To: Void, By: action.Actor, Now: c.now, Manual: true, Evidence: action})
+		c.move(voidCopyParams(action, c.now))
 	case rec.NeedsReview:
 		c.note(action)
 		c.row.dismiss()

@@ -336,18 +336,18 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 // slow can still store its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
 	now := e.config.Clock.Now()
-	params := TransitionParams{By: a.owner, NextAt: now}
+	nextAt := now
 	if e.config.Repeat.Calls > 0 {
 		// After a database outage, the former owner is about to store its reply. Waiting for that
 		// avoids a second call.
-		params.NextAt = now.Add(recheckPause / 2)
+		nextAt = now.Add(recheckPause / 2)
 	}
 	if e.LossFor(d.Record).MayHaveRun(d.Record.Due()) {
 		// Keep the old due time, from which recovery sees that the record predates a loss of commits.
-		params.NextAt = d.Record.dueBy(now)
+		nextAt = d.Record.dueBy(now)
 	}
 
-	out, err := e.handToRecovery(ctx, d.Record, params)
+	out, err := e.Transition(ctx, e.recoveryParams(d.Record, a.owner, nextAt))
 	if out.Moved {
 		e.observe(ObservedAbandon, a.id)
 	}

@@ -60,21 +60,6 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s reported %s as %s", f.Source, cmp.Or(f.Reference, "the call"), f.State)
 }
 
-// transition returns the state change that applies the finding to an operation, or records a
-// conflict if the two disagree. It applies regardless of who holds the operation's lease.
-func (f Finding) transition(id retrytype.ID, by string, now time.Time) TransitionParams {
-	s := TransitionParams{ID: id, By: by, Now: now, Note: f.conflict(by, now)}
-	if f.decisive() {
-		s.cause = f.Summary
-		s.From, s.To = []retrytype.State{Scheduled, Pending, Unknown}, f.State
-		s.Reference = f.Reference
-		s.Result = f.Result
-		s.Commit = f.Commit
-		s.source = f.Source
-	}
-	return s
-}
-
 // conflict returns a function for TransitionParams.Note, which adds a conflict to the audit trail
 // if the finding f contradicts the stored operation.
 func (f Finding) conflict(by string, now time.Time) func(*Record) *Evidence {
@@ -126,18 +111,7 @@ func (f Finding) contradiction(rec *Record) (name, detail string) {
 func (e *Engine) Report(
 	ctx context.Context, id retrytype.ID, f Finding, by, detail string, message *core.InboxEntry,
 ) (TransitionResult, error) {
-	s := f.transition(id, by, e.config.Clock.Now())
-	s.Inbox = message
-	if detail != "" {
-		s.Evidence = NewEvidence(EvidenceResolution, "", by, detail, s.Now)
-	}
-	s.If = func(rec *Record) bool { return !rec.mayBePastFailure(f) }
-	if !f.WaitUntil.IsZero() {
-		s.Acknowledged = true
-		s.Learn = func(rec *Record) { rec.addWait(f.WaitUntil) }
-	}
-
-	out, err := e.Transition(ctx, s)
+	out, err := e.Transition(ctx, reportParams(f, id, by, detail, message, e.config.Clock.Now()))
 	if isHookError(err) && f.State == Succeeded {
 		e.rememberSuccess(ctx, id)
 	}
@@ -163,7 +137,7 @@ func (e *Engine) rememberSuccess(ctx context.Context, id retrytype.ID) {
 		}
 	}
 	// The report fails in any case, so the provider delivers it again.
-	_, _ = e.Transition(ctx, TransitionParams{ID: id, Now: e.config.Clock.Now(), Learn: learn})
+	_, _ = e.Transition(ctx, learnParams(id, e.config.Clock.Now(), learn))
 }
 
 // ErrNotFound reports that no operation has the given ID.

@@ -282,7 +282,7 @@ func (r *recordRow) reopen(grant Grant) {
 // For a final state, it also stores the result, clears the fields that only further attempts need,
 // and decides whether an operator has to review a failure.
 func (rec *Record) move(s TransitionParams) {
-	if s.To == Unknown { // see [Engine.handToRecovery]
+	if s.To == Unknown { // see [Engine.recoveryParams]
 		rec.becomeUnknown()
 		rec.Tries++
 	}

@@ -62,7 +62,7 @@ func (e *Engine) noteUnrecordedCall(ctx context.Context, a *attempt) {
 	// then overdue too, and gets the same lookup.
 	dueAt := a.dueAt
 	backdate := func(rec *Record) { rec.FirstCallAt = dueAt }
-	if _, err := e.Transition(ctx, TransitionParams{ID: a.id, Now: e.config.Clock.Now(), Learn: backdate}); err != nil {
+	if _, err := e.Transition(ctx, learnParams(a.id, e.config.Clock.Now(), backdate)); err != nil {
 		e.config.Logger.Error("cannot record the time of a lost call", "id", a.id, "error", err)
 	}
 }

@@ -78,18 +78,7 @@ var errRerun = errors.New("the job returned nil, but the database may have lost 
 
 // scheduleRerun makes a job due again. The attempt a does not count toward the job's limit.
 func (e *Engine) scheduleRerun(ctx context.Context, a *attempt) (stored, error) {
-	now := e.config.Clock.Now()
-	out, err := e.Transition(ctx, TransitionParams{
-		ID:           a.id,
-		By:           a.owner,
-		Now:          now,
-		Acknowledged: true, // if the record lacks this attempt, that proves the loss
-		Postpone: &Postponement{
-			Cause:     errRerun,
-			Schedule:  func(*Record) (time.Time, *Evidence) { return now, nil },
-			succeeded: a.job,
-		},
-	})
+	out, err := e.Transition(ctx, rerunParams(a, e.config.Clock.Now()))
 	return stored{TransitionResult: out}, err
 }
 

@@ -59,7 +59,7 @@ func (r *Resolver) Resolve(ctx context.Context, id retrytype.ID, resolution Reso
 		return err
 	}
 	if rec.State == Pending {
-		if _, err := e.handToRecovery(ctx, rec, TransitionParams{By: resolution.By, NextAt: rec.Due()}); err != nil {
+		if _, err := e.Transition(ctx, e.recoveryParams(rec, resolution.By, rec.Due())); err != nil {
 			return err
 		}
 	}
@@ -187,7 +187,8 @@ func (r *Resolver) searchForOperator(ctx context.Context, rec *Record, resolutio
 	learn(rec)
 
 	now := e.config.Clock.Now()
-	params := TransitionParams{ID: rec.ID, Now: now, Learn: learn, Note: found.conflict("lookup", now)}
+	params := learnParams(rec.ID, now, learn)
+	params.Note = found.conflict("lookup", now)
 	if _, err := e.Transition(ctx, params); err != nil {
 		return result{}, DatabaseFailed(err)
 	}
@@ -227,7 +228,7 @@ func (e *Engine) resolutionParams(rec *Record, resolution Resolution, found resu
 		reason = "forced: " + reason
 	}
 
-	params := finding.transition(rec.ID, resolution.By, now)
+	params := findingParams(finding, rec.ID, resolution.By, now)
 	params.From = []retrytype.State{Unknown}
 	params.Manual = true
 	params.Evidence = NewEvidence(EvidenceResolution, "", resolution.By, reason, now)

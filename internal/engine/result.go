@@ -1,14 +1,10 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/entropy"
-	"github.com/retryproof/retryproof/retrytype"
 )
 
 // stored is what storing an attempt's result has done to the record.
@@ -142,7 +138,7 @@ func isHookError(err error) bool {
 //
 // If the application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(*Record) bool) (stored, error) {
-	params := e.finalTransition(a, r, onlyIf)
+	params := e.finishParams(a, r, onlyIf)
 	out, err := e.Transition(ctx, params)
 	stillUnknown := !out.Moved && out.Record != nil && out.Record.State == Unknown
 	claimTakenOver := stillUnknown && params.Complete != nil
@@ -186,47 +182,6 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(
 		_ = e.cacheResult(ctx, out.Record) // on failure, retries read the record
 	}
 	return stored{TransitionResult: out}, nil
-}
-
-// finalTransition returns the write that stores the outcome r of the attempt a.
-func (e *Engine) finalTransition(a *attempt, r *result, onlyIf func(*Record) bool) TransitionParams {
-	params := r.transition(a.id, a.owner, e.config.Clock.Now())
-	params.If = onlyIf
-	params.Complete = e.completion(a)
-	params.Unsent = !r.sent
-	params.cause = cmp.Or(r.lastError, r.Summary)
-	if a.request == nil && r.Commit != nil {
-		params.awaitConnection = func() func() { return e.awaitConnection(a) }
-	}
-
-	// Without a provider, an attempt that comes too late has had no effect, and contradicts nothing.
-	if e.provider.RolledBack != nil {
-		params.Note = nil
-	}
-	if r.Source != "" { // the provider has reported the outcome
-		return params
-	}
-
-	// The library has inferred the outcome, so it is true only while no other attempt has begun.
-	params.Fenced = true
-	if !r.OfLaterCall {
-		params.Note = nil
-	}
-
-	switch last := r.search; {
-	case r.gaveUp:
-		params.From = []retrytype.State{Unknown}
-		params.Unverified = true
-	case last.empty:
-		params.From = []retrytype.State{Unknown}
-		params.If = func(rec *Record) bool { return e.settled(rec, last) }
-		params.Unseen = true
-		params.Evidence = NewEvidence(EvidenceResolution, "", a.owner,
-			"the provider's search was empty for a whole search lag", params.Now)
-	default: // it has expired or was canceled before its first call
-		params.From = []retrytype.State{Scheduled}
-	}
-	return params
 }
 
 // awaitConnection waits until a background attempt may run the application's transaction.
@@ -274,62 +229,6 @@ func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause err
 // postpone stores what the attempt a has learned without finishing the operation. In the same
 // update, it schedules the next attempt and raises an alert if one is due.
 func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
-	end := Postponement{
-		Sent:        r.sent,
-		Reason:      r.reason,
-		Cause:       r.err,
-		WaitUntil:   r.WaitUntil,
-		Service:     r.Service,
-		Unconfirmed: a.unconfirmed,
-
-		UnconfirmedFailure: r.unconfirmedFailure,
-		search:             r.search,
-	}
-	if r.Mismatch != "" {
-		end.Cause, end.Reason = errors.New(r.Mismatch), ReasonMismatch
-	}
-	if r.unstarted {
-		end.Cause = nil
-	}
-	if a.overdue {
-		end.OverdueSince = a.dueAt
-	}
-
-	// An attempt gets here with an outcome if the transaction that records it has failed.
-	if r.decisive() {
-		end.SavedState = r.State
-	}
-	if r.decisive() && r.Save != nil {
-		end.SavedReply = r.Save()
-	}
-
-	// The update may outlive this call, so it gets copies.
-	ended, learned := *a, *r
-	jitter := entropy.Fraction(e.config.Rand)
-	end.Schedule = func(rec *Record) (time.Time, *Evidence) {
-		next := e.Plan(rec, learned.at)
-		return dueAfter(rec, next, &ended, &learned, jitter), e.alertFor(rec, next, &ended, &learned)
-	}
-
-	now := e.config.Clock.Now()
-	out, err := e.Transition(ctx, TransitionParams{
-		ID:       a.id,
-		By:       a.owner,
-		Now:      now,
-		Postpone: &end,
-		Unsent:   !r.sent,
-		Halt:     errors.Is(r.err, core.ErrEnded) && r.decisive(),
-		Note:     r.conflict(a.owner, now),
-		Complete: e.completion(a),
-	})
+	out, err := e.Transition(ctx, e.postponeParams(a, r))
 	return stored{TransitionResult: out, cause: r.err}, err
-}
-
-// completion returns how a request's attempt completes its [Claim].
-func (e *Engine) completion(a *attempt) *Completion {
-	if a.request == nil {
-		return nil
-	}
-	expiresAt := e.config.Clock.Now().Add(e.config.ResponseTTL)
-	return &Completion{Scope: a.request.Scope, Owner: a.owner, ExpiresAt: expiresAt}
 }

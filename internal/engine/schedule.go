@@ -163,7 +163,7 @@ func (c *change) schedule(b BeginParams) (Started, error) {
 	case !result.Duplicate:
 		c.insert(b)
 		if b.Failure != nil {
-			c.move(TransitionParams{To: Failed, Now: b.Now, Result: b.Failure})
+			c.move(failedStartParams(b.Failure, b.Now))
 			c.put()
 		}
 	case c.Job && !c.row.record.heldByRequest():
@@ -370,12 +370,7 @@ func (r *Resolver) Cancel(ctx context.Context, records Records, id retrytype.ID,
 
 // cancel writes the row as VOID, with an audit trail entry.
 func (c *change) cancel(by, reason string) {
-	c.move(TransitionParams{
-		To:       Void,
-		By:       by,
-		Now:      c.now,
-		Evidence: NewEvidence(EvidenceResolution, "", by, reason, c.now),
-	})
+	c.move(cancelParams(by, reason, c.now))
 	c.put()
 }
 

@@ -134,7 +134,8 @@ type TakeOverParams struct {
 }
 
 // TransitionParams describe a compare-and-set that moves a [Record] from one of the states in From
-// to the state To, and ends its lease.
+// to the state To, and ends its lease. Few combinations of the fields make sense, so use a constructor
+// from params.go.
 type TransitionParams struct {
 	ID     retrytype.ID
 	From   []retrytype.State

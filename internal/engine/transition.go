@@ -23,7 +23,7 @@ func (e *Engine) Transition(ctx context.Context, s TransitionParams) (Transition
 
 	// s.Commit needs one of the application's connections, which is too scarce to hold while the record is
 	// locked. So wait in an update that changes nothing. The store limits the connections for those.
-	if _, err := e.transition(ctx, TransitionParams{ID: s.ID, Now: s.Now}); err != nil {
+	if _, err := e.transition(ctx, awaitLockParams(s.ID, s.Now)); err != nil {
 		return TransitionResult{}, err
 	}
 	s.noWait = false
@@ -109,20 +109,6 @@ func (e *Engine) announce(rec *Record, note *Evidence) {
 		}
 		logger.Error(message, "id", id, "detail", note.Detail, "last_error", rec.LastError())
 	}
-}
-
-// handToRecovery makes a record whose lease has expired UNKNOWN, and due at params.NextAt. It does
-// nothing if an attempt has touched the record since it was read as seen.
-//
-// It takes no lease, because that would move the due time past any loss of commits; see [checkDueTime].
-func (e *Engine) handToRecovery(ctx context.Context, seen *Record, params TransitionParams) (TransitionResult, error) {
-	params.ID, params.Now = seen.ID, e.config.Clock.Now()
-	params.From, params.To = []retrytype.State{seen.State}, Unknown
-	params.If = func(rec *Record) bool {
-		untouched := rec.Tries == seen.Tries && rec.Due().Equal(seen.Due())
-		return untouched && !rec.Leased(params.Now, e.config.Margin)
-	}
-	return e.Transition(ctx, params)
 }
 
 // cacheResult copies the result of a finished operation from its permanent record rec to its
