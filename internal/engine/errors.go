@@ -62,3 +62,8 @@ var ErrResent = errors.New("an earlier send may have taken effect")
 
 // ErrCallerRejected is wrapped by the error of a call that only its client's retry can check.
 var ErrCallerRejected = errors.New("the service has rejected the caller, so the outcome cannot be checked")
+
+func isHookError(err error) bool {
+	_, ok := errors.AsType[*HookError](err)
+	return ok
+}

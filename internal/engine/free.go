@@ -11,6 +11,81 @@ import (
 	"time"
 )
 
+// freeOrPostpone ends the attempt of a request that had no effect. It frees the key if it may, and
+// otherwise leaves the operation to a later attempt.
+func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (stored, error) {
+	if e.mayFreeKey(a, r) {
+		freed, err := e.release(ctx, a)
+		if freed && err == nil {
+			e.observe(ObservedReleased, a.id)
+			return stored{freed: true, cause: r.err}, nil
+		}
+
+		// If Abort fails, the operation stays, and the scheduler makes the call after all.
+		leftToScheduler := isHookError(err) && !e.needsRequest()
+		if err != nil && !leftToScheduler {
+			return stored{}, perhapsRecorded(err)
+		}
+	}
+
+	out, err := e.postpone(ctx, a, r)
+	if err != nil || !e.withdrewLast(a, out.Record) {
+		return out, err
+	}
+
+	freed, err := e.release(ctx, a)
+	if err != nil {
+		return stored{}, perhapsRecorded(err)
+	}
+	if !freed {
+		return out, nil
+	}
+	e.observe(ObservedReleased, a.id)
+	return stored{freed: true, cause: r.err}, nil
+}
+
+// withdrewLast reports whether the attempt a, which had no effect, is the only one that rec still
+// counts, and so must free the key. That happens when several retries of an inline call (one that
+// needs the client's request) overlap and all have no effect: none could free the key while another
+// was counted.
+//
+// It reports false if the count may be incomplete, because of another Region or lost commits.
+func (e *Engine) withdrewLast(a *attempt, rec *Record) bool {
+	if !e.config.Inline || e.config.StrongClaims || rec == nil {
+		return false
+	}
+	return rec.countsOnly(a.owner) && !e.LossFor(rec).MayHaveRun(rec.FirstCallAt)
+}
+
+// needsRequest reports whether the scheduler cannot make the first call for a request: the call
+// needs the request itself, or the claim that only a request takes.
+func (e *Engine) needsRequest() bool { return e.config.Inline || e.config.StrongClaims }
+
+// mayFreeKey reports whether a request that had no effect should try to free its key. After a takeover
+// it must not, because the earlier attempt may have called.
+//
+// If the database may have lost commits (r.gated), the record may be the only trace of a
+// lost call. The key is then freed only if the scheduler could not finish the operation.
+func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
+	if a.inherited {
+		return false
+	}
+	return e.needsRequest() || !r.gated
+}
+
+// MayBeFreed reports whether an attempt that has lost its lease could still free the key of rec. That
+// attempt frees the key if its process has survived, and its call has had no effect. The operation
+// would then never finish, so the client has to keep retrying.
+func (e *Engine) MayBeFreed(rec *Record) bool {
+	if rec == nil || rec.providerHasIt() {
+		return false
+	}
+	if rec.State == Pending { // nothing has marked it as unknown yet; see [Records.ReleaseRecord]
+		return true
+	}
+	return e.needsRequest() && rec.Reason == ReasonInterrupted
+}
+
 // ReleaseRecord frees the key of an operation that had no effect, and reports whether it is free. It
 // frees the key if the [Record] counts no call but that of l.Owner, and has had no conflict. A RELEASED
 // record remains until l.Until, or forever in a Region, so that delayed writes of l.Owner have no effect.

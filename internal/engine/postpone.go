@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/core"
@@ -36,6 +37,13 @@ type Postponement struct {
 
 	// Schedule returns when the changed record is due, and an alert or nil. It has no side effects.
 	Schedule func(*Record) (time.Time, *Evidence)
+}
+
+// postpone stores what the attempt a has learned without finishing the operation. In the same
+// update, it schedules the next attempt and raises an alert if one is due.
+func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
+	out, err := e.Transition(ctx, e.postponeParams(a, r))
+	return stored{TransitionResult: out, cause: r.err}, err
 }
 
 // postpone records that the attempt with the lease token by has ended without a final outcome. It stores
