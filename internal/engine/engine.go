@@ -106,7 +106,7 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 		out, err := e.storeOrKeep(ctx, a, result{unstarted: true})
 
 		// A mismatch promises that the request will never run, but recovery would run a delayed insert.
-		insertMayArrive := d.Record == nil && !out.freed
+		insertMayArrive := d.Record == nil && out.ending != endKeyFreed
 		if d.Action == Mismatch && insertMayArrive {
 			return Decision{}, perhapsRecorded(err)
 		}
@@ -127,26 +127,26 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 // respondTo returns the response to a request whose attempt has been stored.
 func (e *Engine) respondTo(ctx context.Context, a *attempt, out stored) (Decision, error) {
 	switch {
-	case out.freed && a.unconfirmed:
+	case out.ending == endKeyFreed && a.unconfirmed:
 		// The key is free, but an unacknowledged write of this request may still reach the database.
 		return Decision{}, perhapsRecorded(nil)
-	case out.freed && out.cause != nil:
+	case out.ending == endKeyFreed && out.cause != nil:
 		return Decision{}, out.cause
-	case out.freed: // without an error, the attempt ran out of time before its call
+	case out.ending == endKeyFreed: // without an error, the attempt ran out of time before its call
 		return Decision{}, e.tooLate(a)
 
-	case !out.Moved:
+	case out.superseded():
 		e.observe(ObservedFenced, a.id)
 		d, err := e.fromRecord(ctx, a)
 		d.Cause = out.cause
 		return d, err
 
-	case out.Record.State.Final():
+	case out.ending == endFinished:
 		e.observe(ObservedCommitted, a.id)
-		return Decision{Action: Replay, State: out.Record.State, Record: out.Record}, nil
+		return Decision{Action: Replay, State: out.record.State, Record: out.record}, nil
 	}
 	e.observe(ObservedUnknown, a.id)
-	return Decision{Action: NotFinal, State: out.Record.State, Record: out.Record, Cause: out.cause}, nil
+	return Decision{Action: NotFinal, State: out.record.State, Record: out.record, Cause: out.cause}, nil
 }
 
 // fromRecord returns the response to a request whose attempt has lost its lease to another one. It

@@ -42,7 +42,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(
 	}
 	if out.Record == nil {
 		e.config.Logger.Error("the database has lost the record of a call", "id", a.id, "outcome", r.State)
-		return stored{TransitionResult: out}, nil
+		return stored{ending: endRecordLost}, nil
 	}
 
 	if out.Record.savedSuccessRefutes(r.State) {
@@ -58,7 +58,7 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(
 	if out.Moved && !neverRequested && !cachedAlready {
 		_ = e.cacheResult(ctx, out.Record) // on failure, retries read the record
 	}
-	return stored{TransitionResult: out}, nil
+	return stored{ending: endingOf(out, nil), record: out.Record}, nil
 }
 
 // awaitConnection waits until a background attempt may run the application's transaction.
@@ -95,7 +95,7 @@ func (e *Engine) saveReply(ctx context.Context, a *attempt, r *result, cause err
 		failed.Save = nil
 		out, err = e.postpone(ctx, a, &failed)
 	}
-	rec := out.Record
+	rec := out.record
 	runsAgain := rec != nil && !rec.Halted
 	if runsAgain && isHookError(cause) {
 		out.replyUnsaved = rec.SavedState != "" && rec.SavedReply == nil

@@ -18,7 +18,7 @@ func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (sto
 		freed, err := e.release(ctx, a)
 		if freed && err == nil {
 			e.observe(ObservedReleased, a.id)
-			return stored{freed: true, cause: r.err}, nil
+			return stored{ending: endKeyFreed, cause: r.err}, nil
 		}
 
 		// If Abort fails, the operation stays, and the scheduler makes the call after all.
@@ -29,7 +29,7 @@ func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (sto
 	}
 
 	out, err := e.postpone(ctx, a, r)
-	if err != nil || !e.withdrewLast(a, out.Record) {
+	if err != nil || !e.withdrewLast(a, out.record) {
 		return out, err
 	}
 
@@ -41,7 +41,7 @@ func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (sto
 		return out, nil
 	}
 	e.observe(ObservedReleased, a.id)
-	return stored{freed: true, cause: r.err}, nil
+	return stored{ending: endKeyFreed, cause: r.err}, nil
 }
 
 // withdrewLast reports whether the attempt a, which had no effect, is the only one that rec still

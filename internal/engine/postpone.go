@@ -43,7 +43,7 @@ type Postponement struct {
 // update, it schedules the next attempt and raises an alert if one is due.
 func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, error) {
 	out, err := e.Transition(ctx, e.postponeParams(a, r))
-	return stored{TransitionResult: out, cause: r.err}, err
+	return stored{ending: endingOf(out, err), record: out.Record, cause: r.err}, err
 }
 
 // postpone records that the attempt with the lease token by has ended without a final outcome. It stores

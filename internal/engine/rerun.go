@@ -40,10 +40,15 @@ func (e *Engine) finishJob(ctx context.Context, a *attempt, r *result) (stored, 
 
 	// The condition reads the stored record, because an overlapping run may have returned nil.
 	out, err := e.finish(ctx, a, r, func(rec *Record) bool { return !rec.SucceededOnce })
-	if err != nil || !out.conditionFailed() || !out.Record.SucceededOnce {
+	if err != nil || !out.conditionFailed() || !out.record.SucceededOnce {
 		return out, err
 	}
 	return e.keepSuccess(ctx, a, r)
+}
+
+// conditionFailed reports whether [Engine.finish] has left an unfinished record as it was.
+func (s stored) conditionFailed() bool {
+	return s.cause == nil && s.record != nil && !s.record.State.Final()
 }
 
 var errFailedOverAgain = errors.New("the database has failed over while a job's success was being stored")
@@ -79,7 +84,7 @@ var errRerun = errors.New("the job returned nil, but the database may have lost 
 // scheduleRerun makes a job due again. The attempt a does not count toward the job's limit.
 func (e *Engine) scheduleRerun(ctx context.Context, a *attempt) (stored, error) {
 	out, err := e.Transition(ctx, rerunParams(a, e.config.Clock.Now()))
-	return stored{TransitionResult: out}, err
+	return stored{ending: endingOf(out, err), record: out.Record}, err
 }
 
 // addSuccess records that run has returned nil.
@@ -97,7 +102,7 @@ func (e *Engine) keepSuccess(ctx context.Context, a *attempt, failure *result) (
 	success.Finding = Finding{Source: failure.Source, State: Succeeded, Result: []byte("{}")}
 
 	out, err := e.finish(ctx, a, &success, nil)
-	if err == nil && out.Moved {
+	if err == nil && !out.superseded() {
 		e.config.Logger.Warn("a job keeps its success, but the database may have lost its commits "+
 			"and no later run has succeeded; check what the job should have written or started",
 			"id", a.id, "error", clip.Text(failure.Summary, clip.Reason))
