@@ -51,6 +51,7 @@ var notGenerated = map[string]string{
 	"idempotency.Response.Header":          "it only affects response headers",
 	"idempotency.Config.MaxBody":           "it rejects a request before anything is stored",
 	"idempotency.Route.Describe":           "it only affects the wording of an error",
+	"idempotency.Config.WriteError":        "it only affects the format of an error",
 }
 
 // A randomized test finds only what it generates, so each new option needs a decision.
