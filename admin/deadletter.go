@@ -44,13 +44,14 @@ type DeadLetter struct {
 	At       time.Time `json:"at"`
 
 	// Message is the complete message, with its headers and its exact body. It is not bound to a
-	// subscription, so its Scope differs from the one that the handler got.
+	// subscription, so its Scope differs from the one that the handler got. Its SentAt is zero.
 	Message retryproof.Message `json:"-"`
 }
 
 // DeadLetters lists the dead letters of each topic's outbox and then of each subscription, oldest
-// first. The Filter.Name "topic:NAME" selects the unsent events of a named topic.
+// first. Filter.Name is a subscription's name, or "topic/NAME" for the unsent events of a named topic.
 func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], error) {
+	f.Name = deadLetterOwner(f.Name)
 	f, err := a.withStoredName(ctx, "subscription", f)
 	if err != nil {
 		return Page[DeadLetter]{}, err
@@ -83,6 +84,21 @@ func (a *Admin) DeadLetters(ctx context.Context, f Filter) (Page[DeadLetter], er
 			return p.Page, err
 		}
 	}
+}
+
+// deadLetterOwner converts the ID of a queue, by which the other lists are filtered, to the name under
+// which its dead letters are stored. It returns any other filter unchanged.
+func deadLetterOwner(filter string) string {
+	kind, name, _ := strings.Cut(filter, "/")
+	switch {
+	case name == "":
+		return filter
+	case kind == manifest.Topic:
+		return control.OutboxName(name)
+	case kind == manifest.Subscription:
+		return name
+	}
+	return filter
 }
 
 // nextWithDeadLetters returns the name of the next outbox or subscription that has dead letters, or "".

@@ -64,6 +64,15 @@ func TestTopics_DeadLettersAreListedAndRedrivenByTopic(t *testing.T) {
 		equal(t, page+" has "+want, strings.Contains(send(s.console(), "GET "+page, "").Body.String(), want), true)
 	}
 
+	// An operator copies a queue's name from the status.
+	for name, want := range map[string]int{"topic/audit": 3, "topic/payments": 0, "subscription/credit": 1, "topic/": 0, "subscription/": 0} {
+		equal(t, "dead letters of "+name, len(all(s, tool.DeadLetters, admin.Filter{Name: name})), want)
+	}
+	overview := send(s.console(), "GET /", "").Body.String()
+	for _, link := range []string{`href="dead-letters?name=topic/audit"`, `href="dead-letters">1<`} {
+		equal(t, "overview has "+link, strings.Contains(overview, link), true)
+	}
+
 	letters := all(s, tool.DeadLetters, admin.Filter{Name: "topic:ledger"})
 	equal(t, "dead letters of one topic", len(letters), 1)
 	audit.Err, ledger.Err = nil, nil

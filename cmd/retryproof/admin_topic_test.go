@@ -65,7 +65,7 @@ func TestAdmin_CoversTopicsWithOnlyTheStore(t *testing.T) {
 			// These are the guide's steps for a topic that was removed.
 			u.admin(0, "done", "pause topic/billing"+audit)
 			u.admin(0, "done", "cancel --all waiting --name topic/billing"+audit)
-			u.admin(0, "done", "discard --all dead-letters --name topic:billing"+audit)
+			u.admin(0, "done", "discard --all dead-letters --name topic/billing"+audit)
 			u.admin(0, "done", "resume topic/billing"+audit)
 			u.admin(0, `"outbox_dead_letters": 1,`+"\n"+`  "inbox_dead_letters": 1,`+"\n"+`  "outbox_events": 0`,
 				"status --service shop --format json")

@@ -79,7 +79,7 @@ var (
 )
 
 type filter struct {
-	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' this queue."`
+	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' and dead letters this queue."`
 	Contains string `help:"Take only items with this text in a field such as the ID, key, input or error, ignoring case."`
 }
 
