@@ -38,7 +38,11 @@ func (q *Queue) Send(ctx context.Context, messages ...queue.Message) error {
 	batch := broker.NewBatch(ctx, messages, func(i int) error {
 		var size int
 		records[i], size = encode(messages[i])
-		return broker.CheckSize(size, q.largest)
+		if err := broker.CheckSize(size, q.largest); err != nil {
+			return broker.Permanent("too large for topic "+q.cfg.Topic+
+				" (after raising its max.message.bytes, restart the service before you redrive)", err)
+		}
+		return nil
 	})
 	if len(batch.Valid) == 0 {
 		return batch.Results.Err()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,6 +86,12 @@ func TestSend_UsesTopicSizeLimit(t *testing.T) {
 			messages[i].Body = make([]byte, size)
 		}
 		send(t, q, messages...)
+
+		messages[0].Body = make([]byte, limit)
+		err := q.Send(t.Context(), messages[0])
+		if retrytype.CodeOf(err) != retrytype.CodePermanent || !strings.Contains(err.Error(), "max.message.bytes") {
+			t.Errorf("%s: got %v, want a permanent error that names the setting", topic, err)
+		}
 	}
 }
 

@@ -99,6 +99,7 @@ func TestOpen_ParsesURL(t *testing.T) {
 		"kafka+ssl://u:hunter2@a:1/t?sasl=md5":           "sasl=md5",
 		"kafka://u:hunter2@a:1/t":                        "without TLS",
 		"kafka:///orders":                                "kafka://HOST",
+		"10.0.0.1:9092":                                  "kafka://HOST",
 		"nats://a:1":                                     "kafka://HOST",
 		"kafka://u:hunter2%@a:1":                         "malformed URL",
 		"kafka://a:1/" + strings.Repeat("x", 250):        "Topic must be",

@@ -16,8 +16,8 @@ import (
 // ParseURL returns the topic and the client options (brokers, TLS, SASL) of a URL; see [Open].
 func ParseURL(raw string) (topic string, options []kgo.Opt, err error) {
 	u, err := url.Parse(raw)
-	if err != nil {
-		return "", nil, errors.New("malformed URL; percent-encode any special characters in the password") // err would reveal it
+	if err != nil { // err would reveal the password
+		return "", nil, errors.New("malformed URL; use kafka://HOST:PORT/TOPIC, and percent-encode any special characters in the password")
 	}
 	if u.Scheme != "kafka" && u.Scheme != "kafka+ssl" || u.Host == "" {
 		return "", nil, errors.New("URL must be kafka://HOST:PORT/TOPIC or kafka+ssl://HOST:PORT/TOPIC")
