@@ -28,7 +28,7 @@ type Message struct {
 	Headers map[string]string
 	Trace   string    // the W3C trace context from the header "traceparent"
 	Attempt int       // the number of this delivery, starting at 1
-	SentAt  time.Time // when the message was sent to the queue; zero if unknown or in a dead letter
+	SentAt  time.Time // when the message was sent to the queue; zero if unknown
 
 	consumer, shardKey string
 }

@@ -33,6 +33,12 @@ var (
 		Message: "the message has no ID, so its duplicates cannot be detected",
 		Hint:    "send the CloudEvents id as a header, or set SubscriptionConfig.MessageID",
 	}
+	errEmptyID = &retrytype.Error{
+		Outcome: retrytype.NotDone,
+		Code:    retrytype.CodePermanent,
+		Message: "SubscriptionConfig.MessageID returned an empty ID, so the message's duplicates cannot be detected",
+		Hint:    "a redrive handles it as a new message, so check first that it is not a duplicate",
+	}
 	errNoType = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
@@ -74,6 +80,9 @@ func (b *batchCall) run(ctx context.Context) error {
 			m.ID = id
 		}
 		m.ID = cmp.Or(m.ID, b.batch.FallbackID)
+		if m.ID == "" && b.MessageID != nil {
+			return errEmptyID
+		}
 		if m.ID == "" {
 			return errNoID
 		}

@@ -149,6 +149,7 @@ func (t *Topic) addRelays() {
 		Policy:  &poison.Policy{MaxAttempts: c.config.Outbox.MaxAttempts},
 		Gate:    &scheduler.Gate{Scheduler: c.control.Scheduler, Kind: kind, Name: name},
 		Observe: t.observeEvent,
+		Logger:  t.logger,
 		Clock:   c.config.Clock,
 		Rand:    c.config.Rand,
 	}
@@ -183,8 +184,5 @@ func (t *Topic) newRelay(shard *scheduler.Scheduler, config outbox.Config) *outb
 }
 
 func (t *Topic) observeEvent(event string, e core.Event) {
-	if event == outbox.ObservedDeadLettered {
-		t.logger.Error("event dead-lettered; fix the cause and redrive it", "id", e.ID, "type", e.Type)
-	}
 	t.client.observe("outbox", t.name, event, e.ID)
 }

@@ -281,7 +281,7 @@ func (r *round) succeed(ctx context.Context, deliveries ...queue.Delivery) {
 
 // fail records a failed attempt, and dead-letters the message or schedules its redelivery.
 func (r *round) fail(ctx context.Context, d queue.Delivery, cause error) {
-	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(d.ID), cause))
+	r.report(fmt.Errorf("inbox: message %s: %w", retrytype.EscapeID(cmp.Or(d.ID, d.Position)), cause))
 
 	// If the previous message of the group has just used up its attempts, this one is probably bad
 	// too. It is retried without the growing backoff, so that it blocks the group for less time.

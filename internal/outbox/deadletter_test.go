@@ -3,6 +3,8 @@ package outbox_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,6 +38,22 @@ func TestDeadLetter_LoneGroupIsEventuallyUnblocked(t *testing.T) {
 	b.fails(r, "e1", day+10*time.Minute)
 	b.wantStats(0, 1)
 	b.wantSent("e2")
+}
+
+func TestDeadLetter_IsLoggedWithItsReason(t *testing.T) {
+	b := newFixture(t)
+	b.insert("m1", "e1")
+	b.queue = func(context.Context, queue.Message) error {
+		return retrytype.Reject(retrytype.CodePermanent, "too large", nil)
+	}
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+
+	_, _ = b.turn(t.Context(), b.relay(outbox.Config{Logger: logger}))
+	b.wantStats(0, 1)
+	if !strings.Contains(log.String(), `reason="too large"`) {
+		t.Errorf("got the log %q, want the broker's error in it", log.String())
+	}
 }
 
 // A new relay derives the duration of the failure from the stored attempts.

@@ -18,6 +18,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"sync"
@@ -54,8 +55,9 @@ type Config struct {
 	// [ObservedFailed].
 	Observe func(event string, e core.Event)
 
-	Clock clock.Clock
-	Rand  entropy.Source // randomness for lease tokens and retry jitter
+	Logger *slog.Logger // receives an error for each dead letter
+	Clock  clock.Clock
+	Rand   entropy.Source // randomness for lease tokens and retry jitter
 }
 
 // The results of sending an event, as passed to Config.Observe.
@@ -203,6 +205,8 @@ func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 	}
 	for _, d := range f.DeadLetters {
 		if !slices.ContainsFunc(lost, d.same) {
+			r.config.Logger.Error("event dead-lettered; fix the cause and redrive it",
+				"id", d.ID, "type", d.Type, "reason", d.retries.LastError())
 			r.config.Observe(ObservedDeadLettered, d.Event)
 			done++
 		}

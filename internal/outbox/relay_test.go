@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -85,6 +86,7 @@ func (b *fixture) relay(c outbox.Config) *outbox.Relay {
 		c.Rand = &counter{n: uint64(len(b.seen))}
 	}
 	c.Observe = func(what string, _ core.Event) { b.seen[what]++ }
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	b.seen["relays"]++
 	return outbox.NewRelay(b.records, b.Send, c)
 }

@@ -189,6 +189,20 @@ func TestSubscribe_MessageWithoutIDNeedsExtractorOrRedrive(t *testing.T) {
 	s.Want(3, 0, 0)
 }
 
+func TestSubscribe_EmptyExtractedIDIsReportedAsSuch(t *testing.T) {
+	t.Parallel()
+	s := apptest.NewQueueApp(t, func(*queue.Features) {})
+	noID := func(retryproof.Message) (string, error) { return "", nil }
+	s.Must(s.Subscribe("billing", s.Handle, retryproof.SubscriptionConfig{MessageID: noID}))
+	s.Send("a", "order-1")
+	s.Consume(1)
+
+	// The advice to send a header would not help, because MessageID replaces it.
+	if reason := s.Want(0, 0, 1)[0].Reason; strings.Contains(reason, "header") {
+		t.Errorf("got the reason %q, want one about MessageID's result", reason)
+	}
+}
+
 func TestPublish_HeadersSurviveDeadLettering(t *testing.T) {
 	apptest.EachQueue(t, func(a *apptest.App) {
 		a.Must(a.Subscribe("billing", func(context.Context, store.DB, retryproof.Message) error { return apptest.ErrPermanent }))
