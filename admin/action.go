@@ -83,7 +83,7 @@ const (
 
 	// Redrive is the action that retries a dead letter: an unsent event returns to its topic's outbox, and
 	// an unhandled message is passed to its subscription's handler again. It needs Command.Force if
-	// the message is too old to be deduplicated, or has no type.
+	// the message is too old to be deduplicated, or has no ID or no type.
 	Redrive Kind = control.Redrive
 
 	// Discard is the action that permanently deletes a dead letter.
@@ -130,7 +130,7 @@ type Command struct {
 	//   - Cancel, of one step that keeps failing: its saga is undone, except for a call without an undo.
 	//   - Retry: the work runs before its scheduled time.
 	//   - Redrive: the message is older than retryproof.Config.Retention.Inbox, and may be handled twice.
-	//     Or it has no type, and the subscription's handler gets it regardless of its Types.
+	//     So may a message without an ID. Or it has no type, and the handler gets it regardless of its Types.
 	Force bool `json:"force,omitempty"`
 
 	// Reason explains the command in the audit log. It is required, and at most 1,000 bytes.

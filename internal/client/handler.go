@@ -31,13 +31,14 @@ var (
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
 		Message: "the message has no ID, so its duplicates cannot be detected",
-		Hint:    "send the CloudEvents id as a header, or set SubscriptionConfig.MessageID",
+		Hint: `send the CloudEvents id as a header, or set SubscriptionConfig.MessageID; ` +
+			`if this message is no duplicate, redrive it with --force or "Override the checks"`,
 	}
 	errEmptyID = &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodePermanent,
 		Message: "SubscriptionConfig.MessageID returned an empty ID, so the message's duplicates cannot be detected",
-		Hint:    "a redrive handles it as a new message, so check first that it is not a duplicate",
+		Hint:    `if it is no duplicate, redrive it with --force or "Override the checks"`,
 	}
 	errNoType = &retrytype.Error{
 		Outcome: retrytype.NotDone,
@@ -79,7 +80,11 @@ func (b *batchCall) run(ctx context.Context) error {
 			}
 			m.ID = id
 		}
-		m.ID = cmp.Or(m.ID, b.batch.FallbackID)
+
+		// Each copy of a message without an ID would take effect, so an operator must vouch for it.
+		if m.ID == "" && b.batch.Forced {
+			m.ID = b.batch.FallbackID
+		}
 		if m.ID == "" && b.MessageID != nil {
 			return errEmptyID
 		}

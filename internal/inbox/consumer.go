@@ -48,7 +48,7 @@ import (
 type Batch struct {
 	Deliveries []queue.Delivery
 
-	// FallbackID is the ID used for deduplication when a redriven dead letter has no message ID.
+	// FallbackID is the ID used for deduplication when a forced redrive has no message ID.
 	FallbackID string
 
 	// Forced reports that an operator has accepted that a redriven dead letter may be handled twice,

@@ -175,7 +175,14 @@ func TestSubscribe_MessageWithoutIDNeedsExtractorOrRedrive(t *testing.T) {
 	}
 	s.Consume(1)
 	letters := s.Want(0, 0, 3)
-	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, false))
+
+	// The dead letters could be copies of one message, so an operator must vouch for each.
+	err := s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, false)
+	if retrytype.CodeOf(err) != retrytype.CodePermanent {
+		t.Errorf("a redrive without force: got %v, want %v", err, retrytype.CodePermanent)
+	}
+	s.Want(0, 0, 3)
+	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, true))
 	s.Want(1, 0, 2)
 
 	s.App = s.Replica(anonymous)
