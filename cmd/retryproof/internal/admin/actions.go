@@ -76,7 +76,7 @@ func (x *retryCommand) Run(ctx context.Context, c *Command, out cli.Output) erro
 
 type redriveCommand struct {
 	bulkCommand
-	Force bool `help:"Also redrive messages that are too old to be deduplicated, or have no type. Check their effect first, or they may be handled twice."`
+	Force bool `help:"Also redrive messages that are too old to be deduplicated, or have no ID or no type. Check their effect first, or they may be handled twice."`
 }
 
 func (x *redriveCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
