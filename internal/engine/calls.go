@@ -151,7 +151,7 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 	}
 	lost = e.mayHaveLostAttempt(rec, lost)
 	if rec.State == Scheduled {
-		e.adoptRules(rec)
+		e.adoptRules(rec, lost)
 	}
 	if rec.State != Scheduled || lost {
 		e.noteDoubt(rec, now, byRequest, lost)
@@ -185,11 +185,19 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 }
 
 // adoptRules stores the settings of the release that makes the first call of rec.
-func (e *Engine) adoptRules(rec *Record) {
+//
+// If the database may have lost that call, the release that stored rec may have made it, perhaps without a
+// key or a reference to search for. Its settings then stay, unless rec is now a job, which may run twice.
+func (e *Engine) adoptRules(rec *Record, lost bool) {
+	rec.Job = e.config.Job
+	hasRules := rec.Timeout > 0 // a failure clears them, so a reopened record has none
+	if lost && hasRules && !rec.Job {
+		return
+	}
+
 	rec.Timeout = e.config.Deadline
 	rec.Repeat = e.config.Repeat
 	rec.SearchLag = e.config.SearchLag
-	rec.Job = e.config.Job
 }
 
 // mayHaveLostAttempt reports whether rec has to allow for an attempt that the database has lost.
