@@ -16,12 +16,13 @@
 #   flink     Flink job tests (need JDK 17 and Maven)
 #   lint      golangci-lint, actionlint and go.mod checks
 #
-# These groups run weekly, and are not part of --all. Each takes several minutes:
+# These groups run weekly, and are not part of --all. Each takes several minutes or more:
 #   seeds     the randomized test in virtual time and the simulator's explorer, with 5000 seeds each
+#   faults    every sequence of three faults on one record
 #   vitess    the MySQL driver and the randomized test on sharded Vitess (built once, in 8 CPU minutes)
 #   regions   the randomized test on two PostgreSQL servers that replicate to each other
 #
-# They start at a random seed and print it. --seed N sets the first seed, and --seeds N their number.
+# All but faults start at a random seed and print it. --seed N sets it, and --seeds N the number of seeds.
 # vitess and regions need micromamba. A weekly group fails if it cannot run or skips a test.
 #
 # long, versions, engines and the weekly groups set the build tag integration, which adds test files that
@@ -38,7 +39,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly ALL_GROUPS=go,long,services,versions,engines,browser,interop,race,js,flink,lint
-readonly WEEKLY_GROUPS=seeds,vitess,regions
+readonly WEEKLY_GROUPS=seeds,faults,vitess,regions
 readonly SERVERS=postgres,replica,postgres16,repack,pgbouncer,mysql,nats,kafka,rabbitmq,dynamodb,sqs,valkey,stripe,etcd
 
 # The race detector recompiles every dependency, so it is limited to concurrent library code
@@ -310,6 +311,12 @@ test_seeds() {
   return "$status"
 }
 
+test_faults() {
+  local go_flags=(-timeout=5h ${go_flags[@]+"${go_flags[@]}"})
+  must_test faults ./test/exhaustive EveryShortSequence -faults=3 || return 1
+  sed -n 's/.*"Test":"[^"/]*\/\([^"]*\)".*: \([0-9]* sequences of .*\)\\n"}$/\1: \2/p' "$tmp/faults.json"
+}
+
 test_vitess() {
   local status=0
   [[ -n ${RETRYPROOF_TEST_VITESS:-} ]] || { echo "test.sh: Vitess did not start" >&2 && return 1; }
@@ -370,14 +377,14 @@ summary() {
 
 parse_arguments "$@"
 export GOGC=${GOGC:-400} # trades memory for compile and link time
-selected seeds || compile_faster # thousands of seeds take much longer to run than to compile
+selected seeds || selected faults || compile_faster # those two take much longer to run than to compile
 start_services "$@"
 
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/retryproof-test.XXXXXX")
 trap cleanup EXIT
 trap 'exit 130' INT
 
-for group in go versions engines js flink seeds vitess regions lint; do
+for group in go versions engines js flink seeds faults vitess regions lint; do
   selected "$group" || continue
   echo "== $group"
   started=$SECONDS failed_before=$failed

@@ -117,9 +117,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [seeds, vitess, regions]
+        group: [seeds, faults, vitess, regions]
     runs-on: ubuntu-24.04
-    timeout-minutes: 100
+    timeout-minutes: ${{ matrix.group == 'faults' && 320 || 100 }}
     container:
       image: golang:1.26-bookworm
       options: --init --shm-size=1g
@@ -133,13 +133,13 @@ jobs:
         with:
           persist-credentials: false
       - name: Install micromamba, for MySQL 8.4 and the newest PostgreSQL
-        if: matrix.group != 'seeds'
+        if: matrix.group == 'vitess' || matrix.group == 'regions'
         run: |
           apt-get update && apt-get install -y --no-install-recommends bzip2
           curl -fsSL https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.3.2-0.tar.bz2 |
             tar -xj -C /usr/local bin/micromamba
       - name: Test with fresh seeds
-        timeout-minutes: 90 # ends before the job does, so that the output is still uploaded
+        timeout-minutes: ${{ matrix.group == 'faults' && 310 || 90 }} # ends before the job does, so that the output is still uploaded
         run: |
           mkdir -p /tmp/retryproof-random
           scripts/test.sh --only ${{ matrix.group }} 2>&1 | tee /tmp/retryproof-random/output.txt

@@ -1,0 +1,236 @@
+package exhaustive
+
+// This file has the faults that happen between attempts.
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// events returns the faults that can happen now.
+func (w *world) events() []fault {
+	state := w.record().State
+	menu := append(w.failovers(), clientRetry, downtime.with("2h"))
+	if state == "" {
+		return menu
+	}
+
+	if w.announced() != nil && w.setting.repeat != job {
+		menu = append(menu, webhook)
+	}
+	for _, action := range w.actions(state) {
+		menu = append(menu, operator.with(action))
+	}
+	if !state.Final() {
+		for _, r := range w.nextReleases() {
+			menu = append(menu, deploy.with(r.repeat+"-"+r.search))
+		}
+	}
+	return menu
+}
+
+func (w *world) happen(f fault) {
+	changes, sent := w.changes, w.bank.sent
+	kind, argument := f.split()
+	mayBeInert := false
+
+	switch kind {
+	case failover:
+		w.failOver(f, nil)
+	case downtime:
+		w.clock.Advance(must(time.ParseDuration(argument)))
+		w.stir()
+	case deploy:
+		w.install(parseSetting(argument).release)
+		w.act(func(p *process) { p.step("lookups:pay") })
+	case clientRetry:
+		w.request()
+		mayBeInert = true
+	case webhook:
+		reply, err := w.announced().reply(w.clock.Now())
+		w.act(func(p *process) {
+			report := retryproof.Report[string]{Source: "webhook", Reply: reply, Err: err}
+			result, err := p.op.Report(context.Background(), w.id, report)
+			w.note("Report returns", describe(string(result), err))
+		})
+		mayBeInert = true
+	case operator:
+		mayBeInert = !w.operate(argument)
+	default:
+		panic("the fault " + f + " cannot happen at this point; the sequence is from another commit")
+	}
+
+	unchanged := w.changes == changes && w.bank.sent == sent
+	if mayBeInert && unchanged && len(w.ahead) == 0 && w.wrongAnswer == "" {
+		w.inert = true
+	}
+}
+
+// announced returns the request that a webhook would report now, or nil.
+func (w *world) announced() *request {
+	now := w.clock.Now()
+	r := w.bank.find(now, func(*request) bool { return true })
+	if r == nil || now.Before(r.decidedAt) || r.declined && len(w.bank.underway) > 0 {
+		return nil
+	}
+	return r
+}
+
+// nextReleases returns what a deploy can change: the rule for repetitions, or the search.
+func (w *world) nextReleases() []release {
+	current := w.process.release
+	if current.repeat == job {
+		return nil
+	}
+
+	next := []release{{never, current.search}, {current.repeat, withLag}}
+	if current.repeat == never {
+		next[0].repeat = within
+	}
+	if current.search == withLag {
+		next[1].search = lookup
+	}
+	if current.search == lookup && !w.reliedOnLookup {
+		next = append(next, release{current.repeat, noSearch})
+	}
+	return next
+}
+
+// failovers returns a failover for each state that a standby can have, including the current one.
+func (w *world) failovers() []fault {
+	menu := []fault{failover.with("0")}
+	for _, c := range w.log {
+		if c.standby {
+			menu = append(menu, failover.with(strconv.Itoa(len(menu))))
+		}
+	}
+	return menu
+}
+
+// failOver undoes the latest commits. running is the call during which that happens, or nil.
+func (w *world) failOver(f fault, running *request) {
+	_, argument := f.split()
+	for left := must(strconv.Atoi(argument)); left > 0; {
+		last := w.log[len(w.log)-1]
+		w.log = w.log[:len(w.log)-1]
+		must(0, w.store.Session().Write(context.Background(), last.undo))
+		if last.ofRecord {
+			w.version--
+		}
+		if last.standby {
+			left--
+		}
+		w.lostCommits = true
+	}
+	w.clock.Advance(time.Second)
+	w.unnoticed = true
+	w.noteLoss(running)
+}
+
+// actions returns what an operator may try. The library must reject what is unsafe. Where it has no
+// search to check with, the operator goes by what the provider's dashboard shows at that moment.
+func (w *world) actions(state retrytype.State) []string {
+	if state == retrytype.StateSucceeded {
+		return nil
+	}
+	shown := w.dashboard()
+	showsPayment := shown != nil && !shown.declined
+	checked := w.process.release.search != noSearch && (shown == nil || shown.searchable())
+
+	var actions []string
+	if checked || !showsPayment {
+		actions = append(actions, string(admin.CallAgain))
+	}
+	if state.Final() {
+		return append(actions, string(admin.DismissFailure))
+	}
+
+	actions = append(actions, string(admin.Retry), string(admin.Cancel), string(admin.Pause))
+	if checked || !showsPayment {
+		actions = append(actions, string(retrytype.StateFailed), string(retrytype.StateVoid))
+	}
+	if checked || showsPayment {
+		actions = append(actions, string(retrytype.StateSucceeded))
+	}
+	if w.had[failover] > 0 {
+		actions = append(actions, string(admin.Restored))
+	}
+	if w.had[failover] > 0 && !w.lostCommits {
+		actions = append(actions, string(admin.NothingLost))
+	}
+	return actions
+}
+
+func (w *world) dashboard() *request {
+	now := w.clock.Now()
+	return w.bank.find(now, func(r *request) bool { return !now.Before(r.visibleAt) })
+}
+
+// operate submits an action, which is a kind of command or the outcome of a resolution. It reports
+// whether the action was accepted.
+func (w *world) operate(action string) bool {
+	command := admin.Command{Kind: admin.Kind(action), Targets: []string{string(w.id)}}
+	shown := w.dashboard()
+
+	switch outcome := retrytype.State(action); {
+	case outcome.Final():
+		command.Kind, command.Outcome = admin.Resolve, outcome
+		if outcome == retrytype.StateSucceeded && shown != nil {
+			command.Reply = must(json.Marshal(shown.reference))
+		} else if outcome == retrytype.StateSucceeded {
+			command.Reply = json.RawMessage(`"tr_guess"`)
+		}
+	case command.Kind == admin.Pause:
+		command.Targets = []string{"operation/pay"}
+	case command.Kind == admin.Restored, command.Kind == admin.NothingLost:
+		command.Targets = []string{"monday"}
+	case command.Kind == admin.CallAgain:
+		w.reliedOnLookup = w.reliedOnLookup || shown != nil
+	}
+
+	// The action may take effect although its process crashes before it can say so.
+	w.accepted[action]++
+	version := w.version
+	status := w.submit(command)
+	if status == admin.Failed {
+		w.accepted[action]--
+		return false
+	}
+
+	if slices.Contains([]admin.Kind{admin.Retry, admin.CallAgain}, command.Kind) {
+		w.hastenedAt = append(w.hastenedAt, version)
+	}
+	if command.Kind == admin.Pause {
+		w.clock.Advance(2 * lag)
+		w.act(func(p *process) { p.step("recover:pay") })
+		command.Kind = admin.Resume
+		w.submit(command)
+		w.clock.Advance(time.Second)
+		w.stir()
+	}
+	return true
+}
+
+func (w *world) submit(command admin.Command) admin.ActionStatus {
+	command.Actor, command.Reason = "olga", "checked"
+	status := admin.Unconfirmed
+	w.act(func(p *process) {
+		actions, err := p.console().Submit(context.Background(), command)
+		if err != nil {
+			w.note("Submit returns", describe("", err))
+			return
+		}
+		if !p.dead && w.had[lostAck] == 0 {
+			status = actions[0].Status
+		}
+		w.note("the action is", string(actions[0].Status), actions[0].Detail)
+	})
+	return status
+}

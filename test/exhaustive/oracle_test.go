@@ -1,0 +1,322 @@
+package exhaustive
+
+// This file judges a run. It sees the provider's books, the faults, and what the public API shows.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/retryproof/retryproof/admin"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// The exceptions are the documented limits. Each excuses particular payments, and the rules still apply
+// to the rest of the books.
+const (
+	lostRecord      = "lost record"
+	callAfterItsLag = "call after its lag"
+	lostCopies      = "lost copies"
+	lostAction      = "lost action"
+	lostRelease     = "lost release"
+	blindLookup     = "blind lookup"
+)
+
+var exceptions = []string{lostRecord, callAfterItsLag, lostCopies, lostAction, lostRelease, blindLookup}
+
+// The rules.
+const (
+	tooManyEffects = "more effects than the setting allows"
+	wrongState     = "an outcome that disagrees with the books"
+	notEnded       = "work that does not end"
+)
+
+// history is what the oracle knows about a run, besides the books.
+type history struct {
+	had      map[fault]int  // by kind
+	accepted map[string]int // operators' actions
+	releases []release
+
+	lostCommits    bool
+	lostCalls      int      // the calls whose claims a failover has undone
+	unnoticed      bool     // no turn of the scheduler has followed the latest failover
+	unrecorded     *request // a running call whose record is lost, and which only its process can store
+	hastenedAt     []int    // the versions of the record at which an operator has made a call due
+	reliedOnLookup bool     // an operator has left it to Lookup to stop a second payment
+
+	promised    bool // Start or Ensure has stored the work, and no failover has erased it
+	wrongAnswer string
+	endless     bool
+}
+
+func (h *history) faultCount() int {
+	n := 0
+	for _, count := range h.had {
+		n += count
+	}
+	return n
+}
+
+// noteLoss marks the payments that a failover has put under an exception.
+func (w *world) noteLoss(running *request) {
+	recordLost := w.record().State == ""
+	actionLost := slices.ContainsFunc(w.hastenedAt, func(at int) bool { return at >= w.version })
+	if recordLost {
+		w.promised, w.unrecorded = false, running
+	}
+
+	lost := 0
+	requests := w.bank.all()
+	if running != nil {
+		requests = append(requests, running)
+	}
+	for _, r := range requests {
+		claimLost := r.version > w.version
+		if claimLost {
+			lost++
+			r.version, r.lost = w.version+1, true // the next claim allows for it
+		}
+
+		switch {
+		case recordLost && r != running:
+			r.excuse = lostRecord
+		case claimLost && actionLost:
+			r.excuse = lostAction
+		case claimLost && lost > 1 && r.from.repeat == upTo:
+			r.excuse = lostCopies
+		}
+	}
+	w.lostCalls += lost
+}
+
+// excuseOf returns the name of the exception that covers the payment r, or "".
+func (w *world) excuseOf(r *request) string {
+	current := w.process.release
+	sawRejection := w.had[resent]+w.had[rejected]+w.had[declined] > 0
+
+	switch {
+	case r.excuse != "":
+		return r.excuse
+	case r.lost && r.from != w.setting.release && r.from != current:
+		return lostRelease
+	case !r.searchable() && current.search != noSearch && sawRejection && w.record().State == retrytype.StateFailed:
+		return blindLookup
+	}
+	return ""
+}
+
+// abandonCall notes that the running process has stopped, so it cannot store a lost record again.
+func (w *world) abandonCall() {
+	if w.unrecorded != nil {
+		w.unrecorded.excuse = lostRecord
+	}
+}
+
+// noteAnswer checks what the client is told against the books of that moment. overtaken reports a
+// failover during the request, which may have erased what the answer is about.
+func (w *world) noteAnswer(reply string, err error, overtaken bool) {
+	if w.tell {
+		w.note("the client gets", describe(reply, err))
+	}
+	waits := w.setting.entry == viaDo || w.setting.entry == viaEnsure
+	code := retrytype.CodeOf(err)
+	paid := w.payments(true)
+
+	switch {
+	case !waits:
+		w.promised = w.promised || err == nil && !overtaken
+	case err == nil && !w.hasPaid(reply):
+		w.wrongAnswer = "the client was told of a payment that was not made"
+	case (code == retrytype.CodeFailed || code == retrytype.CodeVoid) && len(paid) > 0:
+		w.wrongAnswer = "the client was told of a failure, but has paid"
+	case w.setting.entry == viaEnsure && code == retrytype.CodeInProgress && !overtaken:
+		w.promised = true
+	}
+}
+
+// payments returns what the provider has paid, and what it will pay once the late requests have arrived.
+func (w *world) payments(withExceptions bool) []*request {
+	final := provider{flaw: w.bank.flaw, books: slices.Clone(w.bank.books)}
+	for _, r := range w.bank.underway {
+		final.receive(new(*r))
+	}
+	return slices.DeleteFunc(final.books, func(r *request) bool { return r.declined || withExceptions && w.excuseOf(r) != "" })
+}
+
+func (w *world) hasPaid(reference string) bool {
+	return slices.ContainsFunc(w.payments(false), func(r *request) bool {
+		return r.reference == reference || w.setting.repeat == job
+	})
+}
+
+// A verdict is the zero value if a run has kept every rule.
+type verdict struct {
+	rule, detail string
+	exception    string // set instead, if the run keeps the rules only thanks to it
+}
+
+func (w *world) judge() verdict {
+	if w.inert {
+		return verdict{}
+	}
+	if v := w.judgeBooks(w.payments(true)); v.rule != "" {
+		return v
+	}
+	if v := w.judgeProgress(); v.rule != "" {
+		return v
+	}
+
+	all := w.payments(false)
+	excused := slices.IndexFunc(all, func(r *request) bool { return w.excuseOf(r) != "" })
+	if excused >= 0 && w.judgeBooks(all).rule != "" {
+		return verdict{exception: w.excuseOf(all[excused])}
+	}
+	return verdict{}
+}
+
+func broken(rule, format string, args ...any) verdict {
+	return verdict{rule: rule, detail: fmt.Sprintf(format, args...)}
+}
+
+func (w *world) judgeBooks(paid []*request) verdict {
+	rec := w.record()
+	calledAgain := w.accepted[string(admin.CallAgain)] > 0
+	endedUnpaid := rec.State == "" || rec.State.Final() && rec.State != retrytype.StateSucceeded
+
+	switch {
+	case len(paid) > w.allowedEffects():
+		return broken(tooManyEffects, "%d payments", len(paid))
+	case w.setting.entry == viaDeadline && w.lastCallAt.After(epoch.Add(deadline)) && !calledAgain:
+		return broken(tooManyEffects, "a call began after the deadline")
+	case w.wrongAnswer != "":
+		return broken(wrongState, "%s", w.wrongAnswer)
+	case rec.State == retrytype.StateSucceeded && !w.hasPaid(rec.Reference):
+		return broken(wrongState, "SUCCEEDED as %q, which was not paid", rec.Reference)
+	case endedUnpaid && len(paid) > 0 && w.setting.repeat != job: // a job may give up after an effect
+		return broken(wrongState, "paid, but the state is %q", rec.State)
+	}
+	return verdict{}
+}
+
+func (w *world) allowedEffects() int {
+	requested := w.accepted[string(admin.CallAgain)]
+	switch {
+	case w.setting.repeat == job: // a run that a failover overtakes uses no attempt
+		return copies + requested + max(w.lostCalls, w.had[failover])
+	case w.setting.repeat == upTo && w.everHad(func(r release) bool { return r.search == noSearch }):
+		return copies + requested
+	}
+	return 1 // under UpTo too, because a copy waits for a settled search
+}
+
+func (w *world) everHad(matches func(release) bool) bool {
+	return slices.ContainsFunc(w.releases, matches)
+}
+
+// judgeProgress checks that the work has ended for a reason, or is listed where the guarantees allow that.
+func (w *world) judgeProgress() verdict {
+	rec := w.record()
+	switch {
+	case w.endless:
+		return broken(notEnded, "it is still %s after %d attempts", rec.State, maxAttempts)
+	case rec.State == "" && w.promised:
+		return broken(notEnded, "the work was accepted, but has no record")
+	case rec.State == "", rec.State == retrytype.StateSucceeded:
+		return verdict{}
+	case rec.State.Final(), rec.State == retrytype.StateCanceled:
+		if !w.mayFail() {
+			return broken(notEnded, "it was given up as %s without a reason", rec.State)
+		}
+		return verdict{}
+	case !w.mayNeedOperator():
+		return broken(notEnded, "it is needlessly left %s", rec.State)
+	}
+
+	console, ctx := w.process.console(), context.Background()
+	stage := must(console.Request(ctx, w.id)).Stage
+	if stage == "unknown" || stage == "held" {
+		listed := must(console.Work(ctx, stage, admin.Filter{})).Items
+		if len(listed) == 1 && slices.Contains(listed[0].Actions, admin.Resolve) {
+			return verdict{}
+		}
+	}
+	return broken(notEnded, "it is %s, but no list offers to resolve it; its stage is %q", rec.State, stage)
+}
+
+// doubts returns how many calls the faults can have left without a known outcome. A failure of the
+// database or of Operation.Commit leaves none, because the process keeps the reply.
+func (w *world) doubts() int {
+	n := 0
+	for _, f := range []fault{lostRequest, lostReply, lateCall, resent, crash, failover} {
+		n += w.had[f]
+	}
+
+	// The provider may refuse a later call only because it is a duplicate.
+	refusesLaterCall := n+w.stalls() > 0 && w.had[rejected]+w.had[declined] > 0
+	if w.had[outage]+w.had[undecided] > 0 || refusesLaterCall {
+		n += copies
+	}
+	return n
+}
+
+func (w *world) stalls() int { return w.had[shortStall] + w.had[longStall] + w.had[stalledCall] }
+
+// mayFail reports whether the work may have ended without a payment.
+func (w *world) mayFail() bool {
+	ended := w.accepted[string(admin.Cancel)] + w.accepted[string(retrytype.StateFailed)] + w.accepted[string(retrytype.StateVoid)]
+	doubts := w.doubts() + w.stalls()
+
+	switch {
+	case ended > 0, w.had[declined] > 0, w.bank.rejecting:
+		return true
+	case slices.ContainsFunc(w.payments(false), func(r *request) bool { return w.excuseOf(r) == blindLookup }):
+		return true
+	case w.pastDeadline():
+		return true
+	case w.setting.repeat == job:
+		return doubts >= copies
+	case w.setting.entry == viaDo && w.everHad(func(r release) bool { return r.repeat == within }) && w.pastWindow():
+		return doubts > 0 // as expired, because its first call would come too late for the client
+	}
+	declaresLag := w.everHad(func(r release) bool { return r.search == withLag })
+	return w.setting.entry == viaDo && declaresLag && doubts > 0 // as not received
+}
+
+// mayNeedOperator reports whether the guarantees allow the work to stay unknown.
+func (w *world) mayNeedOperator() bool {
+	doubts := w.doubts()
+	if w.setting.repeat == job || doubts == 0 {
+		return false
+	}
+
+	searches := w.process.release.search != noSearch
+	found := w.bank.find(w.clock.Now(), func(r *request) bool {
+		mayBePastFailure := r.declined && w.accepted[string(admin.CallAgain)] > 0
+		return r.searchable() && r.excuse == "" && !mayBePastFailure
+	})
+	sameRepeat := !w.everHad(func(r release) bool { return r.repeat != w.setting.repeat })
+
+	switch {
+	case searches && found != nil:
+		return false
+	case w.had[outage] > 0: // it outlasts the window and the extra calls
+		return true
+	case !w.everHad(func(r release) bool { return r.search != withLag }):
+		return w.had[declined] > 0 && w.accepted[string(admin.CallAgain)] > 0 // the decline hides the new call
+	case !sameRepeat, w.pastDeadline():
+		return true
+	case w.setting.repeat == within:
+		return w.pastWindow()
+	case w.setting.repeat == upTo:
+		copyWasDue := w.had[failover] > 0 && w.had[downtime]+w.accepted[string(admin.Pause)] > 0
+		return doubts+w.stalls() >= copies || copyWasDue
+	}
+	return true
+}
+
+func (w *world) pastDeadline() bool {
+	return w.setting.entry == viaDeadline && !w.clock.Now().Before(epoch.Add(deadline))
+}
+
+func (w *world) pastWindow() bool { return w.clock.Now().Sub(epoch) >= window-time.Second }

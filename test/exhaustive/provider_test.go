@@ -1,0 +1,236 @@
+package exhaustive
+
+import (
+	"context"
+	"net/http/httptrace"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/retryproof/retryproof"
+)
+
+const (
+	// socketTime is how long after its call a request can leave the socket; see Operation.SearchLag.
+	socketTime = 15 * time.Second
+
+	// keysLast is somewhat more than the window, as the documentation of Within demands.
+	keysLast = window + 2*time.Minute
+)
+
+// A request is a call that has reached the provider, or will.
+type request struct {
+	reference string
+	from      release // only Within sends a key, and only a release with a Lookup sends what that searches for
+	declined  bool
+
+	arrivesAt, decidedAt, visibleAt time.Time
+
+	// The rest is for the oracle.
+	version int    // of the record, from which on it accounts for this call
+	lost    bool   // a failover has undone that version
+	excuse  string // the name of the exception that covers it
+}
+
+func (r *request) reply(now time.Time) (string, error) {
+	switch {
+	case now.Before(r.decidedAt):
+		return "", &retryproof.WaitError{For: "the bank", Until: r.decidedAt}
+	case r.declined:
+		return "", &retryproof.Failure{Code: "declined", Reference: r.reference}
+	}
+	return r.reference, nil
+}
+
+// provider is the other side of the calls. Its search is always as slow as it may be.
+type provider struct {
+	flaw flaw
+
+	books    []*request // what it has paid or declined
+	underway []*request // in the network
+	sent     int
+
+	rejecting bool
+	downUntil time.Time
+}
+
+// receive books r, unless it is a duplicate. It returns the request whose reply r gets.
+func (b *provider) receive(r *request) *request {
+	keptFor := keysLast
+	if b.flaw == forgetsKeys {
+		keptFor = time.Second
+	}
+	for _, first := range b.books {
+		bothHaveKey := first.from.repeat == within && r.from.repeat == within
+		if bothHaveKey && r.arrivesAt.Sub(first.arrivesAt) < keptFor {
+			return first
+		}
+	}
+
+	if b.flaw == slowSearch {
+		r.visibleAt = r.visibleAt.Add(lag)
+	}
+	b.books = append(b.books, r)
+	return r
+}
+
+// catchUp receives the late requests that have arrived by now.
+func (b *provider) catchUp(now time.Time) {
+	for len(b.underway) > 0 && !b.underway[0].arrivesAt.After(now) {
+		b.receive(b.underway[0])
+		b.underway = b.underway[1:]
+	}
+}
+
+// find returns the payment that matches, or else the latest such decline, or nil.
+func (b *provider) find(now time.Time, matches func(*request) bool) *request {
+	b.catchUp(now)
+	var found *request
+	for _, r := range b.books {
+		if matches(r) && (found == nil || found.declined) {
+			found = r
+		}
+	}
+	return found
+}
+
+// all returns the books, followed by the requests that have yet to arrive.
+func (b *provider) all() []*request { return slices.Concat(b.books, b.underway) }
+
+// call is the application's Operation.Call.
+func (p *process) call(ctx context.Context, _, _ string) (string, error) {
+	if p.dead {
+		return "", errFault
+	}
+	w := p.w
+	w.note("Call begins")
+	w.lastCallAt = w.clock.Now()
+	w.bank.sent++
+	w.stir()
+
+	r := &request{reference: "tr_" + strconv.Itoa(w.bank.sent), from: p.release, version: w.version}
+	if f := w.pick(w.failovers); f != "" {
+		w.failOver(f, r)
+	}
+	reply, err := p.send(ctx, r)
+	if w.tell {
+		w.note("Call returns", describe(reply, err))
+	}
+	p.mayStop()
+	return reply, err
+}
+
+func (w *world) callFaults() []fault {
+	menu := []fault{lostRequest, lostReply, lateCall, declined, noEffect}
+	if w.setting.repeat == job {
+		return menu
+	}
+	menu = append(menu, rejected, undecided, resent, stalledCall)
+
+	// An outage takes many attempts. So it only begins a sequence, and only where calls go on during it.
+	callsGoOn := w.setting.search == withLag || w.setting.release == release{within, noSearch}
+	if len(w.had) == 0 && callsGoOn {
+		menu = append(menu, outage)
+	}
+	return menu
+}
+
+// send takes the request r to the provider, and returns what comes back.
+func (p *process) send(ctx context.Context, r *request) (string, error) {
+	w, bank := p.w, &p.w.bank
+	f := w.pick(w.callFaults)
+	switch f {
+	case outage:
+		bank.downUntil = w.clock.Now().Add(8 * time.Hour)
+		w.stir()
+	case rejected:
+		bank.rejecting = true
+	case stalledCall:
+		p.freeze(maxAttempts)
+		if timeout, _ := ctx.Deadline(); w.clock.Now().After(timeout) {
+			r.excuse = callAfterItsLag
+		}
+	}
+
+	now := w.clock.Now()
+	bank.catchUp(now)
+	r.arrivesAt, r.decidedAt, r.visibleAt = now, now, now.Add(lag)
+	r.declined = f == declined
+
+	switch {
+	case f == lostRequest && bank.flaw == falseSuccess:
+		return r.reference, nil
+	case f == lostRequest, now.Before(bank.downUntil):
+		return "", errFault
+	case f == noEffect:
+		return "", retryproof.NoEffect(errFault)
+	case bank.rejecting:
+		return "", &retryproof.Failure{Code: "rejected"}
+	case f == lateCall:
+		return "", p.timeOut(ctx, r)
+	case f == undecided:
+		r.decidedAt = now.Add(3 * time.Minute)
+	}
+
+	reply, err := bank.receive(r).reply(now)
+	switch {
+	case f == lostReply && bank.flaw == falseNoEffect:
+		return "", retryproof.NoEffect(errFault)
+	case f == lostReply:
+		return "", errFault
+	case f == resent:
+		for range 2 {
+			httptrace.ContextClientTrace(ctx).GetConn("bank")
+			httptrace.ContextClientTrace(ctx).WroteHeaders()
+		}
+		return "", &retryproof.Failure{Code: "duplicate"}
+	}
+	return reply, err
+}
+
+// timeOut waits for the call's deadline, and leaves r in the network for as long as the release allows.
+func (p *process) timeOut(ctx context.Context, r *request) error {
+	w := p.w
+	timeout, _ := ctx.Deadline()
+	w.advanceTo(timeout)
+
+	r.arrivesAt = timeout.Add(lag)
+	if p.release.search == withLag {
+		r.arrivesAt = r.arrivesAt.Add(socketTime)
+	}
+	r.decidedAt, r.visibleAt = r.arrivesAt, r.arrivesAt
+	w.bank.underway = append(w.bank.underway, r)
+	slices.SortStableFunc(w.bank.underway, func(a, b *request) int { return a.arrivesAt.Compare(b.arrivesAt) })
+	return context.DeadlineExceeded
+}
+
+// search is the application's Operation.Lookup.
+func (p *process) search(context.Context, string, string) (string, error) {
+	w := p.w
+	if p.dead || w.bank.flaw == brokenSearch || w.pickOf(failedSearch) != "" {
+		return "", errFault
+	}
+
+	now := w.clock.Now()
+	reply, err := "", error(retryproof.ErrNotAtProvider)
+	if r := w.bank.find(now, func(r *request) bool { return r.searchable() && !now.Before(r.visibleAt) }); r != nil {
+		reply, err = r.reply(now)
+		if !now.Before(r.decidedAt) && !r.declined {
+			w.stir()
+		}
+	}
+	if w.tell {
+		w.note("Lookup returns", describe(reply, err))
+	}
+	p.mayStop()
+	return reply, err
+}
+
+func (r *request) searchable() bool { return r.from.search != noSearch }
+
+func describe(reply string, err error) string {
+	if err != nil {
+		return "the error: " + err.Error()
+	}
+	return reply
+}

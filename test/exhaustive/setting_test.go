@@ -1,0 +1,69 @@
+package exhaustive
+
+import (
+	"strings"
+	"time"
+)
+
+const (
+	lag      = time.Minute      // declared as SearchLag, and otherwise assumed by the library
+	window   = time.Hour        // of Within
+	deadline = 20 * time.Second // of GiveUpAt; it falls between a lost call and the end of its lag
+	copies   = 2                // of UpTo and MaxAttempts
+)
+
+// The values of a release's repeat and search, and of a setting's entry.
+const (
+	never, within, upTo, job   = "never", "within", "upto", "job"
+	noSearch, lookup, withLag  = "blind", "lookup", "lag"
+	viaDo, viaStart, viaEnsure = "do", "start", "ensure"
+	viaDeadline                = "deadline" // Start with GiveUpAt
+)
+
+// A release is how one version of the application defines the operation.
+type release struct{ repeat, search string }
+
+// A setting is the first release, and how the request enters it.
+type setting struct {
+	release
+	entry string
+
+	flaw flaw // only in the controls
+}
+
+// A flaw makes the provider or the application break what the release declares.
+type flaw string
+
+const (
+	slowSearch    flaw = "the search lags longer than declared"
+	forgetsKeys   flaw = "the provider forgets keys early"
+	falseNoEffect flaw = "Call returns NoEffect for a lost reply"
+	falseSuccess  flaw = "Call returns nil for a lost request"
+	brokenSearch  flaw = "the search never works"
+)
+
+func (s setting) String() string { return s.repeat + "-" + s.search + "-" + s.entry }
+
+func parseSetting(name string) setting {
+	repeat, rest, _ := strings.Cut(name, "-")
+	search, entry, _ := strings.Cut(rest, "-")
+	return setting{release: release{repeat, search}, entry: entry}
+}
+
+var commonest = []string{"within-lookup-do", "within-blind-start", "never-lag-start", "never-blind-ensure", "job-blind-start"}
+
+func allSettings() []string {
+	names := []string{"job-blind-start", "job-blind-deadline", "never-lag-deadline", "within-lookup-deadline"}
+
+	// Ensure stores the same record as Start, so it gets each rule and each search only once.
+	names = append(names, "never-blind-ensure", "within-lookup-ensure", "upto-lag-ensure")
+
+	for _, repeat := range []string{never, within, upTo} {
+		for _, search := range []string{noSearch, lookup, withLag} {
+			for _, entry := range []string{viaDo, viaStart} {
+				names = append(names, setting{release: release{repeat, search}, entry: entry}.String())
+			}
+		}
+	}
+	return names
+}
