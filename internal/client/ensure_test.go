@@ -274,8 +274,10 @@ func TestEnsure_RecordLostDuringTheWaitIsNotCalledAgain(t *testing.T) {
 
 		time.AfterFunc(time.Minute, func() {
 			key := engine.RecordKey(m.Op.ID(apptest.Scope))
-			rows, _ := m.Database.Store.Read(m.Context(), key)
-			err := m.Database.Store.Session().Write(m.Context(), []store.Write{{Key: key, Old: rows[0]}})
+			err := m.Database.Store.Update(m.Context(), store.Op{Name: "lose", Now: time.Now(), Decide: func(tx *store.Tx) error {
+				tx.SetRow(key, nil)
+				return nil
+			}})
 			apptest.Equal(m, "error of the delete", err, nil)
 			m.Database.Timeline.Add(1)
 		})
