@@ -40,6 +40,11 @@ type filteredDB struct {
 func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
 	var start int64
 	outer := op
+
+	// Each rerun fetches the rows that earlier runs needed. Otherwise every stacked filter would miss
+	// them again, and the number of reruns would grow exponentially with the number of filters.
+	needed := slices.Clone(op.Reads)
+
 	outer.Decide = func(tx *store.Tx) error {
 		if d.filter.Begin != nil {
 			d.filter.Begin(op)
@@ -52,8 +57,10 @@ func (d *filteredDB) Update(ctx context.Context, op store.Op) error {
 		instance.SetID(d.ID())
 		instance.Start(time.UnixMicro(start))
 
-		return store.Run(background, &instance, op, func(context.Context) (store.Session, error) {
-			return filteredSession{d, tx, op.Name}, nil
+		nested := op
+		nested.Reads = slices.Clone(needed)
+		return store.Run(background, &instance, nested, func(context.Context) (store.Session, error) {
+			return filteredSession{d, tx, op.Name, &needed}, nil
 		})
 	}
 	return d.DB.Update(ctx, outer)
@@ -103,9 +110,14 @@ type filteredSession struct {
 	db *filteredDB
 	tx *store.Tx
 	op string
+
+	needed *[]store.Key // the keys of the rows that the update has read so far
 }
 
 func (s filteredSession) row(key store.Key) store.Row {
+	if !slices.Contains(*s.needed, key) {
+		*s.needed = append(*s.needed, key)
+	}
 	return s.db.visibleRow(s.op, key, s.tx.Row(s.db.storedKey(s.op, key)))
 }
 
