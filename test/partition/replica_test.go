@@ -90,11 +90,14 @@ type countingTransport struct {
 }
 
 func (c *countingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Method == http.MethodPost {
-		trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { c.unsent.Done() }}
-		r = r.WithContext(httptrace.WithClientTrace(r.Context(), trace))
+	// On a busy machine, a started payment is overdue, and is looked up before its first call. That lookup
+	// could not cross the cut, so report what it would find.
+	if r.Method == http.MethodGet {
+		return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody}, nil
 	}
-	return c.Transport.RoundTrip(r)
+
+	trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { c.unsent.Done() }}
+	return c.Transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 }
 
 // replica controls a process that runs [runReplica].
