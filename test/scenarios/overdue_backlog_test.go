@@ -149,7 +149,18 @@ func snapshotInPlace(a *apptest.App) (rewind func()) {
 			writes = append(writes, store.Write{Key: table.Of(row), Row: row})
 		}
 	}
-	return func() { a.Must(a.Database.Session().Write(a.Context(), writes)) }
+
+	op := store.Op{Name: "restore"}
+	for _, w := range writes {
+		op.Reads = append(op.Reads, w.Key)
+	}
+	op.Decide = func(tx *store.Tx) error {
+		for _, w := range writes {
+			tx.SetRow(w.Key, w.Row)
+		}
+		return nil
+	}
+	return func() { a.Must(a.Database.Store.Update(a.Context(), op)) }
 }
 
 // The processes keep running, and none of their queries fails.
