@@ -212,7 +212,7 @@ func (p *process) search(context.Context, string, string) (string, error) {
 	}
 
 	now := w.clock.Now()
-	reply, err := "", error(retryproof.ErrNotAtProvider)
+	reply, err := "", retryproof.ErrNotAtProvider
 	if r := w.bank.find(now, func(r *request) bool { return r.searchable() && !now.Before(r.visibleAt) }); r != nil {
 		reply, err = r.reply(now)
 		if !now.Before(r.decidedAt) && !r.declined {
