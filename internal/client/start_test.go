@@ -435,3 +435,21 @@ func TestStart_FirstCallLeavesTheCreationTimeAlone(t *testing.T) {
 	apptest.Equal(t, "CreatedAt", record.CreatedAt, apptest.Epoch)
 	apptest.Equal(t, "FirstCallAt", record.FirstCallAt, apptest.Epoch.Add(time.Hour))
 }
+
+// A deploy or the end of the window stops the repeats, and an empty search then fails the request.
+func TestStart_DoesNotRelyOnARequestThatASearchMayFail(t *testing.T) {
+	t.Parallel()
+	m := apptest.NewMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
+		op.Repeat = retryproof.Within(time.Hour)
+		op.Lookup = func(context.Context, string, string) (string, error) { return "", retryproof.ErrNotAtProvider }
+		op.SearchLag = time.Minute
+		op.Reference = func(reply string) string { return reply }
+	})
+	m.Send = func() error { return apptest.ErrBoom }
+
+	_, err := m.Op.Do(m.Context(), apptest.Scope, "ann")
+	apptest.Equal(t, "code of Do", retrytype.CodeOf(err), retrytype.CodeUnknown)
+	m.After(time.Minute, 2, retrytype.StateUnknown)
+
+	apptest.Equal(t, "code of Start", retrytype.CodeOf(m.Start("ann")), retrytype.CodeInProgress)
+}

@@ -222,12 +222,15 @@ func (c *change) startAgain(b BeginParams) error {
 		return c.moveDeadline(b)
 	}
 
+	// The provider may reject a request's only call, or a settled search may show that none has arrived.
+	mayEndUncalled := rec.Calls <= 1 || rec.SearchLag > 0
+
 	switch {
 	case rec.State == Void, rec.State == Failed:
 		return rec.endedError()
-	case rec.API != APIStart && rec.Calls <= 1 && rec.State != Succeeded:
-		// A client's request holds the key, and may still end without an effect. If the provider
-		// rejects its call, the key is freed or the operation expires, and this Start would be lost.
+	case rec.API != APIStart && rec.State != Succeeded && mayEndUncalled:
+		// A client's request holds the key, and may still end without an effect. The key is then freed
+		// or the operation fails, and this Start would be lost.
 		return Decision{Action: Busy, RetryAfter: time.Second}.Err()
 	}
 	return c.moveDeadline(b)
