@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
@@ -88,6 +89,15 @@ func targetsOf(data any) (targets []target, more bool) {
 // A button covers the filter's matches from this page on, up to the limit of one command.
 func (v *view) loadPage(ctx context.Context) (err error) {
 	v.Data, err = v.load(ctx, v.Page, v.Query)
+	if err != nil && v.extension(v.Page).Name == "" {
+		v.Data = nil
+	}
+	if err == nil && v.Page == "search" && v.Query.Get("after") == "" {
+		v.addSearchResults(ctx, strings.TrimSpace(v.Query.Get("contains")))
+	}
+	if err == nil && v.Page == "overview" {
+		v.addAttention(ctx)
+	}
 	// Search results and finished work have no such buttons.
 	if err != nil || v.Page == "find" || v.Page == "search" || v.Page == "finished" {
 		return err

@@ -3,10 +3,13 @@ package admin
 import (
 	"context"
 	"html/template"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
+	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/control"
 )
 
@@ -21,7 +24,7 @@ type Extension struct {
 	Title string
 
 	// Detail marks a page about the request in its id parameter. It is linked from the page of each
-	// operation, and from its conflict, instead of from the menu.
+	// operation, and from its conflict, instead of from the menu. It writes its own heading.
 	Detail bool
 
 	// Unlisted keeps a page out of the menu, such as a confirmation that another page leads to.
@@ -30,17 +33,97 @@ type Extension struct {
 	// Template is the html/template source of the page's content. .Data is the result of Load or Run,
 	// and .Query holds the URL's parameters. {{template "time" $.When TIME}} and {{template "badge"
 	// STATE}} format values, and {{template "link" ID}} links to a request. A form for Run needs
-	// method="post" and, before its buttons, {{template "reason"}}.
+	// method="post" and, before its buttons, {{template "reason" $}}. Show it only
+	// {{if $.May NAME}}. After an error, $.Typed FIELD is what the operator has entered, and
+	// $.FieldError FIELD is the message of a [FieldError].
 	Template string
 
 	// Load returns the data for a GET request. It must change nothing. Its context ends after 30
-	// seconds. Optional.
+	// seconds. If it returns both data and an error with retrytype.CodeInvalid, the page is shown with
+	// that error. Optional.
 	Load func(ctx context.Context, query url.Values) (any, error)
 
 	// Run handles a POST request: a form, or a JSON object of strings. The field "reason" is required
 	// and is not passed on. Before Run is called, the request is stored in the audit log as an
-	// [Action] of kind Name, which is [Unconfirmed] until Run returns. Optional.
+	// [Action] of kind Name, which is [Unconfirmed] until Run returns. If a form is rejected, Load is
+	// called with the URL's parameters, and the page is shown again with the error. If the result has a
+	// method Location() string, an accepted form is redirected to that relative URL. Optional.
 	Run func(ctx context.Context, actor string, input url.Values) (any, error)
+
+	// Search adds the application's own results to the console's search, under Title. Its context
+	// ends after 10 seconds. An error is shown beside any items that it returns. Optional.
+	Search func(ctx context.Context, text string) ([]Item, error)
+
+	// Attention adds to the overview's list of what needs an operator. An open overview calls it every
+	// 5 seconds, so keep it cheap. Its context and errors are as for Search. Optional.
+	Attention func(ctx context.Context) ([]Item, error)
+}
+
+// Item is a row that an [Extension] adds to the search or to the overview. Only Title is required.
+type Item struct {
+	Title  string    `json:"title"`
+	URL    string    `json:"url,omitempty"`    // relative to the console, such as "invoice?id=7"
+	Status string    `json:"status,omitempty"` // a word or two, shown as a badge
+	Tone   Tone      `json:"tone,omitempty"`   // the badge's color
+	Detail string    `json:"detail,omitempty"`
+	At     time.Time `json:"at,omitzero"`
+}
+
+// Tone selects the color of a status.
+type Tone string
+
+// The values of [Tone].
+const (
+	Neutral Tone = ""
+	Good    Tone = "good"    // ended well
+	Info    Tone = "info"    // in progress
+	Warning Tone = "warning" // needs an operator
+	Bad     Tone = "bad"     // has failed
+)
+
+// A section holds one extension's items for the search or the overview.
+type section struct {
+	*view `json:"-"`
+
+	Title string `json:"title"`
+	Items []Item `json:"items"`
+	Error string `json:"error,omitempty"`
+}
+
+// addSections calls list for each extension, and keeps the results that are not empty. One
+// extension's failure must not hide the rest of the page.
+func (v *view) addSections(ctx context.Context, list func(context.Context, Extension) ([]Item, error)) {
+	for _, e := range v.config.Extensions {
+		ctx, cancel := v.admin.service.Clock.WithTimeout(ctx, 10*time.Second)
+		items, err := list(ctx, e)
+		cancel()
+
+		s := section{view: v, Title: e.Title, Items: items}
+		if err != nil {
+			s.Error = clip.Error(err)
+		}
+		if len(items) > 0 || err != nil {
+			v.Sections = append(v.Sections, s)
+		}
+	}
+}
+
+func (v *view) addSearchResults(ctx context.Context, text string) {
+	v.addSections(ctx, func(ctx context.Context, e Extension) ([]Item, error) {
+		if e.Search == nil {
+			return nil, nil
+		}
+		return e.Search(ctx, text)
+	})
+}
+
+func (v *view) addAttention(ctx context.Context) {
+	v.addSections(ctx, func(ctx context.Context, e Extension) ([]Item, error) {
+		if e.Attention == nil {
+			return nil, nil
+		}
+		return e.Attention(ctx)
+	})
 }
 
 var extensionName = regexp.MustCompile(`^[a-z][a-z-]*$`)
@@ -79,6 +162,7 @@ func (h *handler) run(r *http.Request, e Extension, actor string, api bool) (res
 	if err != nil {
 		return nil, invalid("invalid request: %v", err)
 	}
+	input = maps.Clone(input) // a rejected form is shown again with its reason
 	reason := input.Get("reason")
 	input.Del("reason")
 

@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"net/http"
 	"net/url"
 	"strings"
 	"testing"
@@ -84,4 +85,74 @@ func TestExtension_RunsOnlyAfterTheAuditRecord(t *testing.T) {
 		equal(t, "record", string(got.Kind)+" "+got.Target+" "+got.Reason, "restock item=tea r")
 	}
 	equal(t, "runs", runs, 3)
+}
+
+func TestExtension_AddsToTheSearchAndTheOverview(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+	h := must(s.Handler(withPages(admin.Extension{
+		Name: "stock",
+		Search: func(_ context.Context, text string) ([]admin.Item, error) {
+			return []admin.Item{{Title: "order of " + text}}, errTimeout
+		},
+		Attention: func(context.Context) ([]admin.Item, error) { return []admin.Item{{Title: "tea is sold out"}}, nil },
+	})))
+
+	wantPage(t, send(h, "GET /search?contains=ann", ""), 200, "order of ann", errTimeout.Error(), id)
+	wantPage(t, send(h, "GET /overview", ""), 200, "tea is sold out")
+}
+
+type restocked struct{}
+
+func (restocked) Location() string { return "stock?item=tea" }
+
+func TestExtension_RejectedFormKeepsWhatWasTyped(t *testing.T) {
+	t.Parallel()
+	config := withPages(admin.Extension{
+		Name:     "restock",
+		Template: `{{.Data}} {{if $.May "restock"}}<form>{{end}} count={{$.Typed "count"}} {{$.FieldError "count"}} {{template "reason" $}}`,
+		Load:     func(_ context.Context, q url.Values) (any, error) { return "item " + q.Get("item"), nil },
+		Run: func(_ context.Context, _ string, input url.Values) (any, error) {
+			if input.Get("count") != "7" {
+				return nil, &admin.FieldError{Field: "count", Message: "enter a number"}
+			}
+			return restocked{}, nil
+		},
+	})
+	s := newShop(t)
+	h := must(s.Handler(config))
+
+	wantPage(t, post(h, "restock?item=tea", "count=seven&reason=ticket+9"), 400,
+		"item tea <form> count=seven Enter a number.", `value="ticket 9"`)
+	equal(t, "redirect", post(h, "restock", "count=7&reason=r").Header().Get("Location"), "stock?item=tea")
+	w := send(h, "POST /restock.json", `{"count":"seven","reason":"r"}`, "Content-Type", jsonType)
+	equal(t, "error for a script", w.Header().Get("Content-Type"), "application/problem+json")
+
+	config.Authorize = readOnly
+	h = must(s.Handler(config))
+	wantPage(t, post(h, "restock?item=tea", "count=7&reason=r"), 403, "item tea  count=7")
+}
+
+func readOnly(r *http.Request) (string, error) {
+	if r.Method == http.MethodPost {
+		return "", retrytype.Reject(retrytype.CodeForbidden, "read only", nil)
+	}
+	return "vera", nil
+}
+
+func TestConflict_AdviceFollowsTheFacts(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	must(s.RecordConflict(t.Context(), retrytype.ID(s.unknown("ann", "k")), "audit", "paid twice"))
+
+	advice := admin.Advice{Text: "Refund it."}
+	config := withPages()
+	config.Advise = func(context.Context, admin.Conflict) (admin.Advice, error) { return advice, nil }
+	h := must(s.Handler(config))
+	wantPage(t, send(h, "GET /conflicts", ""), 200, "Refund it.")
+
+	advice = admin.Advice{Text: "It has been refunded.", Settled: true}
+	wantPage(t, send(h, "GET /conflicts", ""), 200, advice.Text)
+	wantPage(t, send(h, "GET /conflicts.json", ""), 200, advice.Text)
 }

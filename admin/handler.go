@@ -13,8 +13,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/retryproof/retryproof/idempotency"
-	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -24,7 +22,8 @@ type Config struct {
 	// Authorize is called for every request and returns the operator's name for the audit log.
 	// Required. An error or an empty name results in 401, or in 403 if the error has
 	// retrytype.CodeForbidden. Only POST requests change anything, so to give an operator
-	// read-only access, reject those.
+	// read-only access, reject those with CodeForbidden. To hide the forms that such an operator
+	// cannot submit, a page also calls Authorize with a copy of its request whose method is POST.
 	Authorize func(*http.Request) (actor string, err error)
 
 	// Challenge is the WWW-Authenticate header of a 401. With `Basic realm="admin"`, browsers prompt
@@ -37,6 +36,11 @@ type Config struct {
 	// Home is the name of the extension on which the console opens, and which comes first in the menu.
 	// By default the console opens on the overview.
 	Home string
+
+	// Advise returns what to do about a conflict, each time that it is shown. Advice that is stored in
+	// the conflict's detail would remain after an operator has followed it. The zero Advice selects a
+	// general sentence. Optional.
+	Advise func(ctx context.Context, c Conflict) (Advice, error)
 }
 
 // Handler returns the console and its JSON API. Mount it on any pattern that ends in a slash;
@@ -90,37 +94,34 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Del("Access-Control-Allow-Origin") // set by the application's CORS middleware
 
-	actor, err := h.authorize(r)
-	if err != nil {
-		if h.config.Challenge != "" {
-			w.Header().Set("WWW-Authenticate", h.config.Challenge)
-		}
-		idempotency.ProblemOf(err).Write(w)
-		return
-	}
-
 	// Only the last segment is routed and all links are relative, so the mount point does not matter.
 	_, file := path.Split(r.URL.Path)
 	name, api := strings.CutSuffix(file, ".json")
 	name = cmp.Or(name, h.config.Home, "overview")
-	v := &view{handler: h, Page: name, Actor: actor, Query: r.URL.Query(), shownAt: h.admin.now()}
-	extension := h.extension(name)
+	v := &view{handler: h, request: r, api: api, Page: name, Query: r.URL.Query(), shownAt: h.admin.now()}
 	r.Body = http.MaxBytesReader(nil, r.Body, maxBody)
 
+	var err error
+	v.Actor, err = h.authorize(r)
+	if err != nil {
+		v.deny(w, err)
+		return
+	}
+
+	extension := h.extension(name)
 	switch {
 	case r.Method == http.MethodPost && name == "actions":
-		v.Data, err = h.submit(r, actor, api)
+		v.Data, err = h.submit(r, v.Actor, api)
 	case r.Method == http.MethodPost && extension.Run != nil:
-		v.Data, err = h.run(r, extension, actor, api)
+		v.Data, err = h.run(r, extension, v.Actor, api)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		err = notFound("endpoint not found; this path requires GET")
 	case assetTypes[file] != "":
 		serveAsset(w, file)
 		return
-		// The next three pages have no data to load, and show only their empty form.
+		// The next two pages have no data to load, and show only their empty form.
 	case file == "find" && len(v.Query) == 0:
 	case file == "search" && strings.TrimSpace(v.Query.Get("contains")) == "":
-	case extension.Name != "" && extension.Load == nil:
 	case file == "action.json":
 		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
 	case api:
@@ -128,37 +129,38 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		err = v.loadPage(r.Context())
 	}
-	respond(w, r, v, api, err)
+	v.respond(w, err)
 }
 
-// respond sends the page v, or err if that is not nil: as JSON if api is set, and otherwise as HTML.
-// After a form has submitted an action, it redirects to the audit log.
-func respond(w http.ResponseWriter, r *http.Request, v *view, api bool, err error) {
+// respond sends the page, or err if that is not nil. After a form has submitted an action, it redirects
+// to the audit log.
+func (v *view) respond(w http.ResponseWriter, err error) {
+	posted := v.request.Method == http.MethodPost
+	result, redirects := v.Data.(interface{ Location() string })
+
 	switch {
 	case err != nil:
-		problem := idempotency.ProblemOf(err)
-		if problem.Status >= http.StatusInternalServerError {
-			v.admin.service.Logger.Error("admin request failed", "page", v.Page, "error", err)
-			problem.Detail = clip.Error(err) // operators may see the cause, as they do in stored errors
-		}
-		if api {
-			problem.Write(w)
-			return
-		}
-		v.Page, v.Data = "error", problem
-		v.render(w, problem.Status)
+		v.reject(w, err)
 
-	case api:
+	case v.api:
 		writeJSON(w, v.Data)
 
-	case r.Method == http.MethodPost && v.Page == "actions":
-		// http.Redirect would make the location absolute, which is wrong behind http.StripPrefix.
-		w.Header().Set("Location", "actions")
-		w.WriteHeader(http.StatusSeeOther)
+	case posted && v.Page == "actions":
+		redirect(w, "actions")
+
+	case posted && redirects && result.Location() != "":
+		redirect(w, result.Location())
 
 	default:
 		v.render(w, http.StatusOK)
 	}
+}
+
+// redirect leaves the location relative. http.Redirect would make it absolute, which is wrong behind
+// http.StripPrefix.
+func redirect(w http.ResponseWriter, location string) {
+	w.Header().Set("Location", location)
+	w.WriteHeader(http.StatusSeeOther)
 }
 
 // authorize returns the operator's name. Its error has CodeForbidden for a cross-origin request, or
@@ -179,10 +181,13 @@ func (h *handler) authorize(r *http.Request) (string, error) {
 // load returns the data of the named page for the query parameters q. The HTML page and its JSON form
 // share it.
 func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
-	if load := h.extension(page).Load; load != nil {
+	if e := h.extension(page); e.Name != "" {
+		if e.Load == nil {
+			return nil, nil
+		}
 		ctx, cancel := h.admin.bound(ctx)
 		defer cancel()
-		return load(ctx, q)
+		return e.Load(ctx, q)
 	}
 
 	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "0"))
@@ -208,7 +213,9 @@ func (h *handler) load(ctx context.Context, page string, q url.Values) (any, err
 	case "sagas":
 		return h.admin.Sagas(ctx, q.Get("status"), f)
 	case "conflicts":
-		return h.admin.Conflicts(ctx, f)
+		conflicts, err := h.admin.Conflicts(ctx, f)
+		h.advise(ctx, conflicts.Items)
+		return conflicts, err
 	case "dead-letters":
 		return h.admin.DeadLetters(ctx, f)
 	case "actions":

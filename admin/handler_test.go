@@ -46,6 +46,21 @@ func send(h http.Handler, request, body string, headers ...string) *httptest.Res
 	return w
 }
 
+// post submits a form, as a browser does.
+func post(h http.Handler, page, form string) *httptest.ResponseRecorder {
+	return send(h, "POST /"+page, form, "Content-Type", formType, "Sec-Fetch-Site", "same-origin")
+}
+
+func wantPage(t *testing.T, w *httptest.ResponseRecorder, status int, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(w.Body.String(), text) {
+			t.Fatalf("the page lacks %q: %s", text, w.Body)
+		}
+	}
+	equal(t, "status", w.Code, status)
+}
+
 // CORS middleware that allows every origin is common, and would let any site read stored requests.
 func TestHandler_OverridesCORS(t *testing.T) {
 	t.Parallel()

@@ -36,10 +36,22 @@ func serveAsset(w http.ResponseWriter, name string) {
 // view is the data that the HTML template of one console page receives.
 type view struct {
 	*handler
+	request *http.Request
+	api     bool // the request is for JSON
+
 	Page  string
 	Actor string
 	Query url.Values
 	Data  any
+
+	Sections []section // the extensions' part of the search or the overview
+
+	// These are set after an error. Address is the URL of the page that a rejected form came from.
+	Problem *problem
+	Address string
+	form    url.Values
+
+	permitted map[string]bool // the results of [view.May]
 
 	// Buttons apply to the first Matches items of the list.
 	Buttons     []button
@@ -134,6 +146,12 @@ func (*view) Words(id string) string {
 	return strings.TrimSpace(strings.ReplaceAll(kind, "_", " ") + " " + name)
 }
 
+// HasHeading reports whether the page writes its own heading.
+func (v *view) HasHeading() bool { return v.Page == "request" || v.extension(v.Page).Detail }
+
+// Here returns the relative URL of the page.
+func (v *view) Here() string { return strings.TrimSuffix(v.Page+"?"+v.Query.Encode(), "?") }
+
 func (v *view) Extensions() []Extension { return v.config.Extensions }
 
 func (v *view) Title(page string) string { return cmp.Or(titles[page], v.extension(page).Title) }
@@ -173,9 +191,9 @@ func (*view) Indent(text string) string {
 	return out.String()
 }
 
-type moment struct{ Exact, Relative string }
+type moment struct{ Exact, Clock, Relative string }
 
-// When formats t both as an RFC 3339 timestamp and relative to now, such as "5 min ago".
+// When formats t as an RFC 3339 timestamp, as a date and time, and relative to now, such as "5 min ago".
 func (v *view) When(t time.Time) moment {
 	const day = 24 * time.Hour
 
@@ -194,7 +212,15 @@ func (v *view) When(t time.Time) moment {
 	if age < 0 {
 		format = "in %d %s"
 	}
-	return moment{Exact: t.UTC().Format(time.RFC3339), Relative: fmt.Sprintf(format, age.Abs()/unit, name)}
+	layout := "Jan 2, 15:04:05 UTC"
+	if t.UTC().Year() != v.admin.now().UTC().Year() {
+		layout = "Jan 2 2006, 15:04:05 UTC"
+	}
+	return moment{
+		Exact:    t.UTC().Format(time.RFC3339),
+		Clock:    t.UTC().Format(layout),
+		Relative: fmt.Sprintf(format, age.Abs()/unit, name),
+	}
 }
 
 type chart struct {

@@ -4,6 +4,10 @@
 
 const REFRESH_MS = 5000;
 
+// A rejected form is shown on the page that it came from. Reloading must not submit it again.
+const { address } = document.querySelector('main').dataset;
+if (address) history.replaceState(null, '', address);
+
 document.getElementById('all')?.addEventListener('change', ({ target }) => {
   for (const box of target.form.querySelectorAll('[name=target]')) box.checked = target.checked;
 });

@@ -1,0 +1,205 @@
+package admin
+
+// An operator gets an error as a page that keeps what was typed. A JSON client gets problem details.
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"path"
+	"reflect"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// FieldError rejects one field of a form. An [Extension] returns it from Load or Run, and its template
+// shows the message beside that field. It has retrytype.CodeInvalid.
+type FieldError struct {
+	Field   string // the field's name in the form
+	Message string
+}
+
+// Error returns the message.
+func (e *FieldError) Error() string { return e.Message }
+
+// Unwrap returns an error with retrytype.CodeInvalid.
+func (e *FieldError) Unwrap() error { return invalid("%s", e.Message) }
+
+// problem is an error as a page shows it.
+type problem struct {
+	Heading, Message string
+	field            *FieldError
+}
+
+// deny responds to a request that Config.Authorize has rejected.
+func (v *view) deny(w http.ResponseWriter, err error) {
+	if v.config.Challenge != "" {
+		w.Header().Set("WWW-Authenticate", v.config.Challenge)
+	}
+
+	// An operator who may only read gets the form's page back. A forged form gets nothing.
+	r := v.request
+	forbiddenForm := r.Method == http.MethodPost && !v.api && retrytype.CodeOf(err) == retrytype.CodeForbidden
+	if forbiddenForm && v.origins.Check(r) == nil {
+		if actor, readErr := v.authorizeAs(http.MethodGet, v.Page); readErr == nil {
+			v.Actor = actor
+			v.reject(w, err)
+			return
+		}
+	}
+
+	details := idempotency.ProblemOf(err)
+	if v.api || !strings.Contains(r.Header.Get("Accept"), "text/html") {
+		details.Write(w)
+		return
+	}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(details.Status)
+	_ = v.pages.ExecuteTemplate(w, "denied", sentence(details.Detail)) // fails only if the client has disconnected
+}
+
+// authorizeAs calls Config.Authorize as if the same operator had requested another page.
+func (v *view) authorizeAs(method, page string) (string, error) {
+	r := v.request.Clone(v.request.Context())
+	folder, _ := path.Split(r.URL.Path)
+	r.Method, r.Body = method, http.NoBody
+	r.URL.Path, r.URL.RawPath = folder+page, ""
+
+	actor, err := v.config.Authorize(r)
+	if err == nil && actor == "" {
+		return "", errors.New("the operator has no name")
+	}
+	return actor, err
+}
+
+// May reports whether the operator may submit a form to the named page.
+func (v *view) May(page string) bool {
+	if v.permitted == nil {
+		v.permitted = map[string]bool{}
+	}
+	if _, known := v.permitted[page]; !known {
+		_, err := v.authorizeAs(http.MethodPost, page)
+		v.permitted[page] = err == nil
+	}
+	return v.permitted[page]
+}
+
+// reject responds with an error. If it can, it shows the error on the page that has caused it.
+func (v *view) reject(w http.ResponseWriter, err error) {
+	details := idempotency.ProblemOf(err)
+	if details.Status >= http.StatusInternalServerError {
+		v.admin.service.Logger.Error("admin request failed", "page", v.Page, "error", err)
+		details.Detail = clip.Error(err) // operators may see the cause, as they do in stored errors
+	}
+	if v.api {
+		details.Write(w)
+		return
+	}
+
+	posted := v.request.Method == http.MethodPost
+	v.Problem = &problem{Heading: headingOf(details.Status, posted), Message: sentence(details.Detail)}
+	v.Problem.field, _ = errors.AsType[*FieldError](err)
+	if details.Status == http.StatusForbidden {
+		v.Problem.Message += " Ask an operator who has that permission."
+	}
+
+	keepsPage := retrytype.CodeOf(err) == retrytype.CodeInvalid && !isNil(v.Data)
+	if posted {
+		keepsPage = v.returnToForm()
+	}
+	if !keepsPage {
+		v.Page = "error"
+	}
+	v.render(w, details.Status)
+}
+
+func headingOf(status int, posted bool) string {
+	switch {
+	case status == http.StatusForbidden:
+		return "You may not do this."
+	case posted && status >= http.StatusInternalServerError:
+		return "This may not have been completed."
+	case posted:
+		return "This was not accepted."
+	case status == http.StatusNotFound:
+		return "Not found."
+	case status >= http.StatusInternalServerError:
+		return "The page could not be loaded."
+	}
+	return "Check what you entered."
+}
+
+// returnToForm loads the page that the rejected form came from, and reports whether that has worked.
+func (v *view) returnToForm() bool {
+	_ = v.request.ParseForm() // a malformed form has no values to keep
+	v.form = v.request.PostForm
+
+	if page, query, ok := v.origin(); ok && v.Page == "actions" {
+		// The application may keep some pages from some operators.
+		if _, err := v.authorizeAs(http.MethodGet, page); err != nil {
+			return false
+		}
+		v.Page, v.Query = page, query
+	}
+	if err := v.loadPage(v.request.Context()); err != nil {
+		return false
+	}
+	v.Address = v.Here()
+	return true
+}
+
+// origin returns the page whose form has submitted an action.
+func (v *view) origin() (page string, _ url.Values, ok bool) {
+	page, rawQuery, _ := strings.Cut(v.request.PostForm.Get("from"), "?")
+	query, err := url.ParseQuery(rawQuery)
+	return page, query, err == nil && extensionName.MatchString(page)
+}
+
+// Typed returns the value of a field in the rejected form, or else in the URL. The URL cannot supply a
+// reason, so that a link cannot put words into the audit log.
+func (v *view) Typed(field string) string {
+	if v.form.Has(field) || field == "reason" {
+		return v.form.Get(field)
+	}
+	return v.Query.Get(field)
+}
+
+// TypedFields returns the values of the rejected form, for an error page that cannot show that form.
+func (v *view) TypedFields() map[string]string {
+	fields := map[string]string{}
+	for name := range v.form { // order: irrelevant to a map
+		internal := name == "shown" || name == "from" || strings.HasPrefix(name, "all")
+		if value := v.form.Get(name); value != "" && !internal {
+			fields[name] = value
+		}
+	}
+	return fields
+}
+
+// FieldError returns the message with which a field was rejected, or "".
+func (v *view) FieldError(field string) string {
+	if v.Problem == nil || v.Problem.field == nil || v.Problem.field.Field != field {
+		return ""
+	}
+	return sentence(v.Problem.field.Message)
+}
+
+// isNil reports whether data is nil or a nil pointer, which a template cannot use.
+func isNil(data any) bool {
+	value := reflect.ValueOf(data)
+	return data == nil || value.Kind() == reflect.Pointer && value.IsNil()
+}
+
+// sentence gives the text of an error a capital letter and a period.
+func sentence(text string) string {
+	if text == "" {
+		return ""
+	}
+	first, size := utf8.DecodeRuneInString(text)
+	return string(unicode.ToUpper(first)) + strings.TrimSuffix(text[size:], ".") + "."
+}
