@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
@@ -80,13 +81,34 @@ type Attempt struct {
 	// FirstAt is the time of the item's first attempt. Only the oldest entry has it, and only once the
 	// first attempt's own entry has been dropped.
 	FirstAt time.Time `json:"first_at,omitzero"`
+
+	// End replaces Error once the item has finished.
+	End End `json:"end,omitempty"`
 }
 
-// maxHistory is the number of attempts that a row keeps.
-const maxHistory = 10
+// End is all that a finished item keeps of an attempt's result. The values are stored.
+type End string
 
-// History returns the latest attempts, oldest first.
-func (i *Item) History() []Attempt {
+// The values of [End].
+const (
+	EndError End = "error" // the attempt had an error
+	EndOther End = "other" // it finished the item, or its process stopped
+)
+
+func (a Attempt) ofFinishedItem() bool { return a.End != "" }
+
+// open reports whether the attempt has no result yet.
+func (a Attempt) open() bool { return a.Error == "" && a.End == "" }
+
+// MaxHistory is the number of attempts that a row keeps.
+const MaxHistory = 10
+
+// History returns the latest attempts at the unfinished item, oldest first. If an operator has reopened
+// the item, the attempts before that say nothing about its present state, and are left out.
+func (i *Item) History() []Attempt { return slices.DeleteFunc(i.Timeline(), Attempt.ofFinishedItem) }
+
+// Timeline is like [Item.History], but includes the attempts that [Item.Finish] has kept.
+func (i *Item) Timeline() []Attempt {
 	if i.history == "" {
 		return nil
 	}
@@ -96,8 +118,10 @@ func (i *Item) History() []Attempt {
 }
 
 func (i *Item) setHistory(attempts []Attempt) {
-	if dropped := len(attempts) - maxHistory; dropped > 0 {
-		attempts[dropped].FirstAt = attempts[0].EarliestAt()
+	if dropped := len(attempts) - MaxHistory; dropped > 0 {
+		if attempts[dropped].ofFinishedItem() == attempts[0].ofFinishedItem() {
+			attempts[dropped].FirstAt = attempts[0].EarliestAt()
+		}
 		attempts = attempts[dropped:]
 	}
 	data, _ := json.Marshal(attempts)
@@ -149,11 +173,11 @@ func (i *Item) Release(now, next time.Time, cause error) {
 		return
 	}
 
-	attempts := i.History()
+	attempts := i.Timeline()
 
 	// A queue's claim adds an entry without an error. Other attempts, such as the relay's, have no
 	// entry yet.
-	if n := len(attempts); n == 0 || attempts[n-1].Error != "" {
+	if n := len(attempts); n == 0 || !attempts[n-1].open() {
 		attempts = append(attempts, Attempt{At: now})
 	}
 	attempts[len(attempts)-1].Error = clip.Error(cause)
@@ -163,8 +187,8 @@ func (i *Item) Release(now, next time.Time, cause error) {
 // Return undoes the bookkeeping of a claim whose attempt has done nothing. Call [Item.Release] next.
 func (i *Item) Return() {
 	i.Tries = max(0, i.Tries-1)
-	attempts := i.History()
-	if n := len(attempts); n > 0 && attempts[n-1].Error == "" {
+	attempts := i.Timeline()
+	if n := len(attempts); n > 0 && attempts[n-1].open() {
 		i.setHistory(attempts[:n-1])
 	}
 }
@@ -179,5 +203,22 @@ var Last = Never.Add(clock.Precision)
 // BeforeIdle is the position in a queue after which all work is due [Never].
 var BeforeIdle = Cursor{Lane: laterLane, Due: Never.Add(-time.Second), ID: "-"}
 
-// Finish ends the lease and clears the timeline, whose errors may quote personal data.
-func (i *Item) Finish() { *i = Item{Tries: i.Tries} }
+// Finish ends the lease, and clears the errors in the timeline, because they may quote personal data.
+// The times remain, to show why the work was late. Work that needed only one attempt keeps no timeline.
+func (i *Item) Finish() {
+	attempts := i.Timeline()
+	*i = Item{Tries: i.Tries}
+	if len(attempts) == 0 || len(attempts) == 1 && attempts[0].open() {
+		return
+	}
+
+	for n, a := range attempts {
+		switch {
+		case a.Error != "":
+			attempts[n].Error, attempts[n].End = "", EndError
+		case a.open():
+			attempts[n].End = EndOther
+		}
+	}
+	i.setHistory(attempts)
+}
