@@ -104,7 +104,7 @@ type Command struct {
 
 	// Targets lists the 1 to 500 items to act on, by Request.ID, Conflict.ID or DeadLetter.ID. It lists
 	// callers for Erase, values of Request.Queue for Pause and Resume, and any name of the backup for
-	// Restored.
+	// Restored. "group/NAME" pauses or resumes all queues of a saga or a notifier.
 	Targets []string `json:"targets"`
 
 	// Duplicates is how many possible duplicates the operator accepts in a CallAgain with several
@@ -271,6 +271,12 @@ func (a *Admin) Submit(ctx context.Context, c Command) ([]Action, error) {
 	if err := cmp.Or(retryproof.CheckExternalCall(ctx), c.validate()); err != nil {
 		return nil, err
 	}
+
+	targets, err := a.withMembers(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	c.Targets = targets
 
 	if err := a.checkBatch(ctx, c); err != nil {
 		return nil, err

@@ -114,16 +114,3 @@ func (a *Admin) watchActivity() (err error) {
 	})
 	return err
 }
-
-type overview struct {
-	summary
-	Minutes []minute `json:"minutes"`
-	Recent  []event  `json:"recent"`
-}
-
-func (a *Admin) overview(ctx context.Context) (o overview, err error) {
-	o.summary, err = a.summarize(ctx)
-	a.activity.recordLag(o.Status.OldestEventAt)
-	o.Minutes, o.Recent = a.activity.snapshot()
-	return o, err
-}

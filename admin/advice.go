@@ -69,6 +69,14 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 	case rec.State == engine.Scheduled && rec.SagaStatus == "":
 		r.Actions = append(r.Actions, Cancel)
 	}
+
+	switch {
+	case rec.SagaStatus != "": // it depends on the steps; see [Admin.addSaga]
+	case rec.State.Final():
+		r.Next = nextForEnded(r, rec)
+	default:
+		r.Next = a.nextForUnfinished(r, rec, now)
+	}
 }
 
 // adviseCall sets the fields of r that concern the action [CallAgain]: whether it is offered, whether
@@ -172,16 +180,16 @@ func (a *Admin) retryHelps(rec *engine.Record) bool {
 	return !step.Idle()
 }
 
+// stepRun is the Request.NextStep of work that calls no provider.
+const stepRun = "run"
+
 // adviseNext sets the fields of r that show what happens next to the unfinished record rec.
 func (a *Admin) adviseNext(r *Request, rec *engine.Record, now time.Time) {
 	if rec.SagaStatus != "" || rec.Leased(now, 0) { // what follows depends on the running attempt
 		return
 	}
 
-	at := now
-	if r.NextAttemptAt.After(now) {
-		at = r.NextAttemptAt
-	}
+	at := nextAttemptAt(r, now)
 	next := a.service.Plan(rec, at)
 	r.NextStep, r.NextStepAt, r.NextStepReason = string(next.Goal), at, next.Why
 
@@ -199,7 +207,7 @@ func (a *Admin) adviseNext(r *Request, rec *engine.Record, now time.Time) {
 	case !next.At.IsZero():
 		r.NextStep += ", if the lookups stay empty"
 	case r.ProviderKey == "" && next.Goal.Calls(): // a job, or a step without a provider
-		r.NextStep, r.NextStepReason = "run", "it has not succeeded yet"
+		r.NextStep, r.NextStepReason = stepRun, "it has not succeeded yet"
 	}
 	if next.At.After(at) {
 		r.NextStepAt = next.At
@@ -209,6 +217,7 @@ func (a *Admin) adviseNext(r *Request, rec *engine.Record, now time.Time) {
 // adviseWork sets r.Reason and r.Actions for work that is not an operation, such as a message, an
 // event or a job of Client.Every.
 func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
+	r.Next = nextForEntry(r, e, a.now())
 	if e.State == scheduler.Running {
 		return
 	}
@@ -221,6 +230,7 @@ func (a *Admin) adviseWork(r *Request, e scheduler.Entry) {
 			return // a scheduled time that has not failed can be neither run early nor skipped
 		}
 		r.Reason = "This scheduled time has failed, and later times wait for it. Canceling skips only this time."
+		r.Next.Text += " Later times wait for this one, and canceling skips only this one."
 		e.CanCancel = true
 	}
 	if e.NextAt.After(a.now()) {

@@ -49,7 +49,7 @@ func TestCallAgain_CoversOneOperationIfItMayDuplicate(t *testing.T) {
 	equal(t, "code", codeOf(s.Submit(t.Context(), c)), retrytype.CodeInvalid)
 
 	h := s.console()
-	for page, want := range map[string]bool{"unknown": false, "unknown?name=hook": true} {
+	for page, want := range map[string]bool{"work?state=unknown": false, "work?state=unknown&name=hook": true} {
 		body := send(h, "GET /"+page, "").Body.String()
 		equal(t, "offered on "+page, strings.Contains(body, `value="call-again"`), want)
 	}

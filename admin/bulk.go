@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
+	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -29,8 +29,8 @@ var buttons = []button{
 	{Kind: CallAgain, Label: "Call again", Question: "Call the provider again?"},
 	{Kind: Retry, Label: "Attempt now"},
 	{Kind: Redrive, Label: "Redrive"},
-	{Kind: Dismiss, Label: "Dismiss"},
-	{Kind: DismissFailure, Label: "Dismiss", Question: "Dismiss the failure? The work stays undone."},
+	{Kind: Dismiss, Label: "Dismiss conflict"},
+	{Kind: DismissFailure, Label: "Dismiss failure", Question: "Dismiss the failure? The work stays undone."},
 	{Kind: Cancel, Label: "Cancel work", Question: "Cancel this work? It will not be attempted again. A step's saga is undone."},
 	{Kind: Discard, Label: "Discard", Question: "Permanently delete these messages? There is no other copy."},
 }
@@ -41,6 +41,7 @@ type target struct {
 	kinds        []Kind
 	oneAtATime   []Kind
 	operation    string
+	job          bool
 	mayDuplicate bool
 	early        bool
 	owed         bool
@@ -53,6 +54,7 @@ func targetOf(r Request) target {
 		kinds:        r.Actions,
 		oneAtATime:   r.OneAtATime,
 		operation:    r.Operation,
+		job:          r.Job,
 		mayDuplicate: r.MayDuplicate,
 		early:        r.Early,
 		owed:         r.Owed,
@@ -65,6 +67,9 @@ func targetsOf(data any) (targets []target, more bool) {
 	switch data := data.(type) {
 	case Request:
 		data.OneAtATime = nil // it is alone on its page
+		if data.Conflict != nil {
+			data.Actions = append(slices.Clone(data.Actions), Dismiss)
+		}
 		return []target{targetOf(data)}, false
 	case Page[Request]:
 		for _, r := range data.Items {
@@ -88,22 +93,25 @@ func targetsOf(data any) (targets []target, more bool) {
 // loadPage loads the data of a console page, and builds the buttons that act on all items of a list.
 // A button covers the filter's matches from this page on, up to the limit of one command.
 func (v *view) loadPage(ctx context.Context) (err error) {
-	v.Data, err = v.load(ctx, v.Page, v.Query)
-	if err != nil && v.extension(v.Page).Name == "" {
-		v.Data = nil
-	}
-	if err == nil && v.Page == "search" && v.Query.Get("after") == "" {
-		v.addSearchResults(ctx, strings.TrimSpace(v.Query.Get("contains")))
-	}
-	if err == nil && v.Page == "overview" {
-		v.addAttention(ctx)
-	}
-	// Search results and finished work have no such buttons.
-	if err != nil || v.Page == "find" || v.Page == "search" || v.Page == "finished" {
+	v.Data, err = v.load(ctx, v.Query)
+	if err != nil || v.extension(v.Page).Name != "" {
 		return err
 	}
 
-	if v.Page == "held" {
+	if id := v.Query.Get("action"); id != "" {
+		action, err := v.admin.Action(ctx, id)
+		if err != nil {
+			return err
+		}
+		v.Result = &action
+	}
+
+	// An action on a list applies to one state, which the operator has to choose first.
+	state := v.Query.Get("state")
+	if v.Page == "work" && (state == "" || state == string(engine.StageFinished)) {
+		return nil
+	}
+	if state == string(engine.StageHeld) {
 		loss, err := v.admin.service.Scheduler.Restore.ReadLoss(ctx)
 		if err != nil {
 			return err
@@ -111,14 +119,20 @@ func (v *view) loadPage(ctx context.Context) (err error) {
 		v.LossProven = loss.Certain()
 		v.Reloaded = loss.Reloaded()
 	}
+	if !v.May("actions") {
+		return nil
+	}
+	return v.addButtons(ctx)
+}
 
+func (v *view) addButtons(ctx context.Context) error {
 	targets, more := targetsOf(v.Data)
 	// The buttons cover more items than the page shows, so read the list again with the largest
 	// limit.
 	if more && len(targets) > 0 {
 		query := maps.Clone(v.Query)
 		query.Set("limit", strconv.Itoa(maxLimit))
-		data, err := v.load(ctx, v.Page, query)
+		data, err := v.load(ctx, query)
 		if err != nil {
 			return err
 		}
@@ -149,6 +163,12 @@ func (b *button) add(t target) {
 		b.Operations = append(b.Operations, t.operation)
 	}
 
+	if b.Kind == CallAgain && t.job && len(b.Targets) == 1 {
+		b.Label, b.Question = "Run again", "Attempt this work again?"
+	}
+	if b.Kind == CallAgain && !t.job {
+		b.Label = "Call again"
+	}
 	if b.Kind == CallAgain && t.mayDuplicate {
 		b.Duplicates++
 		b.Question = fmt.Sprintf("Call %s again? Possible duplicates: up to %d.", t.operation, b.Duplicates)
@@ -182,9 +202,21 @@ func (*view) CanRecord(r Request, outcome retrytype.State) bool {
 
 // ResolvesInBulk reports whether the page lists work that can be resolved without a reply.
 func (v *view) ResolvesInBulk() bool {
-	if v.Page != "held" && v.Page != "unknown" {
+	state := v.Query.Get("state")
+	if state != "held" && state != "unknown" || !v.May("actions") {
 		return false
 	}
 	page, _ := v.Data.(Page[Request])
 	return slices.ContainsFunc(page.Items, func(r Request) bool { return v.CanRecord(r, retrytype.StateFailed) })
+}
+
+type choice struct {
+	ID      string
+	Checked bool
+}
+
+// Choice returns the checkbox for a target. It stays checked after a rejected form.
+func (v *view) Choice(target any) choice {
+	id := fmt.Sprint(target)
+	return choice{ID: id, Checked: slices.Contains(v.form["target"], id)}
 }

@@ -33,7 +33,7 @@ func (s *shop) openForm(page string) func(fields string) int {
 func TestConfirmation_IsRejectedAfterAnotherOperatorsCall(t *testing.T) {
 	t.Parallel()
 	for _, decision := range []string{"kind=call-again", "kind=resolve&outcome=VOID", "kind=resolve&outcome=FAILED"} {
-		for _, page := range []string{"unknown?name=", "request?id="} {
+		for _, page := range []string{"work?state=unknown", "request?id="} {
 			s := newShop(t)
 			id := s.attempted("k", errTimeout)
 			if page == "request?id=" {
@@ -73,7 +73,7 @@ func TestConfirmation_NothingLostCoversNoLaterFailover(t *testing.T) {
 	s.db.lineage = "2"
 	s.step("recover:pay")
 	s.clock.Advance(time.Minute)
-	stale := s.openForm("held")
+	stale := s.openForm("work?state=held")
 
 	s.clock.Advance(time.Minute)
 	s.db.lineage = "3"
@@ -81,6 +81,6 @@ func TestConfirmation_NothingLostCoversNoLaterFailover(t *testing.T) {
 	equal(t, "held", s.request(id).Held, true)
 
 	s.clock.Advance(time.Minute)
-	equal(t, "after a reload", s.openForm("held")(statement), http.StatusSeeOther)
+	equal(t, "after a reload", s.openForm("work?state=held")(statement), http.StatusSeeOther)
 	equal(t, "held", s.request(id).Held, false)
 }

@@ -65,6 +65,26 @@ func (a *Admin) Conflicts(ctx context.Context, f Filter) (Page[Conflict], error)
 	}
 }
 
+// addConflict adds its open conflict to an operation, if it has one. That comes before anything else
+// that the operation needs.
+func (a *Admin) addConflict(ctx context.Context, r *Request) error {
+	c, err := engine.FindConflict(ctx, a.service.DB, a.service.Name, r.ID)
+	if c == nil {
+		return err
+	}
+	r.Conflict = &Conflict{ID: c.ID, Operation: c.Operation, Detail: c.Detail, At: c.At}
+
+	// That the work has ended well is what the conflict disputes. Anything else remains true.
+	var rest string
+	if !r.State.Final() || r.Next.NeedsOperator {
+		rest = r.Next.Text
+	}
+	r.Next = act("Review the conflict.", generalAdvice, rest)
+	return nil
+}
+
+const generalAdvice = "Check whether what was reported is still the case, correct it if so, and then dismiss the conflict."
+
 // advise sets the advice of each conflict.
 func (h *handler) advise(ctx context.Context, conflicts []Conflict) {
 	ctx, cancel := h.admin.bound(ctx)
@@ -76,7 +96,7 @@ func (h *handler) advise(ctx context.Context, conflicts []Conflict) {
 }
 
 func (h *handler) adviceFor(ctx context.Context, c Conflict) Advice {
-	generic := Advice{Text: "Check whether this is still the case, correct it if so, and then dismiss the conflict."}
+	generic := Advice{Text: generalAdvice}
 	if h.config.Advise == nil {
 		return generic
 	}

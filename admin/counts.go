@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,7 +24,11 @@ func (a *Admin) countOperations(ctx context.Context, s *Status, urgent []string)
 		if queues[id] == nil {
 			queues[id] = &control.Queue{ID: id, Kind: operationKind, Name: rec.Name, Counts: map[scheduler.State]int{}}
 		}
+		queues[id].Job = rec.Job
 		queues[id].Counts[rec.Stage(now)]++
+		if rec.Stage(now) == engine.StageUnknown && !a.requestOfOperation(rec).Next.NeedsOperator {
+			queues[id].Recovering++
+		}
 		s.addStopped(rec, now)
 		if unreadable(rec) && !slices.Contains(s.Unreadable, id) {
 			s.Unreadable = append(s.Unreadable, id)
@@ -192,7 +195,7 @@ type summary struct {
 	Queues []*control.Queue `json:"queues"`
 
 	total  control.Queue
-	unused []string // the pages that the menu omits while they are empty
+	unused []string // the lists that the menu omits while they are empty
 	at     time.Time
 }
 
@@ -222,7 +225,7 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 	for _, q := range registered {
 		known := counted[q.ID]
 		if known != nil && q.Kind == operationKind {
-			known.Paused = q.Paused
+			known.Paused, known.Member = q.Paused, q.Member
 			continue
 		}
 		if known != nil {
@@ -243,7 +246,7 @@ func (a *Admin) countAll(ctx context.Context) (summary, error) {
 		}
 	}
 	slices.SortFunc(s.Queues, func(a, b *control.Queue) int { return strings.Compare(a.ID, b.ID) })
-	s.unused, err = a.unusedPages(ctx, s.Queues)
+	s.unused, err = a.unusedLists(ctx, s.Queues)
 	return s, err
 }
 
@@ -278,18 +281,4 @@ func (a *Admin) recentSummary() *summary {
 
 	fresh, _ := a.summarize(ctx) // the overview reports the error
 	return &fresh
-}
-
-// Counts returns the number beside each page in the navigation.
-func (v *view) Counts() map[string]string { return v.admin.recentSummary().counts() }
-
-func (s *summary) counts() map[string]string {
-	counts := map[string]string{
-		"conflicts":    strconv.FormatInt(s.Status.Conflicts, 10),
-		"dead-letters": strconv.FormatInt(s.Status.OutboxDeadLetters+s.Status.InboxDeadLetters, 10),
-	}
-	for _, stage := range control.Stages {
-		counts[string(stage)] = s.total.Count(stage)
-	}
-	return counts
 }

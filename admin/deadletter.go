@@ -94,7 +94,7 @@ func deadLetterOwner(filter string) string {
 	case name == "":
 		return filter
 	case kind == manifest.Topic:
-		return control.OutboxName(name)
+		return core.OutboxName(name)
 	case kind == manifest.Subscription:
 		return name
 	}
@@ -114,21 +114,15 @@ func (a *Admin) nextWithDeadLetters(ctx context.Context, after string) (string, 
 	}
 	for _, topic := range topics {
 		if topic > afterTopic {
-			return control.OutboxName(topic), nil
+			return core.OutboxName(topic), nil
 		}
 	}
 	return inbox.NextWithDeadLetters(ctx, a.service.DB, a.service.Name, "")
 }
 
 // addDeadLetters adds dead letters to the page, until that is full or none are left. name is that of
-// a subscription, or a control.OutboxName.
+// a subscription, or a core.OutboxName.
 func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], stored *manifest.Manifest, name string) error {
-	var subscription string
-	topic, isOutbox := control.CutOutboxName(name)
-	if !isOutbox {
-		subscription, topic = name, stored.Queue(manifest.Subscription, name).Topic
-	}
-
 	for {
 		// Continue after the last row that was examined, if it belongs to this subscription. Each
 		// p.offer advances p.last.
@@ -139,20 +133,8 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], stored
 
 		rows, err := a.service.DeadLetters(ctx, name, after, engine.ScanPage)
 		for _, d := range rows {
-			message := publicMessage(d.Message)
-			item := DeadLetter{
-				Message:      message,
-				ID:           name + "/" + url.PathEscape(d.ID),
-				Subscription: subscription,
-				Topic:        topic,
-				Type:         retrytype.EscapeID(message.Type),
-				Group:        retrytype.EscapeID(message.Group),
-				Body:         codec.Display(message.Body),
-				Attempts:     message.Attempt,
-				Reason:       d.Reason,
-				At:           d.At,
-			}
-			texts := append(p.searchable(message.Body), item.ID, message.ID, item.Topic, item.Type, item.Reason)
+			item := deadLetterOf(stored, name, d)
+			texts := append(p.searchable(item.Message.Body), item.ID, item.Message.ID, item.Topic, item.Type, item.Reason)
 			if !p.offer(item, cursor{Name: name, At: d.At, ID: url.PathEscape(d.ID)}, texts...) {
 				return err
 			}
@@ -160,6 +142,67 @@ func (a *Admin) addDeadLetters(ctx context.Context, p *pager[DeadLetter], stored
 		if len(rows) < engine.ScanPage || err != nil {
 			return err
 		}
+	}
+}
+
+// deadLetterOf converts a stored dead letter. name is as in [Admin.addDeadLetters].
+func deadLetterOf(stored *manifest.Manifest, name string, d control.DeadLetter) DeadLetter {
+	var subscription string
+	topic, isOutbox := control.CutOutboxName(name)
+	if !isOutbox {
+		subscription, topic = name, stored.Queue(manifest.Subscription, name).Topic
+	}
+
+	message := publicMessage(d.Message)
+	return DeadLetter{
+		Message:      message,
+		ID:           core.DeadLetterID(name, d.ID),
+		Subscription: subscription,
+		Topic:        topic,
+		Type:         retrytype.EscapeID(message.Type),
+		Group:        retrytype.EscapeID(message.Group),
+		Body:         codec.Display(message.Body),
+		Attempts:     message.Attempt,
+		Reason:       d.Reason,
+		At:           d.At,
+	}
+}
+
+// deadLetter returns the dead letter with a DeadLetter.ID, or CodeNotFound.
+func (a *Admin) deadLetter(ctx context.Context, id string) (DeadLetter, error) {
+	name, escaped, _ := strings.Cut(id, "/")
+	key, err := url.PathUnescape(escaped)
+	if err != nil || key == "" || retrytype.CheckText("an ID", name) != nil {
+		return DeadLetter{}, notFound("dead letter not found")
+	}
+
+	d, err := a.service.FindDeadLetter(ctx, name, key)
+	if err != nil {
+		return DeadLetter{}, err
+	}
+	stored, err := manifest.Load(ctx, a.service.DB, a.service.Name)
+	if err != nil {
+		return DeadLetter{}, err
+	}
+	return deadLetterOf(stored, name, d), nil
+}
+
+func requestOfDeadLetter(d DeadLetter) Request {
+	text := "The subscription could not handle this message, and no longer tries."
+	if d.Subscription == "" {
+		text = "This event could not be sent, and the outbox no longer tries."
+	}
+	return Request{
+		ID:         retrytype.ID(d.ID),
+		Group:      d.Group,
+		Stage:      "dead-letter",
+		Actions:    []Kind{Redrive, Discard},
+		Next:       act("Fix the cause, then redrive it.", text),
+		Attempts:   d.Attempts,
+		LastError:  d.Reason,
+		FinishedAt: d.At,
+		Input:      d.Body,
+		DeadLetter: &d,
 	}
 }
 

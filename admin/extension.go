@@ -81,7 +81,7 @@ const (
 	Bad     Tone = "bad"     // has failed
 )
 
-// A section holds one extension's items for the search or the overview.
+// A section holds the items of one source, such as an extension, for the search or the overview.
 type section struct {
 	*view `json:"-"`
 
@@ -90,40 +90,23 @@ type section struct {
 	Error string `json:"error,omitempty"`
 }
 
-// addSections calls list for each extension, and keeps the results that are not empty. One
-// extension's failure must not hide the rest of the page.
-func (v *view) addSections(ctx context.Context, list func(context.Context, Extension) ([]Item, error)) {
-	for _, e := range v.config.Extensions {
-		ctx, cancel := v.admin.service.Clock.WithTimeout(ctx, 10*time.Second)
-		items, err := list(ctx, e)
-		cancel()
+// addSection appends the results of list for text to sections, unless there are none. An error becomes
+// part of the section, because one source's failure must not hide the rest of the page.
+func (v *view) addSection(
+	ctx context.Context, sections []section, title, text string, list func(context.Context, string) ([]Item, error),
+) []section {
+	ctx, cancel := v.admin.service.Clock.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 
-		s := section{view: v, Title: e.Title, Items: items}
-		if err != nil {
-			s.Error = clip.Error(err)
-		}
-		if len(items) > 0 || err != nil {
-			v.Sections = append(v.Sections, s)
-		}
+	items, err := list(ctx, text)
+	if len(items) == 0 && err == nil {
+		return sections
 	}
-}
-
-func (v *view) addSearchResults(ctx context.Context, text string) {
-	v.addSections(ctx, func(ctx context.Context, e Extension) ([]Item, error) {
-		if e.Search == nil {
-			return nil, nil
-		}
-		return e.Search(ctx, text)
-	})
-}
-
-func (v *view) addAttention(ctx context.Context) {
-	v.addSections(ctx, func(ctx context.Context, e Extension) ([]Item, error) {
-		if e.Attention == nil {
-			return nil, nil
-		}
-		return e.Attention(ctx)
-	})
+	s := section{view: v, Title: title, Items: items}
+	if err != nil {
+		s.Error = clip.Error(err)
+	}
+	return append(sections, s)
 }
 
 var extensionName = regexp.MustCompile(`^[a-z][a-z-]*$`)
@@ -132,7 +115,8 @@ var extensionName = regexp.MustCompile(`^[a-z][a-z-]*$`)
 // every value. To keep stored data from injecting markup, no code in this package may convert a
 // value to template.HTML.
 func parsePages(extensions []Extension) (*template.Template, error) {
-	pages := template.Must(template.ParseFS(files, "console/*.html"))
+	pages := template.New("").Funcs(template.FuncMap{"label": label, "link": link})
+	pages = template.Must(pages.ParseFS(files, "console/*.html"))
 	for _, e := range extensions {
 		if !extensionName.MatchString(e.Name) || e.Name == "action" || pages.Lookup(e.Name+".html") != nil {
 			return nil, invalid("admin: Extension.Name %q is invalid or already in use", e.Name)

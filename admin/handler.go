@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -47,16 +48,17 @@ type Config struct {
 // http.StripPrefix is not needed. It returns an error if config.Authorize is nil or an extension
 // is invalid.
 //
-// Each page is also available as JSON. Errors are problem details (RFC 9457).
+// Each page is also available as JSON. Errors are problem details (RFC 9457). An unknown parameter,
+// state or name is an error.
 //
-//	GET  overview.json                               (also queues)
-//	GET  search.json?contains=&after=                (work in any stage)
-//	GET  find.json?key=&caller=&endpoint=&after=
-//	GET  request.json?id=                            (also action)
-//	GET  unknown.json?name=&contains=&after=&limit=  (also the other stages of Admin.Work)
-//	GET  actions.json?name=&contains=&after=&limit=  (also conflicts and dead-letters)
-//	GET  sagas.json?status=&name=&contains=&after=&limit=
-//	POST actions.json                                (a Command; returns a Page of Action)
+//	GET  overview.json                                  (also queues)
+//	GET  work.json?state=&name=&contains=&after=&limit= (state is a stage of Admin.Work, or empty for all)
+//	GET  work.json?state=sagas&status=                  (returns a Page of Saga; same filters)
+//	GET  search.json?contains=&after=                   (everything that contains a text)
+//	GET  search.json?key=&caller=&endpoint=&after=      (as Admin.Find)
+//	GET  request.json?id=                               (also action)
+//	GET  actions.json?name=&contains=&after=&limit=     (also conflicts and dead-letters)
+//	POST actions.json                                   (a Command; returns a Page of Action)
 //
 // Cross-origin POST requests are rejected, and an Access-Control-Allow-Origin header from earlier
 // middleware is removed, so cookies and Basic authentication are safe to use.
@@ -119,21 +121,17 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case assetTypes[file] != "":
 		serveAsset(w, file)
 		return
-		// The next two pages have no data to load, and show only their empty form.
-	case file == "find" && len(v.Query) == 0:
-	case file == "search" && strings.TrimSpace(v.Query.Get("contains")) == "":
 	case file == "action.json":
 		v.Data, err = h.admin.Action(r.Context(), v.Query.Get("id"))
 	case api:
-		v.Data, err = h.load(r.Context(), v.Page, v.Query)
+		v.Data, err = v.load(r.Context(), v.Query)
 	default:
 		err = v.loadPage(r.Context())
 	}
 	v.respond(w, err)
 }
 
-// respond sends the page, or err if that is not nil. After a form has submitted an action, it redirects
-// to the audit log.
+// respond sends the page, or err if that is not nil.
 func (v *view) respond(w http.ResponseWriter, err error) {
 	posted := v.request.Method == http.MethodPost
 	result, redirects := v.Data.(interface{ Location() string })
@@ -146,7 +144,7 @@ func (v *view) respond(w http.ResponseWriter, err error) {
 		writeJSON(w, v.Data)
 
 	case posted && v.Page == "actions":
-		redirect(w, "actions")
+		v.showActions(w, v.Data.(Page[Action]).Items)
 
 	case posted && redirects && result.Location() != "":
 		redirect(w, result.Location())
@@ -154,6 +152,30 @@ func (v *view) respond(w http.ResponseWriter, err error) {
 	default:
 		v.render(w, http.StatusOK)
 	}
+}
+
+// showActions responds to a form that has submitted actions. The result of a single action is shown on
+// the form's page, if that still has something to show. The audit log shows all others.
+func (v *view) showActions(w http.ResponseWriter, actions []Action) {
+	page, query, known := v.origin()
+	if !known || len(actions) != 1 {
+		redirect(w, "actions")
+		return
+	}
+
+	action := actions[0]
+	if action.Status == Failed {
+		v.reject(w, invalid("%s", action.Detail))
+		return
+	}
+
+	// Work without a record, such as a message, is gone once it has been handled.
+	mayBeGone := strings.Contains(query.Get("id"), "/")
+	if mayBeGone || !slices.Contains(parameters[page], "action") {
+		redirect(w, "actions")
+		return
+	}
+	redirect(w, link(page, "id", query.Get("id"), "action", action.ID))
 }
 
 // redirect leaves the location relative. http.Redirect would make it absolute, which is wrong behind
@@ -176,52 +198,6 @@ func (h *handler) authorize(r *http.Request) (string, error) {
 		err = retrytype.Reject(retrytype.CodeUnauthorized, "sign in as an operator", err)
 	}
 	return actor, err
-}
-
-// load returns the data of the named page for the query parameters q. The HTML page and its JSON form
-// share it.
-func (h *handler) load(ctx context.Context, page string, q url.Values) (any, error) {
-	if e := h.extension(page); e.Name != "" {
-		if e.Load == nil {
-			return nil, nil
-		}
-		ctx, cancel := h.admin.bound(ctx)
-		defer cancel()
-		return e.Load(ctx, q)
-	}
-
-	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), "0"))
-	if err != nil {
-		return nil, invalid("the limit parameter must be a number")
-	}
-	f := Filter{Name: q.Get("name"), Contains: q.Get("contains"), After: q.Get("after"), Limit: limit}
-
-	switch page {
-	case "overview":
-		return h.admin.overview(ctx)
-	case "queues":
-		return h.admin.summarize(ctx)
-	case "held", "unknown", "failed", "retrying", "running", "waiting", "scheduled", "finished":
-		return h.admin.Work(ctx, page, f)
-	case "search":
-		return h.admin.Search(ctx, f)
-	case "find":
-		key := strings.TrimSpace(q.Get("key"))
-		return h.admin.Find(ctx, Search{Key: key, Caller: q.Get("caller"), Endpoint: q.Get("endpoint"), After: f.After})
-	case "request":
-		return h.admin.Request(ctx, retrytype.ID(q.Get("id")))
-	case "sagas":
-		return h.admin.Sagas(ctx, q.Get("status"), f)
-	case "conflicts":
-		conflicts, err := h.admin.Conflicts(ctx, f)
-		h.advise(ctx, conflicts.Items)
-		return conflicts, err
-	case "dead-letters":
-		return h.admin.DeadLetters(ctx, f)
-	case "actions":
-		return h.admin.Actions(ctx, f)
-	}
-	return nil, notFound("page not found; check the path, and that the console's base URL ends in a slash")
 }
 
 const maxBody = 1 << 20

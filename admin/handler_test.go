@@ -70,7 +70,7 @@ func TestHandler_OverridesCORS(t *testing.T) {
 		console.ServeHTTP(w, r)
 	})
 
-	w := send(cors, "GET /unknown.json", "", "Origin", "https://other.example")
+	w := send(cors, "GET /work.json", "", "Origin", "https://other.example")
 	equal(t, "status", w.Code, http.StatusOK)
 	equal(t, "allowed origin", w.Header().Get("Access-Control-Allow-Origin"), "")
 }
@@ -90,7 +90,7 @@ func TestHandler_RequiresAuthorization(t *testing.T) {
 		{"olga", retrytype.Reject(retrytype.CodeForbidden, "read only", nil), 403},
 	} {
 		h := must(s.Handler(admin.Config{Authorize: as(c.actor, c.err), Challenge: "Basic"}))
-		for _, request := range []string{"GET /", "GET /unknown.json", "GET /console.js", "POST /actions.json"} {
+		for _, request := range []string{"GET /", "GET /work.json", "GET /console.js", "POST /actions.json"} {
 			w := send(h, request, eraseJSON, "Content-Type", jsonType)
 			equal(t, request, w.Code, c.want)
 			equal(t, "challenge", w.Header().Get("WWW-Authenticate"), "Basic")
@@ -142,10 +142,16 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 	s.start("rejected", 0)
 	s.step("recover:pay")
 
-	query := "?" + url.Values{"id": {id}, "key": {markup}}.Encode()
-	for _, page := range []string{"overview", "retrying", "unknown", "conflicts", "dead-letters", "find", "request", "actions"} {
+	letter := s.deadLetters()[0]
+	pages := []string{
+		"overview", "work", "work?state=retrying", "work?state=unknown", "conflicts", "dead-letters", "actions",
+		"search?key=" + url.QueryEscape(markup), "search?contains=" + url.QueryEscape(markup),
+		"request?id=" + id, "request?id=" + url.QueryEscape(letter),
+	}
+	for _, page := range pages {
+		name, query, _ := strings.Cut(page, "?")
 		for _, suffix := range []string{"", ".json"} {
-			w := send(h, "GET /"+page+suffix+query, "")
+			w := send(h, "GET /"+name+suffix+"?"+query, "")
 			equal(t, page+suffix, w.Code, 200)
 			equal(t, page+" shows the text", strings.Contains(w.Body.String(), "xss"), true)
 			equal(t, page+" contains markup", strings.Contains(w.Body.String(), "<xss"), false)
@@ -154,13 +160,13 @@ func TestHandler_EscapesStoredText(t *testing.T) {
 }
 
 func FuzzHandler_Query(f *testing.F) {
-	for _, query := range []string{"", "contains=%00%ff", "limit=x", "limit=-1", "after=!", "after=eyJuIjoiXHUwMDAwIiwiaSI6IiUifQ", "name=%ff&id=%00&caller=a"} {
+	for _, query := range []string{"", "contains=%00%ff", "limit=x", "limit=-1", "after=!", "after=eyJuIjoiXHUwMDAwIiwiaSI6IiUifQ", "name=%ff", "id=%00", "id=%00/%ff", "id=/", "caller=a", "state=sagas&name=%ff", "action=%00"} {
 		f.Add(query)
 	}
 	f.Fuzz(func(t *testing.T, query string) {
 		values, _ := url.ParseQuery(query)
 		h := newShop(t).console()
-		for _, page := range append([]string{"", "search", "queues", "work", "sagas", "conflicts", "dead-letters", "find", "request", "actions", "layout"}, stages...) {
+		for _, page := range []string{"", "search", "queues", "work", "conflicts", "dead-letters", "request", "actions", "layout", "error"} {
 			if w := send(h, "GET /"+page+"?"+values.Encode(), ""); w.Code >= 500 {
 				t.Errorf("%s: got %d: %s", page, w.Code, w.Body)
 			}

@@ -86,7 +86,7 @@ func shorten(text string, limit int) string {
 // item on the page gets only a summary of the input.
 func offerRequest(p *pager[Request], r Request, input []byte, at cursor, callers ...string) bool {
 	texts := []string{
-		string(r.ID), string(r.Key), r.ProviderKey, r.Reference, r.Caller, r.Endpoint,
+		string(r.ID), string(r.Key), r.ProviderKey, r.Reference, r.Caller, r.Group, r.Endpoint,
 		r.Operation, string(r.State), r.SagaStatus, r.Stage, r.Reason, r.LastError,
 	}
 	texts = append(texts, callers...)

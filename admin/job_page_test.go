@@ -59,7 +59,7 @@ func TestJob_ShowsItsRunsAndItsEnd(t *testing.T) {
 			r := s.request(id)
 			equal(t, "runs", runs, len(c.results))
 			equal(t, "attempts", r.Attempts, runs)
-			equal(t, "shows the end", s.shows("request?id="+id, r.FinishedAt.UTC().Format(time.DateTime)), true)
+			equal(t, "shows the end", s.shows("request?id="+id, r.FinishedAt.UTC().Format(time.RFC3339)), true)
 		})
 	}
 }
@@ -85,8 +85,8 @@ func TestJob_WithAnUnreadableInputIsMarked(t *testing.T) {
 	s.clock.Advance(time.Minute)
 	s.step("recover:mail")
 
-	const badge = `data-value="unreadable"`
-	pages := []string{"overview", "retrying", "search?contains=ann", "request?id=" + id}
+	const badge = ">Unreadable<"
+	pages := []string{"overview", "work?state=retrying", "search?contains=ann", "request?id=" + id}
 	for _, page := range pages {
 		equal(t, "marked on "+page, s.shows(page, badge), true)
 	}

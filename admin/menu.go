@@ -4,114 +4,135 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
-// menu is the console's navigation. Its rare pages are folded under one heading.
-type menu struct {
-	Daily, Rare []menuItem
-	RareCount   string // the sum of the counts in Rare, or empty
-	RareOpen    bool   // the current page is in Rare
-}
-
+// menuItem is a link in the menu, or a tab of the list of work.
 type menuItem struct {
-	Page, Title string
-	Count       string // such as "7" or "1000+"; empty for none
-	Current     bool
+	URL, Title string
+	Count      string // such as "7" or "1000+"; empty for none
+	Urgent     bool   // the count is of items that need an operator
+	Current    bool
 }
 
-// Menu returns the navigation for the current page.
-func (v *view) Menu() menu {
-	daily := []string{"overview", "search", "failed", "retrying", "waiting", "running", "scheduled", "finished", "sagas"}
-	rare := []string{"unknown", "held", "conflicts", "dead-letters", "queues", "find", "actions"}
+// Menu returns the console's navigation.
+func (v *view) Menu() (items []menuItem) {
+	pages := []string{"overview", "work", "conflicts", "dead-letters", "queues"}
 	for _, e := range v.config.Extensions {
 		if e.Name == v.config.Home {
-			daily = slices.Insert(daily, 0, e.Name)
+			pages = slices.Insert(pages, 0, e.Name)
 		} else if !e.Detail && !e.Unlisted {
-			rare = append(rare, e.Name)
+			pages = append(pages, e.Name)
 		}
 	}
+	pages = append(pages, "actions")
 
-	latest := v.admin.recentSummary()
-	m := menu{
-		Daily:    v.menuItems(daily, latest),
-		Rare:     v.menuItems(rare, latest),
-		RareOpen: slices.Contains(rare, v.Page),
-	}
-
-	// The heading of the rare pages shows the sum of their counts. If one is only a lower bound, such
-	// as "1000+", so is the sum.
-	total, suffix := 0, ""
-	for _, item := range m.Rare {
-		digits, capped := strings.CutSuffix(item.Count, "+")
-		n, _ := strconv.Atoi(digits) // 0 for a page without a count
-		total += n
-		if capped {
-			suffix = "+"
-		}
-	}
-	if total > 0 {
-		m.RareCount = strconv.Itoa(total) + suffix
-	}
-	return m
-}
-
-// menuItems returns the menu's entries for pages. It omits a count that is zero or unknown ("?").
-func (v *view) menuItems(pages []string, latest *summary) (items []menuItem) {
-	counts := latest.counts()
+	counts := v.Counts()
 	for _, page := range pages {
-		item := menuItem{Page: page, Title: v.Title(page), Current: page == v.Page}
-		if count := counts[page]; count != "0" && count != "?" {
-			item.Count = count
-		}
-
-		// A page with items is always listed, because a removed feature can leave work behind.
-		if slices.Contains(latest.unused, page) && item.Count == "" && !item.Current {
-			continue
-		}
-		items = append(items, item)
+		item := menuItem{URL: page, Title: v.Title(page), Urgent: true, Current: page == v.section()}
+		items = v.addItem(items, item, page, counts[page])
 	}
 	return items
 }
 
-// unusedPages returns the pages of the features that a service with these queues does not use.
-func (a *Admin) unusedPages(ctx context.Context, queues []*control.Queue) ([]string, error) {
-	kinds := map[string]bool{}
-	hasCalls := false // an operation that is not known to be a job
-	for _, q := range queues {
-		kinds[q.Kind] = true
-		op := a.service.Operation(q.Name)
-		isJob := op != nil && op.Job
-		if q.Kind == manifest.Operation && !isJob {
-			hasCalls = true
+// section returns the menu's entry for the page.
+func (v *view) section() string {
+	r, isRequest := v.Data.(Request)
+	switch {
+	case !isRequest || v.Page != "request":
+		return v.Page
+	case r.DeadLetter != nil:
+		return "dead-letters"
+	}
+	return "work"
+}
+
+// Tabs returns the filter by state of the list of work.
+func (v *view) Tabs() (items []menuItem) {
+	counts := v.Counts()
+	filtered := v.Query.Get("name")+v.Query.Get("contains") != ""
+
+	for _, state := range slices.Concat([]scheduler.State{""}, listedStages, []scheduler.State{sagasState}) {
+		name := v.Query.Get("name")
+		if state == sagasState || v.Query.Get("state") == sagasState {
+			name = "" // only some names are those of sagas
+		}
+		item := menuItem{
+			URL:     link("work", "state", string(state), "name", name, "contains", v.Query.Get("contains")),
+			Title:   label(state),
+			Urgent:  needsOperator(state),
+			Current: string(state) == v.Query.Get("state"),
+		}
+		if state == "" {
+			item.Title = "All"
+		}
+
+		items = v.addItem(items, item, string(state), counts[string(state)])
+		if filtered { // the counts are of the whole service
+			items[len(items)-1].Count = ""
 		}
 	}
+	return items
+}
 
-	// A saga's queues look like those of any operation.
-	hasSagas, err := engine.HasSagas(ctx, a.service.DB, a.service.Name)
-	if err != nil {
-		return nil, err
+// addItem appends item with its count, unless it leads to an empty list of a feature that the service
+// does not use. A list with items is always shown, because a removed feature can leave work behind.
+func (v *view) addItem(items []menuItem, item menuItem, list, count string) []menuItem {
+	if count != "0" && count != "?" {
+		item.Count = count
+	}
+	if slices.Contains(v.summary().unused, list) && item.Count == "" && !item.Current {
+		return items
+	}
+	return append(items, item)
+}
+
+// Counts returns the number of items in each list, by the name of its page or state. For the page "work",
+// that is the work that needs an operator.
+func (v *view) Counts() map[string]string {
+	s := v.summary()
+	counts := map[string]string{
+		"conflicts":    strconv.FormatInt(s.Status.Conflicts, 10),
+		"dead-letters": strconv.FormatInt(s.Status.OutboxDeadLetters+s.Status.InboxDeadLetters, 10),
 	}
 
+	urgent := control.Queue{Counts: map[scheduler.State]int{}, Truncated: s.total.Truncated}
+	for _, stage := range control.Stages {
+		counts[string(stage)] = s.total.Count(stage)
+		if needsOperator(stage) {
+			urgent.Counts[""] += s.total.Counts[stage]
+		}
+	}
+	counts["work"] = urgent.Count("")
+	return counts
+}
+
+// summary returns the same counts for every part of a page.
+func (v *view) summary() *summary {
+	if v.counted == nil {
+		v.counted = v.admin.recentSummary()
+	}
+	return v.counted
+}
+
+// unusedLists returns the lists of the features that a service with these queues does not use.
+func (a *Admin) unusedLists(ctx context.Context, queues []*control.Queue) ([]string, error) {
 	var unused []string
-	if !kinds[manifest.Operation] && !kinds[manifest.Subscription] && !kinds[manifest.Schedule] {
-		unused = append(unused, "retrying", "waiting", "running", "scheduled")
-	}
-	if !kinds[manifest.Operation] {
-		unused = append(unused, "failed", "finished")
-	}
-	if !hasCalls {
+	hasCalls := func(q *control.Queue) bool { return q.Kind == manifest.Operation && !q.Job }
+	if !slices.ContainsFunc(queues, hasCalls) {
 		unused = append(unused, "unknown", "held", "conflicts")
 	}
-	if !hasSagas {
-		unused = append(unused, "sagas")
-	}
-	if !kinds[manifest.Subscription] {
+	if !slices.ContainsFunc(queues, func(q *control.Queue) bool { return q.Kind == manifest.Subscription }) {
 		unused = append(unused, "dead-letters")
 	}
-	return unused, nil
+
+	hasSagas, err := engine.HasSagas(ctx, a.service.DB, a.service.Name)
+	if !hasSagas {
+		unused = append(unused, sagasState)
+	}
+	return unused, err
 }

@@ -1,14 +1,12 @@
 package admin_test
 
 import (
-	"context"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
 
@@ -26,21 +24,16 @@ func TestMenu_OmitsUnusedFeatures(t *testing.T) {
 		}
 		return strings.Join(pages, " ")
 	}
-	const work = "overview search failed retrying waiting running scheduled finished "
 
-	equal(t, "only keys", menu(""), "overview search queues find actions")
-	equal(t, "the current page", menu("sagas"), "overview search sagas queues find actions")
+	equal(t, "only keys", menu(""), "overview work queues actions")
+	equal(t, "the current page", menu("conflicts"), "overview work conflicts queues actions")
 
 	must(retryproof.DefineJob(client, "mail", deliver))
-	equal(t, "a job", menu(""), work+"queues find actions")
+	equal(t, "a job", menu(""), "overview work queues actions")
 
 	must(admin.New(client).RecordConflict(t.Context(), "op_lost", "audit", "no record"))
-	equal(t, "a page with items", menu(""), work+"conflicts queues find actions")
-
-	handle := func(context.Context, store.DB, retryproof.Message) error { return nil }
-	equal(t, "Subscribe", client.Subscribe("billing", handle), nil)
-	equal(t, "a subscription", menu(""), work+"conflicts dead-letters queues find actions")
+	equal(t, "a page with items", menu(""), "overview work conflicts queues actions")
 
 	client = newShop(t).client
-	equal(t, "an external call", menu(""), work+"unknown held conflicts dead-letters queues find actions")
+	equal(t, "every feature", menu(""), "overview work conflicts dead-letters queues actions")
 }

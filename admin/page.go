@@ -64,6 +64,8 @@ type cursor struct {
 
 	Offset int `json:"o,omitempty"` // for a list that has no stable order
 
+	Stage scheduler.State `json:"g,omitempty"` // for a list of work
+
 	// Examined and Skipped carry those fields of [Page] to the next page.
 	Examined int  `json:"e,omitempty"`
 	Skipped  bool `json:"s,omitempty"`
@@ -105,8 +107,9 @@ type pager[T any] struct {
 	examined int
 	searched int // bytes of stored inputs
 
-	shown  []retrytype.ID // as in [cursor]
-	caller string         // Filter.Contains in its own case, for a search
+	stage  scheduler.State // that a list of work is reading
+	shown  []retrytype.ID  // as in [cursor]
+	caller string          // Filter.Contains in its own case, for a search
 }
 
 // newPager returns an empty page for f, which continues at the cursor in f.After. It applies the
@@ -132,7 +135,7 @@ func newPager[T any](f Filter) (*pager[T], error) {
 // continueAt makes the next page start after at.
 func (p *pager[T]) continueAt(at cursor) {
 	at.Examined, at.Skipped = p.Examined, p.Skipped
-	at.Shown = p.shown
+	at.Shown, at.Stage = p.shown, p.stage
 	p.last = at
 	p.Next = at.encode()
 }

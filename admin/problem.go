@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"path"
 	"reflect"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -33,6 +34,7 @@ func (e *FieldError) Unwrap() error { return invalid("%s", e.Message) }
 // problem is an error as a page shows it.
 type problem struct {
 	Heading, Message string
+	Forbidden        bool // the page will not show the form
 	field            *FieldError
 }
 
@@ -105,10 +107,13 @@ func (v *view) reject(w http.ResponseWriter, err error) {
 	v.Problem = &problem{Heading: headingOf(details.Status, posted), Message: sentence(details.Detail)}
 	v.Problem.field, _ = errors.AsType[*FieldError](err)
 	if details.Status == http.StatusForbidden {
+		v.Problem.Forbidden = true
 		v.Problem.Message += " Ask an operator who has that permission."
 	}
 
-	keepsPage := retrytype.CodeOf(err) == retrytype.CodeInvalid && !isNil(v.Data)
+	// The console's own lists can show their filter without any data.
+	hasFilter := slices.Contains(parameters[v.Page], "contains")
+	keepsPage := retrytype.CodeOf(err) == retrytype.CodeInvalid && (hasFilter || !isNil(v.Data))
 	if posted {
 		keepsPage = v.returnToForm()
 	}

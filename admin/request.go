@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +24,9 @@ type Request struct {
 	Endpoint  string          `json:"endpoint,omitempty"`
 	Key       retrytype.Key   `json:"key,omitempty"`
 
+	// Group is the ordering group of an event or a message, which has no Caller.
+	Group string `json:"group,omitempty"`
+
 	// Job reports work of [retryproof.DefineJob]. Endpoint and Key are empty if it was started without a key.
 	Job bool `json:"job,omitempty"`
 
@@ -37,7 +39,8 @@ type Request struct {
 	Queue  string `json:"queue,omitempty"`
 	Paused bool   `json:"paused,omitempty"`
 
-	// Stage names the one list of [Admin.Work] that the work belongs to.
+	// Stage names the one list of [Admin.Work] that the work belongs to. It is "dead-letter" for a
+	// dead letter.
 	Stage string `json:"stage,omitempty"`
 
 	// Actions lists what an operator can do with the work now. MayDuplicate reports that [CallAgain]
@@ -65,6 +68,13 @@ type Request struct {
 
 	// Reason is one sentence on why the work has not succeeded.
 	Reason string `json:"reason,omitempty"`
+
+	// Next sums up what happens next, and whether an operator has to act. Only [Admin.Request] sets it for
+	// a saga, and takes a conflict or a stopped queue into account.
+	Next Next `json:"next,omitzero"`
+
+	// Delay explains why work has taken 10 seconds or more to succeed. It is set by [Admin.Request].
+	Delay string `json:"delay,omitempty"`
 
 	// NextStep is what the library does next with an unfinished job or operation, such as "make the first
 	// call", and NextStepReason is why. They are for display, and empty while an attempt is running.
@@ -102,6 +112,7 @@ type Request struct {
 	ReplySaved bool `json:"reply_saved,omitempty"`
 
 	CreatedAt     time.Time `json:"created_at,omitzero"`
+	ScheduledAt   time.Time `json:"scheduled_at,omitzero"`    // the time of retryproof.At, if any
 	FirstCallAt   time.Time `json:"first_call_at,omitzero"`   // zero for work that was never attempted
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"` // zero for an operation that gets no further attempt
 	FinishedAt    time.Time `json:"finished_at,omitzero"`
@@ -123,6 +134,12 @@ type Request struct {
 
 	// Saga is set by [Admin.Request] if the record belongs to a saga. Input is then the saga's state.
 	Saga *Saga `json:"saga,omitempty"`
+
+	// Conflict is set by [Admin.Request] while the operation has an open conflict.
+	Conflict *Conflict `json:"conflict,omitempty"`
+
+	// DeadLetter is set by [Admin.Request] for the ID of a dead letter.
+	DeadLetter *DeadLetter `json:"dead_letter,omitempty"`
 }
 
 // Evidence is an entry in the history of an operation, such as an operator's decision on its
@@ -131,14 +148,18 @@ type Request struct {
 type Evidence struct {
 	// Kind is "resolution" (the outcome was decided), "conflict" (a [Conflict] was raised), "alert"
 	// (an operator was alerted to an unknown outcome) or "action" (an operator acted without
-	// deciding the outcome). For unfinished work, [Admin.Request] adds the last 10 attempts as "attempt",
-	// each with its error if it has ended.
+	// deciding the outcome). [Admin.Request] adds the last 10 attempts as "attempt", and the actions "pause"
+	// and "resume" on the queue while the work was due. An attempt's Detail is its error, until the work
+	// has finished.
 	Kind string `json:"kind"`
 	// Actor identifies who caused the entry, such as an operator, a recovery attempt or a
 	// provider's report.
 	Actor  string    `json:"actor"`
 	Detail string    `json:"detail"`
 	At     time.Time `json:"at"`
+
+	// Failed reports that an attempt has ended with an error. Its call may still have taken effect.
+	Failed bool `json:"failed,omitempty"`
 }
 
 // requestOfOperation converts a stored record to a Request for a list, without its input, result and
@@ -160,6 +181,7 @@ func (a *Admin) requestOfOperation(rec *engine.Record) Request {
 		LastError:   rec.LastError(),
 		ReplySaved:  rec.SavedReply != nil,
 		CreatedAt:   rec.CreatedAt,
+		ScheduledAt: rec.StartAt,
 		ExpiresAt:   rec.ExpiresAt,
 	}
 	neverAttempted := rec.API == engine.APIStart && rec.Tries == 0 && rec.Calls == 0
@@ -202,7 +224,7 @@ func (a *Admin) providerKeyOf(rec *engine.Record) string {
 }
 
 // Request returns a request with its input, result and history, or CodeNotFound. id may also be the key
-// that was sent to the provider.
+// that was sent to the provider, or the ID of a [DeadLetter].
 func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
@@ -219,24 +241,49 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 	r := a.requestOfOperation(rec)
 	r.Input, r.Result = codec.Display(rec.Input), codec.Display(rec.Result)
 	if rec.API == engine.APIOnce {
+		r.Next = calm("Its transaction has committed, and a retry of the request does not run it again.")
 		return r, nil
 	}
 	if err := a.addSaga(ctx, &r, rec); err != nil {
 		return Request{}, err
 	}
 	r.Evidence, err = a.Evidence(ctx, id)
-	if err != nil || rec.State.Final() {
-		return r, err
+	if err != nil {
+		return Request{}, err
 	}
 
-	// An unfinished operation is also in a queue, which has its latest attempts.
-	work, err := a.findWork(ctx, control.QueueID(operationKind, rec.Name)+"/"+url.PathEscape(string(id)))
-	if retrytype.CodeOf(err) == retrytype.CodeNotFound { // it has just finished, or no process has run its queue
-		return r, nil
+	// The attempts at a saga's own record only start the saga.
+	if rec.SagaStatus == "" {
+		if err := a.addHistory(ctx, &r, rec); err != nil {
+			return Request{}, err
+		}
 	}
-	r.Queue, r.Paused, r.Evidence = work.Queue, work.Paused, append(work.Evidence, r.Evidence...)
-	slices.SortStableFunc(r.Evidence, func(a, b Evidence) int { return a.At.Compare(b.At) })
+	if r.Delay != "" {
+		r.Next = calm(r.Delay)
+	}
+	if !rec.State.Final() {
+		if err := a.addQueue(ctx, &r); err != nil {
+			return Request{}, err
+		}
+	}
+	err = a.addConflict(ctx, &r)
 	return r, err
+}
+
+// addQueue adds the state of its queue to an unfinished operation.
+func (a *Admin) addQueue(ctx context.Context, r *Request) error {
+	queueID := control.QueueID(operationKind, r.Operation)
+	q, _, err := a.service.Locate(ctx, queueID)
+	if err != nil {
+		return err
+	}
+	if q != nil {
+		r.Queue, r.Paused = q.ID, q.Paused
+	}
+
+	notRunning, err := a.service.NotRunning(ctx, nil)
+	r.blocked(slices.Contains(notRunning, queueID))
+	return err
 }
 
 // Evidence returns the history of an operation, oldest first.
@@ -251,138 +298,23 @@ func (a *Admin) Evidence(ctx context.Context, id retrytype.ID) (history []Eviden
 	return history, err
 }
 
-// otherRequest returns work that has no record, such as a message, or CodeNotFound. The ID of such work
-// contains a slash, because it begins with the ID of its queue.
+// otherRequest returns work that has no record, such as a message or a dead letter, or CodeNotFound. The
+// ID of such work contains a slash, because it begins with the name of its queue.
 func (a *Admin) otherRequest(ctx context.Context, id retrytype.ID) (Request, error) {
-	if strings.Contains(string(id), "/") {
-		return a.findWork(ctx, string(id))
+	if !strings.Contains(string(id), "/") {
+		return Request{}, notFound("request not found; it may have expired or not arrived yet")
 	}
-	return Request{}, notFound("request not found; it may have expired or not arrived yet")
+	r, err := a.findWork(ctx, string(id))
+	if retrytype.CodeOf(err) != retrytype.CodeNotFound {
+		return r, err
+	}
+
+	letter, letterErr := a.deadLetter(ctx, string(id))
+	if retrytype.CodeOf(letterErr) == retrytype.CodeNotFound {
+		return Request{}, err
+	}
+	return requestOfDeadLetter(letter), letterErr
 }
-
-// Search holds the criteria for [Admin.Find]. Key or Caller is required.
-type Search struct {
-	Key      string // an idempotency key, a request ID, the key sent to the provider or part of a message's ID
-	Caller   string
-	Endpoint string // the request's endpoint, such as "POST /orders"
-	After    string // Page.Next of the previous page; empty for the first page
-}
-
-// Find returns the stored requests that match q. It first tries a direct read by ID, or by key
-// together with caller and endpoint. If that finds nothing, it reads up to 5,000 rows per page: with
-// q.Caller, that caller's requests and the work that they have caused, and otherwise the whole table. The
-// first page also has the matches among the work that [Admin.Work] lists. A saga is one result.
-//
-// [retryproof.Once] stores the key and endpoint only as part of a digest. To find one of its
-// requests, give the key, caller and endpoint together, the caller alone, or the ID.
-func (a *Admin) Find(ctx context.Context, q Search) (Page[Request], error) {
-	if q.Key == "" && q.Caller == "" {
-		return Page[Request]{}, invalid("a search requires an idempotency key, a request ID or a caller")
-	}
-	ctx, cancel := a.bound(ctx)
-	defer cancel()
-
-	page := Page[Request]{Items: []Request{}}
-	for _, id := range a.candidates(q) {
-		r, err := a.Request(ctx, id)
-		if err == nil {
-			r.Summary = summaryOf([]byte(r.Input))
-			r.Input, r.Result, r.Evidence, r.Saga = "", "", nil, nil
-			r.UncommittedReply = ""
-			page.Items = append(page.Items, r)
-		} else if retrytype.CodeOf(err) != retrytype.CodeNotFound {
-			return page, err
-		}
-	}
-	if len(page.Items) == 1 { // it may be a step that was requested by its ID
-		return page, nil
-	}
-
-	var err error
-	if len(page.Items) == 0 {
-		page, err = a.scan(ctx, q)
-		if err != nil {
-			return page, err
-		}
-	}
-	page.Items, err = a.foldSteps(ctx, page.Items, func(root *engine.Record) bool {
-		return optional(q.Key, string(root.Scope.Key)) // it has the caller and endpoint of its steps
-	})
-	return page, err
-}
-
-// candidates returns the request IDs that q could refer to: q.Key, which may itself be an ID, and
-// the IDs of the request with q's key, caller and endpoint and of the work started inside it.
-func (a *Admin) candidates(q Search) []retrytype.ID {
-	if q.Key == "" {
-		return nil
-	}
-
-	scope := retrytype.Scope{Endpoint: q.Endpoint, Caller: q.Caller, Key: retrytype.Key(q.Key)}
-	request := a.service.IDs.Of(scope)
-	ids := []retrytype.ID{retrytype.ID(q.Key), request}
-	if q.Endpoint != "" {
-		for _, name := range a.service.OperationNames() {
-			ids = append(ids, a.service.IDs.Child(request, name), a.service.IDs.OfStep(scope, name))
-		}
-	}
-	return ids
-}
-
-// scan is the slow path of [Admin.Find]. It reads a bounded number of records, from q.After on, and
-// returns those that match q. The first page also has the matches among work without a record, such
-// as messages.
-func (a *Admin) scan(ctx context.Context, q Search) (Page[Request], error) {
-	page := Page[Request]{Items: []Request{}, Next: q.After}
-	add := func(rec *engine.Record) {
-		page.Examined++
-		r := a.requestOfOperation(rec)
-		keyMatches := optional(q.Key, string(r.Key)) || q.Key == r.ProviderKey
-		if keyMatches && optional(q.Endpoint, r.Endpoint) {
-			r.Summary = summaryOf(inputOf(rec))
-			page.Items = append(page.Items, r)
-		}
-	}
-
-	// On the first page, search the queues of messages and other work without a record.
-	if q.After == "" {
-		skipped, err := a.eachWork(ctx, "", func(r Request, input []byte) bool {
-			if q.matches(r) {
-				r.Summary = summaryOf(input)
-				page.Items = append(page.Items, r)
-			}
-			return len(page.Items) < defaultLimit
-		})
-		if err != nil {
-			return page, err
-		}
-		page.Skipped = skipped || len(page.Items) >= defaultLimit
-	}
-
-	read := 0
-	for range maxExamined / engine.ScanPage {
-		batch, err := engine.Scan(ctx, a.service.DB, q.Caller, page.Next)
-		if err != nil {
-			return page, err
-		}
-		for _, rec := range batch.Records {
-			if rec.OfService(a.service.Name) {
-				add(rec)
-			}
-		}
-
-		page.Next = batch.Next
-		read += batch.Bytes
-		if page.Next == "" || len(page.Items) >= defaultLimit || read > maxSearchedBytes {
-			break
-		}
-	}
-	return page, nil
-}
-
-// optional reports whether got satisfies a search criterion, want. An empty criterion matches
-// anything.
-func optional(want, got string) bool { return want == "" || want == got }
 
 // Unknown lists every operation whose outcome is unknown, including PENDING ones whose lease has
 // expired. Unlike the stage "unknown" of [Admin.Work], it includes those that are held or about to be
@@ -401,7 +333,10 @@ func (a *Admin) Unknown(ctx context.Context, f Filter) (Page[Request], error) {
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	survey := engine.Survey{Service: a.service.Name, Name: f.Name, After: p.last.position()}
+	survey := engine.Survey{Service: a.service.Name, After: p.last.position()}
+	if f.Name != "" {
+		survey.Names = []string{f.Name}
+	}
 	_, err = survey.Run(ctx, a.service.DB, func(rec *engine.Record, at scheduler.Cursor) scheduler.Visit {
 		r := a.requestOfOperation(rec)
 

@@ -77,14 +77,14 @@ func workFor(worker *apptest.App, d, interval time.Duration) {
 
 func statusOf(a *apptest.App) admin.Status { return must(admin.New(a.Client).Status(a.Context())) }
 
-// needsYou reports whether the overview links to retrying work under "What needs you".
+// needsYou reports whether the overview links to retrying work under "Needs attention".
 func needsYou(a *apptest.App) bool {
 	console := must(admin.New(a.Client).Handler(admin.Config{
 		Authorize: func(*http.Request) (string, error) { return "olga", nil },
 	}))
 	_, needs, _ := strings.Cut(send(console, "GET /", "").Body.String(), `id="needs"`)
 	needs, _, _ = strings.Cut(needs, "</ul>")
-	return strings.Contains(needs, `href="retrying?name=`)
+	return strings.Contains(needs, `href="work?state=retrying&amp;name=`)
 }
 
 func TestStatus_AgeOfFailingWorkNeverRestarts(t *testing.T) {

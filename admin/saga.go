@@ -46,6 +46,7 @@ type SagaStep struct {
 	Stage      string          `json:"stage,omitempty"`
 	LastError  string          `json:"last_error,omitempty"`
 	FinishedAt time.Time       `json:"finished_at,omitzero"`
+	Next       Next            `json:"next,omitzero"`
 }
 
 // anyStatus selects the sagas of every status.
@@ -94,7 +95,7 @@ func (a *Admin) Sagas(ctx context.Context, status string, f Filter) (Page[Saga],
 	return p.Page, err
 }
 
-// SagaStatuses returns the lists of the page "sagas".
+// SagaStatuses returns the choices of the filter for sagas.
 func (*view) SagaStatuses() []string { return append([]string{anyStatus}, sagaStatuses...) }
 
 // showSagaStatus makes r describe the saga whose root record is root. That record succeeds as soon as
@@ -216,7 +217,11 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 			Stage:      record.Stage,
 			LastError:  record.LastError,
 			FinishedAt: record.FinishedAt,
+			Next:       record.Next,
 		})
+	}
+	if rec.SagaStatus != "" {
+		r.Next = nextForSaga(r.Saga)
 	}
 	return nil
 }

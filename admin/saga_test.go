@@ -51,13 +51,14 @@ func TestSaga_IsOneRowWithItsOwnStatus(t *testing.T) {
 	h := s.console()
 
 	for list, want := range map[string]string{
-		"finished.json":                                 "COMPLETED UNDONE UNDO_FAILED",
-		"finished.json?name=checkout.refund":            "SUCCEEDED",
-		"search.json?contains=ann":                      "COMPLETED RUNNING UNDONE UNDO_FAILED",
-		"search.json?contains=receipt":                  "COMPLETED RUNNING UNDONE UNDO_FAILED",
-		"search.json?contains=receipt-refund":           "UNDONE",
-		"find.json?caller=ann":                          "COMPLETED RUNNING UNDONE UNDO_FAILED",
-		"find.json?caller=ann&key=2&endpoint=POST+/pay": "UNDONE",
+		"work.json?state=finished":                        "COMPLETED UNDONE UNDO_FAILED",
+		"work.json?state=finished&name=group/checkout":    "COMPLETED UNDONE UNDO_FAILED",
+		"work.json?state=finished&name=checkout.refund":   "SUCCEEDED",
+		"search.json?contains=ann":                        "COMPLETED RUNNING UNDONE UNDO_FAILED",
+		"search.json?contains=receipt":                    "COMPLETED RUNNING UNDONE UNDO_FAILED",
+		"search.json?contains=receipt-refund":             "UNDONE",
+		"search.json?caller=ann":                          "COMPLETED RUNNING UNDONE UNDO_FAILED",
+		"search.json?caller=ann&key=2&endpoint=POST+/pay": "UNDONE",
 	} {
 		var page admin.Page[struct {
 			State      string `json:"state"`

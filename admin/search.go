@@ -129,7 +129,7 @@ func (a *Admin) offerRecord(p *pager[Request], rec *engine.Record) bool {
 // pages do not continue this search, so if it is incomplete, the page is marked as Skipped.
 func (a *Admin) addMessages(ctx context.Context, p *pager[Request]) error {
 	messages := &pager[Request]{filter: p.filter}
-	skipped, err := a.eachWork(ctx, "", func(r Request, input []byte) bool {
+	skipped, err := a.eachWork(ctx, nil, func(r Request, input []byte) bool {
 		return offerRequest(messages, r, input, cursor{})
 	})
 	p.Items = append(p.Items, messages.Items...)

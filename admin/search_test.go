@@ -51,10 +51,18 @@ func (s *shop) startMails(job *retryproof.Job[store.DB, mail], items ...retrypro
 	equal(s, "StartMany", err, nil)
 }
 
+// listURL returns the start of the URL of the search, or of the list of work in a state.
+func listURL(list, suffix string) string {
+	if list == "search" {
+		return list + suffix + "?"
+	}
+	return "work" + suffix + "?state=" + list + "&"
+}
+
 func listPage(t *testing.T, h http.Handler, list, text, after string) (page admin.Page[admin.Request]) {
 	t.Helper()
 	query := url.Values{"contains": {text}, "after": {after}}
-	w := send(h, "GET /"+list+".json?"+query.Encode(), "")
+	w := send(h, "GET /"+listURL(list, ".json")+query.Encode(), "")
 	equal(t, "status", w.Code, http.StatusOK)
 	equal(t, "decode", json.Unmarshal(w.Body.Bytes(), &page), nil)
 	return page
@@ -76,7 +84,7 @@ func TestSearch_MatchesCallerKeyAndWholeInput(t *testing.T) {
 			equal(t, list+" "+text, len(found), 1)
 			equal(t, "summary", found[0].Summary, "body: "+strings.Repeat("é", 32)+"… · to: R&D <xss>")
 		}
-		html := send(h, "GET /"+list+"?contains=%3Cxss", "").Body.String()
+		html := send(h, "GET /"+listURL(list, "")+"contains=%3Cxss", "").Body.String()
 		equal(t, "shows the input", strings.Contains(html, "R&amp;D &lt;xss&gt;"), true)
 		equal(t, "contains markup", strings.Contains(html, "<xss"), false)
 	}
@@ -115,7 +123,7 @@ func TestSearch_HidesRedactedErasedAndEncryptedValues(t *testing.T) {
 	for _, list := range []string{"search", "finished"} {
 		equal(t, "matches in "+list, len(listPage(t, h, list, "private-", "").Items), 0)
 		for _, suffix := range []string{"", ".json"} {
-			body := send(h, "GET /"+list+suffix+"?contains=mail", "").Body.String()
+			body := send(h, "GET /"+listURL(list, suffix)+"contains=mail", "").Body.String()
 			equal(t, "shows the rest", strings.Contains(body, "body: public"), true)
 			equal(t, "shows a hidden value", strings.Contains(body, "private-"), false)
 		}
@@ -128,7 +136,7 @@ func TestWork_ReportsSkippedRows(t *testing.T) {
 	job := must(retryproof.DefineJob(s.client, "mail", deliver))
 	h := s.console()
 	saysNothing := func() bool {
-		return strings.Contains(send(h, "GET /scheduled?contains=ann@", "").Body.String(), `id="nothing"`)
+		return strings.Contains(send(h, "GET /work?state=scheduled&contains=ann@", "").Body.String(), `id="nothing"`)
 	}
 	equal(t, "an empty list says so", saysNothing(), true)
 
@@ -207,12 +215,15 @@ func TestPages_ReadBoundedRows(t *testing.T) {
 	h := must(admin.New(client).Handler(admin.Config{Authorize: as("olga", nil)}))
 
 	limits := map[string]int64{
-		"overview": 2500, "queues": 2500, "sagas": 2500, "conflicts": 2500, "dead-letters": 2500, "actions": 2500,
-		"held": 5000, "unknown": 5000, "failed": 5000, "retrying": 5000, "running": 5000, "scheduled": 5000,
-		"waiting": 5000, "find?key=nobody@": 7500, "waiting?contains=nobody@": 7500,
+		"overview": 2500, "queues": 2500, "work?state=sagas": 2500, "conflicts": 2500, "dead-letters": 2500, "actions": 2500,
+		"search?key=nobody@": 7500, "work?state=waiting&contains=nobody@": 7500, "work": 10_000,
 
 		// Reading finished work backward has a budget of 20,000 rows. Testing it takes a larger -records.
-		"finished": 25_000, "finished?contains=nobody@": 25_000, "search?contains=nobody@": 30_000,
+		"work?state=finished": 25_000, "work?state=finished&contains=nobody@": 25_000,
+		"search?contains=nobody@": 30_000, "work?contains=nobody@": 35_000,
+	}
+	for _, stage := range stages[:len(stages)-1] {
+		limits["work?state="+stage] = 5000
 	}
 	for page, limit := range limits {
 		s.clock.Advance(11 * time.Second) // the menu's counts are read again

@@ -55,7 +55,7 @@ func TestWork_ListsEachItemOnce(t *testing.T) {
 			listed += string(r.ID)
 			equal(t, stage+" has a reason", r.Reason != "", i <= slices.Index(stages, "retrying"))
 
-			for _, page := range []string{stage, stage + ".json", "request?id=" + listed, "request.json?id=" + listed} {
+			for _, page := range []string{listURL(stage, ""), listURL(stage, ".json"), "request?id=" + listed, "request.json?id=" + listed} {
 				w := send(h, "GET /"+page, "")
 				equal(t, page, w.Code, 200)
 				equal(t, page+" shows the due time of idle work", strings.Contains(w.Body.String(), "9999-12"), false)
@@ -169,7 +169,9 @@ func TestHeld_OffersReleaseUnlessLossIsProven(t *testing.T) {
 	t.Parallel()
 	s, _ := oneOfEach(t)
 	h := s.console()
-	offered := func() bool { return strings.Contains(send(h, "GET /held", "").Body.String(), `value="nothing-lost"`) }
+	offered := func() bool {
+		return strings.Contains(send(h, "GET /work?state=held", "").Body.String(), `value="nothing-lost"`)
+	}
 
 	equal(t, "offered after a restore", offered(), false)
 	s.db.lineage = "1"

@@ -60,7 +60,7 @@ func TestTopics_DeadLettersAreListedAndRedrivenByTopic(t *testing.T) {
 		}
 		equal(t, "dead letters", strings.Join(from, " "), "audit/ audit/ audit/ ledger/ /billing payments/credit")
 	}
-	for page, want := range map[string]string{"/": `data-topic="ledger"`, "/dead-letters": "topic payments", "/queues.json": "topic/ledger"} {
+	for page, want := range map[string]string{"/queues": `data-topic="ledger"`, "/dead-letters": "topic payments", "/queues.json": "topic/ledger"} {
 		equal(t, page+" has "+want, strings.Contains(send(s.console(), "GET "+page, "").Body.String(), want), true)
 	}
 
@@ -68,9 +68,9 @@ func TestTopics_DeadLettersAreListedAndRedrivenByTopic(t *testing.T) {
 	for name, want := range map[string]int{"topic/audit": 3, "topic/payments": 0, "subscription/credit": 1, "topic/": 0, "subscription/": 0} {
 		equal(t, "dead letters of "+name, len(all(s, tool.DeadLetters, admin.Filter{Name: name})), want)
 	}
-	overview := send(s.console(), "GET /", "").Body.String()
-	for _, link := range []string{`href="dead-letters?name=topic/audit"`, `href="dead-letters">1<`} {
-		equal(t, "overview has "+link, strings.Contains(overview, link), true)
+	topics := send(s.console(), "GET /queues", "").Body.String()
+	for _, link := range []string{`href="dead-letters?name=topic%2Faudit"`, `href="dead-letters?name=credit">1<`} {
+		equal(t, "the page has "+link, strings.Contains(topics, link), true)
 	}
 
 	letters := all(s, tool.DeadLetters, admin.Filter{Name: "topic:ledger"})

@@ -5,16 +5,12 @@ import (
 	"cmp"
 	"embed"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/internal/control"
-	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/scheduler"
 )
 
@@ -44,7 +40,8 @@ type view struct {
 	Query url.Values
 	Data  any
 
-	Sections []section // the extensions' part of the search or the overview
+	// Result is the action that the operator has just submitted on this page.
+	Result *Action
 
 	// These are set after an error. Address is the URL of the page that a rejected form came from.
 	Problem *problem
@@ -52,6 +49,7 @@ type view struct {
 	form    url.Values
 
 	permitted map[string]bool // the results of [view.May]
+	counted   *summary
 
 	// Buttons apply to the first Matches items of the list.
 	Buttons     []button
@@ -61,8 +59,8 @@ type view struct {
 	// MixedOperations is set instead of the button for CallAgain if the operator must choose one of them.
 	MixedOperations []string
 
-	LossProven bool // on the page "held": NothingLost would fail
-	Reloaded   bool // on that page: the tables were restored, copied or moved
+	LossProven bool // on the list of held work: NothingLost would fail
+	Reloaded   bool // on that list: the tables were restored, copied or moved
 
 	shownAt time.Time // before the page's data was read
 }
@@ -82,75 +80,34 @@ func (v *view) render(w http.ResponseWriter, status int) {
 
 var titles = map[string]string{
 	"overview":     "Overview",
-	"search":       "Search",
-	"queues":       "Queues",
-	"scheduled":    "Scheduled",
-	"waiting":      "Waiting",
-	"running":      "Running",
-	"retrying":     "Retrying",
-	"unknown":      "Unknown outcomes",
-	"held":         "Held",
-	"failed":       "Failed",
-	"finished":     "Finished",
-	"sagas":        "Sagas",
+	"work":         "Work",
 	"conflicts":    "Conflicts",
 	"dead-letters": "Dead letters",
-	"find":         "Look up",
+	"queues":       "Queues and topics",
 	"actions":      "Audit log",
+	"search":       "Search",
 	"request":      "Details",
 	"error":        "Error",
-}
-
-// KindOf returns the word for what a queue holds, such as "job" or "operation". A job is stored as an
-// operation, so the result is "job" only if this process defines that job.
-func (v *view) KindOf(q *control.Queue) string {
-	op := v.admin.service.Operation(q.Name)
-	if q.Kind == operationKind && op != nil && op.Job {
-		return "job"
-	}
-	return v.Words(q.Kind)
-}
-
-// UnreadableError returns the text with which a search finds the work that has Request.Unreadable.
-func (*view) UnreadableError() string { return engine.ErrUnreadable.Error() }
-
-// Timeline returns the history of r, with an entry of the kind "ended" if r has ended.
-func (*view) Timeline(r Request) []Evidence {
-	if r.FinishedAt.IsZero() {
-		return r.Evidence
-	}
-	timeline := append(slices.Clone(r.Evidence), Evidence{Kind: "ended", At: r.FinishedAt})
-	slices.SortStableFunc(timeline, func(a, b Evidence) int { return a.At.Compare(b.At) })
-	return timeline
 }
 
 // Short fits stored text into a cell of a table.
 func (*view) Short(text string) string { return shorten(text, maxSummary) }
 
-// ListsWork reports whether the page is a list of [Admin.Work].
-func (v *view) ListsWork() bool {
-	return v.Page == "finished" || slices.Contains(control.Stages, scheduler.State(v.Page))
-}
+func (*view) Stages() []scheduler.State { return listedStages[:len(listedStages)-1] }
 
-// OverviewStages returns the columns of the overview's table.
-func (*view) OverviewStages() []scheduler.State {
-	return []scheduler.State{scheduler.Waiting, scheduler.Retrying, engine.StageFailed}
-}
-
-func (*view) Stages() []scheduler.State { return control.Stages }
-
-// Words turns an identifier, such as "dead_lettered" or "operation/top-up", into words.
-func (*view) Words(id string) string {
-	kind, name, _ := strings.Cut(id, "/")
-	name, _ = url.PathUnescape(name) // control.QueueID has escaped it
-	return strings.TrimSpace(strings.ReplaceAll(kind, "_", " ") + " " + name)
-}
+func (*view) Status(r Request) string { return statusOf(r) }
 
 // HasHeading reports whether the page writes its own heading.
 func (v *view) HasHeading() bool { return v.Page == "request" || v.extension(v.Page).Detail }
 
 // Here returns the relative URL of the page.
-func (v *view) Here() string { return strings.TrimSuffix(v.Page+"?"+v.Query.Encode(), "?") }
+func (v *view) Here() string {
+	query := maps.Clone(v.Query)
+	if v.Result != nil {
+		query.Del("action")
+	}
+	return strings.TrimSuffix(v.Page+"?"+query.Encode(), "?")
+}
 
 func (v *view) Extensions() []Extension { return v.config.Extensions }
 
@@ -195,23 +152,12 @@ type moment struct{ Exact, Clock, Relative string }
 
 // When formats t as an RFC 3339 timestamp, as a date and time, and relative to now, such as "5 min ago".
 func (v *view) When(t time.Time) moment {
-	const day = 24 * time.Hour
-
 	age := v.admin.now().Sub(t)
-	unit, name := time.Second, "s"
-	switch d := age.Abs(); {
-	case d >= 2*day:
-		unit, name = day, "days"
-	case d >= 2*time.Hour:
-		unit, name = time.Hour, "h"
-	case d >= time.Minute:
-		unit, name = time.Minute, "min"
+	relative := span(age) + " ago"
+	if age < 0 {
+		relative = "in " + span(-age)
 	}
 
-	format := "%d %s ago"
-	if age < 0 {
-		format = "in %d %s"
-	}
 	layout := "Jan 2, 15:04:05 UTC"
 	if t.UTC().Year() != v.admin.now().UTC().Year() {
 		layout = "Jan 2 2006, 15:04:05 UTC"
@@ -219,42 +165,6 @@ func (v *view) When(t time.Time) moment {
 	return moment{
 		Exact:    t.UTC().Format(time.RFC3339),
 		Clock:    t.UTC().Format(layout),
-		Relative: fmt.Sprintf(format, age.Abs()/unit, name),
+		Relative: relative,
 	}
-}
-
-type chart struct {
-	Title, Unit string
-	Peak        int64
-	Bars        []bar
-}
-
-// bar is one minute's bar in a chart on the overview page. Top is the distance from the top of the
-// chart, which is 100 units high.
-type bar struct {
-	Time       string
-	Value, Top int64
-}
-
-func (o overview) Charts() []chart {
-	return []chart{
-		o.chart("Throughput", "per minute", func(m minute) int64 { return m.Handled }),
-		o.chart("Duplicates stopped", "per minute", func(m minute) int64 { return m.Duplicates }),
-		o.chart("Outbox lag", "seconds", func(m minute) int64 { return m.LagSeconds }),
-	}
-}
-
-// chart returns a bar chart with one bar for each minute, scaled so that the largest value fills it.
-func (o overview) chart(title, unit string, value func(minute) int64) chart {
-	c := chart{Title: title, Unit: unit}
-	for _, m := range o.Minutes {
-		c.Peak = max(c.Peak, value(m))
-	}
-
-	scale := max(c.Peak, 1)
-	for _, m := range o.Minutes {
-		n := value(m)
-		c.Bars = append(c.Bars, bar{Time: m.Start.Format("15:04 UTC"), Value: n, Top: 100 * (scale - n) / scale})
-	}
-	return c
 }

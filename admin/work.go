@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof/internal/codec"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -22,12 +23,16 @@ const operationKind = "operation"
 func (a *Admin) requestOfWork(q *control.Queue, e scheduler.Entry) Request {
 	r := Request{
 		ID:            retrytype.ID(q.ID + "/" + e.ID),
-		Caller:        e.Tenant,
 		Queue:         q.ID,
 		Stage:         string(e.State),
 		Paused:        q.Paused,
 		Attempts:      e.Attempts,
 		NextAttemptAt: e.NextAt,
+	}
+	if q.Kind == manifest.Subscription || q.Kind == manifest.Topic || q.Kind == control.OutboxKind {
+		r.Group = e.Tenant
+	} else {
+		r.Caller = e.Tenant
 	}
 	a.adviseWork(&r, e)
 	for _, attempt := range e.History {
@@ -49,17 +54,16 @@ func (a *Admin) findWork(ctx context.Context, target string) (Request, error) {
 
 	r := a.requestOfWork(q, e)
 	r.Input = codec.Display(e.Input)
-	for _, attempt := range e.History {
-		r.Evidence = append(r.Evidence, Evidence{Kind: "attempt", Detail: attempt.Error, At: attempt.At})
-	}
+	r.Evidence = evidenceOf(e.History)
+	r.blocked(false)
 	return r, nil
 }
 
 // eachWork calls f for each piece of work that is not an operation, such as a message, until f returns
-// false. It reads the queue queueID, or all queues if that is empty. skipped reports that some work may
+// false. It reads the queues in queueIDs, or all queues if that is empty. skipped reports that some work may
 // have been left out, because a queue is too long or this process cannot read it.
 func (a *Admin) eachWork(
-	ctx context.Context, queueID string, f func(r Request, input []byte) bool,
+	ctx context.Context, queueIDs []string, f func(r Request, input []byte) bool,
 ) (skipped bool, _ error) {
 	queues, err := a.service.Queues(ctx)
 	if err != nil {
@@ -67,7 +71,7 @@ func (a *Admin) eachWork(
 	}
 
 	for _, q := range queues {
-		if q.Kind == operationKind || !optional(queueID, q.ID) {
+		if q.Kind == operationKind || len(queueIDs) > 0 && !slices.Contains(queueIDs, q.ID) {
 			continue
 		}
 
@@ -86,10 +90,18 @@ func (a *Admin) eachWork(
 	return skipped, nil
 }
 
-// Work lists the work in a stage. Each piece of work is in exactly one:
+// listedStages has the stages of [Admin.Work] in order of urgency.
+var listedStages = []scheduler.State{
+	engine.StageUnknown, engine.StageHeld, engine.StageFailed,
+	scheduler.Retrying, scheduler.Running, scheduler.Waiting, scheduler.Scheduled,
+	engine.StageFinished,
+}
+
+// Work lists the work in a stage, or in one stage after another if stage is empty. Each piece of work is
+// in exactly one:
 //
-//	held       not called, because the database may have lost commits
 //	unknown    a call may or may not have taken effect
+//	held       not called, because the database may have lost commits
 //	failed     a started operation has failed, and nothing has handled that; or an undo is owed
 //	retrying   an attempt had no effect, and another will follow
 //	running    a worker or the provider is working on it
@@ -97,20 +109,24 @@ func (a *Admin) eachWork(
 //	scheduled  not due yet
 //	finished   operations and sagas of the last 7 days, newest first, except those with KeepForever
 //
-// Filter.Name is a Request.Queue or an operation's name. Work that only an operator can advance comes
-// first, and is always listed. Other work may be left out while it is behind 1,000 rows of another stage,
-// which Page.Skipped reports. Work may be skipped or repeated if it changes between two pages.
+// Filter.Name is a Request.Queue, the name of a queue, or "group/NAME" for all of a saga or a notifier.
+// Work that only an operator can advance comes first, and is always listed. Other work may be left out
+// while it is behind 1,000 rows of another stage, which Page.Skipped reports. Work may be skipped or
+// repeated if it changes between two pages.
 func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request], error) {
+	stages := listedStages
+	if i := slices.Index(stages, scheduler.State(stage)); i >= 0 {
+		stages = stages[i : i+1]
+	} else if stage != "" {
+		return Page[Request]{}, invalid("the state of work must be empty or one of %q", listedStages)
+	}
+
 	f, err := a.withStoredName(ctx, operationKind, f)
 	if err != nil {
 		return Page[Request]{}, err
 	}
-	queueID := f.Name
-	if queueID != "" && !strings.Contains(queueID, "/") {
-		queueID = control.QueueID(operationKind, queueID)
-	}
-	f.Name = "" // the scans below select the queue
-
+	name := f.Name
+	f.Name = "" // the scans below select the queues
 	p, err := newPager[Request](f)
 	if err != nil {
 		return Page[Request]{}, err
@@ -118,47 +134,71 @@ func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request]
 	ctx, cancel := a.bound(ctx)
 	defer cancel()
 
-	switch state := scheduler.State(stage); {
-	case state == engine.StageFinished:
-		err = a.addFinished(ctx, p, func(rec *engine.Record) bool { return listedAsFinished(rec, queueID) })
-	case slices.Contains(control.Stages, state):
-		if err := a.addOperations(ctx, p, state, queueID); err != nil {
-			return p.Page, err
-		}
-		err = a.addOtherWork(ctx, p, state, queueID)
-	default:
-		err = invalid("the stage must be %q or one of %q", engine.StageFinished, control.Stages)
-	}
-	return p.Page, err
-}
-
-// addOperations adds the operations in a stage to the page. queueID selects one queue, or all if it
-// is empty. A list has the operations first, and then other work; see [Admin.addOtherWork].
-func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
-	name, isOperation := strings.CutPrefix(queueID, operationKind+"/")
-	pastOperations := p.last.Offset > 0 // only the cursors of other work have an offset
-	if pastOperations || queueID != "" && !isOperation {
-		return nil
-	}
-	name, err := url.PathUnescape(name)
-	if err != nil {
-		return invalid("the queue's name is not valid: %v", err)
-	}
-
 	queues, err := a.service.Queues(ctx)
 	if err != nil {
+		return Page[Request]{}, err
+	}
+	list := workList{queues: queues, selected: selectQueues(queues, name), steps: !strings.HasPrefix(name, groupPrefix) && name != ""}
+
+	for _, p.stage = range stages[max(0, slices.Index(stages, p.last.Stage)):] {
+		if err := a.addStage(ctx, p, list); err != nil || p.Next != "" {
+			return p.Page, err
+		}
+		p.last = cursor{}
+	}
+	return p.Page, nil
+}
+
+// workList describes what [Admin.Work] lists.
+type workList struct {
+	queues   []*control.Queue // all of the service's
+	selected []string         // the IDs of the wanted queues; empty for all
+	steps    bool             // finished steps are listed, although their saga stands for them
+}
+
+// addStage adds the work in the stage p.stage to the page.
+func (a *Admin) addStage(ctx context.Context, p *pager[Request], list workList) error {
+	if p.stage == engine.StageFinished {
+		return a.addFinished(ctx, p, list.hasFinished)
+	}
+	if err := a.addOperations(ctx, p, p.stage, list); err != nil {
 		return err
 	}
+	return a.addOtherWork(ctx, p, p.stage, list.selected)
+}
+
+// addOperations adds the operations in a stage to the page. A list has the operations first, and then
+// other work; see [Admin.addOtherWork].
+func (a *Admin) addOperations(ctx context.Context, p *pager[Request], stage scheduler.State, list workList) error {
+	var names []string
+	for _, id := range list.selected {
+		escaped, isOperation := strings.CutPrefix(id, operationKind+"/")
+		name, err := url.PathUnescape(escaped)
+		if err != nil {
+			return invalid("the queue's name is not valid: %v", err)
+		}
+		if isOperation {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+
+	pastOperations := p.last.Offset > 0 // only the cursors of other work have an offset
+	if pastOperations || len(list.selected) > 0 && len(names) == 0 {
+		return nil
+	}
+
 	paused := map[string]bool{}
-	for _, q := range queues {
+	for _, q := range list.queues {
 		paused[q.ID] = q.Paused
 	}
 
-	survey := engine.Survey{Service: a.service.Name, Name: name, Failed: stage == engine.StageFailed, After: p.last.position()}
+	survey := engine.Survey{Service: a.service.Name, Names: names, Failed: stage == engine.StageFailed, After: p.last.position()}
 	truncated, err := survey.Run(ctx, a.service.DB, func(rec *engine.Record, at scheduler.Cursor) scheduler.Visit {
 		r := a.requestOfOperation(rec)
 		r.Queue = control.QueueID(operationKind, rec.Name)
 		r.Paused = paused[r.Queue]
+		r.blocked(false)
 
 		var more bool
 		switch {
@@ -191,14 +231,14 @@ func needsOperator(stage scheduler.State) bool {
 // addOtherWork adds the work in a stage that is not an operation, such as messages and events, if the
 // page has room. Such work has no stable order, so its cursor is the number of items that earlier
 // pages have examined.
-func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage scheduler.State, queueID string) error {
+func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage scheduler.State, queueIDs []string) error {
 	// Messages and events are never held, unknown or failed. They become dead letters instead.
 	if p.Next != "" || needsOperator(stage) {
 		return nil
 	}
 
 	seen := 0
-	skipped, err := a.eachWork(ctx, queueID, func(r Request, input []byte) bool {
+	skipped, err := a.eachWork(ctx, queueIDs, func(r Request, input []byte) bool {
 		if r.Stage != string(stage) {
 			return true
 		}
@@ -214,16 +254,12 @@ func (a *Admin) addOtherWork(ctx context.Context, p *pager[Request], stage sched
 // recent is how far back finished work is listed.
 const recent = 7 * 24 * time.Hour
 
-// listedAsFinished reports whether a record that has ended is in the list "finished" of the queue
-// queueID, or of all queues if that is empty. A saga stands for its steps, unless a step is selected.
-func listedAsFinished(rec *engine.Record, queueID string) bool {
-	if rec.SagaIsOpen() {
+// hasFinished reports whether the list includes a record that has ended.
+func (list workList) hasFinished(rec *engine.Record) bool {
+	if rec.SagaIsOpen() || isStep(rec) && !list.steps {
 		return false
 	}
-	if queueID == "" {
-		return !isStep(rec)
-	}
-	return queueID == control.QueueID(operationKind, rec.Name)
+	return len(list.selected) == 0 || slices.Contains(list.selected, control.QueueID(operationKind, rec.Name))
 }
 
 // addFinished adds the wanted operations that have finished in the last 7 days to the page, newest
@@ -258,6 +294,6 @@ func (a *Admin) addFinished(ctx context.Context, p *pager[Request], wanted func(
 // for an endpoint never matches.
 func (q Search) matches(r Request) bool {
 	id := strings.TrimPrefix(string(r.ID), r.Queue)
-	return q.Endpoint == "" && optional(q.Caller, r.Caller) &&
+	return q.Endpoint == "" && optional(q.Caller, cmp.Or(r.Caller, r.Group)) &&
 		(strings.Contains(id, q.Key) || strings.Contains(id, url.PathEscape(q.Key)))
 }

@@ -53,7 +53,7 @@ func TestWork_ListsEachStage(t *testing.T) {
 		equal(t, stage+" by its name alone", len(s.work(s.Admin, stage, admin.Filter{Name: "pay"})), want)
 		equal(t, stage+" in another queue", len(s.work(s.Admin, stage, admin.Filter{Name: "operation/x"})), 0)
 	}
-	equal(t, "invalid stage", codeOf(s.Work(t.Context(), "", admin.Filter{})), retrytype.CodeInvalid)
+	equal(t, "invalid stage", codeOf(s.Work(t.Context(), "stuck", admin.Filter{})), retrytype.CodeInvalid)
 
 	s.step("admin") // registers the queue
 	listed := s.work(s.tool(), "retrying", admin.Filter{Contains: "timed out"})[0]
@@ -82,7 +82,7 @@ func TestQueues_BoundsCounts(t *testing.T) {
 	equal(t, "decode", json.Unmarshal(send(h, "GET /queues.json", "").Body.Bytes(), &got), nil)
 	equal(t, "queue", got.Queues[0].ID, "operation/pay")
 	equal(t, "count", got.Queues[0].Truncated && got.Queues[0].Counts["scheduled"] == 1000, true)
-	equal(t, "navigation", strings.Contains(send(h, "GET /find", "").Body.String(), ">1000&#43;<"), true)
+	equal(t, "navigation", strings.Contains(send(h, "GET /work", "").Body.String(), ">1000&#43;<"), true)
 }
 
 func TestPause_NeedsOnlyTheDatabase(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/step"
 	"github.com/retryproof/retryproof/internal/unwrap"
 	"github.com/retryproof/retryproof/retrytype"
@@ -127,7 +128,14 @@ func define(client *retryproof.Client[any], name string, steps []stepSpec, end s
 		s.names = append(s.names, each.name)
 	}
 
+	s.showAsPart("", "")
 	for _, each := range all {
+		if each.name == end.name {
+			s.showAsPart(each.name, "final check")
+		} else {
+			s.showAsPart(each.name, each.name)
+		}
+
 		op, err := s.newRunner(each)
 		if err != nil {
 			return nil, s.invalidStep(each, err)
@@ -138,6 +146,13 @@ func define(client *retryproof.Client[any], name string, steps []stepSpec, end s
 		}
 	}
 	return s, nil
+}
+
+// showAsPart makes the console show the operation of a step, or of the root if name is empty, as part
+// of the saga.
+func (s *definition) showAsPart(name, part string) {
+	member := manifest.Member{Group: s.name, Kind: "saga", Part: part}
+	unwrap.Control(s.client).SetMember(step.Operation(s.name, name), member)
 }
 
 func (s *definition) invalidStep(invalid stepSpec, cause error) error {

@@ -53,10 +53,9 @@ function update(fresh) {
   const movedOn = phaseOf(fresh) !== phaseOf(document);
   if (movedOn) document.getElementById('decisions').replaceWith(fresh.getElementById('decisions'));
 
-  fresh.getElementById('rare')?.toggleAttribute('open', document.getElementById('rare').open);
-  for (const id of ['summary', 'live', 'nav']) {
+  for (const id of ['submitted', 'summary', 'live', 'about', 'nav']) {
     const [old, part] = [document.getElementById(id), fresh.getElementById(id)];
-    if (part && (movedOn || !inUse(old))) old.replaceWith(part);
+    if (old && part && (movedOn || !inUse(old))) old.replaceWith(part);
   }
 }
 

@@ -100,7 +100,7 @@ fault '{"operation":"search","do":"error_500","always":true}'
 pay "stuck-$run" "stuck-$run"
 expect 202 '"state":"PROCESSING"'
 stuck=$(field id)
-request GET /admin/unknown.json -H "$operator"
+request GET '/admin/work.json?state=unknown' -H "$operator"
 expect 200 "$stuck"
 
 step "7. An operator cannot void the payment, but finds its charge at the provider and records it"

@@ -55,6 +55,7 @@ func (c *Client) initControl() {
 			FailingTasks:   c.failingTasks,
 			FailingQueues:  c.failingQueues,
 			DeadLetters:    c.deadLetters,
+			FindDeadLetter: c.findDeadLetter,
 			Redrive:        c.redrive,
 			Discard:        c.discard,
 			Unsubscribe:    c.unsubscribe,

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/retryproof/retryproof/internal/control"
@@ -10,7 +11,7 @@ import (
 )
 
 // deadLetters returns up to limit dead letters of a subscription, or of an outbox if subscription
-// is a control.OutboxName, oldest first. Pass nil as after for the first page, and the last dead letter of the
+// is a core.OutboxName, oldest first. Pass nil as after for the first page, and the last dead letter of the
 // previous page for the next one.
 func (c *Client) deadLetters(ctx context.Context, subscription string, after *control.DeadLetter, limit int) ([]control.DeadLetter, error) {
 	if err := checkLimit(limit); err != nil {
@@ -30,12 +31,7 @@ func (c *Client) deadLetters(ctx context.Context, subscription string, after *co
 
 	var page []control.DeadLetter
 	for _, row := range rows {
-		page = append(page, control.DeadLetter{
-			ID:      row.Key,
-			Message: newMessage(row.Message, row.Attempts),
-			Reason:  row.Reason,
-			At:      row.DeadLetteredAt,
-		})
+		page = append(page, deadMessage(row))
 	}
 	return page, err
 }
@@ -45,16 +41,42 @@ func (c *Client) deadEvents(ctx context.Context, topic string, after *control.De
 
 	var page []control.DeadLetter
 	for _, row := range rows {
-		message := newMessage(row.Message(), row.Attempts)
-		page = append(page, control.DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt})
+		page = append(page, deadEvent(row))
 	}
 	return page, err
+}
+
+func deadMessage(row inbox.DeadLetter) control.DeadLetter {
+	message := newMessage(row.Message, row.Attempts)
+	return control.DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt}
+}
+
+func deadEvent(row *outbox.DeadLetter) control.DeadLetter {
+	message := newMessage(row.Message(), row.Attempts)
+	return control.DeadLetter{ID: row.Key, Message: message, Reason: row.Reason, At: row.DeadLetteredAt}
+}
+
+// findDeadLetter returns one of the results of [Client.deadLetters], or [retrytype.CodeNotFound].
+func (c *Client) findDeadLetter(ctx context.Context, subscription, id string) (control.DeadLetter, error) {
+	if topic, ok := control.CutOutboxName(subscription); ok {
+		row, err := c.outbox(topic).FindDeadLetter(ctx, id)
+		if row == nil {
+			return control.DeadLetter{}, cmp.Or(err, errNoDeadLetter)
+		}
+		return deadEvent(row), err
+	}
+
+	row, err := c.inbox(subscription).FindDeadLetter(ctx, id)
+	if row == nil {
+		return control.DeadLetter{}, cmp.Or(err, errNoDeadLetter)
+	}
+	return deadMessage(*row), err
 }
 
 var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 
 // redrive retries a dead letter. A non-nil body is used instead of the stored one. If subscription is
-// a control.OutboxName, the dead letter is an unsent event, and returns to its topic's outbox. Otherwise the
+// a core.OutboxName, the dead letter is an unsent event, and returns to its topic's outbox. Otherwise the
 // handler runs immediately, and the message remains a dead letter if the handler fails. redrive returns
 // [retrytype.CodeNotFound] if there is no such dead letter, or this client has no such subscription.
 // It must not be called in a transaction.
@@ -111,7 +133,7 @@ func (c *Client) redriveEvent(ctx context.Context, topic, id string, body []byte
 }
 
 // discard permanently deletes a dead letter of a subscription, or of an outbox if subscription is a
-// control.OutboxName. It returns [retrytype.CodeNotFound] if there is none.
+// core.OutboxName. It returns [retrytype.CodeNotFound] if there is none.
 func (c *Client) discard(ctx context.Context, subscription, id string) error {
 	ctx, cancel := c.bound(ctx)
 	defer cancel()

@@ -167,6 +167,7 @@ func (c *Client) describeQueue(kind, name string) manifest.Queue {
 		q.Alias = op.Label
 		q.SampleKey = op.SampleKey()
 		q.Job = op.Job
+		q.Member = c.control.Member(name)
 	}
 	if q.Job {
 		records := &c.runner(name).records

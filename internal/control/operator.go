@@ -17,9 +17,10 @@ type Operator struct {
 
 	FailingQueues func(urgent []string) []string
 
-	DeadLetters func(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error)
-	Redrive     func(ctx context.Context, subscription, id string, body []byte, force bool) error
-	Discard     func(ctx context.Context, subscription, id string) error
+	DeadLetters    func(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error)
+	FindDeadLetter func(ctx context.Context, subscription, id string) (DeadLetter, error)
+	Redrive        func(ctx context.Context, subscription, id string, body []byte, force bool) error
+	Discard        func(ctx context.Context, subscription, id string) error
 
 	Unsubscribe    func(ctx context.Context, subscription string) error
 	RecordConflict func(ctx context.Context, id retrytype.ID, actor, detail string) (bool, error)

@@ -34,9 +34,19 @@ type Queue struct {
 	// LongRetrying is the queue's share of admin.Status.LongRetrying.
 	LongRetrying int `json:"long_retrying,omitempty"`
 
+	// Recovering is how many of the unknown outcomes the service is still finding out by itself.
+	Recovering int `json:"recovering,omitempty"`
+
 	// Schedule is set for a job of Client.Every.
 	Schedule *periodic.Status `json:"schedule,omitempty"`
 
+	// Member is set for the operations of a saga or a notifier.
+	Member manifest.Member `json:"member,omitzero"`
+
+	// Topic is the named topic that a subscription reads.
+	Topic string `json:"topic,omitempty"`
+
+	Job    bool             `json:"-"`
 	Kind   string           `json:"-"`
 	Name   string           `json:"-"`
 	Source scheduler.Source `json:"-"` // nil if this process cannot read the queue
@@ -53,7 +63,7 @@ func RequirePause(unpaused []string) error {
 	}
 	ids := slices.Compact(slices.Sorted(slices.Values(unpaused)))
 	message := "workers would run this work before it is canceled, so nothing was changed; " +
-		"first pause it on the console's page Queues, or with 'retryproof admin pause " + strings.Join(ids, " ") +
+		"first pause it on the console's page of queues, or with 'retryproof admin pause " + strings.Join(ids, " ") +
 		" --reason REASON', and resume it once every cancel is done"
 	return retrytype.Reject(retrytype.CodeInvalid, message, nil)
 }
@@ -126,11 +136,15 @@ func (s *Service) Queues(ctx context.Context) ([]*Queue, error) {
 		return all[id]
 	}
 	for _, entry := range stored.Entries {
-		// The call adds the queue to the map all.
-		queue(entry.Kind, entry.Name)
+		q := queue(entry.Kind, entry.Name)
+		q.Member, q.Topic, q.Job = entry.Member, entry.Topic, entry.Job
 	}
 	for _, source := range s.Sources() {
-		queue(source.Names()).Source = source
+		q := queue(source.Names())
+		q.Source = source
+		if op := s.Operation(q.Name); op != nil && q.Kind == manifest.Operation {
+			q.Member, q.Job = s.Member(q.Name), op.Job
+		}
 	}
 
 	// A process can publish in the application's own transaction without ever storing its manifest.

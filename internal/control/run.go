@@ -161,7 +161,7 @@ func (s *Service) aim(ctx context.Context, a *Action) error {
 // identify gives a new action its ID and creation time.
 func (s *Service) identify(a *Action) {
 	now := s.Clock.Now()
-	a.ID = fmt.Sprintf("act_%016x%.12s", math.MaxInt64-now.UnixMicro(), entropy.Token(s.Rand))
+	a.ID = fmt.Sprintf("%s%.12s", actionIDPrefix(now), entropy.Token(s.Rand))
 	a.service, a.CreatedAt = s.Name, now
 }
 
@@ -391,4 +391,21 @@ func (s *Service) steer(ctx context.Context, a *Action) error {
 		}
 	}
 	return source.Cancel(ctx, id, a.Actor, a.Reason)
+}
+
+// actionIDPrefix returns how the ID of an action from the time at begins. Newer actions sort first.
+func actionIDPrefix(at time.Time) string {
+	return fmt.Sprintf("act_%016x", math.MaxInt64-at.UnixMicro())
+}
+
+// ActionsBefore calls f for the actions that were submitted no later than at, newest first, until f
+// returns false.
+func (s *Service) ActionsBefore(ctx context.Context, at time.Time, f func(*Action) bool) error {
+	service := store.S(s.Name)
+	list := store.List{
+		Prefix: []store.Value{service},
+		After:  []store.Value{service, store.S(actionIDPrefix(at))},
+		Limit:  engine.ScanPage,
+	}
+	return Actions.Each(ctx, s.DB, list, f)
 }

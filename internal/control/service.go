@@ -83,6 +83,7 @@ type Service struct {
 	polls      atomic.Int64 // see [Service.skipPoll]
 	mu         sync.Mutex
 	operations map[string]*Operation
+	members    map[string]manifest.Member // by Operation.Label
 	inline     []string
 	erasers    map[string]Eraser // by table
 }
@@ -144,6 +145,29 @@ func (s *Service) Register(name string, op *Operation) {
 		s.operations = map[string]*Operation{}
 	}
 	s.operations[name] = op
+}
+
+// SetMember declares, before an operation is defined, that operators see it as part of a group. label is
+// the name that is given to Define.
+func (s *Service) SetMember(label string, member manifest.Member) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.members == nil {
+		s.members = map[string]manifest.Member{}
+	}
+	s.members[label] = member
+}
+
+// Member returns the group of the operation that is registered under name, or the zero value.
+func (s *Service) Member(name string) manifest.Member {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if op := s.operations[name]; op != nil {
+		return s.members[op.Label]
+	}
+	return manifest.Member{}
 }
 
 // SetInline declares, before an operation is defined, that its Call needs the client's request.

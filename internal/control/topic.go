@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/manifest"
 	"github.com/retryproof/retryproof/internal/outbox"
 )
@@ -20,24 +21,12 @@ func OutboxQueue(service, topic string) (kind, name string) {
 	return manifest.Topic, topic
 }
 
-// topicPrefix cannot begin the name of a subscription, which has no colon.
-const topicPrefix = "topic:"
-
-// OutboxName returns the name under which operators find a topic's unsent dead letters. It takes the
-// place of a subscription's name, and is empty for the default topic.
-func OutboxName(topic string) string {
-	if topic == "" {
-		return ""
-	}
-	return topicPrefix + topic
-}
-
-// CutOutboxName is the inverse of [OutboxName]. It reports false for the name of a subscription.
+// CutOutboxName is the inverse of [core.OutboxName]. It reports false for the name of a subscription.
 func CutOutboxName(name string) (topic string, isOutbox bool) {
 	if name == "" {
 		return "", true
 	}
-	topic, isOutbox = strings.CutPrefix(name, topicPrefix)
+	topic, isOutbox = strings.CutPrefix(name, core.TopicPrefix)
 	if !isOutbox || topic == "" {
 		return "", false
 	}

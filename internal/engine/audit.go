@@ -136,6 +136,11 @@ func ListConflicts(
 	return conflicts.Rows(ctx, db, list)
 }
 
+// FindConflict returns the open conflict of an operation, or nil if it has none.
+func FindConflict(ctx context.Context, db store.DB, service string, id retrytype.ID) (*Conflict, error) {
+	return conflicts.Find(ctx, db, store.S(service), store.S(id))
+}
+
 // DismissConflict closes an operation's open [Conflict] and adds action, the record of the
 // operator's dismissal, to its audit trail. If the trail already contains that record, this call is
 // a retry and does nothing: any conflict that is open now was raised after the dismissal.

@@ -113,7 +113,7 @@ func (rec *Record) Outcomes(now time.Time, margin time.Duration) (outcomes []ret
 // A Survey selects operations for an operator.
 type Survey struct {
 	Service string
-	Name    string // of one operation, or empty for all
+	Names   []string // of some operations, sorted; empty for all
 	Failed  bool   // those with Record.NeedsReview, instead of the unfinished ones
 	After   scheduler.Cursor
 }
@@ -125,7 +125,7 @@ func (s Survey) Run(
 	if s.Failed {
 		s.Service = failedOf(s.Service)
 	}
-	return work.Survey(ctx, db, s.Service, s.Name, s.After, func(row *recordRow, at scheduler.Cursor) scheduler.Visit {
+	return work.Survey(ctx, db, s.Service, s.Names, s.After, func(row *recordRow, at scheduler.Cursor) scheduler.Visit {
 		return f(&row.record, at)
 	})
 }

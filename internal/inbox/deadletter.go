@@ -147,7 +147,8 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 	}
 
 	c.limited(&c.logs.deadLetters).Error("message dead-lettered; fix the cause and redrive it",
-		"id", retrytype.EscapeID(id), "type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
+		"id", core.DeadLetterID(c.records.Subscription, id),
+		"type", retrytype.EscapeID(d.Type), "position", d.Position, "reason", letter.Reason)
 	c.config.Observe(ObservedDeadLettered, d)
 	return id, nil
 }
@@ -157,7 +158,7 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 // dead letter does not exist, the error has CodeNotFound. force sets Batch.Forced.
 func (c *Consumer) Redrive(ctx context.Context, id string, body []byte, force bool) error {
 	ctx = core.PinLineage(ctx, c.records.DB) // a failover may lose the letter after it was read
-	letter, err := c.records.findDeadLetter(ctx, id)
+	letter, err := c.records.FindDeadLetter(ctx, id)
 	if err != nil {
 		return err
 	}

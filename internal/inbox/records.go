@@ -171,7 +171,8 @@ func (r Records) put(tx *store.Tx, letter DeadLetter) string {
 	return letter.Key
 }
 
-func (r Records) findDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
+// FindDeadLetter returns a dead letter, or nil if there is none.
+func (r Records) FindDeadLetter(ctx context.Context, id string) (*DeadLetter, error) {
 	row, err := deadLetters.Find(ctx, r.DB, r.deadLetterKey(id)...)
 	if err != nil || row == nil {
 		return nil, err

@@ -72,6 +72,17 @@ type Queue struct {
 
 	// Topic is the named topic that a subscription reads. It is empty for the default topic.
 	Topic string `json:"topic,omitempty"`
+
+	// Member is set for an operation that the library has defined as part of something larger.
+	Member Member `json:"member,omitzero"`
+}
+
+// Member places an operation in a group that operators know by one name, such as a saga. It is only
+// for display, and is part of no key.
+type Member struct {
+	Group string `json:"group"`
+	Kind  string `json:"kind"`           // of the group, such as "saga"
+	Part  string `json:"part,omitempty"` // what the operation does, if that matters to an operator
 }
 
 // label returns the queue as it is written in Release.Unrelated.

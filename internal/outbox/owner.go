@@ -24,6 +24,12 @@ func serviceOf(owner string) string {
 	return core.WithoutRegion(service)
 }
 
+// topicOf returns the topic of an [Owner].
+func topicOf(owner string) string {
+	_, topic, _ := strings.Cut(owner, "/")
+	return topic
+}
+
 // TopicsWithEvents returns the sorted names of the service's named topics that have unsent events.
 // It also finds the topics that no release defines any more. If there are none, it costs one query.
 func TopicsWithEvents(ctx context.Context, db store.DB, service string) ([]string, error) {

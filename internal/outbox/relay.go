@@ -205,8 +205,9 @@ func (r *Relay) finish(ctx context.Context, f FinishParams) (int, error) {
 	}
 	for _, d := range f.DeadLetters {
 		if !slices.ContainsFunc(lost, d.same) {
+			id := core.DeadLetterID(core.OutboxName(topicOf(d.Owner)), d.ID)
 			r.config.Logger.Error("event dead-lettered; fix the cause and redrive it",
-				"id", d.ID, "type", d.Type, "reason", d.retries.LastError())
+				"id", id, "type", d.Type, "reason", d.retries.LastError())
 			r.config.Observe(ObservedDeadLettered, d.Event)
 			done++
 		}

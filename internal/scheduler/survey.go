@@ -56,14 +56,14 @@ const (
 
 // Survey is like [Table.Unfinished], but starts with the work that is most likely to need an operator.
 // It visits the idle work of all queues first, then their retries, and their backlogs last.
+// names selects some queues instead, and must be sorted.
 //
 // It skips the rest of such a part of a queue once f has returned [Passed] for [MaxListed] of its rows.
 // truncated names the queues in which that has happened.
 func (t *Table[T]) Survey(
-	ctx context.Context, db store.DB, service, queue string, after Cursor, f func(*T, Cursor) Visit,
+	ctx context.Context, db store.DB, service string, names []string, after Cursor, f func(*T, Cursor) Visit,
 ) (truncated []string, err error) {
-	names := []string{queue}
-	if queue == "" {
+	if len(names) == 0 {
 		if names, err = t.QueueNames(ctx, db, service); err != nil {
 			return nil, err
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/manifest"
+	"github.com/retryproof/retryproof/internal/unwrap"
 	"github.com/retryproof/retryproof/patterns/push"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -95,6 +97,13 @@ func (n *notifier) defineOperations() error {
 		if !strings.Contains(n.service, "@") {
 			op.TombstoneRetention = n.config.Retention
 		}
+
+		// Operators know the notifier by its name, and not by its policies.
+		member := manifest.Member{Group: n.name, Kind: "notification"}
+		if suffix == ".devices" {
+			member.Part = "find devices"
+		}
+		unwrap.Control(n.client).SetMember(n.name+suffix, member)
 
 		r, err := retryproof.Define(n.client, n.name+suffix, op)
 		errs = append(errs, err)

@@ -37,7 +37,7 @@ func TestAuth_PermissionsByRole(t *testing.T) {
 		{"op-alice", "POST", paid + "/refunds", 201},
 		{"t-m1", "POST", "/payments", 400},
 		{"op-alice", "POST", "/payments", 401},
-		{"t-m1", "GET", "/admin/unknown.json", 401},
+		{"t-m1", "GET", "/admin/work.json", 401},
 	} {
 		got := w.send(request{method: c.method, path: c.path, token: c.who, key: keyRa, body: part})
 		if got.status != c.status {

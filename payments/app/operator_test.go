@@ -81,7 +81,11 @@ func items[T any](w *world, a request) []T {
 // listed returns the first page of one of the console's lists.
 func listed[T any](w *world, list string) []T {
 	w.t.Helper()
-	return items[T](w, request{method: http.MethodGet, path: "/admin/" + list + ".json", token: "op-alice"})
+	path := "/admin/" + list + ".json"
+	if list == "unknown" {
+		path = "/admin/work.json?state=unknown"
+	}
+	return items[T](w, request{method: http.MethodGet, path: path, token: "op-alice"})
 }
 
 // submit submits a command with one target as the operator with the given token.

@@ -86,7 +86,7 @@ func askConsole[T any](w *World, p *Process, request Message) []T {
 // "held". The operator resolves each UNKNOWN entry whose outcome the processor's records show, and
 // the results are counted.
 func (w *World) resolveListed(p *Process, name string) {
-	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/" + name + ".json?limit=500"}
+	list := Message{Label: "operator list", Method: http.MethodGet, Path: "/admin/work.json?limit=500&state=" + name}
 	for _, o := range askConsole[admin.Request](w, p, list) {
 		if o.State != retrytype.StateUnknown {
 			continue

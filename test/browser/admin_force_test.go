@@ -56,34 +56,39 @@ func TestAdmin_ResolutionWaitsAndThenNeedsForce(t *testing.T) {
 	p.await(`!!document.getElementById('too-early') && !document.querySelector('[value=VOID], #call-again')`)
 
 	void := func() {
+		p.stepIn()
 		p.follow("[value=VOID]")
 		p.await(`reason.value = 'the bank has no payout'`)
 		p.click("resolve")
 	}
 	reloadLater()
+	p.expectRejections()
 	void()
-	p.await(`/503/.test(document.querySelector('main li:has([data-value=failed]) .error')?.textContent)`)
+	p.await(`/503/.test(document.getElementById('problem')?.textContent)`)
 
 	reloadLater()
+	p.stepIn()
 	p.follow(".resolve summary")
 	p.click("force-resolve")
 	void()
-	p.await(`!!document.querySelector('main li:has([data-value=done]) [data-value=forced]')`)
-	p.inspect("actions")
+	p.await(`!!document.querySelector('#submitted:has([data-value=done]) [data-value=forced]')`)
+	p.inspect("request")
 }
 
 func TestAdmin_ForcesACallThatWaitsForABrokenSearch(t *testing.T) {
 	p, reloadLater := newShop(t).openUnknownPayout()
 	callAgain := func() {
 		p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'the bank has no payout'`)
+		p.stepIn()
 		p.click("call-again")
-		p.await(`!!document.querySelector('main li:first-child [data-value=done]')`)
+		p.await(`!!document.querySelector('#submitted [data-value=done]')`)
 		reloadLater()
 	}
 	reloadLater()
 	callAgain()
 	p.await(`!!document.querySelector('#summary [data-value=retrying]')`)
 
+	p.stepIn()
 	p.follow(".bulk summary")
 	p.click("force-call")
 	p.inspect("request")
@@ -102,13 +107,13 @@ func TestAdmin_RedrivesAnOldDeadLetterOnlyIfForced(t *testing.T) {
 	t.Cleanup(server.Close)
 	p := openTab(t, server.URL+"/staff/retries/dead-letters")
 	p.await(`reason.value = 'restocked'`)
+	p.expectRejections()
 	p.click("all-redrive")
-	p.inspect("actions")
+	p.await(`!!document.getElementById('problem')`)
 	if got := s.shipped.Load(); got != 0 {
 		t.Fatalf("got %d shipments, want none", got)
 	}
 
-	p.follow("nav [href=dead-letters]")
 	p.await(`reason.value = 'it was never shipped'`)
 	p.follow(".bulk summary")
 	p.click("force-redrive")
@@ -132,7 +137,7 @@ func TestAdmin_KeepsTheResolveFormUntilTheWorkEnds(t *testing.T) {
 	p.await(`window.refreshed && reason.value === 'checking'`)
 
 	// The webhook arrives while the operator is copying the provider's key.
-	p.await(`(getSelection().selectAllChildren(document.querySelector('#live dd.id')), true)`)
+	p.await(`(getSelection().selectAllChildren(document.querySelector('#about dd.id')), true)`)
 	report := retryproof.Report[cardCharge]{Source: "webhook", Reply: cardCharge{ID: "ch_1"}}
 	_, err := s.topUp.Report(t.Context(), s.topUp.ID(scope), report)
 	s.must(err)

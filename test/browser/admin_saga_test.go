@@ -58,14 +58,13 @@ func TestAdmin_ShowsASagaAndRepeatsItsFailedUndo(t *testing.T) {
 	t.Cleanup(server.Close)
 	page := server.URL + "/staff/retries/request?id=" + string(id)
 	p := openTab(t, page)
-	p.assert(`!!document.querySelector('nav [href=sagas]')`)
 	p.inspect("request")
 	p.await(`[...document.querySelectorAll('#saga li')].map((e) => e.querySelector('b').innerText + ' ' + e.querySelector('.badge').innerText)
 		.join().toLowerCase() === 'reserve succeeded,charge succeeded,ship failed,refund failed,release succeeded'`)
 
 	p.await(`(document.querySelector('#saga li:nth-child(4) a').click(), true)`)
 	p.await(`document.querySelector('#saga [aria-current] b')?.innerText === 'refund'`)
-	p.docsScreenshot("admin-saga", 1280, 665, chromedp.CaptureScreenshot())
+	p.docsScreenshot("admin-saga", 1280, 900, chromedp.CaptureScreenshot())
 
 	s.broken.Store(false)
 	p.await(`window.confirm = () => true, document.getElementById('work-reason').value = 'topped up'`)
@@ -85,10 +84,11 @@ func TestAdmin_ListsAndCancelsASaga(t *testing.T) {
 
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	list := server.URL + "/staff/retries/sagas"
+	list := server.URL + "/staff/retries/work?state=sagas&status=RUNNING"
 	p := openTab(t, list)
-	p.inspect("sagas")
-	p.follow(".rows a")
+	p.inspect("work")
+	p.follow("a.open")
+	p.stepIn()
 	p.await(`document.getElementById('cancel')?.innerText === 'Cancel saga'`)
 	p.inspect("request")
 
@@ -101,8 +101,8 @@ func TestAdmin_ListsAndCancelsASaga(t *testing.T) {
 	p.await(`!!document.querySelector('.empty')`)
 	p.await(`document.getElementById('status').value = 'UNDONE'`)
 	p.click("filter")
-	p.await(`!!document.querySelector('.rows [data-value=UNDONE]')`)
-	p.follow(".rows a")
+	p.await(`!!document.querySelector('#sagas [data-value=UNDONE]')`)
+	p.follow("a.open")
 	p.await(`!!document.getElementById('canceled') && !document.getElementById('cancel')`)
 }
 
@@ -122,15 +122,16 @@ func TestAdmin_WakesASagaOnlyByAConfirmedClick(t *testing.T) {
 
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
+	const scheduled = "work?state=scheduled"
 	console := server.URL + "/staff/retries/"
-	p := openTab(t, console+"scheduled")
+	p := openTab(t, console+scheduled)
 	p.await(`!!document.querySelector('a.open')`)
 	step, err := evaluate[string](p, `document.querySelector('a.open').getAttribute('href')`)
 	s.must(err)
 
-	for _, page := range []string{"scheduled", step, "queues"} {
+	for _, page := range []string{scheduled, step, "queues"} {
 		p.do(chromedp.Navigate(console + page))
-		p.await(`window.confirm = () => true, window.submits = 0,
+		p.await(`window.confirm = () => true, window.submits = 0, document.getElementById('act')?.toggleAttribute('open', true),
 			addEventListener('submit', (event) => (submits++, event.preventDefault()))`)
 		p.do(chromedp.SendKeys(chromedp.CSS("#reason, #work-reason"), "the customer called\r"))
 		if submits, err := evaluate[int](p, `submits`); submits != 0 || err != nil {
@@ -138,8 +139,8 @@ func TestAdmin_WakesASagaOnlyByAConfirmedClick(t *testing.T) {
 		}
 	}
 
-	p.do(chromedp.Navigate(console + "scheduled"))
-	p.inspect("scheduled")
+	p.do(chromedp.Navigate(console + scheduled))
+	p.inspect("work")
 	p.await(`window.confirm = () => (window.declined = true, false), reason.value = 'the customer called'`)
 	p.click("all-retry")
 	p.await(`window.declined`)
@@ -161,9 +162,8 @@ func TestAdmin_ShowsARefundThatIsOwedAsOneRow(t *testing.T) {
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	p := openTab(t, server.URL+"/staff/retries/")
-	for _, page := range []string{"search", "finished", "sagas"} {
-		p.do(chromedp.Navigate(server.URL + "/staff/retries/" + page + "?contains=cart-7&status=ANY"))
-		p.inspect(page)
-		p.await(`[...document.querySelectorAll('main .badge')].map((e) => e.dataset.value).join() === 'UNDO_FAILED'`)
+	for _, page := range []string{"search?", "work?state=finished&", "work?state=sagas&"} {
+		p.do(chromedp.Navigate(server.URL + "/staff/retries/" + page + "contains=cart-7"))
+		p.await(`[...document.querySelectorAll('tbody .badge')].map((e) => e.dataset.value).join() === 'UNDO_FAILED'`)
 	}
 }

@@ -96,17 +96,18 @@ func TestAdmin_FindsSevenEmailsAmong2000Jobs(t *testing.T) {
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	for name, size := range supportScreens {
-		p := openTab(t, server.URL+"/staff/retries/", chromedp.EmulateViewport(size[0], size[1]))
-		p.wantPage("overview-"+name, "#by-name",
-			`[texts('[data-queue="operation/mail"] .number'), texts('.runs time').length, rare.open]`, "1000+,3+,20+,2,false")
+		p := openTab(t, server.URL+"/staff/retries/queues", chromedp.EmulateViewport(size[0], size[1]))
+		p.wantPage("queues-"+name, "#live",
+			`[texts('[data-queue="operation/mail"] .badge'), texts('.schedule time').length]`, "20+,3+,1000+,177+,2")
 
 		p.searchFor("contains", "Maria@example.com")
 		p.wantPage("emails-"+name, "#extent",
 			`[texts('#work .state'), extent.textContent.match(/\d+/), texts('main img, [rel=next], #skipped').length]`,
-			"waiting,scheduled,retrying,failed,SUCCEEDED,SUCCEEDED,SUCCEEDED,2000,0")
+			"Waiting,Scheduled,Retrying,Failed,Succeeded,Succeeded,Succeeded,2000,0")
 
-		p.follow("nav [href=retrying]")
-		p.wantPage("retrying-"+name, "#any-state", `texts('#work .error').length`, "3")
+		p.follow("nav [href=work]")
+		p.follow(`#states [href="work?state=retrying"]`)
+		p.wantPage("retrying-"+name, `[aria-current][href="work?state=retrying"]`, `texts('#work .error').length`, "3")
 	}
 }
 

@@ -148,6 +148,19 @@ func (s *shop) startReceipt(order int, delay time.Duration) {
 	}))
 }
 
+// expectRejections allows responses with an error status, which Chromium logs as errors.
+func (p *tab) expectRejections() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.serverDies = true
+}
+
+// stepIn opens the forms of work that needs no operator.
+func (p *tab) stepIn() {
+	p.t.Helper()
+	p.await(`document.readyState === 'complete' && (document.getElementById('act').open = true)`)
+}
+
 // inspect waits for a page of the console and checks it on a phone and a desktop.
 func (p *tab) inspect(page string) {
 	p.t.Helper()
@@ -166,13 +179,6 @@ func (p *tab) inspect(page string) {
 
 func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	s := newShop(t)
-	for minute := range 58 {
-		var keys []int
-		for i := range 3 + minute*minute%11 {
-			keys = append(keys, minute*100+i%(5+minute%4))
-		}
-		s.order(keys...)
-	}
 	s.broken.Store(true)
 	s.order(-1)
 	s.broken.Store(false)
@@ -189,23 +195,18 @@ func TestAdmin_ResolvesUnknownOutcomeAndDeadLetter(t *testing.T) {
 	t.Cleanup(server.Close)
 	p := openTab(t, server.URL+"/staff/retries/overview")
 	p.inspect("overview")
-	p.await(`!document.querySelector('#live .notice')`)
-	p.docsScreenshot("admin", 1280, 920, chromedp.CaptureScreenshot())
-	p.await(`(document.getElementById('unknown')?.click(), true)`) // in one step, because the page refreshes itself
-	p.inspect("unknown")
+	p.follow(`#needs [href^="work?state=unknown"]`)
+	p.inspect("work")
 	p.do(chromedp.Click(chromedp.CSS("a.open")))
 	p.inspect("request")
 	p.click("succeeded")
 	p.await(`reply.value = '{}', reason.value = 'nothing filled in'`)
+	p.expectRejections()
 	p.click("resolve")
-	p.await(`document.querySelector('[data-value=failed]')`)
 
-	p.do(chromedp.Navigate(server.URL + "/staff/retries/conflicts"))
-	p.inspect("conflicts")
-	p.do(chromedp.Navigate(server.URL + "/staff/retries/unknown"))
-	p.do(chromedp.Click(chromedp.CSS("a.open")))
+	// The page comes back with the error, and with what was typed.
+	p.await(`document.getElementById('problem') && succeeded.checked && reply.value === '{}' && reason.value === 'nothing filled in'`)
 	p.inspect("request")
-	p.click("succeeded")
 	p.await(`reply.value = '{"id": "ch_42"}'`)
 	p.await(`reason.value = 'found in the dashboard'`)
 	p.click("resolve")
@@ -242,35 +243,33 @@ func TestAdmin_PausesResumesAndCancelsWork(t *testing.T) {
 				p.await(fmt.Sprintf(`document.getElementById(%q).value = 'mail server maintenance'`, field))
 				p.await(`window.confirm = () => true`)
 				p.click(button)
-				p.await(`location.pathname.endsWith('actions') && document.querySelector('main li [data-value=done]')`)
+				p.await(`document.querySelector('#submitted [data-value=done]')`)
 				s.clock.Advance(time.Minute)
 				s.run("recover:")
 			}
 
-			p.await(`document.querySelector('nav [href=retrying] .badge').textContent === '1'`)
 			p.do(chromedp.Click(chromedp.CSS(`[value="operation/send-receipt"]`)))
 			submit("reason", "pause")
 			if n := s.mailed.Load(); n != 0 {
 				t.Fatalf("got %d mails while paused, want 0", n)
 			}
 
-			p.follow("nav [href=queues]")
 			p.inspect("queues")
-			p.follow("[data-stage=retrying]")
-			p.inspect("retrying")
+			p.follow("a[data-value=retrying]")
+			p.inspect("work")
 			p.follow("a.open")
 			p.await(`document.querySelectorAll('.timeline .error').length === 4 && /ann@example/.test(document.querySelector('pre').textContent)`)
 			p.inspect("request")
-			if name == "light" {
-				p.docsScreenshot("admin-work", 1280, 850, chromedp.CaptureScreenshot())
-			}
 			submit("queue-reason", "resume")
 
-			p.follow("nav [href=scheduled]")
-			p.inspect("scheduled")
+			p.follow("nav [href=work]")
+			p.follow(`[href="work?state=scheduled"]`)
+			p.await(`location.search === '?state=scheduled'`)
+			p.inspect("work")
 			p.follow("a.open")
+			p.stepIn()
 			submit("work-reason", "cancel")
-			p.inspect("actions")
+			p.inspect("request")
 
 			s.clock.Advance(48 * time.Hour)
 			s.run("recover:")
@@ -305,8 +304,8 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 	p := openTab(t, server.URL+"/staff/retries/overview")
 	p.inspect("overview")
 
-	p.follow(`#needs [href="unknown?name=send-receipt"]`) // the first click
-	p.inspect("unknown")
+	p.follow(`#needs [href$="send-receipt"]`) // the first click
+	p.inspect("work")
 	if got := p.text("duplicates"); !strings.HasPrefix(got, "200 ") {
 		t.Fatalf("got the warning %q, want one about 200 duplicates", got)
 	}
@@ -316,7 +315,7 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 	p.await(`window.confirm = () => true`)
 	p.click("all-call-again") // the third, and its confirmation is the fourth
 	p.inspect("actions")
-	if got, _ := evaluate[string](p, `document.querySelector('nav [href=unknown] .badge').textContent`); got != "1" {
+	if got, _ := evaluate[string](p, `document.querySelector('nav [href=work] .badge').firstChild.textContent`); got != "1" {
 		t.Errorf("got %q unknown outcomes, want only the top-up", got)
 	}
 
@@ -328,11 +327,11 @@ func TestAdmin_Sends200UnknownEmailsAgainInFourClicks(t *testing.T) {
 		t.Errorf("got %d mails, want 200", got)
 	}
 
-	p.follow("nav [href=finished]")
-	p.inspect("finished")
+	p.do(chromedp.Navigate(server.URL + "/staff/retries/work?state=finished"))
+	p.inspect("work")
 	p.await(`document.querySelectorAll('main [data-value=SUCCEEDED]').length === 50`)
-	p.follow("nav [href=unknown]")
-	p.inspect("unknown")
+	p.do(chromedp.Navigate(server.URL + "/staff/retries/work?state=unknown"))
+	p.inspect("work")
 	p.follow("a.open")
 	p.inspect("request")
 	p.await(`document.getElementById('call-again') && !document.getElementById('retry')`)
@@ -350,8 +349,8 @@ func TestAdmin_ReleasesHeldWorkWithOneAction(t *testing.T) {
 
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	p := openTab(t, server.URL+"/staff/retries/held")
-	p.inspect("held")
+	p := openTab(t, server.URL+"/staff/retries/work?state=held")
+	p.inspect("work")
 	p.await(`window.confirm = () => true, document.getElementById('loss-reason').value = 'planned switchover'`)
 	p.click("nothing-lost")
 	p.await(`document.querySelector('main [data-value=done]')`)

@@ -56,7 +56,7 @@ const hostile = "<img src=x onerror=alert(1)>\u202e"
 // signIn opens a page of the console, with the token of the demo's operator as the password.
 func (s *server) signIn(page string, actions ...action) *tab {
 	s.t.Helper()
-	p := openTab(s.t, strings.Replace(s.URL, "://", "://me:demo-operator@", 1)+"/admin/find", actions...)
+	p := openTab(s.t, strings.Replace(s.URL, "://", "://me:demo-operator@", 1)+"/admin/search", actions...)
 	p.do(chromedp.Navigate(s.URL + "/admin/" + page))
 	p.await(`document.querySelector('.actor').textContent === 'Signed in as operator demo'`)
 	return p
@@ -128,25 +128,24 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	s.skipSearchLag()
 	p.do(chromedp.Reload())
 	p.inspect("request")
+	p.stepIn()
 	p.follow("[value=VOID]")
 	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "the processor has no charge, ticket 4711"))
 	p.click("resolve")
-	p.inspect("actions")
-	p.await(`document.querySelector('main .badge').textContent === 'done'`)
-	p.follow("a[href^='request?id=']")
+	p.await(`!!document.querySelector('#submitted [data-value=done]')`)
 	p.inspect("request")
 	p.follow("a[href^='payment?id=']")
 	p.await(`document.getElementById('state')?.textContent === 'VOID' && !document.getElementById('decide')`)
 	p.await(`document.getElementById('history').textContent.includes('ticket 4711')`)
 
 	p.follow("nav [href=overview]")
-	p.await(`document.querySelector('#conflicts b')?.textContent === '1'`) // the order that was paid twice
-	p.follow("#conflicts")
+	p.await(`document.querySelector('#needs [href=conflicts]')?.textContent === '1 conflict'`) // the order that was paid twice
+	p.follow("#needs [href=conflicts]")
 	p.inspect("conflicts")
 	p.click("all")
 	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
 	p.click("dismiss")
-	p.await(`/done\s+dismiss/.test(document.querySelector('main li')?.textContent)`)
+	p.await(`/Done\s+Dismiss/.test(document.querySelector('main li')?.textContent)`)
 
 	for _, page := range []string{"reconcile", "replay"} {
 		p.follow("nav [href=" + page + "]")
@@ -170,7 +169,7 @@ func TestConsole_RefundsOrderChargedThreeTimes(t *testing.T) {
 	s.assertPayments(demo.ctx, 3)
 
 	p := s.signIn("overview")
-	p.await(`document.querySelector('#conflicts b')?.textContent === '2'`)
+	p.await(`document.querySelector('#needs [href=conflicts]')?.textContent === '2 conflicts'`)
 	p.assert(`!document.querySelector('nav :is([href=sagas], [href=refund])')`)
 	for row := 1; row <= 2; row++ {
 		p.follow("nav [href=conflicts]")
@@ -193,7 +192,7 @@ func TestConsole_RefundsOrderChargedThreeTimes(t *testing.T) {
 	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
 	p.click("dismiss")
 	p.inspect("actions")
-	p.assert(`document.querySelector('main').textContent.match(/done\s+refund/g).length === 2`)
+	p.assert(`document.querySelector('main').textContent.match(/Done\s+Refund/g).length === 2`)
 
 	// The demo shows the processor's records, and the notifications of the refunds.
 	demo.do(call(page.BringToFront, cdp.Empty{}))

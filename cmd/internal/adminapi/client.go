@@ -73,7 +73,7 @@ func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// Get decodes the data of a page, such as "unknown", into result.
+// Get decodes the data of a page, such as "conflicts", into result.
 func (c *Client) Get(ctx context.Context, page string, query url.Values, result any) error {
 	return c.call(ctx, http.MethodGet, page, query, nil, result)
 }

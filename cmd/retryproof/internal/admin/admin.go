@@ -35,6 +35,7 @@ type Command struct {
 	Conflicts      listCommand      `group:"Inspect:" cmd:"" help:"List operations whose record contradicts the provider."`
 	DeadLetters    listCommand      `group:"Inspect:" cmd:"" help:"List messages that are no longer retried."`
 	Log            listCommand      `group:"Inspect:" cmd:"" help:"List operator actions and their results, newest first."`
+	Search         searchCommand    `group:"Inspect:" cmd:"" help:"Search work, conflicts and dead letters for a text."`
 	Find           findCommand      `group:"Inspect:" cmd:"" help:"Find stored requests by idempotency key, request ID or caller."`
 	Show           showCommand      `group:"Inspect:" cmd:"" help:"Print a stored request or other work, with its history, as JSON."`
 	Retry          retryCommand     `group:"Repair:" cmd:"" help:"Make the next attempt at operations or other work now. It calls only if Repeat allows that."`
@@ -117,7 +118,7 @@ func (t table[T]) print(c *Command, out cli.Output, page admin.Page[T]) error {
 
 	err := w.Flush()
 	if page.Skipped {
-		fmt.Fprintln(out.Stderr, "part of a queue was not read, so more may match; the console's search reads every record")
+		fmt.Fprintln(out.Stderr, "part of a queue was not read, so more may match; 'admin search' reads every record")
 	}
 	if page.Next != "" {
 		fmt.Fprintln(out.Stderr, "for the next page, add --after", clip.Line(page.Next))

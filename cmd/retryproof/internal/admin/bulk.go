@@ -148,12 +148,17 @@ func checkPaused(ctx context.Context, api *adminapi.Client, items []item) error 
 // return to the list and be selected a second time.
 func (x *bulkCommand) match(ctx context.Context, api *adminapi.Client, out cli.Output, kind admin.Kind) ([]item, error) {
 	query := url.Values{"name": {x.Name}, "contains": {x.Contains}, "limit": {strconv.Itoa(batchSize)}}
+	list := x.All
+	if bulkLists[x.All] == nil {
+		list = "work"
+		query.Set("state", x.All)
+	}
 
 	var items []item
 	skipped := 0
 	for {
 		var page admin.Page[item]
-		if err := api.Get(ctx, x.All, query, &page); err != nil {
+		if err := api.Get(ctx, list, query, &page); err != nil {
 			return nil, err
 		}
 

@@ -41,9 +41,9 @@ var (
 		},
 	}
 	work = table[admin.Request]{
-		[]any{"id", "queue", "tenant", "attempts", "next attempt", "last error"},
+		[]any{"id", "queue", "caller", "group", "attempts", "next attempt", "last error"},
 		func(r admin.Request) []any {
-			return []any{string(r.ID), r.Queue, r.Caller, r.Attempts, stamp(r.NextAttemptAt), r.LastError}
+			return []any{string(r.ID), r.Queue, r.Caller, r.Group, r.Attempts, stamp(r.NextAttemptAt), r.LastError}
 		},
 	}
 	sagas = table[admin.Saga]{
@@ -53,8 +53,10 @@ var (
 		},
 	}
 	conflicts = table[admin.Conflict]{
-		[]any{"id", "operation", "since", "detail"},
-		func(c admin.Conflict) []any { return []any{string(c.ID), c.Operation, stamp(c.At), c.Detail} },
+		[]any{"id", "operation", "since", "detail", "advice"},
+		func(c admin.Conflict) []any {
+			return []any{string(c.ID), c.Operation, stamp(c.At), c.Detail, c.Advice.Text}
+		},
 	}
 	deadLetters = table[admin.DeadLetter]{
 		[]any{"id", "from", "type", "attempts", "since", "reason"},
@@ -79,7 +81,7 @@ var (
 )
 
 type filter struct {
-	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' and dead letters this queue."`
+	Name     string `help:"Take only items of this operation, saga or subscription, or for 'admin work' and dead letters this queue. group/NAME takes all work of a saga or a notifier."`
 	Contains string `help:"Take only items with this text in a field such as the ID, key, input or error, ignoring case."`
 }
 
@@ -111,10 +113,12 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 	query := url.Values{"name": {f.Name}, "contains": {f.Contains}, "after": {f.After}, "limit": {strconv.Itoa(f.Limit)}}
 	switch name := parsed.Selected().Name; name {
 	case "held", "unknown", "failed":
-		return needs.list(ctx, c, out, name, query)
+		query.Set("state", name)
+		return needs.list(ctx, c, out, "work", query)
 	case "sagas":
-		query.Set("status", c.Sagas.Status)
-		return sagas.list(ctx, c, out, name, query)
+		query.Set("state", name)
+		query.Set("status", cmp.Or(c.Sagas.Status, "running"))
+		return sagas.list(ctx, c, out, "work", query)
 	case "conflicts":
 		return conflicts.list(ctx, c, out, name, query)
 	case "dead-letters":
@@ -124,14 +128,19 @@ func (f *listCommand) Run(ctx context.Context, c *Command, parsed *kong.Context,
 	}
 
 	// The remaining subcommand is "work", whose argument names the list.
-	if c.Work.Stage == "finished" {
-		return requests.list(ctx, c, out, c.Work.Stage, query)
+	switch c.Work.Stage {
+	case "all":
+		return requests.list(ctx, c, out, "work", query)
+	case "finished":
+		query.Set("state", c.Work.Stage)
+		return requests.list(ctx, c, out, "work", query)
 	}
-	return work.list(ctx, c, out, c.Work.Stage, query)
+	query.Set("state", c.Work.Stage)
+	return work.list(ctx, c, out, "work", query)
 }
 
 type workCommand struct {
-	Stage string `arg:"" optional:"" default:"retrying" enum:"scheduled,waiting,running,finished,retrying" help:"scheduled, waiting, running, finished or retrying (the default)."`
+	Stage string `arg:"" optional:"" default:"retrying" enum:"all,scheduled,waiting,running,finished,retrying" help:"all, scheduled, waiting, running, finished or retrying (the default)."`
 	listCommand
 }
 
@@ -149,11 +158,55 @@ type findCommand struct {
 
 func (f *findCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
 	query := url.Values{"key": {f.Key}, "caller": {f.Caller}, "endpoint": {f.Endpoint}, "after": {f.After}}
-	return requests.list(ctx, c, out, "find", query)
+	return requests.list(ctx, c, out, "search", query)
+}
+
+type searchCommand struct {
+	Text  string `arg:"" help:"Part of an ID, a key, a caller, an input or an error. Case is ignored."`
+	After string `help:"Search further: pass the cursor that was printed after the previous page."`
+}
+
+// searchResult is a page of the console's search. Its sections have the matches that are not work, such
+// as dead letters.
+type searchResult struct {
+	admin.Page[admin.Request]
+	Sections []struct {
+		Title string       `json:"title"`
+		Items []admin.Item `json:"items"`
+		Error string       `json:"error,omitempty"`
+	} `json:"sections,omitempty"`
+}
+
+func (s *searchCommand) Run(ctx context.Context, c *Command, out cli.Output) error {
+	return c.with(ctx, func(api *adminapi.Client) error {
+		var result searchResult
+		if err := api.Get(ctx, "search", url.Values{"contains": {s.Text}, "after": {s.After}}, &result); err != nil {
+			return err
+		}
+		if c.Format == "json" {
+			return adminapi.PrintJSON(out, result)
+		}
+
+		for _, section := range result.Sections {
+			t := cli.NewTable(out.Stdout)
+			t.Row(strings.ToLower(section.Title), "status", "time", "detail")
+			for _, item := range section.Items {
+				t.Row(item.Title, item.Status, stamp(item.At), item.Detail)
+			}
+			if err := t.Flush(); err != nil {
+				return err
+			}
+			if section.Error != "" {
+				fmt.Fprintln(out.Stderr, "this list may be incomplete:", clip.Line(section.Error))
+			}
+			fmt.Fprintln(out.Stdout)
+		}
+		return requests.print(c, out, result.Page)
+	})
 }
 
 type showCommand struct {
-	ID string `arg:"" help:"Request ID."`
+	ID string `arg:"" help:"ID of a request, of other work or of a dead letter."`
 }
 
 func (s *showCommand) Run(ctx context.Context, c *Command, out cli.Output) error {

@@ -311,9 +311,9 @@ func TestRecovery_OperatorResolvesInTheConsole(t *testing.T) {
 
 	p.want(p.order("k1"), 503)
 	p.want(p.order("k1"), 503)
-	p.want(p.do("GET", p.admin+"/admin/unknown.json", ""), 401)
+	p.want(p.do("GET", p.admin+"/admin/work.json", ""), 401)
 
-	found := p.do("GET", p.admin+"/admin/find.json?key="+s.all()[0].Key, "", "Authorization", "Bearer token-of-olga-001")
+	found := p.do("GET", p.admin+"/admin/search.json?key="+s.all()[0].Key, "", "Authorization", "Bearer token-of-olga-001")
 	id := regexp.MustCompile(`op_\w{24}`).FindString(found.body)
 	resolve := `{"kind": "resolve", "targets": ["` + id + `"], "outcome": "SUCCEEDED", "reason": "order 1 exists",
 		"reply": {"status": 201, "body": "order 1"}}`

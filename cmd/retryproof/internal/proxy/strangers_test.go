@@ -185,7 +185,7 @@ func TestConsole_ViewerOnlyReadsAndIsLogged(t *testing.T) {
 	p.want(p.retry("private"), 201)
 
 	withPassword := strings.Replace(p.admin, "//", "//:token-of-vera-001@", 1)
-	p.want(p.do("GET", withPassword+"/admin/find.json?key="+long("private"), ""), 200)
+	p.want(p.do("GET", withPassword+"/admin/search.json?key="+long("private"), ""), 200)
 	p.want(p.do("POST", withPassword+"/admin/actions.json", "{}"), 403)
 	p.want(p.do("POST", p.admin+"/admin/actions.json", "{}", "Authorization", "Bearer token-of-vera-001"), 403)
 	p.stop()

@@ -1,0 +1,244 @@
+package admin
+
+// This file phrases what happens next to a piece of work. Nothing of it is stored, so it cannot outlive
+// the facts that it rests on.
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/step"
+	"github.com/retryproof/retryproof/retrytype"
+)
+
+// Next is what happens next to a piece of work, and whether an operator has to act. Its texts are for
+// display, and may change in any release.
+type Next struct {
+	Verdict       string `json:"verdict"` // such as "No action needed." or "Check with the provider."
+	Text          string `json:"text"`
+	NeedsOperator bool   `json:"needs_operator,omitempty"`
+}
+
+func calm(sentences ...string) Next { return Next{Verdict: "No action needed.", Text: join(sentences)} }
+
+func act(verdict string, sentences ...string) Next {
+	return Next{Verdict: verdict, Text: join(sentences), NeedsOperator: true}
+}
+
+func join(sentences []string) string {
+	return strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
+}
+
+const (
+	checkProvider = "Check with the provider."
+	fixCause      = "Fix the cause of the error."
+	notByHand     = "Do not do this work by hand meanwhile."
+)
+
+// nextForEnded returns Request.Next for a record in a final state.
+func nextForEnded(r *Request, rec *engine.Record) Next {
+	switch {
+	case rec.NeedsReview && slices.Contains(r.Actions, CallAgain):
+		return act("Try again or dismiss it.", r.Reason)
+	case rec.NeedsReview:
+		return act("Settle it by hand, then dismiss it.", r.Reason)
+	case rec.State == engine.Succeeded:
+		return calm("It has succeeded.")
+	case r.Reason != "":
+		return calm(r.Reason)
+	case rec.State == engine.Failed && rec.API != engine.APIStart:
+		return calm("It has failed, and a retry of the request gets the same failure.")
+	case rec.State == engine.Failed:
+		return calm("It has failed, and the application or an operator has handled that.")
+	case rec.State == engine.Released:
+		return calm("The call had no effect, so the caller may use the key again.")
+	}
+	return calm("It was ended without a result, and will not be attempted again.")
+}
+
+// nextForUnfinished returns Request.Next for an unfinished record. The first case that applies decides.
+func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time) Next {
+	plan := a.service.Plan(rec, nextAttemptAt(r, now))
+	unknown := r.Stage == string(engine.StageUnknown)
+	mayStillCall := rec.Leased(now, 0) || !rec.Idle() && !plan.Goal.Idle()
+
+	switch {
+	case r.Unreadable:
+		return act("Deploy a release that can read it.", "The last release to attempt this work could not read it.")
+	case rec.Halted:
+		return act("Check what Commit has saved.", rec.Explain(), "Nothing happens until you attempt or resolve it.")
+	case r.ReplySaved:
+		return act(fixCause, rec.Explain(), "The service keeps trying to record it, so do not repeat the call.")
+	case rec.Waiting(now):
+		return calm("The provider has accepted the call and has not decided yet, and the service waits for it.")
+	case rec.AwaitsClient():
+		return calm(rec.Explain())
+	case !mayStillCall && rec.Idle():
+		return act(checkProvider, r.Reason, "Nothing happens until you "+choices(r)+".")
+	case !mayStillCall:
+		return act(checkProvider, r.Reason, "The service only looks the outcome up, until it is found or you "+choices(r)+".")
+	}
+
+	// From here on, the service goes on by itself.
+	var doubt, warning string
+	if !rec.Job && (unknown || rec.State == engine.Unknown) {
+		doubt = r.Reason
+	}
+	if doubt != "" || !rec.Job && r.Stage == string(scheduler.Retrying) {
+		warning = notByHand
+	}
+	coming := describeStep(r, now)
+
+	failingSince := rec.RetryingSince(now)
+	if unknown && plan.At.IsZero() && r.LastError != "" { // no settled search will end the repetitions
+		failingSince = rec.FirstCallAt
+	}
+	if !failingSince.IsZero() && now.Sub(failingSince) >= longRetryingAfter {
+		return act(fixCause, "It has been failing for "+span(now.Sub(failingSince))+".", coming, warning)
+	}
+	return calm(doubt, coming, warning)
+}
+
+// nextAttemptAt returns the earliest time of the next attempt at r.
+func nextAttemptAt(r *Request, now time.Time) time.Time {
+	if r.NextAttemptAt.After(now) {
+		return r.NextAttemptAt
+	}
+	return now
+}
+
+// choices returns what an operator can decide about an unknown outcome, to follow "until you".
+func choices(r *Request) string {
+	if slices.Contains(r.Actions, CallAgain) {
+		return "record its outcome or call again"
+	}
+	return "record its outcome"
+}
+
+// describeStep returns a sentence on what the service does next with the unfinished work r.
+func describeStep(r *Request, now time.Time) string {
+	when := "as soon as a worker is free"
+	if at := cmp.Or(r.NextStepAt, r.NextAttemptAt); at.After(now) {
+		when = "in " + span(at.Sub(now))
+	}
+
+	plainAttempt := r.NextStep == "" || r.NextStep == stepRun || r.NextStep == string(engine.StepFirstCall)
+	switch {
+	case r.Stage == string(scheduler.Running), r.Operation != "" && r.NextStep == "":
+		return "An attempt is running."
+	case !plainAttempt:
+		return sentence(fmt.Sprintf("%s, the service will %s, because %s", when, r.NextStep, r.NextStepReason))
+	case r.Stage == string(scheduler.Retrying):
+		return "The last attempt did not succeed, and the next starts " + when + "."
+	case r.Stage == string(scheduler.Scheduled):
+		return "It is scheduled, and starts " + when + "."
+	}
+	return "It starts " + when + "."
+}
+
+// nextForEntry returns Request.Next for work that is not an operation, such as a message.
+func nextForEntry(r *Request, e scheduler.Entry, now time.Time) Next {
+	coming := describeStep(r, now)
+	if len(e.History) > 1 {
+		if failing := now.Sub(e.History[0].EarliestAt()); failing >= longRetryingAfter {
+			return act(fixCause, "It has been failing for "+span(failing)+".", coming)
+		}
+	}
+	return calm(coming)
+}
+
+// nextForSaga returns Request.Next for a saga, from the steps that it has reached.
+func nextForSaga(saga *Saga) Next {
+	for _, each := range saga.Steps {
+		if each.Next.NeedsOperator {
+			return act(fmt.Sprintf("The step %q needs you.", each.Name), each.Next.Text)
+		}
+	}
+
+	switch saga.Status {
+	case step.Completed:
+		return calm("Every step has succeeded.")
+	case step.Undone:
+		return calm("A step failed or the saga was canceled, so the earlier steps were undone.")
+	case step.UndoFailed:
+		return calm("An undo had failed. An operator has settled it by hand, or is calling it again.")
+	case step.Undoing:
+		return calm("A step failed or the saga was canceled, so the earlier steps are being undone.")
+	}
+	return calm("The saga goes on with its next step by itself.")
+}
+
+// blocked replaces the promise of another attempt if the queue of r makes none.
+func (r *Request) blocked(notRunning bool) {
+	stopped := r.Operation != "" && r.NextAttemptAt.IsZero()
+	if stopped || r.Stage == string(scheduler.Running) || !r.Paused && !notRunning {
+		return
+	}
+
+	verdict, why := "Resume its queue.", "The queue is paused, so no attempt starts until an operator resumes it."
+	if !r.Paused {
+		verdict, why = "Start a worker.", "No process has run its queue for five minutes. Call Client.Run in a program that defines it."
+	}
+
+	switch {
+	case r.Unreadable, r.ReplySaved, r.Next.Verdict == checkProvider: // running the queue would not be enough
+		r.Next.Text += " " + why
+	case strings.HasSuffix(r.Next.Text, notByHand):
+		r.Next = act(verdict, why, notByHand)
+	default:
+		r.Next = act(verdict, why)
+	}
+}
+
+// Stopped reports whether the service makes no further call for the work on the page. Otherwise the
+// reason that an operator cannot request one would seem to contradict the next step.
+func (v *view) Stopped() bool {
+	r := v.Data.(Request)
+	return r.State.Final() || r.Next.Verdict == checkProvider
+}
+
+// StepToOpen returns the ID of the step that [nextForSaga] has named on the page, or "".
+func (v *view) StepToOpen() retrytype.ID {
+	if saga := v.Data.(Request).Saga; saga != nil {
+		for _, each := range saga.Steps {
+			if each.Next.NeedsOperator {
+				return each.ID
+			}
+		}
+	}
+	return ""
+}
+
+// Tone returns the color of the sentence on what happens next.
+func (*view) Tone(r Request) Tone {
+	switch {
+	case r.Next.NeedsOperator:
+		return Warning
+	case r.State == retrytype.StateSucceeded, r.SagaStatus == step.Completed:
+		return Good
+	case r.State.Final(), r.SagaStatus == step.Undone:
+		return Neutral
+	}
+	return Info
+}
+
+// span formats a duration for an operator, such as "45 s", "20 min" or "3 h".
+func span(d time.Duration) string {
+	const day = 24 * time.Hour
+
+	unit, name := time.Second, "s"
+	switch {
+	case d >= 2*day:
+		unit, name = day, "days"
+	case d >= 2*time.Hour:
+		unit, name = time.Hour, "h"
+	case d >= time.Minute:
+		unit, name = time.Minute, "min"
+	}
+	return fmt.Sprintf("%d %s", d.Round(unit)/unit, name)
+}

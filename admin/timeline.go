@@ -1,0 +1,294 @@
+package admin
+
+// This file tells what has happened to a piece of work, and where its time went.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/retryproof/retryproof/internal/control"
+	"github.com/retryproof/retryproof/internal/engine"
+	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/step"
+)
+
+// The values of Evidence.Kind that [Admin.Request] adds to the stored ones.
+const (
+	attemptKind = "attempt"
+	pauseKind   = control.Pause
+	resumeKind  = control.Resume
+)
+
+func evidenceOf(attempts []scheduler.Attempt) (entries []Evidence) {
+	for _, attempt := range attempts {
+		failed := attempt.Error != "" || attempt.End == scheduler.EndError
+		entries = append(entries, Evidence{Kind: attemptKind, Detail: attempt.Error, At: attempt.At, Failed: failed})
+	}
+	return entries
+}
+
+// noticeable is the shortest wait that the console explains.
+const noticeable = 10 * time.Second
+
+// addHistory adds the attempts at rec and the pauses of its queue to r.Evidence, and sets r.Delay.
+func (a *Admin) addHistory(ctx context.Context, r *Request, rec *engine.Record) error {
+	attempts := rec.Timeline()
+	r.Evidence = append(evidenceOf(attempts), r.Evidence...)
+
+	due, end := rec.CreatedAt, cmp.Or(r.FinishedAt, a.now())
+	if rec.StartAt.After(due) {
+		due = rec.StartAt
+	}
+	var pauses []Evidence
+	if rec.API == engine.APIStart && end.Sub(due) >= noticeable {
+		var err error
+		pauses, err = a.pausesOf(ctx, control.QueueID(operationKind, rec.Name), due, end)
+		if err != nil {
+			return err
+		}
+	}
+
+	r.Evidence = append(r.Evidence, pauses...)
+	slices.SortStableFunc(r.Evidence, func(a, b Evidence) int { return a.At.Compare(b.At) })
+	if rec.State == engine.Succeeded {
+		r.Delay = explainDelay(r, attempts, pauses)
+	}
+	return nil
+}
+
+// maxActionsRead limits the search of the audit log for a queue's pauses.
+const maxActionsRead = 2000
+
+// pausesOf returns the operators' actions that kept a queue paused between two times, oldest first.
+func (a *Admin) pausesOf(ctx context.Context, queueID string, from, to time.Time) ([]Evidence, error) {
+	var entries []Evidence
+	read := 0
+	err := a.service.ActionsBefore(ctx, to, func(row *control.Action) bool {
+		read++
+		steers := row.Kind == control.Pause || row.Kind == control.Resume
+		if !steers || row.Name != queueID || row.Status != control.Done {
+			return read < maxActionsRead
+		}
+
+		// The last action before the period decides how it began.
+		earlier := row.CreatedAt.Before(from)
+		if !earlier || row.Kind == control.Pause {
+			entries = append(entries, Evidence{Kind: row.Kind, Actor: row.Actor, Detail: row.Reason, At: row.CreatedAt})
+		}
+		return !earlier && read < maxActionsRead
+	})
+	slices.Reverse(entries)
+	return entries, err
+}
+
+// pausedFor returns how long a queue was paused between two times.
+func pausedFor(pauses []Evidence, from, to time.Time) (total time.Duration) {
+	for i, entry := range pauses {
+		start, end := entry.At, to
+		if start.Before(from) {
+			start = from
+		}
+		if i+1 < len(pauses) && pauses[i+1].At.Before(to) {
+			end = pauses[i+1].At
+		}
+		if entry.Kind == pauseKind && end.After(start) {
+			total += end.Sub(start)
+		}
+	}
+	return total
+}
+
+// explainDelay returns Request.Delay for work that has succeeded. It divides the time from creation to
+// success at the scheduled time, the first attempt and the last attempt.
+func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) string {
+	total := r.FinishedAt.Sub(r.CreatedAt)
+	if total < noticeable {
+		return ""
+	}
+
+	first := cmp.Or(r.FirstCallAt, r.CreatedAt)
+	if len(attempts) > 0 && attempts[0].EarliestAt().Before(first) {
+		first = attempts[0].EarliestAt()
+	}
+	due := r.CreatedAt
+	if r.ScheduledAt.After(due) {
+		due = earliest(r.ScheduledAt, first) // an operator may have run it early
+	}
+
+	// Without a timeline, the first attempt was the last. If the last one failed, a report or an operator
+	// has ended the work.
+	last, failures := first, 0
+	for _, attempt := range attempts {
+		last = attempt.At
+		if attempt.End == scheduler.EndError {
+			last = r.FinishedAt
+			failures++
+		}
+	}
+
+	var causes []string
+	add := func(d time.Duration, format string) {
+		if d >= max(noticeable/2, total/20) {
+			causes = append(causes, fmt.Sprintf(format, span(d)))
+		}
+	}
+	pausedBefore, pausedBetween := pausedFor(pauses, due, first), pausedFor(pauses, first, last)
+	add(due.Sub(r.CreatedAt), "the application had scheduled it for %s later")
+	add(pausedBefore+pausedBetween, "its queue was paused for %s")
+	add(first.Sub(due)-pausedBefore, "it waited %s for a worker (a backlog, a limit on its queue, or no process running)")
+	add(last.Sub(first)-pausedBetween, retriesOf(r, attempts, failures))
+	add(r.FinishedAt.Sub(last), "its last attempt ran for %s")
+	if len(causes) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("It succeeded after %s, because %s.", span(total), strings.Join(causes, ", and "))
+}
+
+// retriesOf returns the format for the time that went into unsuccessful attempts.
+func retriesOf(r *Request, attempts []scheduler.Attempt, failures int) string {
+	switch {
+	case failures == 0:
+		return "it needed further attempts over %s"
+	case !attempts[0].FirstAt.IsZero():
+		return fmt.Sprintf("at least %d attempts %s over %%s", failures, failedVerb(r))
+	case failures == 1:
+		return fmt.Sprintf("an attempt %s, which cost %%s", failedVerb(r))
+	}
+	return fmt.Sprintf("%d attempts %s over %%s", failures, failedVerb(r))
+}
+
+// failedVerb describes an attempt that has ended with an error. An operation's call has not failed just
+// because of that, since it may have taken effect.
+func failedVerb(r *Request) string {
+	if r.Operation != "" && !r.Job {
+		return "got no result"
+	}
+	return "failed"
+}
+
+// A milestone is one line of the timeline on a work's page.
+type milestone struct {
+	Title, Detail, Error string
+	At                   time.Time
+	Tone                 Tone
+	Future               bool
+}
+
+// Timeline returns what has happened to r, oldest first, followed by its next attempt if one is planned.
+func (v *view) Timeline(r Request) []milestone {
+	var all []milestone
+	if !r.CreatedAt.IsZero() {
+		all = append(all, milestone{Title: "Created", At: r.CreatedAt})
+	}
+	if r.ScheduledAt.After(r.CreatedAt) && r.ScheduledAt.Before(cmp.Or(r.FinishedAt, v.shownAt)) {
+		detail := "The application had scheduled it for this time."
+		all = append(all, milestone{Title: "Became due", Detail: detail, At: r.ScheduledAt})
+	}
+
+	// This order decides among entries with the same time.
+	add := func(kinds ...string) {
+		for _, e := range r.Evidence {
+			if slices.Contains(kinds, e.Kind) {
+				all = append(all, milestoneOf(e))
+			}
+		}
+	}
+	add(pauseKind, resumeKind, "action")
+	all = append(all, attemptsOf(r)...)
+	add("alert", "resolution", "conflict")
+	if !r.FinishedAt.IsZero() {
+		all = append(all, endOf(r))
+	}
+	slices.SortStableFunc(all, func(a, b milestone) int { return a.At.Compare(b.At) })
+
+	planned := r.SagaStatus == "" && !r.Paused && r.Stage != string(scheduler.Running)
+	if planned && r.NextAttemptAt.After(v.shownAt) {
+		all = append(all, milestone{Title: "Next attempt", At: r.NextAttemptAt, Future: true})
+	}
+	return all
+}
+
+// LacksErrors reports whether the timeline of r has a failed attempt whose error was deleted.
+func (*view) LacksErrors(r Request) bool {
+	return slices.ContainsFunc(r.Evidence, func(e Evidence) bool { return e.Failed && e.Detail == "" })
+}
+
+func attemptsOf(r Request) (all []milestone) {
+	attempts := slices.DeleteFunc(slices.Clone(r.Evidence), func(e Evidence) bool { return e.Kind != attemptKind })
+	if len(attempts) == 0 && !r.FirstCallAt.IsZero() {
+		attempts = []Evidence{{At: r.FirstCallAt}} // a single attempt has no entry
+	}
+
+	// Only the latest attempts are kept, and an operator's call resets the count.
+	number := max(0, r.Attempts-len(attempts))
+	if len(attempts) < scheduler.MaxHistory {
+		number = 0
+	}
+	for i, e := range attempts {
+		number++
+		m := milestone{Title: fmt.Sprint("Attempt ", number), At: e.At, Error: e.Detail, Tone: Info}
+		switch {
+		case e.Failed:
+			m.Title, m.Tone = m.Title+" "+failedVerb(&r), Bad
+		case i < len(attempts)-1:
+			m.Detail = "It recorded no result, as when its process stops."
+		default:
+			m.Title += " started"
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+func milestoneOf(e Evidence) milestone {
+	m := milestone{Detail: e.Detail, At: e.At}
+	switch e.Kind {
+	case pauseKind:
+		m.Title, m.Tone = "Queue paused by "+e.Actor, Warning
+	case resumeKind:
+		m.Title = "Queue resumed by " + e.Actor
+	case "alert":
+		m.Title, m.Tone = "Operators alerted", Warning
+	case "conflict":
+		m.Title, m.Tone = "Conflict reported by "+e.Actor, Bad
+	case "resolution":
+		m.Title = "Outcome decided by " + e.Actor
+	default:
+		m.Title = "Action by " + e.Actor
+	}
+	return m
+}
+
+func endOf(r Request) milestone {
+	m := milestone{Title: label(statusOf(r)), At: r.FinishedAt, Error: r.LastError}
+	switch {
+	case r.State == engine.Succeeded, r.SagaStatus == step.Completed:
+		m.Tone = Good
+	case r.State == engine.Failed, r.SagaStatus == step.UndoFailed, r.DeadLetter != nil:
+		m.Tone = Bad
+	}
+	return m
+}
+
+// statusOf returns the one word for where r stands.
+func statusOf(r Request) string {
+	switch {
+	case r.SagaStatus != "":
+		return r.SagaStatus
+	case r.Owed:
+		return "owed"
+	case r.Stage == "" || r.Stage == string(engine.StageFinished):
+		return string(r.State)
+	}
+	return r.Stage
+}
+
+// label turns a stored value, such as "UNDO_FAILED" or "call-again", into words.
+func label(value any) string {
+	words := strings.NewReplacer("_", " ", "-", " ").Replace(strings.ToLower(fmt.Sprint(value)))
+	return strings.TrimSuffix(sentence(words), ".")
+}
