@@ -44,7 +44,7 @@ func (a *Admin) checkNoLossSince(ctx context.Context, shownAt time.Time) error {
 	}
 	if loss.RestoredAt().After(shownAt) {
 		return invalid("the database has failed over since this page was shown; " +
-			"nothing was changed, so reload the page and check the latest failover")
+			"nothing was changed, so check the latest failover before you submit this again")
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (a *Admin) checkNoCallSince(ctx context.Context, targets []string, shownAt 
 		}
 		if rec.CallingUntil.After(shownAt) || rec.DoubtUntil.After(shownAt) {
 			return invalid("%s has had a call that may have taken effect since this page was shown; "+
-				"nothing was changed, so reload the page and check the provider again", id)
+				"nothing was changed, so check the provider once more before you submit this again", id)
 		}
 	}
 	return nil

@@ -106,13 +106,22 @@ func checkParameters(page string, q url.Values) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(q)) {
 		if !slices.Contains(accepted, name) {
-			return invalid("this page has no parameter %.50q; it accepts %q", name, accepted)
+			return invalid("this page has no parameter %.50q; it accepts %s", name, cmp.Or(listOf(accepted), "none"))
 		}
 		if len(q[name]) > 1 {
 			return invalid("the parameter %q is given more than once", name)
 		}
 	}
 	return nil
+}
+
+// listOf joins names for an error message.
+func listOf[T ~string](names []T) string {
+	var texts []string
+	for _, name := range names {
+		texts = append(texts, string(name))
+	}
+	return strings.Join(texts, ", ")
 }
 
 // checkName returns an error unless the page's list can have items of that name. A typo would otherwise
@@ -140,7 +149,7 @@ func (v *view) checkName(ctx context.Context, name string) error {
 	suggested = slices.Compact(suggested)
 	message := "nothing in this list can have the name " + strconv.Quote(shorten(name, maxSummaryField))
 	if len(suggested) > 0 {
-		message += "; choose one of " + shorten(strings.Join(suggested, ", "), 500)
+		message += "; choose one of " + shorten(listOf(suggested), 500)
 	}
 	return &FieldError{Field: "name", Message: message}
 }

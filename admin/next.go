@@ -170,6 +170,12 @@ func nextForSaga(saga *Saga) Next {
 	case step.Undoing:
 		return calm("A step failed or the saga was canceled, so the earlier steps are being undone.")
 	}
+
+	for _, each := range saga.Steps {
+		if each.State != "" && !each.State.Final() {
+			return calm(fmt.Sprintf("The saga is at the step %q.", each.Name), each.Next.Text)
+		}
+	}
 	return calm("The saga goes on with its next step by itself.")
 }
 

@@ -115,6 +115,15 @@ func TestRequest_ExplainsWhyWorkWasLate(t *testing.T) {
 	}
 }
 
+func TestRequest_DoesNotTakeDoubtForASlowAttempt(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+	s.clock.Advance(3 * time.Hour)
+	s.submit(s.Admin, resolution("SUCCEEDED", `{"id": "ch_1"}`, id), admin.Done)
+	equal(t, "delay", s.request(id).Delay, "It succeeded after 3 h, because its outcome was not known for 3 h.")
+}
+
 func TestNext_NeedsAnOperatorOnlyIfTheServiceHasStopped(t *testing.T) {
 	t.Parallel()
 	s, ids := oneOfEach(t)
@@ -233,6 +242,8 @@ func TestSaga_IsOneQueue(t *testing.T) {
 
 	must(s.Submit(t.Context(), command(admin.Pause, "group/checkout")))
 	equal(t, "every step is paused", s.shows("queues", ">Paused<"), true)
+	running := must(s.Sagas(t.Context(), "running", admin.Filter{})).Items[0]
+	equal(t, "the paused saga needs an operator", s.request(string(running.ID)).Next.NeedsOperator, true)
 }
 
 func TestDeadLetter_IsFoundByTheIDInTheLog(t *testing.T) {

@@ -48,7 +48,7 @@ func (v *view) deny(w http.ResponseWriter, err error) {
 	r := v.request
 	forbiddenForm := r.Method == http.MethodPost && !v.api && retrytype.CodeOf(err) == retrytype.CodeForbidden
 	if forbiddenForm && v.origins.Check(r) == nil {
-		if actor, readErr := v.authorizeAs(http.MethodGet, v.Page); readErr == nil {
+		if actor, readErr := v.authorizeAs(http.MethodGet, v.Page, v.Query); readErr == nil {
 			v.Actor = actor
 			v.reject(w, err)
 			return
@@ -66,11 +66,11 @@ func (v *view) deny(w http.ResponseWriter, err error) {
 }
 
 // authorizeAs calls Config.Authorize as if the same operator had requested another page.
-func (v *view) authorizeAs(method, page string) (string, error) {
+func (v *view) authorizeAs(method, page string, query url.Values) (string, error) {
 	r := v.request.Clone(v.request.Context())
 	folder, _ := path.Split(r.URL.Path)
 	r.Method, r.Body = method, http.NoBody
-	r.URL.Path, r.URL.RawPath = folder+page, ""
+	r.URL.Path, r.URL.RawPath, r.URL.RawQuery = folder+page, "", query.Encode()
 
 	actor, err := v.config.Authorize(r)
 	if err == nil && actor == "" {
@@ -85,7 +85,7 @@ func (v *view) May(page string) bool {
 		v.permitted = map[string]bool{}
 	}
 	if _, known := v.permitted[page]; !known {
-		_, err := v.authorizeAs(http.MethodPost, page)
+		_, err := v.authorizeAs(http.MethodPost, page, v.Query)
 		v.permitted[page] = err == nil
 	}
 	return v.permitted[page]
@@ -146,7 +146,7 @@ func (v *view) returnToForm() bool {
 
 	if page, query, ok := v.origin(); ok && v.Page == "actions" {
 		// The application may keep some pages from some operators.
-		if _, err := v.authorizeAs(http.MethodGet, page); err != nil {
+		if _, err := v.authorizeAs(http.MethodGet, page, query); err != nil {
 			return false
 		}
 		v.Page, v.Query = page, query

@@ -190,9 +190,14 @@ func (a *Admin) addSaga(ctx context.Context, r *Request, rec *engine.Record) err
 		if err != nil || record == nil {
 			return "", err
 		}
-		records[name] = a.requestOfOperation(record)
 		r.Saga.CancelRequested = r.Saga.CancelRequested || record.CancelRequested
-		return record.State, nil
+
+		reached := a.requestOfOperation(record)
+		if rec.SagaStatus != "" && !record.State.Final() { // the saga waits while this step's queue is stopped
+			err = a.addQueue(ctx, &reached)
+		}
+		records[name] = reached
+		return record.State, err
 	})
 	if err != nil {
 		return err

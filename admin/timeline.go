@@ -119,13 +119,17 @@ func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) s
 		due = earliest(r.ScheduledAt, first) // an operator may have run it early
 	}
 
-	// Without a timeline, the first attempt was the last. If the last one failed, a report or an operator
-	// has ended the work.
-	last, failures := first, 0
+	// The rest of the time belongs to the last attempt, which is the first if there is no timeline. But if
+	// the outcome was ever in doubt, it belongs to the first call that may have taken effect.
+	last, rest := first, "its last attempt ran for %s"
+	if slices.ContainsFunc(r.Evidence, func(e Evidence) bool { return e.Kind == engine.EvidenceResolution }) {
+		last, rest = cmp.Or(r.FirstCallAt, first), "its outcome was not known for %s"
+	} else if len(attempts) > 0 {
+		last = attempts[len(attempts)-1].At
+	}
+	failures := 0
 	for _, attempt := range attempts {
-		last = attempt.At
-		if attempt.End == scheduler.EndError {
-			last = r.FinishedAt
+		if attempt.End == scheduler.EndError && attempt.At.Before(last) {
 			failures++
 		}
 	}
@@ -141,7 +145,7 @@ func explainDelay(r *Request, attempts []scheduler.Attempt, pauses []Evidence) s
 	add(pausedBefore+pausedBetween, "its queue was paused for %s")
 	add(first.Sub(due)-pausedBefore, "it waited %s for a worker (a backlog, a limit on its queue, or no process running)")
 	add(last.Sub(first)-pausedBetween, retriesOf(r, attempts, failures))
-	add(r.FinishedAt.Sub(last), "its last attempt ran for %s")
+	add(r.FinishedAt.Sub(last), rest)
 	if len(causes) == 0 {
 		return ""
 	}
@@ -197,12 +201,13 @@ func (v *view) Timeline(r Request) []milestone {
 			}
 		}
 	}
-	add(pauseKind, resumeKind, "action")
+	add(pauseKind, resumeKind, engine.EvidenceAction)
 	all = append(all, attemptsOf(r)...)
-	add("alert", "resolution", "conflict")
+	add(engine.EvidenceAlert, engine.EvidenceResolution)
 	if !r.FinishedAt.IsZero() {
 		all = append(all, endOf(r))
 	}
+	add(engine.EvidenceConflict)
 	slices.SortStableFunc(all, func(a, b milestone) int { return a.At.Compare(b.At) })
 
 	planned := r.SagaStatus == "" && !r.Paused && r.Stage != string(scheduler.Running)
@@ -219,8 +224,12 @@ func (*view) LacksErrors(r Request) bool {
 
 func attemptsOf(r Request) (all []milestone) {
 	attempts := slices.DeleteFunc(slices.Clone(r.Evidence), func(e Evidence) bool { return e.Kind != attemptKind })
-	if len(attempts) == 0 && !r.FirstCallAt.IsZero() {
-		attempts = []Evidence{{At: r.FirstCallAt}} // a single attempt has no entry
+
+	// A single attempt has no entry. FirstCallAt is also set, to CreatedAt, for work that has expired
+	// without a call.
+	called := r.State == engine.Succeeded || r.State == engine.Pending || r.FirstCallAt.After(r.CreatedAt)
+	if len(attempts) == 0 && called && !r.FirstCallAt.IsZero() {
+		attempts = []Evidence{{At: r.FirstCallAt}}
 	}
 
 	// Only the latest attempts are kept, and an operator's call resets the count.
@@ -251,11 +260,11 @@ func milestoneOf(e Evidence) milestone {
 		m.Title, m.Tone = "Queue paused by "+e.Actor, Warning
 	case resumeKind:
 		m.Title = "Queue resumed by " + e.Actor
-	case "alert":
+	case engine.EvidenceAlert:
 		m.Title, m.Tone = "Operators alerted", Warning
-	case "conflict":
+	case engine.EvidenceConflict:
 		m.Title, m.Tone = "Conflict reported by "+e.Actor, Bad
-	case "resolution":
+	case engine.EvidenceResolution:
 		m.Title = "Outcome decided by " + e.Actor
 	default:
 		m.Title = "Action by " + e.Actor

@@ -118,7 +118,7 @@ func (a *Admin) Work(ctx context.Context, stage string, f Filter) (Page[Request]
 	if i := slices.Index(stages, scheduler.State(stage)); i >= 0 {
 		stages = stages[i : i+1]
 	} else if stage != "" {
-		return Page[Request]{}, invalid("the state of work must be empty or one of %q", listedStages)
+		return Page[Request]{}, invalid("there is no state %.50q; choose one of %s", stage, listOf(listedStages))
 	}
 
 	f, err := a.withStoredName(ctx, operationKind, f)

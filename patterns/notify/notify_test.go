@@ -208,7 +208,7 @@ func TestRun_PermanentErrorWaitsForAnOperator(t *testing.T) {
 		w.wantAccepted(p)
 
 		console := admin.New(w.client)
-		failed, err := console.Work(w.Context(), "failed", admin.Filter{})
+		failed, err := console.Work(w.Context(), "failed", admin.Filter{Name: "group/push"})
 		w.must(err)
 		if len(failed.Items) != 1 {
 			w.Fatalf("got %d failures, want 1", len(failed.Items))
