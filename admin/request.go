@@ -258,9 +258,6 @@ func (a *Admin) Request(ctx context.Context, id retrytype.ID) (Request, error) {
 			return Request{}, err
 		}
 	}
-	if r.Delay != "" {
-		r.Next = calm(r.Delay)
-	}
 	if !rec.State.Final() {
 		if err := a.addQueue(ctx, &r); err != nil {
 			return Request{}, err

@@ -139,7 +139,7 @@ func TestAdmin_NeedsOnlyTheStore(t *testing.T) {
 			u.admin(0, id, "search tea")
 			u.admin(0, "Dead letter", "search "+letter)
 			u.admin(0, id, "work all")
-			u.admin(1, "operation/pay", "unknown --name pya")
+			u.admin(2, "operation/pay", "unknown --name pya")
 			u.admin(2, "reply", "resolve --state SUCCEEDED "+id+audit)
 			u.admin(1, "failed", "dismiss "+id+audit)
 			u.admin(1, "queued", `resolve --state SUCCEEDED --reply "ch_1" --wait 1ms `+id+audit)

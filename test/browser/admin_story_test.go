@@ -205,12 +205,12 @@ func TestAdmin_TellsTheStoryOfEachKindOfWork(t *testing.T) {
 		p.await(fmt.Sprintf(`location.search === %q && document.querySelector('a.open')`, "?contains="+url.QueryEscape(story.search)))
 		p.do(chromedp.SendKeys(chromedp.CSS("a.open"), kb.Enter))
 		p.inspect("request")
-		if got := p.text("next"); !strings.Contains(got, story.want) {
+		if got := p.text("main"); !strings.Contains(got, story.want) {
 			t.Errorf("%s: got %q, want %q", story.search, got, story.want)
 		}
 		p.screenshot("story-" + story.search)
 		if story.search == "maria@" {
-			p.docsScreenshot("admin-work", 1280, 760, chromedp.CaptureScreenshot())
+			p.docsScreenshot("admin-work", 1280, 720, chromedp.CaptureScreenshot())
 		}
 	}
 
