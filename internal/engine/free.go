@@ -33,6 +33,7 @@ func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (sto
 		return out, err
 	}
 
+	// Other attempts have withdrawn their calls meanwhile, so the key can be freed after all.
 	freed, err := e.release(ctx, a)
 	if err != nil {
 		return stored{}, perhapsRecorded(err)
