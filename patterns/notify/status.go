@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/extend"
@@ -34,6 +35,9 @@ const (
 type Status struct {
 	State  State
 	Reason string // why it was rejected, or why its outcome is unknown
+
+	// UpdatedAt is when the notification or one of its sends last changed, such as when it was sent.
+	UpdatedAt time.Time
 
 	// Sends has an element for each device and direct channel. It may be empty if the only channel is direct.
 	Sends []Send
@@ -125,6 +129,9 @@ func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 			continue
 		}
 
+		if part.UpdatedAt.After(status.UpdatedAt) {
+			status.UpdatedAt = part.UpdatedAt
+		}
 		status.Sends = append(status.Sends, Send{
 			Provider:  to.Provider,
 			Device:    cmp.Or(to.Device, to.Provider),
@@ -144,19 +151,20 @@ func (r Reader) Get(ctx context.Context, k Key) (*Status, error) {
 // the operation does not exist.
 func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outcome, error) {
 	record, err := extend.Record(ctx, r.client, r.idOf(scope))
+	at := record.UpdatedAt
 	switch {
 	case retrytype.CodeOf(err) == retrytype.CodeNotFound:
 		return nil, outcome{}, nil
 	case err != nil:
 		return nil, outcome{}, err
 	case !record.State.Final():
-		return &Status{State: Pending, Reason: record.Reason}, outcome{}, nil
+		return &Status{State: Pending, Reason: record.Reason, UpdatedAt: at}, outcome{}, nil
 	case record.Failure != nil && record.Failure.Code == codeRejected:
-		return &Status{State: Rejected, Reason: record.Failure.Message}, outcome{}, nil
+		return &Status{State: Rejected, Reason: record.Failure.Message, UpdatedAt: at}, outcome{}, nil
 	case record.State != retrytype.StateSucceeded:
-		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it"}, outcome{}, nil
+		return &Status{State: Rejected, Reason: "it has expired, or an operator has ended it", UpdatedAt: at}, outcome{}, nil
 	case record.Result == "": // the result has expired or was erased
-		return &Status{State: Sent}, outcome{}, nil
+		return &Status{State: Sent, UpdatedAt: at}, outcome{}, nil
 	}
 
 	out, err := codec.Decode[outcome]([]byte(record.Result))
@@ -164,7 +172,7 @@ func (r Reader) read(ctx context.Context, scope retrytype.Scope) (*Status, outco
 		return nil, outcome{}, fmt.Errorf("notify: result of %s: %w", record.ID, err)
 	}
 	if out.Rejected != "" {
-		return &Status{State: Rejected, Reason: out.Rejected}, out, nil
+		return &Status{State: Rejected, Reason: out.Rejected, UpdatedAt: at}, out, nil
 	}
-	return &Status{State: Sent}, out, nil
+	return &Status{State: Sent, UpdatedAt: at}, out, nil
 }
