@@ -39,7 +39,7 @@ type PSP interface {
 	// RetrieveRefund returns the current state of a refund, given the processor's ID.
 	RetrieveRefund(ctx context.Context, id string) (psp.Refund, error)
 	// FindRefunds returns the charge's refunds that were created with the given
-	// [psp.RefundRequest].Reference.
+	// [psp.RefundRequest].Reference. An empty reference selects those made in the processor's dashboard.
 	FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error)
 	// Webhook verifies a webhook's signature and age, and parses it. It must not retain payload.
 	Webhook(payload []byte, header http.Header, now time.Time) (psp.WebhookEvent, error)

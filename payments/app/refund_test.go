@@ -283,7 +283,9 @@ func TestRefund_FailureReleasesReservation(t *testing.T) {
 		state  retrytype.State
 		code   string
 	}{
-		{"rejected", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retrytype.StateFailed, "rejected"},
+		{"disputed", fault(pspemulator.Fault{Do: pspemulator.Decline}), 402, retrytype.StateFailed, "charge_disputed"},
+		{"already refunded", fault(pspemulator.Fault{Do: pspemulator.Decline, DeclineCode: "charge_already_refunded"}),
+			402, retrytype.StateFailed, "charge_already_refunded"},
 		{"permanent", returns(retrytype.Reject(retrytype.CodePermanent, "no", nil)), 402, retrytype.StateFailed, "rejected"},
 		{"invalid", returns(retrytype.Reject(retrytype.CodeInvalid, "no", nil)), 402, retrytype.StateFailed, "rejected"},
 		{"429", fault(pspemulator.Fault{Do: pspemulator.RateLimited}), 503, "", ""},

@@ -58,11 +58,18 @@ func (c *Client) Refund(ctx context.Context, r psp.RefundRequest) (psp.Refund, e
 }
 
 // classifyRefund maps the error from a refund request to an outcome and code. A refund that the
-// charge's state rules out gets CodePermanent.
+// charge's state rules out gets CodePermanent. A rejection wraps Stripe's code as a [psp.Rejection].
 func classifyRefund(ctx context.Context, err error) *retrytype.Error {
 	out := classify(ctx, err)
-	if e, ok := errors.AsType[*stripesdk.Error](err); ok && out.Code == retrytype.CodeInvalid &&
-		(slices.Contains(permanentRefundCodes, e.Code) || e.Param == "amount") {
+	e, ok := errors.AsType[*stripesdk.Error](err)
+	if !ok || out.Code != retrytype.CodeInvalid {
+		return out
+	}
+
+	if e.Code != "" {
+		out.Err = psp.Rejection(e.Code)
+	}
+	if slices.Contains(permanentRefundCodes, e.Code) || e.Param == "amount" {
 		out.Code, out.Hint = retrytype.CodePermanent, "an earlier attempt may have created the refund: look it up by reference"
 	}
 	return out
@@ -84,13 +91,11 @@ func (c *Client) RetrieveRefund(ctx context.Context, id string) (psp.Refund, err
 // FindRefunds returns the charge's refunds that have the given reference, newest first. Refunds
 // are not searchable, so it lists them and compares metadata. Stripe documents read-after-write
 // consistency for lists, but an empty result proves nothing while a request may be in flight.
+// An empty reference selects the refunds that have none, such as those made in Stripe's dashboard.
 //
 // Errors have the outcome Unknown, with [retrytype.CodeNotFound] if the charge does not exist.
 func (c *Client) FindRefunds(ctx context.Context, reference, chargeID string) ([]psp.Refund, error) {
-	if err := cmp.Or(
-		checkLookup(ctx, chargeID, "charge ID is required"),
-		checkLookup(ctx, reference, "a refund reference is required to search for refunds"),
-	); err != nil {
+	if err := checkLookup(ctx, chargeID, "charge ID is required"); err != nil {
 		return nil, err
 	}
 

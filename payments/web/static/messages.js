@@ -69,7 +69,7 @@ function describeRefund({ outcome, body, replayed, reason, code, status }) {
     case 'done': return replayed
       ? `The server already refunded ${money} and replayed its response, so nothing was refunded twice.`
       : `Refunded ${money}, once.`;
-    case 'declined': return 'The card processor declined the refund.';
+    case 'declined': return `The card processor declined the refund${body?.failure_code ? ` (${body.failure_code})` : ''}.`;
     case 'void': case 'rejected': return `The server rejected the refund (${why({ body, code, status })}).`;
   }
   if (reason === 'not-sent' || reason === 'offline') return 'Offline: the refund was not sent. Go online and tap Refund again.';
