@@ -248,7 +248,7 @@ func (s *System) Book(ctx context.Context, m Movement, source string) (int, erro
 	booked, err := s.book(ctx, m, source)
 	if errors.Is(err, ErrNotAdjustable) {
 		detail := fmt.Sprintf("dispute or refund %s of charge %s does not match this payment's "+
-			"successful charge, or the amounts recorded for it; check it at the processor",
+			"successful charge, or the amounts recorded for it",
 			m.Adjustments[0].Ref, m.chargeID)
 		if _, err := admin.New(s.client).RecordConflict(ctx, m.PaymentID, source, detail); err != nil {
 			return booked, err

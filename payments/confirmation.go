@@ -29,11 +29,11 @@ type shownPayment struct {
 
 func shownAs(p Payment) shownPayment { return shownPayment{p.ID, p.Refunded, p.Refundable()} }
 
-// Snapshot returns the value of [Transfer.Shown] for a confirmation that shows p and others, the result
-// of [Reader.OtherPayments]. An example is "pay_a:1000:2000,pay_b:0:3000".
-func Snapshot(p Payment, others []Payment) string {
+// Snapshot returns the value of [Transfer.Shown] for a confirmation that shows s. An example is
+// "pay_a:1000:2000,pay_b:0:3000".
+func (s Standing) Snapshot() string {
 	var items []string
-	for _, payment := range append([]Payment{p}, others...) {
+	for _, payment := range append([]Payment{s.Payment}, s.others...) {
 		shown := shownAs(payment)
 		items = append(items, fmt.Sprintf("%s:%d:%d", shown.id, shown.refunded, shown.refundable))
 	}
@@ -43,7 +43,7 @@ func Snapshot(p Payment, others []Payment) string {
 var errBadSnapshot = errs.Invalid("the amounts that the confirmation showed are malformed; " +
 	"start from the payment's page")
 
-// parseSnapshot reads the result of [Snapshot].
+// parseSnapshot reads the result of [Standing.Snapshot].
 func parseSnapshot(text string) (snapshot, error) {
 	var shown snapshot
 	for item := range strings.SplitSeq(text, ",") {
@@ -68,31 +68,37 @@ func (s snapshot) has(id retrytype.ID) bool {
 	return slices.ContainsFunc(s, func(p shownPayment) bool { return p.id == id })
 }
 
-// OtherPayments returns the other successful payments of p's order that have an amount left to refund.
-func (r Reader) OtherPayments(ctx context.Context, p Payment) ([]Payment, error) {
-	row, err := liveOrders.Find(ctx, r.db, store.S(p.orderKey()))
+// BookExternalRefunds records the refunds that were made at the processor for the payments of p's order,
+// if it is paid several times. Call it before refunding one of them. If the merchant has just refunded
+// the payment to keep, and that webhook is late, the order would otherwise end up unpaid.
+func (s *System) BookExternalRefunds(ctx context.Context, p Payment, source string) error {
+	standing, err := s.reader.Standings().Of(ctx, p)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	holders, err := holdersOf(row)
-	if err != nil {
-		return nil, err
+	if len(standing.others) == 0 {
+		return nil
 	}
 
-	var others []Payment
-	for _, holder := range holders {
-		if holder.Payment == p.ID {
-			continue
-		}
-		other, err := PaymentsTable.Find(ctx, r.db, store.S(holder.Payment))
+	for _, payment := range append([]Payment{p}, standing.others...) {
+		refunds, err := s.deps.PSP.FindRefunds(ctx, "", payment.ChargeID)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if other != nil && other.Refundable() > 0 {
-			others = append(others, *other)
+		for _, refund := range refunds {
+			m, err := s.RefundMovement(ctx, refund)
+			if err != nil {
+				return err
+			}
+			if m.PaymentID == "" || len(m.Adjustments) == 0 {
+				continue
+			}
+			if _, err := s.Book(ctx, m, source); err != nil {
+				return err
+			}
 		}
 	}
-	return others, nil
+	return nil
 }
 
 // recheckConfirmation rejects the new refund t if it was confirmed with amounts that have changed.
@@ -119,8 +125,8 @@ func (s *System) recheckConfirmation(ctx context.Context, tx *store.Tx, t Transf
 	return &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
-		Message: "the order has changed since the confirmation was shown: " + strings.Join(changes, "; "),
-		Hint:    "check on the payment's page whether the refund is still needed",
+		Message: "the order has changed since it was shown: " + strings.Join(changes, "; "),
+		Hint:    "check whether the refund is still needed",
 	}
 }
 

@@ -55,8 +55,8 @@ func (o *Operation) Correct(ctx context.Context, id retrytype.ID, listed Outcome
 	}
 
 	// The conflict comes first, so that a crash cannot leave a correction unreported.
-	detail := fmt.Sprintf("the %s was recorded as %s (%s), and is being corrected from the processor's %s; "+
-		"check the order with the merchant", o.Kind, before.State, cmp.Or(before.Ref, "no reference"), actual.Ref)
+	detail := fmt.Sprintf("the %s was recorded as %s (%s), and is being corrected from the processor's %s",
+		o.Kind, before.State, cmp.Or(before.Ref, "no reference"), actual.Ref)
 	if _, err := admin.New(o.s.client).RecordConflict(ctx, id, actor, detail); err != nil {
 		return false, err
 	}

@@ -3,6 +3,7 @@ package payments
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/internal/conv"
@@ -13,6 +14,11 @@ import (
 // An order can be paid twice despite [liveOrder], as when the database loses the first payment or the
 // bank returns its refund. The money has moved by then, so the second payment becomes a conflict.
 
+const duplicateOrderDetail = "order paid more than once: "
+
+// IsDuplicateOrder reports whether the detail of a conflict is about an order that was paid twice.
+func IsDuplicateOrder(detail string) bool { return strings.HasPrefix(detail, duplicateOrderDetail) }
+
 // isUnpaid reports whether the payment has ended without a charge.
 func (p Payment) isUnpaid() bool {
 	return p.State == retrytype.StateFailed || p.State == retrytype.StateVoid
@@ -20,8 +26,7 @@ func (p Payment) isUnpaid() bool {
 
 // flagDuplicateOrder flags the payment id for an operator to review, because its order was already paid
 // by another payment, whose ID is first. It does nothing if first is empty. It also does nothing if
-// either payment has ended without a charge, because the operator would then refund the order's only
-// charge.
+// either payment has ended without a charge.
 func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID) error {
 	if first == "" {
 		return nil
@@ -41,13 +46,12 @@ func (s *System) flagDuplicateOrder(ctx context.Context, id, first retrytype.ID)
 		return nil
 	}
 
-	// Each duplicate names itself. Given a choice, an operator could pick the first payment for all of
-	// an order's conflicts, and refund only one of several duplicates.
-	detail := fmt.Sprintf("refund this payment, %s, because its order was already paid by %s", id, first)
+	// The detail is stored, so it has only facts. What to refund follows from the payment's [Standing].
+	detail := duplicateOrderDetail + "it was first paid by " + string(first)
 	if duplicate != nil {
 		amount := s.deps.Currencies.Format(duplicate.Amount, duplicate.Currency)
-		detail = fmt.Sprintf("refund this payment, %s (%s), because order %q was already paid by %s",
-			id, amount, conv.Printable(duplicate.OrderID), first)
+		detail = duplicateOrderDetail + fmt.Sprintf("this payment of %s for order %q followed %s",
+			amount, conv.Printable(duplicate.OrderID), first)
 	}
 	isNew, err := admin.New(s.client).RecordConflict(ctx, id, "ledger", detail)
 	if isNew {

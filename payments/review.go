@@ -133,8 +133,7 @@ func (s *System) reviewRefunds(ctx context.Context, p *Payment) error {
 		if earlier != "" {
 			details = append(details,
 				fmt.Sprintf("refund %s follows %s, and one of this payment's refunds may have been "+
-					"voided and replaced in commits that the database has lost; "+
-					"check with the caller that all were wanted", r.ID, earlier))
+					"voided and replaced in commits that the database has lost", r.ID, earlier))
 		} else if s.lost(r.CreatedAt.Add(-delayedRequest)) {
 			// This refund came so soon after the loss that it may be a delayed, voided request.
 			earlier = r.ID

@@ -27,7 +27,7 @@ type Transfer struct {
 	ChargeID   string       `json:"charge_id,omitempty"`      // the processor's ID of the charge; set only for a refund
 	Trace      string       `json:"trace,omitempty"`
 
-	// Shown is the [Snapshot] with which an operator confirmed a refund. If the order no longer matches
+	// Shown is the [Standing.Snapshot] with which an operator confirmed a refund. If the order no longer matches
 	// it, a new refund is rejected with CodeStateChanged. A retry may have another value. Optional.
 	Shown string `json:"shown,omitempty"`
 

@@ -68,6 +68,9 @@ func TestConsole_CommandsFindShowReconcileAndReplay(t *testing.T) {
 		{"find tap", cli.ExitOK, id},
 		{"find tap --format json", cli.ExitOK, `"by": "key"`},
 		{"show " + id, cli.ExitOK, `"state": "SUCCEEDED"`},
+		{"show " + id, cli.ExitOK, `"act": false`},
+		{"find --status paid --from " + today, cli.ExitOK, id},
+		{"find --status payed", cli.ExitMisuse, "paid_twice"},
 		{"show pay_missing", cli.ExitFailure, "not-found"},
 		{"jobs", cli.ExitOK, "{"},
 		{"reconcile --reason r --settle --from 2026-01-01T00:00:00Z --to 2026-01-31T00:00:00Z", cli.ExitOK, "0 different"},
@@ -162,7 +165,7 @@ func TestConsole_DoesNotFollowRedirects(t *testing.T) {
 
 	t.Cleanup(other.Close)
 	for _, status := range []int{301, 302, 303, 307, 308} {
-		server := httptest.NewServer(http.RedirectHandler(other.URL+"/admin/jobs.json", status))
+		server := httptest.NewServer(http.RedirectHandler(other.URL+"/admin/reconcile.json", status))
 		t.Cleanup(server.Close)
 		if code, out, errs := runHere(t, "jobs", "--api", server.URL); code != cli.ExitFailure || out != "" || !strings.Contains(errs, other.URL) {
 			t.Errorf("%d: got %d, %q, %q", status, code, out, errs)

@@ -77,7 +77,7 @@ func raceForOrders(t *testing.T, store string) {
 // confirmation opens the console's confirmation of a refund, and returns the function that submits it.
 func (s *served) confirmation(id, key string, amount int) func() reply {
 	s.t.Helper()
-	path := fmt.Sprintf("/admin/refund.json?id=%s&decimal=%d", id, amount/100)
+	path := "/admin/refund.json?id=" + id
 	got := s.do(http.MethodGet, path, "demo-operator", "", "")
 	var page struct{ Shown string }
 	if err := json.Unmarshal([]byte(got.body), &page); err != nil || page.Shown == "" {

@@ -17,30 +17,41 @@ import (
 type confirmation struct {
 	w      *world
 	token  string
+	path   string
 	fields url.Values
 }
 
-var hiddenField = regexp.MustCompile(`<input type="hidden" name="(\w+)" value="([^"]*)">`)
+var filledField = regexp.MustCompile(`<input [^>]*name="(id|key|shown|decimal)" value="([^"]*)"`)
 
-// openConfirmation opens the page for refunding decimal from the payment of u1's key.
-func (w *world) openConfirmation(token, key, decimal string) confirmation {
+// openForm opens a page, and reports whether it has the refund's form.
+func (w *world) openForm(token, path string) (confirmation, bool) {
 	w.t.Helper()
-	query := url.Values{"id": {string(idOf("u1", key))}, "key": {"form-1"}, "decimal": {decimal}}
-	page := w.send(request{method: http.MethodGet, path: "/admin/refund?" + query.Encode(), token: token})
+	page := w.send(request{method: http.MethodGet, path: path, token: token})
 	want(w.t, page, http.StatusOK, "")
 
 	fields := url.Values{"reason": {"ticket 7"}}
-	for _, field := range hiddenField.FindAllStringSubmatch(page.body, -1) {
+	for _, field := range filledField.FindAllStringSubmatch(page.body, -1) {
 		fields.Set(field[1], html.UnescapeString(field[2]))
 	}
-	return confirmation{w, token, fields}
+	return confirmation{w, token, path, fields}, fields.Has("shown")
+}
+
+// openConfirmation opens the page for refunding the payment of u1's key, and enters the amount decimal.
+func (w *world) openConfirmation(token, key, decimal string) confirmation {
+	w.t.Helper()
+	form, offered := w.openForm(token, "/admin/refund?key=form-1&id="+string(idOf("u1", key)))
+	if !offered {
+		w.t.Fatal("the page has no form")
+	}
+	form.fields.Set("decimal", decimal)
+	return form
 }
 
 func (c confirmation) submit() response {
 	c.w.t.Helper()
 	c.w.clock.Advance(time.Millisecond) // orders the audit log
 	header := http.Header{"Sec-Fetch-Site": {"same-origin"}}
-	return c.w.send(request{path: "/admin/refund", token: c.token, body: c.fields.Encode(), header: header})
+	return c.w.send(request{path: c.path, token: c.token, body: c.fields.Encode(), header: header})
 }
 
 func (c confirmation) wantAccepted() {
@@ -139,7 +150,9 @@ func TestConfirmation_AcceptedFormIsReplayed(t *testing.T) {
 	w.recoverFor(time.Minute)
 	want(t, w.refund(keyRa, 500), http.StatusCreated, "")
 	form.wantAccepted()
-	w.openConfirmation("op-alice", keyK1, "10").wantAccepted() // reloaded, so it shows other amounts
+	if _, offered := w.openForm("op-alice", form.path); offered {
+		t.Error("the reloaded page offers a form whose key is used")
+	}
 	w.wantProcessorBalance(1500)
 }
 
@@ -167,4 +180,28 @@ func TestConfirmation_RejectsMalformedSnapshot(t *testing.T) {
 		form.wantStale()
 	}
 	w.wantProcessorBalance(3000)
+}
+
+func TestConfirmation_WrongAmountKeepsWhatWasTyped(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	for _, typed := range []string{"12,50", "0", "-1", "30.01", "1.234", "99999999999"} {
+		form := w.openConfirmation("op-alice", keyK1, typed)
+		form.wantStale(`class="field-error"`, `value="`+typed+`"`, `value="ticket 7"`)
+	}
+	w.wantProcessorBalance(3000)
+}
+
+func TestConfirmation_OfDuplicateNeedsTheProcessorsRefunds(t *testing.T) {
+	t.Parallel()
+	w := paidThreeTimes(t)
+	form := w.openConfirmation("op-alice", keyK2, "30")
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.Error500})
+	if got := form.submit(); got.status != http.StatusServiceUnavailable {
+		t.Errorf("got %d, want 503", got.status)
+	}
+	w.wantProcessorBalance(9000)
+
+	form.wantAccepted()
+	w.wantProcessorBalance(6000)
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments/psp"
 	pspemulator "github.com/retryproof/retryproof/payments/psp/emulator"
 	"github.com/retryproof/retryproof/retrytype"
@@ -131,24 +130,4 @@ func TestDuplicateOrder_FlaggedWhileAnyPaymentIsLive(t *testing.T) {
 		w.deliver()
 		w.wantMetric("retryproof_duplicate_orders_total ", 2)
 	}
-}
-
-func TestDuplicateOrder_AdviceLeavesOneCharge(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, withOperators, withoutOrderGuard)
-	for _, key := range []string{keyK1, keyK2, "a-third"} {
-		want(t, w.send(request{key: key}), 201, "")
-	}
-	w.deliver()
-
-	// The operator refunds the first payment that each conflict names.
-	for _, conflict := range listed[admin.Conflict](w, "conflicts") {
-		if !strings.Contains(conflict.Detail, `"42"`) || !strings.Contains(conflict.Detail, "USD 30.00") {
-			t.Errorf("got %q, want the order and the amount", conflict.Detail)
-		}
-		id := regexp.MustCompile(`pay_\w+`).FindString(conflict.Detail)
-		refund := request{path: "/payments/" + id + "/refunds", key: "duplicate", body: `{"amount":3000}`}
-		want(t, w.asOperator(refund), 201, "")
-	}
-	w.wantProcessorBalance(3000)
 }

@@ -192,7 +192,7 @@ func TestOperator_RequiresOperatorToken(t *testing.T) {
 	period := `{"day":"2026-03-04","reason":"x"}`
 	for _, a := range []request{
 		{method: http.MethodGet, path: "/admin/payments.json?q=42"},
-		{method: http.MethodGet, path: "/admin/jobs"},
+		{method: http.MethodGet, path: "/admin/reconcile"},
 		{method: http.MethodGet, path: operatorPath()},
 		{path: "/admin/reconcile.json", body: period},
 		{path: "/admin/replay.json", body: period},
@@ -400,7 +400,7 @@ func TestConsole_RendersEveryPageEscaped(t *testing.T) {
 	w.open("missing")
 
 	form := request{body: "day=2026-03-04&from=&to=&reason=x", header: http.Header{"Sec-Fetch-Site": {"same-origin"}}}
-	for _, page := range []string{"payments", "payments?q=u1", "payment?id=" + string(idOf("u1", keyK1)), "jobs", "reconcile", "replay"} {
+	for _, page := range []string{"payments", "payments?q=u1", "payment?id=" + string(idOf("u1", keyK1)), "reconcile", "replay"} {
 		form.path = "/admin/" + page
 		requests := []request{{method: http.MethodGet, path: form.path}}
 		if strings.HasPrefix(page, "re") {

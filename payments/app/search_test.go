@@ -74,10 +74,28 @@ func TestSearch_ByEveryIdentifier(t *testing.T) {
 		want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json" + q}),
 			http.StatusBadRequest, retrytype.CodeInvalid)
 	}
+}
 
-	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply})
-	want(t, w.asOperator(request{method: http.MethodGet, path: "/admin/payments.json?q=missing"}),
-		http.StatusServiceUnavailable, retrytype.CodeUnavailable)
+func TestSearch_QueriesTheProcessorOnlyForItsIDs(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	w.fault(pspemulator.Fault{Operation: pspemulator.OperationRetrieve, Do: pspemulator.LoseReply, Always: true})
+	id := string(idOf("u1", keyK1))
+
+	for text, queried := range map[string]bool{"ann@example.com": false, "pi_ann@example.com": false, "pi_missing": true} {
+		got := w.getAsOperator("/admin/payments.json?q=" + url.QueryEscape(text))
+		if got.status != http.StatusOK || strings.Contains(got.body, `"warning"`) != queried {
+			t.Errorf("%s: got %d %s, want a warning only if the processor was queried", text, got.status, got.body)
+		}
+	}
+
+	charge := w.core.Charges()[0].Intent
+	if got := w.found(charge); got != "text "+id {
+		t.Errorf("got %q, want %s from the database", got, id)
+	}
+	if page := w.getAsOperator("/admin/search?contains=" + charge); !strings.Contains(page.body, "payment?id="+id) {
+		t.Errorf("got %s, want a link to the payment", page.body)
+	}
 }
 
 func TestSearch_ReturnsBuyersNewestPayments(t *testing.T) {
@@ -155,7 +173,7 @@ func TestJobs_ReportsQueueDelay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	want(t, w.send(request{key: keyK1}), http.StatusCreated, "")
-	if got := w.getAsOperator("/admin/jobs.json").body; strings.Contains(got, "last_message") {
+	if got := w.getAsOperator("/admin/reconcile.json").body; strings.Contains(got, "last_message") {
 		t.Errorf("got %s, want no message yet", got)
 	}
 
@@ -165,7 +183,7 @@ func TestJobs_ReportsQueueDelay(t *testing.T) {
 	}
 	w.at(9)
 	w.deliver()
-	if got := w.getAsOperator("/admin/jobs.json").body; !strings.Contains(got, `"delay_seconds":2}`) {
+	if got := w.getAsOperator("/admin/reconcile.json").body; !strings.Contains(got, `"delay_seconds":2}`) {
 		t.Errorf("got %s, want a delay of 2 s", got)
 	}
 }
@@ -200,9 +218,12 @@ func TestSearch_MissFallsThroughToStoredText(t *testing.T) {
 	want(t, w.refund(keyRa, 1000), http.StatusCreated, "")
 
 	id := string(idOf("u1", keyK1))
-	for _, text := range []string{id[:12], keyRa, w.core.Refunds()[0].ID} {
+	for _, text := range []string{id[:12], keyRa, w.core.Refunds()[0].ID[:12]} {
 		if got := w.found(text); got != "text "+id {
 			t.Errorf("%s: got %q, want %s", text, got, id)
 		}
+	}
+	if got := w.found(w.core.Refunds()[0].ID); got != "refund "+id {
+		t.Errorf("got %q, want %s by its refund", got, id)
 	}
 }

@@ -140,12 +140,12 @@ func TestRecount_CorrectsLostAndLatePostings(t *testing.T) {
 	w.wantTotals("", fmt.Sprintf(row, "2027-01-05", 132, 4))
 	w.clock.Advance(40 * time.Hour)
 	w.count()
-	got := w.getAsOperator("/admin/jobs.json")
+	got := w.getAsOperator("/admin/reconcile.json")
 	want(t, got, http.StatusOK, "")
 	if last := `"last_recount":{"compared":1,"day":"2027-01-05","differences":0,`; !strings.Contains(got.body, last) {
 		t.Errorf("got %s, want %s", got.body, last)
 	}
-	want(t, w.getAsOperator("/admin/jobs"), http.StatusOK, "")
+	want(t, w.getAsOperator("/admin/reconcile"), http.StatusOK, "")
 }
 
 // busy is a database that calls meanwhile before each page of a day's postings.

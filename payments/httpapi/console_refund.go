@@ -3,58 +3,65 @@ package httpapi
 import (
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/patterns/region"
 	"github.com/retryproof/retryproof/payments"
-	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// An operator refunds in two steps. The payment's page sends an amount and an idempotency key to the
-// page "refund", which posts both once the operator confirms. The key is in that page's URL, so a
-// double click, a reload and the Back button all lead to the same refund. The form also posts the
+// The payment's page links to the page "refund" with an idempotency key. The key is in that page's URL,
+// so a double click, a reload and the Back button all lead to the same refund. The form also posts the
 // amounts that the page showed, and is rejected if they have changed.
 
 // refundPage is the data of the console's page "refund".
 type refundPage struct {
 	formatter
-	Payment operatorPayment `json:"payment"`
-	Amount  int64           `json:"amount"`
+	Payment *paymentDetails `json:"payment"`
+	// Amount is the amount to offer, or that of Refund. It is 0 if the page has no form.
+	Amount int64 `json:"amount"`
 
-	// Others are the other payments that still pay the same order. They are set before the refund.
-	Others []operatorPayment `json:"others,omitempty"`
-	// Shown is the [payments.Snapshot] of Payment and Others. It is set before the refund.
+	// Shown is the payment's [payments.Standing.Snapshot]. It is set before the refund.
 	Shown string `json:"shown,omitempty"`
-	// Refund is nil until the operator has confirmed.
-	Refund *payments.RefundView `json:"refund,omitempty"`
+
+	// Refund is nil until the operator has confirmed. Failure is why it has failed, if it has.
+	Refund  *payments.RefundView `json:"refund,omitempty"`
+	Failure string               `json:"-"`
 }
 
-// confirmRefund returns the confirmation for refunding the amount in the parameter decimal, such as
-// "12.50", from the payment id.
+// Spent reports whether the operator has already made a refund with the key, so the form cannot make another.
+func (p *refundPage) Spent(actor, key string) bool {
+	scope, err := refundScope(actor, p.Payment.standing.Payment, key)
+	if err != nil {
+		return false
+	}
+	id := payments.RefundID(scope)
+	return slices.ContainsFunc(p.Payment.Refunds, func(r operatorRefund) bool { return r.ID == id })
+}
+
+// Obstructed reports whether the processor is likely to reject the refund.
+func (p *refundPage) Obstructed() bool { return p.Payment.standing.RefundObstacle() != psp.NoObstacle }
+
+// confirmRefund returns the form for refunding the payment id. With the parameter advised, it offers only
+// the refund that is advised now, which may be none.
 func (s *Server) confirmRefund(ctx context.Context, query url.Values) (any, error) {
-	p, err := s.reader.Payment(ctx, retrytype.ID(query.Get("id")), payments.AnyCaller)
-	if err != nil {
+	if err := checkParameters(query, "id", "key", "advised"); err != nil {
 		return nil, err
 	}
-	page := refundPage{formatter: formatter{s.deps.Currencies}, Payment: operatorPaymentOf(p)}
-
-	page.Amount, err = s.deps.Currencies.ParseDecimal(query.Get("decimal"), p.Currency)
+	d, err := s.paymentDetails(ctx, query.Get("id"))
 	if err != nil {
-		return nil, err
-	}
-	if err := s.deps.Currencies.CheckRefund(page.Amount, p.Currency); err != nil {
 		return nil, err
 	}
 
-	others, err := s.reader.OtherPayments(ctx, p)
-	if err != nil {
-		return nil, err
+	page := &refundPage{formatter: s.formatter(), Payment: d, Amount: d.Refundable, Shown: d.standing.Snapshot()}
+	if query.Has("advised") {
+		page.Amount = d.Advice.Refund
 	}
-	page.Others = conv.Each(others, operatorPaymentOf)
-	page.Shown = payments.Snapshot(p, others)
 	return page, nil
 }
 
@@ -65,74 +72,158 @@ func (s *Server) submitRefund(ctx context.Context, actor string, input url.Value
 	ctx, cancel := s.deps.Clock.WithTimeout(context.WithoutCancel(ctx), s.deadline+payments.RecoveryTimeout)
 	defer cancel()
 
-	page, err := s.refundAs(ctx, actor, input)
-	switch retrytype.CodeOf(err) {
-	case retrytype.CodeNotFound, retrytype.CodeStateChanged, retrytype.CodeLimitExceeded,
-		retrytype.CodeKeyReused, retrytype.CodeFailed, retrytype.CodeVoid:
-		return nil, errs.Invalid("this request has refunded nothing: " + err.Error())
+	p, err := s.reader.Payment(ctx, retrytype.ID(input.Get("id")), payments.AnyCaller)
+	if errs.IsNotFound(err) {
+		return nil, errs.Invalid("nothing was refunded, because the payment was not found")
 	}
-	return page, err
+	if err != nil {
+		return nil, err
+	}
+	scope, err := refundScope(actor, p, input.Get("key"))
+	if err != nil {
+		return nil, err
+	}
+	amount, err := s.refundAmount(input, p.Currency)
+	if err != nil {
+		return nil, err
+	}
+
+	err = s.sendRefund(ctx, scope, p, amount, input.Get("shown"))
+	switch retrytype.CodeOf(err) {
+	case retrytype.CodeUnknown, retrytype.CodeInProgress: // the refund is under way
+	case retrytype.CodeFailed, retrytype.CodeVoid:
+		return nil, s.failedRefund(ctx, s.system.Refunds.ID(scope))
+	case retrytype.CodeLimitExceeded:
+		return nil, s.excessiveRefund(ctx, p)
+	case retrytype.CodeKeyReused:
+		return nil, errs.Invalid("this form was already submitted with another amount, and has refunded nothing more; " +
+			"check the payment's page, and start another refund from there if it is needed")
+	case retrytype.CodeNotFound, retrytype.CodeStateChanged:
+		return nil, errs.Invalid("nothing was refunded, because " + err.Error())
+	default:
+		if err != nil {
+			return nil, err
+		}
+	}
+	return s.refundResult(ctx, s.system.Refunds.ID(scope))
 }
 
-// refundAs refunds the field amount, in minor units, from the payment id. The field key has the scope
-// that it would have in the operator's request to POST /payments/{id}/refunds. The field shown is
-// optional, because a script has been shown nothing.
-func (s *Server) refundAs(ctx context.Context, actor string, input url.Values) (*refundPage, error) {
-	amount, err := strconv.ParseInt(input.Get("amount"), 10, 64)
+// refundScope returns the scope that key would have in the operator's request to POST /payments/{id}/refunds.
+func refundScope(actor string, p payments.Payment, key string) (retrytype.Scope, error) {
+	parsed, err := retrytype.ParseKey(key)
 	if err != nil {
-		return nil, errs.Invalid("amount must be a whole number of minor units, such as 3000")
+		return retrytype.Scope{}, errs.Invalid("the refund has no valid idempotency key; start from the payment's page")
 	}
-	key, err := retrytype.ParseKey(input.Get("key"))
-	if err != nil {
-		return nil, errs.Invalid("the refund has no valid idempotency key; start from the payment's page")
-	}
-	p, err := s.reader.Payment(ctx, retrytype.ID(input.Get("id")), payments.AnyCaller)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.deps.Currencies.CheckRefund(amount, p.Currency); err != nil {
-		return nil, err
-	}
-
-	scope := retrytype.Scope{
+	return retrytype.Scope{
 		Endpoint: refundsOf(string(p.ID)),
 		Caller:   payments.OperatorPrefix + strings.TrimPrefix(actor, payments.OperatorPrefix),
-		Key:      key,
+		Key:      parsed,
+	}, nil
+}
+
+// refundAmount reads the form's field decimal, such as "12.50", or a script's field amount, in minor units.
+func (s *Server) refundAmount(input url.Values, currency string) (int64, error) {
+	if !input.Has("decimal") {
+		amount, err := strconv.ParseInt(input.Get("amount"), 10, 64)
+		if err != nil {
+			return 0, errs.Invalid("amount must be a whole number of minor units, such as 3000")
+		}
+		return amount, s.deps.Currencies.CheckRefund(amount, currency)
 	}
+
+	// Only a script has been shown nothing.
+	if input.Get("shown") == "" {
+		return 0, errs.Invalid("the form is incomplete; start from the payment's page")
+	}
+	amount, err := s.deps.Currencies.ParseDecimal(input.Get("decimal"), currency)
+	if err != nil {
+		return 0, amountError(err.Error())
+	}
+	if amount == 0 {
+		return 0, amountError("the amount must be more than zero")
+	}
+	if err := s.deps.Currencies.CheckRefund(amount, currency); err != nil {
+		return 0, amountError("the processor cannot refund " + s.deps.Currencies.Format(amount, currency) + "; in minor units, " + err.Error())
+	}
+	return amount, nil
+}
+
+func amountError(message string) error { return &admin.FieldError{Field: "decimal", Message: message} }
+
+// sendRefund refunds amount from p, once for the key in scope. shown is optional.
+func (s *Server) sendRefund(ctx context.Context, scope retrytype.Scope, p payments.Payment, amount int64, shown string) error {
 	transfer, err := s.system.PrepareRefund(ctx, scope, p, amount)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	ctx, err = s.requireHome(ctx, p.MerchantID)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	transfer.Shown = input.Get("shown")
+	// A refund that exists is only replayed, so it needs no check.
+	if _, err := s.reader.Refund(ctx, transfer.RefundID); errs.IsNotFound(err) && shown != "" {
+		if err := s.system.BookExternalRefunds(ctx, p, scope.Caller); err != nil {
+			return errs.Unavailable("nothing was refunded, because the order could not be checked at the processor", err)
+		}
+	}
+
+	transfer.Shown = shown
 	_, err = s.system.Refunds.Runner.Do(ctx, scope, transfer)
-	code := retrytype.CodeOf(err)
-	underWay := code == retrytype.CodeUnknown || code == retrytype.CodeInProgress
-	if err != nil && !underWay {
-		return nil, err
+	return err
+}
+
+// failedRefund returns the error for a refund that the processor has rejected, with its code.
+func (s *Server) failedRefund(ctx context.Context, id retrytype.ID) error {
+	refund, err := s.reader.Refund(ctx, id)
+	if errs.IsNotFound(err) {
+		return errs.Invalid("nothing was refunded, because the idempotency key was voided")
+	}
+	if err != nil {
+		return err
 	}
 
-	// Unlike the stored result, the row shows whether the bank has returned the refund since.
-	refund, err := s.reader.Refund(ctx, transfer.RefundID)
+	message := "nothing was refunded, because " + whyRefundFailed(refund)
+	if refund.FailureCode != "" {
+		message += ". The processor's code is " + refund.FailureCode
+	}
+	return errs.Invalid(message)
+}
+
+// excessiveRefund returns the error for a refund of more than is left of p.
+func (s *Server) excessiveRefund(ctx context.Context, p payments.Payment) error {
+	p, err := s.reader.Payment(ctx, p.ID, payments.AnyCaller)
 	if err != nil {
-		return nil, &retrytype.Error{
+		return err
+	}
+	return amountError("at most " + s.deps.Currencies.Format(p.Refundable(), p.Currency) + " can be refunded")
+}
+
+// refundResult returns the page for a refund that was accepted. Unlike the stored result, the refund's
+// row shows whether the bank has returned it since.
+func (s *Server) refundResult(ctx context.Context, id retrytype.ID) (*refundPage, error) {
+	unread := func(err error) error {
+		return &retrytype.Error{
 			Code:    retrytype.CodeUnknown,
 			Message: "the refund may have been made",
-			Hint:    "reload this page, which cannot refund twice",
+			Hint:    "submit this form again, which cannot refund twice",
 			Err:     err,
 		}
 	}
-	view := refund.View()
-	return &refundPage{
-		formatter: formatter{s.deps.Currencies},
-		Payment:   operatorPaymentOf(p),
-		Amount:    amount,
-		Refund:    &view,
-	}, nil
+	refund, err := s.reader.Refund(ctx, id)
+	if err != nil {
+		return nil, unread(err)
+	}
+	d, err := s.paymentDetails(ctx, string(refund.PaymentID))
+	if err != nil {
+		return nil, unread(err)
+	}
+
+	page := &refundPage{formatter: s.formatter(), Payment: d, Amount: refund.Amount, Refund: new(refund.View())}
+	if refund.Failed() {
+		page.Failure = whyRefundFailed(refund)
+	}
+	return page, nil
 }
 
 // requireHome returns an error unless this is the merchant's home Region. Writes with the returned

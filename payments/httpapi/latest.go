@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,139 +12,155 @@ import (
 
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
 
-// paymentsByTime reads the payments of one buyer, or of payments.AnyCaller, newest first. Those of
-// the same instant are in order of ID. Its times are in Unix microseconds.
-type paymentsByTime struct {
-	db    store.DB
-	buyer string // a caller, or a merchant's own ID for its customer
+// position is a place in a list by creation time: a time in Unix microseconds, and an ID among the rows
+// of that instant.
+type position struct {
+	at int64
+	id retrytype.ID
 }
 
-// page returns up to maxFound payments, newest first, and the cursor of the next page, if there is
-// one. A cursor is "<Unix microseconds>:<ID>" of the previous page's last payment, or "" for the
-// first page.
-func (b paymentsByTime) page(ctx context.Context, now time.Time, cursor string) ([]*payments.Payment, string, error) {
-	var rows []*payments.Payment
-	until := now.Add(24 * time.Hour).UnixMicro() // another replica's clock may be ahead
-	if cursor != "" {
-		digits, id, _ := strings.Cut(cursor, ":")
-		at, err := strconv.ParseInt(digits, 10, 64)
-		if err != nil || at < 0 || at > until {
-			return nil, "", errs.Invalid(`"after" must be the value of "next" from the previous page`)
-		}
+func (p position) String() string { return fmt.Sprintf("%d:%s", p.at, p.id) }
 
-		// First come the remaining payments of the cursor's own microsecond.
-		rows, err = b.read(ctx, at, id, at+1)
-		if err != nil {
-			return nil, "", err
+// parsePosition reads the result of [position.String].
+func parsePosition(cursor string, latest time.Time) (position, error) {
+	digits, id, _ := strings.Cut(cursor, ":")
+	at, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || at < 0 || at > latest.UnixMicro() || id == "" || retrytype.CheckIDs("after", id) != nil {
+		return position{}, errs.Invalid(`"after" must be the value of "next" from the previous page`)
+	}
+	return position{at, retrytype.ID(id)}, nil
+}
+
+// A dated row is a payment or a refund.
+type dated struct {
+	position
+	payment *payments.Payment
+	refund  *payments.Refund
+}
+
+// timeIndex reads payments or refunds by their creation time.
+type timeIndex struct {
+	db      store.DB
+	buyer   string // a caller, or a merchant's own ID for its customer; empty for all
+	refunds bool   // read all refunds instead of payments
+	batch   int    // the limit of each read
+}
+
+// errStop ends [timeIndex.newestFirst] early.
+var errStop = errors.New("stop")
+
+// newestFirst calls visit with batches of the rows created in [from, until), in Unix microseconds,
+// newest first. Rows of the same instant are in order of ID. It continues after a position, unless
+// that is zero, and ends without an error if visit returns errStop.
+func (x timeIndex) newestFirst(ctx context.Context, from, until int64, after position, visit func([]dated) error) error {
+	err := x.continueAfter(ctx, from, until, after, visit)
+	if errors.Is(err, errStop) {
+		return nil
+	}
+	return err
+}
+
+func (x timeIndex) continueAfter(ctx context.Context, from, until int64, after position, visit func([]dated) error) error {
+	if after.id != "" && after.at < until {
+		if after.at < from {
+			return nil
 		}
-		until = at
+		if err := x.restOfInstant(ctx, after, visit); err != nil {
+			return err
+		}
+		until = after.at
 	}
 
-	earlier, err := b.before(ctx, until)
+	oldest, err := x.read(ctx, position{at: from})
 	if err != nil {
-		return nil, "", err
+		return err
 	}
-	rows = append(rows, earlier...)
-	slices.SortStableFunc(rows, func(x, y *payments.Payment) int { return y.CreatedAt.Compare(x.CreatedAt) })
-	if len(rows) <= maxFound {
-		return rows, "", nil
-	}
-	last := rows[maxFound-1]
-	return rows[:maxFound], fmt.Sprintf("%d:%s", last.CreatedAt.UnixMicro(), last.ID), nil
+	return x.split(ctx, oldest, until, visit)
 }
 
-// probeRows is the limit of each read.
-const probeRows = 2 * maxFound
-
-// before returns the newest payments created before until, in Unix microseconds: more than maxFound, or
-// all that exist. They are not sorted.
+// split visits the rows from the first of oldest, which is the result of one read, up to until.
 //
-// An index can only be read from old to new, and a read returns at most probeRows rows. So the function
-// halves the time range, keeping the newer half, until one read returns all of that range. If it needs
-// more payments, it continues with the time before that range. That takes at most 64 reads.
-func (b paymentsByTime) before(ctx context.Context, until int64) ([]*payments.Payment, error) {
-	oldest, err := b.read(ctx, 0, "", until)
-	if err != nil || len(oldest) < probeRows {
-		return oldest, err
+// An index can only be read from old to new. So if the read has not reached until, split halves the
+// time range, and visits the newer half first. The newest rows take at most 64 reads to reach.
+func (x timeIndex) split(ctx context.Context, oldest []dated, until int64, visit func([]dated) error) error {
+	if len(oldest) < x.batch || oldest[len(oldest)-1].at >= until {
+		rows := slices.DeleteFunc(oldest, func(r dated) bool { return r.at >= until })
+		slices.SortStableFunc(rows, func(a, b dated) int { return cmp.Compare(b.at, a.at) })
+		return visit(rows)
 	}
 
-	var found []*payments.Payment
-	from := oldest[0].CreatedAt.UnixMicro() // the oldest payment bounds the search
-	for len(found) <= maxFound && from < until {
-		middle := from + (until-from)/2
-		rows, err := b.read(ctx, middle, "", until)
-		if err != nil {
-			return nil, err
-		}
-
-		// A full read may have missed newer payments, so narrow the range, unless it cannot be split.
-		if len(rows) == probeRows && middle > from {
-			from = middle
-			continue
-		}
-		found = append(found, rows...)
-		until = middle
+	from := oldest[0].at
+	middle := from + (until-from)/2
+	if middle == from {
+		return x.restOfInstant(ctx, position{at: from}, visit)
 	}
-	return found, nil
+	newer, err := x.read(ctx, position{at: middle})
+	if err != nil {
+		return err
+	}
+	if err := x.split(ctx, newer, until, visit); err != nil {
+		return err
+	}
+	return x.split(ctx, oldest, middle, visit)
 }
 
-// read returns the oldest payments created in [from, until), in Unix microseconds, up to probeRows. If
-// afterID is set, the payments created exactly at from are included only if their ID sorts after
-// afterID.
-func (b paymentsByTime) read(ctx context.Context, from int64, afterID string, until int64) ([]*payments.Payment, error) {
-	list := store.List{Limit: probeRows}
-	indexes := []string{"created"}
-	if b.buyer != payments.AnyCaller {
-		indexes = []string{"buyers", "shop_buyers"}
-		list.Prefix = []store.Value{store.S(b.buyer)}
+// restOfInstant visits the rows that follow after within its own microsecond.
+func (x timeIndex) restOfInstant(ctx context.Context, after position, visit func([]dated) error) error {
+	for {
+		rows, err := x.read(ctx, after)
+		if err != nil {
+			return err
+		}
+		rows = slices.DeleteFunc(rows, func(r dated) bool { return r.at != after.at })
+		if err := visit(rows); err != nil {
+			return err
+		}
+		if len(rows) < x.batch {
+			return nil
+		}
+		after = rows[len(rows)-1].position
 	}
-	position := []store.Value{store.N(from - 1)}
-	if afterID != "" {
-		position = []store.Value{store.N(from), store.S(afterID)}
-	}
-	list.After = slices.Concat(list.Prefix, position)
+}
 
-	var rows []*payments.Payment
+// read returns the oldest rows after a position, up to x.batch. Without an ID, the position precedes
+// all rows of its instant.
+func (x timeIndex) read(ctx context.Context, after position) ([]dated, error) {
+	list := store.List{Index: "created", Limit: x.batch}
+	list.After = []store.Value{store.N(after.at - 1)}
+	if after.id != "" {
+		list.After = []store.Value{store.N(after.at), store.S(after.id)}
+	}
+
+	var rows []dated
+	if x.refunds {
+		found, err := payments.RefundsTable.Rows(ctx, x.db, list)
+		for _, r := range found {
+			rows = append(rows, dated{position: position{r.CreatedAt.UnixMicro(), r.ID}, refund: r})
+		}
+		return rows, err
+	}
+
+	indexes := []string{"created"}
+	if x.buyer != payments.AnyCaller {
+		indexes = []string{"buyers", "shop_buyers"}
+		list.Prefix = []store.Value{store.S(x.buyer)}
+		list.After = slices.Concat(list.Prefix, list.After)
+	}
 	for _, index := range indexes {
 		list.Index = index
-		found, err := payments.PaymentsTable.Rows(ctx, b.db, list)
+		found, err := payments.PaymentsTable.Rows(ctx, x.db, list)
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, found...)
+		for _, p := range found {
+			rows = append(rows, dated{position: position{p.CreatedAt.UnixMicro(), p.ID}, payment: p})
+		}
 	}
 
-	slices.SortFunc(rows, func(x, y *payments.Payment) int {
-		return cmp.Or(x.CreatedAt.Compare(y.CreatedAt), cmp.Compare(x.ID, y.ID))
-	})
-	rows = rows[:min(len(rows), probeRows)]
-	return slices.DeleteFunc(rows, func(p *payments.Payment) bool { return p.CreatedAt.UnixMicro() >= until }), nil
-}
-
-// latest returns one page of a buyer's payments, newest first, and the cursor of the next page. It
-// reads each unfinished payment again, because its row does not distinguish PENDING from UNKNOWN.
-func (s *Server) latest(ctx context.Context, buyer, cursor string) (list []payments.Payment, next string, _ error) {
-	rows, next, err := paymentsByTime{s.deps.DB, buyer}.page(ctx, s.deps.Clock.Now(), cursor)
-	if err != nil {
-		return nil, "", err
-	}
-
-	for _, row := range rows {
-		if row.State.Final() {
-			list = append(list, *row)
-			continue
-		}
-		current, err := s.reader.Payment(ctx, row.ID, payments.AnyCaller)
-		if errs.IsNotFound(err) { // it never reached the processor, and has just been deleted
-			continue
-		}
-		if err != nil {
-			return nil, "", err
-		}
-		list = append(list, current)
-	}
-	return list, next, nil
+	slices.SortFunc(rows, func(a, b dated) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.id, b.id)) })
+	return rows[:min(len(rows), x.batch)], nil
 }

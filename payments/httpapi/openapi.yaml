@@ -288,7 +288,7 @@ components:
             currency: {type: string, pattern: "^[A-Z]{3}$"}
             refund_id: {type: string, description: For a refund made through this API}
             adjustment_id: {type: string, description: "For a dispute, a dashboard refund or a reversal"}
-            duplicate_of: {type: string, description: "The payment that has already paid the order. Refund this one instead of fulfilling it."}
+            duplicate_of: {type: string, description: "The payment that has already paid the order. Do not fulfil the order again. Its other payments may have been refunded since, so list them before you refund one."}
             reason: {type: string, description: "For a failure, a dispute or a reversal"}
     RefundOrder:
       type: object # other members are ignored
@@ -315,7 +315,8 @@ components:
       additionalProperties: false
       required: [id, state]
       properties: {id: {type: string}, payment_id: {type: string}, state: {type: string, enum: [PROCESSING, SUCCEEDED, FAILED, VOID, REVERSED]},
-        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"}, failure_code: {type: string}}
+        amount: {type: integer, format: int64}, currency: {type: string, pattern: "^[A-Z]{3}$"},
+        failure_code: {type: string, description: "The processor's reason, such as charge_disputed or charge_already_refunded, or rejected if it gave none"}}
     Adjustments:
       type: object
       additionalProperties: false

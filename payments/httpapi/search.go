@@ -3,9 +3,12 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/payments"
@@ -13,83 +16,103 @@ import (
 	"github.com/retryproof/retryproof/retrytype"
 )
 
-// maxFound is the most payments that a search returns for each kind of match, such as by order ID or
-// by buyer.
-const maxFound = 50
+// searchItems adds the matching payments to the console's search.
+func (s *Server) searchItems(ctx context.Context, text string) ([]admin.Item, error) {
+	query := url.Values{"q": {text}}
+	page := s.newListPage(query)
+	err := s.fill(ctx, page, query)
+	if err == nil && page.Warning != "" {
+		err = errors.New(page.Warning)
+	}
 
-// searchResult is the data of the console's page "payments".
-type searchResult struct {
-	formatter
-	Found []foundBody `json:"found"`
-	Limit int         `json:"limit"`
-	// Next is the parameter "after" for older payments: of all buyers, or of the one that was searched for.
-	Next string `json:"next,omitempty"`
-
-	// Inexact reports that no identifier matched, so the payments in Found only contain the text.
-	// Incomplete reports that this search for text has not read every record.
-	Inexact    bool `json:"inexact,omitempty"`
-	Incomplete bool `json:"incomplete,omitempty"`
+	var items []admin.Item
+	for _, p := range page.Found {
+		item := admin.Item{Title: "Canceled request", URL: paymentURL(p.ID), Status: p.Status.Label(), Tone: p.Status.Tone(), At: p.CreatedAt}
+		if p.Amount > 0 {
+			item.Title = page.Money(p.Amount, p.Currency) + " for order " + page.Text(p.OrderID)
+		}
+		details := []string{"Buyer " + cmp.Or(p.Buyer, p.Caller), p.Note}
+		item.Detail = page.Text(strings.TrimSuffix(strings.Join(details, " · "), " · "))
+		items = append(items, item)
+	}
+	if page.Next != "" {
+		query.Set("after", page.Next)
+		items = append(items, admin.Item{Title: "Older payments of this buyer", URL: "payments?" + query.Encode()})
+	}
+	return items, err
 }
 
-type foundBody struct {
-	operatorPayment
-	// By is the kind of identifier that matched the search: payment, refund, order, key, buyer,
-	// charge or text. It is empty without a search.
-	By string `json:"by"`
+// matches holds the payments that a search has found so far, each with the kind of identifier that matched.
+type matches []match
+
+type match struct {
+	payments.Payment
+	by string
 }
 
-// searchPayments returns the payments that match the parameter q, or all without it, newest first.
-func (s *Server) searchPayments(ctx context.Context, query url.Values) (any, error) {
-	name, after := strings.TrimSpace(query.Get("q")), query.Get("after")
-	if query.Has("q") && name == "" || len(name) > 3*maxFieldBytes {
-		return nil, errs.Invalid("the query parameter q must be a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
+func (m *matches) add(by string, list ...payments.Payment) {
+	for _, p := range list {
+		*m = append(*m, match{p, by})
+	}
+}
+
+// search adds the payments that match name, an identifier that an operator has entered, newest first.
+// Clients choose order IDs and keys, so the form of name rules nothing out.
+func (s *Server) search(ctx context.Context, name string, selected selection, page *listPage) error {
+	name = strings.TrimSpace(name)
+	if name == "" || len(name) > 3*maxFieldBytes {
+		return errs.Invalid("search for a payment ID, refund ID, order ID, MERCHANT/ORDER, " +
 			"idempotency key, buyer or processor charge ID")
 	}
 
-	// Treat q as a buyer's name first. If it is empty, this lists everyone's payments.
-	latest, next, err := s.latest(ctx, name, after)
-	if err != nil {
-		return nil, err
+	selected.buyer = name
+	if err := s.scan(ctx, selected, page); err != nil {
+		return err
 	}
-	result := searchResult{
-		formatter: formatter{s.deps.Currencies},
-		Found:     []foundBody{},
-		Limit:     maxFound,
-		Next:      next,
+	for i := range page.Found {
+		page.Found[i].By = "buyer"
+	}
+	if selected.after.id != "" { // only a buyer's payments have further pages
+		return nil
 	}
 
-	switch {
-	case name == "":
-		result.add("", latest...)
-	case after != "": // of the matches for q, only a buyer's payments have further pages
-		result.add("buyer", latest...)
-	default:
-		err = s.search(ctx, name, latest, &result)
+	var found matches
+	if err := s.searchExact(ctx, name, &found); err != nil {
+		return err
 	}
-	slices.SortStableFunc(result.Found, func(a, b foundBody) int { return b.CreatedAt.Compare(a.CreatedAt) })
-	return result, err
-}
-
-// add adds payments to the result, once each. by is the kind of identifier that matched.
-func (r *searchResult) add(by string, list ...payments.Payment) {
-	for _, p := range list {
-		if !slices.ContainsFunc(r.Found, func(f foundBody) bool { return f.ID == p.ID }) {
-			r.Found = append(r.Found, foundBody{operatorPaymentOf(p), by})
+	if len(found)+len(page.Found) == 0 {
+		if err := s.searchProcessor(ctx, name, &found, page); err != nil {
+			return err
 		}
 	}
+	if len(found)+len(page.Found) == 0 {
+		if err := s.searchText(ctx, name, &found, page); err != nil {
+			return err
+		}
+	}
+
+	standings := s.reader.Standings()
+	for _, m := range found {
+		if page.has(m.ID) {
+			continue
+		}
+		view, err := s.viewOf(ctx, standings, m.Payment)
+		if err != nil {
+			return err
+		}
+		page.Found = append(page.Found, foundPayment{view, m.by})
+	}
+	slices.SortStableFunc(page.Found, func(a, b foundPayment) int { return b.CreatedAt.Compare(a.CreatedAt) })
+	return nil
 }
 
-// search adds the payments that match name, an identifier that an operator has entered. Clients choose
-// order IDs and keys, so the form of name rules nothing out. ofBuyer holds the latest payments of the
-// buyer with that name.
-func (s *Server) search(ctx context.Context, name string, ofBuyer []payments.Payment, result *searchResult) error {
-	// Try name as a payment or refund ID, with or without the installation's prefix.
+// searchExact tries name as a payment or refund ID, an order ID, MERCHANT/ORDER and an idempotency key.
+func (s *Server) searchExact(ctx context.Context, name string, found *matches) error {
 	installation, id, _ := retrytype.CutInstallation(name)
-	if err := s.searchID(ctx, installation, cmp.Or(id, name), result.add); err != nil {
+	if err := s.searchID(ctx, installation, cmp.Or(id, name), found.add); err != nil {
 		return err
 	}
 
-	// Try name as an order ID, as MERCHANT/ORDER, as an idempotency key and as a buyer.
 	merchant, order, _ := strings.Cut(name, "/")
 	for _, of := range []struct {
 		by string
@@ -107,53 +130,68 @@ func (s *Server) search(ctx context.Context, name string, ofBuyer []payments.Pay
 		if err != nil {
 			return err
 		}
-		result.add(of.by, list...)
+		found.add(of.by, list...)
 	}
-	result.add("buyer", ofBuyer...)
-	if len(result.Found) > 0 {
-		return nil
-	}
-
-	if err := s.searchCharge(ctx, name, result); err != nil {
-		return err
-	}
-	if len(result.Found) > 0 {
-		return nil
-	}
-	return s.searchText(ctx, name, result)
+	return nil
 }
 
-// searchCharge adds the payment whose charge has the ID name. It queries the processor, which also has
-// the charges whose response was lost.
-func (s *Server) searchCharge(ctx context.Context, name string, result *searchResult) error {
-	charge, err := s.deps.PSP.Retrieve(ctx, name)
+// processorID matches the processor's ID of a charge or a refund. Other text is never sent to the
+// processor, because it may be a buyer's name or address.
+var processorID = regexp.MustCompile(`^(pi|re)_[A-Za-z0-9]+$`)
+
+// processorSearchTimeout leaves time to search the database if the processor hangs.
+const processorSearchTimeout = 3 * time.Second
+
+// searchProcessor adds the payment whose charge or refund has the ID name. It queries the processor,
+// which also has those whose response was lost. If that fails, it only sets page.Warning.
+func (s *Server) searchProcessor(ctx context.Context, name string, found *matches, page *listPage) error {
+	if !processorID.MatchString(name) {
+		return nil
+	}
+
+	by, reference, err := s.referenceAtProcessor(ctx, name)
 	switch code := retrytype.CodeOf(err); {
 	case code == retrytype.CodeNotFound || code == retrytype.CodeInvalid || code == retrytype.CodePermanent:
 		return nil
 	case err != nil:
-		return retrytype.Reject(
-			retrytype.CodeUnavailable,
-			"no payment in the database matches exactly, and the charge lookup at the processor failed",
-			err,
-		)
+		s.deps.Logger.Warn("the console could not search the card processor", "error", err)
+		page.Warning = "the card processor could not be searched, so only the database was"
+		return nil
 	}
 
-	installation, id, _ := retrytype.CutInstallation(charge.Reference)
-	add := func(_ string, list ...payments.Payment) { result.add("charge", list...) }
+	installation, id, _ := retrytype.CutInstallation(reference)
+	add := func(_ string, list ...payments.Payment) { found.add(by, list...) }
 	return s.searchID(ctx, installation, id, add)
 }
 
+// referenceAtProcessor returns whether id is a "charge" or a "refund", and the reference of its payment.
+func (s *Server) referenceAtProcessor(ctx context.Context, id string) (kind, reference string, _ error) {
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, processorSearchTimeout)
+	defer cancel()
+
+	kind = "charge"
+	if strings.HasPrefix(id, "re_") {
+		refund, err := s.deps.PSP.RetrieveRefund(ctx, id)
+		if err != nil {
+			return "", "", err
+		}
+		kind, id = "refund", refund.ChargeID // a refund from the dashboard has no reference
+	}
+	charge, err := s.deps.PSP.Retrieve(ctx, id)
+	return kind, charge.Reference, err
+}
+
 // searchText adds the payments that the first page of the console's general search finds.
-func (s *Server) searchText(ctx context.Context, text string, result *searchResult) error {
-	page, err := admin.New(s.client).Search(ctx, admin.Filter{Contains: text, Limit: maxFound})
+func (s *Server) searchText(ctx context.Context, text string, found *matches, page *listPage) error {
+	requests, err := admin.New(s.client).Search(ctx, admin.Filter{Contains: text, Limit: maxFound})
 	if err != nil {
 		return err
 	}
-	result.Inexact = true
-	result.Incomplete = page.Next != ""
+	page.Inexact = true
+	page.Incomplete = requests.Next != ""
 
-	add := func(_ string, list ...payments.Payment) { result.add("text", list...) }
-	for _, request := range page.Items {
+	add := func(_ string, list ...payments.Payment) { found.add("text", list...) }
+	for _, request := range requests.Items {
 		if err := s.searchID(ctx, "", string(request.ID), add); err != nil {
 			return err
 		}

@@ -194,8 +194,7 @@ func (o *operation) recordMissing(ctx context.Context, r payments.Record, source
 
 	if r.State == retrytype.StateSucceeded {
 		detail := fmt.Sprintf("%s reported the charge or refund %s for %s, "+
-			"which is not in the database and cannot be rebuilt (%v); "+
-			"check whether the database was restored from a backup or copied",
+			"which is not in the database and cannot be rebuilt (%v)",
 			source, r.Ref, o.s.deps.Currencies.Format(r.Amount, r.Currency), cause)
 		if err := o.s.recordConflict(ctx, id, source, detail); err != nil {
 			return err

@@ -137,11 +137,12 @@ func TestConsole_OpensOnLatestPaymentsAndFindsAnOrder(t *testing.T) {
 	for name, size := range supportScreens {
 		p := s.signIn("", chromedp.EmulateViewport(size[0], size[1]))
 		p.wantPage("payments-"+name, "#found", `[texts('nav a')[0], texts('#found :is(.state, [data-label=Order])')]`,
-			"Payments,UNKNOWN,1043,SUCCEEDED,1042,SUCCEEDED,1041")
+			"Payments,Outcome unknown,1043,Paid,1042,Paid,1041")
 
-		p.searchFor("q", "1042")
-		p.wantPage("order-"+name, `#q[value="1042"]`, `texts('#found tbody tr > *').slice(0, 4)`, "USD 30.00,SUCCEEDED,1042,u2")
-		p.follow("#found a")
-		p.wantPage("timeline-"+name, "#history", `[texts('#history li').length, texts('#history .badge')]`, "2,SUCCEEDED")
+		p.searchFor("contains", "1042")
+		p.wantPage("order-"+name, `#contains[value="1042"]`, `texts('main a[href^="payment?"]')[0]`, "USD 30.00 for order 1042")
+		p.follow(`main a[href^="payment?"]`)
+		p.wantPage("timeline-"+name, "#history", `[texts('#status'), texts('#history b').slice(0, 2), texts('#advice b')]`,
+			"Paid,Payment requested,Charged USD 30.00,Nothing to do.")
 	}
 }

@@ -135,7 +135,7 @@ func openTab(t *testing.T, url string, actions ...action) *tab {
 }
 
 // handledURL matches the endpoints whose error responses the pages expect.
-var handledURL = regexp.MustCompile(`/payments|/story/run|/checkout$`)
+var handledURL = regexp.MustCompile(`/payments|/admin/refund|/story/run|/checkout$`)
 
 func (p *tab) onEvent(event any) {
 	message := ""

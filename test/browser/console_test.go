@@ -112,17 +112,18 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	}
 
 	p := s.signIn("payments")
-	p.do(chromedp.SendKeys(chromedp.CSS("#q"), "tap-1"+kb.Enter))
-	p.await(`document.querySelectorAll('#found tbody tr').length === 1`)
 	p.inspect("payments")
 	if got := p.text("found"); !strings.Contains(got, "<img src=x onerror=alert(1)>") || strings.Contains(got, "\u202e") {
 		t.Errorf("the buyer's text: got %q, want escaped markup and no bidirectional override", got)
 	}
+	p.assert(`document.querySelectorAll('#nav a').length <= 10 && document.querySelectorAll('[type=search]').length === 1`)
 
-	p.follow("#found a")
+	p.do(chromedp.SendKeys(chromedp.CSS("#contains"), "tap-1"+kb.Enter))
+	p.inspect("search")
+	p.follow("a[href^='payment?id=']")
 	p.inspect("payment")
-	p.await(`state.textContent === 'UNKNOWN' && document.querySelectorAll('#hops tbody tr').length === 10`)
-	p.follow("a[href^='request?id=']")
+	p.await(statusIs("Outcome unknown") + ` && document.querySelectorAll('#hops tbody tr').length === 10`)
+	p.follow("#follow")
 	p.await(`!!document.getElementById('too-early')`)
 
 	s.skipSearchLag()
@@ -135,29 +136,29 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	p.await(`!!document.querySelector('#submitted [data-value=done]')`)
 	p.inspect("request")
 	p.follow("a[href^='payment?id=']")
-	p.await(`document.getElementById('state')?.textContent === 'VOID' && !document.getElementById('decide')`)
+	p.await(statusIs("Not charged") + ` && !document.getElementById('follow')`)
 	p.await(`document.getElementById('history').textContent.includes('ticket 4711')`)
 
-	p.follow("nav [href=overview]")
-	p.await(`document.querySelector('#needs [href=conflicts]')?.textContent === '1 conflict'`) // the order that was paid twice
-	p.follow("#needs [href=conflicts]")
+	p.follow("nav [href=conflicts]") // the order that was paid twice
 	p.inspect("conflicts")
-	p.click("all")
 	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
-	p.click("dismiss")
-	p.await(`/Done\s+Dismiss/.test(document.querySelector('main li')?.textContent)`)
+	p.click("all-dismiss")
+	p.await(`location.pathname.endsWith('actions') && document.querySelectorAll('main [data-value=done]').length === 2`)
 
-	for _, page := range []string{"reconcile", "replay"} {
-		p.follow("nav [href=" + page + "]")
-		p.inspect(page)
+	for _, button := range []string{"run", "replay"} {
+		p.do(chromedp.Navigate(s.URL + "/admin/reconcile"))
+		p.inspect("reconcile")
 		p.await(`day.value = new Date().toISOString().slice(0, 10)`)
 		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "daily check"))
-		p.click("run")
+		p.click(button)
 		p.await(`!!document.getElementById('report')`)
-		p.inspect(page)
 	}
-	p.follow("nav [href=jobs]")
-	p.inspect("jobs")
+	p.inspect("replay")
+}
+
+// statusIs returns the condition that a payment's page shows a status.
+func statusIs(status string) string {
+	return fmt.Sprintf(`document.getElementById('status')?.textContent === %q`, status)
 }
 
 func TestConsole_RefundsOrderChargedThreeTimes(t *testing.T) {
@@ -168,31 +169,32 @@ func TestConsole_RefundsOrderChargedThreeTimes(t *testing.T) {
 	demo.await(settled)
 	s.assertPayments(demo.ctx, 3)
 
-	p := s.signIn("overview")
-	p.await(`document.querySelector('#needs [href=conflicts]')?.textContent === '2 conflicts'`)
-	p.assert(`!document.querySelector('nav :is([href=sagas], [href=refund])')`)
-	for row := 1; row <= 2; row++ {
-		p.follow("nav [href=conflicts]")
-		p.inspect("conflicts")
-		p.assert(`/USD 30\.00.*order "\d+"/.test(document.querySelector('main .error').textContent)`)
-		p.follow(fmt.Sprintf("main li:nth-child(%d) [href^='payment?']", row))
+	p := s.signIn("payments")
+	p.follow("#paid_twice")
+	p.await(`location.search.includes('paid_twice')`)
+	p.follow("#today")
+	p.await(`location.search.includes('from=') && document.getElementById('found')?.textContent.match(/Refund due/g).length === 2`)
+	p.inspect("payments")
+	p.follow("#found a")
+	p.await(`/Flagged as a duplicate/.test(document.getElementById('history')?.textContent)`)
+	p.docsScreenshot("console", 1280, 740, chromedp.CaptureScreenshot())
+
+	// The keyboard alone leads from each refund to the next.
+	for _, next := range []string{"follow", "back"} {
 		p.inspect("payment")
-		p.click("refund")
+		p.await(statusIs("Refund due"))
+		p.do(chromedp.SendKeys(chromedp.CSS("#follow"), kb.Enter))
 		p.inspect("refund")
-		p.assert(fmt.Sprintf(`others.textContent.includes('%d other')`, 3-row))
-		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "charged three times"))
-		p.click("send")
-		p.await(`document.querySelector('#result .badge').textContent === 'SUCCEEDED'`)
+		p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "charged three times"+kb.Tab+kb.Enter))
+		p.await(`document.getElementById('result')?.dataset.tone === 'good'`)
 		p.inspect("refund")
+		p.do(chromedp.SendKeys(chromedp.CSS("#"+next), kb.Enter))
 	}
+	p.await(statusIs("Refunded") + ` && !document.getElementById('advice').dataset.tone`)
 
 	p.follow("nav [href=conflicts]")
 	p.inspect("conflicts")
-	p.click("all")
-	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
-	p.click("dismiss")
-	p.inspect("actions")
-	p.assert(`document.querySelector('main').textContent.match(/Done\s+Refund/g).length === 2`)
+	p.assert(`document.querySelectorAll('main .next[data-tone=good]').length === 2`)
 
 	// The demo shows the processor's records, and the notifications of the refunds.
 	demo.do(call(page.BringToFront, cdp.Empty{}))
@@ -208,23 +210,24 @@ func TestConsole_ResubmittedFormRefundsOnce(t *testing.T) {
 
 	p := s.signIn("payments")
 	p.follow("#found a")
-	p.await(`document.getElementById('decimal').value = '5.5'`)
 	p.follow("#refund")
 	p.inspect("refund")
-	p.assert(`!!document.getElementById('only')`)
 	confirmation, err := evaluate[string](p, `location.href`)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for range 2 {
-		p.do(chromedp.Navigate(confirmation)) // as the Back button does
-		p.await(`(reason.value = 'damaged', send.click(), setTimeout(() => send.click()), true)`)
-		p.await(`!!document.getElementById('result')`)
-	}
+	p.await(`(decimal.value = '5,5', reason.value = 'damaged', send.click(), true)`)
+	p.await(`!!document.querySelector('.field-error') && decimal.value === '5,5' && reason.value === 'damaged'`)
+	p.inspect("refund")
+	p.await(`(decimal.value = '5.5', send.click(), setTimeout(() => send.click()), true)`)
+	p.await(`!!document.getElementById('result')`)
+
+	p.do(chromedp.Navigate(confirmation)) // as the Back button does
+	p.await(`!!document.getElementById('spent') && !document.getElementById('send')`)
 	p.follow("#back")
 	p.inspect("payment")
-	p.assert(`/Refunded\s*USD 5\.50/.test(facts.textContent) && decimal.value === '24.50'`)
+	p.assert(statusIs("Partially refunded") + ` && /Refunded\s*USD 5\.50/.test(details.textContent)`)
 }
 
 func TestConsole_ViewerCannotRefund(t *testing.T) {
@@ -246,6 +249,15 @@ func TestConsole_ViewerCannotRefund(t *testing.T) {
 	if got := s.post("/admin/refund.json", viewer, "", form); got != http.StatusForbidden {
 		t.Errorf("the viewer: got %d, want 403", got)
 	}
+
+	p := openTab(t, strings.Replace(s.URL, "://", "://me:"+viewer+"@", 1)+"/admin/search")
+	p.do(chromedp.Navigate(s.URL + "/admin/payment?id=" + string(id)))
+	p.await(statusIs("Paid") + ` && !document.querySelector('[href^=refund]')`)
+	for _, path := range []string{"refund?key=k&id=" + string(id), "reconcile"} {
+		p.do(chromedp.Navigate(s.URL + "/admin/" + path))
+		p.await(`!!document.getElementById('read-only') && !document.querySelector('main button')`)
+	}
+
 	if got := s.post("/admin/refund.json", operator, "", form); got != http.StatusOK {
 		t.Errorf("the operator: got %d, want 200", got)
 	}
@@ -264,10 +276,10 @@ func TestConsole_ShowsRefundAndDispute(t *testing.T) {
 	s.post("/outside/psp/_emulator/disputes", "", "", fmt.Sprintf(`{"payment":%q,"amount":1000}`, id))
 
 	p := s.signIn("payment?id=" + id)
-	p.await(`/Refund of USD 5\.00[^]*USD -10\.00\s*payment\.disputed/.test(document.getElementById('history')?.textContent)`)
-	p.await(`/Disputed\s*USD 10\.00/.test(document.getElementById('facts').textContent)`)
+	p.await(`/Refund of USD 5\.00 completed[^]*USD 10\.00 disputed/.test(document.getElementById('history')?.textContent)`)
+	p.await(statusIs("Disputed") + ` && /Buyer notified of the payment/.test(document.getElementById('history').textContent)`)
+	p.await(`/Disputed\s*USD 10\.00/.test(document.getElementById('details').textContent)`)
 	p.inspect("payment")
-	p.docsScreenshot("console", 1280, 900, chromedp.CaptureScreenshot())
 }
 
 func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
@@ -278,7 +290,7 @@ func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
 
 	p := s.signIn("payments?q=tap-1", dark(), chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
 	p.follow("#found a")
-	p.await(`document.readyState === 'complete' && !!document.getElementById('decide')`)
+	p.await(`document.readyState === 'complete' && !!document.getElementById('follow')`)
 	p.assertNoHorizontalScroll()
 	p.docsScreenshot("console-phone", 390, 844, chromedp.CaptureScreenshot())
 }

@@ -108,7 +108,7 @@ export function proof(order, { outcome, stale }, notified, unknown) {
   if (stale) line = 'Could not be refreshed.';
   text('total', line);
   at('watch').hidden = !unknown;
-  if (unknown) at('watch').href = `/admin/request?id=${encodeURIComponent(unknown)}`;
+  if (unknown) at('watch').href = `/admin/payment?id=${encodeURIComponent(unknown)}`;
 }
 
 /** Renders the displayed payment's refunds. */
