@@ -121,6 +121,7 @@ func (r *Runner) build() {
 	r.records.KeyFormat = op.KeyFormat
 	r.records.Repeat = op.Repeat.rule
 	r.records.SearchLag = op.SearchLag
+	r.records.Unsearchable = op.Lookup == nil
 	r.records.Job = op.Repeat.job
 	r.records.Version = op.Version
 	r.records.CallAgainIfHeld = op.CallAgainIfHeld

@@ -113,6 +113,25 @@ type attempt struct {
 	// overdue is set if the record was due a whole search lag ago, until the queue's watch or a lookup
 	// has shown that it lacks no call.
 	overdue bool
+
+	// calls and pastFailures are those of the claimed record, if claimed is set.
+	claimed      bool
+	calls        int
+	pastFailures string
+}
+
+// failureIsStale reports whether r is a failure that may not cover every call of rec, because another
+// attempt has counted a call, or an operator has reopened rec, while the attempt a was stalled.
+func (a *attempt) failureIsStale(r *Finding, rec *Record) bool {
+	if !a.claimed || r.State != Failed || r.Source == "" || rec.Job || rec.State.Final() {
+		return false
+	}
+	if rec.pastFailures != a.pastFailures {
+		return true
+	}
+
+	onlyRecordOfKey := r.Reference != "" && rec.Repeat.Window > 0 // as in [Engine.confirmFailure]
+	return rec.Calls > a.calls && !onlyRecordOfKey && !r.CoversEarlierCalls
 }
 
 // A result is what an attempt has learned.
@@ -139,6 +158,7 @@ func (r *result) conclusive() bool { return r.err == nil && r.decisive() }
 // attempt takes a claimed record through the rest of an attempt. If the result cannot be stored
 // now, it returns an error and stores the result later.
 func (e *Engine) attempt(ctx context.Context, a *attempt, rec *Record, call Call) (result, stored, error) {
+	a.claimed, a.calls, a.pastFailures = true, rec.Calls, rec.pastFailures
 	if rec.counts(a.owner) {
 		rec.CallingUntil = time.Time{} // this attempt knows the fate of its own call
 	}
@@ -385,7 +405,7 @@ func (e *Engine) confirmFailure(ctx context.Context, rec *Record, failure result
 		return found
 	case rec.Calls == 1: // the SDK may have hidden a send, which the search cannot show yet
 		return found
-	case e.settled(rec, found.search):
+	case e.settled(rec, found.search) && !rec.Unsearchable:
 		failure.OfLaterCall = rec.Reason != ReasonRejected
 		return failure
 	}
@@ -440,7 +460,7 @@ func (e *Engine) sendCopy(ctx context.Context, a *attempt, rec *Record, call Cal
 	// The call has failed, but the provider may merely have rejected it as a duplicate. So the failure
 	// is final only if the lookups show that no earlier call arrived, and the SDK has not resent this
 	// one.
-	if neverArrived && !r.Resent {
+	if neverArrived && !rec.Unsearchable && !r.Resent {
 		r.OfLaterCall = true
 		return r
 	}

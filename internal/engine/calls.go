@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
+	"github.com/retryproof/retryproof/internal/restore"
 )
 
 // A record counts the calls that may have reached the provider. An attempt is counted in the
@@ -104,6 +105,16 @@ func (rec *Record) copyPause() time.Duration {
 	return upToPause.After(rec.Calls)
 }
 
+// countLostCopies counts the copies that can have followed a lost call of rec, which was made when rec
+// became due. Each needs its pause, so a loss of a few seconds includes none.
+func (rec *Record) countLostCopies(loss restore.Loss) {
+	copyAt := rec.firstDue().Add(rec.copyPause())
+	for rec.Calls < rec.Repeat.Calls && loss.MayHaveRun(copyAt) {
+		rec.count(lostCommits)
+		copyAt = copyAt.Add(rec.copyPause())
+	}
+}
+
 // Grant is the terms on which a call beyond [Repeat] is allowed. The values are stored.
 type Grant string
 
@@ -162,7 +173,8 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 
 	// 2. Plan.
 	facts := e.facts(rec, search{})
-	facts.ByRequest, facts.Interrupted = byRequest, interrupted
+	facts.ByRequest = byRequest
+	facts.Interrupted = interrupted || lost // a copy of a lost call needs its pause too
 	step := plan(rec, e.rules(), facts, now).Step
 	if !step.Calls() {
 		return
@@ -176,6 +188,9 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 		rec.grantCall(GrantSearch)
 	}
 	rec.count(rec.Owner)
+	if e.provider.Lookup == nil {
+		rec.Unsearchable = true
+	}
 
 	// A call starts only during the lease. In the background it may outlast that, if no renewal succeeds.
 	rec.CallingUntil = rec.Until
@@ -190,15 +205,19 @@ func (e *Engine) claim(rec *Record, now time.Time, byRequest, lost bool) {
 // key or a reference to search for. Its settings then stay, unless rec is now a job, which may run twice.
 func (e *Engine) adoptRules(rec *Record, lost bool) {
 	rec.Job = e.config.Job
-	hasRules := rec.Timeout > 0 // a failure clears them, so a reopened record has none
-	if lost && hasRules && !rec.Job {
+	if lost && rec.hasRules() && !rec.Job {
 		return
 	}
 
 	rec.Timeout = e.config.Deadline
 	rec.Repeat = e.config.Repeat
 	rec.SearchLag = e.config.SearchLag
+	rec.Unsearchable = e.provider.Lookup == nil
 }
+
+// hasRules reports whether rec has the settings of a release. A failure clears them, so a reopened
+// record has none.
+func (rec *Record) hasRules() bool { return rec.Timeout > 0 }
 
 // mayHaveLostAttempt reports whether rec has to allow for an attempt that the database has lost.
 func (e *Engine) mayHaveLostAttempt(rec *Record, dueBeforeLoss bool) bool {
@@ -225,6 +244,9 @@ func (e *Engine) noteDoubt(rec *Record, now time.Time, byRequest, lost bool) {
 	// If the stored rule allowed a call, the lost commits may include one.
 	if lost && rec.mayLackCall(now) {
 		rec.count(lostCommits)
+		if rec.Unsearchable || e.provider.Lookup == nil { // otherwise a copy follows only a call without an effect
+			rec.countLostCopies(e.LossFor(rec))
+		}
 	}
 	switch rec.State {
 	case Scheduled: // assume that its first call was made when it became due

@@ -50,7 +50,7 @@ type Facts struct {
 	SagaMayHaveTurned bool
 
 	// Only a claim and its attempt set these. ByRequest reports that a client's retry makes it, and
-	// Interrupted that the previous attempt never stored a result.
+	// Interrupted that the previous attempt never stored a result, or the database may have lost it.
 	ByRequest, Interrupted bool
 }
 

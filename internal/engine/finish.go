@@ -10,8 +10,8 @@ import (
 )
 
 // finish stores an outcome, and runs the application's Commit or Abort with it. A provider's reply
-// is evidence, so it counts even if the attempt has lost its lease. onlyIf, if set, is a further
-// condition on the stored record of a job.
+// is evidence, so it counts even if the attempt has lost its lease; see [attempt.failureIsStale] for
+// the exception. onlyIf, if set, is a further condition on the stored record of a job.
 //
 // If the application's transaction fails, finish saves the reply for a later attempt.
 func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(*Record) bool) (stored, error) {
@@ -50,6 +50,13 @@ func (e *Engine) finish(ctx context.Context, a *attempt, r *result, onlyIf func(
 		refuted.Finding = Finding{}
 		refuted.err = errors.New("the provider now reports a failure for a call that it earlier reported as successful")
 		return e.postpone(ctx, a, &refuted)
+	}
+	if a.failureIsStale(&r.Finding, out.Record) { // the other call may have succeeded
+		stale := *r
+		stale.Finding = Finding{}
+		stale.err = errors.New("the provider has reported a failure, but another call has begun since")
+		stale.reason = ReasonRepeatFailed
+		return e.postpone(ctx, a, &stale)
 	}
 
 	// If a request has ever held the key, the key store may have an entry that still lacks the result.

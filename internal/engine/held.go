@@ -24,7 +24,10 @@ func (rec *Record) mayLackCall(now time.Time) bool {
 	if rec.State == Scheduled {
 		return true
 	}
-	return rec.repeatable(now) && !rec.deduplicated(now)
+
+	unheld := *rec // each claim decides that again, and so would the lost one
+	unheld.Held = false
+	return unheld.repeatable(now) && !rec.deduplicated(now)
 }
 
 // withdrawLost stops counting the calls that the database may have lost.

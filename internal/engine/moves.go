@@ -128,6 +128,7 @@ func (r *Records) newRecord(b BeginParams) Record {
 	}
 	rec.Timeout, rec.Repeat = r.Timeout, r.Repeat
 	rec.SearchLag = r.SearchLag
+	rec.Unsearchable = r.Unsearchable
 	rec.Job = r.Job
 	rec.NoTombstone = b.Keyless && core.WithoutRegion(r.Service) == r.Service // Regions delete no operation
 	rec.Listed = b.API == APIRestore
@@ -327,6 +328,7 @@ func (rec *Record) move(s TransitionParams) {
 	rec.Reason = ""
 	rec.clearDoubt()
 	rec.SearchLag = 0
+	rec.Unsearchable = false
 	rec.DueBeforeLoss = time.Time{}
 	rec.Timeout = 0
 	rec.Repeat = Repeat{}

@@ -29,6 +29,10 @@ func (e *Engine) finishParams(a *attempt, r *result, onlyIf func(*Record) bool) 
 		params.Note = nil
 	}
 	if r.Source != "" { // the provider has reported the outcome
+		if r.State == Failed && onlyIf == nil {
+			ended, finding := *a, r.Finding // the update may outlive this call
+			params.If = func(rec *Record) bool { return !ended.failureIsStale(&finding, rec) }
+		}
 		return params
 	}
 

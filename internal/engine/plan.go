@@ -94,7 +94,8 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 
 	settledAt := rec.earliestSettlement(facts, now)
 	searchDecides := rec.searchDecides(rules, facts)
-	rejected := rules.HasLookup && rec.UnconfirmedFailure != nil && !rec.providerHasIt()
+	searchable := rules.HasLookup && !rec.Unsearchable
+	rejected := searchable && rec.UnconfirmedFailure != nil && !rec.providerHasIt()
 	const rejectedWhy = "the provider has rejected a call, and shows no other"
 
 	// A call is in doubt, and Repeat or a grant allows another.

@@ -180,6 +180,10 @@ type Record struct {
 	// becomes the outcome once the searches are settled.
 	UnconfirmedFailure []byte
 
+	// Unsearchable is set if a release without a Lookup may have made a call. That call may lack the
+	// reference that a later release searches for, so empty searches do not confirm a failure.
+	Unsearchable bool
+
 	// Listed is set if the check after a restore has found the call at the provider.
 	Listed bool
 

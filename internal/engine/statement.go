@@ -22,8 +22,10 @@ func (e *Engine) LossFor(rec *Record) restore.Loss { return e.heeded(e.provider.
 // with a declared search lag ignores an operator's statement that nothing was lost, because its lookups
 // can show whether a call was made.
 func (e *Engine) heeded(loss restore.Loss, rec *Record) restore.Loss {
+	// The release that makes the first call sets the rules. But a lost call keeps the stored rules, and
+	// if those have no lag, no lookup could release the record; see [Engine.adoptRules].
 	lag := rec.SearchLag
-	if rec.State == Scheduled { // the release that makes the first call sets the rules
+	if rec.State == Scheduled && (lag > 0 || !rec.hasRules()) {
 		lag = e.config.SearchLag
 	}
 

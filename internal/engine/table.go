@@ -156,6 +156,7 @@ func recordColumns(r *recordRow, c *store.Columns) {
 	c.Bool("halted", &rec.Halted)
 	c.Bool("contested", &rec.Contested)
 	c.Bool("succeeded_once", &rec.SucceededOnce)
+	c.Bool("unsearchable", &rec.Unsearchable)
 	rec.Columns(c)
 }
 

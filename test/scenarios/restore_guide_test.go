@@ -223,7 +223,7 @@ func TestWithin_RepeatsALostCallOnlyInsideItsWindow(t *testing.T) {
 	}
 }
 
-func TestUpTo_CountsLostCallsAsOne(t *testing.T) {
+func TestUpTo_CountsEachCallThatMayBeLost(t *testing.T) {
 	t.Parallel()
 	m := apptest.WatchedMailer(apptest.NewApp(t), func(op *apptest.MailOperation) {
 		op.Repeat = retryproof.UpTo(3)
@@ -237,7 +237,7 @@ func TestUpTo_CountsLostCallsAsOne(t *testing.T) {
 	rewind()
 	m.Submit(admin.Restored, admin.Done)
 	apptest.Idle(time.Hour, m.App)
-	apptest.Equal(t, "calls", m.Calls, 5)
+	apptest.Equal(t, "calls", m.Calls, 3)
 }
 
 func TestSubscribe_WorkDatesFromThePublicationWhateverTheEventTime(t *testing.T) {
