@@ -313,8 +313,8 @@ test_seeds() {
 
 test_faults() {
   local go_flags=(-timeout=5h ${go_flags[@]+"${go_flags[@]}"})
-  must_test faults ./test/exhaustive EveryShortSequence -faults=3 || return 1
-  sed -n 's/.*"Test":"[^"/]*\/\([^"]*\)".*: \([0-9]* sequences of .*\)\\n"}$/\1: \2/p' "$tmp/faults.json"
+  # This format shows each setting's sequences and time as soon as it has finished.
+  GOTESTSUM_FORMAT=standard-verbose must_test faults ./test/exhaustive EveryShortSequence -faults=3
 }
 
 test_vitess() {

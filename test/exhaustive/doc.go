@@ -1,10 +1,10 @@
 // Package exhaustive tries every short sequence of faults on one record, through the public API, and
-// judges each by the provider's own books. It runs on one goroutine with a manual clock, so a failure
+// judges each by the provider's own books. It runs one goroutine at a time with a manual clock, so a failure
 // always replays.
 //
 //	go test ./test/exhaustive -v            # two faults in every setting
 //	go test ./test/exhaustive -v -faults=3
-//	go run ./test/exhaustive/mutate         # lists the mutants of the engine that two faults miss
+//	go run ./test/exhaustive/mutate         # checks which mutants of the engine two faults find
 //
 // See https://github.com/retryproof/retryproof/blob/main/docs/reference/guarantees.md.
 package exhaustive

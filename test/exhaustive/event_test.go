@@ -17,6 +17,10 @@ import (
 // events returns the faults that can happen now.
 func (w *world) events() []fault {
 	state := w.record().State
+	if state.Final() && w.owesAnswer() { // the other events follow once the client has its answer
+		return w.failovers()
+	}
+
 	menu := append(w.failovers(), clientRetry, downtime.with("2h"))
 	if state == "" {
 		return menu
@@ -36,8 +40,11 @@ func (w *world) events() []fault {
 	return menu
 }
 
+// happen carries out a fault between attempts. A client's retry, a webhook or an operator's action is inert
+// if it makes no call, takes no time, and commits nothing but an entry in the audit log.
 func (w *world) happen(f fault) {
-	changes, sent := w.changes, w.bank.sent
+	changes, sent, began := w.changes, w.bank.sent, w.clock.Now()
+	current, waiter := w.process, w.waiter()
 	kind, argument := f.split()
 	mayBeInert := false
 
@@ -62,12 +69,14 @@ func (w *world) happen(f fault) {
 		})
 		mayBeInert = true
 	case operator:
-		mayBeInert = !w.operate(argument)
+		w.operate(argument)
+		mayBeInert = true
 	default:
 		panic("the fault " + f + " cannot happen at this point; the sequence is from another commit")
 	}
 
-	unchanged := w.changes == changes && w.bank.sent == sent
+	unchanged := w.changes == changes && w.bank.sent == sent && w.clock.Now().Equal(began)
+	unchanged = unchanged && w.process == current && w.waiter() == waiter
 	if mayBeInert && unchanged && len(w.ahead) == 0 && w.wrongAnswer == "" {
 		w.inert = true
 	}
@@ -105,6 +114,10 @@ func (w *world) nextReleases() []release {
 
 // failovers returns a failover for each state that a standby can have, including the current one.
 func (w *world) failovers() []fault {
+	if w.unnoticed && w.failedOverAt == w.point-1 { // two in a row act as one that loses the commits of both
+		return nil
+	}
+
 	menu := []fault{failover.with("0")}
 	for _, c := range w.log {
 		if c.standby {
@@ -118,34 +131,41 @@ func (w *world) failovers() []fault {
 func (w *world) failOver(f fault, running *request) {
 	_, argument := f.split()
 	for left := must(strconv.Atoi(argument)); left > 0; {
-		last := w.log[len(w.log)-1]
-		w.log = w.log[:len(w.log)-1]
-		must(0, w.store.Session().Write(context.Background(), last.undo))
-		if last.ofRecord {
-			w.version--
-		}
-		if last.standby {
+		if w.undoCommit().standby {
 			left--
 		}
 		w.lostCommits = true
 	}
 	w.clock.Advance(time.Second)
-	w.unnoticed = true
+	w.unnoticed, w.failedOverAt = true, w.point
+	w.unlikeStart = w.unlikeStart || w.version == 0
 	w.noteLoss(running)
+}
+
+func (w *world) undoCommit() commit {
+	last := w.log[len(w.log)-1]
+	w.log = w.log[:len(w.log)-1]
+	must(0, w.store.Session().Write(context.Background(), last.undo))
+	if last.ofRecord {
+		w.version--
+		w.shown = nil
+	}
+	return last
 }
 
 // actions returns what an operator may try. The library must reject what is unsafe. Where it has no
 // search to check with, the operator goes by what the provider's dashboard shows at that moment.
 func (w *world) actions(state retrytype.State) []string {
-	if state == retrytype.StateSucceeded {
-		return nil
+	actions := []string{string(admin.Erase)}
+	if len(must(w.process.console().Conflicts(context.Background(), admin.Filter{})).Items) > 0 {
+		actions = append(actions, string(admin.Dismiss))
 	}
+
 	shown := w.dashboard()
 	showsPayment := shown != nil && !shown.declined
 	checked := w.process.release.search != noSearch && (shown == nil || shown.searchable())
 
-	var actions []string
-	if checked || !showsPayment {
+	if checked || !showsPayment || state == retrytype.StateSucceeded {
 		actions = append(actions, string(admin.CallAgain))
 	}
 	if state.Final() {
@@ -154,7 +174,13 @@ func (w *world) actions(state retrytype.State) []string {
 
 	actions = append(actions, string(admin.Retry), string(admin.Cancel), string(admin.Pause))
 	if checked || !showsPayment {
-		actions = append(actions, string(retrytype.StateFailed), string(retrytype.StateVoid))
+		actions = append(actions, string(retrytype.StateVoid))
+	}
+
+	// If only Commit has failed, FAILED is how an operator knowingly overrules a payment.
+	overrules := showsPayment && must(w.process.console().Request(context.Background(), w.id)).ReplySaved
+	if (checked || !showsPayment) && !overrules {
+		actions = append(actions, string(retrytype.StateFailed))
 	}
 	if checked || showsPayment {
 		actions = append(actions, string(retrytype.StateSucceeded))
@@ -165,6 +191,11 @@ func (w *world) actions(state retrytype.State) []string {
 	if w.had[failover] > 0 && !w.lostCommits {
 		actions = append(actions, string(admin.NothingLost))
 	}
+
+	// A move needs a stopped service, and a database that is not in the middle of a failover.
+	if w.frozen == 0 && !w.unnoticed {
+		actions = append(actions, string(admin.Moved))
+	}
 	return actions
 }
 
@@ -173,9 +204,8 @@ func (w *world) dashboard() *request {
 	return w.bank.find(now, func(r *request) bool { return !now.Before(r.visibleAt) })
 }
 
-// operate submits an action, which is a kind of command or the outcome of a resolution. It reports
-// whether the action was accepted.
-func (w *world) operate(action string) bool {
+// operate submits an action, which is a kind of command or the outcome of a resolution.
+func (w *world) operate(action string) {
 	command := admin.Command{Kind: admin.Kind(action), Targets: []string{string(w.id)}}
 	shown := w.dashboard()
 
@@ -191,6 +221,11 @@ func (w *world) operate(action string) bool {
 		command.Targets = []string{"operation/pay"}
 	case command.Kind == admin.Restored, command.Kind == admin.NothingLost:
 		command.Targets = []string{"monday"}
+	case command.Kind == admin.Moved:
+		command.Targets = []string{"monday"}
+		w.move()
+	case command.Kind == admin.Erase:
+		command.Targets = []string{scope.Caller}
 	case command.Kind == admin.CallAgain:
 		w.reliedOnLookup = w.reliedOnLookup || shown != nil
 	}
@@ -201,12 +236,13 @@ func (w *world) operate(action string) bool {
 	status := w.submit(command)
 	if status == admin.Failed {
 		w.accepted[action]--
-		return false
+		return
 	}
 
 	if slices.Contains([]admin.Kind{admin.Retry, admin.CallAgain}, command.Kind) {
 		w.hastenedAt = append(w.hastenedAt, version)
 	}
+	w.callOwed = command.Kind == admin.CallAgain && status == admin.Done
 	if command.Kind == admin.Pause {
 		w.clock.Advance(2 * lag)
 		w.act(func(p *process) { p.step("recover:pay") })
@@ -215,7 +251,14 @@ func (w *world) operate(action string) bool {
 		w.clock.Advance(time.Second)
 		w.stir()
 	}
-	return true
+}
+
+// move stops the service, loads every commit into another server, and starts a process there.
+func (w *world) move() {
+	w.stopWaiting(true)
+	w.moves++
+	w.clock.Advance(time.Second)
+	w.process = w.newProcess(w.process.release)
 }
 
 func (w *world) submit(command admin.Command) admin.ActionStatus {

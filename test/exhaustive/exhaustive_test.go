@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 var (
 	maxFaults = flag.Int("faults", 0, "faults in a sequence; by default 2, and with -short 1 outside the commonest settings")
+	sample    = flag.Int("sample", 1, "add the last fault to only one in this many sequences")
 	replay    = flag.String("replay", "", "run only this sequence, and tell its story")
 )
 
@@ -24,96 +26,48 @@ func TestMain(m *testing.M) {
 func TestFaults_EveryShortSequenceKeepsTheRules(t *testing.T) {
 	t.Parallel()
 	if *replay != "" {
-		s := parseSequence(*replay)
-		if play(s, false, false).judge().rule != "" {
+		story, v := report(parseSequence(*replay))
+		t.Log(story)
+		if v.rule != "" {
 			t.Fail()
 		}
-		t.Log(report(s))
 		return
 	}
 
 	for _, name := range allSettings() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			faults := 2
+			e := &exploration{faults: 2}
 			if *maxFaults > 0 {
-				faults = *maxFaults
+				e.faults = *maxFaults
 			} else if testing.Short() && !slices.Contains(commonest, name) {
-				faults = 1
+				e.faults = 1
+			}
+			if *sample > 1 {
+				e.wants = func(s sequence) bool { return len(s.faults) != e.faults-1 || s.hash()%*sample == 0 }
 			}
 
-			found := explore(parseSetting(name), faults, "")
-			t.Logf("%d sequences of up to %d faults; exceptions: %v", found.sequences, faults, found.excused)
+			began := time.Now()
+			e.run(parseSetting(name))
+			t.Logf("%s: %d sequences of up to %d faults (%d inert) in %.1f s; exceptions: %v",
+				name, e.sequences, e.faults, e.inert, time.Since(began).Seconds(), e.excused)
+
 			for _, rule := range []string{tooManyEffects, wrongState, notEnded} {
-				if harm := found.harms[rule]; harm != nil {
-					t.Errorf("%d sequences break this rule, and the shortest is:\n%s", harm.count, report(harm.shortest))
+				if harm := e.harms[rule]; harm != nil {
+					story, _ := report(harm.shortest)
+					t.Errorf("%d sequences break this rule, and the shortest is:\n%s", harm.count, story)
 				}
 			}
 		})
 	}
 }
 
-// findings are the results of all the sequences of one setting.
-type findings struct {
-	stopAt    string
-	sequences int
-	harms     map[string]*harm // by rule
-	excused   map[string]int   // by exception
-}
-
-type harm struct {
-	count    int
-	shortest sequence
-}
-
-// explore runs every sequence of up to the given number of faults. It extends none that breaks a rule.
-// If stopAt names a rule, it stops once a sequence has broken that.
-func explore(s setting, faults int, stopAt string) *findings {
-	found := &findings{stopAt: stopAt, harms: map[string]*harm{}, excused: map[string]int{}}
-	found.visit(sequence{setting: s}, faults)
-	return found
-}
-
-func (found *findings) visit(s sequence, faults int) {
-	if found.harms[found.stopAt] != nil {
-		return
-	}
-	defer func() {
-		if value := recover(); value != nil {
-			panic(fmt.Sprintf("%v\nin -replay=%s", value, s))
-		}
-	}()
-
-	w := play(s, len(s.faults) < faults, false)
-	if len(w.ahead) > 0 {
-		panic("the run is not deterministic: it has not reached the point of its last fault")
-	}
-	found.sequences++
-
-	v := w.judge()
-	if v.exception != "" {
-		found.excused[v.exception]++
-	}
-	if v.rule == "" {
-		for _, next := range w.options {
-			found.visit(sequence{s.setting, append(slices.Clip(s.faults), next)}, faults)
-		}
-		return
-	}
-
-	if found.harms[v.rule] == nil {
-		found.harms[v.rule] = &harm{shortest: s}
-	}
-	h := found.harms[v.rule]
-	h.count++
-	if len(s.faults) < len(h.shortest.faults) {
-		h.shortest = s
-	}
-}
-
 // report runs s again, and tells what happens in it.
-func report(s sequence) string {
-	w := play(s, false, true)
+func report(s sequence) (string, verdict) {
+	w := newWorld(s)
+	w.tell = true
+	w.play()
+
 	v := w.judge()
 	outcome := "keeps every rule"
 	if v.rule != "" {
@@ -123,7 +77,35 @@ func report(s sequence) string {
 	}
 
 	return fmt.Sprintf("%s %s\n%s\nTo replay it: go test ./test/exhaustive -v -run EveryShortSequence -replay=%s",
-		s.setting, outcome, strings.Join(w.story, "\n"), s)
+		s.setting, outcome, strings.Join(w.story, "\n"), s), v
+}
+
+// A run that has undone inert faults must end exactly as the replay of its sequence does.
+func TestExploration_SharedRunsEndLikeTheirReplays(t *testing.T) {
+	t.Parallel()
+	for _, name := range allSettings() {
+		endings := func(unchained bool) (all []string) {
+			e := &exploration{faults: max(*maxFaults, 1), unchained: unchained}
+			e.wants = func(s sequence) bool { return len(s.faults) != e.faults-1 || s.hash()%*sample == 0 }
+			e.observe = func(w *world, _ []sequence) {
+				if !w.inert {
+					all = append(all, fmt.Sprintln(w.sequence, w.point, w.clock.Now(), w.bank.sent, w.version, w.record().State, w.judge()))
+				}
+			}
+			e.run(parseSetting(name))
+			return all
+		}
+
+		shared, replayed := endings(false), endings(true)
+		for _, ending := range replayed {
+			if !slices.Contains(shared, ending) {
+				t.Errorf("no shared run ends like this replay: %s", ending)
+			}
+		}
+		if testing.Short() {
+			return
+		}
+	}
 }
 
 // Each control breaks an assumption of the library, so the oracle must find harm.
@@ -143,7 +125,8 @@ func TestOracle_FindsEachKindOfHarm(t *testing.T) {
 	} {
 		s := parseSetting(control.setting)
 		s.flaw = control.flaw
-		harm := explore(s, 1, control.rule).harms[control.rule]
+		e := &exploration{faults: 1, stopAt: func(v verdict) bool { return v.rule == control.rule }}
+		harm := e.run(s).harms[control.rule]
 		if harm == nil {
 			t.Errorf("%s: if %s, no sequence has %s", s, control.flaw, control.rule)
 			continue
@@ -151,8 +134,62 @@ func TestOracle_FindsEachKindOfHarm(t *testing.T) {
 
 		parsed := parseSequence(harm.shortest.String())
 		parsed.setting.flaw = control.flaw
-		if got, want := report(parsed), report(harm.shortest); got != want || !strings.Contains(got, control.rule) {
+		want, _ := report(harm.shortest)
+		if got, v := report(parsed); got != want || v.rule != control.rule {
 			t.Errorf("the replay is:\n%s\nwant:\n%s", got, want)
+		}
+	}
+}
+
+// These have caused harm, and have more faults than the other tests try by default.
+func TestFaults_FormerHarmStaysFixed(t *testing.T) {
+	t.Parallel()
+	for _, former := range []struct {
+		setting string
+		faults  []fault
+	}{
+		{"upto-blind-start", []fault{declined, longStall, lostReply}},
+		{"within-blind-do", []fault{stalledCall, lostReply, rejected}},
+		{"upto-blind-start", []fault{failover.with("2"), shortStall, failover.with("2")}},
+		{"never-blind-start", []fault{failover.with("0"), deploy, operator.with("nothing-lost")}},
+		{"within-blind-start", []fault{lostReply, deploy, rejected}},
+	} {
+		for _, harm := range only(former.faults).run(parseSetting(former.setting)).harms {
+			story, _ := report(harm.shortest)
+			t.Error(story)
+		}
+	}
+}
+
+// only returns an exploration of the given faults, in that order, at any points.
+func only(faults []fault) *exploration {
+	wants := func(s sequence) bool {
+		last := len(s.faults) - 1
+		return strings.HasPrefix(string(s.faults[last].fault), string(faults[last]))
+	}
+	return &exploration{faults: len(faults), wants: wants}
+}
+
+// An exception that no sequence needs would only hide harm.
+func TestExceptions_AreEachNeeded(t *testing.T) {
+	t.Parallel()
+	witnesses := map[string]struct {
+		setting string
+		faults  []fault
+	}{
+		lostRecord:      {"never-blind-do", []fault{failover}},
+		callAfterItsLag: {"never-lag-start", []fault{stalledCall}},
+		lostCopy:        {"upto-lookup-start", []fault{lostReply, deploy.with("upto-blind"), failover}},
+		lostAction:      {"never-blind-start", []fault{declined, operator.with("call-again"), failover}},
+		lostRelease:     {"within-blind-start", []fault{deploy, failover, deploy}},
+	}
+
+	for _, exception := range exceptions {
+		witness := witnesses[exception]
+		e := only(witness.faults)
+		e.stopAt = func(v verdict) bool { return v.exception == exception }
+		if e.run(parseSetting(witness.setting)).excused[exception] == nil {
+			t.Errorf("%s: no sequence of %q needs the exception %q", witness.setting, witness.faults, exception)
 		}
 	}
 }

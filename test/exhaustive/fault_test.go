@@ -2,6 +2,8 @@ package exhaustive
 
 import (
 	"fmt"
+	"hash/crc32"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -87,6 +89,12 @@ type sequence struct {
 	faults  []injection
 }
 
+func (s sequence) then(next injection) sequence {
+	return sequence{s.setting, append(slices.Clip(s.faults), next)}
+}
+
+func (s sequence) hash() int { return int(crc32.ChecksumIEEE([]byte(s.String())) >> 1) }
+
 // String returns the value of the flag -replay.
 func (s sequence) String() string {
 	text := s.setting.String()
@@ -111,8 +119,8 @@ func parseSequence(text string) sequence {
 func (w *world) pick(menu func() []fault) fault {
 	w.point++
 	if len(w.ahead) == 0 {
-		if w.extend && !w.quiet {
-			for _, f := range menu() {
+		if w.extend && !w.quiet && !w.foregone && !w.inert {
+			for _, f := range w.withoutThoseOfStart(menu()) {
 				w.options = append(w.options, injection{w.point, f})
 			}
 		}
@@ -122,10 +130,16 @@ func (w *world) pick(menu func() []fault) fault {
 		return ""
 	}
 
+	if len(w.ahead) == 1 && len(w.spare) > 0 {
+		w.save()
+	}
+
 	f := w.ahead[0].fault
 	w.ahead = w.ahead[1:]
 	kind, argument := f.split()
 	w.had[kind]++
+	w.callOwed = false
+	w.unlikeStart = w.unlikeStart || w.running != nil
 	w.stir()
 	w.note("FAULT:", faultWords[kind], argument)
 	return f

@@ -17,13 +17,12 @@ import (
 const (
 	lostRecord      = "lost record"
 	callAfterItsLag = "call after its lag"
-	lostCopies      = "lost copies"
+	lostCopy        = "lost copy"
 	lostAction      = "lost action"
 	lostRelease     = "lost release"
-	blindLookup     = "blind lookup"
 )
 
-var exceptions = []string{lostRecord, callAfterItsLag, lostCopies, lostAction, lostRelease, blindLookup}
+var exceptions = []string{lostRecord, callAfterItsLag, lostCopy, lostAction, lostRelease}
 
 // The rules.
 const (
@@ -39,14 +38,25 @@ type history struct {
 	releases []release
 
 	lostCommits    bool
-	lostCalls      int      // the calls whose claims a failover has undone
-	unnoticed      bool     // no turn of the scheduler has followed the latest failover
-	unrecorded     *request // a running call whose record is lost, and which only its process can store
-	hastenedAt     []int    // the versions of the record at which an operator has made a call due
-	reliedOnLookup bool     // an operator has left it to Lookup to stop a second payment
+	lostCalls      int        // the calls whose claims a failover has undone
+	unnoticed      bool       // no turn of the scheduler has followed the latest failover
+	failedOverAt   int        // the point of that failover
+	unsent         []*request // their processes are frozen inside Call
+	restarts       int        // the requests that have found the record erased while a process was frozen
+	unrecorded     []*request // their record is lost, but a running call or a waiting Ensure can store it again
+	lostDuring     *request   // that running call
+	hastenedAt     []int      // the versions of the record at which an operator has made a call due
+	reliedOnLookup bool       // an operator has left it to Lookup to stop a second payment
+
+	declineFound      bool // by the latest search
+	declinedCopyFound bool // Lookup has reported the decline of a copy under UpTo
+
+	callOwed     bool // the latest fault is an accepted call-again, and no call has followed
+	lastRejected bool // the provider has rejected the latest call
 
 	promised    bool // Start or Ensure has stored the work, and no failover has erased it
 	wrongAnswer string
+	unanswered  bool // Ensure has kept waiting for a record that has ended or gone
 	endless     bool
 }
 
@@ -60,57 +70,93 @@ func (h *history) faultCount() int {
 
 // noteLoss marks the payments that a failover has put under an exception.
 func (w *world) noteLoss(running *request) {
-	recordLost := w.record().State == ""
-	actionLost := slices.ContainsFunc(w.hastenedAt, func(at int) bool { return at >= w.version })
-	if recordLost {
-		w.promised, w.unrecorded = false, running
-	}
-
-	lost := 0
 	requests := w.bank.all()
 	if running != nil {
 		requests = append(requests, running)
 	}
-	for _, r := range requests {
-		claimLost := r.version > w.version
-		if claimLost {
-			lost++
-			r.version, r.lost = w.version+1, true // the next claim allows for it
-		}
 
-		switch {
-		case recordLost && r != running:
-			r.excuse = lostRecord
-		case claimLost && actionLost:
+	actionLost := slices.ContainsFunc(w.hastenedAt, func(at int) bool { return at >= w.version })
+	for _, r := range slices.Concat(requests, w.unsent) {
+		if r.version <= w.version {
+			continue
+		}
+		w.lostCalls++
+		r.version, r.lost = w.version+1, true // the next claim allows for it
+		if actionLost && r.afterAction && r.excuse == "" {
 			r.excuse = lostAction
-		case claimLost && lost > 1 && r.from.repeat == upTo:
-			r.excuse = lostCopies
 		}
 	}
-	w.lostCalls += lost
+
+	if w.record().State != "" {
+		return
+	}
+	w.promised = false
+	w.unrecorded, w.lostDuring = requests, running
+	if running == nil {
+		w.noteStop()
+	}
+}
+
+// noteStop notes that no running call is left to store a lost record again.
+func (w *world) noteStop() {
+	if w.waiter() == nil {
+		w.excuseIfLost(w.unrecorded)
+	}
+}
+
+// noteRequest notes that a request begins. If the record is lost, nothing shows that its key was used.
+func (w *world) noteRequest() {
+	w.excuseIfLost(slices.Concat(w.unrecorded, w.unsent))
+	if w.frozen > 0 && w.version == 0 {
+		w.restarts++
+	}
+}
+
+// noteResumed notes that the call r is running, so that it must store a lost record.
+func (w *world) noteResumed(r *request) {
+	if w.record().State == "" {
+		w.unrecorded, w.lostDuring = append(slices.Clip(w.unrecorded), r), r
+	}
+}
+
+func (w *world) excuseIfLost(requests []*request) {
+	if len(requests) == 0 || w.record().State != "" {
+		return
+	}
+	for _, r := range requests {
+		r.excuse = lostRecord
+	}
+}
+
+// noteRest notes that a process has done all that it will to store a lost record again. It must have done
+// so if its own call has paid.
+func (w *world) noteRest() {
+	if len(w.unrecorded) == 0 || w.waiter() != nil && w.record().State == "" {
+		return
+	}
+	w.excuseIfLost(slices.DeleteFunc(slices.Clone(w.unrecorded), func(r *request) bool { return r == w.lostDuring }))
+	w.unrecorded, w.lostDuring = nil, nil
 }
 
 // excuseOf returns the name of the exception that covers the payment r, or "".
 func (w *world) excuseOf(r *request) string {
-	current := w.process.release
-	sawRejection := w.had[resent]+w.had[rejected]+w.had[declined] > 0
-
 	switch {
+	case r.excuse == lostRecord, r.excuse == callAfterItsLag:
+		return r.excuse
+	case !r.searchable() && w.declinedCopyFound:
+		return callAfterItsLag
+
+	// The other limits apply only to a failover that has erased the call, and two more faults.
+	case !r.lost, w.faultCount() < 3:
+		return ""
 	case r.excuse != "":
 		return r.excuse
-	case r.lost && r.from != w.setting.release && r.from != current:
+	case slices.ContainsFunc(w.bank.all(), r.isEarlyCopyOf):
+		return lostCopy
+	case r.from != w.setting.release && r.from != w.process.release:
 		return lostRelease
-	case !r.searchable() && current.search != noSearch && sawRejection && w.record().State == retrytype.StateFailed:
-		return blindLookup
 	}
 	return ""
-}
-
-// abandonCall notes that the running process has stopped, so it cannot store a lost record again.
-func (w *world) abandonCall() {
-	if w.unrecorded != nil {
-		w.unrecorded.excuse = lostRecord
-	}
 }
 
 // noteAnswer checks what the client is told against the books of that moment. overtaken reports a
@@ -189,6 +235,8 @@ func (w *world) judgeBooks(paid []*request) verdict {
 		return broken(tooManyEffects, "%d payments", len(paid))
 	case w.setting.entry == viaDeadline && w.lastCallAt.After(epoch.Add(deadline)) && !calledAgain:
 		return broken(tooManyEffects, "a call began after the deadline")
+	case w.skipsPause(paid):
+		return broken(tooManyEffects, "a copy has not waited for its pause")
 	case w.wrongAnswer != "":
 		return broken(wrongState, "%s", w.wrongAnswer)
 	case rec.State == retrytype.StateSucceeded && !w.hasPaid(rec.Reference):
@@ -197,6 +245,16 @@ func (w *world) judgeBooks(paid []*request) verdict {
 		return broken(wrongState, "paid, but the state is %q", rec.State)
 	}
 	return verdict{}
+}
+
+// skipsPause reports whether a single fault has made a copy under UpTo follow the first payment too soon.
+// The pause is only the record's due time, so a further fault may shorten it.
+func (w *world) skipsPause(paid []*request) bool {
+	return w.faultCount() == 1 && len(paid) > 1 && paid[1].isEarlyCopyOf(paid[0])
+}
+
+func (r *request) isEarlyCopyOf(first *request) bool {
+	return r.reference != first.reference && r.from.repeat == upTo && !r.beganAt.Before(first.beganAt) && r.beganAt.Sub(first.beganAt) < copyPause
 }
 
 func (w *world) allowedEffects() int {
@@ -220,6 +278,8 @@ func (w *world) judgeProgress() verdict {
 	switch {
 	case w.endless:
 		return broken(notEnded, "it is still %s after %d attempts", rec.State, maxAttempts)
+	case w.unanswered:
+		return broken(notEnded, "Ensure keeps waiting, although the state is %q", rec.State)
 	case rec.State == "" && w.promised:
 		return broken(notEnded, "the work was accepted, but has no record")
 	case rec.State == "", rec.State == retrytype.StateSucceeded:
@@ -229,6 +289,8 @@ func (w *world) judgeProgress() verdict {
 			return broken(notEnded, "it was given up as %s without a reason", rec.State)
 		}
 		return verdict{}
+	case w.callOwed && len(w.bank.all()) == 0:
+		return broken(notEnded, "call-again was accepted, but no call has followed")
 	case !w.mayNeedOperator():
 		return broken(notEnded, "it is needlessly left %s", rec.State)
 	}
@@ -251,6 +313,9 @@ func (w *world) doubts() int {
 	for _, f := range []fault{lostRequest, lostReply, lateCall, resent, crash, failover} {
 		n += w.had[f]
 	}
+	if w.everHad(func(r release) bool { return r.search == withLag }) {
+		n += w.moves // work with a lag relies on its searches instead of an operator's statement
+	}
 
 	// The provider may refuse a later call only because it is a duplicate.
 	refusesLaterCall := n+w.stalls() > 0 && w.had[rejected]+w.had[declined] > 0
@@ -269,8 +334,6 @@ func (w *world) mayFail() bool {
 
 	switch {
 	case ended > 0, w.had[declined] > 0, w.bank.rejecting:
-		return true
-	case slices.ContainsFunc(w.payments(false), func(r *request) bool { return w.excuseOf(r) == blindLookup }):
 		return true
 	case w.pastDeadline():
 		return true
@@ -296,10 +359,13 @@ func (w *world) mayNeedOperator() bool {
 		return r.searchable() && r.excuse == "" && !mayBePastFailure
 	})
 	sameRepeat := !w.everHad(func(r release) bool { return r.repeat != w.setting.repeat })
+	keptRejection := w.lastRejected && w.had[crash]+w.had[failover]+w.stalls() == 0
 
 	switch {
 	case searches && found != nil:
 		return false
+	case keptRejection && !w.everHad(func(r release) bool { return r.search == noSearch }):
+		return false // empty searches confirm it
 	case w.had[outage] > 0: // it outlasts the window and the extra calls
 		return true
 	case !w.everHad(func(r release) bool { return r.search != withLag }):

@@ -13,8 +13,8 @@ import (
 	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/internal/buffered"
+	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/core"
-	"github.com/retryproof/retryproof/internal/unwrap"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
 )
@@ -26,6 +26,14 @@ type process struct {
 	w       *world
 	release release
 	dead    bool // it has crashed, so nothing that its code still does has any effect
+	frozen  bool
+
+	// superseded reports that its record was erased, and stored as a new request, while it was frozen.
+	superseded bool
+
+	// touched reports that it has used the database, the provider or its client since the point stoppedAt.
+	stoppedAt int
+	touched   bool
 
 	client *retryproof.Client[store.DB]
 	op     *retryproof.Runner[store.DB, string, string, string]
@@ -41,7 +49,6 @@ func (w *world) newProcess(r release) *process {
 		Rand:    w,
 		Logger:  slog.New(slog.DiscardHandler),
 	}))
-	unwrap.Control(p.client).NoWaiting = true // as in package retrytest: Ensure returns instead of blocking
 
 	if r.repeat == job {
 		work := func(ctx context.Context, in string) error {
@@ -98,12 +105,13 @@ func (p *process) step(name string) int {
 	return 0
 }
 
-// mayStop is a point at which the process can crash or freeze.
-func (p *process) mayStop() {
-	switch p.w.pickOf(crash, shortStall, longStall) {
+// mayStop is a point at which the process can crash or freeze. latest is the fault that it has just had.
+func (p *process) mayStop(latest fault) {
+	p.stoppedAt, p.touched = p.w.point+1, false
+	switch p.w.pick(func() []fault { return p.stops(latest) }) {
 	case crash:
 		p.dead = true
-		p.w.abandonCall()
+		p.w.noteStop()
 	case shortStall:
 		p.freeze(1)
 	case longStall:
@@ -111,26 +119,74 @@ func (p *process) mayStop() {
 	}
 }
 
+// stops returns the ways in which p can stop now, without a crash that another sequence has too.
+//
+// A crash erases what the process has learned. So after a search it equals a crash before that. After a
+// fault that changes only what the process learns, it equals a crash without that fault, or before the call.
+func (p *process) stops(latest fault) []fault {
+	w := p.w
+	state := crashState{p, w.changes, w.bank.sent, w.clock.Now()}
+	repeated := state == w.crashOffered
+	w.crashOffered = state
+
+	if repeated || slices.Contains([]fault{lostReply, resent, lostAck, lostRequest, noEffect}, latest) {
+		return []fault{shortStall, longStall}
+	}
+	return []fault{crash, shortStall, longStall}
+}
+
+// A crashState changes whenever a crash would leave something else behind.
+type crashState struct {
+	p              *process
+	commits, calls int
+	at             time.Time
+}
+
+// dropIdleStalls is called when p has finished a request or a turn. If it has done nothing since it could
+// last freeze, then it would do nothing after resuming, so the crash at that point covers both stalls.
+func (p *process) dropIdleStalls() {
+	w := p.w
+	if p.touched || !slices.Contains(w.options, injection{p.stoppedAt, crash}) {
+		return
+	}
+	w.options = slices.DeleteFunc(w.options, func(in injection) bool {
+		return in.point == p.stoppedAt && in.fault != crash
+	})
+}
+
 // freeze lets another process make up to the given number of attempts before p goes on.
 func (p *process) freeze(attempts int) {
 	w := p.w
-	w.abandonCall()
+	w.noteStop()
 	if w.process == p {
 		w.process = w.newProcess(p.release)
 	}
 
+	running, restarts := w.running, w.restarts
+	w.running, p.frozen = nil, true
+	w.frozen++
 	w.run(attempts)
+	w.frozen--
+	p.superseded = w.restarts > restarts
+	w.running, p.frozen = running, false
+
 	w.stir()
 	w.note("the frozen process resumes")
 }
 
-// processClock keeps a process on the test's goroutine.
+// processClock keeps the goroutines of a process from running concurrently.
 type processClock struct {
 	*clocktest.Clock
 	p *process
 }
 
-func (processClock) Go(f func()) { f() }
+func (c processClock) Go(f func()) {
+	if w := c.p.w; w.running != nil { // f may be the poller of Ensure
+		w.spawn(&coroutine{p: c.p}, f)
+		return
+	}
+	f()
+}
 
 // AfterFunc never calls f. Its users renew leases and mark calls that hang, and a call here takes time
 // only if it times out or its process is frozen.
@@ -138,10 +194,14 @@ func (processClock) AfterFunc(time.Duration, func()) (stop func() bool) {
 	return func() bool { return true }
 }
 
-func (processClock) Wait(ctx context.Context) {
-	if ctx.Err() == nil {
-		panic("the library waits for another goroutine, and this test has only one")
+func (c processClock) Wait(ctx context.Context) {
+	if ctx.Err() != nil {
+		return
 	}
+	if c.p.w.running == nil {
+		panic("the library waits for another goroutine, and only Ensure can do that in this test")
+	}
+	c.p.w.running.yield(ctx)
 }
 
 func (c processClock) Sleep(ctx context.Context, d time.Duration) error {
@@ -167,7 +227,21 @@ type connection struct {
 	p *process
 }
 
-func (c *connection) Lineage() string { return core.NewLineage(strconv.Itoa(1+c.p.w.had[failover]), 0) }
+func (c *connection) Lineage() string {
+	w := c.p.w
+	c.p.touched = true
+	return core.NewLineage(strconv.Itoa(1+w.had[failover]), int64(w.moves))
+}
+
+func (c *connection) Read(ctx context.Context, keys ...store.Key) ([]store.Row, error) {
+	c.p.touched = true
+	return c.Store.Read(ctx, keys...)
+}
+
+func (c *connection) List(ctx context.Context, list store.List) ([]store.Row, error) {
+	c.p.touched = true
+	return c.Store.List(ctx, list)
+}
 
 func (c *connection) Update(ctx context.Context, op store.Op) error {
 	return store.Run(ctx, &c.Instance, op, func(ctx context.Context) (store.Session, error) {
@@ -188,6 +262,7 @@ func (c *connection) Transact(ctx context.Context, _ store.TxOptions, fn func(co
 }
 
 func (c *connection) check(ctx context.Context) error {
+	c.p.touched = true
 	if c.p.dead {
 		return store.Unavailable(errFault)
 	}
@@ -219,13 +294,16 @@ func (c *connection) commit(ctx context.Context, writes []store.Write) error {
 	if err := c.Session().Write(ctx, writes); err != nil {
 		return err
 	}
-	w.log = append(w.log, commit{undo: undo, ofRecord: ofRecord, standby: ofRecord && !w.quiet})
+	w.log = append(w.log, commit{undo: undo, ofRecord: ofRecord, standby: ofRecord && !w.quiet && !w.foregone})
 
-	if ofRecord {
+	if slices.ContainsFunc(writes, func(write store.Write) bool { return write.Key.Table != control.Actions.Schema }) {
 		w.changes++
+	}
+	if ofRecord {
 		w.version++
+		w.shown = nil
 		w.note("the record is written")
-		c.p.mayStop()
+		c.p.mayStop(f)
 	}
 	if f == lostAck || c.p.dead {
 		return store.Unconfirmed(errFault)

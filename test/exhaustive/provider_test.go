@@ -2,6 +2,7 @@ package exhaustive
 
 import (
 	"context"
+	"errors"
 	"net/http/httptrace"
 	"slices"
 	"strconv"
@@ -24,12 +25,13 @@ type request struct {
 	from      release // only Within sends a key, and only a release with a Lookup sends what that searches for
 	declined  bool
 
-	arrivesAt, decidedAt, visibleAt time.Time
+	beganAt, arrivesAt, decidedAt, visibleAt time.Time
 
 	// The rest is for the oracle.
-	version int    // of the record, from which on it accounts for this call
-	lost    bool   // a failover has undone that version
-	excuse  string // the name of the exception that covers it
+	version     int    // of the record, from which on it accounts for this call
+	lost        bool   // a failover has undone that version
+	afterAction bool   // an operator has made it due
+	excuse      string // the name of the exception that covers it
 }
 
 func (r *request) reply(now time.Time) (string, error) {
@@ -94,6 +96,11 @@ func (b *provider) find(now time.Time, matches func(*request) bool) *request {
 	return found
 }
 
+// deciding reports whether the provider has acknowledged a call with a key, and has no result for it yet.
+func (b *provider) deciding(now time.Time) bool {
+	return slices.ContainsFunc(b.books, func(r *request) bool { return r.from.repeat == within && now.Before(r.decidedAt) })
+}
+
 // all returns the books, followed by the requests that have yet to arrive.
 func (b *provider) all() []*request { return slices.Concat(b.books, b.underway) }
 
@@ -109,14 +116,23 @@ func (p *process) call(ctx context.Context, _, _ string) (string, error) {
 	w.stir()
 
 	r := &request{reference: "tr_" + strconv.Itoa(w.bank.sent), from: p.release, version: w.version}
+	w.callOwed = false
+	r.beganAt, r.afterAction = w.clock.Now(), len(w.hastenedAt) > 0
+	w.noteResumed(r)
+	if p.superseded {
+		r.excuse = lostRecord
+	}
+
 	if f := w.pick(w.failovers); f != "" {
 		w.failOver(f, r)
 	}
-	reply, err := p.send(ctx, r)
+	f := w.pick(w.callFaults)
+	reply, err := p.send(ctx, r, f)
+	_, w.lastRejected = errors.AsType[*retryproof.Failure](err)
 	if w.tell {
 		w.note("Call returns", describe(reply, err))
 	}
-	p.mayStop()
+	p.mayStop(f)
 	return reply, err
 }
 
@@ -135,10 +151,9 @@ func (w *world) callFaults() []fault {
 	return menu
 }
 
-// send takes the request r to the provider, and returns what comes back.
-func (p *process) send(ctx context.Context, r *request) (string, error) {
+// send takes the request r to the provider under the fault f, and returns what comes back.
+func (p *process) send(ctx context.Context, r *request, f fault) (string, error) {
 	w, bank := p.w, &p.w.bank
-	f := w.pick(w.callFaults)
 	switch f {
 	case outage:
 		bank.downUntil = w.clock.Now().Add(8 * time.Hour)
@@ -146,16 +161,21 @@ func (p *process) send(ctx context.Context, r *request) (string, error) {
 	case rejected:
 		bank.rejecting = true
 	case stalledCall:
+		w.unsent = append(w.unsent, r)
 		p.freeze(maxAttempts)
-		if timeout, _ := ctx.Deadline(); w.clock.Now().After(timeout) {
-			r.excuse = callAfterItsLag
-		}
+		w.unsent = w.unsent[:len(w.unsent)-1]
+		w.noteResumed(r)
 	}
 
 	now := w.clock.Now()
 	bank.catchUp(now)
 	r.arrivesAt, r.decidedAt, r.visibleAt = now, now, now.Add(lag)
 	r.declined = f == declined
+	if timeout, _ := ctx.Deadline(); now.After(p.endOfLag(timeout)) {
+		r.excuse = callAfterItsLag
+	} else if now.After(timeout) {
+		r.visibleAt = p.endOfLag(timeout)
+	}
 
 	switch {
 	case f == lostRequest && bank.flaw == falseSuccess:
@@ -194,27 +214,36 @@ func (p *process) timeOut(ctx context.Context, r *request) error {
 	timeout, _ := ctx.Deadline()
 	w.advanceTo(timeout)
 
-	r.arrivesAt = timeout.Add(lag)
-	if p.release.search == withLag {
-		r.arrivesAt = r.arrivesAt.Add(socketTime)
-	}
+	r.arrivesAt = p.endOfLag(timeout)
 	r.decidedAt, r.visibleAt = r.arrivesAt, r.arrivesAt
 	w.bank.underway = append(w.bank.underway, r)
 	slices.SortStableFunc(w.bank.underway, func(a, b *request) int { return a.arrivesAt.Compare(b.arrivesAt) })
 	return context.DeadlineExceeded
 }
 
+// endOfLag returns the time by which the provider must show a call with the given timeout.
+func (p *process) endOfLag(timeout time.Time) time.Time {
+	if p.release.search == withLag {
+		return timeout.Add(socketTime + lag)
+	}
+	return timeout.Add(lag)
+}
+
 // search is the application's Operation.Lookup.
 func (p *process) search(context.Context, string, string) (string, error) {
 	w := p.w
+	p.touched = true
 	if p.dead || w.bank.flaw == brokenSearch || w.pickOf(failedSearch) != "" {
 		return "", errFault
 	}
 
 	now := w.clock.Now()
 	reply, err := "", retryproof.ErrNotAtProvider
+	w.declineFound = false
 	if r := w.bank.find(now, func(r *request) bool { return r.searchable() && !now.Before(r.visibleAt) }); r != nil {
 		reply, err = r.reply(now)
+		w.declineFound = r.declined
+		w.declinedCopyFound = w.declinedCopyFound || r.declined && r.from.repeat == upTo
 		if !now.Before(r.decidedAt) && !r.declined {
 			w.stir()
 		}
@@ -222,7 +251,7 @@ func (p *process) search(context.Context, string, string) (string, error) {
 	if w.tell {
 		w.note("Lookup returns", describe(reply, err))
 	}
-	p.mayStop()
+	p.mayStop("")
 	return reply, err
 }
 

@@ -6,10 +6,12 @@ import (
 )
 
 const (
-	lag      = time.Minute      // declared as SearchLag, and otherwise assumed by the library
-	window   = time.Hour        // of Within
-	deadline = 20 * time.Second // of GiveUpAt; it falls between a lost call and the end of its lag
-	copies   = 2                // of UpTo and MaxAttempts
+	lag       = time.Minute      // declared as SearchLag, and otherwise assumed by the library
+	window    = time.Hour        // of Within
+	deadline  = 20 * time.Second // of GiveUpAt; it falls between a lost call and the end of its lag
+	copyPause = time.Minute      // of UpTo
+	waitGrace = 5 * time.Minute  // until a pending result is overdue
+	copies    = 2                // of UpTo and MaxAttempts
 )
 
 // The values of a release's repeat and search, and of a setting's entry.
@@ -55,12 +57,9 @@ var commonest = []string{"within-lookup-do", "within-blind-start", "never-lag-st
 func allSettings() []string {
 	names := []string{"job-blind-start", "job-blind-deadline", "never-lag-deadline", "within-lookup-deadline"}
 
-	// Ensure stores the same record as Start, so it gets each rule and each search only once.
-	names = append(names, "never-blind-ensure", "within-lookup-ensure", "upto-lag-ensure")
-
 	for _, repeat := range []string{never, within, upTo} {
 		for _, search := range []string{noSearch, lookup, withLag} {
-			for _, entry := range []string{viaDo, viaStart} {
+			for _, entry := range []string{viaDo, viaStart, viaEnsure} {
 				names = append(names, setting{release: release{repeat, search}, entry: entry}.String())
 			}
 		}

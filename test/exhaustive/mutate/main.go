@@ -1,181 +1,206 @@
 // Command mutate measures the exhaustive test. It changes one condition or count of the engine at a time,
-// runs that test alone with two faults, and prints whether it has noticed. Run it from the repository's root:
+// and reports whether that test alone notices it with two faults. Run it from the repository's root:
 //
-//	go run ./test/exhaustive/mutate [-list] [-only REGEX] [FILE]...
+//	go run ./test/exhaustive/mutate [-list] [-only REGEX]
 //
-// The files default to plan.go, effect.go and calls.go of the engine, and are never written.
+// It fails unless survivors.txt explains exactly the mutants that survive. All mutants are compiled into
+// one test binary, behind a switch. The engine's files are never written.
 package main
 
 import (
-	"bytes"
+	"bufio"
+	_ "embed"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
+	"strconv"
+	"strings"
 )
 
-// A mutant is a file with one change.
-type mutant struct {
-	name, path string
-	source     []byte
-}
+var files = []string{"internal/engine/plan.go", "internal/engine/effect.go", "internal/engine/calls.go"}
+
+var (
+	//go:embed survivors.txt
+	survivors string
+
+	//go:embed testdata/switch.go.txt
+	engineSwitch []byte
+
+	//go:embed testdata/switch_test.go.txt
+	testSwitch []byte
+)
 
 func main() {
 	list := flag.Bool("list", false, "only list the mutants")
-	only := flag.String("only", "", "run only the mutants whose line of output matches this regular expression")
+	only := flag.String("only", "", "run only the mutants whose name matches this regular expression")
 	flag.Parse()
 
-	paths := flag.Args()
-	if len(paths) == 0 {
-		paths = []string{"internal/engine/plan.go", "internal/engine/effect.go", "internal/engine/calls.go"}
-	}
-	if err := run(paths, *only, *list); err != nil {
+	if err := run(*only, *list); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(paths []string, only string, list bool) error {
-	selected, err := regexp.Compile(only)
+func run(only string, list bool) error {
+	pattern, err := regexp.Compile(only)
 	if err != nil {
 		return err
 	}
-	var mutants []mutant
-	for _, path := range paths {
-		found, err := mutantsOf(path)
-		if err != nil {
-			return err
-		}
-		mutants = append(mutants, found...)
+	program, err := instrument(files)
+	if err != nil {
+		return err
 	}
-	mutants = slices.DeleteFunc(mutants, func(m mutant) bool { return !selected.MatchString(m.name) })
+	explained, err := explanations(survivors, program.names)
+	if err != nil {
+		return err
+	}
 
+	var selected []string
+	for number, name := range program.names {
+		if !pattern.MatchString(name) {
+			continue
+		}
+		selected = append(selected, strconv.Itoa(number))
+		if list {
+			fmt.Println(name)
+		}
+	}
 	if list {
-		for _, m := range mutants {
-			fmt.Println(m.name)
-		}
 		return nil
 	}
-	if out, err := goTest(); err != nil {
-		return fmt.Errorf("the test fails without a mutant: %w\n%s", err, out)
+	if len(selected) == 0 {
+		return fmt.Errorf("no mutant matches %q", only)
 	}
 
+	fates, err := program.test(selected)
+	if err != nil {
+		return err
+	}
+	if len(fates) != len(selected) {
+		return fmt.Errorf("the test has reported %d of %d mutants", len(fates), len(selected))
+	}
+	return compare(program.names, fates, explained)
+}
+
+// explanations returns the mutants that text explains. Each of its paragraphs has a reason, in lines that
+// begin with "#", and then the names of mutants.
+func explanations(text string, names []string) (map[string]bool, error) {
+	explained := map[string]bool{}
+	for _, name := range names {
+		explained[name] = false
+	}
+
+	var problems []error
+	for paragraph := range strings.SplitSeq(strings.TrimSpace(text), "\n\n") {
+		for line := range strings.SplitSeq(paragraph, "\n") {
+			_, exists := explained[line]
+			switch {
+			case strings.HasPrefix(line, "#"):
+			case !exists:
+				problems = append(problems, fmt.Errorf("survivors.txt: no such mutant: %s", line))
+			case !strings.HasPrefix(paragraph, "#"):
+				problems = append(problems, fmt.Errorf("survivors.txt: no reason for: %s", line))
+			default:
+				explained[line] = true
+			}
+		}
+	}
+	return explained, errors.Join(problems...)
+}
+
+// The fates of a mutant, as the test prints them.
+const (
+	found     = "found"
+	survived  = "survived"  // it has changed a decision, but broken no rule
+	unreached = "unreached" // it has changed no decision
+)
+
+// compare prints the totals, and returns an error for each missing or stale explanation.
+func compare(names []string, fates map[string]string, explained map[string]bool) error {
 	totals := map[string]int{}
-	for _, m := range mutants {
-		result, err := m.test()
-		if err != nil {
-			return err
+	var problems []error
+	for _, name := range names {
+		fate, tested := fates[name]
+		totals[fate]++
+
+		switch {
+		case !tested:
+		case fate == found && explained[name]:
+			problems = append(problems, fmt.Errorf("found, so remove it from survivors.txt: %s", name))
+		case fate != found && !explained[name]:
+			problems = append(problems, fmt.Errorf("%s, so extend the test or explain it in survivors.txt: %s", fate, name))
 		}
-		totals[result]++
-		fmt.Printf("%-8s  %s\n", result, m.name)
 	}
-	fmt.Printf("%d found, %d survived, %d invalid\n", totals["found"], totals["survived"], totals["invalid"])
-	return nil
+
+	fmt.Printf("%d mutants: %d found, %d change a decision but break no rule, %d change no decision\n",
+		len(fates), totals[found], totals[survived], totals[unreached])
+	return errors.Join(problems...)
 }
 
-// mutantsOf drops each operand of && and ||, disables each if and case, and drops each ++ and --.
-func mutantsOf(path string) ([]mutant, error) {
-	source, err := os.ReadFile(path)
+var fateLine = regexp.MustCompile(`^mutant (\d+) (\w+) ?(.*)`)
+
+// test runs the mutants with the given numbers, and returns their fates by name.
+func (p *program) test(numbers []string) (map[string]string, error) {
+	dir, err := os.MkdirTemp("", "mutate")
 	if err != nil {
 		return nil, err
-	}
-	files := token.NewFileSet()
-	file, err := parser.ParseFile(files, path, source, 0)
-	if err != nil {
-		return nil, err
-	}
-
-	// The original text stays in the mutant, so that no variable becomes unused.
-	var mutants []mutant
-	add := func(n ast.Node, format, effect string) {
-		from, to := files.Position(n.Pos()), files.Position(n.End())
-		text := source[from.Offset:to.Offset]
-		mutants = append(mutants, mutant{
-			name:   fmt.Sprintf("%s:%d:%d: %s %s", filepath.Base(path), from.Line, from.Column, text, effect),
-			path:   path,
-			source: slices.Concat(source[:from.Offset], fmt.Appendf(nil, format, text), source[to.Offset:]),
-		})
-	}
-	never := func(n ast.Node) { add(n, "(false && (%s))", "is false") }
-
-	ast.Inspect(file, func(n ast.Node) bool {
-		switch n := n.(type) {
-		case *ast.IfStmt:
-			never(n.Cond)
-		case *ast.SwitchStmt:
-			for _, condition := range conditionsOf(n) {
-				never(condition)
-			}
-		case *ast.IncDecStmt:
-			add(n, "if false { %s }", "is dropped")
-		case *ast.BinaryExpr:
-			for _, operand := range []ast.Expr{n.X, n.Y} {
-				if inner, ok := operand.(*ast.BinaryExpr); ok && inner.Op == n.Op {
-					continue // its own operands follow
-				}
-				switch n.Op {
-				case token.LAND:
-					add(operand, "(true || (%s))", "is true")
-				case token.LOR:
-					never(operand)
-				}
-			}
-		}
-		return true
-	})
-	return mutants, nil
-}
-
-func conditionsOf(s *ast.SwitchStmt) []ast.Expr {
-	if s.Tag != nil {
-		return nil
-	}
-	var conditions []ast.Expr
-	for _, clause := range s.Body.List {
-		conditions = append(conditions, clause.(*ast.CaseClause).List...)
-	}
-	return conditions
-}
-
-// test returns "found", "survived" or, if m does not compile, "invalid".
-func (m mutant) test() (string, error) {
-	dir, err := os.MkdirTemp("", "mutant")
-	if err != nil {
-		return "", err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a leftover temporary file does no harm
 
-	changed, overlay := filepath.Join(dir, "mutant.go"), filepath.Join(dir, "overlay.json")
-	replacement, err := json.Marshal(map[string]any{"Replace": map[string]string{m.path: changed}})
+	overlay, err := p.writeOverlay(dir)
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"test", "-vet=off", "-count=1", "-v", "-timeout=5h", "-overlay=" + overlay, "./test/exhaustive"}
+	args = append(args, "-run=TestMutants_AreFound", "-mutants="+strings.Join(numbers, ","))
+	command := exec.Command("go", args...) //nolint:gosec // the arguments are this program's own
+	command.Stderr = os.Stderr
+	output, err := command.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := command.Start(); err != nil {
+		return nil, err
+	}
+
+	fates := map[string]string{}
+	lines := bufio.NewScanner(output)
+	for lines.Scan() {
+		match := fateLine.FindStringSubmatch(lines.Text())
+		if match == nil {
+			fmt.Println(lines.Text())
+			continue
+		}
+		number, _ := strconv.Atoi(match[1]) // it consists of digits
+		name := p.names[number]
+		fates[name] = match[2]
+		fmt.Printf("%-9s  %s\t%s\n", match[2], name, match[3])
+	}
+	return fates, errors.Join(lines.Err(), command.Wait())
+}
+
+// writeOverlay writes the changed and added files to dir, and returns the value of go's flag -overlay.
+func (p *program) writeOverlay(dir string) (string, error) {
+	p.sources["internal/engine/mutant_switch.go"] = engineSwitch
+	p.sources["test/exhaustive/mutant_switch_test.go"] = testSwitch
+
+	replace := map[string]string{}
+	for path, source := range p.sources {
+		replace[path] = filepath.Join(dir, filepath.Base(path))
+		if err := os.WriteFile(replace[path], source, 0o600); err != nil {
+			return "", err
+		}
+	}
+
+	overlay, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err
 	}
-	if err := os.WriteFile(changed, m.source, 0o600); err != nil {
-		return "", err
-	}
-	if err := os.WriteFile(overlay, replacement, 0o600); err != nil {
-		return "", err
-	}
-
-	out, err := goTest("-overlay=" + overlay)
-	switch {
-	case err == nil:
-		return "survived", nil
-	case bytes.Contains(out, []byte("[build failed]")), bytes.Contains(out, []byte("[setup failed]")):
-		return "invalid", nil
-	}
-	return "found", nil
-}
-
-func goTest(flags ...string) ([]byte, error) {
-	args := slices.Concat([]string{"test", "-vet=off", "-count=1", "-failfast"}, flags,
-		[]string{"-run=EveryShortSequence", "./test/exhaustive", "-faults=2"})
-	return exec.Command("go", args...).CombinedOutput()
+	path := filepath.Join(dir, "overlay.json")
+	return path, os.WriteFile(path, overlay, 0o600)
 }
