@@ -1,66 +1,69 @@
-// Command tutorial is the service that the tutorial builds. It reads DATABASE_URL, PROVIDER_URL and
-// CONSOLE_PASSWORD. See https://github.com/retryproof/retryproof/blob/main/docs/tutorial.md.
+// Command shop takes payments that are safe to retry. The tutorial builds it; see
+// https://github.com/retryproof/retryproof/blob/main/docs/tutorial.md.
 package main
 
 import (
 	"context"
-	"crypto/subtle"
-	"database/sql"
 	"errors"
+	"fmt"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
-
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/store/postgres"
+	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/sqlite"
 )
 
+const schema = "CREATE TABLE IF NOT EXISTS payments (charge text, buyer text, cents bigint)"
+
 func main() {
-	handle, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
-	if err == nil {
-		err = run(handle)
-	}
-	if err != nil {
+	if err := run("http://127.0.0.1:8091"); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(handle *sql.DB) error {
+func run(p provider) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	db, err := postgres.NewSQL(ctx, handle, postgres.Config{Migrate: true})
+	features := []store.Feature{store.FeatureOperations}
+	db, err := sqlite.Open(ctx, sqlite.Config{Path: "shop.db", Features: features, Migrate: true})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
+
+	if _, err := db.Pool().ExecContext(ctx, schema); err != nil {
+		return err
+	}
 
 	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
 	if err != nil {
 		return err
 	}
 
-	mux, err := routes(client, provider(os.Getenv("PROVIDER_URL")))
-	if err != nil {
+	mux := http.NewServeMux()
+	if err := addPayments(mux, client, p); err != nil {
 		return err
 	}
 
-	console, err := admin.New(client).Handler(admin.Config{Authorize: operator, Challenge: `Basic realm="shop"`})
+	listener, err := net.Listen("tcp", "127.0.0.1:8090")
 	if err != nil {
 		return err
 	}
-	mux.Handle("/admin/", console)
+	fmt.Println("shop: listening on", listener.Addr())
 
-	server := &http.Server{Addr: "127.0.0.1:8090", Handler: mux, ReadTimeout: 30 * time.Second}
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	go func() {
-		log.Print(server.ListenAndServe())
-		stop()
+		defer stop()
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			log.Print(err)
+		}
 	}()
 
 	// After SIGTERM, the requests end first, so that Run can still store their results.
@@ -71,14 +74,5 @@ func run(handle *sql.DB) error {
 		defer cancel()
 		_ = server.Shutdown(drain)
 	})
-	return client.Run(running)
-}
-
-// operator stands for your staff's login. It returns the name for the audit log.
-func operator(r *http.Request) (string, error) {
-	name, given, _ := r.BasicAuth()
-	if given == "" || subtle.ConstantTimeCompare([]byte(given), []byte(os.Getenv("CONSOLE_PASSWORD"))) != 1 {
-		return "", errors.New("wrong password")
-	}
-	return name, nil
+	return client.Run(running) // finishes what a crash has interrupted
 }

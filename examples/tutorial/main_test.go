@@ -23,6 +23,23 @@ func TestTutorial_EachEffectHappensOnce(t *testing.T) {
 	checkFlow(t, db, db.Pool())
 }
 
+func TestConsole_RejectsAnEmptyPassword(t *testing.T) {
+	t.Parallel()
+	client, err := retryproof.New(openSQLite(t), retryproof.Config{Service: "shop"})
+	check(t, err)
+	mux := http.NewServeMux()
+	check(t, addConsole(mux, client))
+
+	// CONSOLE_PASSWORD is not set, so an empty password would be equal to it.
+	request := httptest.NewRequest(http.MethodGet, "/admin/", nil)
+	request.SetBasicAuth("bob", "")
+	response := httptest.NewRecorder()
+	mux.ServeHTTP(response, request)
+	if response.Code != http.StatusUnauthorized {
+		t.Errorf("got status %d, want 401", response.Code)
+	}
+}
+
 // checkFlow sends each of the tutorial's requests twice, and expects one charge, one payment, one
 // order and one email.
 func checkFlow(t *testing.T, db store.Transactor[*sql.Tx], pool *sql.DB) {
@@ -33,15 +50,16 @@ func checkFlow(t *testing.T, db store.Transactor[*sql.Tx], pool *sql.DB) {
 	}))
 	t.Cleanup(api.Close)
 
-	_, err := pool.Exec("CREATE TABLE orders (item text)")
+	_, err := pool.Exec(schema)
 	check(t, err)
-	_, err = pool.Exec("CREATE TABLE payments (charge text, name text, cents bigint)")
+	_, err = pool.Exec(ordersSchema)
 	check(t, err)
 
 	client, err := retryproof.New(db, retryproof.Config{Service: "shop"})
 	check(t, err)
-	mux, err := routes(client, provider(api.URL))
-	check(t, err)
+	mux := http.NewServeMux()
+	check(t, addPayments(mux, client, provider(api.URL)))
+	check(t, addOrders(mux, client, provider(api.URL)))
 
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
