@@ -44,6 +44,7 @@ linters:
           files:
             - "$all"
             - "!${config-path}/patterns/**"
+            - "!${config-path}/queue/kafka/kafkastream/**"
             - "!${config-path}/payments/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/examples/**"
@@ -60,6 +61,7 @@ linters:
         patterns:
           files:
             - "${config-path}/patterns/**"
+            - "${config-path}/queue/kafka/kafkastream/**"
           deny:
             - pkg: github.com/retryproof/retryproof/payments
               desc: &patterns patterns may depend only on the library and on each other
@@ -153,7 +155,7 @@ linters:
             - "!${config-path}/payments/sim/**"
             - "!${config-path}/**test/**"
             - "!${config-path}/queue/nats/embedded/**"
-            - "!${config-path}/patterns/stream/kafka/**"
+            - "!${config-path}/queue/kafka/kafkastream/**"
             - "!$test"
           deny:
             - pkg: github.com/retryproof/retryproof/store/dynamodb

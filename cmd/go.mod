@@ -14,7 +14,7 @@ require (
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
 	github.com/retryproof/retryproof/contrib/otel v0.0.0
-	github.com/retryproof/retryproof/patterns v0.0.0
+	github.com/retryproof/retryproof/patterns/push/drivers v0.0.0
 	github.com/retryproof/retryproof/payments v0.0.0
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0
@@ -144,7 +144,7 @@ require (
 replace (
 	github.com/retryproof/retryproof => ..
 	github.com/retryproof/retryproof/contrib/otel => ../contrib/otel
-	github.com/retryproof/retryproof/patterns => ../patterns
+	github.com/retryproof/retryproof/patterns/push/drivers => ../patterns/push/drivers
 	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/kafka => ../queue/kafka
 	github.com/retryproof/retryproof/queue/nats => ../queue/nats

@@ -117,7 +117,6 @@ replace (
 	github.com/retryproof/retryproof/contrib/gin => ../contrib/gin
 	github.com/retryproof/retryproof/contrib/grpc => ../contrib/grpc
 	github.com/retryproof/retryproof/contrib/internal/rpc => ../contrib/internal/rpc
-	github.com/retryproof/retryproof/patterns => ../patterns
 	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/nats => ../queue/nats
 	github.com/retryproof/retryproof/store/dynamodb => ../store/dynamodb

@@ -4,13 +4,9 @@ go 1.26.0
 
 require (
 	github.com/retryproof/retryproof v0.0.0
-	github.com/retryproof/retryproof/patterns v0.0.0
 	github.com/stripe/stripe-go/v85 v85.0.0
 )
 
 require github.com/stretchr/testify v1.12.1 // indirect
 
-replace (
-	github.com/retryproof/retryproof => ..
-	github.com/retryproof/retryproof/patterns => ../patterns
-)
+replace github.com/retryproof/retryproof => ..

@@ -15,7 +15,8 @@ if [[ ${1:-} == --update ]]; then
   exit
 fi
 
-changes=$(apidiff -incompatible "$RECORD" "$MODULE")
+# The patterns share the module, but a minor release may change them.
+changes=$(apidiff -incompatible "$RECORD" "$MODULE" | sed -E "\#^- (\./|package $MODULE/)patterns/#d")
 [[ -z $changes ]] || {
   printf 'api: incompatible changes; if they are intended, run scripts/api.sh --update\n%s\n' "$changes" >&2
   exit 1

@@ -42,6 +42,8 @@ for user in payments payments/ledger cmd/retryproof/internal/proxy; do
 done
 imports ok cmd/retryproof/internal/proxy cmd/retryproof/internal
 imports depguard patterns/notify payments
+imports ok queue/kafka/kafkastream patterns/stream
+imports depguard queue/kafka/kafkastream payments
 imports depguard payments payments/sim
 for above in app httpapi repair totals; do imports depguard payments "payments/$above"; done
 for job in repair totals; do imports depguard "payments/$job" payments/httpapi; done

@@ -12,7 +12,6 @@ require (
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/retryproof/retryproof v0.0.0
 	github.com/retryproof/retryproof/examples v0.0.0
-	github.com/retryproof/retryproof/patterns v0.0.0
 	github.com/retryproof/retryproof/payments v0.0.0
 	github.com/retryproof/retryproof/queue/kafka v0.0.0
 	github.com/retryproof/retryproof/queue/nats v0.0.0
@@ -119,7 +118,7 @@ replace (
 	github.com/retryproof/retryproof/contrib/grpc => ../contrib/grpc
 	github.com/retryproof/retryproof/contrib/internal/rpc => ../contrib/internal/rpc
 	github.com/retryproof/retryproof/examples => ../examples
-	github.com/retryproof/retryproof/patterns => ../patterns
+	github.com/retryproof/retryproof/patterns/push/drivers => ../patterns/push/drivers
 	github.com/retryproof/retryproof/payments => ../payments
 	github.com/retryproof/retryproof/queue/kafka => ../queue/kafka
 	github.com/retryproof/retryproof/queue/nats => ../queue/nats

@@ -8,11 +8,11 @@ import (
 	"github.com/retryproof/retryproof/cmd/internal/cli"
 	"github.com/retryproof/retryproof/cmd/internal/payments/backend"
 	"github.com/retryproof/retryproof/patterns/notify"
-	"github.com/retryproof/retryproof/patterns/push/apns"
-	"github.com/retryproof/retryproof/patterns/push/fcm"
+	"github.com/retryproof/retryproof/patterns/push/drivers/apns"
+	"github.com/retryproof/retryproof/patterns/push/drivers/fcm"
+	"github.com/retryproof/retryproof/patterns/push/drivers/smtp"
+	"github.com/retryproof/retryproof/patterns/push/drivers/webpush"
 	"github.com/retryproof/retryproof/patterns/push/gateway"
-	"github.com/retryproof/retryproof/patterns/push/smtp"
-	"github.com/retryproof/retryproof/patterns/push/webpush"
 )
 
 // Push opens a notification provider. By default the smtp provider resends an email that may

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/push"
+	"github.com/retryproof/retryproof/patterns/push/drivers/webpush"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
-	"github.com/retryproof/retryproof/patterns/push/webpush"
 	"github.com/retryproof/retryproof/retrytype"
 )
 

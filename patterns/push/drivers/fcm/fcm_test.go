@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/patterns/push/fcm"
+	"github.com/retryproof/retryproof/patterns/push/drivers/fcm"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 	"github.com/retryproof/retryproof/retrytype"
 )

@@ -13,7 +13,7 @@ import (
 	smtpserver "github.com/emersion/go-smtp"
 
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/patterns/push/smtp"
+	"github.com/retryproof/retryproof/patterns/push/drivers/smtp"
 	"github.com/retryproof/retryproof/retrytype"
 )
 

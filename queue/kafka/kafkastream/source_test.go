@@ -1,4 +1,4 @@
-package kafka_test
+package kafkastream_test
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 
 	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/patterns/stream"
-	"github.com/retryproof/retryproof/patterns/stream/kafka"
 	"github.com/retryproof/retryproof/queue"
+	"github.com/retryproof/retryproof/queue/kafka/kafkastream"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/memory"
@@ -134,7 +134,7 @@ func testCountsOnce(t *testing.T, url string) {
 
 	late := 0
 	for run := 0; run < 500 && total() != want; run++ {
-		source, err := kafka.NewSource(url+"/"+topic, number)
+		source, err := kafkastream.NewSource(url+"/"+topic, number)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func TestSeek_RejectsInvalidAndDeletedPositions(t *testing.T) {
 	t.Parallel()
 	url := fakeBroker(t)
 	topic, client := newTopic(t, url, 1)
-	source, err := kafka.NewSource(url+"/"+topic, number)
+	source, err := kafkastream.NewSource(url+"/"+topic, number)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +187,7 @@ func TestSeek_RejectsInvalidAndDeletedPositions(t *testing.T) {
 		}
 	}
 
-	if _, err := kafka.NewSource("kafka://x:1", number); err == nil {
+	if _, err := kafkastream.NewSource("kafka://x:1", number); err == nil {
 		t.Error("a URL without a topic: got no error")
 	}
 	if err := source.Seek(t.Context(), "0:0"); err != nil {

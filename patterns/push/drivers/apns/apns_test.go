@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/retryproof/retryproof/patterns/push"
-	"github.com/retryproof/retryproof/patterns/push/apns"
+	"github.com/retryproof/retryproof/patterns/push/drivers/apns"
 	"github.com/retryproof/retryproof/patterns/push/pushtest"
 	"github.com/retryproof/retryproof/retrytype"
 )

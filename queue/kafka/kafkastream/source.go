@@ -1,7 +1,7 @@
-// Package kafka reads a Kafka topic as a source for package stream.
+// Package kafkastream reads a Kafka topic as a source for package stream.
 //
 // Like the API for driver authors, this package may change in a minor release.
-package kafka
+package kafkastream
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 
 	"github.com/retryproof/retryproof/patterns/stream"
 	"github.com/retryproof/retryproof/queue"
-	queuekafka "github.com/retryproof/retryproof/queue/kafka"
+	"github.com/retryproof/retryproof/queue/kafka"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -65,19 +65,19 @@ const (
 )
 
 // NewSource returns a source for the topic in url, such as kafka://host:9092/topic; see
-// [queuekafka.Open] for the format. decode converts each message to an event. options override the
+// [kafka.Open] for the format. decode converts each message to an event. options override the
 // Kafka client's defaults.
 func NewSource[E any](
 	url string,
 	decode func(queue.Message) stream.Event[E],
 	options ...kgo.Opt,
 ) (*Source[E], error) {
-	topic, connect, err := queuekafka.ParseURL(url)
+	topic, connect, err := kafka.ParseURL(url)
 	if err == nil && topic == "" {
 		err = errors.New("the URL has no topic; use kafka://HOST:PORT/TOPIC")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("stream/kafka: %w", err)
+		return nil, fmt.Errorf("kafkastream: %w", err)
 	}
 
 	defaults := []kgo.Opt{
@@ -130,7 +130,7 @@ func readPosition[E any](at stream.Position) (map[int32]*partition[E], error) {
 		next, offsetErr := strconv.ParseInt(offset, 10, 64)
 		if err != nil || offsetErr != nil || n < 0 || next < 0 {
 			return nil, retrytype.Reject(retrytype.CodeInvalid,
-				"stream/kafka: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
+				"kafkastream: invalid position "+strconv.Quote(string(at))+"; want PARTITION:OFFSET pairs", nil)
 		}
 		parts[int32(n)] = &partition[E]{next: next, fetched: next}
 	}
@@ -168,7 +168,7 @@ func (s *Source[E]) refresh(ctx context.Context) error {
 				Outcome: retrytype.NotDone,
 				Code:    retrytype.CodePermanent,
 				Message: fmt.Sprintf(
-					"stream/kafka: unread events were deleted: partition %d now starts at offset %d, but the job is at offset %d",
+					"kafkastream: unread events were deleted: partition %d now starts at offset %d, but the job is at offset %d",
 					n, start.Offset, p.next),
 				Hint: "the stream job missed events: recompute its results, then restart it without its checkpoint",
 			}
@@ -276,7 +276,7 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 		for _, r := range f.Records {
 			p.fetched = r.Offset + 1
 			if !r.Attrs.IsControl() {
-				m := queuekafka.DecodeRecord(r)
+				m := kafka.DecodeRecord(r)
 				// A stream job does not count an event without an ID, so derive one from the record's
 				// position. If the producer sends the record again, the copy gets a different ID and
 				// is counted too.
@@ -299,5 +299,5 @@ func (s *Source[E]) fetch(ctx context.Context, limit int) error {
 func (*Source[E]) Confirm(context.Context, stream.Position) error { return nil }
 
 func unavailable(message string, cause error) error {
-	return retrytype.Reject(retrytype.CodeUnavailable, "stream/kafka: "+message, cause)
+	return retrytype.Reject(retrytype.CodeUnavailable, "kafkastream: "+message, cause)
 }

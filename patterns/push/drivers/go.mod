@@ -1,4 +1,4 @@
-module github.com/retryproof/retryproof/patterns
+module github.com/retryproof/retryproof/patterns/push/drivers
 
 go 1.26.0
 
@@ -6,11 +6,7 @@ require (
 	github.com/SherClockHolmes/webpush-go v1.4.0
 	github.com/emersion/go-smtp v0.26.0
 	github.com/retryproof/retryproof v0.0.0
-	github.com/retryproof/retryproof/queue/kafka v0.0.0
 	github.com/sideshow/apns2 v0.25.0
-	github.com/twmb/franz-go v1.22.4
-	github.com/twmb/franz-go/pkg/kadm v1.20.1
-	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/wneessen/go-mail v0.8.1
 	golang.org/x/oauth2 v0.38.0
 	google.golang.org/api v0.318.0
@@ -31,10 +27,6 @@ require (
 	github.com/google/uuid v1.6.0 // indirect
 	github.com/googleapis/enterprise-certificate-proxy v0.3.26 // indirect
 	github.com/googleapis/gax-go/v2 v2.27.1 // indirect
-	github.com/klauspost/compress v1.20.5 // indirect
-	github.com/pierrec/lz4/v4 v4.1.34 // indirect
-	github.com/twmb/franz-go/pkg/kmsg v1.15.3 // indirect
-	github.com/twmb/franz-go/plugin/kslog v1.0.0 // indirect
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp v0.72.0 // indirect
 	go.opentelemetry.io/otel v1.47.0 // indirect
@@ -50,7 +42,4 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace (
-	github.com/retryproof/retryproof => ..
-	github.com/retryproof/retryproof/queue/kafka => ../queue/kafka
-)
+replace github.com/retryproof/retryproof => ../../..
