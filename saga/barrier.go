@@ -74,9 +74,13 @@ type Participant struct {
 }
 
 // NewParticipant returns a Participant that records the state of each action in the client's
-// database, which must have [Tables]. Call it at start-up in every replica, so that erasing a caller
-// also deletes the results of that caller's actions.
+// database. Call it at start-up in every replica, so that erasing a caller also deletes the results of
+// that caller's actions. It panics if the driver's Config.Tables lacks [Tables].
 func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
+	if err := store.RequireTables(client.DB(), "saga.Tables()", Tables()); err != nil {
+		panic("saga: " + err.Error())
+	}
+
 	service := unwrap.Control(client)
 	service.AddEraser(barriers.Schema, resultEraser(service))
 	return &Participant{db: client.DB(), clock: extend.Config(client).Clock}

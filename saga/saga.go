@@ -156,6 +156,9 @@ func (s *definition) showAsPart(name, part string) {
 }
 
 func (s *definition) invalidStep(invalid stepSpec, cause error) error {
+	if retrytype.CodeOf(cause) == retrytype.CodeMisconfigured { // the database is at fault, not the step
+		return cause
+	}
 	return store.Invalid(fmt.Sprintf("saga %q, step %q: %v", s.name, invalid.name, cause))
 }
 

@@ -21,6 +21,39 @@ const (
 	FeatureSchedules Feature = "schedules"
 )
 
+// selective is implemented by a driver that can be opened with only some tables.
+type selective interface {
+	RequireFeatures(features ...Feature) error
+	RequireTables(expression string, tables []*Schema) error
+}
+
+func asSelective(db any) (selective, bool) {
+	if wrapper, ok := db.(interface{ Unwrap() any }); ok {
+		return asSelective(wrapper.Unwrap())
+	}
+	driver, ok := db.(selective)
+	return driver, ok
+}
+
+// RequireFeatures returns retrytype.CodeMisconfigured if db was opened without one of the features.
+// The error's hint has the line to put in the driver's Config. It performs no I/O, and returns nil for a
+// driver that has no Config.Features.
+func RequireFeatures(db DB, features ...Feature) error {
+	if driver, ok := asSelective(db); ok {
+		return driver.RequireFeatures(features...)
+	}
+	return nil
+}
+
+// RequireTables is like [RequireFeatures], for the tables of an optional package, which belong in the
+// driver's Config.Tables. expression is the Go code that returns them, such as "saga.Tables()".
+func RequireTables(db DB, expression string, tables []*Schema) error {
+	if driver, ok := asSelective(db); ok {
+		return driver.RequireTables(expression, tables)
+	}
+	return nil
+}
+
 // MigrationStep is one step of a driver's schema migration.
 type MigrationStep struct {
 	// Object is what the step creates, such as "table payments" or "column payments.note".

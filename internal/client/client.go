@@ -53,6 +53,10 @@ type Client struct {
 
 	defaultTopic *Topic
 
+	// errNoKeys and errNoOutbox are set if the database was opened without that feature. Nothing is
+	// declared at start-up before a call of Once or Publish, so those calls return them.
+	errNoKeys, errNoOutbox error
+
 	mu         sync.Mutex
 	operations map[string]*Runner       // by name and by former name
 	consumers  map[string]*subscription // by name and by former name
@@ -83,6 +87,12 @@ func New(db store.DB, transactor Transactor, config Config) (API, error) {
 		topics:     map[string]*Topic{},
 	}
 	if err := c.initRegion(); err != nil {
+		return nil, err
+	}
+
+	c.errNoKeys = store.RequireFeatures(db, store.FeatureKeys)
+	c.errNoOutbox = store.RequireFeatures(db, store.FeatureOutbox)
+	if err := c.checkSender(config.Queue); err != nil {
 		return nil, err
 	}
 

@@ -37,6 +37,10 @@ func (c *Client) Every(name string, p Periodic) error {
 		return err
 	}
 
+	if err := store.RequireFeatures(c.db, store.FeatureSchedules); err != nil {
+		return err
+	}
+
 	job := &periodic.Job{
 		Name:    name,
 		Times:   p.Schedule.Next,

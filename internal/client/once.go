@@ -43,6 +43,9 @@ func (c *Client) Once(
 	if fn == nil {
 		return invalid("Once requires a function")
 	}
+	if c.errNoKeys != nil {
+		return c.asInner(c.errNoKeys)
+	}
 	if err := c.checkRelease(ctx); err != nil {
 		return c.asInner(err)
 	}

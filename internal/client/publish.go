@@ -29,6 +29,9 @@ func (t *Topic) Publish(ctx context.Context, tx any, events []core.Event) error 
 	}
 
 	c := t.client
+	if c.errNoOutbox != nil {
+		return c.errNoOutbox
+	}
 	tx, err := c.orContextTx(ctx, tx)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -40,7 +41,11 @@ func (c *Client) initRegion() error {
 
 	c.fence, _ = core.As[fence](c.db)
 	if c.fence != nil {
-		return require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions")
+		homes := []*store.Schema{c.fence.HomeKey("").Table}
+		return errors.Join(
+			require(c.fence.Region() == c.region, "Config.Service and Fence.Here name different Regions"),
+			store.RequireTables(c.db, "region.Tables()", homes),
+		)
 	}
 	return require(c.config.Topology.StrongClaims, "a service with a Region requires region.NewFenced or Config.Topology.StrongClaims")
 }

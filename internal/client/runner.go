@@ -55,10 +55,8 @@ func (c *Client) Define(name string, op Operation) (RunnerAPI, error) {
 	}
 
 	// Without these tables a call would still be made, but its outcome could not be recovered.
-	if db, ok := core.As[interface{ RequireFeature(store.Feature) error }](c.db); ok {
-		if err := db.RequireFeature(store.FeatureOperations); err != nil {
-			return nil, err
-		}
+	if err := store.RequireFeatures(c.db, store.FeatureOperations); err != nil {
+		return nil, err
 	}
 
 	c.mu.Lock()

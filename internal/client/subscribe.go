@@ -19,6 +19,7 @@ import (
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 )
 
 // ofMessage reports whether scope is a Message.Scope of this service.
@@ -123,6 +124,14 @@ func (t *Topic) Subscribe(name string, definition Subscription) error {
 		notNegative("SubscriptionConfig.Timeout", s.Timeout),
 	)
 	if err != nil {
+		return err
+	}
+
+	features := []store.Feature{store.FeatureInbox}
+	if t.queue == nil { // the messages arrive through the outbox's tables
+		features = append(features, store.FeatureOutbox)
+	}
+	if err := store.RequireFeatures(c.db, features...); err != nil {
 		return err
 	}
 

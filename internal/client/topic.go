@@ -65,9 +65,22 @@ func (c *Client) Topic(name string, q Sender) (TopicAPI, error) {
 		return nil, err
 	}
 
+	if err := c.checkSender(q); err != nil {
+		return nil, err
+	}
+
 	c.warnIfQueueIsShared(name, q)
 	c.manifest.Changed()
 	return c.addTopic(name, q), nil
+}
+
+// checkSender returns an error if q can only send, and the database has no outbox to send from. A
+// queue that can also receive may be meant only for subscribing.
+func (c *Client) checkSender(q Sender) error {
+	if _, receives := q.(queue.Queue); q == nil || receives {
+		return nil
+	}
+	return c.errNoOutbox
 }
 
 // warnIfQueueIsShared logs a warning if another topic has the queue q. That is usually a mistake, but it

@@ -178,6 +178,9 @@ func newNotifier(client *retryproof.Client[any], name string, config Config) (*n
 		}
 	}
 
+	if err := n.requireTables(); err != nil {
+		return nil, err
+	}
 	if err := n.defineOperations(); err != nil {
 		return nil, err
 	}
@@ -201,6 +204,19 @@ func newNotifier(client *retryproof.Client[any], name string, config Config) (*n
 
 	expire := func(ctx context.Context) (int, error) { return store.Prune(ctx, n.db, n.now(), expiring, nil) }
 	return n, extend.AddTask(client, extend.Task{Name: "expire:" + name, RunOnce: expire, Drain: true, Interval: time.Hour})
+}
+
+// requireTables returns an error if a database was opened without a table that the configuration uses.
+func (n *notifier) requireTables() error {
+	if n.hasDevices() {
+		if err := store.RequireTables(n.db, "notify.Tables()", Tables()); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(
+		store.RequireTables(n.config.Dedup.DB, "window.Tables()", window.Tables()),
+		store.RequireTables(n.config.Cap.DB, "window.Tables()", window.Tables()),
+	)
 }
 
 func (c Config) validate() error {

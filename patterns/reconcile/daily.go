@@ -50,8 +50,13 @@ func (p *progress) schedule(tx *store.Tx, day, now time.Time) {
 // Daily adds the task "reconcile" to the client. One replica at a time calls run for each UTC day, in
 // order, an hour after it ends. The first day is the one on which the task first runs.
 //
-// run gets six hours, and is repeated with backoff after an error or a crash.
+// run gets six hours, and is repeated with backoff after an error or a crash. Daily panics if the
+// driver's Config.Tables lacks [Tables].
 func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, from, to time.Time) error) {
+	if err := store.RequireTables(client.DB(), "reconcile.Tables()", Tables()); err != nil {
+		panic("reconcile: " + err.Error())
+	}
+
 	q := &scheduler.Queue[progress]{
 		Scheduler:   unwrap.Control(client).Scheduler,
 		Table:       days,

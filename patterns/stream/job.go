@@ -222,6 +222,9 @@ func New[R comparable, E any](
 	if program.Tables == nil || program.Row == nil || program.Step == nil {
 		return nil, errors.New("stream: Program.Tables, Program.Row and Program.Step are required")
 	}
+	if err := store.RequireTables(db, "program.Tables.Schemas()", program.Tables.Schemas()); err != nil {
+		return nil, err
+	}
 	if program.Fingerprint == nil {
 		program.Fingerprint = func(E) uint32 { return 0 }
 	}

@@ -101,7 +101,7 @@ var setupHints = map[uint16]string{
 	erInsecure:        "add tls=true to the URL or DSN",
 	erDatabaseDenied:  "check the database's name, and GRANT the user rights on it",
 	erNoSuchDatabase:  "create the database, or correct its name in the URL or DSN",
-	erNoSuchTable:     "migrate the database; the store's tables must be in Config.Features or Config.Tables",
+	erNoSuchTable:     sqltable.NoTableHint,
 	erNoSuchColumn:    "migrate the database",
 	erTableDenied:     grantHint,
 	erColumnDenied:    grantHint,

@@ -215,7 +215,12 @@ func (s *Store) ConnectionPool() (pool any, size int) {
 	return s.db.handle, s.db.handle.Stats().MaxOpenConnections
 }
 
-// RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.
-func (s *Store) RequireFeature(feature store.Feature) error {
-	return sqltable.RequireFeature(s.db.config.Tables, feature)
+// RequireFeatures implements [store.RequireFeatures] for [Config.Features].
+func (s *Store) RequireFeatures(features ...store.Feature) error {
+	return sqltable.RequireFeatures(s.db.config.Tables, features)
+}
+
+// RequireTables implements [store.RequireTables] for [Config.Tables].
+func (s *Store) RequireTables(expression string, tables []*store.Schema) error {
+	return sqltable.RequireTables(s.db.config.Tables, expression, tables)
 }

@@ -95,7 +95,7 @@ func (s *Store) checkTables(ctx context.Context) error {
 		"(of migration.Generate, with Config.Tables); " +
 		"if the table exists, GRANT the user SELECT, INSERT, UPDATE and DELETE on it"
 
-	errs := []error{sqltable.Missing(steps, hint), s.db.checkGrants(ctx)}
+	errs := []error{sqltable.Missing(steps, hint+sqltable.FeaturesHint(steps)), s.db.checkGrants(ctx)}
 	if s.db.sharded() {
 		errs = append(errs, s.db.checkVSchema(ctx))
 	}

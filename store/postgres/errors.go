@@ -64,7 +64,7 @@ var setupHints = map[string]string{
 	"28P01": "check the role's name and password",
 	"3D000": "create the database, or correct its name in the URL",
 	"3F000": "create the schema, or correct search_path",
-	"42P01": "unless a restore is running, migrate; the store's tables must be in Config.Features or Config.Tables",
+	"42P01": "unless a restore is running, " + sqltable.NoTableHint,
 	"42703": "migrate the database", // a column is missing
 	"42501": "GRANT the role USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on its tables; " +
 		"to migrate, use a role that owns them and has CREATE on the database",

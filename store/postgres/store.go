@@ -389,7 +389,12 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// RequireFeature returns an error if [Config.Features] leaves out feature. retryproof.Define calls it.
-func (s *Store) RequireFeature(feature store.Feature) error {
-	return sqltable.RequireFeature(s.db.config.Tables, feature)
+// RequireFeatures implements [store.RequireFeatures] for [Config.Features].
+func (s *Store) RequireFeatures(features ...store.Feature) error {
+	return sqltable.RequireFeatures(s.db.config.Tables, features)
+}
+
+// RequireTables implements [store.RequireTables] for [Config.Tables].
+func (s *Store) RequireTables(expression string, tables []*store.Schema) error {
+	return sqltable.RequireTables(s.db.config.Tables, expression, tables)
 }

@@ -62,6 +62,13 @@ func notDone(err error) error {
 		return store.ErrRaced
 	}
 
+	// SQLite has no result code for a missing table. This message holds no row values.
+	if _, rest, ok := strings.Cut(err.Error(), "no such table: "); ok {
+		table, _, _ := strings.Cut(rest, " ")
+		cause := sqltable.Redact("no such table", err)
+		return sqltable.Misconfigured("sqlite: cannot use "+table, sqltable.NoTableHint, cause)
+	}
+
 	code, message := classify(err)
 	return retrytype.Reject(code, "sqlite: "+message, redact(err))
 }

@@ -10,6 +10,11 @@ import (
 	"github.com/retryproof/retryproof/store"
 )
 
+// known lists the features in the order in which errors name them.
+var known = []store.Feature{
+	store.FeatureKeys, store.FeatureOperations, store.FeatureOutbox, store.FeatureInbox, store.FeatureSchedules,
+}
+
 // featureOf returns the feature that t belongs to, or "" if t is always required.
 func featureOf(t *store.Schema) store.Feature {
 	if !slices.Contains(retryproof.Tables(), t) {
@@ -33,7 +38,6 @@ func featureOf(t *store.Schema) store.Feature {
 
 // CheckFeatures returns an error for the first unknown feature.
 func CheckFeatures(features []store.Feature) error {
-	known := []store.Feature{store.FeatureKeys, store.FeatureOperations, store.FeatureOutbox, store.FeatureInbox, store.FeatureSchedules}
 	for _, f := range features {
 		if !slices.Contains(known, f) {
 			return store.Invalid(fmt.Sprintf("store: unknown feature %q; choose from %v", f, known))
@@ -56,16 +60,84 @@ func Select(features []store.Feature, extra []*store.Schema) []*store.Schema {
 	})
 }
 
-// RequireFeature returns an error unless selected, a result of [Select], has all the tables of feature.
-func RequireFeature(selected []*store.Schema, feature store.Feature) error {
+// featuresWith returns the features for all of whose tables has returns true.
+func featuresWith(has func(*store.Schema) bool) []store.Feature {
+	features := slices.Clone(known)
 	for _, t := range retryproof.Tables() {
-		if featureOf(t) == feature && !slices.Contains(selected, t) {
-			message := fmt.Sprintf("store: opened without the feature %q", feature)
-			return Misconfigured(message, "add it to the driver's Config.Features, and migrate", nil)
+		if !has(t) {
+			lacking := featureOf(t)
+			features = slices.DeleteFunc(features, func(f store.Feature) bool { return f == lacking })
+		}
+	}
+	return features
+}
+
+// spell returns features as the line of a driver's Config, and as the flag of "retryproof migrate
+// generate". It omits store.FeatureKeys if store.FeatureOperations includes it.
+func spell(features []store.Feature) (line, flag string) {
+	var constants, names []string
+	for _, f := range known {
+		implied := f == store.FeatureKeys && slices.Contains(features, store.FeatureOperations)
+		if slices.Contains(features, f) && !implied {
+			name := string(f)
+			names = append(names, name)
+			constants = append(constants, "store.Feature"+strings.ToUpper(name[:1])+name[1:])
+		}
+	}
+	return "Features: []store.Feature{" + strings.Join(constants, ", ") + "}", "--features " + strings.Join(names, ",")
+}
+
+// RequireFeatures returns an error unless selected, a result of [Select], has all the tables of the
+// needed features. Its hint is the complete list, with the features that are already selected.
+func RequireFeatures(selected []*store.Schema, needed []store.Feature) error {
+	present := featuresWith(func(t *store.Schema) bool { return slices.Contains(selected, t) })
+	for _, feature := range needed {
+		if !slices.Contains(present, feature) {
+			line, _ := spell(slices.Concat(present, needed))
+			message := fmt.Sprintf("store: Config.Features lacks %q", feature)
+			return Misconfigured(message, "set `"+line+"` in the driver's Config, and migrate", nil)
 		}
 	}
 	return nil
 }
+
+// RequireTables returns an error unless selected, a result of [Select], has all the needed tables.
+// expression is the Go code that returns them.
+func RequireTables(selected []*store.Schema, expression string, needed []*store.Schema) error {
+	for _, t := range needed {
+		if !slices.ContainsFunc(selected, func(other *store.Schema) bool { return other.Name == t.Name }) {
+			message := fmt.Sprintf("store: Config.Tables lacks %q", t.Name)
+			return Misconfigured(message, "add `Tables: "+expression+"` to the driver's Config, and migrate", nil)
+		}
+	}
+	return nil
+}
+
+// FeaturesHint returns advice to append to the hint of [Missing] if the database was migrated for
+// fewer features than the store has selected, and otherwise "". Either side may be the wrong one, so
+// it names the fix for each.
+func FeaturesHint(steps []store.MigrationStep) string {
+	applied := map[string]bool{}
+	for _, step := range steps {
+		applied[step.Object] = step.Applied
+	}
+	migrated := featuresWith(func(t *store.Schema) bool { return applied["table "+t.Name] })
+	selected := featuresWith(func(t *store.Schema) bool {
+		_, ok := applied["table "+t.Name]
+		return ok
+	})
+	if len(migrated) == 0 || len(migrated) == len(selected) {
+		return ""
+	}
+
+	line, _ := spell(migrated)
+	_, flag := spell(selected)
+	return "; if you generate migrations, pass `" + flag + "`; to use only the existing tables, set `" + line + "`"
+}
+
+// NoTableHint is the hint for a statement that fails because its table does not exist.
+const NoTableHint = "migrate; the table must be in the driver's Config.Features or Config.Tables, " +
+	"as in `Tables: locator.Tables()`"
 
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)

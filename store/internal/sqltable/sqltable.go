@@ -222,7 +222,7 @@ func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string
 	}
 
 	steps, err := s.Tables(ctx)
-	return cmp.Or(err, Missing(steps, MigrateHint(url)))
+	return cmp.Or(err, Missing(steps, MigrateHint(url)+FeaturesHint(steps)))
 }
 
 // ListQuery returns the SELECT statement and its arguments for the range query l, with columns as the

@@ -1,0 +1,2 @@
+// Package features tests a service that has only some of the tables, on SQLite.
+package features
