@@ -68,6 +68,9 @@ type Config struct {
 	// [Operation] and which attempt holds its idempotency key. If it is down or loses data, the
 	// main database alone detects duplicates, unless StrongClaims is set. [Client.Run] does not
 	// prune it, so use a store that expires rows itself.
+	//
+	// KeyStore is experimental: a minor release may redesign or remove it. As a cache, it saves no
+	// call to the main database on a new request, so most services should leave it nil.
 	KeyStore store.DB
 
 	// Topology describes a database with standbys, Regions or shards. A single database needs none of it.

@@ -4,8 +4,8 @@
 // Create one [Client] with [New], and call [Client.Run] in every replica. The client has four uses.
 // Below, Tx is your driver's transaction type, such as pgx.Tx or *sql.Tx.
 //
-// The API is stable, except that shards, writable Regions and the fields that need package restore
-// are experimental; see
+// The API is stable, except that shards, writable Regions, Config.KeyStore and the fields that need
+// package restore are experimental; see
 // https://github.com/retryproof/retryproof/blob/main/docs/reference/stability.md.
 //
 // # A transaction

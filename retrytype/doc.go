@@ -4,5 +4,5 @@
 // It reads no clock and no randomness, so the same input produces the same IDs in every process,
 // Region and release.
 //
-// The API is stable.
+// The API is stable, except for the helpers whose comments say that they may change.
 package retrytype

@@ -37,15 +37,11 @@ func appendPart(text []byte, part string) []byte {
 
 // Derive returns a deterministic [ID] of the form "kind_digest". kind is a lowercase word for what
 // the ID identifies, and digest is a hash of kind and parts.
+//
+// Like the API for driver authors, Derive may change in a minor release.
 func Derive(kind string, parts ...string) ID {
 	sum := digest(kind, parts...)
 	return ID(kind + "_" + string(sum[:]))
-}
-
-// DeriveScoped returns an [ID] with the prefix kind and a digest of the endpoint, caller and
-// idempotency key in s.
-func DeriveScoped(kind string, s Scope) ID {
-	return Derive(kind, s.Endpoint, s.Caller, string(s.Key))
 }
 
 // requestDigits is the length of the hash in a [RequestID]. Its 120 bits fit in a UUID.
@@ -53,6 +49,8 @@ const requestDigits = 24
 
 // RequestID returns the ID under which a service stores the request with the endpoint, caller and key
 // in s. prefix is "op", unless retryproof.Config.IDPrefixes has another for the endpoint.
+//
+// Like the API for driver authors, RequestID may change in a minor release.
 func RequestID(prefix, service string, s Scope) ID {
 	sum := digest("request", service, s.Endpoint, s.Caller, string(s.Key))
 	return ID(prefix + "_" + string(sum[:requestDigits]))
@@ -60,6 +58,8 @@ func RequestID(prefix, service string, s Scope) ID {
 
 // Sub derives a related ID by appending parts with colons, as in id.Sub("cancel", "refund"). Use
 // constants: it panics if a part is empty or contains ':', which would be ambiguous.
+//
+// Like the API for driver authors, Sub may change in a minor release.
 func (id ID) Sub(parts ...string) string {
 	name := append(make([]byte, 0, 96), id...)
 	for _, p := range parts {

@@ -42,10 +42,10 @@ func TestDerive_Golden(t *testing.T) {
 		{"two parts", string(retrytype.Derive("order", "shop", "42")), "order_23hnqxdfpgdwrb0gwbw4nxdgr59qj49f", "order_" + sum("order", "shop", "42")},
 		{"empty parts", string(retrytype.Derive("order", "", "")), "order_dp618cf4w13v41eft1qj4rz4zesj0ttb", "order_" + sum("order", "", "")},
 		{"any bytes", string(retrytype.Derive("x", "\xff\x00", "é")), "x_1qbaedysqkt8yp3zjds4wd4eweyyecze", "x_" + sum("x", "\xff\x00", "é")},
-		{"payment", string(retrytype.DeriveScoped("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
-		{"effect", string(retrytype.DeriveScoped("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
-		{"scope", string(retrytype.DeriveScoped("scope", story)), "scope_76tm8nmtepk5smqppqae6eh987sdf22g", "scope_" + sum("scope", "payments", "u1", string(k1))},
-		{"processor key", retrytype.DeriveScoped("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
+		{"payment", string(deriveScoped("pay", story)), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg", "pay_" + sum("pay", "payments", "u1", string(k1))},
+		{"effect", string(deriveScoped("effect", story)), "effect_ceb8dcxn4z7vgd9n40r3r7563h97fjj8", "effect_" + sum("effect", "payments", "u1", string(k1))},
+		{"scope", string(deriveScoped("scope", story)), "scope_76tm8nmtepk5smqppqae6eh987sdf22g", "scope_" + sum("scope", "payments", "u1", string(k1))},
+		{"processor key", deriveScoped("pay", story).Sub("charge"), "pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge", "pay_" + sum("pay", "payments", "u1", string(k1)) + ":charge"},
 		{"second attempt", retrytype.ID("pay_7").Sub("attempt-2", "psp_b"), "pay_7:attempt-2:psp_b", "pay_7:attempt-2:psp_b"},
 		{"refund", retrytype.ID("pay_7").Sub("cancel", "refund"), "pay_7:cancel:refund", "pay_7:cancel:refund"},
 		{"event", retrytype.ID("pay_7").Sub("SUCCEEDED"), "pay_7:SUCCEEDED", "pay_7:SUCCEEDED"},
@@ -82,7 +82,7 @@ func TestDerive_DistinguishesScopes(t *testing.T) {
 	}
 	seen := map[string]retrytype.Scope{}
 	for _, s := range scopes {
-		for _, id := range []string{string(retrytype.DeriveScoped("scope", s)), string(retrytype.DeriveScoped("pay", s)), retrytype.DeriveScoped("pay", s).Sub("charge")} {
+		for _, id := range []string{string(deriveScoped("scope", s)), string(deriveScoped("pay", s)), deriveScoped("pay", s).Sub("charge")} {
 			if other, taken := seen[id]; taken {
 				t.Errorf("%#v and %#v share %s", s, other, id)
 			}
@@ -132,11 +132,15 @@ func FuzzDerive(f *testing.F) {
 		same := a == c && b == d
 		first := retrytype.Scope{Endpoint: "e", Caller: a, Key: retrytype.Key(b)}
 		second := retrytype.Scope{Endpoint: "e", Caller: c, Key: retrytype.Key(d)}
-		if got := retrytype.DeriveScoped("scope", first) == retrytype.DeriveScoped("scope", second); got != same {
+		if got := deriveScoped("scope", first) == deriveScoped("scope", second); got != same {
 			t.Errorf("(%q, %q) and (%q, %q): got one id %v, want %v", a, b, c, d, got, same)
 		}
 		if got, want := string(retrytype.Derive("pay", "e", a, b)), "pay_"+sum("pay", "e", a, b); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})
+}
+
+func deriveScoped(kind string, s retrytype.Scope) retrytype.ID {
+	return retrytype.Derive(kind, s.Endpoint, s.Caller, string(s.Key))
 }

@@ -27,6 +27,8 @@ func (l InstallationID) Valid() bool {
 // Name returns "l:inside", which makes inside, an ID that is unique within one database, unique
 // across databases. It panics if l is invalid, because the result could collide with the IDs of
 // another database.
+//
+// Like the API for driver authors, Name may change in a minor release.
 func (l InstallationID) Name(inside string) string {
 	if !l.Valid() {
 		panic("retryproof: invalid InstallationID; use the one that the store's ID method returns")
@@ -36,6 +38,8 @@ func (l InstallationID) Name(inside string) string {
 
 // CutInstallation splits a string built by [InstallationID.Name] into the ID of the database and
 // the ID that follows it. It reports false for any other string.
+//
+// Like the API for driver authors, CutInstallation may change in a minor release.
 func CutInstallation(name string) (l InstallationID, inside string, ok bool) {
 	id, inside, found := strings.Cut(name, ":")
 	l = InstallationID(id)

@@ -19,7 +19,7 @@ func TestInstallationID_Golden(t *testing.T) {
 	if got, want := string(installation), "ins_"+sum("led", "00000000000000010000000000000002")[:16]; got != want {
 		t.Errorf("got %s, want %s as computed from the description", got, want)
 	}
-	pay := retrytype.DeriveScoped("pay", story)
+	pay := deriveScoped("pay", story)
 	for _, c := range []struct{ name, got, want string }{
 		{"payment", installation.Name(string(pay)), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg"},
 		{"charge", installation.Name(pay.Sub("charge")), "ins_f0mnapq8315dj0tx:pay_3j83z93695b1acc0adrjhfdkym0y0ezg:charge"},

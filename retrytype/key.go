@@ -65,6 +65,8 @@ func ParseKey(s string) (Key, error) {
 // An absent or empty header is [CodeKeyMissing]. Multiple headers, parameters and invalid quoting
 // are [CodeKeyMalformed]. So is a bare key with a comma, because a proxy may have joined two header
 // lines (RFC 9110 §5.3).
+//
+// Like the API for driver authors, KeyFromHeader may change in a minor release.
 func KeyFromHeader(values []string) (Key, error) {
 	if len(values) == 0 {
 		return "", keyError(CodeKeyMissing, "the Idempotency-Key header is missing", "send a unique key per operation and the same key on every retry")

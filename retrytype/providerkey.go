@@ -46,6 +46,8 @@ func (f KeyFormat) encode(sum []byte) string {
 
 // ProviderKey returns the key that a provider receives for the request id, or "" if that is not a
 // [RequestID]. It differs between installations, and [InstallationID.ParseProviderKey] reverses it.
+//
+// Like the API for driver authors, ProviderKey may change in a minor release.
 func (l InstallationID) ProviderKey(id ID, format KeyFormat) string {
 	_, digits, _ := strings.Cut(string(id), "_")
 	hash, err := idEncoding.DecodeString(digits)
@@ -63,6 +65,8 @@ func (l InstallationID) ProviderKey(id ID, format KeyFormat) string {
 
 // ParseProviderKey returns the ID, with the given prefix, whose [InstallationID.ProviderKey] is key in
 // either format and case. The key of another installation yields an ID that has no record.
+//
+// Like the API for driver authors, ParseProviderKey may change in a minor release.
 func (l InstallationID) ParseProviderKey(prefix, key string) (ID, bool) {
 	key = strings.ToLower(key)
 	format, decode := KeyCompact, idEncoding.DecodeString

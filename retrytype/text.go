@@ -22,6 +22,8 @@ func isText(texts ...string) bool {
 
 // CheckText returns a [CodeInvalid] error unless all texts are UTF-8 without NUL bytes. what
 // describes them in the error message.
+//
+// Like the API for driver authors, CheckText may change in a minor release.
 func CheckText(what string, texts ...string) error {
 	if isText(texts...) {
 		return nil
@@ -31,6 +33,8 @@ func CheckText(what string, texts ...string) error {
 
 // CheckIDs returns a [CodeInvalid] error if one of ids is longer than [MaxIDBytes] or is not UTF-8
 // without NUL bytes. what describes them in the error message.
+//
+// Like the API for driver authors, CheckIDs may change in a minor release.
 func CheckIDs(what string, ids ...string) error {
 	for _, id := range ids {
 		if len(id) > MaxIDBytes {
@@ -43,6 +47,8 @@ func CheckIDs(what string, ids ...string) error {
 // EscapeID makes an external identifier storable, keeping distinct inputs distinct. Valid text of
 // up to [MaxIDBytes] is unchanged unless it starts with a quotation mark. Anything else is quoted
 // in Go syntax and, if it is too long, truncated and followed by a digest.
+//
+// Like the API for driver authors, EscapeID may change in a minor release.
 func EscapeID(s string) string {
 	if len(s) <= MaxIDBytes && isText(s) && !strings.HasPrefix(s, `"`) {
 		return s
@@ -57,6 +63,8 @@ func EscapeID(s string) string {
 }
 
 // UnescapeID reverses [EscapeID]. It reports false if the identifier was truncated.
+//
+// Like the API for driver authors, UnescapeID may change in a minor release.
 func UnescapeID(s string) (string, bool) {
 	if !strings.HasPrefix(s, `"`) {
 		return s, true

@@ -15,8 +15,11 @@ if [[ ${1:-} == --update ]]; then
   exit
 fi
 
-# The patterns share the module, but a minor release may change them.
-changes=$(apidiff -incompatible "$RECORD" "$MODULE" | sed -E "\#^- (\./|package $MODULE/)patterns/#d")
+# The patterns and the helpers that the stability page lists share the module, but are not stable. apidiff
+# names an object as ./PACKAGE.NAME, or as NAME in the root package.
+helpers=$(cd docs/reference && sed -n '/^### Helpers in stable packages/,/^## /p' stability.md | grep -oE '\b[a-z]+(\.[A-Z][A-Za-z]*)+' |
+  sed -E 's/^retryproof\.//; s#^[a-z]#./&#' | paste -sd '|' -)
+changes=$(apidiff -incompatible "$RECORD" "$MODULE" | sed -E "\#^- (\./|package $MODULE/)patterns/#d; \#^- ($helpers)[.:]#d")
 [[ -z $changes ]] || {
   printf 'api: incompatible changes; if they are intended, run scripts/api.sh --update\n%s\n' "$changes" >&2
   exit 1

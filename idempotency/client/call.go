@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/idempotency/internal/fingerprint"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/httpx"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -208,7 +208,7 @@ func (c *call) timeFor(pause time.Duration) bool {
 		return false
 	}
 	end, ok := c.request.Context().Deadline()
-	return !ok || !clock.TooLate(end, c.config.Clock.Now().Add(pause))
+	return !ok || !timelimit.TooLate(end, c.config.Clock.Now().Add(pause))
 }
 
 // fingerprint hashes the request's method, URL and body. They are normalized first, so that a retry

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/restore"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -293,7 +293,7 @@ func (e *Engine) send(ctx context.Context, a *attempt, rec *Record, call Call) r
 	first := rec.Calls == 1
 
 	// After the lease, another attempt may be calling, or an operator may have ended the operation.
-	if clock.TooLate(rec.Until, began) || rec.GivesUp(began) {
+	if timelimit.TooLate(rec.Until, began) || rec.GivesUp(began) {
 		return result{unstarted: true}
 	}
 	if first && rec.tooLateForFirstCall(began) {

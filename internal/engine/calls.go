@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/restore"
+	"github.com/retryproof/retryproof/internal/timelimit"
 )
 
 // A record counts the calls that may have reached the provider. An attempt is counted in the
@@ -91,7 +91,7 @@ func (rec *Record) Restrict(deployed Repeat) {
 
 // deduplicated reports whether the provider would still recognize another call as a duplicate.
 func (rec *Record) deduplicated(now time.Time) bool {
-	return rec.Repeat.Window > 0 && !clock.TooLate(rec.FirstCallAt.Add(rec.Repeat.Window), now)
+	return rec.Repeat.Window > 0 && !timelimit.TooLate(rec.FirstCallAt.Add(rec.Repeat.Window), now)
 }
 
 // upToPause is the time between two calls under Repeat.Calls.

@@ -3,8 +3,8 @@ package engine
 import (
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -49,7 +49,7 @@ func takeOverClaim(c *Claim, a TakeOverParams) *Claim {
 		next := newClaim(a.BeginParams)
 		return &next
 	}
-	stale := c.State == InProgress && clock.Stale(c.Until, a.Now, a.Margin)
+	stale := c.State == InProgress && timelimit.Stale(c.Until, a.Now, a.Margin)
 	if c.Owner != a.ClaimFrom {
 		return nil
 	}

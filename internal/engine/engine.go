@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/backoff"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
 	"github.com/retryproof/retryproof/internal/failing"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -187,7 +187,7 @@ func (e *Engine) decide(ctx context.Context, a *attempt, snapshot Snapshot) (Dec
 
 		var err error
 		switch {
-		case wouldRun && clock.TooLate(a.until, now):
+		case wouldRun && timelimit.TooLate(a.until, now):
 			return e.expire(ctx, a, d, now)
 		case d.Action == Run:
 			e.observe(start, a.id)
@@ -292,7 +292,7 @@ func (e *Engine) begin(ctx context.Context, a *attempt, snapshot *Snapshot) erro
 	}
 	return e.retry(ctx, a.id, func(ctx context.Context) (err error) {
 		params := e.beginParams(a)
-		if clock.TooLate(a.until, params.Now) {
+		if timelimit.TooLate(a.until, params.Now) {
 			return e.tooLate(a)
 		}
 

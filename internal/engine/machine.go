@@ -3,8 +3,8 @@ package engine
 import (
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -228,7 +228,7 @@ func mismatchOf(stored, request retrytype.Fingerprint) Action {
 // crashed.
 func withoutRecord(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch c := d.Key; {
-	case claimedByOther(c, owner, now, p), awaitsResult(c) && !clock.Stale(c.Until, now, p.Margin):
+	case claimedByOther(c, owner, now, p), awaitsResult(c) && !timelimit.Stale(c.Until, now, p.Margin):
 		d.Action = Busy
 		d.RetryAfter = retryDelay(c.Until, now, p.Deadline, p.Margin)
 	case c == nil && d.ReleasedBy == "", p.StrongClaims && p.recordIsMissing(d) && p.Rerun == RerunNever:
@@ -248,7 +248,7 @@ func pendingRecord(d Decision, owner string, now time.Time, p Policy) Decision {
 		d.Action, d.RetryAfter = Busy, time.Second
 	case rec.Owner == owner:
 		d.Action = Run
-	case !clock.Stale(rec.Until, now, p.Margin):
+	case !timelimit.Stale(rec.Until, now, p.Margin):
 		d.Action = Busy
 		d.RetryAfter = retryDelay(rec.Until, now, p.Deadline, p.Margin)
 	case claimedByOther(d.Key, owner, now, p): // that request is about to take over
@@ -276,7 +276,7 @@ func unknownRecord(d Decision, owner string, now time.Time, p Policy) Decision {
 	switch {
 	case rec.Owner == owner:
 		d.Action = Run
-	case repeats && clock.Stale(rec.Until, now, p.Margin) && !claimedByOther(d.Key, owner, now, p):
+	case repeats && timelimit.Stale(rec.Until, now, p.Margin) && !claimedByOther(d.Key, owner, now, p):
 		d.Action = Takeover
 	default:
 		d.Action = NotFinal
@@ -289,7 +289,7 @@ func unknownRecord(d Decision, owner string, now time.Time, p Policy) Decision {
 func awaitsResult(c *Claim) bool { return c != nil && c.State == Complete && c.Response == nil }
 
 func claimedByOther(c *Claim, owner string, now time.Time, p Policy) bool {
-	return c != nil && c.State == InProgress && c.Owner != owner && !clock.Stale(c.Until, now, p.Margin)
+	return c != nil && c.State == InProgress && c.Owner != owner && !timelimit.Stale(c.Until, now, p.Margin)
 }
 
 const minRetryDelay = 100 * time.Millisecond

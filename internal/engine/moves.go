@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -192,7 +192,7 @@ func (rec *Record) takeOver(a TakeOverParams) bool {
 	if rec.State != Pending && rec.State != Unknown {
 		return false
 	}
-	if rec.Owner != a.RecordFrom || !clock.Stale(rec.Until, a.Now, a.Margin) {
+	if rec.Owner != a.RecordFrom || !timelimit.Stale(rec.Until, a.Now, a.Margin) {
 		return false
 	}
 

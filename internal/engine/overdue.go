@@ -10,7 +10,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -43,7 +43,7 @@ func (e *Engine) findUnrecordedCall(ctx context.Context, a *attempt, rec *Record
 			"id", rec.ID, "error", found.err)
 	}
 
-	if clock.TooLate(rec.Until, e.config.Clock.Now()) {
+	if timelimit.TooLate(rec.Until, e.config.Clock.Now()) {
 		a.overdue = false // or the next attempt would end in the same way
 		return result{err: errSlowLookup}, true
 	}

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -78,7 +78,7 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec *Record, forced bool)
 	if !forced {
 		found := e.lookUp(ctx, rec, result{})
 		nothingNew := found.search.empty || errors.Is(found.err, errPastFailure)
-		if nothingNew && clock.TooLate(rec.Until, e.config.Clock.Now()) {
+		if nothingNew && timelimit.TooLate(rec.Until, e.config.Clock.Now()) {
 			return result{err: errSlowLookup}, false // as an error, it backs off and alerts
 		}
 		return found, found.search.empty

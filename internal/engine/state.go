@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -92,7 +92,7 @@ func (c Claim) Format(s fmt.State, _ rune) {
 
 // Expired reports whether a reader must treat the claim as absent.
 func (c *Claim) Expired(now time.Time) bool {
-	return !c.ExpiresAt.IsZero() && clock.Expired(c.ExpiresAt, now)
+	return !c.ExpiresAt.IsZero() && timelimit.Expired(c.ExpiresAt, now)
 }
 
 // Record is the permanent record of an operation. It is committed before the external call is made.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -128,7 +128,7 @@ func (e *Engine) cacheResult(ctx context.Context, rec *Record) error {
 	switch {
 	case c.State == Complete && (c.Response == nil || c.Response.Body == nil):
 		// The claim's owner finished without the result. Add it, and keep the expiry.
-	case c.State == InProgress && clock.Stale(c.Until, now, e.config.Margin):
+	case c.State == InProgress && timelimit.Stale(c.Until, now, e.config.Margin):
 		done.ExpiresAt = now.Add(e.config.ResponseTTL)
 	default:
 		return nil

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -79,7 +79,7 @@ func (e *Engine) Status(snapshot Snapshot) Decision {
 		d.Action = Replay
 	case record.State == Scheduled:
 		d.Action, d.RetryAfter = Busy, time.Second
-	case record.State == Pending && !clock.Stale(record.Until, now, e.config.Margin):
+	case record.State == Pending && !timelimit.Stale(record.Until, now, e.config.Margin):
 		d.Action = Busy
 		d.RetryAfter = retryDelay(record.Until, now, e.config.Deadline, e.config.Margin)
 	}

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/poison"
 	"github.com/retryproof/retryproof/internal/scheduler"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/internal/worker"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/retrytype"
@@ -124,7 +124,7 @@ func (r *Relay) sendLanes(ctx context.Context, total *lane, lanes []*lane, until
 func (r *Relay) sendLane(ctx context.Context, l *lane, until time.Time) {
 	for len(l.rows) > 0 && ctx.Err() == nil {
 		began := r.config.Clock.Now()
-		if clock.Stale(until, began.Add(r.timeout), 0) {
+		if timelimit.Stale(until, began.Add(r.timeout), 0) {
 			break // the lease could end during the send
 		}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/internal/clip"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/store"
 )
 
@@ -50,7 +51,7 @@ func (i *Item) Columns(c *store.Columns) {
 
 // Leased reports whether an attempt may still hold the lease, allowing for clock skew.
 func (i *Item) Leased(now time.Time, skew time.Duration) bool {
-	return i.Owner != "" && !clock.Stale(i.Until, now, skew)
+	return i.Owner != "" && !timelimit.Stale(i.Until, now, skew)
 }
 
 // leaseOwner returns the attempt whose lease the row has, even an expired one. A row that has ended has

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -51,7 +52,7 @@ func Allow(ctx context.Context, c clock.Clock, need time.Duration) error {
 	}
 
 	now := c.Now()
-	if left := until.Sub(now); clock.TooLate(until, now) || left < need {
+	if left := until.Sub(now); timelimit.TooLate(until, now) || left < need {
 		return &retrytype.Error{
 			Outcome: retrytype.NotDone,
 			Code:    retrytype.CodeTooLate,

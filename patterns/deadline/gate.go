@@ -9,6 +9,7 @@ import (
 
 	"github.com/retryproof/retryproof/clock"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -106,7 +107,7 @@ func (g *Gate) Handler(next http.Handler) http.Handler {
 func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 	now := g.config.Clock.Now()
 	if g.config.Arrived != nil {
-		if arrived := g.config.Arrived(r); clock.TooLate(arrived.Add(g.config.MaxWait), now) {
+		if arrived := g.config.Arrived(r); timelimit.TooLate(arrived.Add(g.config.MaxWait), now) {
 			wait := now.Sub(arrived)
 			g.config.Observe(Observation{What: ObservedShed, Age: wait})
 			return idempotency.ProblemOf(&retrytype.Error{
@@ -131,7 +132,7 @@ func (g *Gate) evaluate(r *http.Request) (idempotency.Problem, bool) {
 	}
 
 	age := now.Sub(first)
-	if first.IsZero() || !clock.Expired(first.Add(g.config.Retention), now) {
+	if first.IsZero() || !timelimit.Expired(first.Add(g.config.Retention), now) {
 		return idempotency.Problem{}, false
 	}
 

@@ -125,7 +125,7 @@ func TestOnce_MarkAndKeyRollBackTogether(t *testing.T) {
 func TestOnce_RetryDoesNotRecreateDeletedObject(t *testing.T) {
 	s := newService(t)
 	scope := retrytype.Scope{Endpoint: "create", Caller: "u1", Key: "K1"}
-	name := locator.Name{Kind: "subscription", Owner: "u1", ID: string(retrytype.DeriveScoped("sub", scope))}
+	name := locator.Name{Kind: "subscription", Owner: "u1", ID: string(retrytype.Derive("sub", scope.Endpoint, scope.Caller, string(scope.Key)))}
 	put := func(ctx context.Context, tx store.DB) (locator.Status, error) {
 		result, err := locator.In(tx).Put(ctx, locator.Put{Name: name, Place: "open"})
 		return result.Status, err

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/timelimit"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -159,7 +160,7 @@ func (w Window) change(
 			}
 		}
 
-		in = next(slices.DeleteFunc(in, func(p slot) bool { return clock.Expired(p.Until, now) }), now)
+		in = next(slices.DeleteFunc(in, func(p slot) bool { return timelimit.Expired(p.Until, now) }), now)
 		if len(in) == 0 {
 			if in != nil {
 				windows.Delete(tx, store.S(key))

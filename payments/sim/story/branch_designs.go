@@ -82,7 +82,7 @@ func (n *naive) twoPhases(s server) error { return n.charge(s, s.randomID("tx"))
 // sagaWithKeys runs a saga whose ID and step keys are derived from the client's idempotency key, so
 // that a retry resumes it.
 func (n *naive) sagaWithKeys(s server) error {
-	id := retrytype.DeriveScoped("saga", scopeK1)
+	id := retrytype.Derive("saga", scopeK1.Endpoint, scopeK1.Caller, string(scopeK1.Key))
 	return n.saga(s, id, func(key string) error { return n.chargeAs(s, key, string(id)) })
 }
 

@@ -1,10 +1,11 @@
-package clock_test
+package timelimit_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/timelimit"
 )
 
 func TestLimits_ExactBoundaries(t *testing.T) {
@@ -18,17 +19,17 @@ func TestLimits_ExactBoundaries(t *testing.T) {
 		{-clock.Precision, false, false, false}, {0, true, false, false}, {finer, true, false, false}, {clock.Precision, true, true, true},
 	} {
 		now := limit.Add(c.off)
-		if got := clock.TooLate(limit, now); got != c.tooLate {
+		if got := timelimit.TooLate(limit, now); got != c.tooLate {
 			t.Errorf("%v: too late: got %t", c.off, got)
 		}
-		if got := clock.Expired(limit, now); got != c.expired {
+		if got := timelimit.Expired(limit, now); got != c.expired {
 			t.Errorf("%v: expired: got %t", c.off, got)
 		}
-		if got := clock.Stale(limit, now.Add(time.Second), time.Second); got != c.stale {
+		if got := timelimit.Stale(limit, now.Add(time.Second), time.Second); got != c.stale {
 			t.Errorf("%v: stale: got %t", c.off, got)
 		}
 	}
-	if !clock.Stale(time.Time{}, limit, time.Second) {
+	if !timelimit.Stale(time.Time{}, limit, time.Second) {
 		t.Error("a zero lease must be stale")
 	}
 }
