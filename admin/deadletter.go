@@ -206,33 +206,6 @@ func requestOfDeadLetter(d DeadLetter) Request {
 	}
 }
 
-// RedriveWithBody is like the action [Redrive], but replaces the body, which may be malformed. The ID
-// of the event or message stays the same. id is that of a [DeadLetter]; actor and reason are as in [Command].
-//
-// The body is not kept in the audit log, so the action cannot be queued. It returns
-// [retrytype.CodeNotFound] unless the Admin's client has the subscription. It cannot be forced, so
-// replace a message that is too old to be deduplicated by publishing a new event.
-func (a *Admin) RedriveWithBody(ctx context.Context, id string, body []byte, actor, reason string) error {
-	if err := retryproof.CheckExternalCall(ctx); err != nil {
-		return err
-	}
-	if err := control.CheckAudit(actor, reason); err != nil {
-		return err
-	}
-	subscription, target, _ := strings.Cut(id, "/")
-	key, err := url.PathUnescape(target)
-	if err != nil || key == "" {
-		return invalid("%.100q is not the ID of a dead letter", id)
-	}
-
-	action := &control.Action{Kind: control.Redrive, Name: subscription, Target: target, Actor: actor, Reason: reason}
-	return a.service.Audit(ctx, action, func() error {
-		const force = false
-		replacement := append([]byte{}, body...) // never nil, which would keep the old body
-		return a.service.Redrive(ctx, subscription, key, replacement, force)
-	})
-}
-
 func publicMessage(m core.Message) retryproof.Message {
 	return retryproof.Message{
 		Source:  m.Source,

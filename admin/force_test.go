@@ -51,8 +51,6 @@ func TestRedrive_OfAnOldMessageMustBeForced(t *testing.T) {
 	s.clock.Advance(11 * time.Minute)
 
 	s.submit(s.Admin, command(admin.Redrive, ids...), admin.Failed, admin.Failed)
-	err := s.RedriveWithBody(t.Context(), ids[0], []byte("fixed"), "olga", "typo")
-	equal(t, "with a body", retrytype.CodeOf(err), retrytype.CodePermanent)
 	equal(t, "handled", s.handled, 0)
 
 	s.submit(s.Admin, forced(command(admin.Redrive, ids...)), admin.Done, admin.Done)

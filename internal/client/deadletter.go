@@ -75,7 +75,7 @@ func (c *Client) findDeadLetter(ctx context.Context, subscription, id string) (c
 
 var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not found", nil)
 
-// redrive retries a dead letter. A non-nil body is used instead of the stored one. If subscription is
+// redrive retries a dead letter. If subscription is
 // a core.OutboxName, the dead letter is an unsent event, and returns to its topic's outbox. Otherwise the
 // handler runs immediately, and the message remains a dead letter if the handler fails. redrive returns
 // [retrytype.CodeNotFound] if there is no such dead letter, or this client has no such subscription.
@@ -84,7 +84,7 @@ var errNoDeadLetter = retrytype.Reject(retrytype.CodeNotFound, "dead letter not 
 // A message without an ID cannot be deduplicated and is handled as new, so check first that it is
 // not a duplicate. One that is older than Config.Retention.Inbox, or lacks the type that the
 // subscription selects by, is rejected unless force is set.
-func (c *Client) redrive(ctx context.Context, subscription, id string, body []byte, force bool) error {
+func (c *Client) redrive(ctx context.Context, subscription, id string, force bool) error {
 	// A rollback of the caller's transaction would undo the handler but not restore the dead letter.
 	if _, nested := c.Tx(ctx); nested {
 		return invalid("Redrive must not be called inside a transaction")
@@ -94,17 +94,17 @@ func (c *Client) redrive(ctx context.Context, subscription, id string, body []by
 	defer cancel()
 
 	if topic, ok := control.CutOutboxName(subscription); ok {
-		return c.redriveEvent(ctx, topic, id, body, force)
+		return c.redriveEvent(ctx, topic, id, force)
 	}
 
 	consumer := c.consumer(subscription)
 	if consumer == nil {
 		return retrytype.Reject(retrytype.CodeNotFound, "subscription not found; call Subscribe before Redrive", nil)
 	}
-	return consumer.Redrive(ctx, id, body, force)
+	return consumer.Redrive(ctx, id, force)
 }
 
-func (c *Client) redriveEvent(ctx context.Context, topic, id string, body []byte, force bool) error {
+func (c *Client) redriveEvent(ctx context.Context, topic, id string, force bool) error {
 	letter, err := c.outbox(topic).FindDeadLetter(ctx, id)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (c *Client) redriveEvent(ctx context.Context, topic, id string, body []byte
 	}
 
 	defer c.relaySignal(topic).Notify()
-	found, err := c.outbox(topic).Redrive(ctx, id, body)
+	found, err := c.outbox(topic).Redrive(ctx, id)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
@@ -79,10 +78,10 @@ func TestRedrive_ResendsEvent(t *testing.T) {
 	a.WantLog("level=ERROR")
 
 	broker.Err = nil
-	a.Must(admin.New(a.Client).RedriveWithBody(t.Context(), "/e1", []byte("fixed"), "olga", "typo"))
-	a.WantError(a.Control().Redrive(t.Context(), "", "e1", nil, false), retrytype.NotDone, retrytype.CodeNotFound)
+	a.Must(a.Control().Redrive(t.Context(), "", "e1", false))
+	a.WantError(a.Control().Redrive(t.Context(), "", "e1", false), retrytype.NotDone, retrytype.CodeNotFound)
 	a.WantStep("relay", 1)
-	apptest.Equal(t, "body", string(broker.Sent[0].Body), "fixed")
+	apptest.Equal(t, "sent", broker.Sent[0].ID, a.DB().ID().Name("e1"))
 	apptest.Equal(t, "stats", a.Stats(), control.Stats{OutboxDeadLetters: 1})
 }
 

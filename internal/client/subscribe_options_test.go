@@ -179,11 +179,11 @@ func TestTypes_OtherProducersMessageWithoutTypeIsDeadLettered(t *testing.T) {
 	apptest.Equal(s, "dead letter", letter.Message.ID, "3")
 
 	// The message still has no type, so only an operator can state that the handler should get it.
-	err := s.Control().Redrive(t.Context(), "billing", letter.ID, nil, false)
+	err := s.Control().Redrive(t.Context(), "billing", letter.ID, false)
 	s.WantError(err, retrytype.NotDone, retrytype.CodePermanent)
 	s.Want(2, 0, 1)
 
-	s.Must(s.Control().Redrive(t.Context(), "billing", letter.ID, nil, true))
+	s.Must(s.Control().Redrive(t.Context(), "billing", letter.ID, true))
 	s.Want(3, 0, 0)
 }
 

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
-	"github.com/retryproof/retryproof/admin"
 	"github.com/retryproof/retryproof/internal/control"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/queue"
@@ -277,18 +276,19 @@ func TestRedrive_AppliesMessageOnce(t *testing.T) {
 	s.Send("b", "resent")
 	s.Consume(1)
 
-	apptest.Equal(t, "error", s.Control().Redrive(ctx, "billing", "a", nil, false), apptest.ErrPermanent)
+	apptest.Equal(t, "error", s.Control().Redrive(ctx, "billing", "a", false), apptest.ErrPermanent)
 	s.OnBad = func(context.Context) error { panic(apptest.ErrBoom) }
-	s.WantError(s.Control().Redrive(ctx, "billing", "a", nil, false), retrytype.Unknown, retrytype.CodeUnknown)
+	s.WantError(s.Control().Redrive(ctx, "billing", "a", false), retrytype.Unknown, retrytype.CodeUnknown)
 	s.WantInvalid(s.Transact(ctx, func(ctx context.Context, _ store.DB) error {
-		return s.Control().Redrive(ctx, "billing", "b", nil, false)
+		return s.Control().Redrive(ctx, "billing", "b", false)
 	}))
 	s.Want(1, 0, 2)
 
-	s.Must(admin.New(s.Client).RedriveWithBody(ctx, "billing/a", []byte("fixed"), "olga", "typo"))
-	s.Must(s.Control().Redrive(ctx, "billing", "b", nil, false))
+	s.OnBad = func(context.Context) error { return nil }
+	s.Must(s.Control().Redrive(ctx, "billing", "a", false))
+	s.Must(s.Control().Redrive(ctx, "billing", "b", false))
 	s.Want(2, 0, 0)
-	for _, err := range []error{s.Control().Redrive(ctx, "billing", "a", nil, false), s.Control().Redrive(ctx, "other", "a", nil, false), s.Control().Discard(ctx, "billing", "a")} {
+	for _, err := range []error{s.Control().Redrive(ctx, "billing", "a", false), s.Control().Redrive(ctx, "other", "a", false), s.Control().Discard(ctx, "billing", "a")} {
 		s.WantError(err, retrytype.NotDone, retrytype.CodeNotFound)
 	}
 }

@@ -19,7 +19,7 @@ type Operator struct {
 
 	DeadLetters    func(ctx context.Context, subscription string, after *DeadLetter, limit int) ([]DeadLetter, error)
 	FindDeadLetter func(ctx context.Context, subscription, id string) (DeadLetter, error)
-	Redrive        func(ctx context.Context, subscription, id string, body []byte, force bool) error
+	Redrive        func(ctx context.Context, subscription, id string, force bool) error
 	Discard        func(ctx context.Context, subscription, id string) error
 
 	Unsubscribe    func(ctx context.Context, subscription string) error

@@ -320,7 +320,7 @@ func (s *Service) execute(ctx context.Context, a *Action) (err error) {
 	if err != nil {
 		return err
 	}
-	return s.Redrive(ctx, a.Name, letter, nil, a.Force)
+	return s.Redrive(ctx, a.Name, letter, a.Force)
 }
 
 // checkNotRevived returns an error if a restore or failover may have brought back a queued action that

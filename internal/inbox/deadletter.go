@@ -153,10 +153,10 @@ func (c *Consumer) deadLetter(ctx context.Context, d queue.Delivery, f *failure)
 	return id, nil
 }
 
-// Redrive runs the handler on a dead letter and deletes it on success. A non-nil body replaces the
-// stored one. Repeated and concurrent calls are safe, because the inbox deduplicates them. If the
-// dead letter does not exist, the error has CodeNotFound. force sets Batch.Forced.
-func (c *Consumer) Redrive(ctx context.Context, id string, body []byte, force bool) error {
+// Redrive runs the handler on a dead letter and deletes it on success. Repeated and concurrent calls
+// are safe, because the inbox deduplicates them. If the dead letter does not exist, the error has
+// CodeNotFound. force sets Batch.Forced.
+func (c *Consumer) Redrive(ctx context.Context, id string, force bool) error {
 	ctx = core.PinLineage(ctx, c.records.DB) // a failover may lose the letter after it was read
 	letter, err := c.records.FindDeadLetter(ctx, id)
 	if err != nil {
@@ -169,9 +169,6 @@ func (c *Consumer) Redrive(ctx context.Context, id string, body []byte, force bo
 	d := queue.Delivery{Message: letter.Message, Attempt: letter.Attempts + 1, SentAt: letter.SentAt}
 	if d.SentAt.IsZero() { // the broker has no timestamps, but the message is at least this old
 		d.SentAt = letter.DeadLetteredAt
-	}
-	if body != nil {
-		d.Body = body
 	}
 
 	// A message without an ID is deduplicated by this one, which is the same in every redrive.

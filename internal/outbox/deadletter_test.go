@@ -94,7 +94,7 @@ func TestDeadLetter_RedriveResetsAttempts(t *testing.T) {
 	b.fails(r, "e1", 3*day)
 	b.wantStats(0, 1)
 	for range 2 {
-		if ok, err := b.records.Redrive(t.Context(), "e1", nil); !ok || err != nil {
+		if ok, err := b.records.Redrive(t.Context(), "e1"); !ok || err != nil {
 			t.Fatalf("Redrive: got %v, %v", ok, err)
 		}
 		b.fails(r, "e1", 23*time.Hour)

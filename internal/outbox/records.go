@@ -312,12 +312,9 @@ func addDeadLetter(tx *store.Tx, row Row, reason string, now time.Time) {
 }
 
 // Redrive moves a dead letter back into the outbox, ahead of the waiting
-// events of its group, and reports whether it existed. A non-nil body replaces the stored one.
-func (r Records) Redrive(ctx context.Context, id string, body []byte) (bool, error) {
+// events of its group, and reports whether it existed.
+func (r Records) Redrive(ctx context.Context, id string) (bool, error) {
 	return r.remove(ctx, "outbox.redrive", id, func(tx *store.Tx, row Row) {
-		if body != nil {
-			row.Body, row.size = body, len(body)
-		}
 		// A negative sequence number is stored unchanged, and sorts before the waiting events.
 		if row.Seq > 0 {
 			row.Seq -= math.MaxInt64

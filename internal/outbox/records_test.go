@@ -170,11 +170,11 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	b := newBox(t)
 	b.publishes(1, "a1")
 	b.publishes(5, "a2", "a3")
-	redrive := func(id string, body []byte) bool {
-		ok, err := b.Redrive(t.Context(), id, body)
+	redrive := func(id string) bool {
+		ok, err := b.Redrive(t.Context(), id)
 		return ok && err == nil
 	}
-	b.is(redrive("a1", nil), false) // it waits
+	b.is(redrive("a1"), false) // it waits
 	batch := b.claims("r1", 10, 20, 2)
 	b.ends("r1", 11, batch, failed(batch[0], 12))
 	batch = b.claims("r1", 12, 20, 2)
@@ -187,14 +187,14 @@ func TestRedrive_RestoresPosition(t *testing.T) {
 	batch = b.claims("r1", 12, 20, 1)
 	b.is(batch, "a2")
 	b.ends("r1", 12, batch, outbox.FinishParams{})
-	b.is(redrive("a1", []byte("repaired")), true)
-	b.is(redrive("a1", []byte("again")), false)
+	b.is(redrive("a1"), true)
+	b.is(redrive("a1"), false)
 	batch = b.claims("r1", 13, 20, 9)
 	b.is(batch, "a1 a3")
-	b.is(fmt.Sprint(string(batch[0].Body), batch[0].Slot), fmt.Sprint("repaired", batch[1].Slot))
+	b.is(fmt.Sprint(batch[0].Slot), fmt.Sprint(batch[1].Slot))
 	b.ends("r1", 13, batch, dead(batch[0]))
-	b.is(redrive("a1", nil), true)
-	b.is(string(b.claims("r1", 14, 20, 1)[0].Body), "repaired")
+	b.is(redrive("a1"), true)
+	b.is(b.claims("r1", 14, 20, 1), "a1")
 }
 
 func TestDeadLetters_Pages(t *testing.T) {

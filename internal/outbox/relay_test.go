@@ -261,7 +261,7 @@ func TestRelay_PoisonEventsDoNotBlock(t *testing.T) {
 		broken[id] = true
 	}
 	b.queue = func(_ context.Context, m queue.Message) error {
-		if broken[m.ID] && string(m.Body) != "repaired" {
+		if broken[m.ID] {
 			return fmt.Errorf("publish: %w", tooLarge)
 		}
 		return nil
@@ -281,7 +281,8 @@ func TestRelay_PoisonEventsDoNotBlock(t *testing.T) {
 		}
 	}
 	b.insert("m1", "e16")
-	if ok, err := b.records.Redrive(t.Context(), "e1", []byte("repaired")); !ok || err != nil {
+	delete(broken, "e1")
+	if ok, err := b.records.Redrive(t.Context(), "e1"); !ok || err != nil {
 		t.Fatalf("Redrive: got %v, %v", ok, err)
 	}
 	b.run(r, 2)

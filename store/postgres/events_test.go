@@ -93,7 +93,7 @@ func TestPublish_OrderIgnoresClocks(t *testing.T) {
 	}
 
 	broker.err = nil
-	must(t, unwrap.Control(a).Redrive(t.Context(), "", "99", nil, false))
+	must(t, unwrap.Control(a).Redrive(t.Context(), "", "99", false))
 	drainTasks(t, a)
 	if !slices.EqualFunc(broker.bodies, want, bytes.Equal) {
 		t.Errorf("sent %s, want %s", broker.bodies, want)

@@ -258,7 +258,7 @@ func (r *recordedShop) check() {
 	for _, subscription := range []string{"", "shipping"} {
 		letters, err := unwrap.Control(r.client).DeadLetters(ctx, subscription, nil, 10)
 		must(r, err)
-		must(r, unwrap.Control(r.client).Redrive(ctx, subscription, letters[0].ID, nil, false))
+		must(r, unwrap.Control(r.client).Redrive(ctx, subscription, letters[0].ID, false))
 	}
 	for range 3 {
 		r.work(r.client, "")

@@ -103,7 +103,7 @@ func TestSubscribe_MessageOlderThanInboxIsDeadLettered(t *testing.T) {
 	a.WantBalance("mail", 1)
 	a.WantDeadLetters("mail", a.DB().ID().Name("a"))
 
-	a.Must(a.Control().Redrive(t.Context(), "mail", a.DB().ID().Name("a"), nil, true))
+	a.Must(a.Control().Redrive(t.Context(), "mail", a.DB().ID().Name("a"), true))
 	a.WantBalance("mail", 2)
 }
 
@@ -127,7 +127,7 @@ func TestSubscribe_RenamedFromKeepsBacklogInboxAndDeadLetters(t *testing.T) {
 		a.WantBalance("mail", 2)
 		id := a.DB().ID().Name("dead")
 		a.WantDeadLetters("email", id)
-		a.Must(a.Control().Redrive(a.Context(), "mail", id, nil, false))
+		a.Must(a.Control().Redrive(a.Context(), "mail", id, false))
 		a.WantBalance("mail", 3)
 		apptest.Equal(a, "stats", a.Stats(), control.Stats{})
 	})

@@ -153,7 +153,7 @@ func TestSubscribe_LargeDeadLetterFitsInSmallRows(t *testing.T) {
 	apptest.Equal(t, "whole body listed", string(letters[0].Message.Body) == body, true)
 
 	result = nil
-	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, false))
+	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, false))
 	apptest.Equal(t, "whole body redriven", string(handled) == body, true)
 	apptest.Equal(t, "rows fit in DynamoDB", largestRow(s.App, "inbox_dead_letter") < 400<<10, true)
 

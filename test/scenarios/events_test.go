@@ -85,7 +85,7 @@ func TestPublish_ServicesOwnTheirRows(t *testing.T) {
 	other.WantStep("relay", 0)
 	other.WantDeadLetters("")
 	other.WantDeadLetters("billing")
-	other.WantError(other.Control().Redrive(t.Context(), "", "big", nil, false), retrytype.NotDone, retrytype.CodeNotFound)
+	other.WantError(other.Control().Redrive(t.Context(), "", "big", false), retrytype.NotDone, retrytype.CodeNotFound)
 	apptest.Equal(t, "stats", other.Stats(), control.Stats{})
 
 	s.WantStep("relay", 40)
@@ -177,19 +177,19 @@ func TestSubscribe_MessageWithoutIDNeedsExtractorOrRedrive(t *testing.T) {
 	letters := s.Want(0, 0, 3)
 
 	// The dead letters could be copies of one message, so an operator must vouch for each.
-	err := s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, false)
+	err := s.Control().Redrive(t.Context(), "billing", letters[0].ID, false)
 	if retrytype.CodeOf(err) != retrytype.CodePermanent {
 		t.Errorf("a redrive without force: got %v, want %v", err, retrytype.CodePermanent)
 	}
 	s.Want(0, 0, 3)
-	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, nil, true))
+	s.Must(s.Control().Redrive(t.Context(), "billing", letters[0].ID, true))
 	s.Want(1, 0, 2)
 
 	s.App = s.Replica(anonymous)
 	fromBody := func(m retryproof.Message) (string, error) { return string(m.Body), nil }
 	s.Must(s.Subscribe("billing", s.Handle, retryproof.SubscriptionConfig{MessageID: fromBody}))
-	s.Must(s.Control().Redrive(t.Context(), "billing", letters[1].ID, nil, false))
-	s.Must(s.Control().Redrive(t.Context(), "billing", letters[2].ID, nil, false))
+	s.Must(s.Control().Redrive(t.Context(), "billing", letters[1].ID, false))
+	s.Must(s.Control().Redrive(t.Context(), "billing", letters[2].ID, false))
 	s.Send("d", "order-1")
 	s.Send("e", "order-2")
 	s.Consume(1)

@@ -121,13 +121,16 @@ func TestSubscription_OddRecordsReachHandlerOrDeadLetters(t *testing.T) {
 
 	// Neither a redrive nor the removal of the subscription changes the topic or the group.
 	for _, letter := range letters.Items {
-		if letter.Body == `{"amount":5}` {
-			check(t, operator.RedriveWithBody(t.Context(), letter.ID, []byte(`{"id":"fixed"}`), "ann", "add the ID"))
+		if letter.Body == `{"id":"old"}` {
+			redrive := admin.Command{Kind: admin.Redrive, Targets: []string{letter.ID}, Force: true, Actor: "ann", Reason: "checked"}
+			_, err := operator.Submit(t.Context(), redrive)
+			check(t, err)
 		}
 	}
-	if _, ok := handled.Load("fixed"); !ok {
-		t.Error("the redrive did not reach the handler")
-	}
+	until(t, "the redrive to reach the handler", func() bool {
+		_, ok := handled.Load("old")
+		return ok
+	})
 	cancel()
 	running.Wait()
 
