@@ -156,3 +156,18 @@ func TestConflict_AdviceFollowsTheFacts(t *testing.T) {
 	wantPage(t, send(h, "GET /conflicts", ""), 200, advice.Text)
 	wantPage(t, send(h, "GET /conflicts.json", ""), 200, advice.Text)
 }
+
+func TestHandler_HidesFormsOnlyFromForbiddenOperators(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.unknown("ann", "k")
+
+	// Only the real POST can pass a check such as a second factor.
+	stepUp := func(r *http.Request) (string, error) {
+		if r.Method == http.MethodPost && r.ContentLength <= 0 {
+			return "", errTimeout
+		}
+		return "olga", nil
+	}
+	wantPage(t, send(must(s.Handler(admin.Config{Authorize: stepUp})), "GET /request?id="+id, ""), 200, `method="post"`)
+}

@@ -24,7 +24,8 @@ type Config struct {
 	// Required. An error or an empty name results in 401, or in 403 if the error has
 	// retrytype.CodeForbidden. Only POST requests change anything, so to give an operator
 	// read-only access, reject those with CodeForbidden. To hide the forms that such an operator
-	// cannot submit, a page also calls Authorize with a copy of its request whose method is POST.
+	// cannot submit, a page also calls Authorize with a copy of its request whose method is POST
+	// and whose body is empty. So put logging and rate limits in middleware, not in Authorize.
 	Authorize func(*http.Request) (actor string, err error)
 
 	// Challenge is the WWW-Authenticate header of a 401. With `Basic realm="admin"`, browsers prompt

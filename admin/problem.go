@@ -79,14 +79,15 @@ func (v *view) authorizeAs(method, page string, query url.Values) (string, error
 	return actor, err
 }
 
-// May reports whether the operator may submit a form to the named page.
+// May reports whether the operator may submit a form to the named page. Only CodeForbidden hides a form:
+// any other error may be temporary, or come from a check that only the real request can pass.
 func (v *view) May(page string) bool {
 	if v.permitted == nil {
 		v.permitted = map[string]bool{}
 	}
 	if _, known := v.permitted[page]; !known {
 		_, err := v.authorizeAs(http.MethodPost, page, v.Query)
-		v.permitted[page] = err == nil
+		v.permitted[page] = retrytype.CodeOf(err) != retrytype.CodeForbidden
 	}
 	return v.permitted[page]
 }
