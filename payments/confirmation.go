@@ -25,17 +25,27 @@ type shownPayment struct {
 	id         retrytype.ID
 	refunded   int64 // includes pending refunds
 	refundable int64
+	kept       bool
 }
 
-func shownAs(p Payment) shownPayment { return shownPayment{p.ID, p.Refunded, p.Refundable()} }
+// keptSuffix ends the item of a payment that an operator has kept.
+const keptSuffix = ":kept"
+
+func shownAs(p Payment, kept bool) shownPayment {
+	return shownPayment{p.ID, p.Refunded, p.Refundable(), kept && p.Refundable() > 0}
+}
 
 // Snapshot returns the value of [Transfer.Shown] for a confirmation that shows s. An example is
 // "pay_a:1000:2000,pay_b:0:3000".
 func (s Standing) Snapshot() string {
 	var items []string
-	for _, payment := range append([]Payment{s.Payment}, s.others...) {
-		shown := shownAs(payment)
-		items = append(items, fmt.Sprintf("%s:%d:%d", shown.id, shown.refunded, shown.refundable))
+	for _, h := range append([]History{s.History}, s.others...) {
+		shown := shownAs(h.Payment, h.Kept)
+		item := fmt.Sprintf("%s:%d:%d", shown.id, shown.refunded, shown.refundable)
+		if shown.kept {
+			item += keptSuffix
+		}
+		items = append(items, item)
 	}
 	return strings.Join(items, ",")
 }
@@ -47,7 +57,8 @@ var errBadSnapshot = errs.Invalid("the amounts that the confirmation showed are 
 func parseSnapshot(text string) (snapshot, error) {
 	var shown snapshot
 	for item := range strings.SplitSeq(text, ",") {
-		fields := strings.Split(item, ":")
+		amounts, kept := strings.CutSuffix(item, keptSuffix)
+		fields := strings.Split(amounts, ":")
 		if len(fields) != 3 || len(shown) > maxHolders {
 			return nil, errBadSnapshot
 		}
@@ -59,7 +70,7 @@ func parseSnapshot(text string) (snapshot, error) {
 		if err != nil {
 			return nil, errBadSnapshot
 		}
-		shown = append(shown, shownPayment{retrytype.ID(fields[0]), refunded, refundable})
+		shown = append(shown, shownPayment{retrytype.ID(fields[0]), refunded, refundable, kept})
 	}
 	return shown, nil
 }
@@ -80,7 +91,7 @@ func (s *System) BookExternalRefunds(ctx context.Context, p Payment, source stri
 		return nil
 	}
 
-	for _, payment := range append([]Payment{p}, standing.others...) {
+	for _, payment := range append([]History{standing.History}, standing.others...) {
 		refunds, err := s.deps.PSP.FindRefunds(ctx, "", payment.ChargeID)
 		if err != nil {
 			return err
@@ -122,6 +133,10 @@ func (s *System) recheckConfirmation(ctx context.Context, tx *store.Tx, t Transf
 	if RefundsTable.Get(tx, store.S(t.RefundID)) != nil {
 		return nil
 	}
+	return orderChanged(changes)
+}
+
+func orderChanged(changes []string) error {
 	return &retrytype.Error{
 		Outcome: retrytype.NotDone,
 		Code:    retrytype.CodeStateChanged,
@@ -151,10 +166,15 @@ func (s *System) changesSince(tx *store.Tx, t Transfer) ([]string, error) {
 
 	var changes []string
 	for _, before := range shown {
+		i := holders.index(before.id)
+		kept := i >= 0 && holders[i].Kept
+
 		p := PaymentsTable.Get(tx, store.S(before.id))
 		if p == nil {
 			changes = append(changes, fmt.Sprintf("payment %s is not in the database", before.id))
-		} else if now := shownAs(*p); now != before {
+		} else if now := shownAs(*p, kept); now.kept && !before.kept {
+			changes = append(changes, fmt.Sprintf("an operator has decided to keep payment %s", p.ID))
+		} else if now != before {
 			changes = append(changes, fmt.Sprintf("payment %s had %s, and now has %s",
 				p.ID, s.describe(before, p.Currency), s.describe(now, p.Currency)))
 		}

@@ -14,6 +14,9 @@ type History struct {
 	Payment
 	Refunds     []Refund
 	Adjustments []Adjustment
+
+	// Kept reports that an operator has decided not to refund this duplicate; see [System.Keep].
+	Kept bool
 }
 
 func (r Reader) history(ctx context.Context, p Payment) (History, error) {
@@ -25,7 +28,7 @@ func (r Reader) history(ctx context.Context, p Payment) (History, error) {
 		return History{}, err
 	}
 	adjustments, err := r.Adjustments(ctx, p.ID)
-	return History{p, refunds, adjustments}, err
+	return History{Payment: p, Refunds: refunds, Adjustments: adjustments}, err
 }
 
 // RefundPending returns the part of Refunded that belongs to refunds without an outcome.

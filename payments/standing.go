@@ -24,18 +24,18 @@ type Standing struct {
 	Order []History
 
 	// Keep is the payment of Order that should remain once the others are refunded. It is empty if none
-	// has an amount left, or if AmountsDiffer.
+	// has an amount left, or if Undecided. Payments that an operator has kept do not count.
 	Keep retrytype.ID
 
-	// AmountsDiffer reports that the payments with an amount left are not for the same amount and
-	// currency. Only the merchant knows which is right.
-	AmountsDiffer bool
+	// Undecided reports that only the merchant knows what the order should keep. The payments with an
+	// amount left differ in amount or currency, or each of them is partly refunded.
+	Undecided bool
 
-	others []Payment // the order's other holders that have an amount left
+	others []History // the order's other holders that have an amount left
 }
 
-// IsDuplicate reports whether the order was paid several times, and this is not the payment to keep.
-func (s Standing) IsDuplicate() bool { return len(s.Order) > 0 && s.Keep != s.ID }
+// IsDuplicate reports whether the order was paid several times, and this is not a payment to keep.
+func (s Standing) IsDuplicate() bool { return len(s.Order) > 0 && s.Keep != s.ID && !s.Kept }
 
 // RefundDue returns the amount to refund because the payment is a duplicate. It is 0 if the processor is
 // known to reject that refund. Refunding it never touches the payment to keep.
@@ -72,12 +72,14 @@ func (s Standings) Of(ctx context.Context, p Payment) (Standing, error) {
 		return Standing{}, err
 	}
 	for _, h := range live {
-		if h.ID != p.ID {
-			standing.others = append(standing.others, h.Payment)
+		if h.ID == p.ID {
+			standing.Kept = h.Kept
+		} else {
+			standing.others = append(standing.others, h)
 		}
 	}
 
-	order, err := s.paidTogether(ctx, own, live)
+	order, err := s.paidTogether(ctx, standing.History, live)
 	if err != nil {
 		return Standing{}, err
 	}
@@ -86,17 +88,25 @@ func (s Standings) Of(ctx context.Context, p Payment) (Standing, error) {
 	}
 	standing.Order = order
 
+	// A payment that an operator has kept may have been repaid in another way, so it covers no other.
+	live = slices.DeleteFunc(live, func(h History) bool { return h.Kept })
 	if len(live) == 0 {
-		if own.Refundable() > 0 { // the order's row has dropped this payment; see maxHolders
+		if own.Refundable() > 0 && !standing.Kept { // the order's row has dropped this payment; see maxHolders
 			standing.Keep = own.ID
 		}
 		return standing, nil
 	}
-	standing.AmountsDiffer = slices.ContainsFunc(order, func(h History) bool {
-		return h.Refundable() > 0 && (h.Amount != live[0].Amount || h.Currency != live[0].Currency)
+
+	best := slices.MinFunc(live, keepFirst) // among equals, the first to succeed
+	standing.Undecided = slices.ContainsFunc(order, func(h History) bool {
+		if h.ID == best.ID || h.Kept || h.Refundable() == 0 {
+			return false
+		}
+		bothPartlyRefunded := best.Refunded > 0 && h.Refunded > 0
+		return bothPartlyRefunded || h.Amount != best.Amount || h.Currency != best.Currency
 	})
-	if !standing.AmountsDiffer {
-		standing.Keep = slices.MinFunc(live, keepFirst).ID // among equals, the first to succeed
+	if !standing.Undecided {
+		standing.Keep = best.ID
 	}
 	return standing, nil
 }
@@ -163,6 +173,7 @@ func (s Standings) livePayments(ctx context.Context, p Payment) ([]History, erro
 			}
 		}
 		if h.Refundable() > 0 {
+			h.Kept = holder.Kept
 			live = append(live, h)
 		}
 	}

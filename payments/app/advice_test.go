@@ -264,3 +264,95 @@ func TestAdvice_LeavesDifferentAmountsToTheMerchant(t *testing.T) {
 		}
 	}
 }
+
+func TestAdvice_LeavesPartlyRefundedPaymentsToTheMerchant(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators, withoutOrderGuard)
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+
+	// The buyer has got one payment's worth back, so any further refund would leave the order underpaid.
+	w.openConfirmation("op-alice", keyK1, "15").wantAccepted()
+	w.openConfirmation("op-alice", keyK2, "15").wantAccepted()
+	for _, key := range []string{keyK1, keyK2} {
+		if got := w.shownPayment(key).Advice; !got.Act || got.Refund != 0 {
+			t.Errorf("got %+v, want an operator to act, but no refund", got)
+		}
+	}
+}
+
+func (w *world) recordConflict(key, detail string) {
+	w.t.Helper()
+	if _, err := admin.New(w.system.Client()).RecordConflict(w.t.Context(), idOf("u1", key), "webhook", detail); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestAdvice_DoesNotRelyOnAPaymentThatHasAConflict(t *testing.T) {
+	t.Parallel()
+	w := paidThreeTimes(t)
+	w.recordConflict(keyK1, "the processor reports that the charge has failed")
+	if got := w.shownPayment(keyK2).Advice; !got.Act || got.Refund != 0 {
+		t.Errorf("got %+v, want a review, because the payment to keep may not have charged the buyer", got)
+	}
+}
+
+func TestAdvice_DuplicateDoesNotHideAnEarlierConflict(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators, withoutOrderGuard)
+	want(t, w.send(request{key: keyK2}), http.StatusCreated, "")
+	w.recordConflict(keyK2, "the processor reports another amount")
+	w.clock.Advance(time.Second)
+	w.deliver() // flags the duplicate, which replaces the conflict's detail
+
+	w.openConfirmation("op-alice", keyK2, "30").wantAccepted()
+	conflicts := listed[admin.Conflict](w, "conflicts")
+	if len(conflicts) != 1 || conflicts[0].Advice.Settled {
+		t.Errorf("got %+v, want a conflict that still needs a review", conflicts)
+	}
+}
+
+func TestKeep_EndsTheAdviceToRefundThatPayment(t *testing.T) {
+	t.Parallel()
+	w := paidThreeTimes(t)
+	stale := w.readAdvice(keyK2)
+	if _, offered := w.openForm("op-alice", "/admin/keep?id="+string(idOf("u1", keyK1))); offered {
+		t.Error("the payment that the order keeps anyway has the form")
+	}
+
+	form, offered := w.openForm("op-alice", "/admin/keep?id="+string(idOf("u1", keyK2)))
+	if !offered {
+		t.Fatal("the duplicate has no form")
+	}
+	for range 2 { // a double click
+		want(t, form.submit(), http.StatusSeeOther, "")
+	}
+	for _, act := range stale {
+		act()
+	}
+	w.wantProcessorBalance(9000)
+
+	w.readAdvice("a-third")[0]()
+	w.wantProcessorBalance(6000)
+	for _, key := range []string{keyK1, keyK2} {
+		if got := w.shownPayment(key); got.Status != "paid" || got.Advice.Act {
+			t.Errorf("got %+v, want it paid, with nothing to do", got)
+		}
+	}
+	for _, c := range listed[admin.Conflict](w, "conflicts") {
+		if !c.Advice.Settled {
+			t.Errorf("got %+v, want it settled", c)
+		}
+	}
+
+	// The merchant can still change their mind.
+	w.openConfirmation("op-alice", keyK2, "30").wantAccepted()
+	w.wantProcessorBalance(3000)
+}
+
+func TestKeep_RejectsAStaleForm(t *testing.T) {
+	t.Parallel()
+	w := paidThreeTimes(t)
+	form, _ := w.openForm("op-alice", "/admin/keep?id="+string(idOf("u1", keyK2)))
+	w.openConfirmation("op-bob", keyK2, "10").wantAccepted()
+	form.wantStale("USD 10.00", `value="ticket 7"`)
+}

@@ -23,6 +23,8 @@ var (
 	paymentTemplate string
 	//go:embed console/refund.html
 	refundTemplate string
+	//go:embed console/keep.html
+	keepTemplate string
 	//go:embed console/reconcile.html
 	reconcileTemplate string
 )
@@ -34,6 +36,7 @@ func (s *Server) Console(config admin.Config) (http.Handler, error) {
 		{Name: "payments", Title: "Payments", Template: listTemplate, Load: s.loadPayments, Search: s.searchItems},
 		{Name: "payment", Title: "Payment", Template: paymentTemplate, Load: s.loadPayment, Detail: true},
 		{Name: "refund", Title: "Refund", Template: refundTemplate, Load: s.confirmRefund, Run: s.submitRefund, Unlisted: true},
+		{Name: "keep", Title: "Keep without a refund", Template: keepTemplate, Load: s.confirmKeep, Run: s.submitKeep, Unlisted: true},
 		{Name: "reconcile", Title: "Reconcile", Template: reconcileTemplate, Load: s.showProgress, Run: s.reconcilePeriod},
 
 		// This is the second button of the page above. It has its own name for the audit log and the API.

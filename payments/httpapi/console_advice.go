@@ -50,7 +50,12 @@ func (d *paymentDetails) advise() advice {
 
 	// A conflict other than a duplicate means that the records below cannot be trusted.
 	if c := d.otherConflict(); c != nil {
-		return advice{Headline: "Review the conflict.", Text: reviewConflict, Act: true, URL: requestURL(c.ID), Label: "Open the conflict"}
+		a := advice{Headline: "Review the conflict.", Text: reviewConflict, Act: true, URL: requestURL(c.ID), Label: "Open the conflict"}
+		if c.ID == d.toKeep.ID {
+			a.Headline = "Review the conflict of the order's other payment first."
+			a.Text = "This looks like a duplicate, but the payment that would remain may not have charged the buyer."
+		}
+		return a
 	}
 	if !p.State.Final() {
 		return d.adviseUnfinished()
@@ -175,10 +180,10 @@ func (d *paymentDetails) adviseOrder() advice {
 			paid+", and this payment's last refund failed because "+whyRefundFailed(*failed)+".")
 	case p.RefundDue() > 0:
 		return d.adviseRefund(p.RefundDue(), "Refund this duplicate.", paid+", and another payment covers it.")
-	case p.AmountsDiffer && p.Refundable() > 0:
+	case p.Undecided && p.IsDuplicate() && p.Refundable() > 0:
 		return advice{
 			Headline: "Ask the merchant which payment to keep.",
-			Text:     paid + ", with different amounts; refund the others once you know.",
+			Text:     paid + ", and no payment simply covers the others; refund or keep each once you know.",
 			Act:      true,
 		}
 	case p.IsDuplicate() && p.Disputed == 0 && failed != nil:
@@ -188,8 +193,13 @@ func (d *paymentDetails) adviseOrder() advice {
 	// This payment needs no refund, but another may.
 	var a advice
 	switch {
+	case p.Kept:
+		a = advice{Headline: "Keep this payment.", Text: paid + ", and an operator has decided that this one needs no refund"}
 	case p.Keep == p.ID && failed != nil:
-		a = advice{Headline: "Keep this payment.", Text: paid + ", and this one now covers it, so do not repeat its failed refund"}
+		a = advice{
+			Headline: "Keep this payment.",
+			Text:     paid + ", and this one now covers it, so repeat its failed refund only if the order itself is to be refunded",
+		}
 	case p.Keep == p.ID:
 		a = advice{Headline: "Keep this payment.", Text: paid + ", and this one covers it"}
 	case p.Disputed > 0:
@@ -218,7 +228,7 @@ func (d *paymentDetails) adviseOrder() advice {
 	return a
 }
 
-// orderSettled reports whether at most one charge of the order remains, and no refund can still fail.
+// orderSettled reports whether no duplicate of the order remains, and no refund can still fail.
 func (d *paymentDetails) orderSettled() bool {
 	return !slices.ContainsFunc(d.Order, func(o operatorPayment) bool {
 		return o.Duplicate && (o.Refundable > 0 || o.RefundPending > 0)
@@ -226,12 +236,14 @@ func (d *paymentDetails) orderSettled() bool {
 }
 
 func (d *paymentDetails) chargesLeft() string {
-	for _, o := range d.Order {
-		if o.Refundable > 0 {
-			return fmt.Sprintf("one charge of %s remains", d.Money(o.Refundable, o.Currency))
-		}
+	left := slices.DeleteFunc(slices.Clone(d.Order), func(o operatorPayment) bool { return o.Refundable == 0 })
+	switch len(left) {
+	case 0:
+		return "no charge remains"
+	case 1:
+		return fmt.Sprintf("one charge of %s remains", d.Money(left[0].Refundable, left[0].Currency))
 	}
-	return "no charge remains"
+	return fmt.Sprintf("%d charges remain, by an operator's decision", len(left))
 }
 
 // adviseConflict implements admin.Config.Advise.

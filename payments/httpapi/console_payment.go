@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +34,8 @@ type paymentDetails struct {
 	RefundURL string          `json:"-"`
 
 	work      admin.Request
-	unchecked bool // the database awaits its check for lost commits
+	toKeep    admin.Request // the charge that would remain after the refund that is due, if there is one
+	unchecked bool          // the database awaits its check for lost commits
 }
 
 type operatorRefund struct {
@@ -70,10 +72,13 @@ func splitAttempts(r admin.Request) (attempts, evidence []admin.Evidence) {
 	return attempts, evidence
 }
 
-// otherConflict returns an open conflict of the charge or a refund that is not about a duplicate, or nil.
+// otherConflict returns an open conflict that is not only about a duplicate, or nil. It looks at the charge,
+// at its refunds, and at the charge that the order would keep.
 func (d *paymentDetails) otherConflict() *admin.Conflict {
-	if c := d.work.Conflict; c != nil && !payments.IsDuplicateOrder(c.Detail) {
-		return c
+	for _, charge := range []admin.Request{d.work, d.toKeep} {
+		if doubtsCharge(charge) {
+			return charge.Conflict
+		}
 	}
 	for _, r := range d.Refunds {
 		if r.work.Conflict != nil {
@@ -81,6 +86,19 @@ func (d *paymentDetails) otherConflict() *admin.Conflict {
 		}
 	}
 	return nil
+}
+
+// doubtsCharge reports whether a charge has an open conflict for any reason other than being a duplicate.
+// A conflict has only its latest detail, so the earlier ones come from the charge's history.
+func doubtsCharge(charge admin.Request) bool {
+	c := charge.Conflict
+	if c == nil {
+		return false
+	}
+	return !payments.IsDuplicateOrder(c.Detail) || slices.ContainsFunc(charge.Evidence, func(e admin.Evidence) bool {
+		unreviewed := e.Kind == "conflict" && !e.At.Before(c.At)
+		return unreviewed && !payments.IsDuplicateOrder(e.Detail)
+	})
 }
 
 func isPaymentOrRefund(id retrytype.ID) bool {
@@ -131,6 +149,11 @@ func (s *Server) paymentDetails(ctx context.Context, id string) (*paymentDetails
 
 	if d.work, err = s.workOf(ctx, p.ID); err != nil {
 		return nil, err
+	}
+	if view.standing.RefundDue() > 0 {
+		if d.toKeep, err = s.workOf(ctx, view.standing.Keep); err != nil {
+			return nil, err
+		}
 	}
 	d.Attempts, d.Evidence = splitAttempts(d.work)
 	for _, r := range view.standing.Refunds {

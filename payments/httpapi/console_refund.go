@@ -237,7 +237,7 @@ func (s *Server) requireHome(ctx context.Context, merchant string) (context.Cont
 		return nil, err
 	}
 	if home != s.deps.Region {
-		return nil, errs.Invalid("only the merchant's home Region makes refunds; use the console of Region " + home)
+		return nil, errs.Invalid("only the merchant's home Region changes its payments; use the console of Region " + home)
 	}
 	return region.WithCaller(ctx, merchant), nil
 }

@@ -114,9 +114,11 @@ type operatorPayment struct {
 	Disputed      int64 `json:"disputed,omitempty"`
 	Refundable    int64 `json:"refundable"`
 
-	// TimesPaid is set if the order was paid several times. Duplicate is false for the payment to keep.
+	// TimesPaid is set if the order was paid several times. Duplicate is false for the payment to keep,
+	// and for one that an operator has Kept.
 	TimesPaid int  `json:"times_paid,omitempty"`
 	Duplicate bool `json:"duplicate,omitempty"`
+	Kept      bool `json:"kept,omitempty"`
 
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
@@ -148,6 +150,7 @@ func (s *Server) viewOf(ctx context.Context, standings payments.Standings, p pay
 		Refundable:    standing.Refundable(),
 		TimesPaid:     len(standing.Order),
 		Duplicate:     standing.IsDuplicate(),
+		Kept:          standing.Kept,
 		CreatedAt:     standing.CreatedAt,
 		UpdatedAt:     standing.UpdatedAt,
 		standing:      standing,
@@ -162,6 +165,8 @@ func (f formatter) note(p payments.Standing) string {
 		return "Duplicate, its refund failed"
 	case p.IsDuplicate():
 		return "Duplicate, order paid " + times(len(p.Order))
+	case p.Kept:
+		return "Kept by an operator"
 	case len(p.Order) > 0:
 		return "Order paid " + times(len(p.Order)) + ", keep this"
 	case p.ClientSecret != "":
