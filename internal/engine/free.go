@@ -14,6 +14,13 @@ import (
 // freeOrPostpone ends the attempt of a request that had no effect. It frees the key if it may, and
 // otherwise leaves the operation to a later attempt.
 func (e *Engine) freeOrPostpone(ctx context.Context, a *attempt, r *result) (stored, error) {
+	outlivedLease := !a.unconfirmed && r.at.After(a.until)
+	if outlivedLease {
+		if err := e.keepKeyAfterLoss(ctx, a, r, a.until); err != nil {
+			return stored{}, perhapsRecorded(err)
+		}
+	}
+
 	if e.mayFreeKey(a, r) {
 		freed, err := e.release(ctx, a)
 		if freed && err == nil {
@@ -72,6 +79,26 @@ func (e *Engine) mayFreeKey(a *attempt, r *result) bool {
 		return false
 	}
 	return e.needsRequest() || !r.gated
+}
+
+// keepKeyAfterLoss marks the late result r of a request as gated, if the database has lost commits since
+// the given time. Another attempt may have taken over and called in those commits. Freeing the key would
+// erase the last trace of that call, so recovery gets the record instead.
+func (e *Engine) keepKeyAfterLoss(ctx context.Context, a *attempt, r *result, since time.Time) error {
+	requestHadNoEffect := a.request != nil && !r.sent && !r.decisive()
+	repeatsCalls := e.config.Repeat != Repeat{}
+	if !requestHadNoEffect || !repeatsCalls || e.needsRequest() {
+		return nil
+	}
+
+	loss, err := e.provider.ReadLoss(ctx)
+	if err != nil {
+		return err
+	}
+	if loss.MayHaveRun(since) {
+		r.unstarted, r.gated = true, true
+	}
+	return nil
 }
 
 // MayBeFreed reports whether an attempt that has lost its lease could still free the key of rec. That

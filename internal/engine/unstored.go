@@ -232,18 +232,8 @@ func (e *Engine) ResultsTask(name string) worker.Loop {
 
 // storeKept stores a result that has waited for the database.
 func (e *Engine) storeKept(ctx context.Context, a *attempt, r *result) (stored, error) {
-	// Meanwhile a retry may have taken over and called, in commits that are now lost. Freeing the key would
-	// erase the last trace of that call, so recovery gets the record instead.
-	requestHadNoEffect := a.request != nil && !r.sent && !r.decisive()
-	repeatsCalls := e.config.Repeat != Repeat{}
-	if requestHadNoEffect && repeatsCalls && !e.needsRequest() {
-		loss, err := e.provider.ReadLoss(ctx)
-		if err != nil {
-			return stored{}, err
-		}
-		if loss.MayHaveRun(r.at) {
-			r.unstarted, r.gated = true, true
-		}
+	if err := e.keepKeyAfterLoss(ctx, a, r, r.at); err != nil {
+		return stored{}, err
 	}
 
 	onShard := core.WithShardKey(core.WithValuesOf(ctx), a.shardKey)

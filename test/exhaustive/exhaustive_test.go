@@ -153,6 +153,7 @@ func TestFaults_FormerHarmStaysFixed(t *testing.T) {
 		{"upto-blind-start", []fault{failover.with("2"), shortStall, failover.with("2")}},
 		{"never-blind-start", []fault{failover.with("0"), deploy, operator.with("nothing-lost")}},
 		{"within-blind-start", []fault{lostReply, deploy, rejected}},
+		{"within-blind-do", []fault{shortStall, failover, lostReply}},
 	} {
 		for _, harm := range only(former.faults).run(parseSetting(former.setting)).harms {
 			story, _ := report(harm.shortest)
