@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
@@ -130,8 +131,11 @@ func (a *attempt) failureIsStale(r *Finding, rec *Record) bool {
 		return true
 	}
 
-	onlyRecordOfKey := r.Reference != "" && rec.Repeat.Window > 0 // as in [Engine.confirmFailure]
-	return rec.Calls > a.calls && !onlyRecordOfKey && !r.CoversEarlierCalls
+	// The count alone misses a later call if an earlier one has been withdrawn.
+	overtaken := rec.counts(a.owner) && !strings.HasSuffix(rec.countedLeases, shortToken(a.owner))
+	calledSince := overtaken || rec.Calls > a.calls
+	onlyRecordOfKey := r.Reference != "" && rec.hasOneRecordAtProvider()
+	return calledSince && !onlyRecordOfKey && !r.CoversEarlierCalls
 }
 
 // A result is what an attempt has learned.

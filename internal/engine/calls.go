@@ -44,7 +44,8 @@ func (rec *Record) counts(owner string) bool {
 // count records that the attempt with this lease token may call the provider.
 func (rec *Record) count(owner string) {
 	tokens := append(strings.Fields(rec.countedLeases), shortToken(owner))
-	rec.countedLeases = strings.Join(tokens[max(0, len(tokens)-maxCountedLeases):], " ")
+	kept := maxCountedLeases + strings.Count(rec.countedLeases, lostCommits) // an operator may rule them all out
+	rec.countedLeases = strings.Join(tokens[max(0, len(tokens)-kept):], " ")
 	rec.Calls++
 }
 
@@ -108,6 +109,9 @@ func (rec *Record) copyPause() time.Duration {
 // countLostCopies counts the copies that can have followed a lost call of rec, which was made when rec
 // became due. Each needs its pause, so a loss of a few seconds includes none.
 func (rec *Record) countLostCopies(loss restore.Loss) {
+	if rec.Job { // a deploy has made it one, and calls that it may never have made must not use up its attempts
+		return
+	}
 	copyAt := rec.firstDue().Add(rec.copyPause())
 	for rec.Calls < rec.Repeat.Calls && loss.MayHaveRun(copyAt) {
 		rec.count(lostCommits)

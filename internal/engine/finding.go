@@ -56,6 +56,12 @@ type Finding struct {
 
 func (f Finding) decisive() bool { return f.State.Final() && f.Mismatch == "" }
 
+// hasOneRecordAtProvider reports whether the provider has deduplicated all calls of rec, so that the
+// failure in its record covers them all. A [Grant] can allow a call after it has forgotten the key.
+func (rec *Record) hasOneRecordAtProvider() bool {
+	return rec.Repeat.Window > 0 && (rec.Granted == 0 || rec.Grant == GrantRepeat)
+}
+
 func (f Finding) String() string {
 	return fmt.Sprintf("%s reported %s as %s", f.Source, cmp.Or(f.Reference, "the call"), f.State)
 }

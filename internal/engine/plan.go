@@ -192,8 +192,9 @@ func (rec *Record) repeatable(now time.Time) bool {
 // searchDecides reports whether a settled search is enough to conclude, without an operator, that no
 // call of rec has taken effect.
 func (rec *Record) searchDecides(rules Rules, facts Facts) bool {
-	// A release that declared no lag may not have sent the reference that Lookup searches for.
-	declared := rec.SearchLag > 0 && rules.DeclaresLag
+	// A release that declared no lag may not have sent the reference that Lookup searches for. Nor may
+	// one without a Lookup that has made a later call, as during a rolling deploy.
+	declared := rec.SearchLag > 0 && rules.DeclaresLag && !rec.Unsearchable
 	return declared && !facts.SagaMayHaveTurned && !rec.providerHasIt()
 }
 

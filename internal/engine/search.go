@@ -15,6 +15,8 @@ import (
 
 var errPastFailure = errors.New("the provider shows a failure that may be from before the call was made again")
 
+var errFailedCopy = errors.New("the provider shows a failure, but may not show a call that a release without a Lookup has made")
+
 // ErrEmptyReply is the error of a lookup that has returned neither a reply nor an error. Code that
 // decodes the body of a 503 does that too, so it shows nothing.
 var ErrEmptyReply = errors.New("an empty reply counts as a failed search; " +
@@ -43,6 +45,9 @@ func (e *Engine) lookUp(ctx context.Context, rec *Record, r result) result {
 	if rec.mayBePastFailure(f) {
 		f, err = Finding{}, errPastFailure
 	}
+	if rec.mayBeFailedCopy(f) {
+		f, err = Finding{}, errFailedCopy
+	}
 	r.search = search{at: began, empty: errors.Is(err, ErrNotAtProvider)}
 
 	switch {
@@ -55,6 +60,15 @@ func (e *Engine) lookUp(ctx context.Context, rec *Record, r result) result {
 	r.Finding, r.err = f, err
 	r.contacted = true
 	return r
+}
+
+// mayBeFailedCopy reports whether f, from a search, may be the failure of a copy whose original has
+// succeeded, and lacks what the search looks for.
+func (rec *Record) mayBeFailedCopy(f Finding) bool {
+	if f.State != Failed || f.CoversEarlierCalls || !rec.Unsearchable || rec.Calls < 2 {
+		return false
+	}
+	return !rec.hasOneRecordAtProvider()
 }
 
 // isMissingRecord reports whether err is retryproof.ErrNotFound, or an error of the library that matches it.
@@ -75,6 +89,9 @@ func (e *Engine) lookUpBeforeCall(ctx context.Context, rec *Record, forced bool)
 	if e.provider.Lookup == nil {
 		return result{}, true
 	}
+
+	rec = new(*rec)
+	rec.withdraw(rec.Owner) // the search cannot show the call that is yet to be made
 	if !forced {
 		found := e.lookUp(ctx, rec, result{})
 		nothingNew := found.search.empty || errors.Is(found.err, errPastFailure)

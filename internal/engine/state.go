@@ -181,7 +181,7 @@ type Record struct {
 	UnconfirmedFailure []byte
 
 	// Unsearchable is set if a release without a Lookup may have made a call. That call may lack the
-	// reference that a later release searches for, so empty searches do not confirm a failure.
+	// reference that a later release searches for, so searches do not show that it had no effect.
 	Unsearchable bool
 
 	// Listed is set if the check after a restore has found the call at the provider.

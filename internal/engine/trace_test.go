@@ -236,6 +236,7 @@ func (tr *trace) result(of string) error {
 		"miss":    retryproof.ErrNotAtProvider,
 		"bounce":  retryproof.NoEffect(apptest.ErrBoom),
 		"decline": &retryproof.Failure{Code: "declined"},
+		"record":  &retryproof.Failure{Code: "declined", Reference: "tr_2"}, // the provider keeps the decline
 		"resend":  &retryproof.Failure{Code: "declined"},
 		"pend":    &retryproof.WaitError{For: "the bank"},
 		"deny":    engine.ErrCallerRejected,
