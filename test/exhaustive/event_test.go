@@ -236,6 +236,9 @@ func (w *world) operate(action string) {
 	status := w.submit(command)
 	if status == admin.Failed {
 		w.accepted[action]--
+		if command.Kind == admin.Cancel && w.bank.sent == 0 && w.faultCount() == 1 {
+			w.wrongAnswer = "the operator cannot cancel work that was never called"
+		}
 		return
 	}
 

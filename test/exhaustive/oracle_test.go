@@ -48,9 +48,7 @@ type history struct {
 	hastenedAt     []int      // the versions of the record at which an operator has made a call due
 	reliedOnLookup bool       // an operator has left it to Lookup to stop a second payment
 
-	declineFound      bool // by the latest search
-	declinedCopyFound bool // Lookup has reported the decline of a copy under UpTo
-
+	declineFound bool // by the latest search
 	callOwed     bool // the latest fault is an accepted call-again, and no call has followed
 	lastRejected bool // the provider has rejected the latest call
 
@@ -143,8 +141,6 @@ func (w *world) excuseOf(r *request) string {
 	switch {
 	case r.excuse == lostRecord, r.excuse == callAfterItsLag:
 		return r.excuse
-	case !r.searchable() && w.declinedCopyFound:
-		return callAfterItsLag
 
 	// The other limits apply only to a failover that has erased the call, and two more faults.
 	case !r.lost, w.faultCount() < 3:
@@ -210,6 +206,9 @@ func (w *world) judge() verdict {
 		return v
 	}
 	if v := w.judgeProgress(); v.rule != "" {
+		return v
+	}
+	if v := w.judgeTimes(); v.rule != "" {
 		return v
 	}
 
@@ -306,6 +305,22 @@ func (w *world) judgeProgress() verdict {
 	return broken(notEnded, "it is %s, but no list offers to resolve it; its stage is %q", rec.State, stage)
 }
 
+// judgeTimes checks when the calls after a single fault are made. A further fault may change that.
+func (w *world) judgeTimes() verdict {
+	repeatsSoon := w.setting.repeat == within || w.setting.repeat == job
+	getsExtraCalls := w.setting.search == withLag && (w.setting.entry == viaStart || w.setting.entry == viaEnsure)
+	lastCall := w.lastCallAt.Sub(epoch)
+
+	switch {
+	case w.faultCount() != 1:
+	case w.had[lostRequest] > 0 && repeatsSoon && (w.bank.sent < 2 || lastCall > 10*time.Second):
+		return broken(notEnded, "a lost request was not repeated within ten seconds")
+	case w.had[outage] > 0 && getsExtraCalls && lastCall < 7*time.Hour:
+		return broken(notEnded, "the outage has used up the extra calls after %v", lastCall)
+	}
+	return verdict{}
+}
+
 // doubts returns how many calls the faults can have left without a known outcome. A failure of the
 // database or of Operation.Commit leaves none, because the process keeps the reply.
 func (w *world) doubts() int {
@@ -354,9 +369,10 @@ func (w *world) mayNeedOperator() bool {
 	}
 
 	searches := w.process.release.search != noSearch
+	mayHideOriginal := w.setting.repeat == upTo && w.everHad(func(r release) bool { return r.search == noSearch })
 	found := w.bank.find(w.clock.Now(), func(r *request) bool {
-		mayBePastFailure := r.declined && w.accepted[string(admin.CallAgain)] > 0
-		return r.searchable() && r.excuse == "" && !mayBePastFailure
+		mayBeOtherCall := r.declined && (w.accepted[string(admin.CallAgain)] > 0 || mayHideOriginal)
+		return r.searchable() && r.excuse == "" && !mayBeOtherCall
 	})
 	sameRepeat := !w.everHad(func(r release) bool { return r.repeat != w.setting.repeat })
 	keptRejection := w.lastRejected && w.had[crash]+w.had[failover]+w.stalls() == 0

@@ -243,7 +243,6 @@ func (p *process) search(context.Context, string, string) (string, error) {
 	if r := w.bank.find(now, func(r *request) bool { return r.searchable() && !now.Before(r.visibleAt) }); r != nil {
 		reply, err = r.reply(now)
 		w.declineFound = r.declined
-		w.declinedCopyFound = w.declinedCopyFound || r.declined && r.from.repeat == upTo
 		if !now.Before(r.decidedAt) && !r.declined {
 			w.stir()
 		}
