@@ -94,8 +94,7 @@ func plan(rec *Record, rules Rules, facts Facts, now time.Time) Plan {
 
 	settledAt := rec.earliestSettlement(facts, now)
 	searchDecides := rec.searchDecides(rules, facts)
-	searchable := rules.HasLookup && !rec.Unsearchable
-	rejected := searchable && rec.UnconfirmedFailure != nil && !rec.providerHasIt()
+	rejected := rules.HasLookup && !rec.Unsearchable && rec.UnconfirmedFailure != nil && !rec.providerHasIt()
 	const rejectedWhy = "the provider has rejected a call, and shows no other"
 
 	// A call is in doubt, and Repeat or a grant allows another.

@@ -114,7 +114,7 @@ func (rec *Record) Outcomes(now time.Time, margin time.Duration) (outcomes []ret
 type Survey struct {
 	Service string
 	Names   []string // of some operations, sorted; empty for all
-	Failed  bool   // those with Record.NeedsReview, instead of the unfinished ones
+	Failed  bool     // those with Record.NeedsReview, instead of the unfinished ones
 	After   scheduler.Cursor
 }
 

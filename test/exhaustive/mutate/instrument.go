@@ -21,7 +21,7 @@ type program struct {
 func instrument(paths []string) (*program, error) {
 	p := &program{sources: map[string][]byte{}}
 	for _, path := range paths {
-		source, err := os.ReadFile(path) //nolint:gosec // the paths are constants
+		source, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}

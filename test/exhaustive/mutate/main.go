@@ -158,7 +158,7 @@ func (p *program) test(numbers []string) (map[string]string, error) {
 	}
 	args := []string{"test", "-vet=off", "-count=1", "-v", "-timeout=5h", "-overlay=" + overlay, "./test/exhaustive"}
 	args = append(args, "-run=TestMutants_AreFound", "-mutants="+strings.Join(numbers, ","))
-	command := exec.Command("go", args...) //nolint:gosec // the arguments are this program's own
+	command := exec.Command("go", args...)
 	command.Stderr = os.Stderr
 	output, err := command.StdoutPipe()
 	if err != nil {
