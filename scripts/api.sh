@@ -17,7 +17,7 @@ fi
 
 # The patterns and the helpers that the stability page lists share the module, but are not stable. apidiff
 # names an object as ./PACKAGE.NAME, or as NAME in the root package.
-helpers=$(cd docs/reference && sed -n '/^### Helpers in stable packages/,/^## /p' stability.md | grep -oE '\b[a-z]+(\.[A-Z][A-Za-z]*)+' |
+helpers=$(cd docs && sed -n '/^### Helpers in stable packages/,/^## /p' reference/stability.md | grep -oE '\b[a-z]+(\.[A-Z][A-Za-z]*)+' |
   sed -E 's/^retryproof\.//; s#^[a-z]#./&#' | paste -sd '|' -)
 changes=$(apidiff -incompatible "$RECORD" "$MODULE" | sed -E "\#^- (\./|package $MODULE/)patterns/#d; \#^- ($helpers)[.:]#d")
 [[ -z $changes ]] || {
