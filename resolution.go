@@ -56,6 +56,9 @@ const (
 // returns [ErrNotFound], and records nothing, if there is no such operation. It returns
 // [retrytype.CodeInvalid] for an incomplete reply; see Operation.CheckReply.
 //
+// A failure is ignored if another call may have succeeded, as after a copy under [UpTo] without a
+// Lookup. The operation then stays UNKNOWN until a success is reported, or an operator resolves it.
+//
 // If Commit fails, Report returns an error and should be repeated. Until then, the reported success
 // rules out any call that could be a duplicate.
 //

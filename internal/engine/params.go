@@ -159,7 +159,7 @@ func reportParams(
 	if detail != "" {
 		s.Evidence = NewEvidence(EvidenceResolution, "", by, detail, s.Now)
 	}
-	s.If = func(rec *Record) bool { return !rec.mayBePastFailure(f) }
+	s.If = func(rec *Record) bool { return !rec.mayBePastFailure(f) && !rec.mayBeFailedCopy(f) }
 	if !f.WaitUntil.IsZero() {
 		s.Acknowledged = true
 		s.Learn = func(rec *Record) { rec.addWait(f.WaitUntil) }

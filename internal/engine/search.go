@@ -62,8 +62,8 @@ func (e *Engine) lookUp(ctx context.Context, rec *Record, r result) result {
 	return r
 }
 
-// mayBeFailedCopy reports whether f, from a search, may be the failure of a copy whose original has
-// succeeded, and lacks what the search looks for.
+// mayBeFailedCopy reports whether f, from a search or a webhook, may be the failure of a copy whose
+// original has succeeded. No search could rule that out before the copy was made.
 func (rec *Record) mayBeFailedCopy(f Finding) bool {
 	if f.State != Failed || f.CoversEarlierCalls || !rec.Unsearchable || rec.Calls < 2 {
 		return false

@@ -26,8 +26,10 @@ func (w *world) events() []fault {
 		return menu
 	}
 
-	if w.announced() != nil && w.setting.repeat != job {
-		menu = append(menu, webhook)
+	for _, outcome := range []string{ofPayment, ofDecline} {
+		if w.announced(outcome) != nil && w.setting.repeat != job {
+			menu = append(menu, webhook.with(outcome))
+		}
 	}
 	for _, action := range w.actions(state) {
 		menu = append(menu, operator.with(action))
@@ -61,7 +63,7 @@ func (w *world) happen(f fault) {
 		w.request()
 		mayBeInert = true
 	case webhook:
-		reply, err := w.announced().reply(w.clock.Now())
+		reply, err := w.announced(argument).reply(w.clock.Now())
 		w.act(func(p *process) {
 			report := retryproof.Report[string]{Source: "webhook", Reply: reply, Err: err}
 			result, err := p.op.Report(context.Background(), w.id, report)
@@ -82,14 +84,15 @@ func (w *world) happen(f fault) {
 	}
 }
 
-// announced returns the request that a webhook would report now, or nil.
-func (w *world) announced() *request {
+// What a webhook can report. Each call has its own webhook, and they arrive in any order.
+const ofPayment, ofDecline = "payment", "decline"
+
+// announced returns a request with the given outcome that a webhook can report now, or nil.
+func (w *world) announced(outcome string) *request {
 	now := w.clock.Now()
-	r := w.bank.find(now, func(*request) bool { return true })
-	if r == nil || now.Before(r.decidedAt) || r.declined && len(w.bank.underway) > 0 {
-		return nil
-	}
-	return r
+	return w.bank.find(now, func(r *request) bool {
+		return r.declined == (outcome == ofDecline) && !now.Before(r.decidedAt)
+	})
 }
 
 // nextReleases returns what a deploy can change: the rule for repetitions, or the search.

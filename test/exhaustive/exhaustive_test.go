@@ -154,6 +154,7 @@ func TestFaults_FormerHarmStaysFixed(t *testing.T) {
 		{"never-blind-start", []fault{failover.with("0"), deploy, operator.with("nothing-lost")}},
 		{"within-blind-start", []fault{lostReply, deploy, rejected}},
 		{"within-blind-do", []fault{shortStall, failover, lostReply}},
+		{"upto-blind-start", []fault{lostReply, declined, webhook}},
 		{"upto-blind-start", []fault{lostReply, deploy, declined}},
 	} {
 		for _, harm := range only(former.faults).run(parseSetting(former.setting)).harms {

@@ -65,7 +65,7 @@ var faultWords = map[fault]string{
 	failover:     "a failover loses this many commits of the record:",
 	downtime:     "no process runs for",
 	clientRetry:  "the client retries",
-	webhook:      "a webhook reports the outcome",
+	webhook:      "a webhook reports the",
 	deploy:       "a deploy changes the operation to",
 	operator:     "an operator submits",
 }
