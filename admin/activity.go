@@ -17,6 +17,7 @@ import (
 // request.
 type activity struct {
 	clock clock.Clock
+	since time.Time // when the counting began
 
 	mu      sync.Mutex
 	minutes [60]minute
@@ -109,6 +110,7 @@ func (a *Admin) watchActivity() (err error) {
 
 	a.watch.Do(func() {
 		a.activity.clock = a.service.Clock
+		a.activity.since = a.now()
 		extend.AddObserver(a.client, &a.activity)
 		err = extend.AddTask(a.client, extend.Task{Name: "admin:lag", RunOnce: sample, Interval: 40 * time.Second})
 	})

@@ -7,6 +7,9 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/retryproof/retryproof/internal/clip"
@@ -48,6 +51,9 @@ type Extension struct {
 	// [Action] of kind Name, which is [Unconfirmed] until Run returns. If a form is rejected, Load is
 	// called with the URL's parameters, and the page is shown again with the error. If the result has a
 	// method Location() string, an accepted form is redirected to that relative URL. Optional.
+	//
+	// The audit log stores every field. Its page links the field "id" to the page with Detail, and leaves
+	// out "key" and "shown", which are for an idempotency key and for the state that the form showed.
 	Run func(ctx context.Context, actor string, input url.Values) (any, error)
 
 	// Search adds the application's own results to the console's search, under Title. Its context
@@ -156,6 +162,44 @@ func (h *handler) run(r *http.Request, e Extension, actor string, api bool) (res
 		return err
 	})
 	return result, err
+}
+
+// auditedForm is an extension's form as the audit log's page shows it.
+type auditedForm struct {
+	Fields  string // names and values, such as "item tea, count 3"
+	ID, URL string // the field "id", and its page if an extension has Detail
+}
+
+// FormOf returns the form that a has recorded, or nil if a is not an extension's form.
+func (v *view) FormOf(a Action) *auditedForm {
+	if v.extension(string(a.Kind)).Run == nil || !strings.Contains(a.Target, "=") {
+		return nil
+	}
+	input, err := url.ParseQuery(a.Target)
+	if err != nil {
+		return nil
+	}
+
+	var fields []string
+	for _, name := range slices.Sorted(maps.Keys(input)) {
+		if name != "id" && name != "key" && name != "shown" && input.Get(name) != "" {
+			fields = append(fields, name+" "+strings.Join(input[name], " "))
+		}
+	}
+
+	// Decoding has exposed any invisible characters, with which a value could disguise the entry.
+	form := &auditedForm{Fields: visible(strings.Join(fields, ", ")), ID: visible(input.Get("id"))}
+	i := slices.IndexFunc(v.config.Extensions, func(e Extension) bool { return e.Detail })
+	if i >= 0 && form.ID != "" {
+		form.URL = link(v.config.Extensions[i].Name, "id", form.ID)
+	}
+	return form
+}
+
+// visible escapes the characters of text that are not printable.
+func visible(text string) string {
+	quoted := strconv.Quote(text)
+	return quoted[1 : len(quoted)-1]
 }
 
 // AuditEntry describes a change for [Admin.Audit].

@@ -171,3 +171,11 @@ func TestHandler_HidesFormsOnlyFromForbiddenOperators(t *testing.T) {
 	}
 	wantPage(t, send(must(s.Handler(admin.Config{Authorize: stepUp})), "GET /request?id="+id, ""), 200, `method="post"`)
 }
+
+func TestExtension_AuditLogShowsTheFormInWords(t *testing.T) {
+	t.Parallel()
+	run := func(context.Context, string, url.Values) (any, error) { return restocked{}, nil }
+	h := must(newShop(t).Handler(withPages(admin.Extension{Name: "restock", Run: run}, admin.Extension{Name: "item", Detail: true})))
+	post(h, "restock", "id=tea&count=3&key=k&note=%3Cb%3E%E2%80%AE&reason=r")
+	wantPage(t, send(h, "GET /actions", ""), 200, `<b>count 3, note &lt;b&gt;\u202e</b>`, `href="item?id=tea"`)
+}

@@ -101,7 +101,15 @@ func (a *Admin) nextForUnfinished(r *Request, rec *engine.Record, now time.Time)
 	if !failingSince.IsZero() && now.Sub(failingSince) >= longRetryingAfter {
 		return act(fixCause, "It has been failing for "+span(now.Sub(failingSince))+".", coming, warning)
 	}
-	return calm(doubt, coming, warning)
+
+	var search, escalation string
+	if doubt != "" && !rec.EmptySince.IsZero() {
+		search = "The provider's search has not found the call, but that does not rule it out yet."
+	}
+	if doubt != "" && !failingSince.IsZero() {
+		escalation = "If nothing changes, it needs an operator in " + span(longRetryingAfter-now.Sub(failingSince)) + "."
+	}
+	return calm(doubt, search, coming, escalation, warning)
 }
 
 // nextAttemptAt returns the earliest time of the next attempt at r.

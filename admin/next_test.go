@@ -265,3 +265,25 @@ func TestDeadLetter_IsFoundByTheIDInTheLog(t *testing.T) {
 		s.submit(s.Admin, command(admin.Redrive, id), admin.Done)
 	}
 }
+
+func TestNext_FoldsAttemptsAndAnnouncesWhenAnOperatorIsNeeded(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, func(_ *retryproof.Config, op *operation) {
+		op.Repeat = retryproof.Within(day)
+		op.Lookup = func(context.Context, string, string) (charge, error) { return charge{}, retryproof.ErrNotAtProvider }
+	})
+	id := s.unknown("ann", "k")
+	recoverAfter := func(d time.Duration) {
+		s.clock.Advance(d)
+		s.step("manifest")
+		s.step("recover:pay")
+	}
+	recoverAfter(3 * time.Minute)
+	recoverAfter(3 * time.Minute)
+	wantPage(t, send(s.console(), "GET /request?id="+id, ""), 200, "2 earlier attempts", "needs an operator in 9 min")
+
+	recoverAfter(9*time.Minute - time.Second)
+	equal(t, "needs an operator before", s.request(id).Next.NeedsOperator, false)
+	recoverAfter(time.Second)
+	equal(t, "needs an operator then", s.request(id).Next.NeedsOperator, true)
+}

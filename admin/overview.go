@@ -19,6 +19,7 @@ type overview struct {
 	Attention []section `json:"attention"`
 	Minutes   []minute  `json:"minutes"`
 	Recent    []event   `json:"recent"`
+	Since     time.Time `json:"since"` // when this process began to collect Minutes and Recent
 }
 
 func (v *view) loadOverview(ctx context.Context) (overview, error) {
@@ -28,7 +29,7 @@ func (v *view) loadOverview(ctx context.Context) (overview, error) {
 	}
 	v.counted = &s
 
-	o := overview{summary: s}
+	o := overview{summary: s, Since: v.admin.activity.since}
 	v.admin.activity.recordLag(s.Status.OldestEventAt)
 	o.Minutes, o.Recent = v.admin.activity.snapshot()
 
@@ -78,7 +79,7 @@ func stoppedWork(s *summary) (items []Item) {
 	}
 
 	if n := s.Status.Conflicts; n > 0 {
-		detail := "Other evidence contradicts what is recorded."
+		detail := "Each needs a review. The list says what has happened, and what to do."
 		items = append(items, Item{Title: plural(n, "conflict"), URL: "conflicts", Status: "Conflict", Tone: Warning, Detail: detail})
 	}
 	if n := s.Status.OutboxDeadLetters + s.Status.InboxDeadLetters; n > 0 {

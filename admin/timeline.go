@@ -180,6 +180,9 @@ type milestone struct {
 	At                   time.Time
 	Tone                 Tone
 	Future               bool
+
+	failedAttempt bool        // with its error
+	Earlier       []milestone // the failed attempts that came directly before this one
 }
 
 // Timeline returns what has happened to r, oldest first, followed by its next attempt if one is planned.
@@ -209,12 +212,27 @@ func (v *view) Timeline(r Request) []milestone {
 	}
 	add(engine.EvidenceConflict)
 	slices.SortStableFunc(all, func(a, b milestone) int { return a.At.Compare(b.At) })
+	all = foldFailures(all)
 
 	planned := r.SagaStatus == "" && !r.Paused && r.Stage != string(scheduler.Running)
 	if planned && r.NextAttemptAt.After(v.shownAt) {
 		all = append(all, milestone{Title: "Next attempt", At: r.NextAttemptAt, Future: true})
 	}
 	return all
+}
+
+// foldFailures folds each series of failed attempts into its last. Their errors are usually alike, and
+// would push the advice off the screen.
+func foldFailures(all []milestone) (folded []milestone) {
+	for _, m := range all {
+		last := len(folded) - 1
+		if last >= 0 && m.failedAttempt && folded[last].failedAttempt {
+			m.Earlier = slices.Concat(folded[last].Earlier, folded[last:])
+			folded = folded[:last]
+		}
+		folded = append(folded, m)
+	}
+	return folded
 }
 
 // LacksErrors reports whether the timeline of r has a failed attempt whose error was deleted.
@@ -243,6 +261,7 @@ func attemptsOf(r Request) (all []milestone) {
 		switch {
 		case e.Failed:
 			m.Title, m.Tone = m.Title+" "+failedVerb(&r), Bad
+			m.failedAttempt = e.Detail != ""
 		case i < len(attempts)-1:
 			m.Detail = "It recorded no result, as when its process stops."
 		default:

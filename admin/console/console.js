@@ -17,6 +17,11 @@ document.addEventListener('submit', (event) => {
   if (question && !confirm(question)) event.preventDefault();
 });
 
+// On a phone, the menu and the tabs scroll sideways.
+for (const link of document.querySelectorAll('nav [aria-current]')) {
+  link.parentElement.scrollLeft = link.offsetLeft - (link.parentElement.clientWidth - link.offsetWidth) / 2;
+}
+
 const load = (url) =>
   fetch(url, { signal: AbortSignal.timeout(30_000) })
     .then((response) => response.text())
@@ -44,7 +49,7 @@ results?.addEventListener('click', async (event) => {
 
 // Replacing the content would take away the operator's focus or selection.
 const inUse = (element) =>
-  element.contains(document.activeElement) || element.querySelector(':checked') || !getSelection().isCollapsed;
+  element.contains(document.activeElement) || element.querySelector(':checked, .earlier[open]') || !getSelection().isCollapsed;
 
 const phaseOf = (page) => page.getElementById('decisions')?.dataset.phase;
 
@@ -53,10 +58,12 @@ function update(fresh) {
   const movedOn = phaseOf(fresh) !== phaseOf(document);
   if (movedOn) document.getElementById('decisions').replaceWith(fresh.getElementById('decisions'));
 
+  const { scrollLeft } = document.getElementById('nav');
   for (const id of ['submitted', 'summary', 'live', 'about', 'nav']) {
     const [old, part] = [document.getElementById(id), fresh.getElementById(id)];
     if (old && part && (movedOn || !inUse(old))) old.replaceWith(part);
   }
+  document.getElementById('nav').scrollLeft = scrollLeft;
 }
 
 async function refresh() {
