@@ -169,14 +169,18 @@ func (s *System) changesSince(tx *store.Tx, t Transfer) ([]string, error) {
 		i := holders.index(before.id)
 		kept := i >= 0 && holders[i].Kept
 
+		name := "another of its payments"
+		if before.id == t.PaymentID {
+			name = "this payment"
+		}
+
 		p := PaymentsTable.Get(tx, store.S(before.id))
 		if p == nil {
 			changes = append(changes, fmt.Sprintf("payment %s is not in the database", before.id))
 		} else if now := shownAs(*p, kept); now.kept && !before.kept {
-			changes = append(changes, fmt.Sprintf("an operator has decided to keep payment %s", p.ID))
+			changes = append(changes, "an operator has decided to keep "+name)
 		} else if now != before {
-			changes = append(changes, fmt.Sprintf("payment %s had %s, and now has %s",
-				p.ID, s.describe(before, p.Currency), s.describe(now, p.Currency)))
+			changes = append(changes, s.describeChange(name, before, now, p.Currency))
 		}
 	}
 
@@ -185,13 +189,21 @@ func (s *System) changesSince(tx *store.Tx, t Transfer) ([]string, error) {
 			continue
 		}
 		if p := PaymentsTable.Get(tx, store.S(holder.Payment)); p != nil && p.Refundable() > 0 {
-			changes = append(changes, fmt.Sprintf("payment %s now also pays the order", p.ID))
+			changes = append(changes, "it has a further payment, with "+s.deps.Currencies.Format(p.Refundable(), p.Currency)+" left")
 		}
 	}
 	return changes, nil
 }
 
-func (s *System) describe(p shownPayment, currency string) string {
-	format := s.deps.Currencies.Format
-	return fmt.Sprintf("%s in refunds and %s left", format(p.refunded, currency), format(p.refundable, currency))
+// describeChange returns a clause on how the amounts of the named payment have changed.
+func (s *System) describeChange(name string, before, now shownPayment, currency string) string {
+	format := func(amount int64) string { return s.deps.Currencies.Format(amount, currency) }
+	left := format(now.refundable) + " left"
+	switch {
+	case now.refunded > before.refunded:
+		return fmt.Sprintf("%s has %s in new refunds and %s", name, format(now.refunded-before.refunded), left)
+	case now.refunded < before.refunded:
+		return fmt.Sprintf("a refund has failed, so %s has %s", name, left)
+	}
+	return fmt.Sprintf("%s has %s instead of %s", name, left, format(before.refundable))
 }

@@ -21,7 +21,7 @@ type confirmation struct {
 	fields url.Values
 }
 
-var filledField = regexp.MustCompile(`<input [^>]*name="(id|key|shown|decimal)" value="([^"]*)"`)
+var filledField = regexp.MustCompile(`<input [^>]*name="(id|key|shown|USD)" value="([^"]*)"`)
 
 // openForm opens a page, and reports whether it has the refund's form.
 func (w *world) openForm(token, path string) (confirmation, bool) {
@@ -43,7 +43,7 @@ func (w *world) openConfirmation(token, key, decimal string) confirmation {
 	if !offered {
 		w.t.Fatal("the page has no form")
 	}
-	form.fields.Set("decimal", decimal)
+	form.fields.Set("USD", decimal)
 	return form
 }
 
@@ -81,7 +81,7 @@ func TestConfirmation_TwoOperatorsRefundOnce(t *testing.T) {
 	bob := w.openConfirmation("op-bob", keyK1, "10")
 
 	alice.wantAccepted()
-	bob.wantStale(string(idOf("u1", keyK1)), "USD 10.00")
+	bob.wantStale("this payment has USD 10.00")
 	w.wantProcessorBalance(2000)
 
 	// Bob has now seen Alice's refund, and may still want his own.
@@ -106,7 +106,7 @@ func TestConfirmation_OrderPaidTwiceKeepsOnePayment(t *testing.T) {
 				w.refundFault(fault)
 			}
 			alice.wantAccepted()
-			bob.wantStale(string(idOf("u1", keyK1)), "USD 30.00")
+			bob.wantStale("another of its payments has USD 30.00")
 
 			w.recoverFor(time.Minute)
 			w.wantProcessorBalance(3000)

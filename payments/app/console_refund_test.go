@@ -3,6 +3,7 @@ package app_test
 import (
 	"context"
 	"fmt"
+	"html"
 	"net/http"
 	"strings"
 	"testing"
@@ -82,4 +83,56 @@ func TestConsoleRefund_RunsOnlyAtMerchantsHome(t *testing.T) {
 	want(t, w.refundInConsole("form-1", "1000"), http.StatusBadRequest, retrytype.CodeInvalid)
 	w.system = all["r1"]
 	wantConsoleRefund(t, w.refundInConsole("form-1", "1000"), "SUCCEEDED")
+}
+
+func wantShown(t *testing.T, page response, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(page.body, text) {
+			t.Errorf("got %s, want %s in it", page.body, text)
+		}
+	}
+}
+
+func TestConsoleRefund_ShowsWhatIsLeftOfADuplicate(t *testing.T) {
+	t.Parallel()
+	w := paidThreeTimes(t)
+	id := string(idOf("u1", keyK2))
+	wantShown(t, w.getAsOperator("/admin/payment?id="+string(idOf("u1", keyK1))), "2 other payments")
+	wantShown(t, w.getAsOperator("/admin/overview"), "to refund: 2")
+	stale := w.openConfirmation("op-bob", keyK2, "30")
+
+	result := w.openConfirmation("op-alice", keyK2, "3.00").submit()
+	wantShown(t, result, `id="result" class="next" data-tone="warning"`, "Refund USD 27.00…")
+	wantShown(t, w.getAsOperator("/admin/payments?status=refund_due"), "USD 27.00")
+	wantShown(t, w.getAsOperator("/admin/actions"), "<b>USD 3.00</b>", `href="payment?id=`+id)
+	stale.wantStale("this payment has USD 3.00 in new refunds and USD 27.00 left", `value="30"`)
+
+	wantShown(t, w.submitAdvised(result), `id="result" class="next" data-tone="good"`)
+	wantShown(t, w.getAsOperator("/admin/overview"), "to refund: 1")
+	w.wantProcessorBalance(6000)
+}
+
+// submitAdvised follows the page's link to an advised refund, and confirms that refund.
+func (w *world) submitAdvised(page response) response {
+	w.t.Helper()
+	link := refundLink.FindStringSubmatch(page.body)
+	if link == nil {
+		w.t.Fatal("the page advises no refund")
+	}
+	form, _ := w.openForm("op-alice", "/admin/"+html.UnescapeString(link[1]))
+	return form.submit()
+}
+
+func TestConsoleRefund_HasNoButtonAfterARejectionThatWouldRecur(t *testing.T) {
+	t.Parallel()
+	w := paid(t, withOperators)
+	w.refundFault(pspemulator.Fault{Do: pspemulator.Decline, DeclineCode: "charge_disputed"})
+	w.refundInConsole("form-1", "3000")
+
+	page := w.getAsOperator("/admin/payment?id=" + string(idOf("u1", keyK1)))
+	wantShown(t, page, `id="refund-anyway"`)
+	if strings.Contains(page.body, `id="refund"`) {
+		t.Error("got a button to refund, beside the advice not to")
+	}
 }

@@ -33,7 +33,7 @@ var (
 // and the dead letters of the webhooks to merchants. Call it once, before [payments.System.Run].
 func (s *Server) Console(config admin.Config) (http.Handler, error) {
 	config.Extensions = slices.Concat(config.Extensions, []admin.Extension{
-		{Name: "payments", Title: "Payments", Template: listTemplate, Load: s.loadPayments, Search: s.searchItems},
+		{Name: "payments", Title: "Payments", Template: listTemplate, Load: s.loadPayments, Search: s.searchItems, Attention: s.refundsDue},
 		{Name: "payment", Title: "Payment", Template: paymentTemplate, Load: s.loadPayment, Detail: true},
 		{Name: "refund", Title: "Refund", Template: refundTemplate, Load: s.confirmRefund, Run: s.submitRefund, Unlisted: true},
 		{Name: "keep", Title: "Keep without a refund", Template: keepTemplate, Load: s.confirmKeep, Run: s.submitKeep, Unlisted: true},

@@ -210,11 +210,14 @@ func (d *paymentDetails) adviseOrder() advice {
 		a = advice{Headline: "This payment is refunded.", Text: paid}
 	}
 
-	open := slices.IndexFunc(d.Order, func(o operatorPayment) bool { return o.ID != p.ID && o.Status == statusRefundDue })
+	due := slices.DeleteFunc(slices.Clone(d.Order), func(o operatorPayment) bool { return o.ID == p.ID || o.Status != statusRefundDue })
 	switch {
-	case open >= 0:
+	case len(due) > 1:
+		a.Text += fmt.Sprintf("; %d other payments are still to be refunded.", len(due))
+		a.Act, a.URL, a.Label = true, paymentURL(due[0].ID), "Open the first"
+	case len(due) == 1:
 		a.Text += "; another payment is still to be refunded."
-		a.Act, a.URL, a.Label = true, paymentURL(d.Order[open].ID), "Open that payment"
+		a.Act, a.URL, a.Label = true, paymentURL(due[0].ID), "Open that payment"
 	case d.orderSettled():
 		a.Headline = "Nothing to refund."
 		a.Text += "; " + d.chargesLeft() + "."
@@ -275,4 +278,52 @@ func (s *Server) adviseConflict(ctx context.Context, c admin.Conflict) (admin.Ad
 		result.Text = d.Advice.Headline + " " + d.Advice.Text
 	}
 	return result, nil
+}
+
+// maxConflictsChecked keeps [Server.refundsDue] cheap, because an open overview calls it every 5 seconds.
+const maxConflictsChecked = 20
+
+// refundsDue adds to the overview the duplicates that have an open conflict and are still to be refunded.
+func (s *Server) refundsDue(ctx context.Context) ([]admin.Item, error) {
+	conflicts, err := admin.New(s.client).Conflicts(ctx, admin.Filter{Limit: maxConflictsChecked})
+	if err != nil {
+		return nil, err
+	}
+
+	due := 0
+	standings := s.reader.Standings()
+	for _, c := range conflicts.Items {
+		if !payments.IsDuplicateOrder(c.Detail) {
+			continue
+		}
+		p, err := s.reader.Payment(ctx, c.ID, payments.AnyCaller)
+		if errs.IsNotFound(err) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		standing, err := standings.Of(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		if settledStatus(standing) == statusRefundDue {
+			due++
+		}
+	}
+	if due == 0 {
+		return nil, nil
+	}
+
+	title := fmt.Sprint("Duplicate payments to refund: ", due)
+	if conflicts.Next != "" {
+		title += " or more"
+	}
+	return []admin.Item{{
+		Title:  title,
+		URL:    "payments?status=" + string(statusRefundDue),
+		Status: statusRefundDue.Label(),
+		Tone:   statusRefundDue.Tone(),
+		Detail: "An order was paid more than once. Each of these payments is also listed as a conflict.",
+	}}, nil
 }

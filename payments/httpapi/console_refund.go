@@ -44,8 +44,8 @@ func (p *refundPage) Spent(actor, key string) bool {
 	return slices.ContainsFunc(p.Payment.Refunds, func(r operatorRefund) bool { return r.ID == id })
 }
 
-// Obstructed reports whether the processor is likely to reject the refund.
-func (p *refundPage) Obstructed() bool { return p.Payment.standing.RefundObstacle() != psp.NoObstacle }
+// Obstructed reports whether the processor is likely to reject a refund.
+func (d *paymentDetails) Obstructed() bool { return d.standing.RefundObstacle() != psp.NoObstacle }
 
 // confirmRefund returns the form for refunding the payment id. With the parameter advised, it offers only
 // the refund that is advised now, which may be none.
@@ -121,9 +121,10 @@ func refundScope(actor string, p payments.Payment, key string) (retrytype.Scope,
 	}, nil
 }
 
-// refundAmount reads the form's field decimal, such as "12.50", or a script's field amount, in minor units.
+// refundAmount reads a script's field amount, in minor units, or the form's field. That is named after the
+// currency, as in USD=12.50, so that the audit log has the amount with its unit.
 func (s *Server) refundAmount(input url.Values, currency string) (int64, error) {
-	if !input.Has("decimal") {
+	if !input.Has(currency) {
 		amount, err := strconv.ParseInt(input.Get("amount"), 10, 64)
 		if err != nil {
 			return 0, errs.Invalid("amount must be a whole number of minor units, such as 3000")
@@ -135,20 +136,23 @@ func (s *Server) refundAmount(input url.Values, currency string) (int64, error) 
 	if input.Get("shown") == "" {
 		return 0, errs.Invalid("the form is incomplete; start from the payment's page")
 	}
-	amount, err := s.deps.Currencies.ParseDecimal(input.Get("decimal"), currency)
+	amount, err := s.deps.Currencies.ParseDecimal(input.Get(currency), currency)
 	if err != nil {
-		return 0, amountError(err.Error())
+		return 0, amountError(currency, err.Error())
 	}
 	if amount == 0 {
-		return 0, amountError("the amount must be more than zero")
+		return 0, amountError(currency, "the amount must be more than zero")
 	}
 	if err := s.deps.Currencies.CheckRefund(amount, currency); err != nil {
-		return 0, amountError("the processor cannot refund " + s.deps.Currencies.Format(amount, currency) + "; in minor units, " + err.Error())
+		return 0, amountError(currency,
+			"the processor cannot refund "+s.deps.Currencies.Format(amount, currency)+"; in minor units, "+err.Error())
 	}
 	return amount, nil
 }
 
-func amountError(message string) error { return &admin.FieldError{Field: "decimal", Message: message} }
+func amountError(currency, message string) error {
+	return &admin.FieldError{Field: currency, Message: message}
+}
 
 // sendRefund refunds amount from p, once for the key in scope. shown is optional.
 func (s *Server) sendRefund(ctx context.Context, scope retrytype.Scope, p payments.Payment, amount int64, shown string) error {
@@ -196,7 +200,7 @@ func (s *Server) excessiveRefund(ctx context.Context, p payments.Payment) error 
 	if err != nil {
 		return err
 	}
-	return amountError("at most " + s.deps.Currencies.Format(p.Refundable(), p.Currency) + " can be refunded")
+	return amountError(p.Currency, "at most "+s.deps.Currencies.Format(p.Refundable(), p.Currency)+" can be refunded")
 }
 
 // refundResult returns the page for a refund that was accepted. Unlike the stored result, the refund's

@@ -163,6 +163,8 @@ func (f formatter) note(p payments.Standing) string {
 	switch {
 	case p.IsDuplicate() && failed != nil:
 		return "Duplicate, its refund failed"
+	case p.IsDuplicate() && p.Refunded > 0 && p.Refundable() > 0:
+		return "Duplicate, " + f.Money(p.Refundable(), p.Currency) + " left to refund"
 	case p.IsDuplicate():
 		return "Duplicate, order paid " + times(len(p.Order))
 	case p.Kept:

@@ -142,7 +142,8 @@ func TestConsole_ResolvesPaymentAndDismissesConflict(t *testing.T) {
 	p.follow("nav [href=conflicts]") // the order that was paid twice
 	p.inspect("conflicts")
 	p.do(chromedp.SendKeys(chromedp.CSS("#reason"), "refunded"))
-	p.click("all-dismiss")
+	p.assert(`!document.querySelector('.for-all button:enabled')`) // nothing is selected
+	p.click("all", "dismiss")
 	p.await(`location.pathname.endsWith('actions') && document.querySelectorAll('main [data-value=done]').length === 2`)
 
 	for _, button := range []string{"run", "replay"} {
@@ -288,7 +289,8 @@ func TestConsole_FitsNarrowDarkScreen(t *testing.T) {
 	s.post("/outside/psp/_emulator/faults", "", "", `[{"operation":"charge","do":"error_500"}]`)
 	s.post("/payments", "demo-u1", "tap-1", orderOf("41"))
 
-	p := s.signIn("payments?q=tap-1", dark(), chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
+	p := s.signIn("payments", dark(), chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
+	p.assert(`document.getElementById('found').getBoundingClientRect().top < 350`)
 	p.follow("#found a")
 	p.await(`document.readyState === 'complete' && !!document.getElementById('follow')`)
 	p.assertNoHorizontalScroll()

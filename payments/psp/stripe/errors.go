@@ -69,16 +69,16 @@ func classify(ctx context.Context, err error) *retrytype.Error {
 	}
 	out := &retrytype.Error{
 		Code:    CodeNoResponse,
-		Message: "no response from the PSP",
+		Message: "no response from the provider",
 		Hint:    "retry with the same idempotency key",
 		Err:     redact(err),
 	}
 	if cause := context.Cause(ctx); cause != nil {
-		out.Message, out.Err = "deadline exceeded while waiting for the PSP", cause
+		out.Message, out.Err = "deadline exceeded while waiting for the provider", cause
 	}
 	if neverSent(err) {
 		out.Outcome, out.Code = retrytype.NotDone, retrytype.CodeUnavailable
-		out.Message, out.Hint = "the PSP cannot be reached", "the request was not sent, so it is safe to retry"
+		out.Message, out.Hint = "the provider cannot be reached", "the request was not sent, so it is safe to retry"
 	}
 	return out
 }
@@ -101,7 +101,7 @@ func redact(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
 	}
-	return errors.New("cannot decode the PSP response")
+	return errors.New("cannot decode the provider response")
 }
 
 // classifyResponse classifies an error response from Stripe. It does not wrap e, whose text includes the
@@ -132,7 +132,7 @@ func classifyResponse(e *stripesdk.Error) *retrytype.Error {
 	case status == http.StatusBadRequest && e.Type == stripesdk.ErrorTypeInvalidRequest:
 		notDone(retrytype.CodeInvalid)
 	case status >= 500:
-		out.Hint = "the PSP replays this error for every retry with the same idempotency key: " +
+		out.Hint = "the provider replays this error for every retry with the same idempotency key: " +
 			"look up the outcome by the payment's or refund's reference"
 		if replayed(e.LastResponse) {
 			out.Err = psp.ErrKeySpent
@@ -159,7 +159,7 @@ var permission = regexp.MustCompile(`\brak_[a-z_]+`)
 
 // describe summarizes an error response, omitting fields that may contain secrets.
 func describe(e *stripesdk.Error) string {
-	text := fmt.Sprintf("the PSP returned %d %s", e.HTTPStatusCode, e.Type)
+	text := fmt.Sprintf("the provider returned %d %s", e.HTTPStatusCode, e.Type)
 	for _, part := range []struct{ name, value string }{
 		{"", string(e.Code)}, {"parameter ", e.Param}, {"request ", e.RequestID},
 		{"missing permission ", strings.Join(permission.FindAllString(e.Msg, -1), ", ")},
