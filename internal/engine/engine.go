@@ -83,7 +83,9 @@ func (e *Engine) Do(ctx context.Context, r Request, call Call) (Decision, error)
 	}
 	a.reinsert = func(ctx context.Context, _ *result) (err error) {
 		defer recoverHook(&err) // it may run in the background
-		_, err = e.store.Begin(ctx, e.beginParams(a))
+		params := e.beginParams(a)
+		params.Replace = true // a failover can bring back the freed key of an earlier request
+		_, err = e.store.Begin(ctx, params)
 		return err
 	}
 
