@@ -269,7 +269,7 @@ func TestInstallations_RestoreFromBackupIsDetected(t *testing.T) {
 			}
 		}
 
-		if got := strings.Count(back.logs.String(), "restored"); got != 1 {
+		if got := strings.Count(back.logs.String(), "is not in the database"); got != 1 {
 			t.Errorf("warning logged %d times, want once:\n%s", got, back.logs.String())
 		}
 
