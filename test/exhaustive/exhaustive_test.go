@@ -56,6 +56,7 @@ func TestFaults_EveryShortSequenceKeepsTheRules(t *testing.T) {
 				if harm := e.harms[rule]; harm != nil {
 					story, _ := report(harm.shortest)
 					t.Errorf("%d sequences break this rule, and the shortest is:\n%s", harm.count, story)
+					t.Logf("the first of them: %s", harm.first)
 				}
 			}
 		})
@@ -184,6 +185,7 @@ func TestExceptions_AreEachNeeded(t *testing.T) {
 		callAfterItsLag: {"never-lag-start", []fault{stalledCall}},
 		lostCopy:        {"upto-lookup-start", []fault{lostReply, deploy.with("upto-blind"), failover}},
 		lostAction:      {"never-blind-start", []fault{declined, operator.with("call-again"), failover}},
+		lostRejection:   {"never-lag-start", []fault{failover.with("2"), rejected, crash}},
 		lostRelease:     {"within-blind-start", []fault{deploy, failover, deploy}},
 	}
 

@@ -26,6 +26,7 @@ type exploration struct {
 type tally struct {
 	count    int
 	shortest sequence
+	first    []sequence // up to ten, because they may have different causes
 }
 
 func (e *exploration) run(s setting) *exploration {
@@ -107,6 +108,9 @@ func add(tallies map[string]*tally, name string, s sequence) {
 		tallies[name] = t
 	}
 	t.count++
+	if len(t.first) < 10 {
+		t.first = append(t.first, s)
+	}
 	if len(s.faults) < len(t.shortest.faults) {
 		t.shortest = s
 	}

@@ -13,16 +13,17 @@ import (
 )
 
 // The exceptions are the documented limits. Each excuses particular payments, and the rules still apply
-// to the rest of the books.
+// to the rest of the books. The last excuses no payment, but only that the work needs an operator.
 const (
 	lostRecord      = "lost record"
 	callAfterItsLag = "call after its lag"
 	lostCopy        = "lost copy"
 	lostAction      = "lost action"
 	lostRelease     = "lost release"
+	lostRejection   = "lost rejection"
 )
 
-var exceptions = []string{lostRecord, callAfterItsLag, lostCopy, lostAction, lostRelease}
+var exceptions = []string{lostRecord, callAfterItsLag, lostCopy, lostAction, lostRelease, lostRejection}
 
 // The rules.
 const (
@@ -38,6 +39,7 @@ type history struct {
 	releases []release
 
 	lostCommits    bool
+	erasedInCall   bool       // a failover has erased the whole record during a call
 	lostCalls      int        // the calls whose claims a failover has undone
 	unnoticed      bool       // no turn of the scheduler has followed the latest failover
 	failedOverAt   int        // the point of that failover
@@ -89,6 +91,7 @@ func (w *world) noteLoss(running *request) {
 		return
 	}
 	w.promised = false
+	w.erasedInCall = w.erasedInCall || running != nil
 	w.unrecorded, w.lostDuring = requests, running
 	if running == nil {
 		w.noteStop()
@@ -205,7 +208,7 @@ func (w *world) judge() verdict {
 	if v := w.judgeBooks(w.payments(true)); v.rule != "" {
 		return v
 	}
-	if v := w.judgeProgress(); v.rule != "" {
+	if v := w.judgeProgress(); v != (verdict{}) {
 		return v
 	}
 	if v := w.judgeTimes(); v.rule != "" {
@@ -290,7 +293,7 @@ func (w *world) judgeProgress() verdict {
 		return verdict{}
 	case w.callOwed && len(w.bank.all()) == 0:
 		return broken(notEnded, "call-again was accepted, but no call has followed")
-	case !w.mayNeedOperator():
+	case !w.mayNeedOperator() && !w.hasLostRejection():
 		return broken(notEnded, "it is needlessly left %s", rec.State)
 	}
 
@@ -298,11 +301,22 @@ func (w *world) judgeProgress() verdict {
 	stage := must(console.Request(ctx, w.id)).Stage
 	if stage == "unknown" || stage == "held" {
 		listed := must(console.Work(ctx, stage, admin.Filter{})).Items
-		if len(listed) == 1 && slices.Contains(listed[0].Actions, admin.Resolve) {
+		offered := len(listed) == 1 && slices.Contains(listed[0].Actions, admin.Resolve)
+		if offered && !w.mayNeedOperator() {
+			return verdict{exception: lostRejection}
+		}
+		if offered {
 			return verdict{}
 		}
 	}
 	return broken(notEnded, "it is %s, but no list offers to resolve it; its stage is %q", rec.State, stage)
+}
+
+// hasLostRejection reports whether the record was stored again for a rejection, which a crash or another
+// failover has then lost.
+func (w *world) hasLostRejection() bool {
+	lostAgain := w.had[crash] > 0 || w.had[failover] > 1
+	return w.erasedInCall && w.had[rejected] > 0 && lostAgain && len(w.payments(false)) == 0
 }
 
 // judgeTimes checks when the calls after a single fault are made. A further fault may change that.
