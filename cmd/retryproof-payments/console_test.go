@@ -70,7 +70,7 @@ func TestConsole_CommandsFindShowReconcileAndReplay(t *testing.T) {
 		{"show " + id, cli.ExitOK, `"state": "SUCCEEDED"`},
 		{"show " + id, cli.ExitOK, `"act": false`},
 		{"find --status paid --from " + today, cli.ExitOK, id},
-		{"find --status payed", cli.ExitMisuse, "paid_twice"},
+		{"find --status unpaid", cli.ExitMisuse, "paid_twice"},
 		{"show pay_missing", cli.ExitFailure, "not-found"},
 		{"jobs", cli.ExitOK, "{"},
 		{"reconcile --reason r --settle --from 2026-01-01T00:00:00Z --to 2026-01-31T00:00:00Z", cli.ExitOK, "0 different"},

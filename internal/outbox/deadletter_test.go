@@ -165,3 +165,48 @@ func TestDeadLetter_RequiresRecentSuccess(t *testing.T) {
 		})
 	}
 }
+
+func TestRelay_OutageDoesNotDeadLetter(t *testing.T) {
+	b := newFixture(t)
+	r := b.relay(maxAttempts(3))
+	b.insert("m0", "e0")
+	b.run(r, 1)
+	b.clock.Advance(time.Minute) // twice MaxBackoff
+	b.insert("m1", "e1", "e2")
+	b.insert("m2", "f1")
+	b.insert("m3", "g1")
+	b.queue = func(context.Context, queue.Message) error { return errReset }
+	for range 500 {
+		_, _ = b.turn(context.Background(), r)
+		b.clock.Advance(10 * time.Second)
+	}
+	b.wantStats(4, 0)
+	b.queue = nil
+	b.clock.Advance(30 * time.Second)
+	b.run(r, 4)
+	b.wantStats(0, 0)
+}
+
+func TestRelay_DeadLettersWhileOthersSucceed(t *testing.T) {
+	b := newFixture(t)
+	b.insert("bad", "e1")
+	r := b.relay(maxAttempts(5))
+	b.queue = func(_ context.Context, m queue.Message) error {
+		if m.ID == "e1" {
+			return errReset
+		}
+		return nil
+	}
+	for n := range 8 {
+		b.insert("good", fmt.Sprint("f", n))
+		_, _ = b.turn(context.Background(), r)
+		if n < 4 {
+			b.wantStats(1, 0)
+		}
+		b.clock.Advance(20 * time.Second)
+	}
+	b.wantStats(0, 1)
+	if got := len(b.tried) - len(b.sent); got != 5 {
+		t.Errorf("got %d tries, want 5", got)
+	}
+}
