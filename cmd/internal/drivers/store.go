@@ -22,6 +22,14 @@ import (
 // Store opens the database at url with the driver that the URL's scheme selects. how decides what
 // happens if any of the given tables is missing.
 func Store(ctx context.Context, url string, tables []*store.Schema, how open.SchemaMode) (open.OpenedStore, error) {
+	return StoreWith(ctx, url, how.Features(), tables, how)
+}
+
+// StoreWith is like [Store], but a SQL driver selects only the given features of the library. Nil
+// selects all.
+func StoreWith(
+	ctx context.Context, url string, features []store.Feature, tables []*store.Schema, how open.SchemaMode,
+) (open.OpenedStore, error) {
 	migrate, unchecked := how == open.MigrateSchema, how == open.SkipSchema
 	var db interface {
 		store.DB
@@ -32,12 +40,12 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how open.Sch
 	kind, _, _ := strings.Cut(url, ":")
 	switch {
 	case open.IsEmbedded(url):
-		return open.Embedded(ctx, url, tables, how)
+		return open.EmbeddedWith(ctx, url, features, tables, how)
 
 	case open.IsPostgres(url):
 		kind = "postgres"
 		db, err = postgres.Open(ctx, postgres.Config{
-			Features:        how.Features(),
+			Features:        features,
 			URL:             url,
 			Tables:          tables,
 			Migrate:         migrate,
@@ -46,7 +54,7 @@ func Store(ctx context.Context, url string, tables []*store.Schema, how open.Sch
 
 	case strings.HasPrefix(url, "mysql://"):
 		db, err = mysql.Open(ctx, mysql.Config{
-			Features:        how.Features(),
+			Features:        features,
 			URL:             url,
 			Tables:          tables,
 			Migrate:         migrate,

@@ -14,22 +14,21 @@ import (
 // generateFlags holds the flags of "migrate generate", which writes SQL migrations for
 // goose or golang-migrate.
 type generateFlags struct {
-	Dialect        string          `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
-	Format         string          `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
-	Features       []store.Feature `placeholder:"NAME" help:"keys, operations, outbox, inbox or schedules (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
-	Namespace      string          `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
-	GlobalKeyspace string          `placeholder:"NAME" help:"For a sharded Vitess keyspace: the unsharded one for shared settings. Also prints the VSchema."`
-	Dir            string          `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
+	Dialect        string `help:"SQL dialect: postgres, mysql or sqlite (required)." placeholder:"NAME"`
+	Format         string `help:"Migration tool: goose (default) or golang-migrate." placeholder:"TOOL"`
+	Namespace      string `placeholder:"NAME" help:"PostgreSQL schema, or table prefix for MySQL and SQLite. Set it if your store overrides the default."`
+	GlobalKeyspace string `placeholder:"NAME" help:"For a sharded Vitess keyspace: the unsharded one for shared settings. Also prints the VSchema."`
+	Dir            string `placeholder:"DIR" help:"Migration directory to add to (default: print to stdout). A migration with the next number is added if the existing ones lack part of the schema."`
 }
 
-// run generates the migration for the library's tables and the given ones. With --dir, it writes
+// run generates the migration for the features' tables and the given ones. With --dir, it writes
 // whatever the migrations there lack as new files. Otherwise it prints the SQL that creates the
 // tables.
-func (g generateFlags) run(out cli.Output, tables []*store.Schema) error {
+func (g generateFlags) run(out cli.Output, features []store.Feature, tables []*store.Schema) error {
 	config := migration.Config{
 		Dialect:   g.Dialect,
 		Format:    g.Format,
-		Features:  g.Features,
+		Features:  features,
 		Namespace: g.Namespace,
 		Tables:    tables,
 

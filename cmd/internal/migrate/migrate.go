@@ -18,7 +18,7 @@ import (
 // Schema describes what a binary stores besides the library's tables.
 type Schema struct {
 	Tables []*store.Schema
-	// OptionalTables are managed in a database, but left out of generated migrations.
+	// OptionalTables are managed in a database unless --features is set. Generated migrations omit them.
 	OptionalTables []*store.Schema
 	// Initialize, if set, runs after the tables are created.
 	Initialize func(store.DB) error
@@ -28,6 +28,8 @@ type Schema struct {
 type Flags struct {
 	Store  string `type:"address" env:"RETRYPROOF_STORE" placeholder:"URL" help:"Database URL: postgres://…, mysql://…, dynamodb://REGION/TABLE or sqlite:PATH. Use file:PATH to read the URL from a file."`
 	Action string `arg:"" enum:"up,down,status,sql,generate" help:"up creates missing tables, columns and indexes; sql prints those statements without running them; status lists which are applied or missing; down drops retryproof's tables and their data; generate writes a migration file for goose or golang-migrate and needs no database."`
+
+	Features []store.Feature `placeholder:"NAME" help:"keys, operations, outbox, inbox or schedules (default: all). Subscribing needs inbox, and also outbox if there is no broker."`
 
 	Generate generateFlags `embed:"" group:"Flags for migrate generate:"`
 }
@@ -47,14 +49,23 @@ type migratable interface {
 func (c *Flags) Apply(ctx context.Context, out cli.Output, schema Schema) (err error) {
 	switch {
 	case c.Action == "generate":
-		return c.Generate.run(out, schema.Tables)
+		return c.Generate.run(out, c.Features, schema.Tables)
 	case c.Store == "":
 		return cli.Misusef("migrate %s requires --store", c.Action)
 	case !reflect.ValueOf(c.Generate).IsZero():
-		return cli.Misusef("migrate %s accepts only --store; the other flags apply to migrate generate", c.Action)
+		return cli.Misusef("migrate %s accepts only --store and --features; the other flags apply to migrate generate", c.Action)
+	case c.Features != nil && c.Action == "down":
+		// It would also drop the tables that all features share.
+		return cli.Misusef("migrate down drops the tables of all features; remove --features")
+	case c.Features != nil && strings.HasPrefix(c.Store, "dynamodb:"):
+		return cli.Misusef("DynamoDB has one table for all features; remove --features")
 	}
 
-	s, err := c.open(ctx, slices.Concat(schema.Tables, schema.OptionalTables))
+	tables := schema.Tables
+	if c.Features == nil {
+		tables = slices.Concat(tables, schema.OptionalTables)
+	}
+	s, err := c.open(ctx, tables)
 	if err != nil {
 		return err
 	}
@@ -103,7 +114,7 @@ func (c *Flags) open(ctx context.Context, tables []*store.Schema) (migratable, e
 		}
 	}
 
-	s, err := drivers.Store(ctx, c.Store, tables, open.SkipSchema)
+	s, err := drivers.StoreWith(ctx, c.Store, c.Features, tables, open.SkipSchema)
 	if err != nil {
 		return nil, err
 	}

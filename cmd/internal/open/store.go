@@ -59,6 +59,13 @@ func IsEmbedded(url string) bool {
 
 // Embedded is the [Func] for the URLs that [IsEmbedded] accepts.
 func Embedded(ctx context.Context, url string, tables []*store.Schema, how SchemaMode) (OpenedStore, error) {
+	return EmbeddedWith(ctx, url, how.Features(), tables, how)
+}
+
+// EmbeddedWith is like [Embedded], but selects only the given features of the library. Nil selects all.
+func EmbeddedWith(
+	ctx context.Context, url string, features []store.Feature, tables []*store.Schema, how SchemaMode,
+) (OpenedStore, error) {
 	if url == "memory" {
 		return OpenedStore{memory.New(), func() error { return nil }, "memory"}, nil
 	}
@@ -69,7 +76,7 @@ func Embedded(ctx context.Context, url string, tables []*store.Schema, how Schem
 	}
 
 	db, err := sqlite.Open(ctx, sqlite.Config{
-		Features:        how.Features(),
+		Features:        features,
 		Path:            url,
 		Tables:          tables,
 		Migrate:         how == MigrateSchema,
