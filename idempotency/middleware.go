@@ -187,7 +187,7 @@ func (x *middlewareRequest) serve() {
 	err := x.run(func(ctx context.Context) (err error) {
 		ctx = context.WithValue(ctx, middlewareRequestKey{}, x)
 		stored, err = x.middleware.runner.Do(ctx, x.scope, x.input,
-			retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithValues(ctx))
+			retryproof.WithInfo(&x.info), core.WithArrival(x.arrived), core.WithValues(ctx))
 		return err
 	})
 	x.respond(finalResponse(stored, err))

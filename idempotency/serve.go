@@ -234,7 +234,7 @@ func (c *operationCall) serve(x *exchange) {
 	}
 
 	opts := []retryproof.DoOption{
-		retryproof.WithInfo(&x.info), retryproof.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
+		retryproof.WithInfo(&x.info), core.WithArrival(x.arrived), core.WithFingerprint(x.input.Fingerprint()),
 		core.WithRejection(rejection),
 	}
 	rendersInput := c.render != nil || c.failed != nil || c.pending != nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -55,7 +56,7 @@ func TestDo_NothingStartsAfterDeadline(t *testing.T) {
 	t.Parallel()
 	eachKeyStore(t, func(a *apptest.App) {
 		u := apptest.NewTopUp(a)
-		_, err := u.Op.Do(u.Context(), apptest.Scope, 10, retryproof.WithArrival(apptest.Epoch.Add(-10*time.Second)))
+		_, err := u.Op.Do(u.Context(), apptest.Scope, 10, core.WithArrival(apptest.Epoch.Add(-10*time.Second)))
 		u.WantError(err, retrytype.Unknown, retrytype.CodeTooLate)
 
 		u.Database.On("operation.begin", func(call func() error) error {

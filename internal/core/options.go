@@ -65,6 +65,12 @@ func Apply[O any](list []O) (options Options) {
 	return options
 }
 
+// WithArrival counts an operation's timeout from t, the time at which a trusted load balancer received
+// the request. A request that was queued for longer than the timeout fails with retrytype.CodeTooLate.
+func WithArrival(t time.Time) Option {
+	return func(o *Options) { o.Arrived = t }
+}
+
 // WithFingerprint sets Options.Fingerprint.
 func WithFingerprint(f retrytype.Fingerprint) Option {
 	return func(o *Options) { o.Fingerprint = f }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -78,7 +79,7 @@ func TestBudget_FollowsOperationDeadline(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	arrival := retryproof.WithArrival(start.Add(-2 * time.Second))
+	arrival := core.WithArrival(start.Add(-2 * time.Second))
 	for budget, want := range map[time.Duration]time.Duration{
 		time.Second: time.Second,
 		time.Minute: 3 * time.Second,

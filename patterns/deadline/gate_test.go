@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/idempotency"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/patterns/deadline"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -163,7 +164,7 @@ func TestArrived_LateRequestDoesNotRun(t *testing.T) {
 
 	l.clock.Advance(12 * time.Second)
 	arrived := l.arrivals.Arrived(request(proxy, requestStart, stamp(-20*time.Millisecond)))
-	_, err = op.Do(t.Context(), retrytype.Scope{Key: "K1"}, 3000, retryproof.WithArrival(arrived))
+	_, err = op.Do(t.Context(), retrytype.Scope{Key: "K1"}, 3000, core.WithArrival(arrived))
 	if retrytype.CodeOf(err) != retrytype.CodeTooLate {
 		t.Errorf("got %v, want CodeTooLate", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/retryproof/retryproof"
+	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -233,7 +234,7 @@ func (r *replica) submit(ctx context.Context, j *job, api feature, in order, nam
 
 	case viaDo:
 		var info retryproof.Info
-		arrival := retryproof.WithArrival(setting(w, callOptions, w.arrival()))
+		arrival := core.WithArrival(setting(w, callOptions, w.arrival()))
 		value, err = r.runners[j.provider].do(ctx, j.scope, in, wait, arrival, retryproof.WithInfo(&info))
 		j.note(func(f *facts) { f.id = max(f.id, info.ID) })
 
