@@ -75,15 +75,15 @@ type Participant struct {
 
 // NewParticipant returns a Participant that records the state of each action in the client's
 // database. Call it at start-up in every replica, so that erasing a caller also deletes the results of
-// that caller's actions. It panics if the driver's Config.Tables lacks [Tables].
-func NewParticipant[Tx any](client *retryproof.Client[Tx]) *Participant {
+// that caller's actions. It returns an error if the driver's Config.Tables lacks [Tables].
+func NewParticipant[Tx any](client *retryproof.Client[Tx]) (*Participant, error) {
 	if err := store.RequireTables(client.DB(), "saga.Tables()", Tables()); err != nil {
-		panic("saga: " + err.Error())
+		return nil, err
 	}
 
 	service := unwrap.Control(client)
 	service.AddEraser(barriers.Schema, resultEraser(service))
-	return &Participant{db: client.DB(), clock: extend.Config(client).Clock}
+	return &Participant{db: client.DB(), clock: extend.Config(client).Clock}, nil
 }
 
 // resultEraser returns the function that deletes the stored results of a caller's actions when an

@@ -12,10 +12,19 @@ import (
 	"github.com/retryproof/retryproof/store/memory"
 )
 
+func newParticipant(t *testing.T, db store.Transactor[store.DB]) *saga.Participant {
+	t.Helper()
+	p, err := saga.NewParticipant(newClient(t, db))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
 func TestParticipant_ReplaysFirstResult(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
-	p := saga.NewParticipant(newClient(t, db))
+	p := newParticipant(t, db)
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return []byte{byte('0' + runs)}, nil }
 	for range 3 {
@@ -30,7 +39,7 @@ func TestParticipant_ReplaysFirstResult(t *testing.T) {
 func TestParticipant_EarlyCancelBlocksAction(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
-	p := saga.NewParticipant(newClient(t, db))
+	p := newParticipant(t, db)
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
 	c := "k"
 	for range 2 {
@@ -78,7 +87,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := memory.New()
-			p := saga.NewParticipant(newClient(t, db))
+			p := newParticipant(t, db)
 			c := "k"
 			_, _ = p.Do(t.Context(), c, test.original)
 			err := p.Cancel(t.Context(), c, test.settle, test.undo)
@@ -94,7 +103,7 @@ func TestParticipant_CancelRequiresEvidence(t *testing.T) {
 
 func TestParticipant_RequiresKey(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newClient(t, memory.New()))
+	p := newParticipant(t, memory.New())
 	never := func(context.Context) ([]byte, error) { t.Error("it ran"); return nil, nil }
 
 	_, err := p.Do(t.Context(), "", never)
@@ -105,7 +114,7 @@ func TestParticipant_RequiresKey(t *testing.T) {
 // The action cannot move its barrier out of CANCELLED, nor replace another attempt's result.
 func TestParticipant_FirstToFinishWins(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newClient(t, memory.New()))
+	p := newParticipant(t, memory.New())
 	returns := func(result string) func(context.Context) ([]byte, error) {
 		return func(context.Context) ([]byte, error) { return []byte(result), nil }
 	}
@@ -128,7 +137,7 @@ func TestParticipant_FirstToFinishWins(t *testing.T) {
 
 func TestParticipant_DoesNotStoreLargeResult(t *testing.T) {
 	t.Parallel()
-	p := saga.NewParticipant(newClient(t, memory.New()))
+	p := newParticipant(t, memory.New())
 	large := func(context.Context) ([]byte, error) { return make([]byte, 8<<10+1), nil }
 	for _, want := range []int{8<<10 + 1, 0} {
 		got, err := p.Do(t.Context(), "k", large)
@@ -140,7 +149,7 @@ func TestParticipant_DoesNotStoreLargeResult(t *testing.T) {
 func TestParticipantIn_BarrierCommitsWithTransaction(t *testing.T) {
 	t.Parallel()
 	db := memory.New()
-	p, c := saga.NewParticipant(newClient(t, db)), "k"
+	p, c := newParticipant(t, db), "k"
 	runs := 0
 	run := func(context.Context) ([]byte, error) { runs++; return nil, nil }
 

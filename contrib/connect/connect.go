@@ -52,7 +52,7 @@ type Config struct {
 
 // Tx returns an interceptor that runs each of config.Methods in a transaction, once per idempotency
 // key; see [retryproof.Once]. Other methods pass through. It returns an error if a name matches no
-// unary method that is linked into the program.
+// unary method that is linked into the program, or if the database lacks store.FeatureKeys.
 //
 // The method gets the transaction from its context with [retryproof.Client.Tx]. Queries made with
 // that context on the store's Pool() also run in the transaction. An error rolls back, frees the

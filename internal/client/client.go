@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -94,6 +95,9 @@ func New(db store.DB, transactor Transactor, config Config) (API, error) {
 	c.errNoOutbox = store.RequireFeatures(db, store.FeatureOutbox)
 	if err := c.checkSender(config.Queue); err != nil {
 		return nil, err
+	}
+	if err := store.RequireFeatures(config.KeyStore, store.FeatureOperations); err != nil {
+		return nil, fmt.Errorf("retryproof: Config.KeyStore: %w", err)
 	}
 
 	c.budget = c.newBudget()

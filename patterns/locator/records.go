@@ -36,11 +36,17 @@ func (n Name) at() []store.Value {
 // safe to retry with the same arguments. An error with the outcome NotDone means that nothing was
 // written; after any other error, the write may have committed. An unmet precondition, such as a
 // missing item, is reported as a [Status], not as an error. An invalid request has CodeInvalid.
-type Records struct{ db store.DB }
+type Records struct {
+	db         store.DB
+	errNoTable error // set if db was opened without Tables
+}
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
-// result of store.Transactor.Within.
-func In(db store.DB) Records { return Records{db} }
+// result of store.Transactor.Within. If the driver's Config.Tables lacks [Tables], the methods return
+// CodeMisconfigured.
+func In(db store.DB) Records {
+	return Records{db: db, errNoTable: store.RequireTables(db, "locator.Tables()", Tables())}
+}
 
 // Put creates the item if its name was never used. The status is Created, Exists, Gone or
 // Mismatch.
@@ -118,6 +124,9 @@ func (r Records) Delete(ctx context.Context, d Delete) (Result, error) {
 // status is Created, Moved or Deleted. If the name was never used, apply gets a new record with
 // revision 0. For a tombstone, the status is Gone and apply does not run.
 func (r Records) change(ctx context.Context, op string, n Name, now time.Time, apply func(*Record) Status) (Result, error) {
+	if r.errNoTable != nil {
+		return Result{}, r.errNoTable
+	}
 	if n.Kind == "" || n.Owner == "" || n.ID == "" {
 		return Result{}, store.Invalid("locator: Name.Kind, Name.Owner and Name.ID are required")
 	}
@@ -146,11 +155,18 @@ func (r Records) change(ctx context.Context, op string, n Name, now time.Time, a
 // Get returns the record of the named item, even if it was deleted, or nil if the name was never
 // used.
 func (r Records) Get(ctx context.Context, n Name) (*Record, error) {
+	if r.errNoTable != nil {
+		return nil, r.errNoTable
+	}
 	return locators.Find(ctx, r.db, n.at()...)
 }
 
 // List returns the items at a place, in byte order of their IDs.
 func (r Records) List(ctx context.Context, l List) ([]Record, error) {
+	if r.errNoTable != nil {
+		return nil, r.errNoTable
+	}
+
 	// Deleted items are stored with an empty place, and must not be listed.
 	if l.Place == "" {
 		return nil, nil

@@ -50,11 +50,11 @@ func (p *progress) schedule(tx *store.Tx, day, now time.Time) {
 // Daily adds the task "reconcile" to the client. One replica at a time calls run for each UTC day, in
 // order, an hour after it ends. The first day is the one on which the task first runs.
 //
-// run gets six hours, and is repeated with backoff after an error or a crash. Daily panics if the
-// driver's Config.Tables lacks [Tables].
-func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, from, to time.Time) error) {
+// run gets six hours, and is repeated with backoff after an error or a crash. Daily returns an error if
+// the driver's Config.Tables lacks [Tables].
+func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, from, to time.Time) error) error {
 	if err := store.RequireTables(client.DB(), "reconcile.Tables()", Tables()); err != nil {
-		panic("reconcile: " + err.Error())
+		return err
 	}
 
 	q := &scheduler.Queue[progress]{
@@ -91,6 +91,7 @@ func Daily[Tx any](client *retryproof.Client[Tx], run func(ctx context.Context, 
 		return scheduler.Result{Err: err}
 	}
 	q.Add("reconcile", 10*time.Minute)
+	return nil
 }
 
 // NextDay returns the start of the first day that [Daily] has not finished for a service, or the zero

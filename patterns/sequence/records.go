@@ -32,15 +32,24 @@ func (id CounterID) at() []store.Value {
 //
 // An error with the outcome NotDone means that nothing was written. After any other error the
 // outcome is unknown, so retry the same write: [Duplicate] means that the first attempt committed.
-type Records struct{ db store.DB }
+type Records struct {
+	db         store.DB
+	errNoTable error // set if db was opened without Tables
+}
 
 // In returns a Records that reads and writes db. To use it inside your own transaction, pass the
-// result of store.Transactor.Within.
-func In(db store.DB) Records { return Records{db} }
+// result of store.Transactor.Within. If the driver's Config.Tables lacks [Tables], the methods return
+// CodeMisconfigured.
+func In(db store.DB) Records {
+	return Records{db: db, errNoTable: store.RequireTables(db, "sequence.Tables()", Tables())}
+}
 
 // Apply stores w, in one transaction, unless w.Subject already has a write with the same or a
 // higher version.
 func (r Records) Apply(ctx context.Context, w Write) (Result, error) {
+	if r.errNoTable != nil {
+		return Result{}, r.errNoTable
+	}
 	w, err := checkWrite(w)
 	if err != nil {
 		return Result{}, err
@@ -72,6 +81,10 @@ func (r Records) Last(ctx context.Context, id CounterID) (*Mark, error) {
 // page. Only the latest write to each subject is stored, so use a separate subject per action to
 // keep a full history.
 func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int) ([]Mark, error) {
+	if r.errNoTable != nil {
+		return nil, r.errNoTable
+	}
+
 	q := store.List{Index: "newest", Prefix: id.at(), Limit: limit}
 	if after.Version > 0 {
 		q.After = append(id.at(), store.N(-after.Version), store.S(after.Subject))
@@ -86,5 +99,8 @@ func (r Records) Recent(ctx context.Context, id CounterID, after Mark, limit int
 
 // Get returns the counter's latest write to subject, or nil if there is none.
 func (r Records) Get(ctx context.Context, id CounterID, subject string) (*Mark, error) {
+	if r.errNoTable != nil {
+		return nil, r.errNoTable
+	}
 	return marks.Find(ctx, r.db, append(id.at(), store.S(subject))...)
 }

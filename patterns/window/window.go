@@ -22,6 +22,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -42,7 +43,8 @@ type Window struct {
 	// Clock is the time source. Defaults to clock.System().
 	Clock clock.Clock
 	// Observe receives one of the Observed constants for every call to Enter, and the error for
-	// ObservedFailedOpen. It must not block. Optional.
+	// ObservedFailedOpen. It must not block. If it is nil, an error with CodeMisconfigured, such as a
+	// missing table, is logged with slog.Default.
 	Observe func(what string, err error)
 }
 
@@ -121,8 +123,12 @@ func (w Window) Enter(ctx context.Context, e Entry) (others []string) {
 		what = ObservedRejected
 	}
 
-	if w.Observe != nil {
+	switch {
+	case w.Observe != nil:
 		w.Observe(what, err)
+	case retrytype.CodeOf(err) == retrytype.CodeMisconfigured:
+		// Unlike an outage, this error lasts, so the limit would never apply.
+		slog.ErrorContext(ctx, "window: request admitted unchecked", "error", err)
 	}
 	return others
 }
@@ -145,6 +151,9 @@ func (w Window) change(
 ) error {
 	if w.DB == nil {
 		return nil
+	}
+	if err := store.RequireTables(w.DB, "window.Tables()", Tables()); err != nil {
+		return err
 	}
 
 	w.Clock = cmp.Or(w.Clock, clock.System())

@@ -77,7 +77,9 @@ func New(system *payments.System, job *totals.Job) (*Service, error) {
 		s.charges.listRemote = recordsOf(s.deps.Lister.List, payments.ChargeRecord)
 		s.refunds.listRemote = recordsOf(s.deps.Lister.ListRefunds, payments.RefundRecord)
 		restore.RequireCheck(system.Client(), s.check)
-		reconcile.Daily(system.Client(), s.reconcileDay)
+		if err := reconcile.Daily(system.Client(), s.reconcileDay); err != nil {
+			return nil, err
+		}
 	}
 	add := func(t extend.Task) error { return extend.AddTask(system.Client(), t) }
 	return s, errors.Join(conv.Each(tasks, add)...)

@@ -24,7 +24,7 @@ func call[P, R any](command cdp.Command[P, R], params P) action {
 }
 
 // pushes stands in for the push service that headless Chromium lacks. The returned function
-// delivers a push/webpush payload to the service worker and waits until the displayed
+// delivers a Web Push payload to the service worker and waits until the displayed
 // notifications match want, a comma-separated list of "tag body".
 func (p *tab) pushes(origin string) func(message, want string) {
 	p.t.Helper()

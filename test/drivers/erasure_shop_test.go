@@ -61,7 +61,8 @@ func newPersonalShop[V ~string, Tx any](t *testing.T, db store.Transactor[Tx]) *
 	})
 	must(t, err)
 	s.admin = admin.New(s.client)
-	s.barriers = saga.NewParticipant(s.client)
+	s.barriers, err = saga.NewParticipant(s.client)
+	must(t, err)
 
 	s.pay, err = retryproof.Define(s.client, "pay", s.provider("declined"))
 	must(t, err)

@@ -22,7 +22,9 @@ import (
 	"github.com/retryproof/retryproof/patterns/notify"
 	"github.com/retryproof/retryproof/patterns/reconcile"
 	"github.com/retryproof/retryproof/patterns/region"
+	"github.com/retryproof/retryproof/patterns/sequence"
 	"github.com/retryproof/retryproof/patterns/stream"
+	"github.com/retryproof/retryproof/patterns/window"
 	"github.com/retryproof/retryproof/queue/memory"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
@@ -173,10 +175,10 @@ func TestFeatures_MissingOneNamesTheLineToAdd(t *testing.T) {
 			return apptest.ErrOf(keysOf(c).Middleware("charge", idempotency.External{Repeat: retryproof.Never()}))
 		}, features("store.FeatureOperations")},
 		{"saga.Participant", keys, func(c *sqlClient) error {
-			return panicOf(func() { saga.NewParticipant(c) })
+			return apptest.ErrOf(saga.NewParticipant(c))
 		}, "`Tables: saga.Tables()`"},
 		{"reconcile", keys, func(c *sqlClient) error {
-			return panicOf(func() { reconcile.Daily(c, nil) })
+			return reconcile.Daily(c, nil)
 		}, "`Tables: reconcile.Tables()`"},
 		{"notify", operations, func(c *sqlClient) error {
 			channels := map[string]notify.Channel{"phone": {Provider: provider{}}}
@@ -193,6 +195,17 @@ func TestFeatures_MissingOneNamesTheLineToAdd(t *testing.T) {
 				Step:   func(n int64, _ int) int64 { return n },
 			}, stream.Config{Job: "counts"}))
 		}, "`Tables: program.Tables.Schemas()`"},
+		{"Config.KeyStore", keys, func(c *sqlClient) error {
+			return apptest.ErrOf(retryproof.New(c.DB(), retryproof.Config{Service: "shop", KeyStore: c.DB()}))
+		}, features("store.FeatureOperations")},
+		{"sequence", keys, func(c *sqlClient) error {
+			return apptest.ErrOf(sequence.In(c.DB()).Last(ctx, sequence.CounterID{Stream: "notes", Caller: "ann", Device: "phone"}))
+		}, "`Tables: sequence.Tables()`"},
+		{"window", keys, func(c *sqlClient) (reported error) {
+			codes := window.Window{DB: c.DB(), Observe: func(_ string, err error) { reported = err }}
+			codes.Enter(ctx, window.Entry{Key: "codes to ann", Request: "1"})
+			return reported
+		}, "`Tables: window.Tables()`"},
 		{"locator", keys, func(c *sqlClient) error {
 			return apptest.ErrOf(locator.In(c.DB()).Get(ctx, locator.Name{Kind: "note", Owner: "ann", ID: "1"}))
 		}, "`Tables: locator.Tables()`"},
@@ -214,6 +227,31 @@ func TestFeatures_MigrationForFewerNamesBothFixes(t *testing.T) {
 	more := []store.Feature{store.FeatureKeys, store.FeatureSchedules}
 	_, err = sqlite.Open(t.Context(), sqlite.Config{Path: path, Features: more})
 	wantLine(t, err, "`--features keys,schedules`")
+}
+
+func TestFeatures_SuggestedCommandCreatesOnlyTheirTables(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "shop.db")
+
+	_, err := sqlite.Open(t.Context(), sqlite.Config{Path: path, Features: []store.Feature{store.FeatureOperations}})
+	wantLine(t, err, path+" --features operations up")
+
+	_, err = sqlite.Open(t.Context(), sqlite.Config{Path: path})
+	wantLine(t, err, path+" up")
+}
+
+// A window admits every request when its database fails. A missing table never heals, so it must not go
+// unnoticed in a program that has no Observe. The test is serial, because it replaces the default logger.
+func TestFeatures_WindowWithoutItsTableLogs(t *testing.T) {
+	codes := window.Window{DB: clientWith(t, store.FeatureKeys).DB()}
+	var logged strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil)))
+
+	codes.Enter(t.Context(), window.Entry{Key: "codes to ann", Request: "1"})
+	if !strings.Contains(logged.String(), "`Tables: window.Tables()`") {
+		t.Errorf("got the log %q, want the line to add", logged.String())
+	}
 }
 
 // The background tasks, the console, operators' actions and the check after a restore belong to no

@@ -18,6 +18,7 @@ import (
 	"github.com/retryproof/retryproof/idempotency"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/internal/entropy"
+	"github.com/retryproof/retryproof/internal/unwrap"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
 )
@@ -48,6 +49,9 @@ func NewServer(client *retryproof.Client[any], config Config) (*Server, error) {
 	responses, err := resolveMethods(config.Methods)
 	if err != nil {
 		return nil, fmt.Errorf("invalid Config.Methods: %w", err)
+	}
+	if err := store.RequireFeatures(unwrap.Control(client).DB, store.FeatureKeys); err != nil {
+		return nil, err
 	}
 	return &Server{client: client, config: config, responses: responses}, nil
 }

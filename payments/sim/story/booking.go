@@ -58,7 +58,7 @@ type bookingServer struct {
 func (f *flight) addServer(name, tag string) *bookingServer {
 	st, s := f.st, &bookingServer{flight: f, tag: tag}
 	s.p, s.d = st.w.AddProcess(name)
-	s.participant = saga.NewParticipant(st.sagaClient(st.store, s.d))
+	s.participant = st.participant(s.d)
 
 	seat := s.step("seat", s.hold).Undo(s.step("release", s.release))
 	if f.delayHold {
@@ -166,6 +166,13 @@ func (st *stage) sagaClient(db store.DB, d payments.Deps) *retryproof.Client[*st
 	return client
 }
 
+// participant returns the barriers of the process that has the dependencies d.
+func (st *stage) participant(d payments.Deps) *saga.Participant {
+	participant, err := saga.NewParticipant(st.sagaClient(st.store, d))
+	st.recordErr(err)
+	return participant
+}
+
 // callAirline runs do with network latency in both directions. The airline returns no data.
 func (s *bookingServer) callAirline(ctx context.Context, do func() error) (string, error) {
 	if err := s.d.Clock.Sleep(ctx, s.st.p.Network); err != nil {
@@ -225,7 +232,7 @@ func (s *bookingServer) holdLate(key string) {
 	p, airline := st.w.AddProcess("airline")
 	st.w.Go(p, st.p.LateAt-st.w.Now(), func() {
 		st.addLine("airline", "late", "arrive", "the delayed original arrives, key %s", st.names.key(key))
-		_, err := saga.NewParticipant(st.sagaClient(st.store, airline)).Do(background, key, s.setSeat("HELD"))
+		_, err := st.participant(airline).Do(background, key, s.setSeat("HELD"))
 		what := "done"
 		if err != nil {
 			what = err.Error()

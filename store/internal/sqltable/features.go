@@ -113,6 +113,24 @@ func RequireTables(selected []*store.Schema, expression string, needed []*store.
 	return nil
 }
 
+// selectedIn returns the features whose tables are among the steps, applied or not.
+func selectedIn(steps []store.MigrationStep) []store.Feature {
+	return featuresWith(func(t *store.Schema) bool {
+		return slices.ContainsFunc(steps, func(step store.MigrationStep) bool { return step.Object == "table "+t.Name })
+	})
+}
+
+// featuresFlag returns the flag that limits "retryproof migrate" to the features of the steps, after a
+// space. It returns "" if the steps have all features, or none.
+func featuresFlag(steps []store.MigrationStep) string {
+	selected := selectedIn(steps)
+	if len(selected) == 0 || len(selected) == len(known) {
+		return ""
+	}
+	_, flag := spell(selected)
+	return " " + flag
+}
+
 // FeaturesHint returns advice to append to the hint of [Missing] if the database was migrated for
 // fewer features than the store has selected, and otherwise "". Either side may be the wrong one, so
 // it names the fix for each.
@@ -122,10 +140,7 @@ func FeaturesHint(steps []store.MigrationStep) string {
 		applied[step.Object] = step.Applied
 	}
 	migrated := featuresWith(func(t *store.Schema) bool { return applied["table "+t.Name] })
-	selected := featuresWith(func(t *store.Schema) bool {
-		_, ok := applied["table "+t.Name]
-		return ok
-	})
+	selected := selectedIn(steps)
 	if len(migrated) == 0 || len(migrated) == len(selected) {
 		return ""
 	}
@@ -136,8 +151,7 @@ func FeaturesHint(steps []store.MigrationStep) string {
 }
 
 // NoTableHint is the hint for a statement that fails because its table does not exist.
-const NoTableHint = "migrate; the table must be in the driver's Config.Features or Config.Tables, " +
-	"as in `Tables: locator.Tables()`"
+const NoTableHint = "migrate; the table must be in the driver's Config.Features or Config.Tables"
 
 // Exists reports whether a table is in the database's catalog.
 type Exists func(context.Context, *store.Schema) (bool, error)

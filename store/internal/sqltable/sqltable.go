@@ -198,9 +198,9 @@ func Missing(steps []store.MigrationStep, hint string) error {
 	return nil
 }
 
-// MigrateHint returns the hint for an error about a missing table, column or index in the store at url.
-// The hint suggests the command "retryproof migrate" only for the library's tables, because the command
-// does not know those that an application adds in Config.Tables.
+// MigrateHint returns the hint for an error about a missing table, column or index in the store at url,
+// which other flags may follow. The hint suggests the command "retryproof migrate" only for the library's
+// tables, because the command does not know those that an application adds in Config.Tables.
 func MigrateHint(url string) string {
 	return `set Config.Migrate or, unless it is from Config.Tables, run "retryproof migrate --store ` + url + ` up"`
 }
@@ -222,7 +222,7 @@ func CheckTables(ctx context.Context, s Migrator, migrate, skip bool, url string
 	}
 
 	steps, err := s.Tables(ctx)
-	return cmp.Or(err, Missing(steps, MigrateHint(url)+FeaturesHint(steps)))
+	return cmp.Or(err, Missing(steps, MigrateHint(url+featuresFlag(steps))+FeaturesHint(steps)))
 }
 
 // ListQuery returns the SELECT statement and its arguments for the range query l, with columns as the
