@@ -15,11 +15,8 @@ import (
 // no effect, the attempt withdraws itself. A record whose count returns to zero was never in doubt,
 // whatever happened to its lease in the meantime.
 
-// These stand in Record.countedLeases for the attempts that a restore or failover may have erased.
-const (
-	lostCommits = "lost"
-	grantedLoss = "granted" // a [Grant] has since allowed a call in addition to these attempts
-)
+// lostCommits stands in Record.countedLeases for an attempt that a restore or failover may have erased.
+const lostCommits = "lost"
 
 const (
 	// maxCountedLeases is how many of the latest counted attempts can still withdraw.
@@ -57,21 +54,16 @@ func (rec *Record) withdraw(owner string) {
 	if i < 0 {
 		return
 	}
+
+	// A [Grant] allows one call in addition to those that were counted before it. Withdrawing one of
+	// those must not make room for a second.
+	laterCalls := len(tokens) - 1 - i
+	if callNumber := rec.Calls - laterCalls; callNumber < rec.Granted {
+		rec.Granted--
+	}
+
 	rec.countedLeases = strings.Join(slices.Delete(tokens, i, i+1), " ")
 	rec.Calls--
-}
-
-// grantLost records that a [Grant] has allowed a call in addition to those that the database may have
-// lost. It relabels the lost calls, which stay counted. If the loss is ruled out later,
-// [Record.withdrawGrantedLoss] then reduces the grant along with the count.
-func (rec *Record) grantLost() {
-	tokens := strings.Fields(rec.countedLeases)
-	for i, token := range tokens {
-		if token == lostCommits {
-			tokens[i] = grantedLoss
-		}
-	}
-	rec.countedLeases = strings.Join(tokens, " ")
 }
 
 // countsOnly reports whether no attempt but the given one can have called.

@@ -15,9 +15,7 @@ import (
 // the two releases the record, however late the claim commits.
 
 // MarkedByLoss reports whether a possible loss of commits holds rec, or has added a call to its count.
-func (rec *Record) MarkedByLoss() bool {
-	return rec.Held || rec.counts(lostCommits) || rec.counts(grantedLoss)
-}
+func (rec *Record) MarkedByLoss() bool { return rec.Held || rec.counts(lostCommits) }
 
 // mayLackCall reports whether a lost attempt at rec could have made a call that has to be counted.
 func (rec *Record) mayLackCall(now time.Time) bool {
@@ -34,15 +32,6 @@ func (rec *Record) mayLackCall(now time.Time) bool {
 func (rec *Record) withdrawLost() {
 	for rec.counts(lostCommits) {
 		rec.withdraw(lostCommits)
-	}
-}
-
-// withdrawGrantedLoss stops counting the possibly lost calls on top of which a [Grant] has allowed
-// another call. It lowers rec.Granted by the same number, so that the grant still allows only one call.
-func (rec *Record) withdrawGrantedLoss() {
-	for rec.counts(grantedLoss) {
-		rec.withdraw(grantedLoss)
-		rec.Granted = max(rec.Granted-1, 0)
 	}
 }
 
@@ -104,7 +93,6 @@ func ReleaseHeld(
 
 		rec.Held = false
 		rec.withdrawLost()
-		rec.withdrawGrantedLoss()
 		rec.keepDoubt()
 		if rec.uncalled() {
 			rec.unclaim()

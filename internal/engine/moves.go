@@ -247,7 +247,6 @@ func (rec *Record) addLostCall(at time.Time) {
 // grantCall allows an UNKNOWN or interrupted record one more call than it has had, whatever its
 // Repeat rule says. grant names who allows it, and on what terms.
 func (rec *Record) grantCall(grant Grant) {
-	rec.grantLost()
 	rec.becomeUnknown()
 	rec.Granted = rec.Calls + 1
 	rec.Grant = grant
