@@ -238,7 +238,7 @@ func (e *Engine) noteDoubt(rec *Record, now time.Time, byRequest, lost bool) {
 	reopened := e.reopenedSinceLoss(rec)
 
 	// If the stored rule allowed a call, the lost commits may include one.
-	if lost && rec.mayLackCall(now) {
+	if lost && (rec.mayLackCall(now) || rec.mayLackExtraCall(e.LossFor(rec))) {
 		rec.count(lostCommits)
 		if rec.Unsearchable || e.provider.Lookup == nil { // otherwise a copy follows only a call without an effect
 			rec.countLostCopies(e.LossFor(rec))
