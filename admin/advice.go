@@ -39,10 +39,11 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 		a.adviseNext(r, rec, now)
 	}
 
-	adviseCall(r, rec, now)
+	lossEnd := a.service.Scheduler.Restore.LossEnd()
+	adviseCall(r, rec, now, lossEnd)
 	// If rec failed before the database lost commits, an operator may already have requested another
 	// call in those commits. That call may have succeeded, so a further one could be a duplicate.
-	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(a.service.Scheduler.Restore.LossEnd()) {
+	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(lossEnd) {
 		r.MayDuplicate = true
 	}
 	if rec.Owed() { // a saga's undo that has not succeeded
@@ -81,7 +82,7 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 
 // adviseCall sets the fields of r that concern the action [CallAgain]: whether it is offered, whether
 // it may cause a duplicate and whether it needs a separate decision, or else why it is not possible.
-func adviseCall(r *Request, rec *engine.Record, now time.Time) {
+func adviseCall(r *Request, rec *engine.Record, now, lossEnd time.Time) {
 	stage := rec.Stage(now)
 	// stalled means that an operator has already requested a call, but the attempts have failed to make
 	// it, perhaps because the provider's search is broken. The operator can then still force it.
@@ -94,7 +95,7 @@ func adviseCall(r *Request, rec *engine.Record, now time.Time) {
 		return
 	}
 
-	err := rec.CheckCallAgain(now)
+	err := rec.CheckCallAgain(now, lossEnd)
 	if err == nil {
 		r.Actions = append(r.Actions, CallAgain)
 		r.MayDuplicate = rec.MayDuplicate(now)

@@ -192,8 +192,8 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 		return "", errNotDefined(a.Name, "deploy one that does, and then call again")
 	}
 
-	// Refresh what this process knows about lost commits, for LossEnd below.
-	if _, err := s.Scheduler.Restore.ReadLoss(ctx); err != nil {
+	loss, err := s.Scheduler.Restore.ReadLoss(ctx)
+	if err != nil {
 		return "", err
 	}
 
@@ -202,7 +202,7 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 		note = s.note(a, "forced another call")
 	}
 	s.Restrict(a.seen)
-	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force)
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force, loss.End())
 	if err != nil {
 		return "", err
 	}
@@ -210,7 +210,7 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 	s.Scheduler.Signal("operation", a.Name).Notify()
 
 	var warnings []string
-	if mayDuplicate || a.seen.MayHaveBeenReopened(s.Scheduler.Restore.LossEnd()) {
+	if mayDuplicate || a.seen.MayHaveBeenReopened(loss.End()) {
 		warnings = append(warnings, "an earlier call may have taken effect, so this one may be a duplicate")
 	}
 	if hasRun && !stored.Runs(manifest.Operation, a.Name, s.Clock.Now()) {

@@ -41,6 +41,9 @@ type Facts struct {
 	// Lag is how long after a call the provider may still act on it, or its search may not show it.
 	Lag time.Duration
 
+	// DeclaresLag reports that the running release has a SearchLag, even if the record has none.
+	DeclaresLag bool
+
 	// LostUntil is when the last call has ended that the database may have lost. It is zero if the
 	// record is newer than every loss of commits.
 	LostUntil time.Time
@@ -85,7 +88,7 @@ func (rec *Record) providerHasIt() bool {
 // effect. Before that time, neither a lookup nor an operator can know that no call has arrived.
 func (rec *Record) VisibleAt(facts Facts) time.Time {
 	lastSend := latest(rec.FirstCallAt, rec.DoubtUntil, rec.CallingUntil, rec.HungUntil, facts.LostUntil)
-	if rec.SearchLag > 0 {
+	if rec.SearchLag > 0 || facts.DeclaresLag {
 		lastSend = lastSend.Add(socketTime)
 	}
 	return lastSend.Add(facts.Lag)

@@ -144,8 +144,9 @@ func (e *Engine) withoutCall(ctx context.Context, a *attempt, rec *Record) resul
 // facts returns what this process knows about rec after the search s.
 func (e *Engine) facts(rec *Record, s search) Facts {
 	facts := Facts{
-		Lag:       max(rec.lag(), e.lag()) + e.config.Margin,
-		LostUntil: e.lostUntil(rec),
+		Lag:         max(rec.lag(), e.lag()) + e.config.Margin,
+		DeclaresLag: e.config.SearchLag > 0,
+		LostUntil:   e.lostUntil(rec),
 	}
 	if rec.API == APIStart && rec.SearchLag > 0 && rec.Calls > 0 {
 		facts.SagaMayHaveTurned = e.provider.UnsafeAfterLoss(rec)
@@ -166,11 +167,15 @@ func (e *Engine) callTimeout() time.Duration {
 // lostUntil returns when the last call of rec that the database may have lost must have ended, or
 // zero if rec is newer than every loss of commits.
 func (e *Engine) lostUntil(rec *Record) time.Time {
-	end := e.LossFor(rec).End()
-	if !rec.FirstCallAt.Before(end) {
+	return rec.lostUntil(e.LossFor(rec).End(), max(rec.Timeout, e.callTimeout()))
+}
+
+// lostUntil is like [Engine.lostUntil] for a loss that ended at lossEnd, and calls with the given timeout.
+func (rec *Record) lostUntil(lossEnd time.Time, timeout time.Duration) time.Time {
+	if !rec.FirstCallAt.Before(lossEnd) {
 		return time.Time{}
 	}
-	return micro(end.Add(max(rec.Timeout, e.callTimeout())))
+	return micro(lossEnd.Add(timeout))
 }
 
 // LostCallVisibleAt returns the time by which a lookup must show a call whose whole record the database
