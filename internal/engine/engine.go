@@ -337,19 +337,11 @@ func (e *Engine) takeOver(ctx context.Context, a *attempt, d Decision, snapshot 
 // abandon marks an operation UNKNOWN after its owner's lease has expired. An owner that was merely
 // slow can still store its result.
 func (e *Engine) abandon(ctx context.Context, a *attempt, d Decision, snapshot *Snapshot) error {
-	now := e.config.Clock.Now()
-	nextAt := now
-	if e.config.Repeat.Calls > 0 {
-		// After a database outage, the former owner is about to store its reply. Waiting for that
-		// avoids a second call.
-		nextAt = now.Add(recheckPause / 2)
-	}
-	if e.LossFor(d.Record).MayHaveRun(d.Record.Due()) {
-		// Keep the old due time, from which recovery sees that the record predates a loss of commits.
-		nextAt = d.Record.dueBy(now)
-	}
+	// Keep the due time. From that, recovery sees whether the record predates a loss of commits, which
+	// this process may not have noticed yet.
+	dueAt := d.Record.dueBy(e.config.Clock.Now())
 
-	out, err := e.Transition(ctx, e.recoveryParams(d.Record, a.owner, nextAt))
+	out, err := e.Transition(ctx, e.recoveryParams(d.Record, a.owner, dueAt))
 	if out.Moved {
 		e.observe(ObservedAbandon, a.id)
 	}
