@@ -63,12 +63,7 @@ func (w *world) happen(f fault) {
 		w.request()
 		mayBeInert = true
 	case webhook:
-		reply, err := w.announced(argument).reply(w.clock.Now())
-		w.act(func(p *process) {
-			report := retryproof.Report[string]{Source: "webhook", Reply: reply, Err: err}
-			result, err := p.op.Report(context.Background(), w.id, report)
-			w.note("Report returns", describe(string(result), err))
-		})
+		w.deliver(w.announced(argument))
 		mayBeInert = true
 	case operator:
 		w.operate(argument)
@@ -86,6 +81,20 @@ func (w *world) happen(f fault) {
 
 // What a webhook can report. Each call has its own webhook, and they arrive in any order.
 const ofPayment, ofDecline = "payment", "decline"
+
+// deliver sends the webhook for r. If that fails, the provider sends it again once the work is at rest.
+func (w *world) deliver(r *request) {
+	reply, err := r.reply(w.clock.Now())
+	w.undelivered = nil
+	w.act(func(p *process) {
+		report := retryproof.Report[string]{Source: "webhook", Reply: reply, Err: err}
+		result, err := p.op.Report(context.Background(), w.id, report)
+		w.note("Report returns", describe(string(result), err))
+		if retrytype.OutcomeOf(err) == retrytype.Unknown && err != nil {
+			w.undelivered = r
+		}
+	})
+}
 
 // announced returns a request with the given outcome that a webhook can report now, or nil.
 func (w *world) announced(outcome string) *request {
@@ -133,12 +142,16 @@ func (w *world) failovers() []fault {
 // failOver undoes the latest commits. running is the call during which that happens, or nil.
 func (w *world) failOver(f fault, running *request) {
 	_, argument := f.split()
+	before := w.record().State
 	for left := must(strconv.Atoi(argument)); left > 0; {
 		if w.undoCommit().standby {
 			left--
 		}
 		w.lostCommits = true
 	}
+	hadFailed := before == retrytype.StateFailed || before == retrytype.StateVoid || before == retrytype.StateCanceled
+	w.failureErased = w.failureErased || hadFailed && w.record().State != before
+
 	w.clock.Advance(time.Second)
 	w.unnoticed, w.failedOverAt = true, w.point
 	w.unlikeStart = w.unlikeStart || w.version == 0

@@ -157,6 +157,11 @@ func TestFaults_FormerHarmStaysFixed(t *testing.T) {
 		{"within-blind-do", []fault{shortStall, failover, lostReply}},
 		{"upto-blind-start", []fault{lostReply, declined, webhook}},
 		{"upto-blind-start", []fault{lostReply, deploy, declined}},
+		{"never-blind-start", []fault{longStall, operator.with("call-again"), lostReply}},
+		{"never-blind-start", []fault{longStall, failover, operator.with("call-again")}},
+		{"never-lag-start", []fault{longStall, shortStall, failover.with("2")}},
+		{"upto-lookup-start", []fault{deploy.with("upto-lag"), failover, stalledCall}},
+		{"upto-blind-do", []fault{lostReply, failover, clientRetry}},
 	} {
 		for _, harm := range only(former.faults).run(parseSetting(former.setting)).harms {
 			story, _ := report(harm.shortest)
@@ -185,6 +190,7 @@ func TestExceptions_AreEachNeeded(t *testing.T) {
 		callAfterItsLag: {"never-lag-start", []fault{stalledCall}},
 		lostCopy:        {"upto-lookup-start", []fault{lostReply, deploy.with("upto-blind"), failover}},
 		lostAction:      {"never-blind-start", []fault{declined, operator.with("call-again"), failover}},
+		lostFailure:     {"upto-blind-do", []fault{declined, failover}},
 		lostRejection:   {"never-lag-start", []fault{failover.with("2"), rejected, crash}},
 		lostRelease:     {"within-blind-start", []fault{deploy, failover, deploy}},
 	}

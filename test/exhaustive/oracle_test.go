@@ -13,17 +13,19 @@ import (
 )
 
 // The exceptions are the documented limits. Each excuses particular payments, and the rules still apply
-// to the rest of the books. The last excuses no payment, but only that the work needs an operator.
+// to the rest of the books. The last two excuse no payment, but only an answer that has become wrong, and
+// that the work needs an operator.
 const (
 	lostRecord      = "lost record"
 	callAfterItsLag = "call after its lag"
 	lostCopy        = "lost copy"
 	lostAction      = "lost action"
 	lostRelease     = "lost release"
+	lostFailure     = "lost failure"
 	lostRejection   = "lost rejection"
 )
 
-var exceptions = []string{lostRecord, callAfterItsLag, lostCopy, lostAction, lostRelease, lostRejection}
+var exceptions = []string{lostRecord, callAfterItsLag, lostCopy, lostAction, lostRelease, lostFailure, lostRejection}
 
 // The rules.
 const (
@@ -49,12 +51,15 @@ type history struct {
 	lostDuring     *request   // that running call
 	hastenedAt     []int      // the versions of the record at which an operator has made a call due
 	reliedOnLookup bool       // an operator has left it to Lookup to stop a second payment
+	undelivered    *request   // its webhook has failed
+	failureErased  bool       // a failover has undone the end of a failed record
 
 	declineFound bool // by the latest search
 	callOwed     bool // the latest fault is an accepted call-again, and no call has followed
 	lastRejected bool // the provider has rejected the latest call
 
 	promised    bool // Start or Ensure has stored the work, and no failover has erased it
+	toldFailure bool // the client has got that answer
 	wrongAnswer string
 	unanswered  bool // Ensure has kept waiting for a record that has ended or gone
 	endless     bool
@@ -173,8 +178,11 @@ func (w *world) noteAnswer(reply string, err error, overtaken bool) {
 		w.promised = w.promised || err == nil && !overtaken
 	case err == nil && !w.hasPaid(reply):
 		w.wrongAnswer = "the client was told of a payment that was not made"
-	case (code == retrytype.CodeFailed || code == retrytype.CodeVoid) && len(paid) > 0:
-		w.wrongAnswer = "the client was told of a failure, but has paid"
+	case code == retrytype.CodeFailed, code == retrytype.CodeVoid:
+		w.toldFailure = true
+		if len(paid) > 0 && !(overtaken && w.failureErased) {
+			w.wrongAnswer = "the client was told of a failure, but has paid"
+		}
 	case w.setting.entry == viaEnsure && code == retrytype.CodeInProgress && !overtaken:
 		w.promised = true
 	}
@@ -220,7 +228,16 @@ func (w *world) judge() verdict {
 	if excused >= 0 && w.judgeBooks(all).rule != "" {
 		return verdict{exception: w.excuseOf(all[excused])}
 	}
+	if w.paidAfterFailure(w.payments(true)) {
+		return verdict{exception: lostFailure}
+	}
 	return verdict{}
+}
+
+// paidAfterFailure reports whether the client was told of a failure, although the provider has then paid
+// without an operator's request.
+func (w *world) paidAfterFailure(paid []*request) bool {
+	return w.toldFailure && len(paid) > 0 && w.accepted[string(admin.CallAgain)] == 0
 }
 
 func broken(rule, format string, args ...any) verdict {
@@ -241,6 +258,8 @@ func (w *world) judgeBooks(paid []*request) verdict {
 		return broken(tooManyEffects, "a copy has not waited for its pause")
 	case w.wrongAnswer != "":
 		return broken(wrongState, "%s", w.wrongAnswer)
+	case w.paidAfterFailure(paid) && !w.failureErased:
+		return broken(wrongState, "the client was told of a failure, and has paid later")
 	case rec.State == retrytype.StateSucceeded && !w.hasPaid(rec.Reference):
 		return broken(wrongState, "SUCCEEDED as %q, which was not paid", rec.Reference)
 	case endedUnpaid && len(paid) > 0 && w.setting.repeat != job: // a job may give up after an effect
@@ -342,9 +361,7 @@ func (w *world) doubts() int {
 	for _, f := range []fault{lostRequest, lostReply, lateCall, resent, crash, failover} {
 		n += w.had[f]
 	}
-	if w.everHad(func(r release) bool { return r.search == withLag }) {
-		n += w.moves // work with a lag relies on its searches instead of an operator's statement
-	}
+	n += w.unheededMoves()
 
 	// The provider may refuse a later call only because it is a duplicate.
 	refusesLaterCall := n+w.stalls() > 0 && w.had[rejected]+w.had[declined] > 0
@@ -352,6 +369,15 @@ func (w *world) doubts() int {
 		n += copies
 	}
 	return n
+}
+
+// unheededMoves returns how many moves count as failovers. Work with a lag relies on its searches instead
+// of an operator's statement that nothing was lost.
+func (w *world) unheededMoves() int {
+	if w.everHad(func(r release) bool { return r.search == withLag }) {
+		return w.moves
+	}
+	return 0
 }
 
 func (w *world) stalls() int { return w.had[shortStall] + w.had[longStall] + w.had[stalledCall] }
@@ -389,7 +415,7 @@ func (w *world) mayNeedOperator() bool {
 		return r.searchable() && r.excuse == "" && !mayBeOtherCall
 	})
 	sameRepeat := !w.everHad(func(r release) bool { return r.repeat != w.setting.repeat })
-	keptRejection := w.lastRejected && w.had[crash]+w.had[failover]+w.stalls() == 0
+	keptRejection := w.lastRejected && w.had[crash]+w.had[failover]+w.unheededMoves()+w.stalls() == 0
 
 	switch {
 	case searches && found != nil:

@@ -94,15 +94,30 @@ func (p *process) operation() retryproof.Operation[store.DB, string, string, str
 
 func (p *process) console() *admin.Admin { return admin.New(p.client) }
 
-// step runs one turn of a background task, if the process has it, and returns how much it has done.
-func (p *process) step(name string) int {
+// runTask runs one turn of a background task, if the process has it.
+func (p *process) runTask(name string) (int, error) {
 	for i := range p.tasks {
 		if p.tasks[i].Name == name {
-			n, _ := p.tasks[i].RunOnce(context.Background()) // faults cause errors, and only the books judge
-			return n
+			return p.tasks[i].RunOnce(context.Background())
 		}
 	}
-	return 0
+	return 0, nil
+}
+
+// step runs one turn of a background task, and returns how much it has done.
+func (p *process) step(name string) int {
+	n, _ := p.runTask(name) // faults cause errors, and only the books judge
+	return n
+}
+
+// storeResults runs the task that stores waiting results, until a turn of it has no error.
+func (p *process) storeResults() {
+	for !p.dead {
+		if _, err := p.runTask("results:pay"); err == nil {
+			return
+		}
+		p.w.clock.Advance(time.Second) // a failure makes the result wait
+	}
 }
 
 // mayStop is a point at which the process can crash or freeze. latest is the fault that it has just had.

@@ -181,9 +181,7 @@ func (w *world) act(f func(*process)) {
 	f(p)
 
 	for range failures() {
-		if !p.dead && p.step("results:pay") == 0 && w.had[failedCommit] > 1 {
-			w.clock.Advance(time.Second) // a second failure makes the result wait
-		}
+		p.storeResults()
 	}
 	p.dropIdleStalls()
 	w.stopWaiting(false)
@@ -263,6 +261,12 @@ func (w *world) run(limit int) {
 			waited = true
 			w.advanceTo(w.calmAt())
 			w.quiet = false
+			if w.had[deploy] > 0 { // this task runs every ten minutes, so also after a failover
+				w.act(func(p *process) { p.step("lookups:pay") })
+			}
+		case w.undelivered != nil:
+			w.note("the provider sends its webhook again")
+			w.deliver(w.undelivered)
 		default:
 			return
 		}
