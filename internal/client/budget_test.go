@@ -168,7 +168,9 @@ func TestBudget_SingleConnectionWarnsAndWorks(t *testing.T) {
 
 func TestBudget_ShutdownStoresAReplyThatWaitsForAConnection(t *testing.T) {
 	t.Parallel()
-	for _, commitTakes := range []time.Duration{0, 7 * time.Second} {
+
+	// A commit of seven seconds would end at the instant at which the lease is renewed, and might conflict.
+	for _, commitTakes := range []time.Duration{0, 8 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			pool := &slowPool{Store: memory.New(), connections: make(chan struct{}, 4), takes: commitTakes}
 			client, err := retryproof.New[store.DB](pool, retryproof.Config{
