@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/periodic"
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -39,11 +40,11 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 		a.adviseNext(r, rec, now)
 	}
 
-	lossEnd := a.service.Scheduler.Restore.LossEnd()
-	adviseCall(r, rec, now, lossEnd)
+	loss := a.service.Scheduler.Restore.Loss()
+	adviseCall(r, rec, now, loss)
 	// If rec failed before the database lost commits, an operator may already have requested another
 	// call in those commits. That call may have succeeded, so a further one could be a duplicate.
-	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(lossEnd) {
+	if slices.Contains(r.Actions, CallAgain) && rec.MayHaveBeenReopened(loss.End()) {
 		r.MayDuplicate = true
 	}
 	if rec.Owed() { // a saga's undo that has not succeeded
@@ -82,7 +83,7 @@ func (a *Admin) advise(r *Request, rec *engine.Record) {
 
 // adviseCall sets the fields of r that concern the action [CallAgain]: whether it is offered, whether
 // it may cause a duplicate and whether it needs a separate decision, or else why it is not possible.
-func adviseCall(r *Request, rec *engine.Record, now, lossEnd time.Time) {
+func adviseCall(r *Request, rec *engine.Record, now time.Time, loss restore.Loss) {
 	stage := rec.Stage(now)
 	// stalled means that an operator has already requested a call, but the attempts have failed to make
 	// it, perhaps because the provider's search is broken. The operator can then still force it.
@@ -95,7 +96,7 @@ func adviseCall(r *Request, rec *engine.Record, now, lossEnd time.Time) {
 		return
 	}
 
-	err := rec.CheckCallAgain(now, lossEnd)
+	err := rec.CheckCallAgain(now, loss)
 	if err == nil {
 		r.Actions = append(r.Actions, CallAgain)
 		r.MayDuplicate = rec.MayDuplicate(now)

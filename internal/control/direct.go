@@ -202,7 +202,7 @@ func (s *Service) callAgain(ctx context.Context, a *Action) (string, error) {
 		note = s.note(a, "forced another call")
 	}
 	s.Restrict(a.seen)
-	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force, loss.End())
+	mayDuplicate, err := engine.CallAgain(ctx, s.DB, s.Name, a.seen, note, a.Force, loss)
 	if err != nil {
 		return "", err
 	}

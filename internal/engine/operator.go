@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/restore"
 	"github.com/retryproof/retryproof/internal/scheduler"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -24,9 +25,8 @@ func (rec *Record) NextAttemptAt() time.Time {
 
 const hintNewRequest = "record its outcome, and make a new request if the effect is still wanted"
 
-// CheckCallAgain returns the reason why an operator cannot have the call made again, or nil. lossEnd
-// is the end of the latest loss of commits, or zero.
-func (rec *Record) CheckCallAgain(now, lossEnd time.Time) error {
+// CheckCallAgain returns the reason why an operator cannot have the call made again, or nil.
+func (rec *Record) CheckCallAgain(now time.Time, loss restore.Loss) error {
 	// The client of Do has moved on, and may have paid in another way. So its call is made again only
 	// if the operation accepts copies, and never after the client may have seen a failure.
 	allowsCopy := rec.API == APIDo && rec.Repeat.Calls > 0 && rec.State != Failed
@@ -67,15 +67,19 @@ func (rec *Record) CheckCallAgain(now, lossEnd time.Time) error {
 	case rec.State.Final(), !rec.MayDuplicate(now):
 		return nil
 	}
-	return rec.checkCopy(now, lossEnd)
+	return rec.checkCopy(now, loss)
 }
 
 // checkCopy returns an error if an operator's request to call again, at the risk of a duplicate,
 // must be rejected: the provider is known to have the earlier call or, unless the operation accepts
 // duplicates, that call may still take effect.
-func (rec *Record) checkCopy(now, lossEnd time.Time) error {
+func (rec *Record) checkCopy(now time.Time, loss restore.Loss) error {
+	if rec.SearchLag > 0 { // see [Engine.heeded]
+		loss = loss.WithoutStatements()
+	}
+
 	// The attempt runs the lookup. This tool may lack the application's code, so it uses the record's settings.
-	facts := Facts{Lag: rec.lag(), LostUntil: rec.lostUntil(lossEnd, rec.Timeout)}
+	facts := Facts{Lag: rec.lag(), LostUntil: rec.lostUntil(loss.End(), rec.Timeout)}
 	if rec.Effect(facts) == EffectAcknowledged {
 		return stateChanged("the provider has acknowledged the call", "record the outcome that it shows")
 	}
@@ -112,14 +116,14 @@ func (rec *Record) MayHaveBeenReopened(lossEnd time.Time) bool {
 // action. It reports whether the call may be a duplicate.
 //
 // seen is the record as it was when the action was submitted. If force is set, the call is made even if
-// the lookup before it fails. lossEnd is as in [Record.CheckCallAgain].
+// the lookup before it fails.
 func CallAgain(
-	ctx context.Context, db store.DB, service string, seen *Record, action *Evidence, force bool, lossEnd time.Time,
+	ctx context.Context, db store.DB, service string, seen *Record, action *Evidence, force bool, loss restore.Loss,
 ) (bool, error) {
 	return act(ctx, db, service, "operation.again", seen, action, func(row *recordRow) (bool, error) {
 		rec, now := &row.record, action.At
 		rec.Restrict(seen.Repeat) // the caller may know of a stricter release
-		if err := rec.CheckCallAgain(now, lossEnd); err != nil {
+		if err := rec.CheckCallAgain(now, loss); err != nil {
 			return false, err
 		}
 		mayDuplicate := rec.MayDuplicate(now)

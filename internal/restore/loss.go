@@ -345,6 +345,3 @@ func (g *Gate) PeekLoss(ctx context.Context, db store.DB) (Loss, error) {
 	row, err := g.peek(ctx, db)
 	return row.Loss, err
 }
-
-// LossEnd returns the time from which records are complete again, or zero. It performs no I/O.
-func (g *Gate) LossEnd() time.Time { return g.Loss().End() }
