@@ -217,12 +217,17 @@ func (rec *Record) hasRules() bool { return rec.Timeout > 0 }
 
 // mayHaveLostAttempt reports whether rec has to allow for an attempt that the database has lost.
 func (e *Engine) mayHaveLostAttempt(rec *Record, dueBeforeLoss bool) bool {
-	writtenBeforeLoss := e.LossFor(rec).MayHaveRun(rec.UpdatedAt)
+	loss := e.LossFor(rec)
+	writtenBeforeLoss := loss.MayHaveRun(rec.UpdatedAt)
+
+	// An operator's retry writes the record too, but only a claim extends the doubt beyond the loss.
+	claimedSinceLoss := !writtenBeforeLoss && !loss.MayHaveRun(rec.DoubtUntil.Add(-rec.Timeout))
+
 	switch {
 	case rec.Job && e.config.Job:
 		// A job runs at least once, so a call that it may never have made must not use up its attempts.
 		return false
-	case !writtenBeforeLoss && strings.HasSuffix(rec.countedLeases, lostCommits):
+	case claimedSinceLoss && strings.HasSuffix(rec.countedLeases, lostCommits):
 		// An earlier attempt has counted this loss, and then given its claim back with the old due time.
 		return false
 	case e.config.Inline && writtenBeforeLoss:
@@ -238,7 +243,7 @@ func (e *Engine) noteDoubt(rec *Record, now time.Time, byRequest, lost bool) {
 	reopened := e.reopenedSinceLoss(rec)
 
 	// If the stored rule allowed a call, the lost commits may include one.
-	if lost && (rec.mayLackCall(now) || rec.mayLackExtraCall(e.LossFor(rec))) {
+	if lost && rec.mayLackCall(now) {
 		rec.count(lostCommits)
 		if rec.Unsearchable || e.provider.Lookup == nil { // otherwise a copy follows only a call without an effect
 			rec.countLostCopies(e.LossFor(rec))

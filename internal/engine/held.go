@@ -28,13 +28,6 @@ func (rec *Record) mayLackCall(now time.Time) bool {
 	return unheld.repeatable(now) && !rec.deduplicated(now)
 }
 
-// mayLackExtraCall reports whether the searches for rec could have settled in the lost commits, and so
-// have allowed an extra call.
-func (rec *Record) mayLackExtraCall(loss restore.Loss) bool {
-	getsExtraCalls := rec.API == APIStart && rec.SearchLag > 0
-	return getsExtraCalls && loss.MayHaveRun(rec.VisibleAt(Facts{Lag: rec.lag()}))
-}
-
 // withdrawLost stops counting the calls that the database may have lost.
 func (rec *Record) withdrawLost() {
 	for rec.counts(lostCommits) {

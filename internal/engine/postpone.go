@@ -56,6 +56,7 @@ func (e *Engine) postpone(ctx context.Context, a *attempt, r *result) (stored, e
 func (c *change) postpone(by string, end *Postponement) (scheduled bool, alert *Evidence) {
 	record := &c.row.record
 	holdsLease := record.Owner == by
+	outlivedLease := !holdsLease || record.Until.Before(c.now)
 	hasNews := record.counts(by) || end.SavedState != ""
 	if end.succeeded != nil && !record.SucceededOnce {
 		record.addSuccess(end.succeeded)
@@ -114,6 +115,11 @@ func (c *change) postpone(by string, end *Postponement) (scheduled bool, alert *
 	if uncalled && !end.OverdueSince.IsZero() {
 		record.Age = next.Sub(end.OverdueSince) // so that it is still overdue at the next attempt
 	}
+	if uncalled && outlivedLease && record.recoveryMayAddCall() {
+		// Another attempt may have taken over and called, in commits that the database has lost. So the
+		// next claim has to allow for any loss since this attempt began.
+		record.Age = max(record.Age, next.Sub(record.FirstCallAt))
+	}
 	if !c.note(alert) {
 		alert = nil
 	}
@@ -170,6 +176,14 @@ func (rec *Record) keepDoubt() {
 		return
 	}
 	rec.Calls = 1
+}
+
+// recoveryMayAddCall reports whether recovery can follow a call of rec that is in doubt with one that
+// the provider does not deduplicate. It ignores jobs, which do not count lost calls.
+func (rec *Record) recoveryMayAddCall() bool {
+	getsCopies := rec.Repeat.Calls > 0 && !rec.Job
+	getsExtraCalls := rec.SearchLag > 0 && rec.API == APIStart
+	return getsCopies || getsExtraCalls
 }
 
 // uncalled reports whether rec counts no call that can have taken effect.

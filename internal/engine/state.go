@@ -221,7 +221,8 @@ type Record struct {
 	FirstCallBy time.Time
 
 	// Age is how long before its Start a lost run of the same hook, job or subscriber may have started the
-	// operation. It is kept until the first claim, and set again if overdue work is postponed.
+	// operation. It is kept until the first claim, and set again if overdue work is postponed, or a late
+	// attempt withdraws the only call.
 	Age time.Duration
 
 	// DueBeforeLoss is when the record became due, if that was before a loss which does not hold it: it

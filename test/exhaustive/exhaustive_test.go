@@ -162,6 +162,7 @@ func TestFaults_FormerHarmStaysFixed(t *testing.T) {
 		{"never-lag-start", []fault{longStall, shortStall, failover.with("2")}},
 		{"upto-lookup-start", []fault{deploy.with("upto-lag"), failover, stalledCall}},
 		{"upto-blind-do", []fault{lostReply, failover, clientRetry}},
+		{"upto-blind-start", []fault{failover.with("2"), failover.with("2"), operator.with("retry")}},
 	} {
 		for _, harm := range only(former.faults).run(parseSetting(former.setting)).harms {
 			story, _ := report(harm.shortest)

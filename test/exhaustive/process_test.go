@@ -177,13 +177,16 @@ func (p *process) freeze(attempts int) {
 		w.process = w.newProcess(p.release)
 	}
 
-	running, restarts := w.running, w.restarts
+	running, restarts, known := w.running, w.restarts, w.bank.all()
 	w.running, p.frozen = nil, true
 	w.frozen++
 	w.run(attempts)
 	w.frozen--
 	p.superseded = w.restarts > restarts
 	w.running, p.frozen = running, false
+
+	// If the record is lost, p may store it again, but knows nothing of the calls that others have made.
+	w.excuseIfLost(slices.DeleteFunc(w.bank.all(), func(r *request) bool { return slices.Contains(known, r) }))
 
 	w.stir()
 	w.note("the frozen process resumes")
