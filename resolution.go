@@ -47,7 +47,8 @@ const (
 	ReportConflict ReportResult = "conflict"
 
 	// ReportIgnored means that [Runner.Report] left the operation's state unchanged, because the
-	// reported outcome agrees with the operation's stored record or is not final.
+	// reported outcome agrees with the operation's stored record, is not final, or is a failure that
+	// may not cover every call.
 	ReportIgnored ReportResult = "ignored"
 )
 

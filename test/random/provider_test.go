@@ -443,7 +443,10 @@ func (p *provider) sendWebhook(e *effect) {
 			w.violate(wrongResponse, e.job, "Report does not find the call %s", ref)
 		}
 		if responded && err == nil {
-			if conclusive && result != retryproof.ReportConflict {
+			// Without a search, the decline of one copy does not show what another did; see Runner.Report.
+			hasCopies := p.maxCalls > 0 && len(e.job.seen().calls) > 1
+			declinesOneCopy := report.Err != nil && hasCopies && !p.searchable
+			if conclusive && result != retryproof.ReportConflict && !declinesOneCopy {
 				w.checkEnded(e.job, "Report")
 			}
 			return
