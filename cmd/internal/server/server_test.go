@@ -114,9 +114,13 @@ func TestServer_FloodDoesNotEvictRunningRequest(t *testing.T) {
 		body, err := post(url, nil, false)
 		result <- fmt.Sprint(body, err)
 	}()
-	<-entered
+	select {
+	case <-entered:
+	case got := <-result:
+		t.Fatalf("the request has ended before its handler: %s", got)
+	}
 
-	var flood []net.Conn
+	evicted := make(chan bool, 3*MinConnections)
 	for range 3 * MinConnections {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
 		if err != nil {
@@ -125,10 +129,15 @@ func TestServer_FloodDoesNotEvictRunningRequest(t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 
 		fmt.Fprint(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\ntea")
-		flood = append(flood, conn)
+		go func() {
+			_, _ = io.ReadAll(conn) // returns once it is evicted
+			evicted <- true
+		}()
 	}
-	for _, conn := range flood[:2*MinConnections] {
-		_, _ = io.ReadAll(conn) // returns once it is evicted
+
+	// The server may accept connections in another order, so any of them count.
+	for range 2 * MinConnections {
+		<-evicted
 	}
 
 	close(release)
