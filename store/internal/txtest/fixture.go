@@ -10,6 +10,7 @@ import (
 
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
 // CreateOrders creates the application table that the tests use.
@@ -121,13 +122,21 @@ func (fx Fixture) Want(t *testing.T, orders, events string) {
 	}
 }
 
-// ints returns the result of a query for one integer column.
-func (fx Fixture) ints(t *testing.T, query string) (out []int) {
-	Must(t, fx.Each(t.Context(), query, func(n int) error {
-		out = append(out, n)
-		return nil
-	}))
-	return out
+// ints returns the result of a query for one integer column. If the connection's default isolation
+// level is SERIALIZABLE, even a single SELECT can conflict with a concurrent writer, and must be retried.
+func (fx Fixture) ints(t *testing.T, query string) []int {
+	for {
+		var out []int
+		err := fx.Each(t.Context(), query, func(n int) error {
+			out = append(out, n)
+			return nil
+		})
+		if apptx.IsConflict(err) {
+			continue
+		}
+		Must(t, err)
+		return out
+	}
 }
 
 // Insert returns an SQL statement that inserts a row with the given id into the orders test table.
