@@ -91,7 +91,8 @@ func TestSearchLag_BacklogDrains(t *testing.T) {
 		tick       time.Duration // a longer one only saves CPU time
 		maxLookups int64
 	}{
-		"pause": {tick: time.Second, maxLookups: 50, cause: func(b *busyBank, web *apptest.Mailer, _, _ func()) {
+		// Work is looked up until the watch begins: five seconds, and then a poll with jitter.
+		"pause": {tick: time.Second, maxLookups: 70, cause: func(b *busyBank, web *apptest.Mailer, _, _ func()) {
 			setPaused(web, true)
 			b.trade(web, trouble)
 			setPaused(web, false)
@@ -132,7 +133,8 @@ func TestSearchLag_BacklogDrains(t *testing.T) {
 				test.cause(&bank, web, stop, start)
 				bank.trade(web, 6*time.Minute)
 
-				web.AtMost("waiting payouts", bank.started-bank.transfers.Load(), 7)
+				// Even without a backlog, a payout waits for a poll, which can be later than the next tick.
+				web.AtMost("waiting payouts", bank.started-bank.transfers.Load(), 2*7)
 				web.AtMost("lookups", bank.lookups.Load(), test.maxLookups)
 			})
 		})
