@@ -49,8 +49,8 @@ func publish[Tx any](ctx context.Context, client *retryproof.Client[Tx], types .
 	})
 }
 
-// useKeys tests a database with only store.FeatureKeys: Once replays its first result, and Publish
-// fails.
+// useKeys tests a database with only store.FeatureKeys: Once replays its first result, Publish
+// fails, and whatever declares another feature fails at start-up.
 func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	scope := retrytype.Scope{Endpoint: "invoice", Key: "k1"}
 	for attempt := range 2 {
@@ -65,6 +65,18 @@ func useKeys[Tx any](t *testing.T, client *retryproof.Client[Tx]) {
 	if publish(t.Context(), client, "placed") == nil {
 		t.Error("Publish succeeded although the database has no outbox tables")
 	}
+
+	_, err := retryproof.Define(client, "charge", retryproof.Operation[Tx, int, int, int]{
+		Repeat: retryproof.Never(),
+		Call:   func(context.Context, string, int) (int, error) { return 0, nil },
+	})
+	txtest.WantNotDone(t, err, retrytype.CodeMisconfigured)
+
+	err = client.Subscribe("billing", func(context.Context, Tx, retryproof.Message) error { return nil })
+	txtest.WantNotDone(t, err, retrytype.CodeMisconfigured)
+
+	err = store.RequireTables(client.DB(), "the test's events", []*store.Schema{txtest.Events.Schema})
+	txtest.WantNotDone(t, err, retrytype.CodeMisconfigured)
 }
 
 // useOperations tests a database with only store.FeatureOperations: a call whose response is lost
