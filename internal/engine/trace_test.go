@@ -22,7 +22,6 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/clock/clocktest"
 	"github.com/retryproof/retryproof/internal/engine"
 	"github.com/retryproof/retryproof/internal/testing/apptest"
 	"github.com/retryproof/retryproof/restore"
@@ -92,14 +91,6 @@ type trace struct {
 // Uint64 makes lease tokens differ, but leaves no jitter.
 func (tr *trace) Uint64() uint64 { return tr.tokens.Add(1) }
 
-// stallingClock keeps a process from renewing its lease or marking its call as hung. Time passes during a
-// call only if its process has stalled, and a goroutine for those writes would race with the trace.
-type stallingClock struct{ *clocktest.Clock }
-
-func (stallingClock) AfterFunc(time.Duration, func()) (stop func() bool) {
-	return func() bool { return true }
-}
-
 func (tr *trace) apply(verb, argument string) {
 	ctx := tr.Context()
 	switch verb {
@@ -158,7 +149,7 @@ func (tr *trace) apply(verb, argument string) {
 // deploy replaces the process with one whose operation has the given settings.
 func (tr *trace) deploy(settings []string) {
 	timeline := tr.Database.Timeline.Load()
-	tr.App = tr.Replica(func(c *retryproof.Config) { c.Rand, c.Clock = tr, stallingClock{tr.Clock} })
+	tr.App = tr.Replica(func(c *retryproof.Config) { c.Rand = tr })
 	tr.Database.Timeline.Store(timeline)
 
 	op := apptest.MailOperation{Repeat: retryproof.Never(), SendsOnce: true}

@@ -57,7 +57,7 @@ func (a *App) Replica(configure ...func(*retryproof.Config)) *App {
 	b := &App{T: a.T, Database: &FaultyDB{Store: a.Database.Store, T: a.T}, Clock: a.Clock}
 	config := retryproof.Config{
 		Service:  "shop",
-		Clock:    a.Clock,
+		Clock:    stallingClock{a.Clock},
 		Observer: b,
 		Logger:   slog.New(slog.NewTextHandler(&b.Logs, nil)),
 	}
@@ -71,6 +71,14 @@ func (a *App) Replica(configure ...func(*retryproof.Config)) *App {
 	b.Database.gate = b.Control().Scheduler.Restore
 	b.Tasks() // on the manual clock, nothing runs until the test steps it
 	return b
+}
+
+// stallingClock keeps a process from renewing its lease or marking its call as hung. A goroutine makes those
+// writes, and it would race with a test that advances the clock during a call. Test them with [SystemClock].
+type stallingClock struct{ *clocktest.Clock }
+
+func (stallingClock) AfterFunc(time.Duration, func()) (stop func() bool) {
+	return func() bool { return true }
 }
 
 // Redeploy returns a process of the next release, on the same database and queue.
