@@ -171,17 +171,20 @@ func TestRecovery_OutdatedListRespectsBackoff(t *testing.T) {
 
 func TestRecovery_LeaseExcludesOthersUntilItExpires(t *testing.T) {
 	t.Parallel()
-	u := apptest.NewUnknown(t, func(op *apptest.TopUpOperation) { op.Recovery.Timeout = 15 * time.Second }) // too short for renewals
+	noRenewals := func(op *apptest.TopUpOperation) { op.Recovery.Timeout = 15 * time.Second }
+	u := apptest.NewUnknown(t, noRenewals)
+	other := apptest.NewTopUp(u.Replica(), noRenewals)
 	u.Database.LoseAck("operation.claim", false)
 	u.Call = func() error {
 		u.WantError(resolveTopUp(u, retrytype.StateFailed), retrytype.NotDone, retrytype.CodeStateChanged)
 		u.WantError(u.Op.RetryNow(t.Context(), u.ID, "olga"), retrytype.NotDone, retrytype.CodeInProgress)
-		u.RecoverAfter(15*time.Second, 0)
-		u.RecoverAfter(2*time.Second, 1)
+		other.RecoverAfter(15*time.Second, 0)
+		other.RecoverAfter(2*time.Second, 1)
 		return nil
 	}
 	u.RecoverAfter(0, 0)
-	u.WantSucceeded(3)
+	u.WantSucceeded(2)
+	apptest.Equal(t, "keys of the other replica's calls", strings.Join(other.Keys, " "), u.Keys[0])
 	wantEvidence(u, "resolution")
 }
 
