@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -98,15 +99,20 @@ func (w *world) recoverFor(d time.Duration) {
 // eventLog records the types of the events that are sent to a queue.
 type eventLog struct {
 	queue.Queue
+
+	mu    sync.Mutex // the relay sends several groups concurrently
 	types []string
 }
 
 func (l *eventLog) attach(w *world) { l.Queue, w.deps.Queue = w.deps.Queue, l }
 
 func (l *eventLog) Send(ctx context.Context, messages ...queue.Message) error {
+	l.mu.Lock()
 	for _, m := range messages {
 		l.types = append(l.types, m.Type)
 	}
+	l.mu.Unlock()
+
 	return l.Queue.Send(ctx, messages...)
 }
 

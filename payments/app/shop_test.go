@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,8 +17,10 @@ import (
 
 // shopEndpoint is the webhook endpoint of m1.
 type shopEndpoint struct {
-	status     int
-	got        []string // the acknowledged events
+	status int
+
+	mu         sync.Mutex // one step sends several webhooks concurrently
+	got        []string   // the acknowledged events
 	duplicates int
 }
 
@@ -35,6 +38,9 @@ func (e *shopEndpoint) RoundTrip(r *http.Request) (*http.Response, error) {
 		Data map[string]any
 	}
 	err := json.NewDecoder(r.Body).Decode(&event)
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if event.Data["duplicate_of"] != nil {
 		e.duplicates++
 	}
