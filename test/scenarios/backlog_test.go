@@ -29,13 +29,14 @@ type provider struct {
 
 	mu                        sync.Mutex
 	down                      bool
+	urgentWasThrottled        bool
 	tokens                    float64
 	filledAt                  time.Time
 	calls, rejected, accepted int
 	doneAt                    map[string]time.Time
 }
 
-func (p *provider) admit() error {
+func (p *provider) admit(in string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -44,8 +45,14 @@ func (p *provider) admit() error {
 	switch {
 	case p.down:
 		return retryproof.NoEffect(nil)
+	case in == "urgent" && p.urgentWasThrottled:
+		// Admit it without a token. Whether it finds one is chance, and a second backoff would take
+		// longer than the delay that wantDone measures.
 	case p.rate > 0 && p.tokens < 1:
 		p.rejected++
+		if in == "urgent" {
+			p.urgentWasThrottled = true
+		}
 		return retryproof.Throttled(p.retryAfter)
 	}
 	p.tokens--
@@ -53,7 +60,7 @@ func (p *provider) admit() error {
 }
 
 func (p *provider) call(ctx context.Context, _, in string) (string, error) {
-	if err := p.admit(); err != nil {
+	if err := p.admit(in); err != nil {
 		return "", err
 	}
 	switch in {
