@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -110,4 +111,34 @@ func TestSearchLag_OnlyOverdueWorkIsLookedUpAndABrokenSearchDoesNotStopIt(t *tes
 	apptest.Equal(t, "lookups", lookups.Load(), 50)
 	apptest.Equal(t, "transfers", bank.transfers.Load(), 51)
 	apptest.Equal(t, "warnings", strings.Count(m.Logs.String(), "level=WARN"), 5)
+}
+
+// The lookup ignores its context for longer than the lag, so the next attempt is overdue again.
+func TestSearchLag_HangingSearchDelaysOverdueWorkUntilItRecovers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var bank searchableBank
+		recoversAt := time.Now().Add(2 * time.Hour)
+		app := apptest.NewApp(t, apptest.SystemClock)
+		m := apptest.NewMailer(app, bank.configure, func(op *apptest.MailOperation) {
+			op.Lookup = func(ctx context.Context, key, to string) (string, error) {
+				if time.Now().Before(recoversAt) {
+					apptest.Elapse(80 * time.Second)
+					return "", apptest.ErrBoom
+				}
+				return bank.find(ctx, key, to)
+			}
+		})
+		m.Must(m.Start("ann"))
+		m.Pass(time.Hour)
+
+		m.Background()
+		m.Pass(time.Hour)
+		m.WantLog("ignores its context")
+		m.WantLog("operation is delayed")
+
+		m.Pass(2 * time.Hour)
+		apptest.Equal(t, "transfers", bank.transfers.Load(), 1)
+		wantState(m, retrytype.StateSucceeded)
+	})
 }
