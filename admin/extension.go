@@ -54,6 +54,7 @@ type Extension struct {
 	//
 	// The audit log stores every field. Its page links the field "id" to the page with Detail, and leaves
 	// out "key" and "shown", which are for an idempotency key and for the state that the form showed.
+	// It marks an entry that repeats another on the same page, with the same key.
 	Run func(ctx context.Context, actor string, input url.Values) (any, error)
 
 	// Search adds the application's own results to the console's search, under Title. Its context
@@ -194,6 +195,24 @@ func (v *view) FormOf(a Action) *auditedForm {
 		form.URL = link(v.config.Extensions[i].Name, "id", form.ID)
 	}
 	return form
+}
+
+// Resubmitted reports whether actions[i] repeats the accepted form of an older entry in actions, with the
+// same idempotency key. Without that mark, a reload of one refund would read as two refunds.
+func (v *view) Resubmitted(actions []Action, i int) bool {
+	a := actions[i]
+	if a.Status != Done || v.FormOf(a) == nil {
+		return false
+	}
+	input, err := url.ParseQuery(a.Target)
+	if err != nil || input.Get("key") == "" {
+		return false
+	}
+
+	return slices.ContainsFunc(actions[i+1:], func(older Action) bool {
+		sameForm := older.Kind == a.Kind && older.Actor == a.Actor && older.Target == a.Target
+		return sameForm && older.Status == Done
+	})
 }
 
 // visible escapes the characters of text that are not printable.

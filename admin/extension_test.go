@@ -144,13 +144,15 @@ func readOnly(r *http.Request) (string, error) {
 func TestConflict_AdviceFollowsTheFacts(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	must(s.RecordConflict(t.Context(), retrytype.ID(s.unknown("ann", "k")), "audit", "paid twice"))
+	id := s.unknown("ann", "k")
+	must(s.RecordConflict(t.Context(), retrytype.ID(id), "audit", "paid twice"))
 
 	advice := admin.Advice{Text: "Refund it."}
 	config := withPages()
 	config.Advise = func(context.Context, admin.Conflict) (admin.Advice, error) { return advice, nil }
 	h := must(s.Handler(config))
 	wantPage(t, send(h, "GET /conflicts", ""), 200, "Refund it.")
+	wantPage(t, send(h, "GET /request?id="+id, ""), 200, `id="unsettled"`)
 
 	advice = admin.Advice{Text: "It has been refunded.", Settled: true}
 	wantPage(t, send(h, "GET /conflicts", ""), 200, advice.Text)
@@ -178,4 +180,34 @@ func TestExtension_AuditLogShowsTheFormInWords(t *testing.T) {
 	h := must(newShop(t).Handler(withPages(admin.Extension{Name: "restock", Run: run}, admin.Extension{Name: "item", Detail: true})))
 	post(h, "restock", "id=tea&count=3&key=k&note=%3Cb%3E%E2%80%AE&reason=r")
 	wantPage(t, send(h, "GET /actions", ""), 200, `<b>count 3, note &lt;b&gt;\u202e</b>`, `href="item?id=tea"`)
+}
+
+func TestExtension_AuditLogMarksAResubmittedForm(t *testing.T) {
+	t.Parallel()
+	run := func(_ context.Context, _ string, input url.Values) (any, error) {
+		if input.Get("count") == "" {
+			return nil, &admin.FieldError{Field: "count", Message: "enter a number"}
+		}
+		return restocked{}, nil
+	}
+	h := must(newShop(t).Handler(withPages(admin.Extension{Name: "restock", Run: run})))
+
+	for _, step := range []struct {
+		form  string
+		marks int
+	}{
+		{"id=tea&key=k1", 0}, // rejected
+		{"id=tea&key=k1&count=3", 0},
+		{"id=tea&key=k2&count=3", 0},
+		{"id=rum&key=k1&count=3", 0},
+		{"id=tea&count=3", 0},
+		{"id=tea&count=3", 0}, // without a key, it takes effect again
+		{"id=tea&key=k1&count=3", 1},
+	} {
+		post(h, "restock", step.form+"&reason=r")
+		page := send(h, "GET /actions", "").Body.String()
+		if got := strings.Count(page, "data-resubmitted"); got != step.marks {
+			t.Errorf("after %s: got %d marked entries, want %d", step.form, got, step.marks)
+		}
+	}
 }
