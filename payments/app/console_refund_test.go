@@ -106,6 +106,7 @@ func TestConsoleRefund_ShowsWhatIsLeftOfADuplicate(t *testing.T) {
 	wantShown(t, result, `id="result" class="next" data-tone="warning"`, "Refund USD 27.00…")
 	wantShown(t, w.getAsOperator("/admin/payments?status=refund_due"), "USD 27.00")
 	wantShown(t, w.getAsOperator("/admin/actions"), "<b>USD 3.00</b>", `href="payment?id=`+id)
+	wantShown(t, w.getAsOperator("/admin/refund?key=k&id="+string(idOf("u1", keyK1))), "USD 27.00 left")
 	stale.wantStale("this payment has USD 3.00 in new refunds and USD 27.00 left", `value="30"`)
 
 	wantShown(t, w.submitAdvised(result), `id="result" class="next" data-tone="good"`)
