@@ -96,13 +96,20 @@ func (e *ensured) round(ctx context.Context) (*engine.Record, error) {
 	}
 
 	if r.client.control.NoWaiting {
-		return nil, notEnded(retrytype.CodeInProgress, "the operation has not ended yet", nil)
+		return nil, e.inProgress(nil)
 	}
 	e.waited = r.waiters.wait(w, e.waited)
 	if ctx.Err() != nil {
-		return nil, notEnded(retrytype.CodeInProgress, "the operation has not ended yet", context.Cause(ctx))
+		return nil, e.inProgress(context.Cause(ctx))
 	}
 	return nil, nil
+}
+
+// inProgress returns the error of a wait that has ended first. The ID leads from another engine's
+// failed step to the log and the console, which have the reason for the delay.
+func (e *ensured) inProgress(cause error) error {
+	message := "operation " + string(e.params.RecordID) + " has not ended yet"
+	return notEnded(retrytype.CodeInProgress, message, cause)
 }
 
 // readOrStart returns the request's record. If there is none, it starts the request and returns nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -111,7 +112,12 @@ func TestEnsure_WorkOutlivesItsContext(t *testing.T) {
 		wantRetryAfter(m, ensureMail(m, 0), retrytype.CodeUnavailable)
 		m.WantError(apptest.ErrOf(m.Op.Get(m.Context(), m.Op.ID(apptest.Scope))), retrytype.NotDone, retrytype.CodeNotFound)
 
-		wantRetryAfter(m, ensureMail(m, time.Minute), retrytype.CodeInProgress)
+		err := ensureMail(m, time.Minute)
+		wantRetryAfter(m, err, retrytype.CodeInProgress)
+		if id := m.Op.ID(apptest.Scope); !strings.Contains(err.Error(), string(id)) {
+			m.Errorf("got %q, want the ID %s", err, id)
+		}
+
 		m.Background()
 		m.Pass(time.Minute)
 		apptest.Equal(m, "calls", m.Calls, 1)
