@@ -2,11 +2,13 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store/internal/apptx"
 )
 
 // connectHook is the type of [Config.BeforeConnect], and of the same field of a pgx pool.
@@ -35,4 +37,40 @@ func boundHook(hook connectHook, timeout time.Duration) connectHook {
 		config.OnNotice = chainOnNotice(config.OnNotice)
 		return nil
 	}
+}
+
+// watchAccess triggers a ping of all idle connections if err may mean that their user was dropped.
+// Vault does that at the end of a lease, and the connections stay open without any privileges.
+func (d *database) watchAccess(err error) {
+	if apptx.IsAccessError(err) {
+		d.monitor.sweep.Request()
+	}
+}
+
+// lostAccess reports whether a connection that has failed with err has lost its privileges. A mistake
+// in the application's SQL gives the same errors, so it uses exec to ping the connection.
+func lostAccess[T any](ctx context.Context, d *database, err error, exec func(context.Context, string, ...any) (T, error)) bool {
+	if !apptx.IsAccessError(err) {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.pingTimeout())
+	defer cancel()
+	if _, err := exec(ctx, d.pingStatement()); err == nil {
+		return false
+	}
+
+	// The denial may have been mistaken for a switch of roles, which would add statements to every
+	// later transaction. A real switch is detected again.
+	d.hiddenRoles.Store(false)
+	return true
+}
+
+// withAccessError adds accessErr, if any, to the error of a failed transaction. A handler that only
+// responds with 500 would otherwise hide that its connection is unusable.
+func withAccessError(err, accessErr error) error {
+	if err == nil || accessErr == nil {
+		return err
+	}
+	return errors.Join(accessErr, err)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/apptx"
 	"github.com/retryproof/retryproof/store/internal/sweep"
 )
@@ -78,10 +79,14 @@ func (d *database) probeAll(ctx context.Context) error {
 // dropping a healthy connection by mistake only costs a new one.
 func (d *database) pingTimeout() time.Duration { return d.config.Timeout / 5 }
 
-func (d *database) pingStatement() string { return d.primary.Load().check + " -- ping" }
+// pingStatement fails on a connection that does not lead to the primary, or whose user may not read
+// the store's tables. It locks no table, and passes if a restore has dropped them.
+func (d *database) pingStatement() string {
+	const format = "%s, 1 / has_table_privilege(to_regclass('%s'), 'SELECT')::int -- ping"
+	return fmt.Sprintf(format, d.primary.Load().check, d.Name(store.Identities))
+}
 
-// sweepPool pings the idle connections of pool concurrently, and closes those that do not respond
-// or no longer lead to the primary.
+// sweepPool pings the idle connections of pool concurrently, and closes those that fail the ping.
 func (d *database) sweepPool(ctx context.Context, pool *pgxpool.Pool) {
 	var pings sync.WaitGroup
 	for _, conn := range pool.AcquireAllIdle(ctx) {
@@ -126,7 +131,7 @@ func (d *database) release(ctx context.Context, conn *pgxpool.Conn, err error) {
 	if errors.Is(err, errFailedOver) {
 		d.followPrimary(ctx, conn.Conn())
 	}
-	if conn.Conn().IsClosed() || mayBeWrongServer(err) {
+	if conn.Conn().IsClosed() || mayBeWrongServer(err) || lostAccess(ctx, d, err, conn.Exec) {
 		discard(ctx, conn)
 	}
 	conn.Release()
@@ -138,10 +143,11 @@ func mayBeWrongServer(err error) bool { return readOnly(err) || errors.Is(err, e
 
 // observe runs after each call and triggers a background check for a newly promoted primary. If err
 // shows that a restore has replaced the tables, it triggers an inspection of them. If the call timed
-// out or reached a read-only server, it also triggers a ping of all idle connections.
+// out, was denied or reached a read-only server, it also triggers a ping of all idle connections.
 func (d *database) observe(ctx context.Context, err error) {
 	d.monitor.probe.Request()
 	d.watchTables(err)
+	d.watchAccess(err)
 	if err != nil && (readOnly(err) || errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
 		d.monitor.sweep.Request()
 	}

@@ -90,11 +90,12 @@ func (d *database) watchTables(err error) {
 	}
 }
 
-// statementError converts the error of a statement to a store error, like notDone. If the error shows
-// that a restore has replaced the tables, it also triggers their inspection in the background.
+// statementError converts the error of a statement to a store error, like notDone. It also
+// triggers a background check if the tables were replaced or access was denied.
 func (d *database) statementError(err error) error {
 	err = notDone(err)
 	d.watchTables(err)
+	d.watchAccess(err)
 	return err
 }
 

@@ -216,15 +216,18 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 	if err != nil {
 		return notDone(err)
 	}
+	conn := &sqlConn{sqlRows: sqlRows{db: s.db, tx: raw}, conn: raw}
 	defer func() {
-		if mayBeWrongServer(err) {
+		cause := withAccessError(err, conn.accessErr)
+		s.db.watchAccess(cause)
+		if mayBeWrongServer(err) || lostAccess(ctx, s.db, cause, raw.ExecContext) {
 			sweep.Discard(raw)
 		}
 		_ = raw.Close()
 	}()
 
-	conn := &sqlConn{sqlRows: sqlRows{db: s.db, tx: raw}, conn: raw}
 	config := s.db.txConfig(conn, opts)
+	config.AccessErr = &conn.accessErr
 	if config.Rows, err = conn.begin(ctx, config, opts); err != nil {
 		_, _ = conn.Rollback(ctx, nil) // On failure, it discards the connection.
 		if errors.Is(err, errFailedOver) {
@@ -239,7 +242,8 @@ func (s *SQL) Transact(ctx context.Context, opts store.TxOptions, f func(ctx con
 // statements, because sql.Tx cannot put a deadline on a rollback.
 type sqlConn struct {
 	sqlRows
-	conn *sql.Conn
+	conn      *sql.Conn
+	accessErr error // see apptx.Config.AccessErr
 }
 
 // begin starts the transaction, tries to take the advisory lock opts.Lock unless that is empty,

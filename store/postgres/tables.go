@@ -192,5 +192,5 @@ func (d *database) exists(ctx context.Context, t *store.Schema) (found bool, err
 	defer cancel()
 
 	err = d.pool.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", d.Name(t)).Scan(&found)
-	return found, notDone(err)
+	return found, d.statementError(err)
 }

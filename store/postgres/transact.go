@@ -34,12 +34,13 @@ func (s *Store) Transact(ctx context.Context, opts store.TxOptions, f func(ctx c
 		if evicted := stop(); evicted {
 			s.db.observe(ctx, err)
 		} else {
-			s.db.release(ctx, pooled, err)
+			s.db.release(ctx, pooled, withAccessError(err, conn.accessErr))
 		}
 	}()
 	defer conn.closeLargeObjects(ctx)
 
 	config := s.db.txConfig(conn, opts)
+	config.AccessErr = &conn.accessErr
 	if config.Rows, err = conn.begin(ctx, config, opts); err != nil {
 		rollback(ctx, conn.conn)
 		return err
@@ -159,6 +160,7 @@ type pgxConn struct {
 	conn         *pgx.Conn
 	largeObjects pgx.Tx // dummy pgx.Tx that exists only to provide pgx's large object API
 	guarded      bool   // the statement guardCommit has been sent
+	accessErr    error  // see apptx.Config.AccessErr
 }
 
 // begin starts the transaction, tries to take the advisory lock opts.Lock unless that is empty,

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -72,6 +73,10 @@ type Config struct {
 	// function. The store then always restores its own role for its statements. It is nil for a
 	// database without roles.
 	HiddenRoles *atomic.Bool
+
+	// AccessErr, if set, receives the error of a statement for which [IsAccessError] is true. The
+	// application may return another error in its place.
+	AccessErr *error
 
 	// Diagnose, if set, wraps a database error that no retry can cure, such as a missing grant. It
 	// returns nil for any other error.
@@ -153,6 +158,11 @@ func IsConflict(err error) bool {
 	state := SQLState(err)
 	return state == "40001" || state == "40P01"
 }
+
+// IsAccessError reports whether err has the SQLSTATE class 42, "syntax error or access rule violation".
+// A user without privileges gets several of its codes: PostgreSQL drops a forbidden schema from
+// search_path, so its tables and functions seem not to exist.
+func IsAccessError(err error) bool { return strings.HasPrefix(SQLState(err), "42") }
 
 // transaction is the state shared by a root Scope and its savepoints.
 type transaction struct {
@@ -318,6 +328,9 @@ func (t *transaction) observe(err error) error {
 	if err != nil {
 		t.unchecked = true
 		t.conflicted = t.conflicted || IsConflict(err)
+	}
+	if t.AccessErr != nil && IsAccessError(err) {
+		*t.AccessErr = err
 	}
 	return err
 }
