@@ -213,7 +213,7 @@ func (s *System) withPayment(ctx context.Context, m Movement) (Movement, error) 
 	charge, err := s.deps.PSP.Retrieve(ctx, m.chargeID)
 	if err != nil && !errs.IsNotFound(err) {
 		s.logProcessorError(ctx, retrytype.ID(m.chargeID), err)
-		return m, errs.Unavailable("the card processor is unavailable", err)
+		return m, errs.ReadFailed(err)
 	}
 
 	installation, id, ok := retrytype.CutInstallation(charge.Reference)

@@ -55,14 +55,21 @@ func (w *world) backUp() (restore func()) {
 // runTask runs one step of a background task.
 func (w *world) runTask(name string) {
 	w.t.Helper()
+	if err := w.tryTask(name); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) tryTask(name string) error {
 	for _, task := range extend.Tasks(w.system.Client()) {
 		if task.Name != name {
 			continue
 		}
 		if _, err := task.RunOnce(w.t.Context()); err != nil {
-			w.t.Fatal(err)
+			return err
 		}
 	}
+	return nil
 }
 
 // compare lets the comparison become due, and runs it again after the wait that follows a loss.

@@ -45,7 +45,7 @@ type adjustmentRun struct {
 // reconcile compares the processor's disputes and refunds created in [from, to) with the stored
 // adjustments. If r.settle is set, it records the missing ones.
 func (r adjustmentRun) reconcile(ctx context.Context, from, to time.Time) error {
-	if err := compareListed(ctx, r, from, to, r.deps.Lister.ListDisputes, r.system.DisputeMovement); err != nil {
+	if err := compareListed(ctx, r, from, to, r.deps.Lister.ListDisputes, r.readDispute); err != nil {
 		return err
 	}
 	return compareListed(ctx, r, from, to, r.deps.Lister.ListRefunds, r.refundMovement)
@@ -73,7 +73,7 @@ func (r adjustmentRun) refundMovement(ctx context.Context, refund psp.Refund) (p
 			return payments.Movement{}, err
 		}
 	}
-	return r.system.RefundMovement(ctx, refund)
+	return r.readRefund(ctx, refund)
 }
 
 // compare checks that the database has the adjustments in m, which all stem from one dispute or

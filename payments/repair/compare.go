@@ -163,14 +163,16 @@ func (s *Service) check(ctx context.Context, lost bool) error {
 	lister := s.deps.Lister
 	from := progress.from.Add(-processorSkew)
 	to := s.deps.Clock.Now().Add(processorSkew)
-	if err := compareListed(ctx, run, from, to, lister.ListRefunds, s.system.RefundMovement); err != nil {
+	if err := compareListed(ctx, run, from, to, lister.ListRefunds, s.readRefund); err != nil {
 		return err
 	}
 
-	// A failure to check the disputes does not hold back payments. A lost dispute cannot make money
+	// The disputes hold back payments for one timeout at most. A lost dispute cannot make money
 	// move twice, and has the same effect as a dispute whose webhook is late. CompareOnce tries again
 	// from s.disputesFrom, and the daily reconciliation checks disputes too.
 	s.disputesFrom.CompareAndSwap(nil, &from)
+	ctx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
+	defer cancel()
 	if err := s.compareDisputes(ctx); err != nil {
 		s.deps.Logger.Warn("cannot check for lost disputes yet; payments go on", "error", err)
 	}
@@ -187,7 +189,7 @@ func (s *Service) compareDisputes(ctx context.Context) error {
 	}
 
 	to := s.deps.Clock.Now().Add(processorSkew)
-	err := compareListed(ctx, s.booking(sourceList), *from, to, s.deps.Lister.ListDisputes, s.system.DisputeMovement)
+	err := compareListed(ctx, s.booking(sourceList), *from, to, s.deps.Lister.ListDisputes, s.readDispute)
 	if err != nil {
 		return err
 	}

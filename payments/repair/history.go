@@ -131,7 +131,7 @@ func (o *operation) catchUp(ctx context.Context, r payments.Record, source strin
 
 // bookRefund books a refund that was made outside this service.
 func (s *Service) bookRefund(ctx context.Context, r psp.Refund, source string) error {
-	m, err := s.system.RefundMovement(ctx, r)
+	m, err := s.readRefund(ctx, r)
 	if err != nil {
 		return err
 	}

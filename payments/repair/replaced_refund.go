@@ -27,9 +27,11 @@ func (s *Service) settleReplaced(ctx context.Context, t payments.Transfer, sourc
 	}
 
 	for _, refund := range open {
-		callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
-		sent, err := s.deps.PSP.FindRefunds(callCtx, s.system.Reference(refund.ID), t.ChargeID)
-		cancel()
+		var sent []psp.Refund
+		err := s.retryRead(ctx, readRetries, func(ctx context.Context) (err error) {
+			sent, err = s.deps.PSP.FindRefunds(ctx, s.system.Reference(refund.ID), t.ChargeID)
+			return err
+		})
 		if err != nil {
 			return notChecked(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/retryproof/retryproof/payments"
 	"github.com/retryproof/retryproof/payments/internal/conv"
 	"github.com/retryproof/retryproof/payments/internal/errs"
+	"github.com/retryproof/retryproof/payments/psp"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store"
@@ -153,10 +154,11 @@ func (s *Service) ensureCharged(ctx context.Context, refund payments.Transfer, s
 		return nil
 	}
 
-	callCtx, cancel := s.deps.Clock.WithTimeout(ctx, payments.RecoveryTimeout)
-	defer cancel()
-
-	charge, err := s.deps.PSP.Retrieve(callCtx, refund.ChargeID)
+	var charge psp.Charge
+	err = s.retryRead(ctx, readRetries, func(ctx context.Context) (err error) {
+		charge, err = s.deps.PSP.Retrieve(ctx, refund.ChargeID)
+		return err
+	})
 	if err != nil {
 		return err
 	}

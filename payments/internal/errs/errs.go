@@ -2,6 +2,8 @@
 package errs
 
 import (
+	"errors"
+
 	"github.com/retryproof/retryproof/retrytype"
 )
 
@@ -19,3 +21,18 @@ func Unavailable(message string, cause error) error {
 
 // IsNotFound reports whether err has CodeNotFound.
 func IsNotFound(err error) bool { return retrytype.CodeOf(err) == retrytype.CodeNotFound }
+
+// ReadFailed is like [Unavailable], for a failed read from the card processor.
+func ReadFailed(cause error) error {
+	return Unavailable("the card processor is unavailable", readError{cause})
+}
+
+// ReadCause returns the processor's error if err is from [ReadFailed], and otherwise nil.
+func ReadCause(err error) error {
+	read, _ := errors.AsType[readError](err)
+	return read.error
+}
+
+type readError struct{ error }
+
+func (e readError) Unwrap() error { return e.error }
