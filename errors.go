@@ -31,8 +31,14 @@ var ErrNotFound = retrytype.Reject(retrytype.CodeNotFound, "", nil)
 var ErrUnsafeRelease = manifest.ErrUnsafe
 
 // Invalid returns an error that rejects a request with a message for the client, who never sees the text
-// of a plain error. Over HTTP its status is 400. For other statuses, use [retrytype.Reject].
-func Invalid(message string) error { return retrytype.Reject(retrytype.CodeInvalid, message, nil) }
+// of a plain error. Its code is [retrytype.CodeInvalid].
+//
+// idempotency.Serve responds to it with 400; for other statuses there, use [retrytype.Reject].
+// idempotency.Keys.Tx rolls back, and responds with 400 unless the handler has written a status.
+// Handlers of Gin, Echo, gRPC and Connect use their framework's errors instead.
+func Invalid(message string) error {
+	return &core.Invalid{Err: retrytype.Reject(retrytype.CodeInvalid, message, nil)}
+}
 
 // NoEffect returns the error with which Operation.Call states that the provider did nothing with
 // its last request, as after a 429. If no earlier call is in doubt, [Runner.Do] frees the

@@ -76,11 +76,11 @@ func (s *shop) placeOrder(w http.ResponseWriter, r *http.Request, tx *sql.Tx) er
 
 	var cart struct{ Item string }
 	if err := json.NewDecoder(r.Body).Decode(&cart); err != nil {
-		return reject(w, `the body must be JSON, such as {"item":"tea"}`)
+		return retryproof.Invalid(`the body must be JSON, such as {"item":"tea"}`)
 	}
 	cents, found := prices[cart.Item]
 	if !found {
-		return reject(w, "there is no such item")
+		return retryproof.Invalid("there is no such item")
 	}
 
 	// Reserve stock here, and release it in closeOrder.

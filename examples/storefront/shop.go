@@ -74,13 +74,6 @@ func respond(w http.ResponseWriter, body any) error {
 	return json.NewEncoder(w).Encode(body)
 }
 
-// reject responds with 400 under keys.Tx, which would turn a returned error into 503.
-func reject(w http.ResponseWriter, reason string) error {
-	err := retryproof.Invalid(reason)
-	idempotency.ProblemOf(err).Write(w)
-	return err
-}
-
 // unavailable returns an error whose response is 503, without the text of cause.
 func unavailable(cause error) error {
 	return retrytype.Reject(retrytype.CodeUnavailable, "the shop cannot do this right now; try again", cause)

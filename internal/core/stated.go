@@ -12,6 +12,13 @@ type NoEffect struct{ Err error }
 func (e *NoEffect) Error() string { return e.Err.Error() }
 func (e *NoEffect) Unwrap() error { return e.Err }
 
+// Invalid is the error that retryproof.Invalid returns. Its message is for the client, whereas the
+// library's own errors with CodeInvalid describe a mistake of the program.
+type Invalid struct{ Err error }
+
+func (e *Invalid) Error() string { return e.Err.Error() }
+func (e *Invalid) Unwrap() error { return e.Err }
+
 // MayBeResent wraps a failure or a [NoEffect] that may be the response to a resend of an SDK, although
 // the operation declares SendsOnce.
 type MayBeResent struct{ Err error }
