@@ -31,6 +31,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
@@ -81,7 +82,7 @@ func (c Config) withDefaults() Config {
 	c.Topic = cmp.Or(c.Topic, "retryproof.events")
 	c.InboxRetention = cmp.Or(c.InboxRetention, 30*24*time.Hour)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

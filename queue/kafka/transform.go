@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -45,7 +46,7 @@ const transformWait = 250 * time.Millisecond
 func (c TransformerConfig) withDefaults() TransformerConfig {
 	c.Batch = cmp.Or(c.Batch, 500)
 	c.Timeout = cmp.Or(c.Timeout, 40*time.Second)
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

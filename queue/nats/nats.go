@@ -35,6 +35,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
@@ -81,7 +82,7 @@ func (c Config) withDefaults() Config {
 	c.Partitions = cmp.Or(c.Partitions, 16)
 	c.DedupWindow = cmp.Or(c.DedupWindow, 5*time.Minute)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

@@ -24,6 +24,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
@@ -69,7 +70,7 @@ func (c Config) withDefaults() Config {
 	c.Prefetch = cmp.Or(c.Prefetch, 500)
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

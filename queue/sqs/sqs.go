@@ -35,6 +35,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/retryproof/retryproof/internal/awsurl"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/queue"
 	"github.com/retryproof/retryproof/queue/internal/broker"
@@ -81,7 +82,7 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	c.Name = strings.TrimSuffix(cmp.Or(c.Name, "retryproof"), ".fifo")
 	c.Visibility = cmp.Or(c.Visibility, 30*time.Second)
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

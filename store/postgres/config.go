@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/retryproof/retryproof/clock"
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/internal/core"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/internal/sqltable"
@@ -99,7 +100,7 @@ func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.MaxGroup = cmp.Or(c.MaxGroup, 64)
 	c.Clock = cmp.Or(c.Clock, clock.System())
-	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Logger = clip.Logger(cmp.Or(c.Logger, slog.Default()))
 	return c
 }
 

@@ -7,8 +7,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/retryproof/retryproof/internal/clip"
 	"github.com/retryproof/retryproof/retrytype"
 	"github.com/retryproof/retryproof/store/internal/apptx"
+	"github.com/retryproof/retryproof/store/internal/sqltable"
 )
 
 // connectHook is the type of [Config.BeforeConnect], and of the same field of a pgx pool.
@@ -29,7 +31,8 @@ func boundHook(hook connectHook, timeout time.Duration) connectHook {
 
 		requirePrimary := config.ValidateConnect
 		if err := hook(ctx, config); err != nil {
-			return retrytype.Reject(retrytype.CodeUnavailable, "postgres: BeforeConnect failed", err)
+			cause := sqltable.Redact(clip.Error(err), err) // a URL in it may have a token
+			return retrytype.Reject(retrytype.CodeUnavailable, "postgres: BeforeConnect failed", cause)
 		}
 
 		// A hook that overwrites these fields must not turn off the checks for lost commits.

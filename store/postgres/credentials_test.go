@@ -3,7 +3,9 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"net/url"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +40,19 @@ func TestBeforeConnect_ErrorIsNotDoneWhateverItWraps(t *testing.T) {
 	txtest.WantNotDone(t, err, retrytype.CodeUnavailable)
 	if !errors.Is(err, cause) {
 		t.Errorf("got %v, want it to wrap the hook's error", err)
+	}
+}
+
+func TestBeforeConnect_ErrorShowsOnlyTheHostOfAURL(t *testing.T) {
+	t.Parallel()
+	hook := func(context.Context, *pgx.ConnConfig) error {
+		return &url.Error{Op: "Get", URL: "https://vault.example/creds?token=hunter", Err: context.DeadlineExceeded}
+	}
+
+	_, err := postgres.Open(t.Context(), postgres.Config{URL: unreachable, BeforeConnect: hook})
+	txtest.WantNotDone(t, err, retrytype.CodeUnavailable)
+	if text := err.Error(); strings.Contains(text, "hunter") || !strings.Contains(text, "vault.example") {
+		t.Errorf("got %s, want only the URL's host", text)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"strconv"
 	"strings"
 	"sync"
@@ -256,6 +257,33 @@ func TestBeforeConnect_GuardsTheTransactionsOfOpen(t *testing.T) {
 	wantNotDone(t, transact(), retrytype.CodeUnavailable)
 	hung.Store(false)
 	eventually(t, transact)
+}
+
+func TestBeforeConnect_LogsOnlyTheHostOfAURL(t *testing.T) {
+	t.Parallel()
+	var down atomic.Bool
+	var logs logBuffer
+	db := openPostgres(t, postgres.Config{
+		Logger: slog.New(slog.NewTextHandler(&logs, nil)),
+		BeforeConnect: func(context.Context, *pgx.ConnConfig) error {
+			if !down.Load() {
+				return nil
+			}
+			return &url.Error{Op: "Get", URL: "https://vault.example/creds?token=hunter", Err: context.DeadlineExceeded}
+		},
+	})
+
+	down.Store(true)
+	eventually(t, func() error {
+		_, _ = db.List(t.Context(), store.List{Table: store.Identities, Limit: 1}) // triggers a search for the primary
+		if !strings.Contains(logs.String(), "vault.example") {
+			return errors.New("the hook's error is not logged")
+		}
+		return nil
+	})
+	if strings.Contains(logs.String(), "hunter") {
+		t.Errorf("the token was logged:\n%s", logs.String())
+	}
 }
 
 func TestBeforeConnect_CannotTurnOffTheCheckForAStandby(t *testing.T) {
