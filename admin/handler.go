@@ -194,7 +194,9 @@ func redirect(w http.ResponseWriter, location string) {
 // CodeUnauthorized.
 func (h *handler) authorize(r *http.Request) (string, error) {
 	if err := h.origins.Check(r); err != nil {
-		return "", retrytype.Reject(retrytype.CodeForbidden, "cross-origin requests are not allowed", err)
+		const message = "cross-origin requests are not allowed; " +
+			"if the console is behind a proxy, use HTTPS or forward the Host header with its port"
+		return "", retrytype.Reject(retrytype.CodeForbidden, message, err)
 	}
 
 	actor, err := h.config.Authorize(r)

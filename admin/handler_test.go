@@ -218,3 +218,16 @@ func TestReadyHandler_NeedsWritableDatabase(t *testing.T) {
 	s.clock.Advance(time.Second)
 	equal(t, "read-only", send(h, "GET /", "").Code, 503)
 }
+
+// Over plain HTTP, a browser sends no Sec-Fetch-Site, so its Origin is compared with the Host header.
+func TestHandler_NamesTheRemedyForAReplacedHost(t *testing.T) {
+	t.Parallel()
+	console := newShop(t).console()
+
+	for _, accept := range []string{"text/html", jsonType} {
+		w := send(console, "POST /actions", eraseForm,
+			"Content-Type", formType, "Accept", accept, "Origin", "http://proxy.example")
+		wantPage(t, w, http.StatusForbidden, "Host header")
+		equal(t, "asks to sign in", strings.Contains(w.Body.String(), "Sign in"), false)
+	}
+}

@@ -46,7 +46,8 @@ func (v *view) deny(w http.ResponseWriter, err error) {
 	// An operator who may only read gets the form's page back. A forged form gets nothing.
 	r := v.request
 	forbiddenForm := r.Method == http.MethodPost && !v.api && retrytype.CodeOf(err) == retrytype.CodeForbidden
-	if forbiddenForm && v.origins.Check(r) == nil {
+	sameOrigin := v.origins.Check(r) == nil
+	if forbiddenForm && sameOrigin {
 		if actor, readErr := v.authorizeAs(http.MethodGet); readErr == nil {
 			v.Actor = actor
 			v.reject(w, err)
@@ -59,9 +60,14 @@ func (v *view) deny(w http.ResponseWriter, err error) {
 		details.Write(w)
 		return
 	}
+
+	message := sentence(details.Detail)
+	if sameOrigin {
+		message += " Sign in with an account that has access, or ask the service's owner for one."
+	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(details.Status)
-	_ = v.pages.ExecuteTemplate(w, "denied", sentence(details.Detail)) // fails only if the client has disconnected
+	_ = v.pages.ExecuteTemplate(w, "denied", message) // fails only if the client has disconnected
 }
 
 // authorizeAs calls Config.Authorize as if the same operator had used another method.
