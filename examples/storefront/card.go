@@ -51,7 +51,7 @@ func (s *shop) readCharge(r *http.Request, _ retryproof.Scope, body chargeReques
 	if body.Card == "" {
 		return cardCharge{}, retryproof.Invalid("card is required")
 	}
-	o, err := s.settledOrder(r)
+	o, err := s.freshOrder(r)
 	if err != nil {
 		return cardCharge{}, err
 	}
@@ -153,7 +153,7 @@ func (s *shop) commitCharge(ctx context.Context, tx *sql.Tx, in cardCharge, p pa
 		return nextPage{}, err
 	}
 
-	if o.State != "open" || p.ChallengeURL == "" {
+	if o.State != orderOpen || p.ChallengeURL == "" {
 		return nextPage{URL: in.ReturnURL}, nil
 	}
 	if err := s.keepOpen(ctx, tx, o); err != nil {
@@ -197,7 +197,7 @@ func (s *shop) stopCharge(ctx context.Context, orderID string) error {
 // cancelUnwantedChallenge cancels p if it still waits for the buyer of a closed order. Unlike a link,
 // a PaymentIntent has no expiry. The next settle records how it has ended.
 func (s *shop) cancelUnwantedChallenge(ctx context.Context, o order, p payment) error {
-	if o.State == "open" || p.Status != waiting || isLink(p.ID) {
+	if o.State == orderOpen || p.Status != waiting || isLink(p.ID) {
 		return nil
 	}
 

@@ -76,8 +76,8 @@ func markPaid(ctx context.Context, tx *sql.Tx, o order, intentID string) error {
 }
 
 // closeOrder ends an order unpaid, unless it has ended already.
-func closeOrder(ctx context.Context, tx *sql.Tx, o order, state string) error {
-	if o.State != "open" {
+func closeOrder(ctx context.Context, tx *sql.Tx, o order, state orderState) error {
+	if o.State != orderOpen {
 		return nil
 	}
 

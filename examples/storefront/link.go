@@ -11,7 +11,7 @@ import (
 // payByLink responds with a link to Stripe's hosted Checkout. It needs no idempotency key and no
 // operation, because a link that the buyer never sees cannot be paid.
 func (s *shop) payByLink(w http.ResponseWriter, r *http.Request) error {
-	o, err := s.settledOrder(r)
+	o, err := s.freshOrder(r)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,6 @@ import (
 	"time"
 
 	"github.com/stripe/stripe-go/v85"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
@@ -120,20 +119,22 @@ func (s *shop) serve(ctx context.Context, listener net.Listener, mux http.Handle
 	protection := http.NewCrossOriginProtection()
 	server := &http.Server{Handler: protection.Handler(mux), ReadTimeout: 30 * time.Second}
 
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return s.client.Run(ctx) })
-	group.Go(func() error {
-		err := server.Serve(listener)
-		if errors.Is(err, http.ErrServerClosed) {
-			return nil
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		defer stop()
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			log.Print(err)
 		}
-		return err
-	})
-	group.Go(func() error {
-		<-ctx.Done()
-		drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), stripeTimeout)
+	}()
+
+	// The requests end first, so that Run can still store their results.
+	running, stopRunning := context.WithCancel(context.Background())
+	context.AfterFunc(ctx, func() {
+		defer stopRunning()
+		drain, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 		defer cancel()
-		return server.Shutdown(drain)
+		_ = server.Shutdown(drain)
 	})
-	return group.Wait()
+	return s.client.Run(running)
 }

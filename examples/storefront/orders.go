@@ -31,11 +31,21 @@ var (
 	errTooMany = retrytype.Reject(retrytype.CodeLimitExceeded, "too many attempts to pay; place a new order", nil)
 )
 
+type orderState string
+
+const (
+	orderOpen       orderState = "open"
+	orderPaid       orderState = "paid"
+	orderCanceled   orderState = "canceled"
+	orderExpired    orderState = "expired"
+	orderProcessing orderState = "processing" // shown for an open order that is busy, and never stored
+)
+
 type order struct {
 	ID        string           `json:"id"`
 	Item      string           `json:"item"`
 	Cents     int64            `json:"cents"`
-	State     string           `json:"state"`
+	State     orderState       `json:"state"`
 	Buyer     string           `json:"-"`
 	PaidWith  string           `json:"-"`
 	ExpiresAt int64            `json:"-"`
@@ -58,7 +68,7 @@ func (o order) busy() bool {
 // checkOpen returns an error unless the buyer may begin another payment.
 func (o order) checkOpen() error {
 	switch {
-	case o.State != "open":
+	case o.State != orderOpen:
 		return errClosed
 	case o.busy():
 		return errBusy
@@ -84,7 +94,7 @@ func (s *shop) placeOrder(w http.ResponseWriter, r *http.Request, tx *sql.Tx) er
 	}
 
 	// Reserve stock here, and release it in closeOrder.
-	o := order{ID: rand.Text(), Item: cart.Item, Cents: cents, State: "open"}
+	o := order{ID: rand.Text(), Item: cart.Item, Cents: cents, State: orderOpen}
 	expiresAt := s.now().Add(timeToPay)
 	const insert = `INSERT INTO orders (id, buyer, item, cents, state, expires_at)
 		VALUES ($1, $2, $3, $4, $5, $6)`
@@ -100,15 +110,15 @@ func (s *shop) showOrder(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if o.State == "open" && o.busy() {
-		o.State = "processing"
+	if o.State == orderOpen && o.busy() {
+		o.State = orderProcessing
 	}
 	return respond(w, o)
 }
 
-// settleOrder is for a buyer who returns from Stripe's page before the webhook has arrived.
-func (s *shop) settleOrder(w http.ResponseWriter, r *http.Request) error {
-	if _, err := s.settledOrder(r); err != nil {
+// handleReturn is for a buyer who returns from Stripe's page before the webhook has arrived.
+func (s *shop) handleReturn(w http.ResponseWriter, r *http.Request) error {
+	if _, err := s.freshOrder(r); err != nil {
 		return err
 	}
 	return s.showOrder(w, r)
@@ -122,10 +132,10 @@ func (s *shop) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	err = s.withOrder(r.Context(), o.ID, func(ctx context.Context, tx *sql.Tx, o order) error {
-		if o.State == "paid" {
+		if o.State == orderPaid {
 			return errClosed
 		}
-		return closeOrder(ctx, tx, o, "canceled")
+		return closeOrder(ctx, tx, o, orderCanceled)
 	})
 	if err != nil {
 		return err
@@ -157,9 +167,9 @@ func (s *shop) buyersOrder(r *http.Request) (order, error) {
 	return o, nil
 }
 
-// settledOrder is like buyersOrder, but settles the order first. The buyer may have paid already,
+// freshOrder is like buyersOrder, but settles the order first. The buyer may have paid already,
 // as in another tab, and that webhook may be late.
-func (s *shop) settledOrder(r *http.Request) (order, error) {
+func (s *shop) freshOrder(r *http.Request) (order, error) {
 	o, err := s.buyersOrder(r)
 	if err != nil {
 		return order{}, err

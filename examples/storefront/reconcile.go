@@ -32,7 +32,7 @@ func (s *shop) scheduleReconciliation() error {
 }
 
 func (s *shop) reconcile(ctx context.Context, _ struct{}) error {
-	ids, err := s.unsettledOrders(ctx)
+	ids, err := s.unfreshOrders(ctx)
 	if err != nil {
 		return err
 	}
@@ -67,12 +67,12 @@ func (s *shop) settleOrExpire(ctx context.Context, orderID string) error {
 		if now <= o.ExpiresAt || o.busy() {
 			return nil
 		}
-		return closeOrder(ctx, tx, o, "expired")
+		return closeOrder(ctx, tx, o, orderExpired)
 	})
 }
 
-// unsettledOrders includes closed orders, because their links can still be paid.
-func (s *shop) unsettledOrders(ctx context.Context) ([]string, error) {
+// unfreshOrders includes closed orders, because their links can still be paid.
+func (s *shop) unfreshOrders(ctx context.Context) ([]string, error) {
 	const query = `SELECT id FROM orders WHERE id IN (
 			SELECT id FROM orders WHERE state = 'open'
 			UNION SELECT order_id FROM payments WHERE status IN ('waiting', 'processing')

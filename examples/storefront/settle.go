@@ -67,7 +67,7 @@ func (s *shop) record(ctx context.Context, tx *sql.Tx, o order, p payment) error
 // payOrRefund applies a successful payment to the locked order. One payment can arrive here twice,
 // through its link and through its webhook, so it is always named by its PaymentIntent.
 func (s *shop) payOrRefund(ctx context.Context, tx *sql.Tx, o order, intentID string) error {
-	if o.State == "open" {
+	if o.State == orderOpen {
 		return markPaid(ctx, tx, o, intentID)
 	}
 	if o.PaidWith == intentID {

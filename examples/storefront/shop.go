@@ -42,7 +42,7 @@ func (s *shop) setUp() (*http.ServeMux, error) {
 	mux.Handle("POST /orders", keys.Tx(s.placeOrder))
 	mux.Handle("GET /orders/{id}", handler(s.showOrder))
 	mux.Handle("POST /orders/{id}/link", handler(s.payByLink))
-	mux.Handle("POST /orders/{id}/settle", handler(s.settleOrder))
+	mux.Handle("POST /orders/{id}/settle", handler(s.handleReturn))
 	mux.Handle("POST /orders/{id}/cancel", handler(s.cancelOrder))
 	mux.Handle("POST /webhooks/stripe", handler(s.receiveWebhook))
 
