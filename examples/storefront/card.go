@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/stripe/stripe-go/v85"
@@ -39,7 +40,9 @@ func (s *shop) acceptSavedCards(mux *http.ServeMux, keys *idempotency.Keys[*sql.
 	if err != nil {
 		return err
 	}
-	mux.Handle("POST /orders/{id}/charge", idempotency.Serve(keys, s.charge, s.readCharge))
+	if s.savedCards != nil {
+		mux.Handle("POST /orders/{id}/charge", idempotency.Serve(keys, s.charge, s.readCharge))
+	}
 	return nil
 }
 
@@ -48,19 +51,30 @@ type chargeRequest struct {
 }
 
 func (s *shop) readCharge(r *http.Request, _ retryproof.Scope, body chargeRequest) (cardCharge, error) {
-	if body.Card == "" {
-		return cardCharge{}, retryproof.Invalid("card is required")
-	}
-	o, err := s.freshOrder(r)
+	o, err := s.buyersOrder(r)
 	if err != nil {
 		return cardCharge{}, err
+	}
+
+	// Stripe also charges a card that belongs to no customer, so any buyer could test stolen cards here.
+	customer, cards, err := s.savedCards(r.Context(), o.Buyer)
+	if err != nil {
+		return cardCharge{}, unavailable(err)
+	}
+	if !slices.Contains(cards, body.Card) {
+		return cardCharge{}, retryproof.Invalid("that is not one of your saved cards")
+	}
+
+	// The buyer may have paid in another tab.
+	if err := s.settle(r.Context(), o.ID); err != nil {
+		return cardCharge{}, unavailable(err)
 	}
 
 	return cardCharge{
 		OrderID:   o.ID,
 		Cents:     o.Cents,
-		Customer:  "cus_" + o.Buyer, // read this from your table of users
-		Card:      body.Card,        // Stripe rejects another customer's card
+		Customer:  customer,
+		Card:      body.Card,
 		ReturnURL: s.orderURL(o.ID),
 	}, nil
 }
@@ -74,6 +88,9 @@ func prepareCharge(ctx context.Context, tx *sql.Tx, in cardCharge) error {
 	if err := o.checkOpen(); err != nil {
 		return err
 	}
+	if len(o.Unfinished) >= maxUnfinished {
+		return errTooMany
+	}
 
 	attempt, _ := retryproof.AttemptFromContext(ctx)
 	return saveScope(ctx, tx, o.ID, attempt.Scope)
@@ -82,7 +99,7 @@ func prepareCharge(ctx context.Context, tx *sql.Tx, in cardCharge) error {
 func (s *shop) createCharge(ctx context.Context, key string, in cardCharge) (payment, error) {
 	params := &stripe.PaymentIntentCreateParams{
 		Amount:             &in.Cents,
-		Currency:           new("usd"),
+		Currency:           new(currency),
 		Customer:           &in.Customer,
 		PaymentMethod:      &in.Card,
 		PaymentMethodTypes: []*string{new("card")},
@@ -194,15 +211,32 @@ func (s *shop) stopCharge(ctx context.Context, orderID string) error {
 	return err
 }
 
-// cancelUnwantedChallenge cancels p if it still waits for the buyer of a closed order. Unlike a link,
-// a PaymentIntent has no expiry. The next settle records how it has ended.
+// cancelUnwantedChallenge cancels p if it has failed, or still waits for the buyer of a closed order.
+// Unlike a link, a PaymentIntent has no expiry. Its buyer could confirm it again with Stripe.js, after
+// settle has stopped following it.
 func (s *shop) cancelUnwantedChallenge(ctx context.Context, o order, p payment) error {
-	if o.State == orderOpen || p.Status != waiting || isLink(p.ID) {
+	if isLink(p.ID) || p.Canceled {
+		return nil
+	}
+	abandoned := p.Status == waiting && o.State != orderOpen
+	if p.Status != failed && !abandoned {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, stripeTimeout)
+	callCtx, cancel := context.WithTimeout(ctx, stripeTimeout)
 	defer cancel()
-	_, err := s.stripe.V1PaymentIntents.Cancel(ctx, p.ID, nil)
-	return err
+	_, cancelErr := s.stripe.V1PaymentIntents.Cancel(callCtx, p.ID, nil)
+	if cancelErr == nil {
+		return nil
+	}
+
+	// Another settle may have canceled it first, but it may also have succeeded.
+	current, err := s.retrieve(ctx, p.ID)
+	if err != nil {
+		return err
+	}
+	if !current.Canceled {
+		return cancelErr
+	}
+	return nil
 }

@@ -167,6 +167,98 @@ func TestChallenge_OfAClosedOrderIsCanceled(t *testing.T) {
 	}
 }
 
+func TestChallenge_CannotSucceedAfterItIsStoredAsFailed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	intent := f.challenge(order)
+	must(t, f.stripe.Finish(intent, false))
+	f.webhook(intent)
+
+	if f.stripe.Confirm(intent, fakestripe.Card) == nil {
+		t.Error("the buyer could still pay")
+	}
+	f.wantEnd(order, "expired", books{})
+}
+
+func TestChallenge_ThatSucceedsBeforeItsCancelPays(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	intent := f.challenge(order)
+	must(t, f.stripe.Finish(intent, false))
+
+	f.network.beforeReply = func() { must(t, f.stripe.Confirm(intent, fakestripe.Card)) }
+	f.send(settleRequest(order), retrytype.CodeUnavailable)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+func TestChallenge_FailsOnlyOnceItIsCanceled(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	must(t, f.stripe.Finish(f.challenge(order), false))
+
+	f.stripe.FailNext(fakestripe.WithoutEffect)
+	f.send(settleRequest(order), retrytype.CodeUnavailable)
+	if f.count("payments WHERE status = 'failed'") != 0 {
+		t.Fatal("a payment that can still succeed is stored as failed")
+	}
+
+	f.stripe.FailNext(fakestripe.AfterEffect)
+	f.send(settleRequest(order), success)
+	if f.count("payments WHERE status = 'failed'") != 1 {
+		t.Error("the canceled payment is not stored as failed")
+	}
+}
+
+func TestChallenge_IsLimitedPerOrder(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	for range 5 {
+		f.challenge(order)
+	}
+
+	f.send(cardRequest(order, fakestripe.ChallengedCard), retrytype.CodeLimitExceeded)
+	f.wantEnd(order, "expired", books{})
+}
+
+func TestCard_MustBeSavedByTheBuyer(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	f.link(order) // a settle would read it
+	stolen, ofBob := f.stripe.NewCard(""), f.stripe.NewCard("cus_bob")
+	f.cards["bob"] = []string{ofBob}
+
+	before := f.network.requests
+	for _, card := range []string{stolen, ofBob, ""} {
+		f.send(cardRequest(order, card), retrytype.CodeInvalid)
+	}
+	if f.network.requests != before {
+		t.Error("a rejected card has led to a call to Stripe")
+	}
+}
+
+func TestCard_IsReplayedAfterItsRemoval(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	card := f.stripe.NewCard("cus_ann")
+	f.cards["ann"] = []string{card}
+
+	first, retry := cardRequest(order, card), cardRequest(order, card)
+	first.Header.Set("Idempotency-Key", "k1")
+	retry.Header.Set("Idempotency-Key", "k1")
+	f.send(first, success)
+	f.cards["ann"] = nil
+	f.send(retry, success)
+
+	f.send(cardRequest(order, card), retrytype.CodeInvalid)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
 func TestCard_TakesBuyerAndAmountFromTheOrder(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

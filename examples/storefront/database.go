@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	_ "embed"
 )
@@ -9,7 +10,22 @@ import (
 //go:embed schema.sql
 var schema string
 
-// withOrder runs fn in a transaction that has locked the order.
+// insertOrder stores a new order. Reserve its stock here, and release that in closeOrder.
+func (s *shop) insertOrder(ctx context.Context, tx *sql.Tx, buyer, item string, cents int64) (order, error) {
+	o := order{ID: rand.Text(), Buyer: buyer, Item: item, Cents: cents, State: orderOpen}
+	o.ExpiresAt = s.now().Add(timeToPay).Unix()
+
+	// The order joins the back of reconcile's queue, so that a rush cannot starve older orders.
+	checkedAt := s.now().Unix()
+
+	const insert = `INSERT INTO orders (id, buyer, item, cents, state, expires_at, checked_at)
+		VALUES ($1, $2, $3, $4, $5, $6, $7)`
+	_, err := tx.ExecContext(ctx, insert, o.ID, o.Buyer, o.Item, o.Cents, o.State, o.ExpiresAt, checkedAt)
+	return o, err
+}
+
+// withOrder runs fn in a transaction that has locked the order. Every route that pays or cancels an
+// order must use it.
 func (s *shop) withOrder(ctx context.Context, id string, fn func(context.Context, *sql.Tx, order) error) error {
 	return s.client.Transact(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		o, err := lockOrder(ctx, tx, id)
@@ -50,7 +66,7 @@ func readOrder(ctx context.Context, db querier, id string) (order, error) {
 	}
 	o.Charge.Caller = o.Buyer
 
-	const selectPayments = `SELECT id, status FROM payments
+	const selectPayments = `SELECT id, status, url, reuse_until FROM payments
 		WHERE order_id = $1 AND status IN ('waiting', 'processing')`
 	rows, err := db.QueryContext(ctx, selectPayments, id)
 	if err != nil {
@@ -60,7 +76,7 @@ func readOrder(ctx context.Context, db querier, id string) (order, error) {
 
 	for rows.Next() {
 		var p payment
-		if err := rows.Scan(&p.ID, &p.Status); err != nil {
+		if err := rows.Scan(&p.ID, &p.Status, &p.LinkURL, &p.ReuseUntil); err != nil {
 			return order{}, err
 		}
 		o.Unfinished = append(o.Unfinished, p)
@@ -93,7 +109,16 @@ func (s *shop) keepOpen(ctx context.Context, tx *sql.Tx, o order) error {
 	return err
 }
 
-// addPayment stores the ID of a Checkout Session or a PaymentIntent, unless it is known.
+// addLink stores a new Checkout Session.
+func (s *shop) addLink(ctx context.Context, tx *sql.Tx, o order, id, url string) error {
+	reuseUntil := s.now().Add(timeToReuse)
+	const insert = `INSERT INTO payments (id, order_id, status, url, reuse_until)
+		VALUES ($1, $2, 'waiting', $3, $4)`
+	_, err := tx.ExecContext(ctx, insert, id, o.ID, url, reuseUntil.Unix())
+	return err
+}
+
+// addPayment stores the ID of a PaymentIntent, unless it is known.
 func addPayment(ctx context.Context, tx *sql.Tx, o order, id string) error {
 	const insert = `INSERT INTO payments (id, order_id, status) VALUES ($1, $2, 'waiting')
 		ON CONFLICT DO NOTHING`

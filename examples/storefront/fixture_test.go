@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"github.com/retryproof/retryproof/examples/storefront/fakestripe"
 	"github.com/retryproof/retryproof/retrytest"
 	"github.com/retryproof/retryproof/retrytype"
+	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
@@ -27,11 +29,17 @@ import (
 type fixture struct {
 	*retrytest.Env[*sql.Tx]
 	t       *testing.T
-	db      *sqlite.Store
+	db      database
 	stripe  *fakestripe.Server
 	network *network
 	shop    *shop
 	routes  http.Handler
+	cards   map[string][]string // the saved cards of each buyer
+}
+
+type database interface {
+	store.Transactor[*sql.Tx]
+	Pool() *sql.DB
 }
 
 func newFixture(t *testing.T) *fixture { return newFixtureAt(t, ":memory:") }
@@ -40,10 +48,17 @@ func newFixtureAt(t *testing.T, file string) *fixture {
 	db, err := sqlite.Open(t.Context(), sqlite.Config{Path: file, Migrate: true})
 	must(t, err)
 	t.Cleanup(func() { _ = db.Close() })
-	_, err = db.Pool().ExecContext(t.Context(), schema)
+	return newFixtureOn(t, db)
+}
+
+func newFixtureOn(t *testing.T, db database) *fixture {
+	_, err := db.Pool().ExecContext(t.Context(), schema)
 	must(t, err)
 
 	f := &fixture{t: t, db: db, Env: retrytest.New(t, db, retryproof.Config{Timeout: time.Minute})}
+	f.cards = map[string][]string{
+		"ann": {fakestripe.Card, fakestripe.ChallengedCard, fakestripe.DeclinedCard, "pm_deleted"},
+	}
 	f.stripe = fakestripe.New("https://stripe.example", "/webhooks/stripe")
 	f.stripe.SetClock(f.Now)
 	f.network = &network{server: httptest.NewServer(f.stripe)}
@@ -71,7 +86,12 @@ func (f *fixture) newShop(client *retryproof.Client[*sql.Tx], transport http.Rou
 		url:           "https://shop.example",
 		authenticate:  testBuyer,
 		now:           now,
+		savedCards:    f.savedCards,
 	}
+}
+
+func (f *fixture) savedCards(_ context.Context, buyer string) (string, []string, error) {
+	return "cus_" + buyer, f.cards[buyer], nil
 }
 
 func testBuyer(r *http.Request) (string, error) {
@@ -138,10 +158,12 @@ type response struct {
 // success is the code of a response without an error.
 const success retrytype.Code = ""
 
-// send sends r with a new idempotency key, as a click does, and checks the response's code.
+// send sends r with a new idempotency key unless it has one, and checks the response's code.
 func (f *fixture) send(r *http.Request, want retrytype.Code) response {
 	f.t.Helper()
-	r.Header.Set("Idempotency-Key", stripe.NewIdempotencyKey())
+	if r.Header.Get("Idempotency-Key") == "" {
+		r.Header.Set("Idempotency-Key", stripe.NewIdempotencyKey())
+	}
 	w := httptest.NewRecorder()
 	f.routes.ServeHTTP(w, r)
 
@@ -160,10 +182,23 @@ func (f *fixture) placeOrder() string {
 	return f.send(post("/orders", `{"item":"tea"}`), success).ID
 }
 
-// link returns the ID of a new Checkout Session.
+// link clicks on Pay, and returns the ID of the Checkout Session.
 func (f *fixture) link(orderID string) string {
 	f.t.Helper()
 	return path.Base(f.send(linkRequest(orderID), success).URL)
+}
+
+// laterLink is like a click after timeToReuse, but leaves the clock alone.
+func (f *fixture) laterLink(orderID string) string {
+	f.t.Helper()
+	f.endReuse(orderID)
+	return f.link(orderID)
+}
+
+func (f *fixture) endReuse(orderID string) {
+	f.t.Helper()
+	_, err := f.db.Pool().ExecContext(f.t.Context(), `UPDATE payments SET reuse_until = 0 WHERE order_id = $1`, orderID)
+	must(f.t, err)
 }
 
 // pay submits a link at Stripe, and returns the ID of its PaymentIntent.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"log/slog"
 	"net/http"
 
 	"github.com/stripe/stripe-go/v85"
@@ -15,8 +16,13 @@ func (s *shop) payByLink(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := o.checkOpen(); err != nil {
+
+	url, err := s.reusableLink(o)
+	if err != nil {
 		return err
+	}
+	if url != "" {
+		return respond(w, nextPage{URL: url})
 	}
 
 	session, err := s.createSession(r.Context(), o)
@@ -26,18 +32,41 @@ func (s *shop) payByLink(w http.ResponseWriter, r *http.Request) error {
 
 	// Store the ID before the buyer can pay, so that settle finds the payment without a webhook.
 	err = s.withOrder(r.Context(), o.ID, func(ctx context.Context, tx *sql.Tx, o order) error {
-		if err := o.checkOpen(); err != nil { // the order may have changed during the call
+		url, err = s.reusableLink(o) // the order may have changed during the call
+		if err != nil {
 			return err
 		}
+		if url != "" {
+			return nil // another click was faster
+		}
+
+		url = session.URL
 		if err := s.keepOpen(ctx, tx, o); err != nil {
 			return err
 		}
-		return addPayment(ctx, tx, o, session.ID)
+		return s.addLink(ctx, tx, o, session.ID, url)
 	})
 	if err != nil {
 		return err
 	}
-	return respond(w, nextPage{URL: session.URL})
+	return respond(w, nextPage{URL: url})
+}
+
+// reusableLink returns the URL of the order's recent link, or "" if the order may get a new link.
+// Stripe takes only one payment for a link, even from two tabs.
+func (s *shop) reusableLink(o order) (string, error) {
+	if err := o.checkOpen(); err != nil {
+		return "", err
+	}
+	for _, p := range o.Unfinished {
+		if s.now().Unix() <= p.ReuseUntil {
+			return p.LinkURL, nil
+		}
+	}
+	if len(o.Unfinished) >= maxUnfinished {
+		return "", errTooMany
+	}
+	return "", nil
 }
 
 func (s *shop) createSession(ctx context.Context, o order) (*stripe.CheckoutSession, error) {
@@ -46,7 +75,7 @@ func (s *shop) createSession(ctx context.Context, o order) (*stripe.CheckoutSess
 
 	price := &stripe.CheckoutSessionCreateLineItemPriceDataParams{
 		UnitAmount:  &o.Cents,
-		Currency:    new("usd"),
+		Currency:    new(currency),
 		ProductData: &stripe.CheckoutSessionCreateLineItemPriceDataProductDataParams{Name: &o.Item},
 	}
 	item := &stripe.CheckoutSessionCreateLineItemParams{PriceData: price, Quantity: stripe.Int64(1)}
@@ -84,13 +113,22 @@ func (s *shop) retrieveLink(ctx context.Context, id string) (payment, error) {
 		p.Status = statusOf(session.PaymentIntent)
 	}
 
-	switch {
-	case session.Status == stripe.CheckoutSessionStatusOpen && p.Status == failed:
-		p.Status = waiting // the buyer can try another card on the same page
-	case session.Status == stripe.CheckoutSessionStatusComplete && p.Status == waiting:
-		p.Status = processing // as while a bank account is being verified
-	case session.Status == stripe.CheckoutSessionStatusExpired && p.Status == waiting:
-		p.Status = failed
+	switch session.Status {
+	case stripe.CheckoutSessionStatusOpen:
+		if p.Status == processing || p.Status == failed {
+			p.Status = waiting // after a decline, the buyer can try another card on the same page
+		}
+	case stripe.CheckoutSessionStatusComplete:
+		if p.Status == waiting {
+			p.Status = processing // as while a bank account is being verified
+		}
+		if session.PaymentIntent == nil {
+			slog.Error("link was completed without a payment, as with a 100% coupon, and cannot pay its order", "link", id)
+		}
+	case stripe.CheckoutSessionStatusExpired:
+		if p.Status == waiting {
+			p.Status = failed
+		}
 	}
 	return p, nil
 }

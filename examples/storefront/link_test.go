@@ -1,6 +1,9 @@
 package main
 
 import (
+	"log"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,7 +108,7 @@ func TestLink_SecondPaymentIsRefunded(t *testing.T) {
 	t.Parallel()
 	withAndWithoutWebhooks(t, func(f *fixture, webhook func(string)) {
 		order := f.placeOrder()
-		first, second := f.link(order), f.link(order)
+		first, second := f.link(order), f.laterLink(order)
 		webhook(f.pay(first, fakestripe.Card))
 		f.Advance(10 * time.Minute)
 		webhook(f.pay(second, fakestripe.Card))
@@ -167,9 +170,11 @@ func TestLink_IsLimitedPerOrder(t *testing.T) {
 	f := newFixture(t)
 	order := f.placeOrder()
 	for range maxUnfinished {
-		f.link(order)
+		f.laterLink(order)
 	}
+	f.link(order) // the latest link adds no payment
 
+	f.endReuse(order)
 	f.send(linkRequest(order), retrytype.CodeLimitExceeded)
 	f.wantEnd(order, "expired", books{})
 }
@@ -185,4 +190,106 @@ func TestLink_IsPaidWhenTheBuyerReturns(t *testing.T) {
 	f.pay(link, fakestripe.Card)
 	f.send(settleRequest(order), success)
 	f.wantState(order, "paid")
+}
+
+func TestLink_IsReusedForThirtyMinutes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	first := f.link(order)
+
+	for range 3 {
+		f.Advance(10 * time.Minute)
+		if f.link(order) != first {
+			t.Fatal("a repeated click got another link")
+		}
+	}
+
+	f.Advance(time.Second)
+	second := f.link(order)
+	if second == first || f.link(order) != second {
+		t.Fatal("want one new link once the first has under 15 minutes left")
+	}
+	f.pay(second, fakestripe.Card)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+func TestLink_ReuseDoesNotExtendTheOrder(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	f.link(order)
+	f.Advance(29 * time.Minute)
+	f.link(order)
+
+	f.Advance(25 * time.Minute)
+	f.wantState(order, "expired")
+}
+
+func TestLink_IsSharedByConcurrentClicks(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+
+	var faster string
+	f.network.beforeReply = func() { faster = f.link(order) }
+	slower := f.link(order)
+	if slower != faster || f.count("payments") != 1 {
+		t.Errorf("got the links %s and %s, want one", faster, slower)
+	}
+}
+
+func TestLink_TakesAnotherCardAfterASlowDecline(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	intent := f.pay(f.link(order), fakestripe.SlowCard)
+	f.webhook(intent)
+	must(t, f.stripe.Finish(intent, false))
+	f.webhook(intent)
+	f.wantState(order, "open")
+
+	f.pay(f.link(order), fakestripe.Card)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+func TestLink_KeepsItsOrderUntilStripeEndsIt(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	link := f.link(order)
+
+	created := f.Now()
+	f.stripe.SetClock(func() time.Time { return created })
+	f.Advance(time.Hour)
+	f.pay(link, fakestripe.Card)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+func TestLink_PartlyRefundedPaymentStillPays(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	intent := f.pay(f.link(order), fakestripe.Card)
+
+	f.stripe.RefundPart(intent, 100)
+	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+//nolint:paralleltest // it redirects the default logger
+func TestLink_WithoutAPaymentLogsAnError(t *testing.T) {
+	f := newFixture(t)
+	order := f.placeOrder()
+	link := f.link(order)
+	f.stripe.Waive(link)
+
+	var logs strings.Builder
+	log.SetOutput(&logs)
+	defer log.SetOutput(os.Stderr)
+	f.send(settleRequest(order), success)
+
+	if got := logs.String(); !strings.Contains(got, "ERROR") || !strings.Contains(got, link) {
+		t.Errorf("logged %q, want an error that names the link", got)
+	}
+	f.wantState(order, "processing")
 }

@@ -3,12 +3,15 @@
 //
 //	go run ./examples/storefront
 //
+// With -sandbox, it creates its links in the Stripe sandbox whose secret key is in STRIPE_TEST_KEY.
+//
 // Read link.go, settle.go, webhook.go and reconcile.go, in that order. Only saved cards need card.go.
 // The guide is https://github.com/retryproof/retryproof/blob/main/docs/library/checkout.md.
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	_ "embed"
 	"errors"
 	"flag"
@@ -20,6 +23,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -36,14 +40,15 @@ var page string
 
 func main() {
 	address := flag.String("listen", "127.0.0.1:8092", "address to serve on; the demo has no authentication")
+	sandbox := flag.Bool("sandbox", false, "use the Stripe sandbox of STRIPE_TEST_KEY instead of the fake, for links only")
 	flag.Parse()
 
-	if err := run(*address); err != nil {
+	if err := run(*address, *sandbox); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(address string) error {
+func run(address string, sandbox bool) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
@@ -73,21 +78,20 @@ func run(address string) error {
 		return err
 	}
 
-	// A SearchLag sets a timeout on its connections, so Stripe gets a separate transport.
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	backends := stripe.NewBackendsWithConfig(&stripe.BackendConfig{
-		HTTPClient: &http.Client{Transport: transport},
-		URL:        &shopURL, // the fake; leave this out for the real Stripe
-	})
-
 	s := &shop{
 		client:        client,
 		db:            db.Pool(),
-		stripe:        stripe.NewClient("sk_test_fake", stripe.WithBackends(backends)),
+		stripe:        newStripeClient("sk_test_fake", shopURL),
 		webhookSecret: fakestripe.WebhookSecret,
 		url:           shopURL,
 		authenticate:  demoUser,
 		now:           time.Now,
+		savedCards:    demoCards,
+	}
+	if sandbox {
+		if err := s.useSandbox(os.Getenv("STRIPE_TEST_KEY")); err != nil {
+			return err
+		}
 	}
 	mux, err := s.setUp()
 	if err != nil {
@@ -101,14 +105,34 @@ func run(address string) error {
 	if err != nil {
 		return err
 	}
-	fake := fakestripe.New(shopURL, shopURL+"/webhooks/stripe")
 	mux.Handle("/admin/", console)
-	mux.Handle("/v1/", fake)
-	mux.Handle("/pay/", fake)
+	if sandbox {
+		page = strings.Replace(page, `id="saved-cards"`, "hidden", 1)
+	} else {
+		fake := fakestripe.New(shopURL, shopURL+"/webhooks/stripe")
+		mux.Handle("/v1/", fake)
+		mux.Handle("/pay/", fake)
+	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, page) })
 
 	fmt.Println("storefront: open", shopURL)
 	return s.serve(ctx, listener, mux)
+}
+
+// useSandbox replaces the fake with Stripe. No webhook can reach this machine, so an order is settled
+// when its buyer returns, or by the scheduled job.
+func (s *shop) useSandbox(key string) error {
+	if !strings.HasPrefix(key, "sk_test_") && !strings.HasPrefix(key, "rk_test_") {
+		return errors.New("STRIPE_TEST_KEY is missing or not a test key; set it to a sandbox's secret key, which starts with sk_test_")
+	}
+	s.stripe = newStripeClient(key, stripe.APIURL)
+	s.webhookSecret = rand.Text() // the fake's secret is public
+	s.savedCards = nil
+	return nil
+}
+
+func demoCards(_ context.Context, buyer string) (string, []string, error) {
+	return "cus_" + buyer, []string{fakestripe.Card, fakestripe.ChallengedCard, fakestripe.DeclinedCard}, nil
 }
 
 // demoUser stands for two logins: that of your buyers, and that of your staff for the console.

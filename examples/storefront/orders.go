@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/retryproof/retryproof"
@@ -18,9 +18,15 @@ const (
 	// requires over 30 minutes and under 24 hours.
 	timeToPay = 45 * time.Minute
 
+	// timeToReuse is how long further clicks get the same link. Stripe cannot extend a link, so
+	// this must leave the buyer enough time to pay.
+	timeToReuse = timeToPay - 15*time.Minute
+
 	// maxUnfinished limits an order's links and challenges, since settle retrieves each of them.
-	maxUnfinished = 20
+	maxUnfinished = 5
 )
+
+const currency = "usd"
 
 var prices = map[string]int64{"tea": 1200, "teapot": 4500} // in cents
 
@@ -65,15 +71,18 @@ func (o order) busy() bool {
 	return o.Charge.Key != ""
 }
 
-// checkOpen returns an error unless the buyer may begin another payment.
+// hasLink reports whether Stripe has yet to end one of the order's links.
+func (o order) hasLink() bool {
+	return slices.ContainsFunc(o.Unfinished, func(p payment) bool { return isLink(p.ID) })
+}
+
+// checkOpen returns an error unless the buyer may pay now.
 func (o order) checkOpen() error {
 	switch {
 	case o.State != orderOpen:
 		return errClosed
 	case o.busy():
 		return errBusy
-	case len(o.Unfinished) >= maxUnfinished:
-		return errTooMany
 	}
 	return nil
 }
@@ -93,12 +102,7 @@ func (s *shop) placeOrder(w http.ResponseWriter, r *http.Request, tx *sql.Tx) er
 		return retryproof.Invalid("there is no such item")
 	}
 
-	// Reserve stock here, and release it in closeOrder.
-	o := order{ID: rand.Text(), Item: cart.Item, Cents: cents, State: orderOpen}
-	expiresAt := s.now().Add(timeToPay)
-	const insert = `INSERT INTO orders (id, buyer, item, cents, state, expires_at)
-		VALUES ($1, $2, $3, $4, $5, $6)`
-	_, err = tx.ExecContext(r.Context(), insert, o.ID, buyer, o.Item, o.Cents, o.State, expiresAt.Unix())
+	o, err := s.insertOrder(r.Context(), tx, buyer, cart.Item, cents)
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (s *shop) settleOrExpire(ctx context.Context, orderID string) error {
 	}
 
 	return s.withOrder(ctx, orderID, func(ctx context.Context, tx *sql.Tx, o order) error {
-		if now <= o.ExpiresAt || o.busy() {
+		if now <= o.ExpiresAt || o.busy() || o.hasLink() {
 			return nil
 		}
 		return closeOrder(ctx, tx, o, orderExpired)

@@ -43,12 +43,11 @@ func TestRetries_LinkMovesNoMoney(t *testing.T) {
 	t.Parallel()
 	f := newRetryFixture(t)
 	retrytest.Run(t, f.db, retrytest.Case[*sql.Tx]{
-		Start:                f.start,
-		Request:              func(string) *http.Request { return linkRequest(f.placeOrder()) },
-		Count:                f.totals,
-		Want:                 retrytest.Counts{"paid orders": 0, "charges": 0, "refunds": 0},
-		AllowDifferentReplay: true, // a retry gets another link
-		MaxFaults:            *maxFaults,
+		Start:     f.start,
+		Request:   func(string) *http.Request { return linkRequest(f.placeOrder()) },
+		Count:     f.totals,
+		Want:      retrytest.Counts{"paid orders": 0, "charges": 0, "refunds": 0},
+		MaxFaults: *maxFaults,
 	})
 }
 
@@ -59,7 +58,7 @@ func TestRetries_WebhookPaysOnceAndRefundsOnce(t *testing.T) {
 		Start: f.start,
 		Request: func(string) *http.Request {
 			order := f.placeOrder()
-			first, second := f.link(order), f.link(order)
+			first, second := f.link(order), f.laterLink(order)
 			f.pay(first, fakestripe.Card)
 			return f.stripe.Webhook(f.pay(second, fakestripe.Card))
 		},

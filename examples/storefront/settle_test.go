@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
+	"database/sql"
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/examples/storefront/fakestripe"
 	"github.com/retryproof/retryproof/retrytype"
 )
@@ -39,6 +43,44 @@ func TestReconcile_KeepsAnOrderThatIsPaidWhileItRuns(t *testing.T) {
 	}
 	must(t, f.shop.settleOrExpire(t.Context(), order))
 	f.wantEnd(order, "paid", books{charges: 1})
+}
+
+func TestReconcile_NewOrdersDoNotStarveOlderOnes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	paid, unpaid := f.placeOrder(), f.placeOrder()
+	link := f.link(paid)
+	must(t, f.shop.reconcile(t.Context(), struct{}{}))
+	f.pay(link, fakestripe.Card) // its webhook is lost
+
+	f.shop.now = func() time.Time { return f.Now().Add(time.Hour) }
+	for range 1000 {
+		f.placeOrder()
+	}
+	must(t, f.shop.reconcile(t.Context(), struct{}{}))
+	f.wantState(paid, "paid")
+	f.wantState(unpaid, "expired")
+}
+
+// payInCash is how another route of a shop pays an order.
+func payInCash(ctx context.Context, s *shop, orderID string) error {
+	return s.withOrder(ctx, orderID, func(ctx context.Context, tx *sql.Tx, o order) error {
+		if err := o.checkOpen(); err != nil {
+			return err
+		}
+		return markPaid(ctx, tx, o, "cash")
+	})
+}
+
+func TestOrder_PaidInCashNeitherExpiresNorKeepsACharge(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	link := f.link(order)
+	must(t, payInCash(t.Context(), f.shop, order))
+
+	f.pay(link, fakestripe.Card)
+	f.wantEnd(order, "paid", books{charges: 1, refunds: 1})
 }
 
 func TestSettle_IgnoresAnOutdatedStatus(t *testing.T) {
@@ -93,6 +135,29 @@ func TestRefund_EndsIfSupportWasFaster(t *testing.T) {
 	f.wantEnd(order, "canceled", books{charges: 1, refunds: 1})
 }
 
+func TestRefund_ReturnsEachPaymentOfAnOrder(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	first, second := f.link(order), f.laterLink(order)
+	f.send(cancelRequest(order), success)
+
+	f.pay(first, fakestripe.Card)
+	f.pay(second, fakestripe.Card)
+	f.wantEnd(order, "canceled", books{charges: 2, refunds: 2})
+}
+
+func TestRefund_OfSupportIsNotTakenForOurs(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	_, intent := f.payCanceledOrder(fakestripe.Card)
+	f.stripe.RefundPart(intent, 100)
+
+	if _, err := f.shop.findRefund(t.Context(), "key", intent); !errors.Is(err, retryproof.ErrNotAtProvider) {
+		t.Errorf("got %v, want ErrNotAtProvider, because the rest is still owed", err)
+	}
+}
+
 func TestRefund_OutlastsAStored500AndASlowBank(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -103,6 +168,7 @@ func TestRefund_OutlastsAStored500AndASlowBank(t *testing.T) {
 	for _, fault := range []fakestripe.Fault{fakestripe.WithoutEffect, fakestripe.AfterEffect} {
 		_, intent := f.payCanceledOrder(fakestripe.Card)
 		f.webhook(intent)
+		f.stripe.RefundPart(intent, 100)
 		f.stripe.FailNext(fault)
 		f.Drain()
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,10 @@ type shop struct {
 	url           string                              // where buyers reach the shop
 	authenticate  func(*http.Request) (string, error) // returns the buyer's ID
 	now           func() time.Time
+
+	// savedCards returns the IDs of a buyer's Customer and PaymentMethods, from your own tables.
+	// If it is nil, buyers can only pay by link.
+	savedCards func(ctx context.Context, buyer string) (customer string, cards []string, err error)
 
 	refund *retryproof.Runner[*sql.Tx, string, string, string]
 	charge *retryproof.Runner[*sql.Tx, cardCharge, payment, nextPage] // saved cards only

@@ -18,12 +18,28 @@ const orderField = "storefront_order"
 // stripeTimeout limits the calls that are not operations, including the SDK's retries.
 const stripeTimeout = 10 * time.Second
 
+// newStripeClient returns a client for the API at url, which is stripe.APIURL for the real Stripe.
+func newStripeClient(key, url string) *stripe.Client {
+	// A SearchLag sets a timeout on its connections, so Stripe gets a separate transport.
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	backends := stripe.NewBackendsWithConfig(&stripe.BackendConfig{
+		HTTPClient: &http.Client{Transport: transport},
+		URL:        &url,
+	})
+	return stripe.NewClient(key, stripe.WithBackends(backends))
+}
+
 // payment is one attempt to pay an order: a link, or the charge of a saved card.
 type payment struct {
 	ID           string // of the Checkout Session or the PaymentIntent
 	IntentID     string // empty for a link that the buyer has not submitted
 	Status       status
 	ChallengeURL string // where the buyer confirms the payment with 3-D Secure
+	Canceled     bool   // until then, a PaymentIntent that has failed can still succeed
+
+	// Only a link that was read from the database has these.
+	LinkURL    string
+	ReuseUntil int64 // Unix seconds
 }
 
 type status string
@@ -49,6 +65,7 @@ func (s *shop) retrieveIntent(ctx context.Context, id string) (payment, error) {
 
 func paymentOf(intent *stripe.PaymentIntent) payment {
 	p := payment{ID: intent.ID, IntentID: intent.ID, Status: statusOf(intent)}
+	p.Canceled = intent.Status == stripe.PaymentIntentStatusCanceled
 	if intent.NextAction != nil && intent.NextAction.RedirectToURL != nil {
 		p.ChallengeURL = intent.NextAction.RedirectToURL.URL
 	}

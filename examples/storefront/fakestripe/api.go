@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -108,6 +109,12 @@ func (s *Server) retrieveSession(r *http.Request) reply {
 
 func (s *Server) createIntent(r *http.Request) reply {
 	method := r.Form.Get("payment_method")
+	if owner, found := s.owners[method]; found {
+		if owner != "" && owner != r.Form.Get("customer") {
+			return invalid(http.StatusBadRequest, "parameter_invalid")
+		}
+		method = Card
+	}
 	if firstStatus[method] == "" {
 		return invalid(http.StatusBadRequest, "resource_missing")
 	}
@@ -178,15 +185,17 @@ func (s *Server) createRefund(r *http.Request) reply {
 		return invalid(http.StatusBadRequest, "charge_disputed")
 	}
 
-	s.refund(intent, nested(r, "metadata"))
-	return ok(s.refundObject(intent.refund))
+	made := s.refund(intent, intent.Cents-intent.refundedCents, nested(r, "metadata"))
+	return ok(s.refundObject(made))
 }
 
 func (s *Server) listRefunds(r *http.Request) reply {
 	found := []object{}
 	intent := s.intent(r.Form.Get("payment_intent"))
-	if intent != nil && intent.Refunded {
-		found = append(found, s.refundObject(intent.refund))
+	if intent != nil {
+		for _, made := range slices.Backward(intent.refunds) {
+			found = append(found, s.refundObject(made))
+		}
 	}
 	return ok(object{"object": "list", "data": found})
 }
@@ -210,7 +219,7 @@ func (s *Server) intentObject(intent *Intent, expandCharge bool) object {
 		chargeID := "ch_" + strings.TrimPrefix(intent.ID, "pi_")
 		body["latest_charge"] = chargeID
 		if expandCharge {
-			body["latest_charge"] = object{"id": chargeID, "refunded": intent.Refunded}
+			body["latest_charge"] = object{"id": chargeID, "refunded": intent.Refunded, "amount_refunded": intent.refundedCents}
 		}
 	}
 	return body

@@ -25,6 +25,7 @@ const (
 	ChallengedCard = "pm_card_threeDSecure2Required" // requires an action until [Server.Finish]
 	BankDebit      = "pm_usBankAccount"              // is processing until [Server.Finish]
 	UnverifiedBank = "pm_usBankAccount_unverified"   // completes a link, but requires an action
+	SlowCard       = "pm_card_slow"                  // is processing until [Server.Finish], while its link stays open
 )
 
 const (
@@ -42,6 +43,7 @@ type Server struct {
 	now      func() time.Time
 	sessions map[string]*session
 	intents  []*Intent
+	owners   map[string]string      // the customer of each card from NewCard
 	replies  map[string]storedReply // by idempotency key
 	fault    Fault
 }
@@ -52,16 +54,17 @@ type Intent struct {
 	Cents    int64
 	Status   string // as at Stripe, such as "succeeded"
 	Metadata map[string]string
-	Refunded bool
+	Refunded bool // in full
 
 	// RefundRequests includes rejected requests, so that a test can notice a second refund.
 	RefundRequests int
 
-	method    string
-	created   time.Time
-	returnURL string // empty if the intent belongs to a session
-	disputed  bool
-	refund    *refund
+	method        string
+	created       time.Time
+	returnURL     string // empty if the intent belongs to a session
+	disputed      bool
+	refunds       []*refund
+	refundedCents int64
 }
 
 type session struct {
@@ -88,6 +91,7 @@ func New(url, webhookURL string) *Server {
 		mux:        http.NewServeMux(),
 		now:        time.Now,
 		sessions:   map[string]*session{},
+		owners:     map[string]string{},
 		replies:    map[string]storedReply{},
 	}
 	s.handle("POST /v1/checkout/sessions", s.createSession)
@@ -141,6 +145,17 @@ func (s *Server) Intents() []Intent {
 	return intents
 }
 
+// NewCard returns the ID of a PaymentMethod that succeeds. If customer is empty, the card is like one
+// that anyone can create with the publishable key, and can be charged in the name of any customer.
+func (s *Server) NewCard(customer string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	id := "pm_" + rand.Text()
+	s.owners[id] = customer
+	return id
+}
+
 // Pay submits an open Checkout Session, whose ID is the last element of its link. method is a way to
 // pay, such as [Card]. It returns the ID of the PaymentIntent.
 func (s *Server) Pay(sessionID, method string) (string, error) {
@@ -158,12 +173,35 @@ func (s *Server) Pay(sessionID, method string) (string, error) {
 	if link.intent == nil {
 		link.intent = s.newIntent(link.cents, link.metadata)
 	}
+	if link.intent.Status == "processing" {
+		return "", fmt.Errorf("the link %s is being paid", sessionID)
+	}
 	link.intent.confirm(method)
-	link.complete = method != DeclinedCard
+	link.complete = method != DeclinedCard && method != SlowCard
 	return link.intent.ID, nil
 }
 
-// Finish ends a challenge or a bank debit.
+// Waive completes an existing Checkout Session without a PaymentIntent, as a 100% coupon does.
+func (s *Server) Waive(sessionID string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sessions[sessionID].complete = true
+}
+
+// Confirm tries an existing payment again after a failure, as its buyer can with Stripe.js.
+func (s *Server) Confirm(intentID, method string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	intent := s.intent(intentID)
+	if intent.Status != "requires_payment_method" {
+		return fmt.Errorf("the payment %s has the status %s", intentID, intent.Status)
+	}
+	intent.confirm(method)
+	return nil
+}
+
+// Finish ends a challenge, or a payment that is processing.
 func (s *Server) Finish(intentID string, succeed bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,7 +225,16 @@ func (s *Server) Finish(intentID string, succeed bool) error {
 func (s *Server) Refund(intentID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refund(s.intent(intentID), nil)
+
+	intent := s.intent(intentID)
+	s.refund(intent, intent.Cents-intent.refundedCents, nil)
+}
+
+// RefundPart is like [Server.Refund] for a part of the amount.
+func (s *Server) RefundPart(intentID string, cents int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refund(s.intent(intentID), cents, nil)
 }
 
 // Dispute charges an existing payment back, after which it cannot be refunded.
@@ -252,6 +299,7 @@ var firstStatus = map[string]string{
 	DeclinedCard:   "requires_payment_method",
 	ChallengedCard: "requires_action",
 	BankDebit:      "processing",
+	SlowCard:       "processing",
 	UnverifiedBank: "requires_action",
 }
 
@@ -260,17 +308,21 @@ func (intent *Intent) confirm(method string) {
 	intent.Status = firstStatus[method]
 }
 
-func (s *Server) refund(intent *Intent, metadata map[string]string) {
-	intent.Refunded = true
-	intent.refund = &refund{id: "re_" + rand.Text(), metadata: metadata}
+func (s *Server) refund(intent *Intent, cents int64, metadata map[string]string) *refund {
+	made := &refund{id: "re_" + rand.Text(), metadata: metadata}
 	if intent.method == BankDebit {
-		intent.refund.arrives = s.now().Add(24 * time.Hour)
+		made.arrives = s.now().Add(24 * time.Hour)
 	}
+
+	intent.refunds = append(intent.refunds, made)
+	intent.refundedCents += cents
+	intent.Refunded = intent.refundedCents == intent.Cents
+	return made
 }
 
 func (s *Server) sessionStatus(link *session) string {
 	switch {
-	case link.complete:
+	case link.complete, link.intent != nil && link.intent.Status == "succeeded":
 		return "complete"
 	case s.now().Before(link.expires):
 		return "open"

@@ -70,11 +70,9 @@ func (s *Server) submitPage(w http.ResponseWriter, r *http.Request) {
 
 	r.Body = http.MaxBytesReader(w, r.Body, 1<<20)
 	intentID, err := s.submit(id, p, r.FormValue("approve") == "yes")
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+	if err == nil { // otherwise the payment has ended, as after a double click
+		s.deliver(intentID)
 	}
-	s.deliver(intentID)
 	http.Redirect(w, r, p.ReturnURL, http.StatusSeeOther)
 }
 
