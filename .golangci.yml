@@ -176,7 +176,7 @@ linters:
             - "$all"
             - "!${config-path}/**test/**"
             - "!${config-path}/internal/testing/**"
-            - "!${config-path}/examples/checkout/emulators/**"
+            - "!${config-path}/examples/saga/emulators/**"
             - "!$test"
           deny:
             - pkg: testing

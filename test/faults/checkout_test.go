@@ -27,7 +27,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/examples/checkout/emulators"
+	"github.com/retryproof/retryproof/examples/saga/emulators"
 	"github.com/retryproof/retryproof/internal/testing/testservice"
 	"github.com/retryproof/retryproof/store/postgres"
 )
@@ -82,7 +82,7 @@ func TestDrill_CheckoutsEndPaidAndShippedOrUndone(t *testing.T) {
 	}
 }
 
-// checkoutShop is examples/checkout on three replicas. Checkout n has its own item and price, which
+// checkoutShop is examples/saga on three replicas. Checkout n has its own item and price, which
 // identify it in the stock and at the providers.
 type checkoutShop struct {
 	t        *testing.T
@@ -110,7 +110,7 @@ const (
 func isDeclined(n int) bool      { return n%7 == 3 }
 func isUndeliverable(n int) bool { return n%5 == 2 }
 
-var checkoutBinary = builder("examples/checkout")
+var checkoutBinary = builder("examples/saga")
 
 func startCheckoutShop(t *testing.T, checkouts int) *checkoutShop {
 	s := &checkoutShop{t: t, database: newDatabase(t), ids: make([]string, checkouts), unrestorable: checkouts * 8 / 10}
@@ -150,7 +150,7 @@ func buildWithPackStep(t *testing.T) string {
 		_, err := tx.ExecContext(ctx, "INSERT INTO packed VALUES ($1)", order.Item)
 		return err
 	}),`
-	const example = "../../examples/checkout"
+	const example = "../../examples/saga"
 
 	source, err := os.ReadFile(example + "/checkout.go")
 	must(t, err)

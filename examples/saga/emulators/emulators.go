@@ -1,4 +1,4 @@
-// Package emulators stands in for the providers of the checkout example: Stripe, a carrier and a
+// Package emulators stands in for the providers of the saga example: Stripe, a carrier and a
 // mail server. They keep their records in memory.
 package emulators
 

@@ -1,10 +1,10 @@
-// Command checkout is a shop whose checkout is a saga: reserve the stock, charge the card and ship,
+// Command saga is a shop whose checkout is a saga: reserve the stock, charge the card and ship,
 // or else undo. Begin reading at checkout.go; the guide is
 // https://github.com/retryproof/retryproof/blob/main/docs/library/sagas.md.
 //
 // Without flags, it runs on a temporary SQLite database and emulates its providers:
 //
-//	go run ./examples/checkout
+//	go run ./examples/saga
 //	curl -i http://127.0.0.1:8091/checkouts -H 'Idempotency-Key: k1' --json \
 //		'{"item":"tea","cents":1200,"card":"pm_card_visa","address":"1 Main St","email":"ann@example.com"}'
 //
@@ -36,7 +36,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/admin"
-	"github.com/retryproof/retryproof/examples/checkout/emulators"
+	"github.com/retryproof/retryproof/examples/saga/emulators"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/store"
 	"github.com/retryproof/retryproof/store/postgres"

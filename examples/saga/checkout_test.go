@@ -17,7 +17,7 @@ import (
 
 	"github.com/retryproof/retryproof"
 	"github.com/retryproof/retryproof/clock/clocktest"
-	"github.com/retryproof/retryproof/examples/checkout/emulators"
+	"github.com/retryproof/retryproof/examples/saga/emulators"
 	"github.com/retryproof/retryproof/extend"
 	"github.com/retryproof/retryproof/restore"
 	"github.com/retryproof/retryproof/retrytest"
