@@ -30,9 +30,8 @@ func rejectedByPrepare(db store.DB, err error) error {
 		return &certain
 	}
 
-	// The driver recognizes errors that no retry can cure, such as a missing grant.
-	if classifier, ok := core.As[interface{ Diagnose(error) error }](db); ok && classifier.Diagnose(err) != nil {
-		return classifier.Diagnose(err)
+	if mistake := diagnose(db, err); mistake != nil {
+		return mistake
 	}
 
 	// The text of err may reveal tables or hosts, so clients do not get it.
@@ -40,6 +39,19 @@ func rejectedByPrepare(db store.DB, err error) error {
 		return retrytype.Reject(retrytype.CodeUnavailable, "the database failed, and the request had no effect", err)
 	}
 	return retrytype.Reject(retrytype.CodeStateChanged, "the request was rejected, and had no effect", err)
+}
+
+// diagnose passes an error of the application's code to the driver, which may check its connections.
+// It returns nil unless the driver recognizes a mistake in the setup, such as a missing grant.
+func diagnose(db store.DB, err error) error {
+	if err == nil {
+		return nil
+	}
+	driver, ok := core.As[interface{ Diagnose(error) error }](db)
+	if !ok {
+		return nil
+	}
+	return driver.Diagnose(err)
 }
 
 // isDatabaseFailure reports whether err is a fault of the database or its connection, rather than

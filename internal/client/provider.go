@@ -177,6 +177,9 @@ func (r *Runner) call(ctx context.Context, rec *engine.Record, repeat bool) (eng
 	callErr := sent.callError(err)
 	end(callErr)
 
+	// In a worker, a job's query may be the only sign that a connection has lost its privileges.
+	_ = diagnose(r.client.db, callErr)
+
 	source := "the provider"
 	if repeat {
 		source = "the provider, called again with the same key,"
@@ -206,6 +209,7 @@ func (r *Runner) lookup(ctx context.Context, rec *engine.Record) (engine.Finding
 		err = r.checkReply(rec.Input, reply)
 	}
 	end(err)
+	_ = diagnose(r.client.db, err) // as after a call
 	return r.finding("lookup", reply, err)
 }
 

@@ -237,5 +237,9 @@ func hasClass(state string, prefixes ...string) bool {
 }
 
 // Diagnose wraps an error of the application's statements that no retry can cure, such as a missing
-// grant, and returns nil for any other. The client uses it for errors of Operation.Prepare.
-func (*Store) Diagnose(err error) error { return diagnose(err) }
+// grant, and returns nil for any other. The client passes it the errors of operations and jobs. If err
+// may mean that a user was dropped, the store checks its idle connections in the background.
+func (s *Store) Diagnose(err error) error {
+	s.db.watchAccess(err)
+	return diagnose(err)
+}

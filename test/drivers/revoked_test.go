@@ -234,6 +234,38 @@ func noticedInOwnSchema[Tx any](t *testing.T, app vaultApp[Tx]) {
 	}
 }
 
+// While two users overlap, the store's private connections can move to the new user before the
+// application's do. In a worker, only its jobs' own statements then fail.
+func TestDroppedUser_IsNoticedByAJob(t *testing.T) {
+	t.Parallel()
+	v := newVault(t)
+	config, err := pgx.ParseConfig(v.url)
+	must(t, err)
+	handle := stdlib.OpenDB(*config, stdlib.OptionBeforeConnect(v.login))
+	t.Cleanup(func() { _ = handle.Close() })
+	db := newSQLStore(t, handle, postgres.Config{URL: testservice.AsRole(t, v.url, testservice.AppRole)})
+
+	client, err := retryproof.New(db, retryproof.Config{Service: "shop", Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	job, err := retryproof.DefineJob(client, "email", func(ctx context.Context, id string) error {
+		_, err := handle.ExecContext(ctx, "INSERT INTO effects VALUES ('job', $1)", id)
+		return err
+	})
+	must(t, err)
+	eventually(t, func() error {
+		return client.Transact(t.Context(), func(ctx context.Context, tx *sql.Tx) error {
+			_, err := job.Start(ctx, tx, "1")
+			return err
+		})
+	})
+	v.rotate()
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = client.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	awaitRow(t, v.superuser, "SELECT 1 FROM shop.effects")
+}
+
 func TestApplicationError_CostsNoConnection(t *testing.T) {
 	t.Parallel()
 	eachConstructor(t, costsNoConnection, costsNoConnection)
