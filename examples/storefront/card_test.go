@@ -245,14 +245,14 @@ func TestCard_IsReplayedAfterItsRemoval(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	order := f.placeOrder()
-	card := f.stripe.NewCard("cus_ann")
-	f.cards["ann"] = []string{card}
+	card := f.stripe.NewCard("cus_" + ann)
+	f.cards[ann] = []string{card}
 
 	first, retry := cardRequest(order, card), cardRequest(order, card)
 	first.Header.Set("Idempotency-Key", "k1")
 	retry.Header.Set("Idempotency-Key", "k1")
 	f.send(first, success)
-	f.cards["ann"] = nil
+	f.cards[ann] = nil
 	f.send(retry, success)
 
 	f.send(cardRequest(order, card), retrytype.CodeInvalid)

@@ -25,6 +25,9 @@ import (
 	"github.com/retryproof/retryproof/store/sqlite"
 )
 
+// ann is the ID of the tests' buyer.
+const ann = "ann"
+
 // fixture is a shop on a clock that the test advances. It gets no webhook unless the test sends one.
 type fixture struct {
 	*retrytest.Env[*sql.Tx]
@@ -57,7 +60,7 @@ func newFixtureOn(t *testing.T, db database) *fixture {
 
 	f := &fixture{t: t, db: db, Env: retrytest.New(t, db, retryproof.Config{Timeout: time.Minute})}
 	f.cards = map[string][]string{
-		"ann": {fakestripe.Card, fakestripe.ChallengedCard, fakestripe.DeclinedCard, "pm_deleted"},
+		ann: {fakestripe.Card, fakestripe.ChallengedCard, fakestripe.DeclinedCard, "pm_deleted"},
 	}
 	f.stripe = fakestripe.New("https://stripe.example", "/webhooks/stripe")
 	f.stripe.SetClock(f.Now)
@@ -141,7 +144,7 @@ func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
 // post returns a request by Ann.
 func post(target, body string) *http.Request {
 	r := httptest.NewRequest(http.MethodPost, target, strings.NewReader(body))
-	r.Header.Set("Buyer", "ann")
+	r.Header.Set("Buyer", ann)
 	r.Header.Set("Content-Type", "application/json")
 	return r
 }

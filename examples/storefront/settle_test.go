@@ -64,6 +64,10 @@ func TestReconcile_NewOrdersDoNotStarveOlderOnes(t *testing.T) {
 
 // payInCash is how another route of a shop pays an order.
 func payInCash(ctx context.Context, s *shop, orderID string) error {
+	// The buyer may have paid by card, and that webhook may be late.
+	if err := s.settle(ctx, orderID); err != nil {
+		return unavailable(err)
+	}
 	return s.withOrder(ctx, orderID, func(ctx context.Context, tx *sql.Tx, o order) error {
 		if err := o.checkOpen(); err != nil {
 			return err
@@ -81,6 +85,17 @@ func TestOrder_PaidInCashNeitherExpiresNorKeepsACharge(t *testing.T) {
 
 	f.pay(link, fakestripe.Card)
 	f.wantEnd(order, "paid", books{charges: 1, refunds: 1})
+}
+
+func TestOrder_PaidByCardRejectsCashBeforeTheWebhook(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	order := f.placeOrder()
+	f.pay(f.link(order), fakestripe.Card)
+
+	if err := payInCash(t.Context(), f.shop, order); !errors.Is(err, errClosed) {
+		t.Errorf("got %v, want errClosed", err)
+	}
 }
 
 func TestSettle_IgnoresAnOutdatedStatus(t *testing.T) {
