@@ -16,7 +16,7 @@ const reconcileInterval = 5 * time.Minute
 func (s *shop) scheduleReconciliation() error {
 	job, err := retryproof.DefineJob(s.client, "reconcile", s.reconcile, retryproof.JobConfig{
 		Timeout:     2 * reconcileInterval,
-		MaxAttempts: 3,
+		MaxAttempts: 10,
 		Retention:   24 * time.Hour,
 	})
 	if err != nil {
@@ -32,7 +32,7 @@ func (s *shop) scheduleReconciliation() error {
 }
 
 func (s *shop) reconcile(ctx context.Context, _ struct{}) error {
-	ids, err := s.unfreshOrders(ctx)
+	ids, err := s.unsettledOrders(ctx)
 	if err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (s *shop) settleOrExpire(ctx context.Context, orderID string) error {
 	})
 }
 
-// unfreshOrders includes closed orders, because their links can still be paid.
-func (s *shop) unfreshOrders(ctx context.Context) ([]string, error) {
+// unsettledOrders includes closed orders, because their links can still be paid.
+func (s *shop) unsettledOrders(ctx context.Context) ([]string, error) {
 	const query = `SELECT id FROM orders WHERE id IN (
 			SELECT id FROM orders WHERE state = 'open'
 			UNION SELECT order_id FROM payments WHERE status IN ('waiting', 'processing')
