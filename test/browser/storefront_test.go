@@ -125,6 +125,14 @@ func storefrontDoubleClicks(t *testing.T, program string) {
 			}`)
 		p.press(selector)
 		p.await(`bodies.length === 1`)
+
+		// A click that the browser counts as a double click is ignored. A slower one is sent.
+		p.run(`const working = fetch
+			let sent = false
+			window.fetch = () => new Promise(() => { sent = true });
+			` + p.awaitElement(selector) + `.dispatchEvent(new MouseEvent('click', {detail: 2}))
+			window.fetch = working
+			if (sent) throw new Error('the double click was sent')`)
 		p.press(selector)
 		p.await(`bodies.length === 2`)
 		p.run(`if (bodies[0] !== bodies[1]) throw new Error(bodies.join(' and '))`)
